@@ -19,11 +19,11 @@ import type { Counters, CountersCluster } from './types.js'
 const KEY_BYTES_MAX = 256
 const FLUSH_INTERVAL_MS = 100
 const FLUSH_RETRY_MS = 1_000
-/** A flush gives up after this many rejected writes, because each costs an error with a stack trace. */
+/** A flush gives up after this many rejected writes, because creating each error's stack trace is slow. */
 const FLUSH_FAILURES_MAX = 256
-/** Maximum counters with unwritten additions. */
+/** Maximum number of counters whose additions are buffered and not yet written to the shared state. */
 const PENDING_MAX = 100_000
-/** Average interval at which each member checks whether a period is due to be folded. */
+/** Average interval at which each member checks whether old additions are due to be folded (compacted). */
 const FOLD_CHECK_INTERVAL_MS = 120_000
 const DELETE_TIMEOUT_MS = 30_000
 
@@ -39,7 +39,9 @@ function checkKey(key: unknown): void {
 }
 
 /**
- * @internal Batches this member's additions (N2), and periodically folds old parts if no other member has.
+ * @internal Implements a set of counters. It buffers this member's additions and writes them in batches (N2).
+ * It also periodically folds (compacts) old additions into one entry per counter, unless another member has
+ * done so.
  */
 export class ClusterCounters implements Counters {
   readonly #cluster: Pick<Cluster, 'health'>
@@ -49,13 +51,15 @@ export class ClusterCounters implements Counters {
   readonly #pending = new Map<string, bigint>()
   #flushTimer: Timer | undefined
   #foldTimer: Timer | undefined
-  /** From the start of `leave` on, additions are written immediately. */
+  /**
+   * Whether the member is leaving or has stopped. Additions then bypass the buffer and are written directly.
+   */
   #isClosing = false
   #flushError: unknown
   #foldError: unknown
 
   constructor(cluster: CountersCluster, name: string, ttlMs: number | undefined, now: () => number) {
-    // Every cluster has `health`, although `CountersCluster` does not require it.
+    // The cast is safe: every cluster has a `health` method, although the `CountersCluster` type omits it.
     this.#cluster = cluster as Cluster
     this.#space = cluster.namespace(`counters/${name}`, { codec: 'json' })
     const inbound = new Inbound(this.#space)
@@ -123,7 +127,8 @@ export class ClusterCounters implements Counters {
       this.#sums.refresh(`${key}\0`)
       return Number(subtracted + unwritten)
     } catch (error) {
-      // `add` has accepted these additions, so restore them even if the buffer has filled up meanwhile.
+      // The delete failed, so put the unwritten additions back. Skip the buffer's size limit, because `add`
+      // has already accepted them.
       if (unwritten !== 0n) attempt(() => this.#buffer(key, unwritten))
       throw error
     }
@@ -136,14 +141,14 @@ export class ClusterCounters implements Counters {
   }
 
   /**
-   * Folds the periods that are due, unless another member has done so. A failure is reported in `health()`,
-   * and retried later.
+   * Folds (compacts) old additions into one entry per counter, unless another member has already done so. A
+   * failure is reported in `health()`, and the fold is retried later.
    */
   async foldIfDue(): Promise<void> {
     const ledger = this.#ledger
     let isFolding = false
     try {
-      // Take the lock only if a counter exists, so that an unused set causes no traffic.
+      // Take the lock only if a counter exists, so that an unused set of counters causes no network traffic.
       if (ledger.isFoldDue && ledger.keys().size > 0 && this.#hasAllParts()) {
         await this.#space.lock('fold', async () => {
           isFolding = true
@@ -158,8 +163,9 @@ export class ClusterCounters implements Counters {
   }
 
   /**
-   * Whether this member may fold, which would discard any parts that it lacks. Returns false while it is
-   * joining, and throws if its store is full.
+   * Whether this member has received the additions of all members. It must not fold (compact) counters
+   * otherwise, because the missing additions would be lost. Returns false while the member is joining, and
+   * throws if its store is full.
    */
   #hasAllParts(): boolean {
     const { ready, problems } = this.#cluster.health()
@@ -177,7 +183,9 @@ export class ClusterCounters implements Counters {
     this.#foldTimer.unref()
   }
 
-  /** Throws if the member has stopped, which the watcher reports only a turn later. */
+  /**
+   * Throws if the member has stopped. The state watcher reports a stop too, but one event loop turn later.
+   */
   #checkRunning(): void {
     this.#space.state.has('\0')
   }
@@ -199,8 +207,8 @@ export class ClusterCounters implements Counters {
   }
 
   /**
-   * Writes the pending additions of a counter. If they do not fit, removes them from the buffer and returns
-   * their sum.
+   * Writes a counter's buffered additions and returns 0. If the store or the quota has no space for them,
+   * removes them from the buffer and returns their sum instead.
    */
   #writeOrTake(key: string): bigint {
     try {
@@ -224,8 +232,8 @@ export class ClusterCounters implements Counters {
         this.#write(key)
       } catch (error) {
         this.#flushError = error
-        // Move the counter to the back. A full store still accepts writes to existing parts, and those must
-        // get their turn.
+        // Move this counter to the end of the queue, so that it cannot block the other counters. A full store
+        // rejects new entries, but still accepts updates of existing ones.
         this.#pending.delete(key)
         this.#pending.set(key, amount)
         if (++failures === failuresMax) break

@@ -1,8 +1,8 @@
-// How counters are stored in the shared state (docs/protocol/counters.md):
+// Counters are stored in the shared state as three kinds of entries (docs/protocol/counters.md):
 //
-// - `KEY \0 PERIOD \0 RUN` is a part: what one process instance has added in one period.
-// - `KEY \0` is the base: `[upTo, sum]`, the sum of all parts up to that period.
-// - `\0` is the floor: the `upTo` of every counter that has no base.
+// - A part, at `KEY \0 PERIOD \0 RUN`, is what one process has added to a counter in one 12-hour period.
+// - A base, at `KEY \0`, is `[upTo, sum]`: the sum of all the counter's parts up to the period `upTo`.
+// - The floor, at `\0`, is the `upTo` that applies to every counter without a base.
 //
 // Folding compacts old parts into the base. Sums are decimal strings, so that they stay exact beyond 2^53.
 
@@ -13,9 +13,12 @@ import type { Inbound } from '../messages/inbound.js'
 import type { State } from '../state/state.js'
 
 export const PERIOD_MS = 43_200_000
-/** A period is folded this long after its end: 12 hours for a partition, and one for the repair after it. */
+/**
+ * How long after a period ends its additions are folded (compacted). This allows 12 hours for a network
+ * partition, and one more hour for the replicas to converge.
+ */
 const FOLD_AFTER_MS = 46_800_000
-/** Counters that are folded concurrently. */
+/** Number of counters that are folded (compacted) concurrently. */
 const FOLD_BATCH = 32
 export const FLOOR_KEY = '\0'
 
@@ -26,9 +29,9 @@ export const isSum = (value: unknown): value is string =>
   typeof value === 'string' && /^-?\d{1,40}$/.test(value)
 const isBase: Shape<Base> = tupleOf<Base>(isPeriod, isSum)
 
-/** The counter to which a state key belongs. */
+/** Extracts the counter's key from the state key of one of its entries. */
 export const counterOf = (stateKey: string): string => stateKey.split('\0', 1)[0] ?? ''
-/** The period of a part; NaN for any other state key. */
+/** Extracts the period number from a state key of the form `KEY \0 PERIOD \0 RUN`; NaN for other keys. */
 export const periodOf = (stateKey: string): number => Number.parseInt(stateKey.split('\0', 2)[1] ?? '', 10)
 
 const total = (parts: Iterable<[string, bigint]>): bigint =>
@@ -36,19 +39,19 @@ const total = (parts: Iterable<[string, bigint]>): bigint =>
 
 /** A counter as read from the local replica. */
 export interface Reading {
-  /** Parts up to this period are ignored. */
+  /** The last period that is already compacted. Entries for this and earlier periods are ignored. */
   readonly upTo: number
-  /** The parts of later periods, by their state keys. */
+  /** The amounts added in periods after `upTo`, by state key. There is one entry per process and period. */
   readonly parts: Map<string, bigint>
   sum: bigint
 }
 
-/** What a ledger needs of its namespace. */
+/** The state operations, clock and settings that a {@link Ledger} depends on. */
 export interface LedgerHost {
   state: Pick<State, 'delete' | 'keys' | 'set' | 'spread'>
   /**
-   * `state.update` without the quota, because bases and the floor must be written before any space is freed
-   * (N8).
+   * Like `state.update`, but ignores the quota. Compaction must be able to write its result before it can
+   * free space by deleting old entries (N8).
    */
   update(stateKey: string, change: (old: unknown) => unknown, options?: WaitOptions): Promise<unknown>
   inbound: Pick<Inbound, 'entries' | 'get'>
@@ -62,18 +65,22 @@ export interface LedgerHost {
 /** Reads, writes and folds the entries of one set of counters. */
 export class Ledger {
   readonly #host: LedgerHost
-  /** The current period. It never decreases, even if the clock goes back. */
+  /** The number of the current 12-hour period. It never decreases, even if the clock goes back. */
   #period = 0
 
   constructor(host: LedgerHost) {
     this.#host = host
   }
 
-  /** Adds to this process's part, and returns the state key of that part. Throws as `state.set`. */
+  /**
+   * Adds `amount` to this process's own entry for the counter, and returns the entry's state key. Throws the
+   * errors of `state.set`.
+   */
   write(key: string, amount: bigint): string {
     const { state, inbound, now, run } = this.#host
     this.#period = Math.max(this.#period, Math.floor(now() / PERIOD_MS))
-    // If the local clock is far behind, its period may already be folded. Write to the first one that is not.
+    // If the local clock is far behind, the current period may already be compacted, and readers would ignore
+    // the write. In that case, use the first period that is not compacted.
     const partKey = `${key}\0${Math.max(this.#period, this.#base(key)[0] + 1)}\0${run}`
     state.set(partKey, String(BigInt(inbound.get(partKey, isSum) ?? 0) + amount))
     return partKey
@@ -85,7 +92,7 @@ export class Ledger {
     return { upTo, parts, sum: BigInt(folded) + total(parts) }
   }
 
-  /** The counters that have a base or a part. */
+  /** Lists the keys of all counters that have entries in the shared state. */
   keys(prefix = ''): Set<string> {
     const keys = new Set(this.#host.state.keys({ prefix }).map(counterOf))
     keys.delete('')
@@ -93,13 +100,14 @@ export class Ledger {
   }
 
   /**
-   * Sets the base so that it cancels all parts known here, and returns the amount subtracted (N6). `wait`
-   * returns options with the remaining timeout.
+   * Resets a counter, and returns the amount that was subtracted (N6). It sets the counter's base entry to
+   * the negated sum of all additions that this member knows of. `wait` returns options with the remaining
+   * timeout.
    */
   async reset(key: string, wait: () => WaitOptions): Promise<bigint> {
     const { state, update } = this.#host
-    // Replicate the parts first: one that only this member has could be lost in a crash after it was
-    // subtracted.
+    // Replicate the additions before subtracting them. Otherwise a crash could lose an addition that only
+    // this member has, while its subtraction survives.
     await Promise.all([...this.read(key).parts.keys()].map((partKey) => state.spread(partKey, wait())))
     let subtracted = 0n
     const cancel = (old: unknown): Base | undefined => {
@@ -112,21 +120,21 @@ export class Ledger {
     return subtracted
   }
 
-  /** Whether a period has become old enough to be folded. */
+  /** Whether there is a period that is old enough to be folded (compacted), and has not been folded yet. */
   get isFoldDue(): boolean {
     return this.#floor < this.#duePeriod
   }
 
   /**
-   * Folds old parts into their bases, and removes what is no longer needed (N4, N5, N7). Rejects as
-   * `state.update`.
+   * Compacts each counter's old additions into its base entry, and deletes the entries that are no longer
+   * needed (N4, N5, N7). Rejects with the errors of `state.update`.
    */
   async fold(): Promise<void> {
     const due = this.#duePeriod
     const keys = [...this.keys()]
     let storeFullError: unknown
-    // Continue when the store is full. Folding counters that have a base, and removing expired ones, frees
-    // space for the others.
+    // If the store is too full to fold one counter, continue with the rest. Folding counters that already
+    // have a base entry, and removing expired counters, frees space for the next attempt.
     const skipIfFull = (key: string, error: unknown): void => {
       if (codeOf(error) !== 'ERR_HEARSAY_STORE_FULL') throw error
       this.#removeIfExpired(key, due)
@@ -154,11 +162,15 @@ export class Ledger {
       covered = parts.length === 0 ? base[0] : due
       return [covered, String(BigInt(base[1]) + total(parts))]
     })
-    // All live members have a base that covers these parts, so they can be deleted.
+    // Every live member now has a base entry that includes these old additions, so their entries can be
+    // deleted.
     for (const partKey of this.#partKeys(key)) if (periodOf(partKey) <= covered) state.delete(partKey)
   }
 
-  /** Deletes the parts of an expired counter that has no base. This works even in a full store (N8). */
+  /**
+   * Deletes an expired counter that has no base entry. This needs no new entry, so it works even when the
+   * store is full (N8).
+   */
   #removeIfExpired(key: string, due: number): void {
     const { state, inbound } = this.#host
     const partKeys = this.#partKeys(key)
@@ -167,15 +179,16 @@ export class Ledger {
     for (const partKey of partKeys) state.delete(partKey)
   }
 
-  /** Whether the TTL of a counter has passed, if its last addition was in this period. */
+  /** Whether a counter whose last addition was in `period` has outlived its TTL. */
   #hasExpired(period: number): boolean {
     const { now, ttlMs = Number.POSITIVE_INFINITY } = this.#host
     return (period + 1) * PERIOD_MS + ttlMs <= now()
   }
 
   /**
-   * Whether a base can be deleted: it is zero or expired, and the floor already excludes the parts that it
-   * covered.
+   * Whether a counter's base entry (its compacted sum) can be deleted. The sum must be zero or expired, and
+   * the counter must have no other entries. The floor, which applies to counters without a base, must also
+   * have reached `upTo`, so that compacted additions stay ignored.
    */
   #isRemovable(key: string, [upTo, sum]: Base): boolean {
     return (sum === '0' || this.#hasExpired(upTo)) && upTo <= this.#floor && this.#partKeys(key).length === 0
@@ -201,7 +214,7 @@ export class Ledger {
     return this.#host.state.keys({ prefix: `${key}\0` }).filter((stateKey) => isPeriod(periodOf(stateKey)))
   }
 
-  /** The parts of the periods after `after`, up to and including `upTo`. */
+  /** Lists a counter's additions in the periods `after + 1` to `upTo`, as pairs of state key and amount. */
   #parts(key: string, after: number, upTo: number): [string, bigint][] {
     const isEntry = (value: unknown): value is string | Base => isSum(value) || isBase(value)
     return this.#host.inbound

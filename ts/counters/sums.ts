@@ -3,14 +3,14 @@ import { performance } from '../common/timers.js'
 import type { Inbound } from '../messages/inbound.js'
 import { counterOf, FLOOR_KEY, isSum, type Ledger, periodOf, type Reading } from './ledger.js'
 
-/** Maximum counters whose sums are cached. */
+/** Maximum number of counters whose sums are cached. */
 const CACHED_MAX = 10_000
-/** A watcher that lags misses changes, so a cached sum is read again after this time. */
+/** How long a cached sum is used before it is recomputed. A lagging state watcher can miss changes. */
 const CACHE_TTL_MS = 1_000
 
 /**
- * Caches the sums of counters, and adjusts them for each changed part, so that a read does not visit all
- * parts.
+ * Caches the sum of each counter, so that a read does not have to add up all of the counter's state entries.
+ * When one entry changes, the cached sum is adjusted by the difference.
  */
 export class Sums {
   readonly #ledger: Ledger
@@ -31,8 +31,8 @@ export class Sums {
   }
 
   /**
-   * Updates the cache for a changed state key. Reads the current value, because the event's value may be
-   * older than the cached one.
+   * Updates the cached sum after a state key has changed. It reads the key's current value, because the value
+   * in a change event may be older than the cached one.
    */
   refresh(stateKey: string): void {
     if (stateKey === FLOOR_KEY) this.clear()
@@ -41,7 +41,7 @@ export class Sums {
     if (cached === undefined || period <= cached.upTo) return
     const value = Number.isNaN(period) ? undefined : this.#inbound.get(stateKey, isSum)
     if (value === undefined) {
-      // The base has changed, or a part was folded into it.
+      // Compaction or a reset has changed the counter, so recompute its sum at the next read.
       this.#cached.delete(key)
       return
     }

@@ -73,8 +73,8 @@ const VERIFICATION_PREFIX = 'verification:'
 /** better-auth writes keys with this prefix to sign a user out everywhere. */
 const REVOCATION_PREFIX = 'revoked-sessions-before-'
 /**
- * better-auth accepts a DPoP proof if `increment` returns 1 for a key with this prefix, so that count must be
- * exact.
+ * Prefix of the keys that detect replayed OAuth DPoP proofs. better-auth accepts a proof only if `increment`
+ * returns 1 for its key, so these counts must be exact.
  */
 const DPOP_PROOF_PREFIX = 'dpop-proof:'
 /** How long a write waits for other servers to acknowledge it. */
@@ -99,7 +99,10 @@ const toMs = (ttl: number): number => Math.min(Math.ceil(ttl * 1_000), TTL_MAX_M
 const isSession = (key: string, value: string): boolean =>
   attempt(() => JSON.parse(value).session.token === key) === true
 
-/** Whether `value` updates the stored verification. False for a new verification with the same identifier. */
+/**
+ * Whether `value` is an update of the stored verification record, as opposed to a new verification under the
+ * same key.
+ */
 function isUpdateOf(stored: string | undefined, value: string): boolean {
   const [before, after] = [fieldsOf(stored), fieldsOf(value)]
   if ((before?.id ?? before?.createdAt) === undefined) return false
@@ -147,7 +150,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     try {
       await sessions.set(id, session, ttlMs, WRITE_TIMEOUT_MS)
     } catch (error) {
-      // Destroy the old copy, because it may grant a role that the user has just lost.
+      // The update failed, so destroy the outdated session: it may grant a role that the user has just lost.
       if (sessions.get(id) !== undefined) await sessions.destroy(id, WRITE_TIMEOUT_MS)
       throw error
     }
@@ -170,14 +173,15 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
       const ttlMs = ttl !== undefined && ttl > 0 ? toMs(ttl) : undefined
       if (isApiKey(key)) return apiKeys.set(key, value, ttlMs)
       if (isSession(key, value)) {
-        // The TTL is rounded down, so it is 0 in the last second of a session.
+        // better-auth rounds the TTL down, so a TTL of 0 means that the session is in its last second.
         return setSession(id, value, ttlMs ?? (ttl === undefined ? TTL_MAX_MS : 1_000))
       }
       if (
         key.startsWith(VERIFICATION_PREFIX) &&
         isUpdateOf(inbound.get(VALUE_PREFIX + id, isString), value)
       ) {
-        // A plain write would restore a verification that another server has consumed.
+        // Update atomically. A plain write could bring back a one-time token that another server has just
+        // consumed.
         await state.update(
           VALUE_PREFIX + id,
           (stored) => (isUpdateOf(stored as string, value) ? value : stored),
@@ -201,8 +205,9 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
       if (isApiKey(key)) return apiKeys.delete(key)
       const id = hashOf(key)
       if (state.delete(VALUE_PREFIX + id)) await spreadToAll(cluster, state, VALUE_PREFIX + id)
-      // The key may belong to a session that has not replicated yet. Destroying it does not block later
-      // writes of other kinds of values.
+      // The key is not a plain value, so treat it as a session, possibly one that has not replicated here
+      // yet. If it is not a session, destroying it is harmless: plain values can still be written under the
+      // key.
       else await sessions.destroy(id, WRITE_TIMEOUT_MS)
     },
 
@@ -227,7 +232,8 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
           ttlMs: windowMs,
         })) as number
       }
-      // better-auth passes no limiter name, so the window length identifies the rule.
+      // better-auth does not say which rate limit rule applies, so use the window length as the limiter's
+      // name.
       const hit = { act: 'add', key, windowMs, max: 0, over: 'nothing', limiter: String(ttl) } as const
       return (await counters.count(hit, timeoutMs)).hits
     },

@@ -64,7 +64,7 @@ const checkOptions = object({
   quota: checkQuota,
 })
 
-/** The default callback. It emits a warning, so that a lost write does not go unnoticed. */
+/** Used when the caller passes no callback. It emits errors as warnings, so that a lost write is noticed. */
 function warn(error: unknown): void {
   if (error) process.emitWarning(`a call of the session store failed: ${messageOf(error)}`, 'HearsayWarning')
 }

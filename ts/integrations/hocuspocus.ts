@@ -41,12 +41,14 @@ checkVersion('@hocuspocus/server')
 const STATE_TOPIC_PREFIX = 'state '
 /** The Yjs transaction origin of changes from other servers. Hocuspocus 4 expects an object of this shape. */
 const REMOTE_ORIGIN = { source: 'local' } as const
-/** Origins of remote changes that must not trigger a store, for Hocuspocus 4 and 3. */
+/** Transaction origins for remote changes that must not trigger a database write, in Hocuspocus 4 and 3. */
 const SKIP_STORE_ORIGIN = { source: 'local', skipStoreHooks: true } as const
 const SKIP_STORE_ORIGIN_V3 = '__hocuspocus__redis__origin__'
 const isRemote = (origin: unknown): boolean =>
   [REMOTE_ORIGIN, SKIP_STORE_ORIGIN, SKIP_STORE_ORIGIN_V3].includes(origin as never)
-/** Limits both how long a store waits for its document's lock, and how long it holds the lock. */
+/**
+ * When saving a document: the maximum time to wait for its lock, and also the maximum time to hold the lock.
+ */
 const STORE_TIMEOUT_MS = 30_000
 const LOCK_BYTES_MAX = 256
 /**
@@ -54,7 +56,9 @@ const LOCK_BYTES_MAX = 256
  * immediately.
  */
 const QUEUED_BYTES_MAX = 64 * 1_048_576
-/** Initial and maximum delay between fetches, while a document has a gap. */
+/**
+ * Initial and maximum delay between fetches from other servers, while a document is missing earlier changes.
+ */
 const GAP_BACKOFF_MS = 500
 const GAP_BACKOFF_MAX_MS = 30_000
 
@@ -84,7 +88,7 @@ export interface DocumentsOptions {
 interface OpenDocument {
   name: string
   topic: string
-  /** The topic on which servers fetch the document. */
+  /** The topic on which a server asks the other servers for the changes that its copy lacks. */
   stateTopic: string
   document: Document
   receive: Receive
@@ -92,14 +96,16 @@ interface OpenDocument {
    * Messages from other servers, held until the document has loaded from the database. Undefined afterwards.
    */
   queued: { messages: [bytes: Buffer, from: string][]; bytes: number } | undefined
-  /** The encoded connection context of the latest change that had one, from any server. */
+  /**
+   * The encoded Hocuspocus `context` (such as the user) of the latest change that had one, from any server.
+   */
   context: Uint8Array | undefined
-  /** The last gap seen (changes that Yjs is waiting for), and the earliest time of the next fetch for it. */
+  /** The earlier changes that Yjs was last seen waiting for, and the earliest time to fetch them again. */
   gap: { missing: string; backoff: Backoff; nextAt: number; timer?: Timer | undefined }
   isFetching: boolean
   /**
-   * Whether changes were lost during the current fetch. Its replies may lack them, so another fetch must
-   * follow.
+   * Whether another fetch was requested while one was running. The replies to the running fetch may lack the
+   * newly lost changes, so a second fetch must follow.
    */
   needsRefetch: boolean
   /** Functions that remove the document's subscriptions and listeners. */
@@ -107,8 +113,8 @@ interface OpenDocument {
 }
 
 /**
- * Runs a synchronous call with Yjs's pending changes hidden. Yjs would otherwise add them to every reply,
- * however large they are.
+ * Runs a synchronous call while hiding the changes that Yjs cannot apply yet because their predecessors are
+ * missing. Yjs would otherwise add those changes to every sync reply, however large they are.
  */
 function withoutPending<T>({ store }: Document, call: () => T): T {
   const { pendingStructs, pendingDs } = store
@@ -137,8 +143,8 @@ export class HearsayDocuments implements Extension {
   priority = 1_000
   readonly #member: FirstUse<AnyCluster>
   /**
-   * Set once the member has started. Hocuspocus calls `onLoadDocument`, which waits for the start, before a
-   * document's other hooks.
+   * This field and the next three are set once the member has started. Other hooks can rely on them, because
+   * Hocuspocus calls `onLoadDocument` first, and that hook waits for the start.
    */
   #cluster!: AnyCluster
   #space!: Namespace
@@ -152,7 +158,7 @@ export class HearsayDocuments implements Extension {
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
   /** Documents that had no local connections when they were last stored. */
   readonly #withoutConnections = new WeakSet<Document>()
-  /** Documents whose latest store is in progress or has failed. */
+  /** Documents whose latest write to the database is in progress or has failed. */
   readonly #storing = new WeakSet<Document>()
   /** Fetches all open documents again, because a partition or a queue overflow may have lost changes. */
   readonly #fetchAll = (): void => {
@@ -193,8 +199,8 @@ export class HearsayDocuments implements Extension {
   /**
    * Hocuspocus hook: fetches the document from other servers before the database is read.
    *
-   * A server that no longer has the document has finished storing it by then, and later changes arrive by
-   * subscription.
+   * No change is missed: a server that has closed the document has already saved it to the database, and
+   * later changes arrive as broadcasts.
    */
   async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
     if (this.#member.running === undefined) await this.#member.use(() => {})
@@ -263,13 +269,16 @@ export class HearsayDocuments implements Extension {
     })
     await this.#flush(open)
     if (!this.#isVersion3 || !hasReceived) return
-    // Early releases of Hocuspocus 3 start listening for changes after this hook, so they would never store
-    // the queued ones.
+    // Save the document explicitly. Early releases of Hocuspocus 3 start listening for changes only after
+    // this hook, so they would never save the changes that arrived during the load.
     const store = { ...payload, context: {}, clientsCount: 0, transactionOrigin: REMOTE_ORIGIN }
     void instance.storeDocumentHooks(document, store as never)
   }
 
-  /** Applies the queued messages. Hocuspocus stores only changes that are applied after the load. */
+  /**
+   * Applies the messages that arrived while the document was loading. They had to wait, because Hocuspocus
+   * saves only changes that are applied after the load.
+   */
   async #flush(open: OpenDocument): Promise<void> {
     const messages = open.queued?.messages ?? []
     open.queued = undefined
@@ -312,11 +321,11 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Schedules one fetch for each new gap. A gap exists when a change depends on others that this server
-   * lacks.
+   * Schedules a fetch from other servers whenever a document's gap changes. A gap exists when a received
+   * change depends on earlier changes that this server lacks.
    *
    * Fetches back off, because a client can send changes whose predecessors never arrive. A gap that closes
-   * also triggers a fetch, because the changes that were waiting for it have not been broadcast.
+   * also triggers a fetch, because the changes that it held back have not been broadcast.
    */
   #watchGap(open: OpenDocument): void {
     const { gap } = open
@@ -336,8 +345,8 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Applies or queues a message from another server. Resolves when it is queued, or when its sender has the
-   * replies. Never rejects.
+   * Applies a message from another server, or queues it while the document is loading. Resolves when the
+   * message is queued, or when any replies have reached its sender. Never rejects.
    */
   async #receive(open: OpenDocument, bytes: Buffer, from: string): Promise<void> {
     const { queued } = open
@@ -350,16 +359,20 @@ export class HearsayDocuments implements Extension {
     if (queued.bytes > QUEUED_BYTES_MAX) await this.#flush(open)
   }
 
-  /** Applies a message. The returned `sent` resolves when the sender has the replies. Never rejects. */
+  /**
+   * Applies a message from another server to the document. The returned `sent` resolves when any replies have
+   * reached that server. Never rejects.
+   */
   async #apply(open: OpenDocument, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
     const { document } = open
     const replies: Uint8Array[] = []
-    // Check first too: a local client may have opened a gap that this message closes.
+    // Check for missing changes before applying the message too, because the message may supply changes that
+    // a local client's edit is waiting for.
     this.#watchGap(open)
     try {
       const { context, step } = inspect(new this.#module.IncomingMessage(bytes), bytes)
-      // An update replaces the context. A reply does not, because its context may be older than the local
-      // one.
+      // Remember the connection context of the latest author. A live update replaces the known context. A
+      // sync reply does not, because its context may be older.
       open.context = step === UPDATE ? (context ?? open.context) : (open.context ?? context)
       const message = new this.#module.IncomingMessage(bytes)
       message.writeVarString(message.readVarString())
@@ -389,9 +402,9 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Chooses the transaction origin for a remote change. Once a document has no local connections, remote
-   * changes do not trigger stores. They would keep it in memory, and prevent a shutdown, for as long as other
-   * servers write.
+   * Chooses the Yjs transaction origin for a remote change, which decides whether Hocuspocus saves the
+   * change. Saving stops once a document has no local connections. Otherwise edits on other servers would
+   * keep the document in memory here, and prevent a shutdown.
    */
   #originFor(document: Document): unknown {
     if (!this.#withoutConnections.has(document) || document.getConnectionsCount() > 0) return REMOTE_ORIGIN
@@ -417,13 +430,14 @@ export class HearsayDocuments implements Extension {
     if (document.getConnectionsCount() > 0) this.#withoutConnections.delete(document)
     else this.#withoutConnections.add(document)
     this.#storing.add(document)
-    // After a failed store the document stays in memory. Let remote changes trigger another store, which
-    // unloads it.
+    // If saving fails, Hocuspocus keeps the document in memory. Let remote changes trigger another save in
+    // that case, because a successful save unloads the document.
     void document.saveMutex?.waitForUnlock().then(() => {
       if (this.#storing.has(document)) this.#withoutConnections.delete(document)
     })
     this.#addContext(payload)
-    // Hocuspocus skips `afterStoreDocument` after an error, so an earlier store may still hold the lock.
+    // Hocuspocus skips `afterStoreDocument` after an error, so a failed save may still hold the document's
+    // lock.
     await this.#release(name)
     const key = nameOf(name, LOCK_BYTES_MAX)
     const held = await this.#space.lock(key, { timeoutMs: STORE_TIMEOUT_MS }).catch(() => undefined)
@@ -432,13 +446,14 @@ export class HearsayDocuments implements Extension {
       if (this.#locks.get(name)?.held === held) void this.#release(name)
     }
     this.#locks.set(name, { held, timer: after(STORE_TIMEOUT_MS, release).unref() })
-    // Early releases of Hocuspocus 3 have no mutex.
+    // Release the lock when the save finishes, even if it fails. Early releases of Hocuspocus 3 have no
+    // `saveMutex`.
     if (document.saveMutex?.isLocked()) void document.saveMutex.waitForUnlock().then(release)
   }
 
   /**
-   * Passes the author's context to the hooks that store a remote change. This works because all hooks share
-   * one payload object.
+   * Adds the connection context of a remote change's author to `payload`, for the extensions that save the
+   * document. They see the context because Hocuspocus passes the same payload object to all hooks.
    */
   #addContext(payload: onStoreDocumentPayload): void {
     const fields = payload as unknown as Record<string, unknown>
@@ -483,8 +498,8 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Broadcasts a message. Returns false if it is too large even for parts, the broadcast queue is full, or
-   * the cluster has stopped.
+   * Broadcasts a Hocuspocus message to the other servers. Returns false if the message is too large even when
+   * split into parts, the broadcast queue is full, or the cluster has stopped.
    */
   #publish(name: string, message: Uint8Array): boolean {
     const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)

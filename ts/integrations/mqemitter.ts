@@ -45,7 +45,7 @@ export interface EmitterOptions {
   wildcardSome?: string | undefined
 }
 
-/** Maximum number of levels in a topic. MQEmitter throws beyond it. */
+/** Maximum number of levels in an MQTT topic (`a/b/c` has three). MQEmitter throws for deeper topics. */
 const LEVELS_MAX = 100
 
 const isPayload = (value: unknown): boolean => isString(value) || isBuffer(value)

@@ -30,19 +30,20 @@ checkVersion('@nestjs/microservices')
 const MESSAGE_PREFIX = 'message '
 const EVENT_PREFIX = 'event '
 /**
- * How long a server holds a poll for the next value. It then replies without one, and the client polls again.
+ * How long a server waits for an observable's next value before it answers a client's poll without one. The
+ * client then polls again.
  */
 const LONG_POLL_MS = 10_000
 /**
- * The poll timeout for the first value. It is short, because a client can cancel an observable only after the
- * first reply.
+ * How long a server waits for an observable's first value before it replies without one. The wait is short,
+ * because a client needs the stream ID from the first reply to cancel the observable.
  */
 const FIRST_POLL_MS = 250
 /** An observable is cancelled if its client does not poll again within this time. */
 const IDLE_TIMEOUT_MS = 30_000
 /** The error for a client that polls a cancelled observable. */
 const CLOSED_MESSAGE = 'the service has closed this observable'
-/** Maximum number of values buffered for one client. */
+/** Maximum number of an observable's values that are buffered until its client polls for them. */
 const VALUES_MAX = 10_000
 
 /** Options of {@link HearsayServer}. */
@@ -67,7 +68,7 @@ export interface ClientOptions extends Pick<AnyOptions, 'timeoutMs' | 'prefer' |
 /** What a client sends to a handler. */
 type Call = Pick<ReadPacket, 'data' | 'metadata'>
 
-/** The response to a call or poll. */
+/** A server's response to a client's message, or to a poll for the next value of the handler's observable. */
 interface Reply {
   /** The observable's next value; absent if the poll timed out. */
   packet?: WritePacket | undefined
@@ -80,7 +81,7 @@ const hasReplyFields = recordOf<Reply>({
   packet: optional(isRecord),
   more: optional(tupleOf<[string, number]>(isString, isCount)),
 })
-/** A reply with neither field would leave the client's observable open forever. */
+/** Validates a reply. It must have `packet` or `more`, or the client's observable would stay open forever. */
 const isReply = (value: unknown): value is Reply =>
   hasReplyFields(value) && (value.packet ?? value.more) !== undefined
 
@@ -113,7 +114,7 @@ const failure = (message: string): WritePacket => ({ err: { status: 'error', mes
 /** Buffers an observable's values until its client polls for them. */
 class Outbox {
   readonly #packets: WritePacket[] = []
-  /** Aborted to wake a waiting `take`. */
+  /** Aborting this controller wakes the `take` call that is waiting for a packet. */
   #waiting: AbortController | undefined
   /** Cancels the observable if its client stops polling. */
   timer: Timer | undefined
@@ -297,7 +298,8 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     if (outbox === undefined) return
     this.#streams.delete(stream)
     outbox.timer?.cancel()
-    // Send an error, or a polling client would treat the values it has as the complete result.
+    // End with an error. Otherwise a polling client would mistake the values received so far for the full
+    // result.
     outbox.push(failure(CLOSED_MESSAGE))
     outbox.unsubscribe()
     this.#handlerFinished()

@@ -52,8 +52,8 @@ function shutdownHooks(
     async beforeApplicationShutdown(signal?: string): Promise<void> {
       if (signal === undefined || delayMs === 0) return
       await new Promise<void>((resolve, reject) => {
-        // Present the application to `shutdown` as a server. Its `close` runs after the delay and lets NestJS
-        // continue.
+        // Pass `cluster.shutdown` a fake server that stands for the application. `shutdown` calls its `close`
+        // after the delay, which resolves this hook and lets NestJS continue.
         const close = (): Promise<void> =>
           new Promise((closed) => {
             finishClose = closed
@@ -64,8 +64,8 @@ function shutdownHooks(
         const http: ClosableServer | undefined = host?.httpAdapter?.getHttpServer?.()
         const server = [{ close }, ...(typeof http?.close === 'function' ? [http] : [])]
         shutdown = cluster.shutdown({ server, delayMs, timeoutMs: CLOSE_TIMEOUT_MS })
-        // If the application has already called `shutdown`, this returns that call's promise and never calls
-        // `close`.
+        // If the application has already called `cluster.shutdown`, the fake server's `close` is never
+        // called. Continue when that earlier shutdown finishes.
         shutdown.then(resolve, reject)
       })
     },

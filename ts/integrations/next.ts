@@ -62,8 +62,9 @@ export function shareTags(Handler: OwnCacheHandlerClass): NextCacheHandlerClass 
     }
 
     async revalidateTag(tags: string | string[], durations?: { expire?: number | undefined }): Promise<void> {
-      // Next.js has called `updateTags` first; wait for it. Other instances re-render static pages as soon as
-      // they receive the tag, and must not use stale `'use cache'` entries.
+      // Publish the tags only after the `'use cache'` revalidations that Next.js started just before this
+      // call. Other instances re-render static pages as soon as they receive a tag, and must not use stale
+      // `'use cache'` entries for that.
       const before = pendingUpdates
       await this.#handler.revalidateTag?.(tags, durations)
       await before
@@ -167,7 +168,10 @@ export class CacheHandler implements NextCacheHandler {
     await updating
   }
 
-  /** Resolves with undefined in the edge runtime, where Next.js has no built-in cache either. */
+  /**
+   * The handler that all calls are forwarded to. It resolves to undefined in the edge runtime, where Next.js
+   * has no built-in cache either.
+   */
   readonly #handler: Promise<NextCacheHandler | undefined>
 
   /** Called by Next.js. */

@@ -13,7 +13,10 @@ import { checkVersion } from '../common/supported.js'
 import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 
-/** Minimum TTL of a run's claim. A server whose clock is behind by less than this cannot repeat the run. */
+/**
+ * Minimum time for which the cluster remembers that a scheduled run was started. A server whose clock is
+ * behind by less than this cannot repeat the run.
+ */
 const CLAIM_TTL_MS = 3_600_000
 /** Length of the timestamp suffix that node-cron appends to a task's name, including the colon. */
 const TIMESTAMP_LENGTH = ':2026-01-31T00:00:00.000Z'.length
@@ -70,7 +73,7 @@ function coordinatorOf<S extends SchemaShape>(
   { noOverlap = false, ...options }: RunCoordinatorOptions,
 ): RunCoordinator {
   const runs = cluster.namespace('node-cron')
-  /** The locks of the tasks running on this server, by run key. */
+  /** The locks held for the tasks that are running on this server, by task name and scheduled time. */
   const locks = new Map<string, Held>()
 
   /** Tries to acquire a task's lock. Returns false if an earlier run still holds it. */
@@ -91,7 +94,8 @@ function coordinatorOf<S extends SchemaShape>(
         const isClaimed = await runs.claim(key, { ...options, ttlMs: Math.max(ttlMs, CLAIM_TTL_MS) })
         return isClaimed && (!noOverlap || (await lock(key)))
       } catch (error) {
-        // This member began to leave during the claim, so another server runs the task.
+        // This member began to leave the cluster while it was claiming the run, so leave the run to another
+        // server.
         if (wasRunning && codeOf(error) === 'ERR_HEARSAY_STOPPED') return false
         throw error
       }

@@ -55,15 +55,21 @@ checkVersion('socket.io-adapter')
 
 /** Maximum length in bytes of a Socket.IO namespace's name as a topic. A longer name is hashed. */
 const TOPIC_MAX = 128
-/** Prefix of the topic on which a closing server hands over its sessions. The namespace's topic follows. */
+/**
+ * Prefix of the topic on which a closing server hands over its clients' recoverable sessions. The name of the
+ * Socket.IO namespace follows.
+ */
 const HANDOVER_TOPIC_PREFIX = 'estate '
 /** How long a closing server waits for other servers to receive its sessions. */
 const HANDOVER_TIMEOUT_MS = 1_000
-/** How long room packets go to all servers after a member joins, because its servers may not be known yet. */
+/**
+ * After a member joins, how long packets for a room are sent to all servers instead of only the room's
+ * subscribers. The new member's Socket.IO servers may not be known yet.
+ */
 const JOIN_GRACE_MS = 2_000
 /**
- * Maximum number of multi-room packets remembered per server, for deduplication. Such a packet can arrive
- * once per room.
+ * Maximum number of packet IDs remembered per sending server, to drop duplicates. A packet for several rooms
+ * can arrive once per room.
  */
 const COPIES_MAX = 10_000
 /** Interval between checks for missed heartbeats, while requests are pending. */
@@ -113,11 +119,14 @@ export interface AdapterOptions {
 /** What an adapter knows about another server. */
 interface RemoteServer {
   from: string
-  /** The ID of that member's process instance. */
+  /** The ID of the process that runs the server. It changes when the member `from` restarts. */
   instanceId: string | undefined
   /** When the server last sent a message. */
   at: number
-  /** Which room packets the server needs. Undefined until it has announced that. */
+  /**
+   * Whether the server needs all packets, or only those for its own rooms. Undefined until it has announced
+   * this.
+   */
   takes: RoomInterest | undefined
   /** The IDs of the multi-room packets received from the server. */
   copies: BoundedMap<number, true>
@@ -157,7 +166,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** `#hub` and `#rooms` are set once the cluster is running. */
   #hub!: Hub
   #rooms!: Rooms
-  /** The hub through which this adapter has discovered the other servers. */
+  /** The hub through which this adapter has discovered the other servers; undefined before the discovery. */
   #joined: Hub | undefined
   #joining: Promise<void> | undefined
   #stopRetrying: (() => void) | undefined
@@ -176,15 +185,15 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */
   readonly #recovery: Recovery | undefined
   /**
-   * Which room packets this server needs: all of them if it recovers clients, or has too many rooms to
-   * subscribe to.
+   * Whether this server needs all packets, or only those for its own rooms. It needs all packets if it uses
+   * connection state recovery, or has too many rooms to subscribe to each.
    */
   #interest: RoomInterest = 'rooms'
   #joinGraceUntil = 0
   #lastCopyId = 0
   /**
-   * Numbers recoverable packets if this server has no `#recovery`, because other servers may still replay
-   * them.
+   * The sequence number of the last replayable packet sent, if this server has no `#recovery` to number them.
+   * Other servers may use connection state recovery, and need the numbers.
    */
   #lastPacketNumber = 0
 
@@ -223,7 +232,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const rooms = new Rooms(hub.space, hub.inbound, this.#topic, receive)
     const enter = (room: unknown): void => this.#subscribeToRoom(room)
     const leave = (room: unknown): void => rooms.leave(room)
-    // Servers that were known through a previous member may be gone.
+    // Forget the known servers. If `lazyCluster` has replaced this process's member, some of them may have
+    // closed in the meantime.
     this.removeServers(() => true)
     this.#hub = hub
     this.#rooms = rooms
@@ -238,7 +248,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     for (const room of this.rooms.keys()) enter(room)
     this.startJoinGrace()
     hub.add(this, heartbeatMs)
-    // Announce here instead of in `init`, which Socket.IO calls only from 4.8.2.
+    // Announce this server here instead of in `init`, because Socket.IO before 4.8.2 does not call `init`.
     this.publish({ type: MessageType.INITIAL_HEARTBEAT })
     return () => {
       for (const cleanup of cleanups) cleanup()
@@ -275,8 +285,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Starts the cluster when a client connects. A failed start is retried, because a client that only receives
-   * makes no further call.
+   * Called by Socket.IO when a client connects or joins rooms. It starts a lazy cluster, and keeps retrying a
+   * failed start, because a client that only receives would never trigger another attempt.
    */
   override addAll(id: string, rooms: Set<Room>): void {
     if (!this.sids.has(id) && this.#hubs.running === undefined) {
@@ -302,7 +312,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#recovery?.close()
   }
 
-  /** Hands this server's sessions over. Resolves when the other servers have received them. */
+  /**
+   * Broadcasts the recoverable sessions of this server's clients before it closes. Resolves when the other
+   * servers have received them.
+   */
   async #handOverSessions(): Promise<void> {
     try {
       const sent = this.#recovery?.createHandover().flatMap((part) => this.#handOver(part))
@@ -313,8 +326,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Broadcasts sessions. A batch that cannot be sent is split in halves, so that one client's data cannot
-   * lose the other sessions.
+   * Broadcasts a batch of client sessions. If the batch is too large or cannot be encoded, it is split in
+   * halves, so that one bad session does not prevent the handover of the others.
    */
   #handOver(handover: SessionHandover): Sent[] {
     try {
@@ -334,8 +347,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Lists the responsive servers, and stops waiting for responses from silent ones. Those stay known, because
-   * they may resume.
+   * Lists the servers with a recent heartbeat, and makes pending requests stop waiting for the other servers.
+   * Silent servers are not forgotten, because they may resume.
    */
   #liveServers(): string[] {
     const since = performance.now() - this.#heartbeatTimeoutMs
@@ -411,8 +424,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Turns errors into warnings. Socket.IO ignores this promise, so the caller of `emit` could not catch a
-   * rejection.
+   * Broadcasts a packet, and reports errors as warnings. Socket.IO ignores the returned promise, so the
+   * caller of `emit` could not catch a rejection.
    */
   override async broadcast(packet: { data?: unknown }, opts: BroadcastOptions): Promise<void> {
     try {
@@ -435,7 +448,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   ): void {
     const send = (): void => this.#broadcastWithAck(packet, opts, count, ack)
     if (this.#isJoined) send()
-    // If the start fails, the local clients still get the packet.
+    // If the cluster fails to start, still send the packet to the local clients.
     else
       this.#join()
         .then(send, send)
@@ -464,7 +477,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     super.broadcastWithAck(packet, locally(opts), count, onAnswer)
   }
 
-  /** The entry by which the hub announces this adapter to other members. */
+  /** Describes this adapter to other members: its namespace, its server ID, and which packets it needs. */
   get announcement(): Announcement {
     return [this.nsp.name, this.uid, this.#interest]
   }
@@ -520,11 +533,11 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   takeSession(request: ResumeRequest): DisconnectedSession | undefined {
     const found = this.#recovery?.take(request)
     if (found !== undefined || !this.#recovery?.mayHave(request)) return found
-    // A busy server may not have noticed the disconnect yet. Only the client knows `pid`, so its old
-    // connection is safe to close.
+    // The client's old connection may still be open here, if this server has not noticed the disconnect yet.
+    // Closing it is safe, because only that client knows the private session ID `pid`.
     for (const old of (this.nsp as ConnectedSockets).sockets.values()) {
       if (old.pid !== request.pid) continue
-      // This persists the session immediately, however long the transport takes to close.
+      // `_onclose` makes Socket.IO save the session immediately, without waiting for the transport to close.
       old._onclose('transport close')
       old.conn.close(true)
       return this.#recovery.take(request)
@@ -542,8 +555,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Requests a session from the server named in the client's offset. If that is this server, it requests it
-   * from the member that took it last.
+   * Fetches a reconnecting client's session from the server that the client's recovery offset names. If the
+   * offset names this server, the session has moved, and is fetched from the member that took it last.
    */
   async #fetchSession(request: ResumeRequest): Promise<DisconnectedSession | undefined> {
     const at =
@@ -590,8 +603,9 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Chooses a message's topics. A room packet uses its rooms' topics, unless some server may need all
-   * packets. Other messages go to all servers.
+   * Chooses the topics on which to broadcast a message. A packet for specific rooms uses the topics of those
+   * rooms, unless some server may need all packets. Any other message uses the topic that all servers
+   * subscribe to.
    */
   #topics(message: ClusterMessage): string[] {
     const all = [this.#topic]
@@ -686,8 +700,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     try {
       this.onMessage(message, this.#retain(uid, message.number, recoverable(message)))
     } catch (error) {
-      // Errors of other message types come from the application's listeners. A broadcast can fail because
-      // only Socket.IO rejects a value, such as a BigInt.
+      // Drop a broadcast that Socket.IO cannot encode, such as one with a BigInt. For other message types the
+      // error comes from the application's listeners, so rethrow it.
       if (message.type !== MessageType.BROADCAST) throw error
       this.#discard(message.data.packet as { data?: unknown }, error)
     }
@@ -702,8 +716,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       copies: new BoundedMap(COPIES_MAX),
     })
     const server = getOrMake(this.#servers, uid, begin)
-    // A server keeps its uid when `lazyCluster` replaces its member. Messages of the old member can arrive
-    // late.
+    // A server keeps its uid when `lazyCluster` replaces its member, so update the member's name. Check that
+    // the sender is live, because messages from the old member can arrive late.
     if (server.from !== from && this.#hub.isLive(from))
       Object.assign(server, { from, instanceId: this.#hub.idOf(from) })
     server.at = performance.now()
@@ -730,8 +744,9 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 const isUnsendable = (error: unknown): boolean => isTooLarge(error) || codeOf(error) === 'ERR_HEARSAY_CODEC'
 
 /**
- * Strips the next of these from a socket: `auth`, `data`, the rest of the handshake, its rooms. Returns
- * undefined if nothing is left to strip.
+ * Makes a socket's description smaller, so that it can be sent. Each call removes one more field, in this
+ * order: `auth`, `data`, the rest of the handshake, the rooms. Returns undefined if nothing is left to
+ * remove.
  */
 function stripped(socket: SocketDetails): SocketDetails | undefined {
   const { id, handshake, rooms, data } = socket

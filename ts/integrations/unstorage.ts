@@ -34,14 +34,16 @@ import {
   toStored,
 } from './unstorage/long-keys.js'
 
-/** TTL of a cached item that has none: a year, so that it stays until it is evicted. */
+/**
+ * TTL of an item that is stored in a cache without a TTL. It is a year, so the item stays until it is
+ * evicted.
+ */
 const DEFAULT_TTL_MS = 31_536_000_000
 /** Maximum TTL in the shared state. */
 const TTL_MAX_MS = 31_536_000_000_000
-/**
- * Maximum key lengths: in bytes for the shared state, including the namespace, and in characters for a cache.
- */
+/** Maximum length of a key in the shared state, in bytes, including the namespace prefix. */
 const STATE_KEY_MAX = 512
+/** Maximum length of a key in a cache, in characters. */
 const CACHE_KEY_MAX = 1_024
 
 /** How long `clear` waits for its deletes to replicate. */
@@ -120,7 +122,7 @@ export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
   return { name: 'hearsay', ...(cache === undefined ? stateDriver(options) : cacheDriver(cache, options)) }
 }
 
-/** The items in the shared state. Values are read through `inbound`. */
+/** Access to the items in the shared state. Read values through `inbound`, which validates them. */
 interface Items {
   state: State
   inbound: Inbound
@@ -215,7 +217,8 @@ async function reportChanges(
   callback: Parameters<HearsayDriver['watch']>[0],
   signal: AbortSignal,
 ): Promise<void> {
-  // Remember the full form of shortened keys, because a delete has no value to restore it from.
+  // Long keys are stored in shortened form, with the full key inside the value. Remember the full keys,
+  // because a delete event has no value.
   const fullKeys = new Map(
     state
       .keys()

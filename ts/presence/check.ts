@@ -2,9 +2,9 @@ import { fitsUtf8, show } from '../common/check.js'
 import { encodeBytes } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 
-/** Maximum bytes of a room name or a person's id. */
+/** Maximum size of a room name or a person's id, in bytes. */
 const TEXT_MAX = 256
-/** Maximum bytes of `meta`. It is small, because every server stores the metadata of all people. */
+/** Maximum size of a person's metadata, in bytes. It is small, because every server stores everyone's. */
 const META_MAX = 1_000
 
 /** Throws `ERR_HEARSAY_ARGUMENT` unless `text` is a valid room name or person id. */

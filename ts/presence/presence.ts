@@ -13,15 +13,23 @@ import { Rooms, ServerPresence } from './rooms.js'
 import type { Changes, Person, Presence, PresenceCluster, Tab } from './types.js'
 import { MESSAGE_BYTES, Message, type PresenceUpdate, read, type UpdateBatch } from './wire.js'
 
-/** Minimum interval between broadcasts, and between calls of a listener. */
+/**
+ * Minimum interval between two broadcasts of presence changes, and between two calls of a room's listener.
+ */
 const BATCH_INTERVAL_MS = 50
-/** Timeout of the request for one page of a member's list. */
+/** Timeout of the request for one page of another member's presence list. */
 const REQUEST_TIMEOUT_MS = 30_000
-/** How long a new server waits for a silent one, whose event loop is probably blocked. */
+/**
+ * At startup, how long to wait for the next page of a member's presence list before giving up on waiting. A
+ * member that stays silent this long probably has a blocked event loop.
+ */
 const SYNC_TIMEOUT_MS = 5_000
-/** Delay from the first lost message to the resync that covers all losses until then. */
+/**
+ * After a broadcast was lost, how long to wait before fetching all presence lists again. Further losses
+ * during the wait share that one fetch.
+ */
 const RESYNC_DELAY_MS = 1_000
-/** A failed request is retried after {@link BATCH_INTERVAL_MS}, with exponential backoff up to this. */
+/** Maximum delay between retries of a failed request. The backoff starts at {@link BATCH_INTERVAL_MS}. */
 const RETRY_DELAY_MAX_MS = 2_000
 
 /** A person's connections to one room on this server. */
@@ -42,17 +50,17 @@ class LocalPresence extends ServerPresence {
 }
 
 /**
- * The fetch of a member's whole presence list. It is kept after it completes, so that each process instance
- * is fetched only once.
+ * Tracks the download of another member's presence list. The record is kept after the download completes, so
+ * that the list is downloaded only once from each process.
  */
 interface ListFetch {
   readonly run: string
   /**
-   * People that the member has broadcast updates for during the fetch. These override the list. Undefined
-   * once the fetch is complete.
+   * The people for whom the member has broadcast an update during the download. The downloaded list may be
+   * older, so its entries for these people are ignored. Undefined once the download is complete.
    */
   since: Set<string> | undefined
-  /** Whether broadcasts were lost during the fetch, so that it must be repeated. */
+  /** Whether broadcasts were lost during the download, in which case the list must be downloaded again. */
   isOutdated: boolean
   /** Number of pages received. */
   pages: number
@@ -60,7 +68,7 @@ interface ListFetch {
   answered: Promise<void>
 }
 
-/** The cursor of a member that is fetching this server's list. */
+/** How far another member has got in downloading this server's presence list. */
 interface ListCursor {
   readonly fetchId: string
   readonly people: IterableIterator<PresenceUpdate>
@@ -87,18 +95,18 @@ export class ClusterPresence<M> implements Presence<M> {
   readonly #local = new Set<LocalPresence>()
   /** Local changes that have not been broadcast yet. */
   readonly #unpublished = new Set<LocalPresence>()
-  /** For each member with entries here, the process instance that sent them. */
+  /** By member name: the id of the process whose presence entries this server holds. */
   readonly #instances = new Map<string, string>()
   readonly #fetches = new Map<string, ListFetch>()
   readonly #cursors = new Map<string, ListCursor>()
-  /** Counts the list fetches, to give each a unique id. */
+  /** Number of presence list downloads started so far. It gives each download a unique id. */
   #fetchCount = 0
   #timer: Timer | undefined
   #flushAt = Number.POSITIVE_INFINITY
   /** When other servers and listeners were last notified. */
   #publishedAt = Number.NEGATIVE_INFINITY
   #lagged: Timer | undefined
-  /** Whether the initial fetch from all members is over. */
+  /** Whether the initial download of all members' presence lists has finished or timed out. */
   #isReady = false
   #hasEnded = false
   #isWarned = false
@@ -132,7 +140,7 @@ export class ClusterPresence<M> implements Presence<M> {
       if (source !== 'watch') this.#lagged ??= clock.after(RESYNC_DELAY_MS, () => this.#catchUp())
     })
     this.ready = this.#begin()
-    // Avoid an unhandled rejection. An application that ignores `ready` learns of the stop elsewhere.
+    // Avoid an unhandled rejection if the member stops and the application never awaits `ready`.
     this.ready.catch(() => {})
   }
 
@@ -169,8 +177,8 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Adds `more` to a person's connections on this server, and replaces their metadata unless `meta` is
-   * undefined.
+   * Changes the number of a person's connections on this server by `more` (1, 0 or -1). Also replaces the
+   * person's metadata, unless `meta` is undefined.
    */
   change(entry: LocalPresence, more: number, meta: unknown): void {
     // Applications close their sockets after the member has stopped, so ignore late calls.
@@ -194,8 +202,8 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Schedules the next flush or expiry. The first change is flushed immediately, and those that follow are
-   * batched.
+   * Sets the timer for the next broadcast of changes, or else for the next expiry of a grace period. The
+   * first change after a quiet time is sent immediately, and the changes that follow are batched.
    */
   #scheduleFlush(): void {
     const now = this.#clock.now()
@@ -243,14 +251,14 @@ export class ClusterPresence<M> implements Presence<M> {
         this.#hasEnded = code === 'ERR_HEARSAY_STOPPED'
         if (this.#hasEnded) this.#unpublished.clear()
         if (code === 'ERR_HEARSAY_VALUE') this.#warn()
-        // Any other error is backpressure. The next flush retries.
+        // Keep the unsent changes, so that the next flush retries them. The usual cause is backpressure.
         return
       }
       for (const entry of entries) this.#unpublished.delete(entry)
     }
   }
 
-  /** Warns once that local entries cannot be sent to the other servers. */
+  /** Warns once that `limits.valueBytesMax` is too small for presence messages. */
   #warn(): void {
     if (this.#isWarned) return
     this.#isWarned = true
@@ -278,7 +286,10 @@ export class ClusterPresence<M> implements Presence<M> {
     return updates
   }
 
-  /** Returns whether this process instance is live. If so, drops the entries of its predecessor. */
+  /**
+   * Returns whether `run` is the id of the member's live process. If it is, also drops any presence entries
+   * that an earlier process with the same member name sent.
+   */
   #accept(name: string, run: string): boolean {
     if (this.#liveInstance(name) !== run) return false
     this.#forgetDead(name)
@@ -299,8 +310,9 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Drops a member's entries if the process instance that sent them is not live. That need not be the
-   * instance whose exit was just reported: after two quick restarts, the middle one may have sent nothing.
+   * Drops a member's presence entries if the process that sent them is no longer live. The sender is not
+   * always the process whose exit was just reported: after two quick restarts, the second process may have
+   * exited without sending anything.
    */
   #forgetDead(name: string): void {
     const run = this.#instances.get(name)
@@ -327,7 +339,7 @@ export class ClusterPresence<M> implements Presence<M> {
     while ((await this.#clock.within(answered, SYNC_TIMEOUT_MS)) === undefined && fetch?.pages !== pages)
   }
 
-  /** Resynchronizes with all members after lost messages or events. */
+  /** Downloads the presence lists of all members again, after broadcasts or membership events were lost. */
   #catchUp(): void {
     this.#lagged = undefined
     for (const [name, run] of this.#instances)
@@ -336,8 +348,8 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Fetches a member's whole presence list, once per process instance. Resolves when it has answered or is
-   * gone.
+   * Downloads a member's presence list, unless a download from the same process has already been started.
+   * Resolves when the member has answered or is gone.
    */
   #sync(name: string, run: string): Promise<void> {
     if (name === this.#me) return Promise.resolve()
@@ -356,8 +368,8 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Fetches the list again after lost messages. A fetch in flight finishes first: under load it otherwise
-   * never would.
+   * Downloads a member's presence list again after lost broadcasts. A download in progress is allowed to
+   * finish first, because under load it would otherwise be restarted forever.
    */
   #resync(name: string, run: string): void {
     const known = this.#fetches.get(name)
@@ -387,7 +399,7 @@ export class ClusterPresence<M> implements Presence<M> {
     fetch.since = undefined
   }
 
-  /** Fetches a member's list page by page, and replaces its entries with it. */
+  /** Downloads a member's presence list page by page, and replaces the local copy of that list. */
   async #readList(name: string, fetch: ListFetch, since: ReadonlySet<string>): Promise<void> {
     const fetchId = Buffer.from(`${this.#cluster.self.id} ${++this.#fetchCount}`)
     const named = new Set<ServerPresence>()
@@ -402,8 +414,8 @@ export class ClusterPresence<M> implements Presence<M> {
       for (const [room, id, tabs, stamp, meta, leftMs] of updates.said) {
         if (since.size > 0 && since.has(keyOf(room, id))) continue
         if (leftMs !== undefined) {
-          // Take entries in their grace period only at startup. Later this server sees the disconnects
-          // itself.
+          // This person has disconnected, but stays listed for a grace period. Copy such entries only at
+          // startup, because afterwards this server sees each disconnect itself.
           if (!this.#isReady)
             this.#rooms.addInGrace(
               now,
@@ -428,7 +440,10 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#scheduleFlush()
   }
 
-  /** Requests the next page of a member's list. Undefined if the member has not opened presence. */
+  /**
+   * Requests the next page of a member's presence list. Returns undefined if the member does not use
+   * presence.
+   */
   async #requestPage(name: string, fetchId: Uint8Array): Promise<unknown> {
     try {
       return await this.#space.request(name, 'who', fetchId, { timeoutMs: REQUEST_TIMEOUT_MS })
@@ -439,8 +454,9 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Yields the local entries, then the people in their grace period, whom a new server would otherwise show
-   * as offline.
+   * Yields the presence list that other servers download: first the people connected to this server, then
+   * those who disconnected recently and are still listed. A new server would otherwise show the latter as
+   * offline too early.
    */
   *#people(): Generator<PresenceUpdate> {
     for (const entry of this.#local) yield entry.toUpdate()
@@ -449,9 +465,11 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Returns the next page of the local list. The requester repeats one fetch id until it has all pages, and a
-   * different id restarts the cursor. A delayed request can therefore cause duplicates, but never gaps.
-   * Changes during the fetch arrive as `said` broadcasts.
+   * Answers a request for the next page of this server's presence list.
+   *
+   * The requester sends the same fetch id until it has all pages, and a different id starts again at the
+   * first page. A delayed request can therefore cause duplicates, but never gaps. Changes during the download
+   * reach the requester as broadcasts.
    */
   #answer(from: string, payload: unknown): Uint8Array {
     const fetchId = Buffer.from(payload as Uint8Array).toString()

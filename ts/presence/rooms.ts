@@ -1,12 +1,18 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Changes, Person } from './types.js'
 
-/** A person's connections to a room on one server. `next` links their connections on other servers. */
+/**
+ * A person's connections to a room on one server. The person's entries for all servers form a linked list.
+ */
 export class ServerPresence {
-  /** The server's name; empty during the grace period, when the person has no connections. */
+  /**
+   * The server's name. Empty in the placeholder that keeps a disconnected person listed for a grace period.
+   */
   at: string
   tabs: number
-  /** The version of `meta` (see {@link Rooms.stamp}); 0 if it was never set. */
+  /**
+   * The version of `meta`, from {@link Rooms.stamp}. The highest version wins; 0 means that `meta` is unset.
+   */
   stamp: number
   meta: unknown
   next: ServerPresence | undefined = undefined
@@ -19,7 +25,7 @@ export class ServerPresence {
   }
 }
 
-/** A person in the grace period, who is removed at `until`. */
+/** A person who has no connections left, and stays listed in the room until the time `until`. */
 interface PendingLeave {
   until: number
   room: string
@@ -43,9 +49,12 @@ interface Watch<M> {
  */
 interface PendingChange<M> {
   was: Person<M> | undefined
-  /** The room's read count at the person's last change. */
+  /** How often the application had read the room when this person last changed. */
   reads: number
-  /** An intermediate state that was read and differs from `was`. */
+  /**
+   * A state of this person that the application may have read between two changes, and that differs from
+   * `was`.
+   */
   read?: { as: Person<M> | undefined }
 }
 
@@ -58,7 +67,7 @@ function copyOf<T>(value: T): T {
   return copy
 }
 
-/** Copies a person for the application, which may modify `meta`. */
+/** Deep-copies a person before the application gets it, because the application may modify `meta`. */
 const exported = <M>({ id, meta, tabs }: Person<M>): Person<M> => ({ id, meta: copyOf(meta), tabs })
 
 /** Finds a server's entry in the list that starts at `first`. */
@@ -69,7 +78,8 @@ function entryAt(first: ServerPresence | undefined, at: string): ServerPresence 
 }
 
 /**
- * Returns the entry whose `meta` is shown: the newest. Ties are broken by server name, so all servers agree.
+ * Returns the entry with the newest metadata among a person's entries. Ties are broken by server name, so
+ * that all servers show the same metadata.
  */
 function newest(first: ServerPresence): ServerPresence {
   let best = first
@@ -91,15 +101,15 @@ export class Rooms<M> {
   readonly #graceMs: number
   readonly #rooms = new Map<string, Map<string, ServerPresence>>()
   /**
-   * The expiry queue of people in their grace period. It is a linked list, because a `Set` has to skip all
-   * entries that were deleted from its front.
+   * The head of the queue of disconnected people, ordered by the end of their grace period. It is a linked
+   * list, because iterating a `Set` gets slow after many entries were deleted from its front.
    */
   #first: PendingLeave | undefined
   #last: PendingLeave | undefined
   readonly #watches = new Map<string, Set<Watch<M>>>()
   /** How often each watched room has been read. */
   readonly #reads = new Map<string, number>()
-  /** Watches with undelivered changes. */
+  /** The room watchers whose listeners have not been told of the latest changes yet. */
   readonly #changed = new Set<Watch<M>>()
 
   constructor(graceMs: number) {
@@ -110,7 +120,7 @@ export class Rooms<M> {
     return this.#changed.size > 0
   }
 
-  /** When the next grace period expires; undefined if there is none. */
+  /** When the next disconnected person is due to be removed from their room; undefined if there is none. */
   get nextAt(): number | undefined {
     return this.#first?.until
   }
@@ -153,8 +163,9 @@ export class Rooms<M> {
   }
 
   /**
-   * Returns the version for a new `meta`, as a hybrid logical clock. It counts whole seconds, which tolerates
-   * small clock skew, and exceeds the versions known from other servers, so that the last write wins.
+   * Returns the version number for a change of a person's metadata on the server `at`. The version is the
+   * current time in whole seconds, which tolerates small clock skew. It is raised above any version known
+   * from another server, so that the last write wins.
    */
   stamp(room: string, id: string, at: string, seconds: number): number {
     const first = this.#rooms.get(room)?.get(id)
@@ -164,8 +175,9 @@ export class Rooms<M> {
   }
 
   /**
-   * Copies the person's current `meta` to a new entry that has none, so that it survives when the other
-   * connections close. The copy gets an older version, so that a concurrent change on another server wins.
+   * Copies a person's current metadata to a new entry that has none, so that the metadata survives when the
+   * person's other connections close. The copy gets an older version, so that a concurrent change on another
+   * server wins.
    */
   adopt(entry: ServerPresence, room: string, id: string): void {
     const first = this.#rooms.get(room)?.get(id)
@@ -181,8 +193,8 @@ export class Rooms<M> {
   }
 
   /**
-   * Replaces a person's entry for one server, or removes it if `seat.tabs` is 0. Removing the last entry
-   * starts the grace period.
+   * Replaces a person's entry for one server, or removes it if `entry.tabs` is 0. When the last entry is
+   * removed, the person stays listed for the grace period.
    */
   put(now: number, room: string, id: string, entry: ServerPresence): void {
     const known = this.#rooms.get(room)
@@ -204,7 +216,7 @@ export class Rooms<M> {
     }
   }
 
-  /** Adds a person whose grace period has `leftMs` remaining, unless the person is already listed. */
+  /** Lists a disconnected person in a room for another `leftMs`, unless the person is already listed. */
   addInGrace(now: number, room: string, id: string, entry: ServerPresence, leftMs: number): void {
     const people = this.#rooms.get(room) ?? new Map<string, ServerPresence>()
     if (people.has(id)) return
@@ -213,7 +225,9 @@ export class Rooms<M> {
     this.#enqueueLeave({ until: now + Math.min(leftMs, this.#graceMs), room, id, entry, next: undefined })
   }
 
-  /** Yields the people in their grace period, with its remaining time. */
+  /**
+   * Yields the people who have disconnected but are still listed, each with the rest of their grace period.
+   */
   *inGrace(now: number): Generator<{ room: string; id: string; entry: ServerPresence; leftMs: number }> {
     for (let leave = this.#first; leave !== undefined; leave = leave.next) {
       const { until, room, id, entry } = leave
@@ -273,8 +287,9 @@ export class Rooms<M> {
   }
 
   /**
-   * Computes a watch's changes. `joined` and `left` must alternate for each person, so an intermediate state
-   * that was read takes two calls.
+   * Computes who has joined, changed or left since a listener's last call. If the application has read a join
+   * or leave that was later undone, the listener gets the change now and its reversal in the next call. This
+   * keeps `joined` and `left` alternating for each person.
    */
   #compare(watch: Watch<M>): Changes<M> {
     const { room, before } = watch
@@ -293,7 +308,10 @@ export class Rooms<M> {
     return changes
   }
 
-  /** Records a person's state for the room's watches. Call it before each change. */
+  /**
+   * Saves a person's current state, so that the room's listeners can later be told what changed. Call it
+   * before each change.
+   */
   willChange(room: string, id: string): void {
     for (const watch of this.#watches.get(room) ?? []) {
       const reads = this.#reads.get(room) ?? 0
@@ -310,7 +328,10 @@ export class Rooms<M> {
   }
 }
 
-/** Unlinks one server's entry and the grace period's placeholder from a list, and returns the new head. */
+/**
+ * Removes the entry of the server `at` from a person's linked list, along with any placeholder that has no
+ * connections. Returns the new head of the list.
+ */
 function without(first: ServerPresence, at: string): ServerPresence | undefined {
   let head: ServerPresence | undefined = first
   while (head !== undefined && (head.at === at || head.tabs === 0)) head = head.next

@@ -1,8 +1,8 @@
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 
 /**
- * One server's complete state for one person in one room, so applying it twice is harmless. With `leftMs`,
- * the person has no tabs anywhere and may still return within that time.
+ * One server's complete state for one person in one room, so applying an update twice is harmless. If
+ * `leftMs` is set, the person has no connection on any server, and stays listed for that many milliseconds.
  */
 export type PresenceUpdate = [
   room: string,
@@ -17,22 +17,22 @@ export type PresenceUpdate = [
 export interface UpdateBatch {
   run: string
   said: PresenceUpdate[]
-  /** Whether another page follows. Only set in replies. */
+  /** Whether another page of the presence list follows. Always false in a broadcast. */
   more: boolean
 }
 
 /**
- * Size at which a message is full. `limits.valueBytesMax` must allow this plus one {@link PresenceUpdate} of
- * up to about 5,000 bytes.
+ * A message accepts no more updates once it has this many bytes. `limits.valueBytesMax` must allow this size
+ * plus one {@link PresenceUpdate} of up to about 5,000 bytes.
  */
 export const MESSAGE_BYTES = 30_000
 
-/** Limit on the decompressed size, above that of any valid message. */
+/** Maximum decompressed size of a received message. Every valid message is smaller. */
 const TEXT_BYTES_MAX = 64 << 10
 
 /**
- * Collects updates until a message is full. It is sent compressed, because repeated names and fields can
- * shrink it to about a quarter.
+ * Builds one compressed message from presence updates. Names and fields repeat, so compression can shrink a
+ * message to about a quarter.
  */
 export class Message {
   readonly #run: string
@@ -65,8 +65,8 @@ const isText = (value: unknown): value is string => typeof value === 'string' &&
 const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && Number(value) >= 0
 
 /**
- * Deepest nesting of a `meta` of 1,000 bytes. Deeper ones could overflow the stack when they are copied or
- * compared.
+ * Maximum nesting depth of received metadata; 1,000 bytes of JSON cannot nest deeper. Deeper values are
+ * rejected, because copying or comparing them could overflow the stack.
  */
 const DEPTH_MAX = 500
 

@@ -8,8 +8,8 @@ import { shared } from '../common/shared.js'
 import { fieldsOf, hashOf, VALUE_PREFIX } from './values.js'
 
 /**
- * The plugin stores each API key twice under this prefix, by hash and by ID. It also stores each owner's list
- * of key IDs.
+ * Prefix of all storage keys of the `@better-auth/api-key` plugin. The plugin stores each API key twice, by
+ * hash and by ID, and also stores each owner's list of key IDs.
  */
 const PLUGIN_PREFIX = 'api-key:'
 const LIST_PREFIX = 'api-key:by-ref:'
@@ -17,15 +17,15 @@ const LIST_PREFIX = 'api-key:by-ref:'
 const USAGE_PREFIX = '#'
 const DELETED_PREFIX = '!'
 /**
- * A server deletes its copy of an API key on receiving the marker, so the marker only has to outlast a
- * partition or downtime.
+ * TTL of the marker that records an API key's deletion. Each server deletes its copy of the key when the
+ * marker arrives, so the marker only has to outlast a network partition or downtime.
  */
 const DELETED_TTL_MS = 30 * 86_400_000
-/** The fields that the plugin changes at each use. */
+/** The fields of an API key's record that the plugin changes each time the key is used. */
 const USAGE_FIELDS = new Set(['lastRequest', 'requestCount', 'remaining', 'lastRefillAt', 'updatedAt'])
 
 interface Usage {
-  /** Hash of the record that these counts belong to. They are ignored once the record has been rewritten. */
+  /** Hash of the API key record that these usage counts belong to. Counts for an older record are ignored. */
   of: string
   fields: Record<string, unknown>
 }
@@ -41,9 +41,9 @@ export const isApiKey = (key: string): boolean => key.startsWith(PLUGIN_PREFIX)
 /**
  * Stores the data of `@better-auth/api-key`.
  *
- * The plugin rewrites the whole record at each use, and the last write wins. A server that missed a delete or
- * a permission change would therefore undo it everywhere. To prevent that, usage counts are stored apart from
- * the record.
+ * The plugin rewrites an API key's whole record each time the key is used, and the last write wins. A server
+ * that had missed a delete or a permission change would therefore undo that change everywhere. To prevent
+ * this, usage counts are stored separately from the record.
  */
 export class ApiKeys {
   readonly #cluster: AnyCluster
@@ -72,8 +72,8 @@ export class ApiKeys {
     const id = hashOf(key)
     if (this.#isDeleted(id, value)) return
     const record = this.#inbound.get(VALUE_PREFIX + id, isString)
-    // The plugin rewrites the unchanged list at each use. Skip that write, or it could erase a key that
-    // another server has just added.
+    // The plugin rewrites an owner's unchanged list of API keys each time a key is used. Skip that write,
+    // because it could erase a key that another server has just added to the list.
     if (key.startsWith(LIST_PREFIX) && record === value) return
     const [before, after] = [fieldsOf(record), fieldsOf(value)]
     const isUsageOnly = before && after && isDeepStrictEqual(pick(before, false), pick(after, false))
@@ -95,8 +95,9 @@ export class ApiKeys {
   }
 
   /**
-   * Writes a deletion marker and returns its state key. The marker holds the record's ID (empty if unknown),
-   * so that a custom generator can reissue the same key under a new ID.
+   * Writes the marker that records an API key's deletion, and returns the marker's state key. The marker
+   * holds the ID of the deleted record (empty if unknown), so that an application can still reissue the same
+   * API key under a new ID.
    */
   #markDeleted(id: string): string {
     const deleted = String(fieldsOf(this.#inbound.get(VALUE_PREFIX + id, isString))?.id ?? '')
@@ -110,7 +111,7 @@ export class ApiKeys {
     return deleted === '' || record === undefined || deleted === String(fieldsOf(record)?.id)
   }
 
-  /** Deletes any copy that this server wrote before it received the deletion marker. */
+  /** Deletes any copy of a deleted API key that this server wrote before it learned of the deletion. */
   #purge(markerKey: string): void {
     const id = markerKey.slice(DELETED_PREFIX.length)
     if (!this.#isDeleted(id, this.#inbound.get(VALUE_PREFIX + id, isString))) return
@@ -119,7 +120,7 @@ export class ApiKeys {
   }
 }
 
-/** Returns the API key store for a name. All storages in the process share it. */
+/** Returns the API key store with this name. All better-auth storages in the process share one instance. */
 export const apiKeysOf: (cluster: AnyCluster, name: string) => ApiKeys = shared(
   'api-keys',
   (cluster, name) => new ApiKeys(cluster, name),

@@ -4,7 +4,9 @@ import { isBuffer, isCount, isString, type Shape, tupleOf } from '../../common/s
 import type { Sent } from '../../messages/publisher.js'
 import type { Namespace } from '../../namespace.js'
 
-/** Maximum message size in bytes: half of what can be queued for a slow member. */
+/**
+ * Maximum size of a message that is broadcast in parts, in bytes: half of the send queue for a slow member.
+ */
 const BYTES_MAX = 32 * 1_048_576
 /**
  * Initial part size in bytes. It is halved, down to `PART_BYTES_MIN`, until a part fits
@@ -13,8 +15,8 @@ const BYTES_MAX = 32 * 1_048_576
 const PART_BYTES = 524_288
 const PART_BYTES_MIN = 256
 /**
- * Maximum number of incomplete messages, one per sender. The oldest is evicted first, because its sender has
- * probably died.
+ * Maximum number of partly received messages; each sender has at most one. The oldest message is evicted
+ * first, because its sender has probably died.
  */
 const SENDERS_MAX = 64
 
@@ -34,7 +36,7 @@ function split(sender: string, bytes: Buffer, size: number): Part[] {
   })
 }
 
-/** Broadcasts a message in parts. Throws `tooLargeError` if it exceeds 32 MiB. */
+/** Splits a large message into parts and broadcasts them. Throws `tooLargeError` if it exceeds 32 MiB. */
 export function broadcastParts(
   space: Namespace,
   topic: string,
@@ -83,7 +85,7 @@ export class Reassembler {
   add([sender, index, count, bytes]: Part): Buffer | undefined {
     const received = index === 0 ? [] : this.#incomplete.get(sender)
     this.#incomplete.delete(sender)
-    // An earlier part is missing.
+    // Drop the message if one of its earlier parts was lost.
     if (received?.length !== index) return undefined
     received.push(bytes)
     if (received.length >= count) return Buffer.concat(received)

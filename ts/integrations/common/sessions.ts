@@ -14,25 +14,28 @@ const CHANGE_TOPIC = 'written'
 const SESSION_PREFIX = '+'
 const DESTROYED_PREFIX = '-'
 /**
- * How long a destroy marker outlives the session's TTL. It must outlast any request that could still write
- * the session.
+ * How long the marker of a destroyed session is kept after the session would have expired. The marker must
+ * outlast any HTTP request that could still write the session back.
  */
 const MARKER_GRACE_MS = 3_600_000
-/**
- * How many destroyed IDs without a known session are remembered, and how many each sweep looks up in the
- * state.
- */
+/** Maximum number of remembered session IDs that were destroyed while this server had no such session. */
 const UNKNOWN_MAX = 10_000
+/** How many of the IDs in `#destroyedUnknown` each sweep checks for a session that has arrived late. */
 const UNKNOWN_PER_SWEEP = 500
-/** How long another server's change is cached. The shared state delivers the same change within this time. */
+/**
+ * How long a session change that another server sent directly is cached. Replication is expected to deliver
+ * the same change within this time.
+ */
 const RECENT_TTL_MS = 10_000
 const SWEEP_INTERVAL_MS = 1_000
 /**
- * Capacity for recent changes, in characters. The oldest are evicted first, and arrive later through the
- * shared state.
+ * Capacity of the cache of session changes from other servers, in characters. Evicting a change is safe,
+ * because replication delivers it later.
  */
 const RECENT_CHARS_MAX = 16_000_000
-/** How long notifications skip a server after it has timed out. */
+/**
+ * After a server has failed to acknowledge a session change in time, how long it is sent no further changes.
+ */
 const PEER_BACKOFF_MS = 1_000
 /** Maximum number of sessions destroyed by one message. */
 const CLEAR_BATCH_MAX = 1_000
@@ -44,14 +47,14 @@ export interface SessionContent {
 }
 
 interface StoredSession {
-  /** Write time by the writer's clock. Always greater than that of the version it replaces. */
+  /** Write time by the writer's clock. It is always greater than the `at` of the previous version. */
   at: number
   data: SessionContent
 }
 
 /**
- * Notifies other servers of a write or a destroy. `unmarked` means that the sender did not know the session,
- * and wrote no marker.
+ * The message that tells other servers of a written session, or of destroyed ones (`gone`). `unmarked` means
+ * that the sender did not have the session, and so has not recorded its destruction in the shared state.
  */
 type SessionChange = { gone: string[]; unmarked?: boolean } | (StoredSession & { sid: string; ttlMs: number })
 
@@ -59,7 +62,7 @@ interface RecentWrite {
   at: number
   /** The session as JSON; undefined if it was destroyed. */
   text: string | undefined
-  /** By `performance.now()`. */
+  /** When this cache entry expires, by `performance.now()`. */
   expiresAt: number
 }
 
@@ -85,7 +88,7 @@ function expiryOf({ cookie }: SessionContent, usedAt: number, ttlMs: number): nu
   return Number.isNaN(end) ? usedAt + ttlMs : end
 }
 
-/** Serializes a session without its cookie's expiry, for comparison. */
+/** Serializes a session without its cookie's expiry, to detect whether anything else has changed. */
 const withoutExpiry = (data: SessionContent): string =>
   JSON.stringify({ ...data, cookie: { ...data.cookie, expires: undefined, originalExpires: undefined } })
 
@@ -96,18 +99,24 @@ const withoutExpiry = (data: SessionContent): string =>
  * directly to all servers, and waits for their acknowledgements.
  */
 export class Sessions {
-  /** TTL for sessions whose cookie has no expiry: the longest one among the stores in this process. */
+  /**
+   * TTL for sessions whose cookie has no expiry. It is the longest `ttlMs` of the stores that share this
+   * object.
+   */
   ttlMs = 0
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
-  /** Recent writes of other servers, oldest first. */
+  /**
+   * Session changes that were received directly and may not have replicated yet, by session ID, oldest first.
+   */
   readonly #recent = new BoundedMap<string, RecentWrite>(RECENT_CHARS_MAX, {
     weigh: (recent, sid) => sizeOf(sid, recent),
   })
   /**
-   * IDs that were destroyed without a known session, with their expiry by `performance.now()`. Any visitor
-   * can cause these, so they get a marker in the shared state only if the session arrives later.
+   * Session IDs that were destroyed while no such session was known, with their expiry by
+   * `performance.now()`. Any visitor can make up such an ID, so its destruction is recorded in the shared
+   * state only if the session arrives later.
    */
   readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_MAX)
   readonly #skippedUntil = new Map<string, number>()
@@ -165,7 +174,7 @@ export class Sessions {
   async destroy(sid: string, timeoutMs: number): Promise<void> {
     if (this.#isDestroyed(sid)) return
     if (this.#read(sid) !== undefined) return this.#destroyAll([sid], timeoutMs)
-    // Called to validate the ID: it throws if the key is too long.
+    // There is nothing to delete. The call only validates the session ID, and throws if it is too long.
     this.#space.state.delete(SESSION_PREFIX + sid)
     const change = { gone: [sid], unmarked: true }
     this.#apply(change)
@@ -189,8 +198,9 @@ export class Sessions {
   }
 
   /**
-   * Deletes a session whenever its destroy marker arrives. A server across a partition may have rewritten the
-   * session, which would otherwise reappear when the marker expires.
+   * Deletes a session whenever the marker of its destruction replicates to this server. During a network
+   * partition another server may have rewritten the session, which would otherwise reappear when the marker
+   * expires.
    */
   async #watchMarkers(): Promise<void> {
     const { state } = this.#space
@@ -232,7 +242,10 @@ export class Sessions {
     return written
   }
 
-  /** Deletes a session, and writes a marker that outlives any copy of it, such as one across a partition. */
+  /**
+   * Deletes a session, and records its destruction with a marker in the shared state. The marker outlives
+   * every copy of the session, including copies on the other side of a network partition.
+   */
   #markDestroyed(sid: string): void {
     const { state } = this.#space
     const stored = this.#newest(sid)
@@ -243,7 +256,10 @@ export class Sessions {
     beyondQuota(this.#cluster, () => state.set(DESTROYED_PREFIX + sid, 1, { ttlMs }))
   }
 
-  /** Writes the marker for a destroyed ID if its session has arrived since. Returns whether it did. */
+  /**
+   * If a session with this destroyed ID has arrived, deletes it and records its destruction in the shared
+   * state. Returns whether there was such a session.
+   */
   #markIfKnown(sid: string): boolean {
     const isMarked = attempt(() => {
       if (this.#newest(sid) === undefined) return false
@@ -291,7 +307,10 @@ export class Sessions {
     )
   }
 
-  /** Applies a change, usually from another server. Returns `true` as the acknowledgement. */
+  /**
+   * Caches a session write or destruction, usually from another server. Returns `true` as the
+   * acknowledgement.
+   */
   #apply(change: SessionChange): true {
     const now = performance.now()
     if (isObject(change) && 'gone' in change && listOf(isString)(change.gone)) {
@@ -336,7 +355,7 @@ export class Sessions {
 /** Size of a cache entry in characters, plus 100 for its overhead. */
 const sizeOf = (sid: string, { text = '' }: RecentWrite): number => sid.length + text.length + 100
 
-/** Returns the sessions for a name. All stores in the process share them. */
+/** Returns the session storage with this name. All session stores in the process share one instance. */
 export const sessionsOf: (cluster: AnyCluster, name: string) => Sessions = shared(
   'sessions',
   (cluster, name) => new Sessions(cluster, name),

@@ -4,8 +4,8 @@ import { getOrMake } from '../../common/maps.js'
 import { perProcess } from '../../common/per-process.js'
 
 /**
- * Memoizes `make` by cluster and name, for the whole process. All copies of the library share the results of
- * one `kind`.
+ * Returns a function that calls `make` once per cluster and name, and then returns the cached result. The
+ * cache is process-wide under the key `kind`, so duplicate copies of this library share it.
  */
 export function shared<C extends Pick<Cluster, 'namespace'>, Part>(
   kind: string,

@@ -3,13 +3,14 @@ import type { ValueCodec } from '../../common/codec.js'
 import { perProcess } from '../../common/per-process.js'
 
 /**
- * First byte of a value that needs more than plain JSON. It is followed by the JSON's length (4 bytes), the
- * JSON, and the binary data.
+ * The first byte of an encoded value that plain JSON cannot represent. It is followed by the length of the
+ * JSON (4 bytes), the JSON with placeholders, and the binary data.
  */
 const EXTENDED = 0
 const HEADER_BYTES = 5
 /**
- * First character of a placeholder string. An ordinary string that starts with it is escaped by doubling it.
+ * First character of the strings that stand in for dates, BigInts and binary data in JSON. In an ordinary
+ * string, a leading occurrence is escaped by doubling it.
  */
 const PLACEHOLDER = '\0'
 
@@ -97,8 +98,8 @@ function decodeExtended(bytes: Buffer): unknown {
   const end = HEADER_BYTES + bytes.readUInt32LE(1)
   const rest = bytes.subarray(end)
   const root: Record<string, unknown> = { value: JSON.parse(bytes.toString('utf8', HEADER_BYTES, end)) }
-  // Iterate instead of using a reviver, whose recursion can overflow the stack at a depth that the sender
-  // could still encode.
+  // Replace the placeholders in a loop. A `JSON.parse` reviver recurses, and could overflow the stack on a
+  // deeply nested value that the sender was able to encode.
   const holders = [root]
   for (let holder = holders.pop(); holder !== undefined; holder = holders.pop()) {
     for (const [key, value] of Object.entries(holder)) {

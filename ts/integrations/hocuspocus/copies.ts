@@ -6,8 +6,8 @@ import { shared } from '../common/shared.js'
 import { values } from '../common/values.js'
 
 /**
- * Delivers a message from member `from` to one open copy of a document. Resolves when the sender has the
- * replies. Never rejects.
+ * Delivers a message from the member `from` to one open copy of a document. Resolves when any replies have
+ * reached that member. Never rejects.
  */
 export type Receive = (message: Buffer, from: string) => Promise<void>
 
@@ -17,8 +17,8 @@ interface Copies {
 }
 
 /**
- * Tracks the open copies of each document in this process, by fetch topic. Several bundles or a hot reload
- * can each run a Hocuspocus server, but a member can have only one responder per topic.
+ * Routes messages to all open copies of a document in this process. Several bundles or a hot reload can each
+ * run a Hocuspocus server with its own copy, but a member can register only one responder per topic.
  */
 export class LocalCopies {
   readonly #inbound: Inbound
@@ -32,7 +32,10 @@ export class LocalCopies {
     this.self = cluster.self.name
   }
 
-  /** Registers a copy to receive other members' fetches. Returns a function that removes it. */
+  /**
+   * Registers an open copy of a document for the sync requests of other members. Returns a function that
+   * unregisters the copy.
+   */
   add(topic: string, receive: Receive): () => void {
     const respond = async (message: Buffer, { from }: { from: string }): Promise<true> => {
       if (from !== this.self) await this.deliver(topic, message, undefined, from)
@@ -50,7 +53,7 @@ export class LocalCopies {
     }
   }
 
-  /** Passes a message to all copies except its sender. */
+  /** Passes a message to every open copy of a document in this process, except the copy that sent it. */
   async deliver(topic: string, message: Buffer, sender?: Receive, from: string = this.self): Promise<void> {
     const others = [...(this.#open.get(topic)?.receivers ?? [])].filter((one) => one !== sender)
     // Yield first: a local sender may be inside a Yjs transaction, which the replies must not join.

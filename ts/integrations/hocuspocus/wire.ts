@@ -9,15 +9,18 @@ const AWARENESS = 1
 const QUERY_AWARENESS = 3
 const SYNC_REPLY = 4
 const BROADCAST_STATELESS = 6
-/** Steps of the Yjs sync protocol. Step 1, between these two, is the reply to a state vector. */
+/** Message types of the Yjs sync protocol. Type 1, the reply to a state vector, needs no constant here. */
 export const STATE_VECTOR = 0
 export const UPDATE = 2
-/** Maximum size of a context. A larger one is omitted, because it would be sent with every change. */
+/**
+ * Maximum encoded size of a Hocuspocus connection context. A larger context is not forwarded, because it
+ * would be sent with every change.
+ */
 const CONTEXT_BYTES_MAX = 4_096
 
 /**
- * Validates a message, and returns its sync step and appended context, if it has them. Throws if it is
- * malformed.
+ * Validates a Hocuspocus message, and throws if it is malformed. For a sync message, returns its Yjs sync
+ * type (`step`) and the author's connection context, if one is appended.
  */
 export function inspect(message: IncomingMessage, bytes: Buffer): { step?: number; context?: Buffer } {
   message.readVarString()
@@ -34,7 +37,8 @@ export function inspect(message: IncomingMessage, bytes: Buffer): { step?: numbe
 }
 
 /**
- * Appends a context to a sync message. Hocuspocus ignores trailing bytes, so it can still apply the message.
+ * Appends the author's encoded connection context to a sync message. Hocuspocus ignores trailing bytes, so it
+ * can still apply the message.
  */
 export function withContext(message: Uint8Array, context: Uint8Array | undefined): Buffer {
   return Buffer.concat(context === undefined ? [message] : [message, context])

@@ -39,29 +39,31 @@ const INCOMING_PREFIX = 'i/'
 const WILL_PREFIX = 'w/'
 const RETAINED_PREFIX = 'r/'
 /**
- * Capacity of the two tables for messages that arrive before their state entries: `#ackedEarly` and
- * `#retainedPreviews`.
+ * Maximum number of entries in each of `#ackedEarly` and `#retainedPreviews`. Both track messages whose
+ * broadcast reached this broker before their stored copy had replicated.
  */
 const EARLY_MAX = 100_000
 /** How long a QoS 2 publisher waits for its message to replicate to another member. */
 const REPLICATION_TIMEOUT_MS = 1_000
 
 /**
- * How long to wait for the emitter to deliver a queued message to a connected client, before sending it from
- * the state. That is needed if the client connected before the entry arrived, or if the broadcast was lost.
+ * How long a queued message may stay unsent to a connected client before it is sent from its stored copy. The
+ * emitter normally delivers the message, but does not if the broadcast was lost or came before the client
+ * connected.
  */
 const REDELIVERY_DELAY_MS = 5_000
-/** Interval between checks for overdue messages. */
+/** Interval between checks for queued messages that have waited longer than `REDELIVERY_DELAY_MS`. */
 const REDELIVERY_INTERVAL_MS = 1_000
 
 /**
- * A connected client's session is rewritten once it is older than this fraction of `sessionMs`. The check
- * runs at the same interval.
+ * The session of a connected client is rewritten to extend its TTL once it is older than this fraction of
+ * `sessionMs`.
  */
 const RENEW_FRACTION = 1 / 8
 const RENEW_INTERVAL_MAX_MS = 3_600_000
 /**
- * Write errors that only drop the packet. If they were thrown, aedes would close the publisher's connection.
+ * Codes of the write errors after which an MQTT packet is dropped instead of the error being thrown. aedes
+ * would respond to a thrown error by closing the publisher's connection.
  */
 const CAPACITY_ERRORS = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUOTA']
 
@@ -72,17 +74,23 @@ const DROP_WARNINGS = {
 }
 
 /**
- * By packet: resolves when its queue entries have replicated to another member. The emitter waits for it
- * before acknowledging the publisher.
+ * Maps a QoS 2 packet to a promise that resolves when its queued copies have replicated to another member.
+ * `HearsayEmitter` awaits the promise before the publisher gets its acknowledgement.
  */
 export const pendingReplications: WeakMap<object, Promise<unknown>> = perProcess(
   'copied packets',
   () => new WeakMap(),
 )
 
-/** How long a retained message from another broker is served while its state entry has not arrived. */
+/**
+ * How long a retained MQTT message that was received by broadcast is served from memory, while its stored
+ * copy has not replicated to this broker.
+ */
 const RETAINED_PREVIEW_TTL_MS = 10_000
-/** The listener for other brokers' retained messages, by the `mq` of a broker. */
+/**
+ * Maps a broker's emitter to the callback through which it passes other brokers' retained MQTT messages to
+ * the persistence.
+ */
 export const retainedListeners: WeakMap<object, (packet: Packet) => void> = perProcess(
   'retained listeners',
   () => new WeakMap(),
@@ -91,9 +99,9 @@ export const retainedListeners: WeakMap<object, (packet: Packet) => void> = perP
 /**
  * Runs `work`, and returns a promise whose `then` calls back synchronously.
  *
- * aedes numbers a message, calls several persistence methods in sequence, and then emits it. Any asynchronous
- * step between them lets later messages overtake it. aedes then takes its lower number for a duplicate, and
- * never delivers it.
+ * aedes numbers a message, calls several persistence methods in sequence, and then emits the message. If one
+ * of those calls were asynchronous, later messages could overtake this message. aedes would then mistake it
+ * for a duplicate because of its lower number, and never deliver it.
  */
 function resolveSync<T>(work: () => T): Promise<T> {
   let value: T
@@ -169,7 +177,7 @@ export interface Broker {
   id: string
   /** The connected clients, by ID. */
   clients?: Record<string, { subscriptions?: object; publish(packet: Packet, done: () => void): void }>
-  /** The broker's emitter. Messages are queued while `current` has reached `concurrency`. */
+  /** The broker's emitter. It queues new messages while `current` is at least `concurrency`. */
   mq?: { current?: number; concurrency?: number }
 }
 
@@ -189,8 +197,8 @@ interface QueuedMessage {
   /** When it was queued, in milliseconds since the Unix epoch. */
   at: number
   /**
-   * Whether it was queued for a stored subscription and is unsent. Entries from older releases lack this
-   * field.
+   * Whether the message was queued because it matched a stored subscription, and has not been sent yet.
+   * Entries written by older releases lack this field.
    */
   matched?: boolean
 }
@@ -247,16 +255,19 @@ export class HearsayPersistence {
   /** State keys of the messages that this broker has sent, by client hash and then by MQTT message ID. */
   readonly #sent = new Map<string, Map<number, string>>()
   /**
-   * State keys of messages that were acknowledged here before their entries arrived from the publisher's
-   * broker.
+   * State keys of queued messages that a client acknowledged before the queue entry had replicated to this
+   * broker. Each entry is deleted as soon as it arrives.
    */
   readonly #ackedEarly = new BoundedMap<string, true>(EARLY_MAX)
   /**
-   * Retained messages from other brokers whose state entries have not arrived, with their arrival times. An
-   * empty payload is a delete.
+   * Retained MQTT messages that other brokers have broadcast, but whose stored copies have not replicated
+   * here yet. `at` is the arrival time. An empty payload means that the retained message was deleted.
    */
   readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(EARLY_MAX)
-  /** Redelivery deadlines, by state key, of messages that arrived while their client was connected here. */
+  /**
+   * By state key: when to send a queued message to a locally connected client, if the emitter has not
+   * delivered it by then.
+   */
   readonly #redeliverAt = new Map<string, number>()
   /** The will messages of locally connected clients, by state key. */
   readonly #wills = new Map<string, Packet>()
@@ -310,8 +321,8 @@ export class HearsayPersistence {
     })
     this.#watch(RETAINED_PREFIX, isPacket, (key) => this.#retainedPreviews.delete(key))
     this.#watch(WILL_PREFIX, isPacket, (key, will) => {
-      // Restore the will of a local client. Its previous broker deletes the will when it closes the old
-      // connection, possibly before it has seen the new will.
+      // If a connected client's will message was deleted, write it again. The client's previous broker
+      // deletes the will when it closes the old connection, and may delete the new will by accident.
       const own = this.#wills.get(key)
       if (
         will === undefined &&
@@ -322,8 +333,8 @@ export class HearsayPersistence {
       }
     })
     if (broker.mq) retainedListeners.set(broker.mq, (packet) => this.#receiveRetained(packet))
-    // aedes accepts clients once `setup` resolves. A client whose session had not replicated yet would get a
-    // new one.
+    // Wait for the shared state, because aedes accepts clients once `setup` resolves. A client whose session
+    // had not replicated yet would be given an empty session.
     await untilSynced(this.#cluster)
     for (const [key, session] of this.#inbound.entries(SESSION_PREFIX, isSession))
       this.#indexSession(key, session)
@@ -349,13 +360,14 @@ export class HearsayPersistence {
   #renew(key: string): void {
     const session = this.#inbound.get(key, isSession)
     if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * RENEW_FRACTION) return
-    // A full state must not keep the client out; the next check tries again.
+    // Ignore errors, so that a full store does not stop the client from connecting. The next renewal tries
+    // again.
     attempt(() => this.#save(key, session))
   }
 
   /**
-   * Writes a session. Its TTL includes the time for which the session of a connected client may go without a
-   * renewal.
+   * Writes a session with a TTL somewhat longer than `sessionMs`. The extra time covers the interval between
+   * the last renewal and the client's disconnect.
    */
   #save(key: string, session: Session): void {
     const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * RENEW_FRACTION))
@@ -363,8 +375,8 @@ export class HearsayPersistence {
   }
 
   /**
-   * Caches a retained message from another broker. New subscribers need it immediately, and its state entry
-   * may arrive later.
+   * Caches a retained MQTT message that another broker has broadcast. New subscribers need the message
+   * immediately, but its stored copy may replicate later.
    */
   #receiveRetained(packet: Packet): void {
     const key = RETAINED_PREFIX + hash(packet.topic)
@@ -402,7 +414,8 @@ export class HearsayPersistence {
       const [client, queued] = [this.#connectedClient(key), this.#inbound.get(key, isQueued)]
       const isSent = [...(this.#sent.get(clientOf(key))?.values() ?? [])].includes(key)
       if (client === undefined || queued === undefined || queued.packet.cmd === 'pubrel' || isSent) continue
-      // aedes assigns a new broker ID and counter, and queues the message under a new key.
+      // Publish the message without its broker ID and counter. aedes assigns new ones, and queues it under a
+      // new key.
       const { brokerId: _, brokerCounter: __, ...packet } = queued.packet
       this.#dequeue(key)
       if (getOrMake(matchers, client, () => grantedTo(client))(packet.topic)) client.publish(packet, () => {})
@@ -576,8 +589,8 @@ export class HearsayPersistence {
   }
 
   /**
-   * Forgets the IDs of sent messages that a full queue dropped. They have no state entry whose deletion would
-   * clean them up.
+   * Forgets the MQTT message IDs of messages that were sent to a client but did not fit in its queue. IDs are
+   * normally forgotten when the queue entry is deleted, but these messages never had an entry.
    */
   #forgetUnqueued(client: string): void {
     const sent = this.#sent.get(client)
@@ -589,7 +602,10 @@ export class HearsayPersistence {
     return getOrMake(this.#sent, hash(client), () => new Map())
   }
 
-  /** Forgets a message that has left its queue. The client may have acknowledged it at another broker. */
+  /**
+   * Forgets the MQTT message ID and redelivery deadline of a message that was deleted from its queue, for
+   * example because the client acknowledged it at another broker.
+   */
   #forgetSent(key: string): void {
     this.#redeliverAt.delete(key)
     const client = clientOf(key)
@@ -634,7 +650,8 @@ export class HearsayPersistence {
    */
   outgoingStream(client: Client): Readable {
     const { id } = client
-    // Messages that this broker has already sent keep their IDs, by which the client identifies them.
+    // Reuse the MQTT message IDs of messages that this broker has already sent, so that the client recognizes
+    // them.
     const ids = new Map([...(this.#sent.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
     const isGranted = grantedTo(client)
     const queued: [string, QueuedMessage][] = []
@@ -753,9 +770,9 @@ export class HearsayPersistence {
 }
 
 /**
- * Returns a function that checks a topic against a connection's granted subscriptions. The stored list cannot
- * be used, because aedes stores all topics of a SUBSCRIBE packet, including those that `authorizeSubscribe`
- * denied.
+ * Returns a function that checks whether a topic matches the subscriptions that the broker granted to a
+ * connection. The session's stored subscriptions cannot be used for this, because aedes also stores the
+ * topics that `authorizeSubscribe` denied.
  */
 function grantedTo({ subscriptions }: { subscriptions?: object }): (topic: string) => boolean {
   return subscriptions === undefined ? () => true : matcherOf(Object.keys(subscriptions))
@@ -767,7 +784,10 @@ function storable(packet: Packet): Packet {
   return rest
 }
 
-/** The size that counts towards `queueBytesMax`. A `pubrel` has neither topic nor payload. */
+/**
+ * Returns the size of a queued message that counts towards `queueBytesMax`: its topic plus its payload. A
+ * `pubrel` packet has neither.
+ */
 function bytesOf({ packet: { topic, payload } }: QueuedMessage): number {
   const lengthOf = (part: unknown): number => (isString(part) || isBuffer(part) ? Buffer.byteLength(part) : 0)
   return lengthOf(topic) + lengthOf(payload)

@@ -7,7 +7,7 @@ import { getOrMake } from '../../common/maps.js'
 export class QueueSizes {
   readonly #messagesMax: number
   readonly #bytesMax: number
-  /** By client hash: the size of each message, and their total. */
+  /** By hash of the client ID: the size in bytes of each queued message, and the total of those sizes. */
   readonly #queues = new Map<string, { messages: Map<string, number>; bytes: number }>()
 
   constructor(messagesMax: number, bytesMax: number) {

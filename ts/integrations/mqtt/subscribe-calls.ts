@@ -1,18 +1,22 @@
 import type { Subscription } from './subscriptions.js'
 
-/** The latest write of one SUBSCRIBE packet's subscriptions. */
+/** The most recent attempt to store the subscriptions of one MQTT SUBSCRIBE packet. */
 interface Write {
   readonly client: { id: string }
-  /** A snapshot of the list, because `authorizeSubscribe` can modify its entries between calls. */
+  /** The subscriptions as they were stored. `authorizeSubscribe` can modify the originals between calls. */
   readonly copy: Subscription[]
   readonly done: Promise<void>
-  /** The scheduled comparison of the list with `copy`. Calls that arrive before it runs share it. */
+  /**
+   * A scheduled check of whether the subscriptions have changed since `copy` was taken. All calls that arrive
+   * before the check runs share this promise.
+   */
   recheck?: Promise<void> | undefined
   isRejected?: boolean
 }
 
 /**
- * Coalesces `addSubscriptions` calls. aedes passes a SUBSCRIBE packet's whole list once for each topic in it.
+ * Merges duplicate `addSubscriptions` calls into one write. For a SUBSCRIBE packet with several topics, aedes
+ * makes one call per topic, and passes the packet's whole list each time.
  */
 export class SubscribeCalls {
   readonly #store: (id: string, list: Subscription[]) => Promise<void>
@@ -23,8 +27,8 @@ export class SubscribeCalls {
   }
 
   /**
-   * Stores a list, unless the same list is being stored. After a rejection, further calls for that connection
-   * reject too; aedes closes it.
+   * Stores a list of subscriptions, unless the same list is already being stored. If the write fails,
+   * repeated calls from the same connection reject with the same error, and aedes closes the connection.
    */
   add(client: { id: string }, list: Subscription[]): Promise<void> {
     const last = this.#writes.get(list)

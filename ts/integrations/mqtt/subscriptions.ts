@@ -5,13 +5,13 @@ export interface Subscription {
 }
 
 /**
- * A radix tree node. Topic levels that do not branch share one node, so memory grows with the number of
- * filters, not of levels.
+ * A node in the radix tree of MQTT topic filters. Consecutive topic levels without a branch share one node,
+ * so that a filter with many levels does not need many nodes.
  */
 interface TreeNode<T> {
   /** The topic levels between the parent and this node. */
   levels: string[]
-  /** Child nodes, by their first level. */
+  /** The child nodes, keyed by the first of their topic levels. */
   children?: Map<string, TreeNode<T>> | undefined
   /** The subscriptions whose filter ends at this node, by client. */
   subscribers?: Map<string, T> | undefined

@@ -17,8 +17,8 @@ export interface StreamOwner {
 }
 
 /**
- * Routes polls and cancellations to the right server in this process, because a member can have only one
- * responder per topic.
+ * Routes a client's polls and cancellations to the `HearsayServer` that runs the observable. A process can
+ * have several such servers, but a member can register only one responder per topic.
  */
 export class StreamRouter {
   readonly #inbound: Inbound

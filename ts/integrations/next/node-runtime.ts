@@ -12,8 +12,8 @@ export { isBuild } from '../../first-use.js'
 export const handlerPath = (): string => createRequire(import.meta.url).resolve('hearsay/next')
 
 /**
- * Starts a loopback member that holds the cache entries after this process's member failed to start. It stops
- * once that member runs.
+ * Starts a standalone member on the loopback interface, to hold cache entries when the process's regular
+ * member has failed to start. The standalone member stops once the regular member is running.
  */
 async function privateMember(): Promise<Cluster> {
   const cluster = (await Cluster.start({ bind: '127.0.0.1:0' })).unref()
@@ -22,8 +22,8 @@ async function privateMember(): Promise<Cluster> {
 }
 
 /**
- * Creates the `'use cache'` handler on the cluster that shares tags. Without such a cluster, entries stay in
- * this process.
+ * Creates the `'use cache'` handler, which stores its entries in the cluster that shares tag revalidations.
+ * If there is no such cluster, the entries stay in this process.
  */
 export function useCacheHandler(): NextUseCacheHandler {
   return nextUseCacheHandler(async () => {

@@ -36,8 +36,8 @@ export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Met
       const observable = observables.get(name)
       if (observable === undefined) continue
       if (name === 'hearsay_leader') {
-        // An SDK can repeat the last value of a series that is no longer observed, so a task that has stopped
-        // reports 0 once.
+        // Report 0 for the previous leader tasks before reporting the current ones. An SDK may otherwise keep
+        // repeating the last value of a task that has stopped.
         for (const { labels } of tasks) result.observe(observable, 0, { ...labels, ...member })
         tasks = samples
       }

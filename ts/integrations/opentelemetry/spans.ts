@@ -61,7 +61,10 @@ class SpanScope extends ContextScope {
   }
 }
 
-/** A context that is extracted on first read. Most subscribers in an unsampled trace never read theirs. */
+/**
+ * A trace context that is decoded only when it is first read. This saves work, because most subscribers never
+ * read the context of an unsampled broadcast.
+ */
 class LazyContext implements Context {
   readonly #extract: () => Context
   #extracted: Context | undefined
@@ -101,8 +104,8 @@ export class SpanTracer implements Tracer {
   readonly #template: Template | undefined
   readonly #counts: { malformed: number }
   /**
-   * Cached scopes of the last unsampled broadcasts sent and received, because the broadcasts of one trace
-   * come in bursts.
+   * `#sent` and `#received` cache the scope of the last unsampled broadcast in each direction. The broadcasts
+   * of one trace come in bursts, so the next broadcast can often reuse the scope.
    */
   #sent: ContextScope = ROOT_SCOPE
   #received: { encoded: string; scope: ContextScope } | undefined
@@ -153,8 +156,8 @@ export class SpanTracer implements Tracer {
   }
 
   /**
-   * Extracts the caller's context. If the propagators reject it, the whole context is dropped and counted as
-   * malformed.
+   * Decodes the trace context that the caller sent. If the propagators reject it, counts it as malformed and
+   * returns the root context.
    */
   #extract(encoded: string): Context {
     const extracted = safely(() => {
@@ -193,8 +196,8 @@ export class SpanTracer implements Tracer {
 function inject(active: Context): Carrier | undefined {
   return safely(() => {
     const carrier: Carrier = {}
-    // Activate the context first. Sentry's propagator injects only the active context, and its context
-    // manager activates a copy.
+    // Make the context active before injecting it, for Sentry. Its propagator injects only the active
+    // context, and its context manager activates a copy of the context that it is given.
     context.with(active, () => propagation.inject(context.active(), carrier))
     return carrier
   })
@@ -209,8 +212,8 @@ function errorType(error: unknown): string {
 }
 
 /**
- * Calls the SDK, a propagator or the template. Their exceptions go to the diagnostic log, so that tracing
- * never fails a call.
+ * Runs a call into the OpenTelemetry SDK, a propagator or the user's `template` function. Exceptions go to
+ * the diagnostic log, so that tracing never fails the traced operation.
  */
 function safely<T>(fn: () => T): T | undefined {
   try {

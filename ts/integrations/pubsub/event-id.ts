@@ -1,15 +1,15 @@
 /**
- * Maximum number of publishers in an ID; the most recent are kept. A client may get duplicates from the
- * others.
+ * Maximum number of publishers whose sequence numbers an event ID lists. Only the most recent publishers are
+ * listed, so a resuming client may get duplicate events from the others.
  */
 const PUBLISHERS_MAX = 64
 /** Maximum length of an ID accepted from a client. */
 const ID_MAX = 2_048
 
 /**
- * The events that a client has received. `numbers` has the last sequence number of each recent publisher.
- * From all other publishers, the client has every event published before `since` (milliseconds since the Unix
- * epoch).
+ * Describes which events a client has received, so that any server can replay the rest. `numbers` has the
+ * last sequence number from each recent publisher. From all other publishers, the client has every event
+ * published before `since` (milliseconds since the Unix epoch).
  */
 export interface ReplayCursor {
   since: number

@@ -28,25 +28,35 @@ import { formatId, parseId, type ReplayCursor } from './event-id.js'
 
 const HISTORY_TOPIC = 'history'
 const TRANSFER_TOPIC = 'take'
-/** How long a server has to accept a page of events from a leaving one, before the next server is tried. */
+/**
+ * When this server leaves and hands over its events: how long a server has to accept one page of them, before
+ * the next server is tried.
+ */
 const TRANSFER_TIMEOUT_MS = 500
 /** Prefix of the broadcast topics that carry events. The application's topic name follows. */
 const EVENT_TOPIC_PREFIX = 'topic '
-/** How long topics are batched before their history is fetched, because clients often reconnect together. */
+/**
+ * How long a request for past events waits, so that requests for other topics can join it. Clients often
+ * reconnect at the same time.
+ */
 const BATCH_DELAY_MS = 5
 const BATCH_TOPICS_MAX = 1_000
-/** Timeout and maximum size of one page of history. A page with a single event can be larger. */
+/** Timeout of the request for one page of another server's past events. */
 const HISTORY_TIMEOUT_MS = 2_000
+/** Maximum size of one page of past events, in bytes. A page with a single event can be larger. */
 const HISTORY_BYTES = 262_144
-/** Memory overhead per retained event, in bytes. It also covers an event's overhead in a page. */
+/** Bytes added to each event's size to account for its overhead, both in memory and in a page of events. */
 const EVENT_OVERHEAD_BYTES = 500
-/** Maximum number of live events buffered for a slow reader. Replayed events are allowed in addition. */
+/**
+ * Maximum number of new events buffered for a slow subscriber. A replay raises the limit by its own length.
+ */
 const BUFFERED_MAX = 10_000
 /** Minimum time between two sweeps for expired events. */
 const SWEEP_INTERVAL_MIN_MS = 1_000
 /**
- * The assumed maximum time for an event to reach all servers. An event ID lists each publisher seen within
- * twice this time. From all other publishers, the client has every event that is older than this time.
+ * The assumed maximum time for an event to reach all servers. It keeps event IDs short: an ID lists only the
+ * publishers seen within twice this time. From any other publisher, the client is assumed to have every event
+ * older than this time.
  */
 const DELIVERY_DELAY_MAX_MS = 10_000
 
@@ -56,10 +66,11 @@ type WireEvent = [publisher: string, number: number, data: Buffer]
 interface RetainedEvent {
   topic: Topic
   wire: WireEvent
-  /** Estimated publication time, and arrival time on this server; both by `performance.now()`. */
+  /** The estimated time of publication, by `performance.now()`. */
   at: number
+  /** When the event arrived on this server, by `performance.now()`. */
   retainedAt: number
-  /** Its position in order of arrival. */
+  /** The event's position in this server's order of arrival. */
   sequence: number
 }
 
@@ -77,29 +88,38 @@ interface Reader {
   options: StreamOptions<Event, [id: string, data: unknown]>
   /** Aborts the stream with an `AbortError`. */
   controller: AbortController
-  /** Whether the replay has finished, so that events are delivered as they arrive. */
+  /** Whether the replay of missed events has finished, so that new events are delivered as they arrive. */
   live: boolean
-  /** The client's cursor when it resumed. It filters out late duplicates until `cursorExpiresAt`. */
+  /**
+   * Which events the client already had when it reconnected. Late duplicates of those events are dropped
+   * until `cursorExpiresAt`.
+   */
   cursor: ReplayCursor | undefined
   cursorExpiresAt: number
 }
 
 interface Topic {
   name: string
-  /** The retained events, by publisher and number. */
+  /** The events kept for replay, keyed by publisher ID plus sequence number. */
   retained: Map<string, RetainedEvent>
-  /** The number and arrival time of each publisher's last broadcast event, most recent publisher last. */
+  /**
+   * By publisher ID: the sequence number and arrival time of its last event. The most recent publisher is
+   * last.
+   */
   last: Map<string, { number: number; at: number }>
   readers: Map<Events, Reader>
-  /** Cancels the broadcast subscription, which outlives its last reader by the retention time. */
+  /**
+   * Cancels the subscription to this topic's broadcasts. The subscription stays open for `keepMs` after the
+   * last reader has closed.
+   */
   unsubscribe: (() => void) | undefined
   /** When the subscription started, in milliseconds since the Unix epoch. */
   subscribedAt: number
   /** When a reader last closed, by `performance.now()`. */
   readerClosedAt: number
   /**
-   * Resolves when this topic's history has been fetched from the other servers. Undefined if a fetch is
-   * needed.
+   * Resolves when this topic's past events have been fetched from the other servers. Undefined if the next
+   * client that resumes must start a fetch.
    */
   historyFetched: Promise<void> | undefined
 }
@@ -118,7 +138,10 @@ interface HistoryPage {
   from?: HistoryRequest['from']
 }
 
-/** Publisher IDs are restricted, because they become part of event IDs, which go into headers and URLs. */
+/**
+ * Validates a publisher ID. Only URL-safe characters are allowed, because publisher IDs become part of event
+ * IDs, which clients send in headers and URLs.
+ */
 const isPublisher = (value: unknown): value is string => isString(value) && /^[\w-]{8}$/.test(value)
 const WIRE_EVENT = [isPublisher, isCount, isBuffer] as const
 const isWireEvent = tupleOf<WireEvent>(...WIRE_EVENT)
@@ -138,7 +161,7 @@ export class EventLog {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
-  /** The retention time. */
+  /** How long events are kept for replay, in milliseconds. */
   #keepMs = 0
   readonly #id: string = randomBytes(6).toString('base64url')
   readonly #topics = new Map<string, Topic>()
@@ -164,7 +187,8 @@ export class EventLog {
       stopAccepting()
       await this.#transferAll(performance.now() + timeoutMs)
     })
-    // A member that was unreachable may have events that earlier fetches missed.
+    // A member that was unreachable may have events that this server could not fetch, so fetch past events
+    // again.
     cluster.on('memberRevived', () => this.#invalidateHistory(this.#topics.keys()))
     void this.#abortOnStop()
   }
@@ -180,7 +204,7 @@ export class EventLog {
     this.#retained.clear()
   }
 
-  /** Raises the retention time and memory limit to at least these values. */
+  /** Raises how long events are kept for replay, and their memory limit, to at least these values. */
   keep(ms: number, bytesMax: number): void {
     this.#keepMs = Math.max(this.#keepMs, ms)
     this.#retained.max = Math.max(this.#retained.max, bytesMax)
@@ -190,8 +214,8 @@ export class EventLog {
     const wire: WireEvent = [this.#id, ++this.#number, Buffer.from(values.encode(data))]
     const sent = this.#space.broadcast(topicOf(this.#space, EVENT_TOPIC_PREFIX + name), wire)
     const topic = this.#topic(name)
-    // With a subscription, the event loops back to `#receive`, which retains it in order with other servers'
-    // events.
+    // Keep the event for replay. If this server subscribes to the topic, `#receive` does that instead, so
+    // that the event is ordered with the events of other servers.
     if (topic.unsubscribe === undefined) this.#retain(topic, wire, performance.now())
     return sent
   }
@@ -262,7 +286,7 @@ export class EventLog {
     this.#retain(topic, wire, now)
     topic.last.delete(publisher)
     topic.last.set(publisher, { number, at: now })
-    // All readers without a cursor get the same ID, so format it only once.
+    // All readers that are not resuming from an earlier event ID get the same ID, so format it only once.
     let sharedId: string | undefined
     for (const reader of topic.readers.values()) {
       if (!reader.live) continue
@@ -278,8 +302,8 @@ export class EventLog {
   }
 
   /**
-   * Returns the cursor of a client that has every event received here so far, plus those covered by
-   * `resumedFrom`.
+   * Returns the replay position to encode in the next event ID. It covers every event that this server has
+   * received on the topic, plus the events that the client had before it reconnected (`resumedFrom`).
    */
   #cursorOf({ last, subscribedAt: since }: Topic, resumedFrom?: ReplayCursor): ReplayCursor {
     const from = performance.now() - 2 * DELIVERY_DELAY_MAX_MS
@@ -353,8 +377,8 @@ export class EventLog {
   }
 
   /**
-   * Fetches a topic's history from all other servers. Calls within `BATCH_DELAY_MS` share one request. Never
-   * rejects.
+   * Fetches a topic's past events from all other servers. Calls within `BATCH_DELAY_MS` share one request.
+   * Never rejects.
    */
   #fetchHistory(topic: string): Promise<void> {
     let batch = this.#fetchBatch
@@ -371,7 +395,9 @@ export class EventLog {
     return batch.done
   }
 
-  /** Makes the next client that resumes one of these topics fetch its history from all servers again. */
+  /**
+   * Marks these topics' past events as incomplete, so that the next client that resumes triggers a new fetch.
+   */
   #invalidateHistory(topics: Iterable<string>): void {
     for (const name of topics) {
       const topic = this.#topics.get(name)
@@ -379,15 +405,17 @@ export class EventLog {
     }
   }
 
-  /** Fetches history from all servers. Resolves to whether the result is complete. */
+  /**
+   * Fetches the past events of these topics from all other servers. Resolves to false if some may be missing.
+   */
   async #fetchFromAll(topics: string[]): Promise<boolean> {
     try {
       const own = this.#cluster.self.name
       for (let isRetry = false; ; isRetry = true) {
         const others = this.#cluster.members().filter(({ name }) => name !== own)
         const outcomes = await Promise.all(others.map(({ name }) => this.#fetchFrom(name, topics)))
-        // Repeat once if a server has left: it handed its events to another server, which may have responded
-        // before that.
+        // If a server has left during the fetch, repeat the fetch once. The leaving server may have handed
+        // its events to a server that had already responded.
         if (isRetry || !outcomes.includes('gone')) return !outcomes.includes('late')
       }
     } catch {
@@ -397,8 +425,8 @@ export class EventLog {
   }
 
   /**
-   * Fetches all pages of one server's history. `late` means that it timed out or was busy, and may respond to
-   * a later fetch.
+   * Fetches the past events of these topics from one server, page by page. Resolves to `late` if the server
+   * timed out or was busy, and to `gone` if it is no longer a member.
    */
   async #fetchFrom(server: string, topics: string[]): Promise<'complete' | 'late' | 'gone'> {
     let from: HistoryRequest['from'] | undefined = [0, 0]
@@ -408,7 +436,7 @@ export class EventLog {
         const history: HistoryPage = await this.#inbound.request(server, HISTORY_TOPIC, page, isHistoryPage, {
           timeoutMs: HISTORY_TIMEOUT_MS,
         })
-        // A position that does not advance would be requested forever.
+        // Reject a page whose continuation position does not advance, or this loop would never end.
         if (history.from !== undefined && !isAfter(history.from, from)) throw this.#inbound.drop()
         const now = performance.now()
         for (const [index, ageMs, ...wire] of history.events) {
@@ -421,7 +449,7 @@ export class EventLog {
     } catch (error) {
       const code = codeOf(error)
       if (code === 'ERR_HEARSAY_UNKNOWN_MEMBER') return 'gone'
-      // Treat any other error as an empty history. Other servers may have the same events.
+      // After any other error, treat the server as having no events. Other servers may have the same events.
       return code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY' ? 'late' : 'complete'
     }
   }
@@ -530,7 +558,7 @@ function inOrder(events: RetainedEvent[]): RetainedEvent[] {
   return timed.sort((a, b) => a.at - b.at).map(({ retained }) => retained)
 }
 
-/** Returns the event log for a name. All `HearsayEvents` in the process share it. */
+/** Returns the event log with this name. All `HearsayEvents` objects in the process share one instance. */
 export const eventLogOf: (cluster: AnyCluster, name: string) => EventLog = shared(
   'event-log',
   (cluster, name) => new EventLog(cluster, name),

@@ -85,7 +85,9 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
   }
 }
 
-/** Returns an iterator that forwards to the promised one. */
+/**
+ * Returns an iterator immediately, and forwards its calls to the `promised` iterator once that is available.
+ */
 function delegateTo<T>(promised: Promise<AsyncIterableIterator<T>>): AsyncIterableIterator<T> {
   // Prevent an unhandled rejection. A caller that iterates gets the error from `next`.
   promised.catch(() => {})

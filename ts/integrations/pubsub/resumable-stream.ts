@@ -10,20 +10,20 @@ import { topicOf } from '../common/topic.js'
 import { values } from '../common/values.js'
 
 /**
- * TTL of the claim to start a stream. By then all servers know of the stream, even if their clocks differ by
- * 10 s.
+ * How long one server keeps the exclusive right to start a stream. After this time all servers know that the
+ * stream exists, even if their clocks differ by 10 s.
  */
 const CLAIM_TTL_MS = 30_000
 /**
- * How long to wait for the claim's result. A member with a blocked event loop can delay it by several
- * seconds.
+ * How long to wait for the cluster to decide which server starts a stream. A member with a blocked event loop
+ * can delay the decision by several seconds.
  */
 const CLAIM_TIMEOUT_MS = 2_000
 
 const isMessage = either(isString, isPart)
 /**
- * Identifies the channels for resume requests. They are validated here, because resumable-stream parses them
- * unchecked.
+ * Part of the name of every channel that carries requests to resume a stream. Those requests are validated
+ * here, because resumable-stream parses them without any checks.
  */
 const REQUEST_CHANNEL = ':rs:request:'
 

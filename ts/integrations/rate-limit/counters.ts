@@ -37,26 +37,29 @@ const LEAVING_TOPIC = 'gone'
 const CLEAR_TOPIC = 'clear'
 const RESET_TOPIC = 'reset'
 const TRANSFER_TOPIC = 'take'
-/** Maximum number of members tried as a key's owner, not counting those known to have no limiter. */
+/**
+ * Maximum number of members on the hash ring that are tried as a key's owner. Members that are known to run
+ * no rate limiter do not count.
+ */
 const OWNERS_MAX = 16
-/** How long an owner is skipped after a timeout. */
+/** After a key's owner has timed out, how long hits are counted locally instead of being sent to it. */
 const OWNER_BACKOFF_MS = 1_000
-/** How long a new owner waits for the former owner's count. */
+/** How long a server that has taken over a key waits for the key's previous owner to report its hit count. */
 const FORMER_OWNER_TIMEOUT_MS = 100
 const FETCHED = Promise.resolve(undefined)
-/** A longer key is replaced by `HASHED_PREFIX` plus its hash. */
+/** Maximum length of a rate limit key. A longer key is replaced by `HASHED_PREFIX` plus its hash. */
 const KEY_LENGTH_MAX = 64
 const HASHED_PREFIX = '#'
-/** Timeout of one message that transfers counts. */
+/** Timeout of one message that hands hit counts over to their new owner. */
 const TRANSFER_TIMEOUT_MS = 1_000
 /** Maximum number of counts in one transfer message. */
 const TRANSFER_BATCH_MAX = 200
-/** How many counts are scanned without yielding. */
+/** While searching for counts to hand over, how many keys are checked before yielding to the event loop. */
 const SCAN_BATCH = 1_000
 
 /** Limiter names are truncated to this length. */
 const LIMITER_LENGTH_MAX = 128
-/** How long `health()` warns after an eviction. */
+/** How long `health()` reports `limiter-full` after an unexpired count was evicted. */
 const EVICTION_WARNING_TTL_MS = 60_000
 
 /** A count that is handed over to its new owner. `leftMs` is the time remaining in its window. */
@@ -79,18 +82,20 @@ export class Counters {
   /** Members that run no limiter. */
   readonly #withoutLimiter = new Set<string>()
   /**
-   * Number of limiter announcements received. If it changes during a request, a "no responder" error may be
-   * out of date.
+   * How many times a member has announced that it runs a rate limiter. If this number changes during a
+   * request, an error saying that the recipient has no limiter may be out of date.
    */
   #announcements = 0
   /** Members that timed out, with the time until which they are skipped. */
   readonly #skippedUntil = new Map<string, number>()
   /**
-   * When this server started counting. For one window after that, a key's former owner may have hits that
-   * this server lacks.
+   * When this server started counting. During the first rate limit window after that, a key's previous owner
+   * may have hits that this server lacks.
    */
   readonly #startedAt = performance.now()
-  /** Requests in flight to each key's former owner. `FETCHED` marks a completed one. */
+  /**
+   * By key: the request for the hit count of the key's previous owner, or `FETCHED` once it has completed.
+   */
   readonly #formerCounts = new BoundedMap<string, Promise<Count | undefined>>(0)
   /** Whether this member is leaving, and therefore hands over all its counts. */
   #isLeaving = false
@@ -112,7 +117,8 @@ export class Counters {
     })
     this.#inbound.respond(COUNT_TOPIC, isAnything, (payload) => {
       const request = this.#inbound.decode(() => checkRequest(payload))
-      // Forward requests from members that do not know yet that this one is leaving.
+      // While this member is leaving, forward each request to the key's next owner. The sender does not know
+      // of the leave yet.
       return this.#isLeaving && !request.isPassedOn
         ? this.#requestCount({ ...request, isPassedOn: true }, TRANSFER_TIMEOUT_MS)
         : this.#applyAsOwner(request)
@@ -172,10 +178,11 @@ export class Counters {
   }
 
   /**
-   * Applies a hit, and resolves with the new count; for `reset`, with the hits before it.
+   * Sends an operation to the server that owns the key, and resolves with the new count. For `reset`, it
+   * resolves with the count before the reset.
    *
-   * If the key's owner is unresponsive or the cluster has stopped, this server counts locally. With
-   * `requiresOwner` it rejects instead.
+   * If the owner is unresponsive or the cluster has stopped, this server counts locally. If `requiresOwner`
+   * is set, the call rejects instead.
    */
   async count(hit: Hit, timeoutMs: number, requiresOwner = false): Promise<Count> {
     const key =
@@ -198,7 +205,7 @@ export class Counters {
 
   async #requestCount(hit: CountRequest, timeoutMs: number, requiresOwner = false): Promise<Count> {
     const { key } = hit
-    // Throws if the cluster has stopped.
+    // This lookup only serves to throw if the cluster has stopped.
     if (requiresOwner) this.#cluster.member(this.#name)
     for (const owner of this.#owners(key)) {
       if (owner === this.#name && !this.#isLeaving) return this.#applyAsOwner(hit)
@@ -228,7 +235,8 @@ export class Counters {
         if (code !== 'ERR_HEARSAY_TIMEOUT') break
         this.#skippedUntil.set(owner, performance.now() + OWNER_BACKOFF_MS)
         if (requiresOwner) throw error
-        // The owner will count this hit when it resumes, so do not report it again.
+        // The request timed out, but the owner will still process it when it resumes. Do not report its hits
+        // again.
         this.#counts.markReported(key)
         return this.#applyLocally(hit)
       }
@@ -237,8 +245,8 @@ export class Counters {
   }
 
   /**
-   * Applies a request as the key's owner. During this server's first window, it first fetches the former
-   * owner's count, once per key.
+   * Applies a request for a key that this server owns. During the first rate limit window after this server
+   * started, it first fetches the count of the key's previous owner, once per key.
    */
   #applyAsOwner(request: CountRequest): Count | Promise<Count> {
     const { key, windowMs } = request
@@ -259,7 +267,7 @@ export class Counters {
         if (owner === this.#name || this.#withoutLimiter.has(owner)) continue
         const announcements = this.#announcements
         try {
-          // `windowMs: 0` keeps the former owner from querying its own predecessor.
+          // `windowMs: 0` stops the previous owner from fetching the count from yet another member.
           const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
           return await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
             timeoutMs: FORMER_OWNER_TIMEOUT_MS,
@@ -278,7 +286,8 @@ export class Counters {
 
   #applyLocally(request: CountRequest, isLocalFallback = false): Count {
     const count = this.#counts.apply(request, this.#name, isLocalFallback)
-    // Clear cached copies too, or their servers would restore the hits at the key's next owner.
+    // Make other servers drop their cached counts too. They would otherwise restore the old count when the
+    // key moves to another owner.
     if (request.act === 'reset' && count.hits > 0)
       attempt(() => this.#space.broadcast(RESET_TOPIC, request.key))
     return count
@@ -299,7 +308,7 @@ export class Counters {
     await Promise.race([this.#transfer(), sleep(timeoutMs, { ref: false })])
   }
 
-  /** Transfers each count that now belongs to another server. */
+  /** Hands over each hit count whose key now belongs to another server on the hash ring. */
   #transfer(): Promise<void> {
     this.#mustTransfer = true
     this.#transferring ??= this.#transferAll()
@@ -321,13 +330,13 @@ export class Counters {
   }
 
   /**
-   * Groups the counts to transfer by new owner. These are this server's own counts, and its cached counts
-   * from dead owners.
+   * Collects the hit counts to hand over, grouped by their new owner. It considers the counts that this
+   * server owned, and its cached copies of counts whose owner has died.
    */
   async #countsByNewOwner(): Promise<Map<string, TransferredCount[]>> {
     const byOwner = new Map<string, TransferredCount[]>()
     const needsTransfer = new Map([[this.#name, true]])
-    // Skip keys added during the scan. They come last, and their hits already went to the new owners.
+    // Stop before the keys that are added during the scan, because their hits already go to the new owners.
     let left = this.#counts.size
     for (const key of this.#counts.keys()) {
       if (left-- === 0) break
@@ -359,7 +368,8 @@ export class Counters {
       try {
         await this.#space.request(owner, TRANSFER_TOPIC, batch, { timeoutMs: TRANSFER_TIMEOUT_MS })
       } catch (error) {
-        // After any other error, the member is gone or unresponsive. The next ring change restarts the
+        // `ERR_HEARSAY_NO_ANSWER` means that the member runs no limiter, so try the next owner. After any
+        // other error the member is gone or unresponsive, and the next change of the hash ring restarts the
         // transfer.
         if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return
         if (announcements === this.#announcements) this.#withoutLimiter.add(owner)

@@ -21,12 +21,13 @@ export type OverLimitPolicy = 'nothing' | 'renew' | 'double' | 'block'
 /** The length of a window that never expires. */
 export const FOREVER_MS: number = Number.MAX_SAFE_INTEGER
 
-/** The fields by which a full table chooses the keys to evict. */
+/** The fields that decide which rate limit keys are evicted first when the table of counts is full. */
 export interface EvictionRank {
   /** The limiter that the key belongs to. */
   limiter?: string | undefined
   /**
-   * The number of hits that the limiter allows. Default 1, so that repeated keys outlast keys seen only once.
+   * The number of hits that the limiter allows. Keys over this limit are evicted last. The default is 1, so
+   * that keys with repeated hits outlast keys that were seen only once.
    */
   limit?: number | undefined
 }
@@ -51,16 +52,16 @@ export interface Count {
 }
 
 /**
- * A hit as sent to the key's owner. `known` is the count that the sender cached from an earlier owner, or
- * counted locally.
+ * The request that a server sends to a key's owner. `known` is the count that the sender has cached from an
+ * earlier owner or has counted locally, so that the current owner can continue from it.
  */
 export interface CountRequest extends Hit {
   known?: Count
   /** How many of the `known` hits were counted locally, and never reported to an owner. */
   alone?: number
   /**
-   * Set on a request that a leaving owner forwards, or that a new owner sends to the former one. It prevents
-   * further forwarding.
+   * Prevents the recipient from forwarding this request. It is set when a leaving owner has already forwarded
+   * the request, and when a new owner queries the previous one.
    */
   isPassedOn?: boolean
 }
@@ -85,7 +86,7 @@ export class Counts {
     this.#entries.max = max
   }
 
-  /** Statistics on windows that were evicted before they expired. */
+  /** Statistics on the counts that were evicted from the full table before their window expired. */
   get evicted(): LimiterTable<Window>['evicted'] {
     return this.#entries.evicted
   }
@@ -108,14 +109,14 @@ export class Counts {
     return { hits, leftMs: endsAt - now, by, alone, limiter, limit }
   }
 
-  /** Stores a count that belongs to the member `by`. */
+  /** Stores a key's count, and records the member `by` as its owner. */
   store(key: string, { hits, leftMs }: Count, by: string, { limiter = '', limit = 1 }: EvictionRank): void {
-    // A read of an unknown key must not evict an open window.
+    // Do not store an empty or expired count, because that could evict a count that is still in use.
     if (leftMs <= 0) this.#entries.delete(key)
     else this.#entries.set(key, { hits, endsAt: performance.now() + leftMs, by, alone: 0, limiter, limit })
   }
 
-  /** Takes over a count from another member. The local count is kept if it is higher. */
+  /** Stores a count that another member has handed over, unless the local count for the key is higher. */
   take(key: string, received: Count & EvictionRank, by: string): void {
     const known = this.find(key)
     this.store(
@@ -127,14 +128,18 @@ export class Counts {
   }
 
   /**
-   * Records that another member owns this key now, unless more hits arrived after `hits` were transferred.
+   * Records that a key's count was handed over to the member `by`. Does nothing if the count has changed from
+   * `hits` during the handover.
    */
   markTransferred(key: string, hits: number, by: string): void {
     const entry = this.#entries.get(key)
     if (entry?.hits === hits) entry.by = by
   }
 
-  /** Records that the locally counted hits were sent to the owner, which may count them late. */
+  /**
+   * Records that the hits counted locally for this key were sent to its owner, so that they are not sent
+   * again.
+   */
   markReported(key: string): void {
     const entry = this.#entries.get(key)
     if (entry) entry.alone = 0
@@ -145,8 +150,8 @@ export class Counts {
   }
 
   /**
-   * Applies a request, and records `by` as the count's owner. `isLocalFallback` means that the real owner is
-   * unresponsive.
+   * Applies an operation to a key's count, and records the member `by` as the count's owner.
+   * `isLocalFallback` means that this server is counting only because the key's real owner is unresponsive.
    */
   apply(request: CountRequest, by: string, isLocalFallback = false): Count {
     const { act, key, windowMs, max, over, known, alone = 0, points = 1, blockMs = 0 } = request

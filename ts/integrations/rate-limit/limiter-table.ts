@@ -2,19 +2,20 @@ import { BoundedMap } from '../../common/bounded.js'
 import { performance } from '../../common/timers.js'
 
 /**
- * Entries checked for expiry at each insertion. This keeps expired entries to at most a quarter of the table.
+ * How many entries are checked for expiry at each insertion. With four, at most a quarter of the table is
+ * expired.
  */
 const SWEEP_BATCH = 4
 /**
- * Maximum fraction of a limiter's keys that stay protected for being over their limit. Without it, new
- * clients would evict each other before reaching the limit.
+ * Keys that are over their rate limit are evicted last, unless they exceed this fraction of a limiter's keys.
+ * If they could fill the table, new clients would evict each other before any of them reached the limit.
  */
 const OVER_LIMIT_FRACTION_MAX = 0.9
 
-/** The fields of an entry that {@link LimiterTable} reads. */
+/** One key's rate limit window, with the fields that {@link LimiterTable} needs for expiry and eviction. */
 export interface Window {
   hits: number
-  /** By `performance.now()`. */
+  /** When the window ends, by `performance.now()`. */
   endsAt: number
   /** The limiter that the key belongs to. */
   limiter: string
@@ -33,15 +34,16 @@ const sizeOf = <W>({ within, over }: LimiterKeys<W>): number => within.size + ov
 /**
  * A bounded table of the rate limit windows of several limiters, by key.
  *
- * A full table evicts from the limiter with the most keys, so flooding one limiter does not affect the
- * others. It evicts keys within their limit first, so a flood does not unblock a client.
+ * When the table is full, it evicts from the limiter with the most keys, so that flooding one limiter does
+ * not affect the others. Keys that are within their limit are evicted first, so that a flood does not unblock
+ * a blocked client.
  */
 export class LimiterTable<W extends Window> {
   /** Maximum number of keys. */
   max = 0
   /**
-   * How many unexpired windows were evicted, how many of them were over their limit, and the last eviction's
-   * `performance.now()`.
+   * Eviction statistics. `windows` counts the windows that were evicted before they expired, and `blocks`
+   * counts those among them that were over their limit. `at` is the last eviction's `performance.now()`.
    */
   readonly evicted: { windows: number; blocks: number; at: number } = {
     windows: 0,
@@ -50,7 +52,10 @@ export class LimiterTable<W extends Window> {
   }
   readonly #windows = new Map<string, W>()
   readonly #byLimiter = new Map<string, LimiterKeys<W>>()
-  /** Cycles through all entries, so that a long window cannot shield the expired ones behind it. */
+  /**
+   * The position of the scan for expired entries. The scan cycles through the whole table, because windows
+   * differ in length and so do not expire in insertion order.
+   */
   #sweep = this.#windows.entries()
 
   get size(): number {
@@ -67,8 +72,8 @@ export class LimiterTable<W extends Window> {
   }
 
   /**
-   * Stores a window, or re-ranks it after its hits have changed. The `limiter` of a stored window must not be
-   * modified.
+   * Stores a key's window, and updates the key's place in the eviction order. Callers must not modify the
+   * `limiter` field of a stored window.
    */
   set(key: string, window: W): void {
     const stored = this.#windows.get(key)

@@ -3,18 +3,21 @@ import { after, type Timer } from '../../common/timers.js'
 /** Callbacks for the responses to one request. */
 interface ResponseHandlers {
   onResponse: (response: unknown) => void
-  /** Called once per server, with its number of responses, when it has sent them all or is gone. */
+  /**
+   * Called once per server, when the server has sent all its responses or is gone. Gets the number of
+   * responses.
+   */
   onSettled: (responses: number) => void
   /** Called if some servers have not finished by the timeout. */
   onTimeout?: () => void
-  /** Whether exactly one client will respond, from an unknown server. */
+  /** Whether the request is for a single client, so that the first response completes it. */
   single?: boolean
 }
 
 interface PendingRequest extends ResponseHandlers {
   /**
-   * The servers that have not finished, with their expected (undefined until announced) and received numbers
-   * of responses.
+   * The servers that still owe responses, each with the number of responses expected and received. `expected`
+   * is undefined until the server has announced it.
    */
   unfinished: Map<string, { expected: number | undefined; received: number }>
   timer: Timer

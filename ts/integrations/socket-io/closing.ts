@@ -14,9 +14,9 @@ interface Closable {
 const adaptersOf = perProcess('closable adapters', () => new WeakMap<ClosableIo, Set<Closable>>())
 
 /**
- * Patches `io.close()` to close an adapter too, which Socket.IO 4.6 and early 4.7 do not do. Other servers
- * would otherwise keep counting this server, and never get its sessions. Returns a function that unregisters
- * the adapter.
+ * Patches `io.close()` so that it also closes an adapter, which Socket.IO 4.6 and early 4.7 fail to do. Other
+ * servers would otherwise keep waiting for this server, and never receive its clients' sessions. Returns a
+ * function that unregisters the adapter.
  */
 export function closeWith(io: ClosableIo, adapter: Closable): () => void {
   const adapters = getOrMake(adaptersOf, io, () => {

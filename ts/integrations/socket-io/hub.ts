@@ -25,8 +25,8 @@ export const SESSIONS_TOPIC = 'sessions'
 const HEARTBEAT_TOPIC = 'alive'
 const ANNOUNCE_TOPIC = 'servers'
 /**
- * How long adapters are batched before they are announced to a member, because members and namespaces often
- * appear together.
+ * How long an announcement of local adapters to a member waits, so that more adapters can join the same
+ * message. Members and Socket.IO namespaces often appear at the same time.
  */
 const BATCH_DELAY_MS = 10
 /** Delay before an unanswered announcement is retried. */
@@ -53,8 +53,8 @@ export interface HubAdapter {
    */
   takeSession(request: ResumeRequest): DisconnectedSession | undefined
   /**
-   * Fetches a session that originated on this server from the member that took it last, unless that is this
-   * member, `self`.
+   * Fetches the session of a client that has moved from this server to another member. Returns undefined if
+   * the session did not start on this server, or if it moved to the local member, `self`.
    */
   fetchMovedSession(request: ResumeRequest, self: string): Promise<DisconnectedSession | undefined>
   /** Records that the member `to` has taken a session that originated on this server. */
@@ -69,13 +69,15 @@ export class Hub {
   readonly #cluster: AnyCluster
   readonly space: Namespace
   readonly inbound: Inbound
-  /** Paces the clients that recover their sessions. */
+  /**
+   * Admits one reconnecting client per turn of the event loop, so that a mass reconnect does not block it.
+   */
   readonly turns: Turns = new Turns()
   /** The local adapters, by Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
   /** When each member last sent a heartbeat or an announcement. */
   readonly #lastSeen = new Map<string, number>()
-  /** The adapters that are batched for announcement, by recipient. */
+  /** By member name: the local adapters that are waiting to be announced to that member. */
   readonly #pendingAnnouncements = new Map<string, Set<HubAdapter>>()
   #unsubscribe: (() => void) | undefined
   #heartbeat: { timer: NodeJS.Timeout; ms: number } | undefined
@@ -179,8 +181,9 @@ export class Hub {
   }
 
   /**
-   * Lists the local adapters of the announced namespaces, as the response. The sender may have declared this
-   * member dead during a pause and forgotten its servers, without this member noticing.
+   * Builds the response to an announcement: the local adapters of the same Socket.IO namespaces. They are
+   * always listed, because the sender may have declared this member dead during a pause and forgotten its
+   * servers.
    */
   #localAnnouncements(announcements: readonly Announcement[]): Announcement[] {
     const namespaces = new Set(announcements.map(([namespace]) => namespace))
@@ -231,7 +234,8 @@ export class Hub {
     const adapters = [...this.#all()]
     let found: DisconnectedSession | undefined
     for (const adapter of adapters) found ??= adapter.takeSession(request)
-    // Skip sessions that this member took itself, because the loop above has checked all its servers.
+    // If no local server has the session, ask the member that it has moved to. Passing this member's name
+    // prevents a request to itself.
     for (const adapter of adapters)
       found ??= await adapter.fetchMovedSession(request, this.#cluster.self.name)
     if (found === undefined) return null

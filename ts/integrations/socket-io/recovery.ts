@@ -15,8 +15,9 @@ const ID_LENGTH_MAX = 64
 
 /** Maximum number of closed servers whose sessions are retained. */
 const HANDOVERS_MAX = 100
-/** Limits of a handover: the number of packets whose order it includes, and the sessions per message. */
+/** Maximum number of recent packets whose delivery order a closing server sends to the other servers. */
 const ORDER_MAX = 20_000
+/** Maximum number of client sessions in one message from a closing server. */
 const SESSIONS_PER_MESSAGE = 100
 
 /** The session of a disconnected client, and which packets the client had received. */
@@ -25,13 +26,13 @@ export interface DisconnectedSession {
   /** By sending server: the packet number up to which the client received everything addressed to it. */
   had: [server: string, number: number][]
   /**
-   * The uptime of the client's server. Older packets from servers that are not in `had` were not addressed to
-   * the client.
+   * The uptime of the server that the client was connected to. For a sending server that is not in `had`,
+   * packets older than this predate the client's connection, and are not replayed.
    */
   uptimeMs: number
   /**
-   * By sending server: the age of the oldest packet that the client missed. Absent if the session came from a
-   * handover.
+   * By sending server: the age of the oldest packet that the client missed. Absent if the session was handed
+   * over by a closing server.
    */
   missedMs?: [server: string, ageMs: number][] | undefined
 }
@@ -44,9 +45,11 @@ export interface SessionHandover {
   server: string
   /** The number of the last packet received from each server. */
   heard: [server: string, number: number][]
-  /** The packets in delivery order, each as its server's index in `heard` and its number. */
+  /**
+   * The recent packets in the order of their delivery. Each is its sender's index in `heard`, and its number.
+   */
   order: [index: number, number: number][]
-  /** The position of the first packet of `order`. */
+  /** The position of `order[0]` among all the packets that the closing server has delivered. */
   first: number
   sessions: DisconnectedSession['session'][]
   /** The uptime of the closing server. */
@@ -59,7 +62,7 @@ interface ReceivedHandover extends Omit<SessionHandover, 'sessions'> {
 
 /** A client's request to resume its session. */
 export interface ResumeRequest {
-  /** The server that issued the client's offset. */
+  /** The ID of the server that issued the client's recovery offset. */
   server: string
   pid: string
   /** The position of the client's last packet in that server's delivery order. */
@@ -84,26 +87,30 @@ interface RetainedPacket extends Audience {
 /**
  * One server's state for Socket.IO's connection state recovery.
  *
- * Each server numbers the packets that it sends, and retains the recent packets of all servers. Given a
- * client's last number from each server, any server can work out which packets it missed, whatever their
- * arrival order.
+ * Each server numbers the packets that it sends, and retains the recent packets of all servers. A session
+ * records the last packet number that its client got from each server. Any server can therefore work out
+ * which packets the client missed, even though packets arrive at each server in a different order.
  */
 export class Recovery {
   readonly #server: string
   readonly #keepMs: number
   readonly #bytesMax: number
   readonly #startedAt = performance.now()
-  /** The retained packets, in local delivery order. Slots before the position `#first` are empty. */
+  /**
+   * The packets kept for replay, in local delivery order. The slots of evicted packets at the start are
+   * empty.
+   */
   #packets: (RetainedPacket | undefined)[] = []
   /** Total size of the retained packets. */
   bytes = 0
   #sweeper: Timer | undefined
-  /** The positions of `#packets[0]`, and of the oldest retained packet. */
+  /** The position of `#packets[0]` among all the packets that this server has delivered. */
   #begin = 0
+  /** The position of the oldest packet that has not been evicted. */
   #first = 0
   /**
-   * By sending server: the number and time of its last packet, and the number since which no packet is
-   * missing.
+   * By sending server: the number (`last`) and arrival time (`at`) of its latest packet. All its packets
+   * numbered from `since` to `last` are retained here.
    */
   readonly #received = new BoundedMap<string, { last: number; at: number; since: number }>(SERVERS_MAX)
   readonly #handovers = new BoundedMap<string, ReceivedHandover & { until: number }>(HANDOVERS_MAX)
@@ -153,7 +160,7 @@ export class Recovery {
     this.#sweeper ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 
-  /** The number of this server's next packet. */
+  /** The sequence number for the next packet that this server sends. */
   get next(): number {
     return (this.#received.get(this.#server)?.last ?? 0) + 1
   }
@@ -172,12 +179,18 @@ export class Recovery {
     return this.offset
   }
 
-  /** The offset of the last retained packet. */
+  /**
+   * The recovery offset of the latest packet: this server's ID, and the packet's position in its delivery
+   * order.
+   */
   get offset(): string {
     return `${this.#server} ${this.#end - 1}`
   }
 
-  /** Excludes a packet that cannot be encoded from replays, which it would make throw. */
+  /**
+   * Excludes a packet from future replays. Call it if Socket.IO cannot encode the packet, because replaying
+   * it would throw.
+   */
   discard(data: unknown[]): void {
     this.#discarded.add(data)
   }
@@ -210,14 +223,18 @@ export class Recovery {
     this.#sweepLater()
   }
 
-  /** Whether the client may still be connected here: its offset names this server, or it has resumed here. */
+  /**
+   * Whether a reconnecting client's old connection may be on this server. That is possible if its recovery
+   * offset names this server, or if it resumed its session here earlier.
+   */
   mayHave({ server, pid }: ResumeRequest): boolean {
     return server === this.#server || this.#arrived.has(pid)
   }
 
   /**
-   * Removes and returns a local or handed-over session. Returns undefined if it is not here, or the offset is
-   * too old.
+   * Removes and returns a reconnecting client's session, whether this server saved it or a closing server
+   * handed it over. Returns undefined if the session is not here, or if the client's recovery offset is too
+   * old.
    */
   take(request: ResumeRequest): DisconnectedSession | undefined {
     const { server, pid, position } = request
@@ -245,7 +262,8 @@ export class Recovery {
   }
 
   /**
-   * Adds the time that a session has spent in a table to its ages. `until` is when its table entry expires.
+   * Returns a copy of a stored session in which `uptimeMs` and `missedMs` include the time since it was
+   * stored. `until` is when the stored session expires.
    */
   #withElapsedTime({ uptimeMs, missedMs, ...rest }: DisconnectedSession, until: number): DisconnectedSession {
     const ms = performance.now() - (until - this.#keepMs)
@@ -257,8 +275,8 @@ export class Recovery {
   }
 
   /**
-   * Takes the session of a client that resumed here and disconnected before receiving a packet, so that its
-   * position has not changed.
+   * Removes and returns the session of a client that moved to this server, and disconnected again before it
+   * received a packet. Such a client still sends the recovery offset from its previous server.
    */
   #takeResumed({ server, pid, position }: ResumeRequest): DisconnectedSession | undefined {
     const [arrival, found] = [this.#arrived.get(pid), this.#sessions.get(pid)]
@@ -321,8 +339,8 @@ export class Recovery {
    */
   restore({ session, had, uptimeMs, missedMs = [] }: DisconnectedSession): Session | undefined {
     const now = performance.now()
-    // For an unknown sender, a packet sent after this server started is still in flight. An earlier one will
-    // never arrive.
+    // Give up if the client missed a packet that was sent before this server started, from a sender that this
+    // server has never heard from. That packet will never arrive, whereas a later one is still in flight.
     if (missedMs.some(([server, ageMs]) => !this.#received.has(server) && now - ageMs < this.#startedAt))
       return undefined
     const numbers = new Map([...this.#numbersAt(now - uptimeMs), ...had])
@@ -338,7 +356,10 @@ export class Recovery {
     return { ...session, missedPackets }
   }
 
-  /** Returns the number of each server's last packet that arrived before `time`, where it is still known. */
+  /**
+   * Returns, by sending server, the number of the last packet that arrived before `time`. Servers for which
+   * that number is no longer known are omitted.
+   */
   #numbersAt(time: number): Map<string, number> {
     const numbers = new Map<string, number>()
     for (const { server, number, at } of this.#packetsFrom(this.#first)) {
@@ -394,7 +415,10 @@ function bytesOf(value: unknown): number {
   return bytes
 }
 
-/** Rewinds each server's last packet number to just before the packets in `after`. */
+/**
+ * Computes the last packet number that a client got from each server. `received` has the latest numbers, and
+ * `after` lists the packets that were delivered after the client's last packet.
+ */
 function numbersBefore(
   received: DisconnectedSession['had'],
   after: readonly { server: string; number: number }[],

@@ -5,11 +5,14 @@ import type { Namespace } from '../../namespace.js'
 import { topicOf } from '../common/topic.js'
 import { type AdapterMessage, isMessage } from './wire.js'
 
-/** Maximum number of room topics for one packet. A packet for more rooms goes to all servers. */
+/**
+ * Maximum number of rooms for which a packet is sent on each room's own topic. A packet for more rooms goes
+ * to all servers.
+ */
 const ROOMS_MAX = 8
 /**
- * How long a room's packets go to all servers after a `socketsJoin`, while those servers subscribe to its
- * topic.
+ * After `socketsJoin`, how long the room's packets are sent to all servers. This gives servers whose clients
+ * have just joined the room time to subscribe to its topic.
  */
 const JOIN_GRACE_MS = 3_000
 const JOINING_MAX = 10_000
@@ -26,13 +29,15 @@ export class Rooms {
   readonly #topicPrefix: string
   readonly #listener: RoomListener
   readonly #unsubscribers = new Map<unknown, () => void>()
-  /** Rooms of recent `socketsJoin` calls, with the end of their grace period, oldest first. */
+  /**
+   * The rooms of recent `socketsJoin` calls, each with the time until which its packets go to all servers.
+   */
   readonly #joining = new BoundedMap<string, number>(JOINING_MAX, {
     evicted: (until) => {
       this.#allJoiningUntil = until
     },
   })
-  /** After `#joining` overflows, every room counts as being in its grace period until this time. */
+  /** If `#joining` has overflowed, the packets of every room go to all servers until this time. */
   #allJoiningUntil = 0
 
   constructor(space: Namespace, inbound: Inbound, topic: string, listener: RoomListener) {
@@ -59,7 +64,7 @@ export class Rooms {
     this.#unsubscribers.clear()
   }
 
-  /** Starts the grace period for the rooms of a `socketsJoin`. */
+  /** Sends these rooms' packets to all servers for `JOIN_GRACE_MS`. Call it for each `socketsJoin`. */
   startJoinGrace(rooms: readonly unknown[]): void {
     const now = performance.now()
     this.#joining.deleteWhile((until) => until <= now)

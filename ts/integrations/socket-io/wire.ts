@@ -17,8 +17,8 @@ import {
 import type { DisconnectedSession, ResumeRequest, SessionHandover } from './recovery.js'
 
 /**
- * Which room packets a server needs: those for its own rooms, or all of them, as for connection state
- * recovery.
+ * Which packets a server needs: only those for rooms in which it has clients, or all packets. Connection
+ * state recovery needs all packets.
  */
 export type RoomInterest = 'rooms' | 'all'
 
@@ -27,9 +27,12 @@ export type Announcement = [namespace: string, uid: string, takes: RoomInterest]
 
 /** A Socket.IO cluster message, with the fields that this adapter adds. */
 export type AdapterMessage = ClusterMessage & {
-  /** The sender's sequence number for the packet, if recovering clients can have it replayed. */
+  /**
+   * The sender's sequence number for the packet. Set only if the packet can be replayed to reconnecting
+   * clients.
+   */
   number?: number
-  /** In a heartbeat: which room packets the sender needs. */
+  /** In a heartbeat: whether the sender needs all packets, or only those for its own rooms. */
   takes?: RoomInterest
   /** Identifies a packet that is sent on several room topics, so that receivers can drop duplicates. */
   copy?: number
@@ -57,9 +60,9 @@ type Fields = Record<string, unknown>
 /** The Socket.IO packet type of events. */
 export const EVENT = 2
 
-/** An unknown value counts as `all`. */
+/** Accepts any string as a {@link RoomInterest}. Receivers treat an unknown value as `all`. */
 const isRoomInterest = isString as Shape<RoomInterest>
-/** Rooms may be any values, as in Socket.IO. */
+/** Validates broadcast options. Room names are not checked, because Socket.IO allows any value as a room. */
 const opts = recordOf<Fields>({ rooms: isList, except: isList, flags: optional(isRecord) })
 const packet = (value: unknown): value is Fields =>
   isRecord(value) && isCount(value.type) && (value.type !== EVENT || isList(value.data))

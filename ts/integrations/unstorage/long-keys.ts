@@ -16,10 +16,13 @@ export const isStored: Shape<Stored> = either(
   recordOf<Exclude<Stored, string>>({ key: isString, text: isString }),
 )
 
-/** Returns the stored prefix of all keys that start with `base`, including shortened ones. */
+/**
+ * Returns the prefix by which to list stored keys, so that every key that starts with `base` is found even if
+ * it was shortened.
+ */
 export function headOf(base: string): string {
   const head = base.slice(0, HEAD_LENGTH).toWellFormed()
-  // The cut may have split a surrogate pair.
+  // Slicing may have split a surrogate pair, so stop at the first replacement character.
   return head.split('\ufffd', 1)[0] ?? ''
 }
 
@@ -29,7 +32,10 @@ export const shortened = (key: string): string =>
 
 export const isShortened = (name: string): boolean => SHORTENED.test(name)
 
-/** Builds the value to store under `name`, which is `key` or its shortened form. */
+/**
+ * Builds the value to store for an item. If the storage key `name` is a shortened form of `key`, the value
+ * includes the full key.
+ */
 export const toStored = (name: string, key: string, text: string): Stored =>
   name === key ? text : { key, text }
 
