@@ -13,7 +13,7 @@ import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { SPACES } from '../state/watchers.js'
 import { Ledger, type LedgerHost } from './ledger.js'
-import { Sums } from './sums.js'
+import { SumCache } from './sums.js'
 import type { Counters, CountersCluster } from './types.js'
 
 const KEY_BYTES_MAX = 256
@@ -22,7 +22,7 @@ const FLUSH_RETRY_MS = 1_000
 /** A flush gives up after this many rejected writes, because creating each error's stack trace is slow. */
 const FLUSH_FAILURES_MAX = 256
 /** Maximum number of counters whose additions are buffered and not yet written to the shared state. */
-const PENDING_MAX = 100_000
+const PENDING_COUNTERS_MAX = 100_000
 /** Average interval at which each member checks whether old additions are due to be folded (compacted). */
 const FOLD_CHECK_INTERVAL_MS = 120_000
 const DELETE_TIMEOUT_MS = 30_000
@@ -47,8 +47,8 @@ export class ClusterCounters implements Counters {
   readonly #cluster: Pick<Cluster, 'health'>
   readonly #space: Namespace
   readonly #ledger: Ledger
-  readonly #sums: Sums
-  readonly #pending = new Map<string, bigint>()
+  readonly #sums: SumCache
+  readonly #pendingAdditions = new Map<string, bigint>()
   #flushTimer: Timer | undefined
   #foldTimer: Timer | undefined
   /**
@@ -68,48 +68,48 @@ export class ClusterCounters implements Counters {
     const update: LedgerHost['update'] = (stateKey, change, options) =>
       keyBeyondQuota(cluster, `${SPACES}${space}\0${stateKey}`, () => state.update(stateKey, change, options))
     this.#ledger = new Ledger({ state, update, inbound, now, run, ttlMs })
-    this.#sums = new Sums(this.#ledger, inbound)
+    this.#sums = new SumCache(this.#ledger, inbound)
     const refresh = (stateKey: string): void => attempt(() => this.#sums.refresh(stateKey))
-    const stopped = (): void => this.#stopped()
+    const stopped = (): void => this.#handleStopped()
     inbound.watch('', isAnything, refresh).then(stopped, stopped)
     beforeLeaving(cluster, async () => this.#close())
     addWriteBuffer(cluster, { flush: () => this.flush(), dropCache: () => this.#sums.clear() })
     addProbe(cluster, () => {
       const error = this.#flushError ?? this.#foldError
       if (error === undefined) return undefined
-      const facts = { unwritten: this.#flushError === undefined ? 0 : this.#pending.size }
+      const facts = { unwritten: this.#flushError === undefined ? 0 : this.#pendingAdditions.size }
       return { code: 'counters-stalled', detail: `${show(name)}: ${messageOf(error)}`, facts }
     })
     this.#scheduleFold()
   }
 
   add(key: string, amount: number = 1): void {
-    const isNew = !this.#pending.has(key)
+    const isNew = !this.#pendingAdditions.has(key)
     if (isNew) checkKey(key)
     const added = BigInt(argument(amountCheck, amount, 'amount'))
-    if (isNew && !this.#isClosing) this.#ensureCapacity()
-    this.#buffer(key, added)
+    if (isNew && !this.#isClosing) this.#ensureBufferSpace()
+    this.#bufferAddition(key, added)
   }
 
-  #buffer(key: string, added: bigint): void {
+  #bufferAddition(key: string, added: bigint): void {
     if (this.#isClosing) {
       this.#sums.refresh(this.#ledger.write(key, added))
       return
     }
-    this.#pending.set(key, (this.#pending.get(key) ?? 0n) + added)
+    this.#pendingAdditions.set(key, (this.#pendingAdditions.get(key) ?? 0n) + added)
     this.#flushTimer ??= after(FLUSH_INTERVAL_MS, () => this.#flush())
   }
 
   get(key: string): number {
     checkKey(key)
-    return Number(this.#sums.get(key) + (this.#pending.get(key) ?? 0n))
+    return Number(this.#sums.get(key) + (this.#pendingAdditions.get(key) ?? 0n))
   }
 
   entries(options?: { prefix?: string | undefined }): [string, number][] {
     const { prefix = '' } = argument(entriesOptions, options ?? {}, 'entries')
     const keys = this.#ledger.keys(prefix)
-    for (const key of this.#pending.keys()) if (key.startsWith(prefix)) keys.add(key)
-    const sumOf = (key: string): number => Number(this.#ledger.read(key).sum + (this.#pending.get(key) ?? 0n))
+    for (const key of this.#pendingAdditions.keys()) if (key.startsWith(prefix)) keys.add(key)
+    const sumOf = (key: string): number => Number(this.#ledger.read(key).sum + (this.#pendingAdditions.get(key) ?? 0n))
     const entries = [...keys].sort().map((key): [string, number] => [key, sumOf(key)])
     return entries.filter(([, sum]) => sum !== 0)
   }
@@ -118,7 +118,7 @@ export class ClusterCounters implements Counters {
     checkKey(key)
     const { timeoutMs = DELETE_TIMEOUT_MS, signal } = argument(deleteOptions, options ?? {}, 'delete')
     const deadline = performance.now() + timeoutMs
-    const unwritten = this.#writeOrTake(key)
+    const unwritten = this.#writeOrTakePending(key)
     try {
       const subtracted = await this.#ledger.reset(key, () => ({
         signal,
@@ -129,7 +129,7 @@ export class ClusterCounters implements Counters {
     } catch (error) {
       // The delete failed, so put the unwritten additions back. Skip the buffer's size limit, because `add`
       // has already accepted them.
-      if (unwritten !== 0n) attempt(() => this.#buffer(key, unwritten))
+      if (unwritten !== 0n) attempt(() => this.#bufferAddition(key, unwritten))
       throw error
     }
   }
@@ -149,10 +149,10 @@ export class ClusterCounters implements Counters {
     let isFolding = false
     try {
       // Take the lock only if a counter exists, so that an unused set of counters causes no network traffic.
-      if (ledger.isFoldDue && ledger.keys().size > 0 && this.#hasAllParts()) {
+      if (ledger.isFoldDue && ledger.keys().size > 0 && this.#hasAllAdditions()) {
         await this.#space.lock('fold', async () => {
           isFolding = true
-          if (ledger.isFoldDue && this.#hasAllParts()) await ledger.fold()
+          if (ledger.isFoldDue && this.#hasAllAdditions()) await ledger.fold()
         })
       }
       this.#foldError = undefined
@@ -167,7 +167,7 @@ export class ClusterCounters implements Counters {
    * otherwise, because the missing additions would be lost. Returns false while the member is joining, and
    * throws if its store is full.
    */
-  #hasAllParts(): boolean {
+  #hasAllAdditions(): boolean {
     const { ready, problems } = this.#cluster.health()
     if (!problems.some(({ code, evidence }) => code === 'store-full' && evidence.refused !== 0)) return ready
     throw new HearsayError(
@@ -190,19 +190,19 @@ export class ClusterCounters implements Counters {
     this.#space.state.has('\0')
   }
 
-  #ensureCapacity(): void {
+  #ensureBufferSpace(): void {
     if (this.#flushTimer === undefined) this.#checkRunning()
-    if (this.#pending.size < PENDING_MAX) return
+    if (this.#pendingAdditions.size < PENDING_COUNTERS_MAX) return
     if (this.#flushError === undefined) this.#flush()
-    if (this.#pending.size < PENDING_MAX) return
-    const text = `additions to ${PENDING_MAX} counters cannot be written, so this one was not counted: ${messageOf(this.#flushError)}`
+    if (this.#pendingAdditions.size < PENDING_COUNTERS_MAX) return
+    const text = `additions to ${PENDING_COUNTERS_MAX} counters cannot be written, so this one was not counted: ${messageOf(this.#flushError)}`
     throw new HearsayError('ERR_HEARSAY_BUSY', text, { cause: this.#flushError })
   }
 
-  #write(key: string): void {
-    const amount = this.#pending.get(key) ?? 0n
+  #writePending(key: string): void {
+    const amount = this.#pendingAdditions.get(key) ?? 0n
     const partKey = amount === 0n ? undefined : this.#ledger.write(key, amount)
-    this.#pending.delete(key)
+    this.#pendingAdditions.delete(key)
     if (partKey !== undefined) this.#sums.refresh(partKey)
   }
 
@@ -210,14 +210,14 @@ export class ClusterCounters implements Counters {
    * Writes a counter's buffered additions and returns 0. If the store or the quota has no space for them,
    * removes them from the buffer and returns their sum instead.
    */
-  #writeOrTake(key: string): bigint {
+  #writeOrTakePending(key: string): bigint {
     try {
-      this.#write(key)
+      this.#writePending(key)
       return 0n
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_QUOTA' && codeOf(error) !== 'ERR_HEARSAY_STORE_FULL') throw error
-      const amount = this.#pending.get(key) ?? 0n
-      this.#pending.delete(key)
+      const amount = this.#pendingAdditions.get(key) ?? 0n
+      this.#pendingAdditions.delete(key)
       return amount
     }
   }
@@ -227,15 +227,15 @@ export class ClusterCounters implements Counters {
     this.#flushTimer = undefined
     this.#flushError = undefined
     let failures = 0
-    for (const [key, amount] of [...this.#pending]) {
+    for (const [key, amount] of [...this.#pendingAdditions]) {
       try {
-        this.#write(key)
+        this.#writePending(key)
       } catch (error) {
         this.#flushError = error
         // Move this counter to the end of the queue, so that it cannot block the other counters. A full store
         // rejects new entries, but still accepts updates of existing ones.
-        this.#pending.delete(key)
-        this.#pending.set(key, amount)
+        this.#pendingAdditions.delete(key)
+        this.#pendingAdditions.set(key, amount)
         if (++failures === failuresMax) break
       }
     }
@@ -248,16 +248,16 @@ export class ClusterCounters implements Counters {
     this.#isClosing = true
     this.#foldTimer?.cancel()
     this.#flush(Number.POSITIVE_INFINITY)
-    if (this.#pending.size === 0) return
-    const text = `additions to ${this.#pending.size} counters were not written before the member left: ${messageOf(this.#flushError)}`
+    if (this.#pendingAdditions.size === 0) return
+    const text = `additions to ${this.#pendingAdditions.size} counters were not written before the member left: ${messageOf(this.#flushError)}`
     process.emitWarning(text, 'HearsayWarning')
   }
 
-  #stopped(): void {
+  #handleStopped(): void {
     this.#isClosing = true
     this.#flushTimer?.cancel()
     this.#foldTimer?.cancel()
-    this.#pending.clear()
+    this.#pendingAdditions.clear()
     this.#sums.clear()
   }
 }

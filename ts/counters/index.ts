@@ -20,7 +20,7 @@ export type { Counters, CountersCluster, CountersOptions } from './types.js'
 const checkName = only<string>('a string of 1 to 55 bytes', (name) => name !== '' && fitsUtf8(name, 55))
 const checkOptions = object({ expose: boolean, ttlMs: integer(1, 31_536_000_000_000) })
 
-const opened = perProcess(
+const openSets = perProcess(
   'open counters',
   () => new WeakMap<CountersCluster, Map<string, { set: Counters; ttlMs: number | undefined }>>(),
 )
@@ -43,7 +43,7 @@ const opened = perProcess(
  */
 export function counters(cluster: CountersCluster, name: string, options: CountersOptions = {}): Counters {
   const { expose, ttlMs } = checkOptions(options, '')
-  const sets = getOrMake(opened, checkedCluster(cluster), () => new Map())
+  const sets = getOrMake(openSets, checkedCluster(cluster), () => new Map())
   const open = getOrMake(sets, argument(checkName, name, 'name'), () => ({
     set: new ClusterCounters(cluster, name, ttlMs, epochMs),
     ttlMs,

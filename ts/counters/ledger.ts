@@ -19,7 +19,7 @@ export const PERIOD_MS = 43_200_000
  */
 const FOLD_AFTER_MS = 46_800_000
 /** Number of counters that are folded (compacted) concurrently. */
-const FOLD_BATCH = 32
+const FOLD_BATCH_SIZE = 32
 export const FLOOR_KEY = '\0'
 
 type Base = [upTo: number, sum: string]
@@ -30,15 +30,15 @@ export const isSum = (value: unknown): value is string =>
 const isBase: Shape<Base> = tupleOf<Base>(isPeriod, isSum)
 
 /** Extracts the counter's key from the state key of one of its entries. */
-export const counterOf = (stateKey: string): string => stateKey.split('\0', 1)[0] ?? ''
+export const counterKeyOf = (stateKey: string): string => stateKey.split('\0', 1)[0] ?? ''
 /** Extracts the period number from a state key of the form `KEY \0 PERIOD \0 RUN`; NaN for other keys. */
 export const periodOf = (stateKey: string): number => Number.parseInt(stateKey.split('\0', 2)[1] ?? '', 10)
 
-const total = (parts: Iterable<[string, bigint]>): bigint =>
+const sumOfParts = (parts: Iterable<[string, bigint]>): bigint =>
   [...parts].reduce((sum, [, part]) => sum + part, 0n)
 
 /** A counter as read from the local replica. */
-export interface Reading {
+export interface CounterSnapshot {
   /** The last period that is already compacted. Entries for this and earlier periods are ignored. */
   readonly upTo: number
   /** The amounts added in periods after `upTo`, by state key. There is one entry per process and period. */
@@ -81,20 +81,20 @@ export class Ledger {
     this.#period = Math.max(this.#period, Math.floor(now() / PERIOD_MS))
     // If the local clock is far behind, the current period may already be compacted, and readers would ignore
     // the write. In that case, use the first period that is not compacted.
-    const partKey = `${key}\0${Math.max(this.#period, this.#base(key)[0] + 1)}\0${run}`
+    const partKey = `${key}\0${Math.max(this.#period, this.#readBase(key)[0] + 1)}\0${run}`
     state.set(partKey, String(BigInt(inbound.get(partKey, isSum) ?? 0) + amount))
     return partKey
   }
 
-  read(key: string): Reading {
-    const [upTo, folded] = this.#base(key)
-    const parts = new Map(this.#parts(key, upTo, Number.POSITIVE_INFINITY))
-    return { upTo, parts, sum: BigInt(folded) + total(parts) }
+  read(key: string): CounterSnapshot {
+    const [upTo, folded] = this.#readBase(key)
+    const parts = new Map(this.#readParts(key, upTo, Number.POSITIVE_INFINITY))
+    return { upTo, parts, sum: BigInt(folded) + sumOfParts(parts) }
   }
 
   /** Lists the keys of all counters that have entries in the shared state. */
   keys(prefix = ''): Set<string> {
-    const keys = new Set(this.#host.state.keys({ prefix }).map(counterOf))
+    const keys = new Set(this.#host.state.keys({ prefix }).map(counterKeyOf))
     keys.delete('')
     return keys
   }
@@ -111,8 +111,8 @@ export class Ledger {
     await Promise.all([...this.read(key).parts.keys()].map((partKey) => state.spread(partKey, wait())))
     let subtracted = 0n
     const cancel = (old: unknown): Base | undefined => {
-      const [upTo, before] = this.#baseOr(old)
-      const sum = -total(this.#parts(key, upTo, Number.POSITIVE_INFINITY))
+      const [upTo, before] = this.#baseOrDefault(old)
+      const sum = -sumOfParts(this.#readParts(key, upTo, Number.POSITIVE_INFINITY))
       subtracted = BigInt(before) - sum
       return old === undefined && sum === 0n ? undefined : [upTo, String(sum)]
     }
@@ -122,7 +122,7 @@ export class Ledger {
 
   /** Whether there is a period that is old enough to be folded (compacted), and has not been folded yet. */
   get isFoldDue(): boolean {
-    return this.#floor < this.#duePeriod
+    return this.#floor < this.#lastFoldablePeriod
   }
 
   /**
@@ -130,7 +130,7 @@ export class Ledger {
    * needed (N4, N5, N7). Rejects with the errors of `state.update`.
    */
   async fold(): Promise<void> {
-    const due = this.#duePeriod
+    const due = this.#lastFoldablePeriod
     const keys = [...this.keys()]
     let storeFullError: unknown
     // If the store is too full to fold one counter, continue with the rest. Folding counters that already
@@ -140,8 +140,8 @@ export class Ledger {
       this.#removeIfExpired(key, due)
       storeFullError = error
     }
-    for (let at = 0; at < keys.length; at += FOLD_BATCH) {
-      const batch = keys.slice(at, at + FOLD_BATCH)
+    for (let at = 0; at < keys.length; at += FOLD_BATCH_SIZE) {
+      const batch = keys.slice(at, at + FOLD_BATCH_SIZE)
       await Promise.all(
         batch.map((key) => this.#foldCounter(key, due).catch((error) => skipIfFull(key, error))),
       )
@@ -153,14 +153,14 @@ export class Ledger {
   async #foldCounter(key: string, due: number): Promise<void> {
     const { state, update } = this.#host
     const hasOldParts = this.#partKeys(key).some((partKey) => periodOf(partKey) <= due)
-    if (!hasOldParts && !this.#isRemovable(key, this.#base(key))) return
+    if (!hasOldParts && !this.#isBaseRemovable(key, this.#readBase(key))) return
     let covered = -1
     await update(`${key}\0`, (old): Base | undefined => {
-      const base = this.#baseOr(old)
-      const parts = this.#parts(key, base[0], due)
-      if (parts.length === 0 && this.#isRemovable(key, base)) return undefined
+      const base = this.#baseOrDefault(old)
+      const parts = this.#readParts(key, base[0], due)
+      if (parts.length === 0 && this.#isBaseRemovable(key, base)) return undefined
       covered = parts.length === 0 ? base[0] : due
-      return [covered, String(BigInt(base[1]) + total(parts))]
+      return [covered, String(BigInt(base[1]) + sumOfParts(parts))]
     })
     // Every live member now has a base entry that includes these old additions, so their entries can be
     // deleted.
@@ -190,11 +190,11 @@ export class Ledger {
    * the counter must have no other entries. The floor, which applies to counters without a base, must also
    * have reached `upTo`, so that compacted additions stay ignored.
    */
-  #isRemovable(key: string, [upTo, sum]: Base): boolean {
+  #isBaseRemovable(key: string, [upTo, sum]: Base): boolean {
     return (sum === '0' || this.#hasExpired(upTo)) && upTo <= this.#floor && this.#partKeys(key).length === 0
   }
 
-  get #duePeriod(): number {
+  get #lastFoldablePeriod(): number {
     return Math.floor((this.#host.now() - FOLD_AFTER_MS) / PERIOD_MS) - 1
   }
 
@@ -202,11 +202,11 @@ export class Ledger {
     return this.#host.inbound.get(FLOOR_KEY, isPeriod) ?? -1
   }
 
-  #base(key: string): Base {
-    return this.#baseOr(this.#host.inbound.get(`${key}\0`, isBase))
+  #readBase(key: string): Base {
+    return this.#baseOrDefault(this.#host.inbound.get(`${key}\0`, isBase))
   }
 
-  #baseOr(value: unknown): Base {
+  #baseOrDefault(value: unknown): Base {
     return isBase(value) ? value : [this.#floor, '0']
   }
 
@@ -215,7 +215,7 @@ export class Ledger {
   }
 
   /** Lists a counter's additions in the periods `after + 1` to `upTo`, as pairs of state key and amount. */
-  #parts(key: string, after: number, upTo: number): [string, bigint][] {
+  #readParts(key: string, after: number, upTo: number): [string, bigint][] {
     const isEntry = (value: unknown): value is string | Base => isSum(value) || isBase(value)
     return this.#host.inbound
       .entries(`${key}\0`, isEntry)

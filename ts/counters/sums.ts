@@ -1,10 +1,10 @@
 import { BoundedMap } from '../common/bounded.js'
 import { performance } from '../common/timers.js'
 import type { Inbound } from '../messages/inbound.js'
-import { counterOf, FLOOR_KEY, isSum, type Ledger, periodOf, type Reading } from './ledger.js'
+import { counterKeyOf, FLOOR_KEY, isSum, type Ledger, periodOf, type CounterSnapshot } from './ledger.js'
 
 /** Maximum number of counters whose sums are cached. */
-const CACHED_MAX = 10_000
+const CACHED_SUMS_MAX = 10_000
 /** How long a cached sum is used before it is recomputed. A lagging state watcher can miss changes. */
 const CACHE_TTL_MS = 1_000
 
@@ -12,10 +12,10 @@ const CACHE_TTL_MS = 1_000
  * Caches the sum of each counter, so that a read does not have to add up all of the counter's state entries.
  * When one entry changes, the cached sum is adjusted by the difference.
  */
-export class Sums {
+export class SumCache {
   readonly #ledger: Ledger
   readonly #inbound: Inbound
-  readonly #cached = new BoundedMap<string, Reading & { expiresAt: number }>(CACHED_MAX)
+  readonly #cached = new BoundedMap<string, CounterSnapshot & { expiresAt: number }>(CACHED_SUMS_MAX)
 
   constructor(ledger: Ledger, inbound: Inbound) {
     this.#ledger = ledger
@@ -36,7 +36,7 @@ export class Sums {
    */
   refresh(stateKey: string): void {
     if (stateKey === FLOOR_KEY) this.clear()
-    const [key, period] = [counterOf(stateKey), periodOf(stateKey)]
+    const [key, period] = [counterKeyOf(stateKey), periodOf(stateKey)]
     const cached = this.#cached.get(key)
     if (cached === undefined || period <= cached.upTo) return
     const value = Number.isNaN(period) ? undefined : this.#inbound.get(stateKey, isSum)

@@ -15,7 +15,7 @@ import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
-import { fieldsOf, hashOf, VALUE_PREFIX } from './better-auth/values.js'
+import { parseJsonObject, hashKey, VALUE_PREFIX } from './better-auth/values.js'
 import { type SessionContent, sessionsOf } from './common/sessions.js'
 import { countersOf } from './rate-limit/counters.js'
 
@@ -93,7 +93,7 @@ interface Session extends SessionContent {
   text?: string
 }
 
-const toMs = (ttl: number): number => Math.min(Math.ceil(ttl * 1_000), TTL_MAX_MS)
+const secondsToMs = (ttl: number): number => Math.min(Math.ceil(ttl * 1_000), TTL_MAX_MS)
 
 /** Recognizes a session by its key: better-auth stores each session under its token. */
 const isSession = (key: string, value: string): boolean =>
@@ -104,7 +104,7 @@ const isSession = (key: string, value: string): boolean =>
  * same key.
  */
 function isUpdateOf(stored: string | undefined, value: string): boolean {
-  const [before, after] = [fieldsOf(stored), fieldsOf(value)]
+  const [before, after] = [parseJsonObject(stored), parseJsonObject(value)]
   if ((before?.id ?? before?.createdAt) === undefined) return false
   return before?.id === after?.id && before?.createdAt === after?.createdAt
 }
@@ -125,7 +125,7 @@ function isUpdateOf(stored: string | undefined, value: string): boolean {
 export function hearsayStorage(cluster: ClusterSource, options: AuthStorageOptions = {}): AuthStorage {
   checkVersion('better-auth')
   const checked = checkOptions(options, '')
-  const storage = new FirstUse(cluster, (started) => storageOf(started, checked))
+  const storage = new FirstUse(cluster, (started) => createStorage(started, checked))
   // No method uses `this`: the rate limiter of better-auth calls `increment` unbound.
   return {
     get: (key) => storage.use(({ get }) => get(key)),
@@ -136,7 +136,7 @@ export function hearsayStorage(cluster: ClusterSource, options: AuthStorageOptio
   }
 }
 
-function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorage {
+function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthStorage {
   const { name = 'better-auth', quota, timeoutMs = 250, keysMax = 100_000 } = options
   const space = cluster.namespace(name, { codec: 'json', quota })
   const { state } = space
@@ -160,7 +160,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     async get(key) {
       await untilSynced(cluster)
       if (isApiKey(key)) return apiKeys.get(key)
-      const id = hashOf(key)
+      const id = hashKey(key)
       return (
         (sessions.get(id) as Session | undefined)?.text ?? inbound.get(VALUE_PREFIX + id, isString) ?? null
       )
@@ -168,9 +168,9 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
 
     async set(key, value, ttl) {
       await untilSynced(cluster)
-      const id = hashOf(key)
+      const id = hashKey(key)
       // As with Redis, a value without a positive TTL does not expire.
-      const ttlMs = ttl !== undefined && ttl > 0 ? toMs(ttl) : undefined
+      const ttlMs = ttl !== undefined && ttl > 0 ? secondsToMs(ttl) : undefined
       if (isApiKey(key)) return apiKeys.set(key, value, ttlMs)
       if (isSession(key, value)) {
         // better-auth rounds the TTL down, so a TTL of 0 means that the session is in its last second.
@@ -203,7 +203,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     async delete(key) {
       await untilSynced(cluster)
       if (isApiKey(key)) return apiKeys.delete(key)
-      const id = hashOf(key)
+      const id = hashKey(key)
       if (state.delete(VALUE_PREFIX + id)) await spreadToAll(cluster, state, VALUE_PREFIX + id)
       // The key is not a plain value, so treat it as a session, possibly one that has not replicated here
       // yet. If it is not a session, destroying it is harmless: plain values can still be written under the
@@ -213,7 +213,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
 
     async getAndDelete(key) {
       await untilSynced(cluster)
-      const stateKey = VALUE_PREFIX + hashOf(key)
+      const stateKey = VALUE_PREFIX + hashKey(key)
       // Check locally first, so that a guessed token takes no lock and leaves no tombstone.
       if (!state.has(stateKey)) return null
       let taken: string | null = null
@@ -226,9 +226,9 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
 
     async increment(key, ttl) {
       if (!(ttl > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
-      const windowMs = toMs(ttl)
+      const windowMs = secondsToMs(ttl)
       if (key.startsWith(DPOP_PROOF_PREFIX)) {
-        return (await state.update(VALUE_PREFIX + hashOf(key), (count = 0) => count + 1, {
+        return (await state.update(VALUE_PREFIX + hashKey(key), (count = 0) => count + 1, {
           ttlMs: windowMs,
         })) as number
       }

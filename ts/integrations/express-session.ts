@@ -65,7 +65,7 @@ const checkOptions = object({
 })
 
 /** Used when the caller passes no callback. It emits errors as warnings, so that a lost write is noticed. */
-function warn(error: unknown): void {
+function warnOnError(error: unknown): void {
   if (error) process.emitWarning(`a call of the session store failed: ${messageOf(error)}`, 'HearsayWarning')
 }
 
@@ -108,7 +108,7 @@ export class HearsaySessions extends Store {
 
   /** Reads a session; `null` if there is none. */
   get(sid: string, callback: (error: unknown, session?: SessionData | null) => void): void {
-    this.#run((sessions) => sessions.get(sid) ?? null, callback)
+    this.#runWithCallback((sessions) => sessions.get(sid) ?? null, callback)
   }
 
   /**
@@ -116,22 +116,22 @@ export class HearsaySessions extends Store {
    * stays destroyed.
    */
   set(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#run((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
+    this.#runWithCallback((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
   }
 
   /** Extends a session's TTL. It writes only if that adds at least a tenth of the TTL. */
   touch(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#run((sessions) => sessions.touch(sid, session, this.#ttlMs), callback)
+    this.#runWithCallback((sessions) => sessions.touch(sid, session, this.#ttlMs), callback)
   }
 
   /** Destroys a session. Calls back when all servers have removed it, or after `timeoutMs`. */
   destroy(sid: string, callback?: SessionCallback): void {
-    this.#run((sessions) => sessions.destroy(sid, this.#timeoutMs), callback)
+    this.#runWithCallback((sessions) => sessions.destroy(sid, this.#timeoutMs), callback)
   }
 
   /** Lists all sessions, each with its ID in `id`. */
   all(callback: (error: unknown, sessions?: SessionData[]) => void): void {
-    this.#run((sessions) => {
+    this.#runWithCallback((sessions) => {
       return sessions.ids().flatMap((id) => {
         const found = sessions.get(id)
         return found === undefined ? [] : [{ ...found, id }]
@@ -141,17 +141,17 @@ export class HearsaySessions extends Store {
 
   /** Lists the IDs of all sessions. */
   ids(callback: (error: unknown, ids?: string[]) => void): void {
-    this.#run((sessions) => sessions.ids(), callback)
+    this.#runWithCallback((sessions) => sessions.ids(), callback)
   }
 
   /** Counts the sessions. */
   length(callback: (error: unknown, length?: number) => void): void {
-    this.#run((sessions) => sessions.ids().length, callback)
+    this.#runWithCallback((sessions) => sessions.ids().length, callback)
   }
 
   /** Destroys all sessions. */
   clear(callback?: SessionCallback): void {
-    this.#run((sessions) => sessions.clear(this.#timeoutMs), callback)
+    this.#runWithCallback((sessions) => sessions.clear(this.#timeoutMs), callback)
   }
 
   /**
@@ -160,11 +160,11 @@ export class HearsaySessions extends Store {
    *
    * A joining server first waits for the shared state, because a missing session would log its user out.
    */
-  #run<T>(
+  #runWithCallback<T>(
     work: (sessions: Sessions) => T | Promise<T>,
     callback?: (error: unknown, result?: T) => void,
   ): void {
-    const done = callback ?? warn
+    const done = callback ?? warnOnError
     const pending = this.#store.use(({ cluster, sessions }) => {
       const wait = untilSynced(cluster)
       return wait === undefined ? work(sessions) : wait.then(() => work(sessions))

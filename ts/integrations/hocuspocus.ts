@@ -33,7 +33,7 @@ import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './co
 import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
 import { type LocalCopies, localCopiesOf, type Receive } from './hocuspocus/copies.js'
-import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspocus/wire.js'
+import { encodeContext, inspectMessage, STATE_VECTOR, UPDATE, withContext } from './hocuspocus/wire.js'
 
 checkVersion('@hocuspocus/server')
 
@@ -50,7 +50,7 @@ const isRemote = (origin: unknown): boolean =>
  * When saving a document: the maximum time to wait for its lock, and also the maximum time to hold the lock.
  */
 const STORE_TIMEOUT_MS = 30_000
-const LOCK_BYTES_MAX = 256
+const LOCK_NAME_BYTES_MAX = 256
 /**
  * Maximum bytes of messages queued while a document loads from the database. Beyond it, the queue is applied
  * immediately.
@@ -116,7 +116,7 @@ interface OpenDocument {
  * Runs a synchronous call while hiding the changes that Yjs cannot apply yet because their predecessors are
  * missing. Yjs would otherwise add those changes to every sync reply, however large they are.
  */
-function withoutPending<T>({ store }: Document, call: () => T): T {
+function withPendingChangesHidden<T>({ store }: Document, call: () => T): T {
   const { pendingStructs, pendingDs } = store
   Object.assign(store, { pendingStructs: null, pendingDs: null })
   try {
@@ -154,15 +154,15 @@ export class HearsayDocuments implements Extension {
   readonly #module: HocuspocusModule
   readonly #isVersion3: boolean
   readonly #timeoutMs: number
-  readonly #open = new Map<string, OpenDocument>()
+  readonly #openDocuments = new Map<string, OpenDocument>()
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
   /** Documents that had no local connections when they were last stored. */
   readonly #withoutConnections = new WeakSet<Document>()
   /** Documents whose latest write to the database is in progress or has failed. */
   readonly #storing = new WeakSet<Document>()
   /** Fetches all open documents again, because a partition or a queue overflow may have lost changes. */
-  readonly #fetchAll = (): void => {
-    for (const open of this.#open.values()) void this.#fetch(open)
+  readonly #syncAllDocuments = (): void => {
+    for (const open of this.#openDocuments.values()) void this.#syncDocument(open)
   }
 
   /**
@@ -190,10 +190,10 @@ export class HearsayDocuments implements Extension {
     this.#inbound = new Inbound(this.#space)
     this.#copies = localCopiesOf(cluster, name)
     // Resubscribe the documents that were opened before `lazyCluster` replaced its member.
-    for (const open of this.#open.values()) this.#listen(open)
-    this.#fetchAll()
-    cluster.on('memberRevived', this.#fetchAll).on('lagged', this.#fetchAll)
-    return () => cluster.off('memberRevived', this.#fetchAll).off('lagged', this.#fetchAll)
+    for (const open of this.#openDocuments.values()) this.#subscribeToDocument(open)
+    this.#syncAllDocuments()
+    cluster.on('memberRevived', this.#syncAllDocuments).on('lagged', this.#syncAllDocuments)
+    return () => cluster.off('memberRevived', this.#syncAllDocuments).off('lagged', this.#syncAllDocuments)
   }
 
   /**
@@ -204,7 +204,7 @@ export class HearsayDocuments implements Extension {
    */
   async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
     if (this.#member.running === undefined) await this.#member.use(() => {})
-    this.#close(this.#open.get(name))
+    this.#closeDocument(this.#openDocuments.get(name))
     const open: OpenDocument = {
       name,
       topic: topicOf(this.#space, name),
@@ -218,15 +218,15 @@ export class HearsayDocuments implements Extension {
       needsRefetch: false,
       cleanups: [],
     }
-    this.#open.set(name, open)
+    this.#openDocuments.set(name, open)
     // Hocuspocus has no hook for a failed load.
-    instance.loadingDocuments.get(name)?.catch(() => this.#close(open))
+    instance.loadingDocuments.get(name)?.catch(() => this.#closeDocument(open))
     // This throws if the cluster has stopped; the server then continues on its own.
-    attempt(() => this.#listen(open))
-    await this.#fetch(open)
+    attempt(() => this.#subscribeToDocument(open))
+    await this.#syncDocument(open)
   }
 
-  #listen(open: OpenDocument): void {
+  #subscribeToDocument(open: OpenDocument): void {
     const parts = new Reassembler()
     const own = this.#cluster.self.name
     open.cleanups.push(
@@ -241,24 +241,24 @@ export class HearsayDocuments implements Extension {
   /** Hocuspocus hook: applies the changes received during the load, and starts publishing local changes. */
   async afterLoadDocument(payload: afterLoadDocumentPayload): Promise<void> {
     const { documentName: name, document, instance } = payload
-    const open = this.#open.get(name)
+    const open = this.#openDocuments.get(name)
     if (open?.document !== document) return
     let hasReceived = false
     const onUpdate = (update: Uint8Array, origin: unknown): void => {
       hasReceived ||= origin === REMOTE_ORIGIN
       if (isRemote(origin)) return
-      const context = contextOf(origin)
+      const context = encodeContext(origin)
       open.context = context ?? open.context
-      const message = this.#message(name).createSyncMessage().writeUpdate(update).toUint8Array()
+      const message = this.#newMessage(name).createSyncMessage().writeUpdate(update).toUint8Array()
       // If the broadcast fails, start a fetch. Other servers respond by requesting the changes they lack, and
       // replies have no size limit.
-      if (!this.#publish(name, withContext(message, context))) void this.#fetch(open)
+      if (!this.#publish(name, withContext(message, context))) void this.#syncDocument(open)
     }
     const onAwareness = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
       // In Hocuspocus 3, awareness updates from other servers have no origin.
       if (isRemote(origin) || origin === undefined) return
       const clients = [added, updated, removed].flatMap((some) => some ?? [])
-      const message = this.#message(name).createAwarenessUpdateMessage(document.awareness, clients)
+      const message = this.#newMessage(name).createAwarenessUpdateMessage(document.awareness, clients)
       this.#publish(name, message.toUint8Array())
     }
     document.on('update', onUpdate)
@@ -267,7 +267,7 @@ export class HearsayDocuments implements Extension {
       document.off('update', onUpdate)
       document.awareness.off('update', onAwareness)
     })
-    await this.#flush(open)
+    await this.#applyQueuedMessages(open)
     if (!this.#isVersion3 || !hasReceived) return
     // Save the document explicitly. Early releases of Hocuspocus 3 start listening for changes only after
     // this hook, so they would never save the changes that arrived during the load.
@@ -279,30 +279,30 @@ export class HearsayDocuments implements Extension {
    * Applies the messages that arrived while the document was loading. They had to wait, because Hocuspocus
    * saves only changes that are applied after the load.
    */
-  async #flush(open: OpenDocument): Promise<void> {
+  async #applyQueuedMessages(open: OpenDocument): Promise<void> {
     const messages = open.queued?.messages ?? []
     open.queued = undefined
-    await Promise.all(messages.map(([bytes, from]) => this.#apply(open, bytes, from)))
+    await Promise.all(messages.map(([bytes, from]) => this.#applyMessage(open, bytes, from)))
   }
 
-  #close(open: OpenDocument | undefined): void {
+  #closeDocument(open: OpenDocument | undefined): void {
     if (open === undefined) return
     for (const cleanup of open.cleanups.splice(0)) cleanup()
     open.gap.timer?.cancel()
-    if (this.#open.get(open.name) === open) this.#open.delete(open.name)
+    if (this.#openDocuments.get(open.name) === open) this.#openDocuments.delete(open.name)
   }
 
   /** Syncs a document with all other servers, in both directions. */
-  async #fetch(open: OpenDocument): Promise<void> {
+  async #syncDocument(open: OpenDocument): Promise<void> {
     const { name, document } = open
-    if (this.#open.get(name) !== open) return
+    if (this.#openDocuments.get(name) !== open) return
     open.needsRefetch = open.isFetching
     if (open.isFetching) return
     open.isFetching = true
     const options = { timeoutMs: this.#timeoutMs }
     const messages = [
-      this.#message(name).createSyncMessage().writeFirstSyncStepFor(document),
-      this.#message(name).writeQueryAwareness(),
+      this.#newMessage(name).createSyncMessage().writeFirstSyncStepFor(document),
+      this.#newMessage(name).writeQueryAwareness(),
     ]
     try {
       await Promise.all(
@@ -317,7 +317,7 @@ export class HearsayDocuments implements Extension {
       // The cluster has stopped.
     }
     open.isFetching = false
-    if (open.needsRefetch) void this.#fetch(open)
+    if (open.needsRefetch) void this.#syncDocument(open)
   }
 
   /**
@@ -327,7 +327,7 @@ export class HearsayDocuments implements Extension {
    * Fetches back off, because a client can send changes whose predecessors never arrive. A gap that closes
    * also triggers a fetch, because the changes that it held back have not been broadcast.
    */
-  #watchGap(open: OpenDocument): void {
+  #scheduleSyncForGap(open: OpenDocument): void {
     const { gap } = open
     const { pendingStructs, pendingDs } = open.document.store
     const missing = `${[...(pendingStructs?.missing ?? [])].sort().join(' ')}${pendingDs?.length ?? ''}`
@@ -340,7 +340,7 @@ export class HearsayDocuments implements Extension {
     gap.timer?.cancel()
     gap.timer = after(Math.max(0, gap.nextAt - performance.now()), () => {
       if (gap.missing !== '') gap.nextAt = performance.now() + gap.backoff.next()
-      void this.#fetch(open)
+      void this.#syncDocument(open)
     }).unref()
   }
 
@@ -351,26 +351,26 @@ export class HearsayDocuments implements Extension {
   async #receive(open: OpenDocument, bytes: Buffer, from: string): Promise<void> {
     const { queued } = open
     if (queued === undefined) {
-      const { sent } = await this.#apply(open, bytes, from)
+      const { sent } = await this.#applyMessage(open, bytes, from)
       return sent
     }
     queued.messages.push([bytes, from])
     queued.bytes += bytes.length
-    if (queued.bytes > QUEUED_BYTES_MAX) await this.#flush(open)
+    if (queued.bytes > QUEUED_BYTES_MAX) await this.#applyQueuedMessages(open)
   }
 
   /**
    * Applies a message from another server to the document. The returned `sent` resolves when any replies have
    * reached that server. Never rejects.
    */
-  async #apply(open: OpenDocument, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
+  async #applyMessage(open: OpenDocument, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
     const { document } = open
     const replies: Uint8Array[] = []
     // Check for missing changes before applying the message too, because the message may supply changes that
     // a local client's edit is waiting for.
-    this.#watchGap(open)
+    this.#scheduleSyncForGap(open)
     try {
-      const { context, step } = inspect(new this.#module.IncomingMessage(bytes), bytes)
+      const { context, step } = inspectMessage(new this.#module.IncomingMessage(bytes), bytes)
       // Remember the connection context of the latest author. A live update replaces the known context. A
       // sync reply does not, because its context may be older.
       open.context = step === UPDATE ? (context ?? open.context) : (open.context ?? context)
@@ -379,7 +379,7 @@ export class HearsayDocuments implements Extension {
       const origin = this.#originFor(document)
       const receiver = new this.#module.MessageReceiver(message, origin as never)
       const apply = (): unknown => receiver.apply(document, undefined, (reply) => void replies.push(reply))
-      if (step === STATE_VECTOR) await withoutPending(document, apply)
+      if (step === STATE_VECTOR) await withPendingChangesHidden(document, apply)
       // Hocuspocus 3 drops an update's origin. Without the transaction, the update would be rebroadcast and
       // never stored.
       else if (step === UPDATE && this.#isVersion3) await document.transact(apply, origin)
@@ -388,11 +388,11 @@ export class HearsayDocuments implements Extension {
       this.#inbound.drop()
       return {}
     }
-    this.#watchGap(open)
-    return { sent: this.#reply(open, from, replies) }
+    this.#scheduleSyncForGap(open)
+    return { sent: this.#sendReplies(open, from, replies) }
   }
 
-  async #reply(open: OpenDocument, to: string, replies: readonly Uint8Array[]): Promise<void> {
+  async #sendReplies(open: OpenDocument, to: string, replies: readonly Uint8Array[]): Promise<void> {
     for (const reply of replies) {
       const bytes = withContext(reply, open.context)
       if (to === this.#copies.self) await this.#copies.deliver(open.stateTopic, bytes, open.receive)
@@ -416,7 +416,7 @@ export class HearsayDocuments implements Extension {
     documentName: name,
     payload,
   }: beforeBroadcastStatelessPayload): Promise<void> {
-    this.#publish(name, this.#message(name).writeBroadcastStateless(payload).toUint8Array())
+    this.#publish(name, this.#newMessage(name).writeBroadcastStateless(payload).toUint8Array())
   }
 
   /**
@@ -435,15 +435,15 @@ export class HearsayDocuments implements Extension {
     void document.saveMutex?.waitForUnlock().then(() => {
       if (this.#storing.has(document)) this.#withoutConnections.delete(document)
     })
-    this.#addContext(payload)
+    this.#addAuthorContext(payload)
     // Hocuspocus skips `afterStoreDocument` after an error, so a failed save may still hold the document's
     // lock.
-    await this.#release(name)
-    const key = nameOf(name, LOCK_BYTES_MAX)
+    await this.#releaseLock(name)
+    const key = nameOf(name, LOCK_NAME_BYTES_MAX)
     const held = await this.#space.lock(key, { timeoutMs: STORE_TIMEOUT_MS }).catch(() => undefined)
     if (held === undefined) return
     const release = (): void => {
-      if (this.#locks.get(name)?.held === held) void this.#release(name)
+      if (this.#locks.get(name)?.held === held) void this.#releaseLock(name)
     }
     this.#locks.set(name, { held, timer: after(STORE_TIMEOUT_MS, release).unref() })
     // Release the lock when the save finishes, even if it fails. Early releases of Hocuspocus 3 have no
@@ -455,13 +455,13 @@ export class HearsayDocuments implements Extension {
    * Adds the connection context of a remote change's author to `payload`, for the extensions that save the
    * document. They see the context because Hocuspocus passes the same payload object to all hooks.
    */
-  #addContext(payload: onStoreDocumentPayload): void {
+  #addAuthorContext(payload: onStoreDocumentPayload): void {
     const fields = payload as unknown as Record<string, unknown>
     const [origin, field] =
       'lastContext' in fields
         ? [fields.lastTransactionOrigin, 'lastContext']
         : [fields.transactionOrigin, 'context']
-    const bytes = this.#open.get(payload.documentName)?.context
+    const bytes = this.#openDocuments.get(payload.documentName)?.context
     if (bytes === undefined || !isRemote(origin)) return
     const context = attempt(() => values.decode(bytes))
     if (this.#inbound.accepts(context, isRecord)) fields[field] = context
@@ -470,10 +470,10 @@ export class HearsayDocuments implements Extension {
   /** Hocuspocus hook: releases the document's lock. */
   async afterStoreDocument({ documentName: name, document }: afterStoreDocumentPayload): Promise<void> {
     this.#storing.delete(document)
-    await this.#release(name)
+    await this.#releaseLock(name)
   }
 
-  async #release(name: string): Promise<void> {
+  async #releaseLock(name: string): Promise<void> {
     const lock = this.#locks.get(name)
     this.#locks.delete(name)
     lock?.timer.cancel()
@@ -484,16 +484,16 @@ export class HearsayDocuments implements Extension {
   async afterUnloadDocument({ documentName: name, instance }: afterUnloadDocumentPayload): Promise<void> {
     // The document may have been reopened meanwhile, or be loading.
     if (!instance.documents.has(name) && !instance.loadingDocuments.has(name))
-      this.#close(this.#open.get(name))
+      this.#closeDocument(this.#openDocuments.get(name))
   }
 
   /** Hocuspocus hook: unsubscribes from all documents. */
   async onDestroy(): Promise<void> {
-    for (const open of [...this.#open.values()]) this.#close(open)
+    for (const open of [...this.#openDocuments.values()]) this.#closeDocument(open)
     this.#detach()
   }
 
-  #message(name: string): OutgoingMessage {
+  #newMessage(name: string): OutgoingMessage {
     return new this.#module.OutgoingMessage(name)
   }
 
@@ -503,7 +503,7 @@ export class HearsayDocuments implements Extension {
    */
   #publish(name: string, message: Uint8Array): boolean {
     const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
-    const open = this.#open.get(name)
+    const open = this.#openDocuments.get(name)
     if (open !== undefined) void this.#copies.deliver(open.stateTopic, bytes, open.receive)
     const topic = open?.topic ?? topicOf(this.#space, name)
     try {

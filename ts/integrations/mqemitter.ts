@@ -22,7 +22,7 @@ export { HearsayPersistence, type PersistenceOptions } from './mqtt/persistence.
 
 checkVersion('mqemitter')
 
-const TOPIC = 'messages'
+const MESSAGES_TOPIC = 'messages'
 /** Topic of messages that are too large for one broadcast and are sent in parts. */
 const PARTS_TOPIC = 'parts'
 
@@ -46,7 +46,7 @@ export interface EmitterOptions {
 }
 
 /** Maximum number of levels in an MQTT topic (`a/b/c` has three). MQEmitter throws for deeper topics. */
-const LEVELS_MAX = 100
+const TOPIC_LEVELS_MAX = 100
 
 const isPayload = (value: unknown): boolean => isString(value) || isBuffer(value)
 
@@ -106,7 +106,7 @@ export class HearsayEmitter extends LocalEmitter {
       super.emit(message)
     }
     const cleanups = [
-      inbound.subscribe(TOPIC, tupleOf<[string, Message]>(isString, isMessage), ([from, message]) => {
+      inbound.subscribe(MESSAGES_TOPIC, tupleOf<[string, Message]>(isString, isMessage), ([from, message]) => {
         if (from !== this.#id) receive(message)
       }),
       inbound.subscribe(PARTS_TOPIC, isPart, (part) => {
@@ -157,7 +157,7 @@ export class HearsayEmitter extends LocalEmitter {
 
   #send(space: Namespace, message: Message): Sent {
     try {
-      return space.broadcast(TOPIC, [this.#id, message])
+      return space.broadcast(MESSAGES_TOPIC, [this.#id, message])
     } catch (error) {
       if (!isTooLarge(error)) throw error
       return broadcastParts(space, PARTS_TOPIC, this.#id, Buffer.from(values.encode(message)), error)
@@ -165,7 +165,7 @@ export class HearsayEmitter extends LocalEmitter {
   }
 
   #hasTooManyLevels({ topic }: Message): boolean {
-    return topic.length > LEVELS_MAX && topic.split(this.#separator).length > LEVELS_MAX
+    return topic.length > TOPIC_LEVELS_MAX && topic.split(this.#separator).length > TOPIC_LEVELS_MAX
   }
 
   /** Stops receiving messages, then calls `callback`. */

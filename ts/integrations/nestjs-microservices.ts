@@ -42,9 +42,9 @@ const FIRST_POLL_MS = 250
 /** An observable is cancelled if its client does not poll again within this time. */
 const IDLE_TIMEOUT_MS = 30_000
 /** The error for a client that polls a cancelled observable. */
-const CLOSED_MESSAGE = 'the service has closed this observable'
+const STREAM_CLOSED_TEXT = 'the service has closed this observable'
 /** Maximum number of an observable's values that are buffered until its client polls for them. */
-const VALUES_MAX = 10_000
+const BUFFERED_VALUES_MAX = 10_000
 
 /** Options of {@link HearsayServer}. */
 export interface ServerOptions extends RespondOptions {
@@ -109,7 +109,7 @@ export class HearsayContext extends BaseRpcContext<
  * Builds the final packet of an observable that the server aborts. To clients it looks like an
  * `RpcException`.
  */
-const failure = (message: string): WritePacket => ({ err: { status: 'error', message }, isDisposed: true })
+const failurePacket = (message: string): WritePacket => ({ err: { status: 'error', message }, isDisposed: true })
 
 /** Buffers an observable's values until its client polls for them. */
 class Outbox {
@@ -121,10 +121,10 @@ class Outbox {
   unsubscribe: () => void = () => {}
 
   push(packet: WritePacket): void {
-    if (this.#packets.length === VALUES_MAX) {
-      this.#packets.push(failure(`over ${VALUES_MAX} values are buffered for a slow client`))
+    if (this.#packets.length === BUFFERED_VALUES_MAX) {
+      this.#packets.push(failurePacket(`over ${BUFFERED_VALUES_MAX} values are buffered for a slow client`))
       this.unsubscribe()
-    } else if (this.#packets.length < VALUES_MAX) this.#packets.push(packet)
+    } else if (this.#packets.length < BUFFERED_VALUES_MAX) this.#packets.push(packet)
     this.#waiting?.abort()
   }
 
@@ -164,7 +164,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
    */
   #lastStreamId = randomInt(2 ** 47)
   /** Number of messages and events being handled. */
-  #active = 0
+  #activeHandlerCount = 0
   /** Aborted to wake `close` when the last handler finishes. */
   #idle: AbortController | undefined
   #cancelStreams: () => void = () => {}
@@ -193,12 +193,12 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
       }
       const remove = streamRouterOf(channel.cluster, channel.space.name).add({
         has: (stream) => this.#streams.has(stream),
-        next: (stream) => this.#next(channel.cluster, stream, LONG_POLL_MS),
-        cancel: (stream) => this.#cancel(stream),
+        next: (stream) => this.#pollStream(channel.cluster, stream, LONG_POLL_MS),
+        cancel: (stream) => this.#cancelStream(stream),
       })
       this.#cancelStreams = () => {
         remove()
-        for (const stream of [...this.#streams.keys()]) this.#cancel(stream)
+        for (const stream of [...this.#streams.keys()]) this.#cancelStream(stream)
       }
       callback()
     } catch (error) {
@@ -211,12 +211,12 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   override async close(): Promise<void> {
     for (const cleanup of this.#cleanups.splice(0)) cleanup()
     this.#idle = new AbortController()
-    if (this.#active > 0) await sleep(this.#gracePeriod, { signal: this.#idle.signal }).catch(() => {})
+    if (this.#activeHandlerCount > 0) await sleep(this.#gracePeriod, { signal: this.#idle.signal }).catch(() => {})
     this.#cancelStreams()
   }
 
   #handlerFinished(): void {
-    if (--this.#active === 0) this.#idle?.abort()
+    if (--this.#activeHandlerCount === 0) this.#idle?.abort()
   }
 
   /** Always throws. Listen to the cluster's events instead. */
@@ -231,7 +231,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
 
   #subscribe({ space, inbound }: Channel, pattern: string): void {
     const receive = async ({ data, metadata }: Call, { from }: { from: string }): Promise<void> => {
-      this.#active++
+      this.#activeHandlerCount++
       try {
         await this.handleEvent(pattern, { pattern, data }, new HearsayContext([pattern, from, metadata]))
       } catch (error) {
@@ -246,15 +246,15 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   #respond({ cluster, space, inbound }: Channel, pattern: string): void {
     const answer = async ({ data, metadata }: Call, { from }: { from: string }): Promise<Reply> => {
       const outbox = new Outbox()
-      this.#active++
+      this.#activeHandlerCount++
       try {
-        await this.#handle(pattern, data, new HearsayContext([pattern, from, metadata]), outbox)
+        await this.#runHandler(pattern, data, new HearsayContext([pattern, from, metadata]), outbox)
       } catch (error) {
         this.#handlerFinished()
         throw error
       }
       this.#streams.set(++this.#lastStreamId, outbox)
-      return this.#next(cluster, this.#lastStreamId, FIRST_POLL_MS)
+      return this.#pollStream(cluster, this.#lastStreamId, FIRST_POLL_MS)
     }
     this.#cleanups.push(
       inbound.respond(topicOf(space, MESSAGE_PREFIX + pattern), isCall, answer, this.#options),
@@ -262,7 +262,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   }
 
   /** Runs a handler between NestJS's processing hooks, which tracing libraries set. NestJS 10 has none. */
-  async #handle(pattern: string, data: unknown, context: HearsayContext, outbox: Outbox): Promise<void> {
+  async #runHandler(pattern: string, data: unknown, context: HearsayContext, outbox: Outbox): Promise<void> {
     const transport = this.transportId as never
     const run = async (): Promise<void> => {
       try {
@@ -280,27 +280,27 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
     await (this.onProcessingStartHook ? this.onProcessingStartHook(transport, context, run) : run())
   }
 
-  async #next(cluster: AnyCluster, stream: number, timeoutMs: number): Promise<Reply> {
+  async #pollStream(cluster: AnyCluster, stream: number, timeoutMs: number): Promise<Reply> {
     const outbox = this.#streams.get(stream)
-    if (outbox === undefined) return { packet: failure(CLOSED_MESSAGE) }
+    if (outbox === undefined) return { packet: failurePacket(STREAM_CLOSED_TEXT) }
     outbox.timer?.cancel()
     const packet = await outbox.take(timeoutMs)
     if (packet?.isDisposed) {
       if (this.#streams.delete(stream)) this.#handlerFinished()
       return { packet }
     }
-    outbox.timer = after(IDLE_TIMEOUT_MS, () => this.#cancel(stream)).unref()
+    outbox.timer = after(IDLE_TIMEOUT_MS, () => this.#cancelStream(stream)).unref()
     return { packet, more: [cluster.self.name, stream] }
   }
 
-  #cancel(stream: number): void {
+  #cancelStream(stream: number): void {
     const outbox = this.#streams.get(stream)
     if (outbox === undefined) return
     this.#streams.delete(stream)
     outbox.timer?.cancel()
     // End with an error. Otherwise a polling client would mistake the values received so far for the full
     // result.
-    outbox.push(failure(CLOSED_MESSAGE))
+    outbox.push(failurePacket(STREAM_CLOSED_TEXT))
     outbox.unsubscribe()
     this.#handlerFinished()
   }

@@ -61,14 +61,14 @@ export function runCoordinator<S extends SchemaShape>(
   options: RunCoordinatorOptions = {},
 ): RunCoordinator {
   checkVersion('node-cron')
-  const coordinator = new FirstUse(cluster, (started: Cluster<S>) => coordinatorOf(started, options))
+  const coordinator = new FirstUse(cluster, (started: Cluster<S>) => createCoordinator(started, options))
   return {
     shouldRun: (key, ttlMs) => coordinator.use(({ shouldRun }) => shouldRun(key, ttlMs)),
     onComplete: async (key) => coordinator.opened?.onComplete(key),
   }
 }
 
-function coordinatorOf<S extends SchemaShape>(
+function createCoordinator<S extends SchemaShape>(
   cluster: Cluster<S>,
   { noOverlap = false, ...options }: RunCoordinatorOptions,
 ): RunCoordinator {

@@ -28,7 +28,7 @@ import type { Sent } from '../messages/publisher.js'
 import { isTooLarge } from './common/parts.js'
 import { shared } from './common/shared.js'
 import { PendingRequests } from './socket-io/answers.js'
-import { type ClosableIo, closeWith } from './socket-io/closing.js'
+import { type ClosableIo, closeAdapterWithServer } from './socket-io/closing.js'
 import { Hub, type HubAdapter, RESPONSES_TOPIC, SESSIONS_TOPIC } from './socket-io/hub.js'
 import {
   type DisconnectedSession,
@@ -37,12 +37,12 @@ import {
   type ResumeRequest,
   type SessionHandover,
 } from './socket-io/recovery.js'
-import { Rooms } from './socket-io/rooms.js'
+import { RoomTopics } from './socket-io/rooms.js'
 import {
   type AdapterMessage,
   type AddressedResponse,
   type Announcement,
-  EVENT,
+  EVENT_PACKET_TYPE,
   isDisconnectedSession,
   isMessage,
   isSessionHandover,
@@ -54,7 +54,7 @@ checkVersion('socket.io')
 checkVersion('socket.io-adapter')
 
 /** Maximum length in bytes of a Socket.IO namespace's name as a topic. A longer name is hashed. */
-const TOPIC_MAX = 128
+const TOPIC_BYTES_MAX = 128
 /**
  * Prefix of the topic on which a closing server hands over its clients' recoverable sessions. The name of the
  * Socket.IO namespace follows.
@@ -71,18 +71,18 @@ const JOIN_GRACE_MS = 2_000
  * Maximum number of packet IDs remembered per sending server, to drop duplicates. A packet for several rooms
  * can arrive once per room.
  */
-const COPIES_MAX = 10_000
+const SEEN_PACKET_IDS_MAX = 10_000
 /** Interval between checks for missed heartbeats, while requests are pending. */
-const SILENCE_CHECK_INTERVAL_MS = 1_000
+const HEARTBEAT_CHECK_INTERVAL_MS = 1_000
 /** Maximum number of sockets in one part of a `fetchSockets` response. */
 const SOCKETS_PER_MESSAGE = 200
 
-const NOT_SENT = 'other servers did not get a message'
-const NOT_STARTED = 'the cluster failed to start, so other servers get no messages'
-const NOT_ENCODED = 'a broadcast could not be encoded and was dropped'
-const SOCKET_STRIPPED =
+const NOT_SENT_WARNING = 'other servers did not get a message'
+const NOT_STARTED_WARNING = 'the cluster failed to start, so other servers get no messages'
+const NOT_ENCODED_WARNING = 'a broadcast could not be encoded and was dropped'
+const SOCKET_STRIPPED_WARNING =
   'fetchSockets on another server got a socket without its auth or data, which could not be sent'
-const NOT_RECOVERABLE = 'the session of a client could not be handed over to other servers'
+const NOT_RECOVERABLE_WARNING = 'the session of a client could not be handed over to other servers'
 
 /** Options of {@link createAdapter}. */
 export interface AdapterOptions {
@@ -133,7 +133,7 @@ interface RemoteServer {
 }
 
 /** A packet that is replayed to recovering clients. */
-interface Packet {
+interface ReplayablePacket {
   data: unknown[]
   rooms: string[]
   except: string[]
@@ -165,7 +165,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #hubs: FirstUse<Hub>
   /** `#hub` and `#rooms` are set once the cluster is running. */
   #hub!: Hub
-  #rooms!: Rooms
+  #rooms!: RoomTopics
   /** The hub through which this adapter has discovered the other servers; undefined before the discovery. */
   #joined: Hub | undefined
   #joining: Promise<void> | undefined
@@ -180,7 +180,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #requests = new PendingRequests()
   readonly #requestsTimeoutMs: number
   readonly #heartbeatTimeoutMs: number
-  #silenceTimer: NodeJS.Timeout | undefined
+  #heartbeatCheckTimer: NodeJS.Timeout | undefined
   readonly #warned = new Set<string>()
   /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */
   readonly #recovery: Recovery | undefined
@@ -188,7 +188,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    * Whether this server needs all packets, or only those for its own rooms. It needs all packets if it uses
    * connection state recovery, or has too many rooms to subscribe to each.
    */
-  #interest: RoomInterest = 'rooms'
+  #roomInterest: RoomInterest = 'rooms'
   #joinGraceUntil = 0
   #lastCopyId = 0
   /**
@@ -209,11 +209,11 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (recovery) {
       this.#recovery = new Recovery(this.uid, recovery.maxDisconnectionDuration, recoveryBytesMax)
     }
-    this.#topic = nameOf(namespace.name, TOPIC_MAX)
+    this.#topic = nameOf(namespace.name, TOPIC_BYTES_MAX)
     this.#cleanups = [hubs.listen((hub) => this.#attach(hub, heartbeatInterval), false)]
     queueMicrotask(() => {
       if (!this.#isInitialised && this.#closing === undefined)
-        this.#cleanups.push(closeWith(namespace.server, this))
+        this.#cleanups.push(closeAdapterWithServer(namespace.server, this))
     })
   }
 
@@ -229,7 +229,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   #attach(hub: Hub, heartbeatMs: number): () => void {
     const receive = (message: AdapterMessage, { from }: { from: string }): void =>
       this.#receive(message, from)
-    const rooms = new Rooms(hub.space, hub.inbound, this.#topic, receive)
+    const rooms = new RoomTopics(hub.space, hub.inbound, this.#topic, receive)
     const enter = (room: unknown): void => this.#subscribeToRoom(room)
     const leave = (room: unknown): void => rooms.leave(room)
     // Forget the known servers. If `lazyCluster` has replaced this process's member, some of them may have
@@ -239,7 +239,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#rooms = rooms
     const cleanups = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
     if (this.#recovery) {
-      this.#interest = 'all'
+      this.#roomInterest = 'all'
       const acceptHandover = (handover: SessionHandover): void => this.#recovery?.acceptHandover(handover)
       cleanups.push(
         hub.inbound.subscribe(HANDOVER_TOPIC_PREFIX + this.#topic, isSessionHandover, acceptHandover),
@@ -262,7 +262,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    * Starts the cluster if it starts on first use, and discovers the other servers, so that the first
    * `fetchSockets` includes them.
    */
-  #join(): Promise<void> {
+  #discoverServers(): Promise<void> {
     this.#joining ??= this.#hubs
       .use((hub) => hub.announceToAll(this, this.#requestsTimeoutMs).then(() => hub))
       .then(
@@ -272,7 +272,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         },
         (error) => {
           this.#joining = undefined
-          this.#warn(error, NOT_STARTED)
+          this.#warn(error, NOT_STARTED_WARNING)
           throw error
         },
       )
@@ -305,7 +305,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const isAttached = this.#hubs.running !== undefined
     const left = isAttached && this.#handOverSessions()
     if (isAttached) this.publish({ type: MessageType.ADAPTER_CLOSE })
-    clearInterval(this.#silenceTimer)
+    clearInterval(this.#heartbeatCheckTimer)
     this.#stopRetrying?.()
     for (const cleanup of this.#cleanups) cleanup()
     await left
@@ -318,7 +318,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    */
   async #handOverSessions(): Promise<void> {
     try {
-      const sent = this.#recovery?.createHandover().flatMap((part) => this.#handOver(part))
+      const sent = this.#recovery?.createHandover().flatMap((part) => this.#broadcastHandover(part))
       await sent?.at(-1)?.reached({ timeoutMs: HANDOVER_TIMEOUT_MS })
     } catch (error) {
       this.#warn(error)
@@ -329,19 +329,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    * Broadcasts a batch of client sessions. If the batch is too large or cannot be encoded, it is split in
    * halves, so that one bad session does not prevent the handover of the others.
    */
-  #handOver(handover: SessionHandover): Sent[] {
+  #broadcastHandover(handover: SessionHandover): Sent[] {
     try {
       return [this.#hub.space.broadcast(HANDOVER_TOPIC_PREFIX + this.#topic, handover)]
     } catch (error) {
       const { sessions } = handover
       if (!isUnsendable(error) || sessions.length === 0) throw error
       const half = sessions.length >> 1
-      if (half === 0) this.#warn(error, NOT_RECOVERABLE)
-      const first = this.#handOver({ ...handover, sessions: sessions.slice(0, half) })
+      if (half === 0) this.#warn(error, NOT_RECOVERABLE_WARNING)
+      const first = this.#broadcastHandover({ ...handover, sessions: sessions.slice(0, half) })
       if (half === 0) return first
       return [
         ...first,
-        ...this.#handOver({ ...handover, heard: [], order: [], sessions: sessions.slice(half) }),
+        ...this.#broadcastHandover({ ...handover, heard: [], order: [], sessions: sessions.slice(half) }),
       ]
     }
   }
@@ -361,23 +361,23 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /** Checks for missed heartbeats until no request is pending. */
-  #watchSilence(): void {
-    this.#silenceTimer ??= setInterval(() => {
+  #startHeartbeatChecks(): void {
+    this.#heartbeatCheckTimer ??= setInterval(() => {
       this.#liveServers()
       if (this.#requests.size > 0) return
-      clearInterval(this.#silenceTimer)
-      this.#silenceTimer = undefined
-    }, SILENCE_CHECK_INTERVAL_MS).unref()
+      clearInterval(this.#heartbeatCheckTimer)
+      this.#heartbeatCheckTimer = undefined
+    }, HEARTBEAT_CHECK_INTERVAL_MS).unref()
   }
 
   override async serverCount(): Promise<number> {
-    if (!this.#isJoined) await this.#join().catch(() => {})
+    if (!this.#isJoined) await this.#discoverServers().catch(() => {})
     return 1 + this.#liveServers().length
   }
 
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
-    if (!this.#isJoined && !opts.flags?.local) await this.#join()
-    const own = await super.fetchSockets(locally(opts))
+    if (!this.#isJoined && !opts.flags?.local) await this.#discoverServers()
+    const own = await super.fetchSockets(withLocalFlag(opts))
     const others = opts.flags?.local ? [] : this.#liveServers()
     if (others.length === 0) return own
     const requestId = randomUUID()
@@ -387,8 +387,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         if (error) reject(error)
         else resolve(own.concat(sockets))
       })
-      this.#watchSilence()
-      this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: encoded(opts), requestId } })
+      this.#startHeartbeatChecks()
+      this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: toWireOptions(opts), requestId } })
     })
   }
 
@@ -405,7 +405,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       return
     }
     try {
-      if (!this.#isJoined) await this.#join()
+      if (!this.#isJoined) await this.#discoverServers()
     } catch (error) {
       ack(error, [])
       return
@@ -419,7 +419,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#requests.request(requestId, others, this.#requestsTimeoutMs, (error, answers) =>
       ack(error, answers),
     )
-    this.#watchSilence()
+    this.#startHeartbeatChecks()
     this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: packet.slice(0, -1) } })
   }
 
@@ -431,13 +431,13 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     try {
       await super.broadcast(packet, opts)
     } catch (error) {
-      this.#discard(packet, error)
+      this.#discardPacket(packet, error)
     }
   }
 
-  #discard({ data }: { data?: unknown }, error: unknown): void {
+  #discardPacket({ data }: { data?: unknown }, error: unknown): void {
     if (isList(data)) this.#recovery?.discard(data)
-    this.#warn(error, NOT_ENCODED)
+    this.#warn(error, NOT_ENCODED_WARNING)
   }
 
   override broadcastWithAck(
@@ -450,9 +450,9 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (this.#isJoined) send()
     // If the cluster fails to start, still send the packet to the local clients.
     else
-      this.#join()
+      this.#discoverServers()
         .then(send, send)
-        .catch((error) => this.#warn(error, NOT_ENCODED))
+        .catch((error) => this.#warn(error, NOT_ENCODED_WARNING))
   }
 
   #broadcastWithAck(
@@ -471,19 +471,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       const flags: { timeout?: number; expectSingleResponse?: boolean } = opts.flags ?? {}
       const handlers = { onResponse: ack, onSettled: count, single: flags.expectSingleResponse === true }
       onAnswer = this.#requests.open(requestId, others, flags.timeout ?? 0, handlers)
-      this.#watchSilence()
-      this.publish({ type: MessageType.BROADCAST, data: { packet, requestId, opts: encoded(opts) } })
+      this.#startHeartbeatChecks()
+      this.publish({ type: MessageType.BROADCAST, data: { packet, requestId, opts: toWireOptions(opts) } })
     }
-    super.broadcastWithAck(packet, locally(opts), count, onAnswer)
+    super.broadcastWithAck(packet, withLocalFlag(opts), count, onAnswer)
   }
 
   /** Describes this adapter to other members: its namespace, its server ID, and which packets it needs. */
   get announcement(): Announcement {
-    return [this.nsp.name, this.uid, this.#interest]
+    return [this.nsp.name, this.uid, this.#roomInterest]
   }
 
   addServer(uid: string, from: string, takes: RoomInterest): void {
-    if (uid !== this.uid) this.#remoteServer(uid, from).takes = takes
+    if (uid !== this.uid) this.#recordServerSeen(uid, from).takes = takes
   }
 
   startJoinGrace(): void {
@@ -519,7 +519,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const none = null as never
     const request = parseResumeRequest(pid, offset)
     if (request === undefined) return none
-    if (!this.#isJoined) await this.#join()
+    if (!this.#isJoined) await this.#discoverServers()
     const disconnected = this.takeSession(request) ?? (await this.#fetchSession(request))
     if (disconnected !== undefined && request.server !== this.uid)
       this.#recovery?.recordArrival(request, disconnected)
@@ -576,7 +576,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    */
   protected override async doPublish(message: ClusterMessage): Promise<string> {
     try {
-      if (!this.#isJoined) await this.#join()
+      if (!this.#isJoined) await this.#discoverServers()
       return this.#send(message)
     } catch (error) {
       if (this.#joined !== undefined) this.#warn(error)
@@ -585,21 +585,21 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   #send(message: ClusterMessage): string {
-    const packet = recoverable(message)
+    const packet = replayablePacketOf(message)
     // Number the packet even without local recovery, because other servers may replay it.
     const number = packet && (this.#recovery?.next ?? ++this.#lastPacketNumber)
     const { INITIAL_HEARTBEAT, HEARTBEAT, SOCKETS_JOIN } = MessageType
     const isHeartbeat = message.type === INITIAL_HEARTBEAT || message.type === HEARTBEAT
     if (message.type === SOCKETS_JOIN) this.#rooms.startJoinGrace(message.data.rooms)
-    const topics = this.#topics(message)
+    const topics = this.#chooseTopics(message)
     const sent: AdapterMessage = {
       ...message,
       ...(number !== undefined && { number }),
-      ...(isHeartbeat && { takes: this.#interest }),
+      ...(isHeartbeat && { takes: this.#roomInterest }),
       ...(topics.length > 1 && { copy: ++this.#lastCopyId }),
     }
     for (const topic of topics) this.#hub.space.broadcast(topic, sent)
-    return this.#retain(this.uid, number, packet)
+    return this.#retainForReplay(this.uid, number, packet)
   }
 
   /**
@@ -607,7 +607,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    * rooms, unless some server may need all packets. Any other message uses the topic that all servers
    * subscribe to.
    */
-  #topics(message: ClusterMessage): string[] {
+  #chooseTopics(message: ClusterMessage): string[] {
     const all = [this.#topic]
     if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return all
     if (this.#joinGraceUntil > performance.now()) return all
@@ -616,18 +616,18 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   #subscribeToRoom(room: unknown): void {
-    if (this.#interest === 'all') return
+    if (this.#roomInterest === 'all') return
     try {
       this.#rooms.enter(room)
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_BUSY') return
       // The member has reached its topic limit, so receive all packets from now on.
-      this.#interest = 'all'
+      this.#roomInterest = 'all'
       this.publish({ type: MessageType.HEARTBEAT })
     }
   }
 
-  #retain(server: string, number: number | undefined, packet: Packet | undefined): string {
+  #retainForReplay(server: string, number: number | undefined, packet: ReplayablePacket | undefined): string {
     if (this.#recovery === undefined || number === undefined || packet === undefined) return ''
     return this.#recovery.retain(server, number, packet.data, packet)
   }
@@ -672,8 +672,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         size = Math.ceil(part.length / 2)
         if (part.length > 1) continue
         // One socket cannot be sent. Strip some of its fields instead of failing the whole response.
-        this.#warn(error, SOCKET_STRIPPED)
-        const smaller = stripped(part[0] as SocketDetails)
+        this.#warn(error, SOCKET_STRIPPED_WARNING)
+        const smaller = shrinkSocketDetails(part[0] as SocketDetails)
         if (smaller === undefined) throw error
         sockets[sent] = smaller
       }
@@ -687,7 +687,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#removeServer(uid)
       return
     }
-    const server = this.#remoteServer(uid, from)
+    const server = this.#recordServerSeen(uid, from)
     if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
       server.takes = message.takes
       if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.announce(from, [this])
@@ -698,22 +698,22 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       server.copies.set(copy, true)
     }
     try {
-      this.onMessage(message, this.#retain(uid, message.number, recoverable(message)))
+      this.onMessage(message, this.#retainForReplay(uid, message.number, replayablePacketOf(message)))
     } catch (error) {
       // Drop a broadcast that Socket.IO cannot encode, such as one with a BigInt. For other message types the
       // error comes from the application's listeners, so rethrow it.
       if (message.type !== MessageType.BROADCAST) throw error
-      this.#discard(message.data.packet as { data?: unknown }, error)
+      this.#discardPacket(message.data.packet as { data?: unknown }, error)
     }
   }
 
-  #remoteServer(uid: string, from: string): RemoteServer {
+  #recordServerSeen(uid: string, from: string): RemoteServer {
     const begin = (): RemoteServer => ({
       from,
       instanceId: this.#hub.idOf(from),
       at: 0,
       takes: undefined,
-      copies: new BoundedMap(COPIES_MAX),
+      copies: new BoundedMap(SEEN_PACKET_IDS_MAX),
     })
     const server = getOrMake(this.#servers, uid, begin)
     // A server keeps its uid when `lazyCluster` replaces its member, so update the member's name. Check that
@@ -730,7 +730,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /** Emits one warning per kind of error, because Socket.IO does not report adapter errors. */
-  #warn(error: unknown, what: string = NOT_SENT): void {
+  #warn(error: unknown, what: string = NOT_SENT_WARNING): void {
     const code = codeOf(error)
     if (code === 'ERR_HEARSAY_STOPPED') this.removeServers(() => true)
     if (['ERR_HEARSAY_STOPPED', 'ERR_HEARSAY_UNKNOWN_MEMBER'].includes(code)) return
@@ -748,7 +748,7 @@ const isUnsendable = (error: unknown): boolean => isTooLarge(error) || codeOf(er
  * order: `auth`, `data`, the rest of the handshake, the rooms. Returns undefined if nothing is left to
  * remove.
  */
-function stripped(socket: SocketDetails): SocketDetails | undefined {
+function shrinkSocketDetails(socket: SocketDetails): SocketDetails | undefined {
   const { id, handshake, rooms, data } = socket
   const hasContent = (value: unknown): boolean => Object.keys(value ?? {}).length > 0
   if (hasContent(handshake.auth)) return { ...socket, handshake: { ...handshake, auth: {} } }
@@ -761,17 +761,17 @@ function stripped(socket: SocketDetails): SocketDetails | undefined {
  * Returns a message's packet if Socket.IO can replay it: an event that is not volatile and needs no
  * acknowledgement.
  */
-function recoverable(message: ClusterMessage): Packet | undefined {
+function replayablePacketOf(message: ClusterMessage): ReplayablePacket | undefined {
   if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return undefined
   const { rooms, except, flags } = message.data.opts
   const { type, id, data } = message.data.packet as { type: number; id?: number; data: unknown[] }
-  return type === EVENT && id === undefined && flags?.volatile === undefined
+  return type === EVENT_PACKET_TYPE && id === undefined && flags?.volatile === undefined
     ? { data, rooms, except }
     : undefined
 }
 
 /** Converts broadcast options to their wire form. */
-function encoded({ rooms, except, flags }: BroadcastOptions): {
+function toWireOptions({ rooms, except, flags }: BroadcastOptions): {
   rooms: string[]
   except: string[]
   flags: NonNullable<BroadcastOptions['flags']>
@@ -780,7 +780,7 @@ function encoded({ rooms, except, flags }: BroadcastOptions): {
 }
 
 /** Restricts broadcast options to this server's clients. */
-function locally(opts: BroadcastOptions): BroadcastOptions {
+function withLocalFlag(opts: BroadcastOptions): BroadcastOptions {
   return { ...opts, flags: { ...opts.flags, local: true } }
 }
 

@@ -22,14 +22,14 @@ import { Inbound } from '../messages/inbound.js'
 import type { Quota } from '../namespace.js'
 import type { State } from '../state/state.js'
 import { SPACES } from '../state/watchers.js'
-import { inMemory } from './unstorage/in-memory.js'
+import { inMemoryDriver } from './unstorage/in-memory.js'
 import {
-  headOf,
+  storedPrefixOf,
   isShortened,
   isStored,
-  keyOf,
-  type Stored,
-  shortened,
+  fullKeyOf,
+  type StoredItem,
+  shortenKey,
   textOf,
   toStored,
 } from './unstorage/long-keys.js'
@@ -42,14 +42,14 @@ const DEFAULT_TTL_MS = 31_536_000_000
 /** Maximum TTL in the shared state. */
 const TTL_MAX_MS = 31_536_000_000_000
 /** Maximum length of a key in the shared state, in bytes, including the namespace prefix. */
-const STATE_KEY_MAX = 512
+const STATE_KEY_BYTES_MAX = 512
 /** Maximum length of a key in a cache, in characters. */
-const CACHE_KEY_MAX = 1_024
+const CACHE_KEY_LENGTH_MAX = 1_024
 
 /** How long `clear` waits for its deletes to replicate. */
 const CLEAR_TIMEOUT_MS = 500
 /** Number of deletes whose replication `clear` awaits concurrently. */
-const CLEAR_BATCH = 200
+const CLEAR_BATCH_SIZE = 200
 
 /** Options of {@link hearsayDriver}. */
 export interface DriverOptions {
@@ -118,29 +118,29 @@ export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
   const { cache, cluster } = options
   const given = cache ?? cluster
   if (isBuild() && (given === undefined || typeof given === 'function'))
-    return { name: 'hearsay', ...inMemory() }
+    return { name: 'hearsay', ...inMemoryDriver() }
   return { name: 'hearsay', ...(cache === undefined ? stateDriver(options) : cacheDriver(cache, options)) }
 }
 
 /** Access to the items in the shared state. Read values through `inbound`, which validates them. */
-interface Items {
+interface ItemStore {
   state: State
   inbound: Inbound
 }
 
-const toMs = (ttl: number, maxMs: number): number => Math.min(Math.ceil(ttl * 1_000), maxMs)
+const secondsToMs = (ttl: number, maxMs: number): number => Math.min(Math.ceil(ttl * 1_000), maxMs)
 
 function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const { cluster: provided, name = 'unstorage', quota } = options
-  const keyBytesMax = STATE_KEY_MAX - Buffer.byteLength(`${SPACES}${name}\0`)
-  const nameOf = (key: string): string => (fitsUtf8(key, keyBytesMax) ? key : shortened(key))
+  const keyBytesMax = STATE_KEY_BYTES_MAX - Buffer.byteLength(`${SPACES}${name}\0`)
+  const storedKeyOf = (key: string): string => (fitsUtf8(key, keyBytesMax) ? key : shortenKey(key))
   const watchers = new Set<AbortController>()
   let configured: AnyCluster | undefined
   const lazy = typeof provided === 'function' ? new FirstUse(provided, (started) => started) : undefined
   const cluster = async (): Promise<AnyCluster> =>
     lazy?.use((started) => started) ??
     checkedCluster(await ((provided as AnyCluster | undefined) ?? processMember()))
-  const open = async (): Promise<Items> => {
+  const open = async (): Promise<ItemStore> => {
     const member = await cluster()
     await untilSynced(member)
     const space = member.namespace(name, { codec: 'json', quota: member === configured ? undefined : quota })
@@ -148,25 +148,25 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
     configured = member
     return { state: space.state, inbound: new Inbound(space) }
   }
-  const keysIn = ({ state, inbound }: Items, base = ''): string[] =>
+  const keysIn = ({ state, inbound }: ItemStore, base = ''): string[] =>
     state
-      .keys({ prefix: headOf(base) })
-      .map((stored) => (isShortened(stored) ? keyOf(stored, inbound.get(stored, isStored)) : stored))
+      .keys({ prefix: storedPrefixOf(base) })
+      .map((stored) => (isShortened(stored) ? fullKeyOf(stored, inbound.get(stored, isStored)) : stored))
       .filter((key) => key.startsWith(base))
   return {
-    hasItem: async (key) => (await open()).inbound.get(nameOf(key), isStored) !== undefined,
+    hasItem: async (key) => (await open()).inbound.get(storedKeyOf(key), isStored) !== undefined,
     async getItem(key) {
-      const stored = nameOf(key)
+      const stored = storedKeyOf(key)
       return textOf(stored, (await open()).inbound.get(stored, isStored))
     },
     async setItem(key, value, { ttl = options.ttl } = {}) {
-      const [{ state }, stored] = [await open(), nameOf(key)]
-      const ttlMs = ttl ? toMs(ttl, TTL_MAX_MS) : undefined
+      const [{ state }, stored] = [await open(), storedKeyOf(key)]
+      const ttlMs = ttl ? secondsToMs(ttl, TTL_MAX_MS) : undefined
       const { version } = state.set(stored, toStored(stored, key, value), { ttlMs })
       await spreadToAll(await cluster(), state, stored, version)
     },
     async removeItem(key) {
-      const [{ state }, stored] = [await open(), nameOf(key)]
+      const [{ state }, stored] = [await open(), storedKeyOf(key)]
       state.delete(stored)
       await spreadToAll(await cluster(), state, stored)
     },
@@ -174,18 +174,18 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
     async clear(base) {
       const [member, items] = [await cluster(), await open()]
       const { state } = items
-      const all = keysIn(items, base).map(nameOf)
+      const all = keysIn(items, base).map(storedKeyOf)
       for (const key of all) state.delete(key)
       const end = performance.now() + CLEAR_TIMEOUT_MS
-      for (let from = 0; from < all.length && performance.now() < end; from += CLEAR_BATCH) {
-        await Promise.all(all.slice(from, from + CLEAR_BATCH).map((key) => spreadToAll(member, state, key)))
+      for (let from = 0; from < all.length && performance.now() < end; from += CLEAR_BATCH_SIZE) {
+        await Promise.all(all.slice(from, from + CLEAR_BATCH_SIZE).map((key) => spreadToAll(member, state, key)))
       }
     },
     async watch(callback) {
       const end = new AbortController()
       watchers.add(end)
       // `reportChanges` handles the callback's errors, so a rejection only means that the watch has stopped.
-      const report = (items: Items): void => void reportChanges(items, callback, end.signal).catch(() => {})
+      const report = (items: ItemStore): void => void reportChanges(items, callback, end.signal).catch(() => {})
       report(await open())
       let watched = lazy?.opened
       const stopListening = end.signal.aborted
@@ -213,7 +213,7 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
  * uncaught exception.
  */
 async function reportChanges(
-  { state, inbound }: Items,
+  { state, inbound }: ItemStore,
   callback: Parameters<HearsayDriver['watch']>[0],
   signal: AbortSignal,
 ): Promise<void> {
@@ -223,11 +223,11 @@ async function reportChanges(
     state
       .keys()
       .filter(isShortened)
-      .map((stored) => [stored, keyOf(stored, inbound.get(stored, isStored))]),
+      .map((stored) => [stored, fullKeyOf(stored, inbound.get(stored, isStored))]),
   )
-  const report = (stored: string, value: Stored | undefined): void => {
+  const report = (stored: string, value: StoredItem | undefined): void => {
     if (signal.aborted) return
-    const key = fullKeys.get(stored) ?? keyOf(stored, value)
+    const key = fullKeys.get(stored) ?? fullKeyOf(stored, value)
     if (value === undefined) fullKeys.delete(stored)
     else if (key !== stored) fullKeys.set(stored, key)
     try {
@@ -244,16 +244,16 @@ function cacheDriver(
   options: DriverOptions,
 ): Omit<HearsayDriver, 'name'> {
   const cache = async (): Promise<Cache<unknown>> => (typeof source === 'function' ? source() : source)
-  const nameOf = (key: string): string =>
-    key.length <= CACHE_KEY_MAX && key.isWellFormed() ? key : shortened(key)
+  const storedKeyOf = (key: string): string =>
+    key.length <= CACHE_KEY_LENGTH_MAX && key.isWellFormed() ? key : shortenKey(key)
   const getItem = async (key: string): Promise<string | null> => {
-    const stored = nameOf(key)
+    const stored = storedKeyOf(key)
     return textOf(stored, await (await cache()).get(stored))
   }
   const getKeys = async (base = ''): Promise<string[]> => {
     const keys: string[] = []
-    for await (const [stored, value] of (await cache()).entries({ prefix: headOf(base) }))
-      keys.push(keyOf(stored, value))
+    for await (const [stored, value] of (await cache()).entries({ prefix: storedPrefixOf(base) }))
+      keys.push(fullKeyOf(stored, value))
     return keys.filter((key) => key.startsWith(base))
   }
   return {
@@ -261,13 +261,13 @@ function cacheDriver(
     getKeys,
     hasItem: async (key) => (await getItem(key)) !== null,
     async setItem(key, value, { ttl = options.ttl } = {}) {
-      const stored = nameOf(key)
+      const stored = storedKeyOf(key)
       return (await cache()).set(stored, toStored(stored, key, value), {
-        ttlMs: ttl ? toMs(ttl, DEFAULT_TTL_MS) : DEFAULT_TTL_MS,
+        ttlMs: ttl ? secondsToMs(ttl, DEFAULT_TTL_MS) : DEFAULT_TTL_MS,
       })
     },
-    removeItem: async (key) => (await cache()).delete(nameOf(key)),
-    clear: async (base) => (await cache()).delete((await getKeys(base)).map(nameOf)),
+    removeItem: async (key) => (await cache()).delete(storedKeyOf(key)),
+    clear: async (base) => (await cache()).delete((await getKeys(base)).map(storedKeyOf)),
     watch: async () => () => {},
     dispose() {},
   }

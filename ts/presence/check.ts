@@ -3,14 +3,14 @@ import { encodeBytes } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 
 /** Maximum size of a room name or a person's id, in bytes. */
-const TEXT_MAX = 256
+const NAME_BYTES_MAX = 256
 /** Maximum size of a person's metadata, in bytes. It is small, because every server stores everyone's. */
-const META_MAX = 1_000
+const META_BYTES_MAX = 1_000
 
 /** Throws `ERR_HEARSAY_ARGUMENT` unless `text` is a valid room name or person id. */
 export function checkText(what: string, text: unknown): asserts text is string {
-  if (text !== '' && fitsUtf8(text, TEXT_MAX)) return
-  const must = `${what} must be a string of 1..${TEXT_MAX} bytes`
+  if (text !== '' && fitsUtf8(text, NAME_BYTES_MAX)) return
+  const must = `${what} must be a string of 1..${NAME_BYTES_MAX} bytes`
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${must}, got ${show(text)}`)
 }
 
@@ -20,7 +20,7 @@ export function checkText(what: string, text: unknown): asserts text is string {
  */
 export function checkMeta(meta: unknown): unknown {
   const bytes = encodeBytes('json', 'meta', meta)
-  if (bytes.byteLength <= META_MAX) return JSON.parse(Buffer.from(bytes).toString())
+  if (bytes.byteLength <= META_BYTES_MAX) return JSON.parse(Buffer.from(bytes).toString())
   const found = `meta has ${bytes.byteLength} bytes of JSON`
-  throw new HearsayError('ERR_HEARSAY_VALUE', `${found}, at most ${META_MAX}`)
+  throw new HearsayError('ERR_HEARSAY_VALUE', `${found}, at most ${META_BYTES_MAX}`)
 }

@@ -16,10 +16,10 @@ import type { Presence, PresenceCluster, PresenceOptions } from './types.js'
 
 export type { Changes, Person, Presence, PresenceCluster, PresenceOptions, Tab } from './types.js'
 
-const check = object({ graceMs: integer(0, 86_400_000) })
+const checkOptions = object({ graceMs: integer(0, 86_400_000) })
 const DEFAULT_GRACE_MS = 5_000
 
-const opened = perProcess(
+const openTrackers = perProcess(
   'open presence',
   () => new WeakMap<PresenceCluster, { presence: Presence; graceMs: number }>(),
 )
@@ -40,8 +40,8 @@ const opened = perProcess(
  * ```
  */
 export function presence<M = unknown>(cluster: PresenceCluster, options: PresenceOptions = {}): Presence<M> {
-  const { graceMs } = check(options, '')
-  const held = getOrMake(opened, checkedCluster(cluster), () => {
+  const { graceMs } = checkOptions(options, '')
+  const held = getOrMake(openTrackers, checkedCluster(cluster), () => {
     const space = cluster.namespace('presence', { codec: VIEWS })
     const grace = graceMs ?? DEFAULT_GRACE_MS
     return { presence: new ClusterPresence(cluster, space, new Clock(), grace), graceMs: grace }

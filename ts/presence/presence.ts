@@ -74,7 +74,7 @@ interface ListCursor {
   readonly people: IterableIterator<PresenceUpdate>
 }
 
-const keyOf = (room: string, id: string): string => `${room.length} ${room}${id}`
+const personKey = (room: string, id: string): string => `${room.length} ${room}${id}`
 
 /**
  * Replicates presence. Each server publishes only its own connections, and every update has a person's
@@ -87,9 +87,9 @@ export class ClusterPresence<M> implements Presence<M> {
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #clock: Clock
-  readonly #seconds: () => number
-  readonly #bytesMax: number
-  readonly #me: string
+  readonly #epochSeconds: () => number
+  readonly #messageBytesMax: number
+  readonly #selfName: string
   readonly #rooms: Rooms<M>
   /** The people who are connected to this server. */
   readonly #local = new Set<LocalPresence>()
@@ -101,14 +101,14 @@ export class ClusterPresence<M> implements Presence<M> {
   readonly #cursors = new Map<string, ListCursor>()
   /** Number of presence list downloads started so far. It gives each download a unique id. */
   #fetchCount = 0
-  #timer: Timer | undefined
+  #flushTimer: Timer | undefined
   #flushAt = Number.POSITIVE_INFINITY
   /** When other servers and listeners were last notified. */
   #publishedAt = Number.NEGATIVE_INFINITY
-  #lagged: Timer | undefined
+  #resyncTimer: Timer | undefined
   /** Whether the initial download of all members' presence lists has finished or timed out. */
   #isReady = false
-  #hasEnded = false
+  #hasStopped = false
   #isWarned = false
 
   constructor(
@@ -123,23 +123,23 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#space = space
     this.#inbound = new Inbound(space)
     this.#clock = clock
-    this.#seconds = seconds
-    this.#bytesMax = bytesMax
-    this.#me = cluster.self.name
+    this.#epochSeconds = seconds
+    this.#messageBytesMax = bytesMax
+    this.#selfName = cluster.self.name
     this.#rooms = new Rooms(graceMs)
-    this.#inbound.respond('who', isAnything, (fetchId, { from }) => this.#answer(from, fetchId))
+    this.#inbound.respond('who', isAnything, (fetchId, { from }) => this.#nextListPage(from, fetchId))
     this.#inbound.subscribe('said', isAnything, (bytes, { from }) => this.#receive(from, bytes))
     const gone = ({ name, id }: Member): void => this.#handleGone(name, id)
     cluster.on('memberDied', gone).on('memberLeft', gone)
     cluster.on('memberJoined', ({ name, id }) => {
-      this.#forgetDead(name)
-      void this.#sync(name, id)
+      this.#dropStaleEntries(name)
+      void this.#fetchListOnce(name, id)
     })
-    cluster.on('memberRevived', ({ name, id }) => this.#resync(name, id))
+    cluster.on('memberRevived', ({ name, id }) => this.#refetchList(name, id))
     cluster.on('lagged', ({ source }) => {
-      if (source !== 'watch') this.#lagged ??= clock.after(RESYNC_DELAY_MS, () => this.#catchUp())
+      if (source !== 'watch') this.#resyncTimer ??= clock.after(RESYNC_DELAY_MS, () => this.#refetchAllLists())
     })
-    this.ready = this.#begin()
+    this.ready = this.#fetchInitialLists()
     // Avoid an unhandled rejection if the member stops and the application never awaits `ready`.
     this.ready.catch(() => {})
   }
@@ -148,8 +148,8 @@ export class ClusterPresence<M> implements Presence<M> {
     checkText('a room', room)
     checkText('an id', id)
     const checked = meta === undefined ? undefined : checkMeta(meta)
-    const known = this.#rooms.entry(room, id, this.#me) as LocalPresence | undefined
-    const entry = known ?? new LocalPresence(this.#me, room, id)
+    const known = this.#rooms.entry(room, id, this.#selfName) as LocalPresence | undefined
+    const entry = known ?? new LocalPresence(this.#selfName, room, id)
     this.change(entry, 1, checked)
     return new LocalTab(this, entry)
   }
@@ -182,17 +182,17 @@ export class ClusterPresence<M> implements Presence<M> {
    */
   change(entry: LocalPresence, more: number, meta: unknown): void {
     // Applications close their sockets after the member has stopped, so ignore late calls.
-    if (this.#hasEnded) return
+    if (this.#hasStopped) return
     const { room, id } = entry
     this.#rooms.willChange(room, id)
     if (meta !== undefined) {
-      entry.stamp = this.#rooms.stamp(room, id, this.#me, this.#seconds())
+      entry.stamp = this.#rooms.stamp(room, id, this.#selfName, this.#epochSeconds())
       entry.meta = meta
     } else if (entry.tabs === 0) this.#rooms.adopt(entry, room, id)
     entry.tabs += more
     if (entry.tabs === 0) {
       this.#local.delete(entry)
-      this.#rooms.put(this.#clock.now(), room, id, new ServerPresence(this.#me, 0, 0, undefined))
+      this.#rooms.put(this.#clock.now(), room, id, new ServerPresence(this.#selfName, 0, 0, undefined))
     } else if (!this.#local.has(entry)) {
       this.#local.add(entry)
       this.#rooms.put(this.#clock.now(), room, id, entry)
@@ -211,16 +211,16 @@ export class ClusterPresence<M> implements Presence<M> {
     const due = isBusy ? now : (this.#rooms.nextAt ?? Number.POSITIVE_INFINITY)
     const at = Math.max(now, due, this.#publishedAt + BATCH_INTERVAL_MS)
     if (at >= this.#flushAt) return
-    this.#timer?.cancel()
+    this.#flushTimer?.cancel()
     this.#flushAt = at
-    this.#timer = this.#clock.after(at - now, () => this.#flush())
+    this.#flushTimer = this.#clock.after(at - now, () => this.#flush())
   }
 
   #flush(): void {
     this.#flushAt = Number.POSITIVE_INFINITY
     this.#publishedAt = this.#clock.now()
-    this.#publish()
-    if (this.#hasEnded) return
+    this.#broadcastChanges()
+    if (this.#hasStopped) return
     this.#rooms.expire(this.#clock.now())
     for (const { watch, changes } of this.#rooms.takeChanges()) {
       try {
@@ -235,11 +235,11 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /** Broadcasts the pending local changes. */
-  #publish(): void {
+  #broadcastChanges(): void {
     while (this.#unpublished.size > 0) {
       const entries: LocalPresence[] = []
       try {
-        const message = new Message(this.#cluster.self.id, this.#bytesMax)
+        const message = new Message(this.#cluster.self.id, this.#messageBytesMax)
         for (const entry of this.#unpublished) {
           if (message.isFull) break
           message.add(entry.toUpdate())
@@ -248,9 +248,9 @@ export class ClusterPresence<M> implements Presence<M> {
         this.#space.broadcast('said', message.bytes())
       } catch (error) {
         const code = codeOf(error)
-        this.#hasEnded = code === 'ERR_HEARSAY_STOPPED'
-        if (this.#hasEnded) this.#unpublished.clear()
-        if (code === 'ERR_HEARSAY_VALUE') this.#warn()
+        this.#hasStopped = code === 'ERR_HEARSAY_STOPPED'
+        if (this.#hasStopped) this.#unpublished.clear()
+        if (code === 'ERR_HEARSAY_VALUE') this.#warnValueLimit()
         // Keep the unsent changes, so that the next flush retries them. The usual cause is backpressure.
         return
       }
@@ -259,7 +259,7 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /** Warns once that `limits.valueBytesMax` is too small for presence messages. */
-  #warn(): void {
+  #warnValueLimit(): void {
     if (this.#isWarned) return
     this.#isWarned = true
     const text =
@@ -268,19 +268,19 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   #receive(from: string, bytes: unknown): void {
-    if (from === this.#me) return
-    const updates = this.#read(bytes)
+    if (from === this.#selfName) return
+    const updates = this.#decodeUpdates(bytes)
     // Ignore a delayed message from a process instance that has exited.
-    if (updates === undefined || !this.#accept(from, updates.run)) return
+    if (updates === undefined || !this.#acceptInstance(from, updates.run)) return
     const since = this.#fetches.get(from)?.since
     for (const [room, id, tabs, stamp, meta] of updates.said) {
-      since?.add(keyOf(room, id))
+      since?.add(personKey(room, id))
       this.#rooms.put(this.#clock.now(), room, id, new ServerPresence(from, tabs, stamp, meta))
     }
     this.#scheduleFlush()
   }
 
-  #read(bytes: unknown): UpdateBatch | undefined {
+  #decodeUpdates(bytes: unknown): UpdateBatch | undefined {
     const updates = read(bytes)
     if (updates === undefined) this.#inbound.drop()
     return updates
@@ -290,9 +290,9 @@ export class ClusterPresence<M> implements Presence<M> {
    * Returns whether `run` is the id of the member's live process. If it is, also drops any presence entries
    * that an earlier process with the same member name sent.
    */
-  #accept(name: string, run: string): boolean {
+  #acceptInstance(name: string, run: string): boolean {
     if (this.#liveInstance(name) !== run) return false
-    this.#forgetDead(name)
+    this.#dropStaleEntries(name)
     this.#instances.set(name, run)
     return true
   }
@@ -306,7 +306,7 @@ export class ClusterPresence<M> implements Presence<M> {
   #handleGone(name: string, run: string): void {
     this.#cursors.delete(name)
     if (this.#fetches.get(name)?.run === run) this.#fetches.delete(name)
-    this.#forgetDead(name)
+    this.#dropStaleEntries(name)
   }
 
   /**
@@ -314,7 +314,7 @@ export class ClusterPresence<M> implements Presence<M> {
    * always the process whose exit was just reported: after two quick restarts, the second process may have
    * exited without sending anything.
    */
-  #forgetDead(name: string): void {
+  #dropStaleEntries(name: string): void {
     const run = this.#instances.get(name)
     if (run === undefined || run === this.#liveInstance(name)) return
     this.#instances.delete(name)
@@ -322,7 +322,7 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#scheduleFlush()
   }
 
-  async #begin(): Promise<void> {
+  async #fetchInitialLists(): Promise<void> {
     await untilReady(this.#cluster)
     await Promise.all(this.#cluster.members().map(({ name, id }) => this.#untilSynced(name, id)))
     // `members` throws if the member has stopped meanwhile.
@@ -332,7 +332,7 @@ export class ClusterPresence<M> implements Presence<M> {
 
   /** Resolves when a member has sent its presence list, is gone or has timed out. */
   async #untilSynced(name: string, run: string): Promise<void> {
-    const answered = this.#sync(name, run).then(() => true)
+    const answered = this.#fetchListOnce(name, run).then(() => true)
     const fetch = this.#fetches.get(name)
     let pages: number | undefined
     do pages = fetch?.pages
@@ -340,19 +340,19 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /** Downloads the presence lists of all members again, after broadcasts or membership events were lost. */
-  #catchUp(): void {
-    this.#lagged = undefined
+  #refetchAllLists(): void {
+    this.#resyncTimer = undefined
     for (const [name, run] of this.#instances)
       if (this.#liveInstance(name) !== run) this.#handleGone(name, run)
-    for (const { name, id } of attempt(() => this.#cluster.members()) ?? []) this.#resync(name, id)
+    for (const { name, id } of attempt(() => this.#cluster.members()) ?? []) this.#refetchList(name, id)
   }
 
   /**
    * Downloads a member's presence list, unless a download from the same process has already been started.
    * Resolves when the member has answered or is gone.
    */
-  #sync(name: string, run: string): Promise<void> {
-    if (name === this.#me) return Promise.resolve()
+  #fetchListOnce(name: string, run: string): Promise<void> {
+    if (name === this.#selfName) return Promise.resolve()
     const known = this.#fetches.get(name)
     if (known?.run === run) return known.answered
     const fetch: ListFetch = {
@@ -363,7 +363,7 @@ export class ClusterPresence<M> implements Presence<M> {
       answered: Promise.resolve(),
     }
     this.#fetches.set(name, fetch)
-    fetch.answered = this.#untilAnswered(name, fetch)
+    fetch.answered = this.#fetchWithRetries(name, fetch)
     return fetch.answered
   }
 
@@ -371,16 +371,16 @@ export class ClusterPresence<M> implements Presence<M> {
    * Downloads a member's presence list again after lost broadcasts. A download in progress is allowed to
    * finish first, because under load it would otherwise be restarted forever.
    */
-  #resync(name: string, run: string): void {
+  #refetchList(name: string, run: string): void {
     const known = this.#fetches.get(name)
     if (known?.run === run && known.since !== undefined) known.isOutdated = true
     else {
       this.#fetches.delete(name)
-      void this.#sync(name, run)
+      void this.#fetchListOnce(name, run)
     }
   }
 
-  async #untilAnswered(name: string, fetch: ListFetch): Promise<void> {
+  async #fetchWithRetries(name: string, fetch: ListFetch): Promise<void> {
     const backoff = new Backoff(BATCH_INTERVAL_MS, RETRY_DELAY_MAX_MS)
     while (this.#fetches.get(name) === fetch) {
       fetch.since = new Set()
@@ -408,11 +408,11 @@ export class ClusterPresence<M> implements Presence<M> {
       // The member is gone, or has restarted.
       if (this.#fetches.get(name) !== fetch) return
       fetch.pages++
-      const updates = answer === undefined ? undefined : this.#read(answer)
-      if (updates === undefined || !this.#accept(name, updates.run)) break
+      const updates = answer === undefined ? undefined : this.#decodeUpdates(answer)
+      if (updates === undefined || !this.#acceptInstance(name, updates.run)) break
       const now = this.#clock.now()
       for (const [room, id, tabs, stamp, meta, leftMs] of updates.said) {
-        if (since.size > 0 && since.has(keyOf(room, id))) continue
+        if (since.size > 0 && since.has(personKey(room, id))) continue
         if (leftMs !== undefined) {
           // This person has disconnected, but stays listed for a grace period. Copy such entries only at
           // startup, because afterwards this server sees each disconnect itself.
@@ -434,7 +434,7 @@ export class ClusterPresence<M> implements Presence<M> {
     }
     if (this.#instances.has(name)) {
       const stays = (room: string, id: string, entry: ServerPresence): boolean =>
-        named.has(entry) || since.has(keyOf(room, id))
+        named.has(entry) || since.has(personKey(room, id))
       this.#rooms.drop(this.#clock.now(), name, stays)
     }
     this.#scheduleFlush()
@@ -458,7 +458,7 @@ export class ClusterPresence<M> implements Presence<M> {
    * those who disconnected recently and are still listed. A new server would otherwise show the latter as
    * offline too early.
    */
-  *#people(): Generator<PresenceUpdate> {
+  *#listEntries(): Generator<PresenceUpdate> {
     for (const entry of this.#local) yield entry.toUpdate()
     for (const { room, id, entry, leftMs } of this.#rooms.inGrace(this.#clock.now()))
       yield [room, id, 0, entry.stamp, entry.meta, Math.ceil(leftMs)]
@@ -471,11 +471,11 @@ export class ClusterPresence<M> implements Presence<M> {
    * first page. A delayed request can therefore cause duplicates, but never gaps. Changes during the download
    * reach the requester as broadcasts.
    */
-  #answer(from: string, payload: unknown): Uint8Array {
+  #nextListPage(from: string, payload: unknown): Uint8Array {
     const fetchId = Buffer.from(payload as Uint8Array).toString()
     const known = this.#cursors.get(from)
-    const cursor = known?.fetchId === fetchId ? known : { fetchId, people: this.#people() }
-    const message = new Message(this.#cluster.self.id, this.#bytesMax)
+    const cursor = known?.fetchId === fetchId ? known : { fetchId, people: this.#listEntries() }
+    const message = new Message(this.#cluster.self.id, this.#messageBytesMax)
     let isAtEnd = false
     while (!isAtEnd && !message.isFull) {
       const { value, done } = cursor.people.next()

@@ -59,19 +59,19 @@ interface PendingChange<M> {
 }
 
 /** A deep copy of a JSON value; several times faster than `structuredClone`. */
-function copyOf<T>(value: T): T {
+function copyJson<T>(value: T): T {
   if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return value.map(copyOf) as T
+  if (Array.isArray(value)) return value.map(copyJson) as T
   const copy = { ...value }
-  for (const key in copy) copy[key] = copyOf(copy[key])
+  for (const key in copy) copy[key] = copyJson(copy[key])
   return copy
 }
 
 /** Deep-copies a person before the application gets it, because the application may modify `meta`. */
-const exported = <M>({ id, meta, tabs }: Person<M>): Person<M> => ({ id, meta: copyOf(meta), tabs })
+const copyPerson = <M>({ id, meta, tabs }: Person<M>): Person<M> => ({ id, meta: copyJson(meta), tabs })
 
 /** Finds a server's entry in the list that starts at `first`. */
-function entryAt(first: ServerPresence | undefined, at: string): ServerPresence | undefined {
+function findServerEntry(first: ServerPresence | undefined, at: string): ServerPresence | undefined {
   let entry = first
   while (entry !== undefined && entry.at !== at) entry = entry.next
   return entry
@@ -81,7 +81,7 @@ function entryAt(first: ServerPresence | undefined, at: string): ServerPresence 
  * Returns the entry with the newest metadata among a person's entries. Ties are broken by server name, so
  * that all servers show the same metadata.
  */
-function newest(first: ServerPresence): ServerPresence {
+function newestEntry(first: ServerPresence): ServerPresence {
   let best = first
   for (let entry = first.next; entry !== undefined; entry = entry.next) {
     if (entry.stamp > best.stamp || (entry.stamp === best.stamp && entry.at > best.at)) best = entry
@@ -93,7 +93,7 @@ function toPerson<M>(id: string, first: ServerPresence): Person<M> {
   let tabs = 0
   for (let entry: ServerPresence | undefined = first; entry !== undefined; entry = entry.next)
     tabs += entry.tabs
-  return { id, meta: newest(first).meta as M, tabs }
+  return { id, meta: newestEntry(first).meta as M, tabs }
 }
 
 /** The merged presence lists of all servers. It reads no clock: callers pass the time in milliseconds. */
@@ -104,43 +104,43 @@ export class Rooms<M> {
    * The head of the queue of disconnected people, ordered by the end of their grace period. It is a linked
    * list, because iterating a `Set` gets slow after many entries were deleted from its front.
    */
-  #first: PendingLeave | undefined
-  #last: PendingLeave | undefined
+  #firstLeave: PendingLeave | undefined
+  #lastLeave: PendingLeave | undefined
   readonly #watches = new Map<string, Set<Watch<M>>>()
   /** How often each watched room has been read. */
-  readonly #reads = new Map<string, number>()
+  readonly #readCounts = new Map<string, number>()
   /** The room watchers whose listeners have not been told of the latest changes yet. */
-  readonly #changed = new Set<Watch<M>>()
+  readonly #changedWatches = new Set<Watch<M>>()
 
   constructor(graceMs: number) {
     this.#graceMs = graceMs
   }
 
   get hasChanges(): boolean {
-    return this.#changed.size > 0
+    return this.#changedWatches.size > 0
   }
 
   /** When the next disconnected person is due to be removed from their room; undefined if there is none. */
   get nextAt(): number | undefined {
-    return this.#first?.until
+    return this.#firstLeave?.until
   }
 
   list(room: string): Person<M>[] {
     this.#markRead(room)
-    return Array.from(this.#rooms.get(room) ?? [], ([id, entry]) => exported(toPerson<M>(id, entry)))
+    return Array.from(this.#rooms.get(room) ?? [], ([id, entry]) => copyPerson(toPerson<M>(id, entry)))
   }
 
   get(room: string, id: string): Person<M> | undefined {
     this.#markRead(room)
-    const person = this.#get(room, id)
-    return person && exported(person)
+    const person = this.#findPerson(room, id)
+    return person && copyPerson(person)
   }
 
   #markRead(room: string): void {
-    if (this.#watches.has(room)) this.#reads.set(room, (this.#reads.get(room) ?? 0) + 1)
+    if (this.#watches.has(room)) this.#readCounts.set(room, (this.#readCounts.get(room) ?? 0) + 1)
   }
 
-  #get(room: string, id: string): Person<M> | undefined {
+  #findPerson(room: string, id: string): Person<M> | undefined {
     const entry = this.#rooms.get(room)?.get(id)
     return entry && toPerson(id, entry)
   }
@@ -155,10 +155,10 @@ export class Rooms<M> {
     this.#watches.set(room, watches.add(watch))
     return () => {
       watch.isOpen = false
-      this.#changed.delete(watch)
+      this.#changedWatches.delete(watch)
       if (!watches.delete(watch) || watches.size > 0) return
       this.#watches.delete(room)
-      this.#reads.delete(room)
+      this.#readCounts.delete(room)
     }
   }
 
@@ -170,7 +170,7 @@ export class Rooms<M> {
   stamp(room: string, id: string, at: string, seconds: number): number {
     const first = this.#rooms.get(room)?.get(id)
     if (first === undefined) return seconds
-    const last = newest(first)
+    const last = newestEntry(first)
     return Math.max(seconds, last.at === at ? last.stamp : last.stamp + 1)
   }
 
@@ -181,7 +181,7 @@ export class Rooms<M> {
    */
   adopt(entry: ServerPresence, room: string, id: string): void {
     const first = this.#rooms.get(room)?.get(id)
-    const { stamp, meta } = first === undefined ? entry : newest(first)
+    const { stamp, meta } = first === undefined ? entry : newestEntry(first)
     if (stamp === 0) return
     entry.stamp = stamp - 1
     entry.meta = meta
@@ -189,7 +189,7 @@ export class Rooms<M> {
 
   /** Returns a person's entry for one server; undefined if they have no connection there. */
   entry(room: string, id: string, at: string): ServerPresence | undefined {
-    return entryAt(this.#rooms.get(room)?.get(id), at)
+    return findServerEntry(this.#rooms.get(room)?.get(id), at)
   }
 
   /**
@@ -199,12 +199,12 @@ export class Rooms<M> {
   put(now: number, room: string, id: string, entry: ServerPresence): void {
     const known = this.#rooms.get(room)
     const first = known?.get(id)
-    if (entry.tabs === 0 && entryAt(first, entry.at) === undefined) return
+    if (entry.tabs === 0 && findServerEntry(first, entry.at) === undefined) return
     this.willChange(room, id)
     const people = known ?? new Map<string, ServerPresence>()
     if (known === undefined) this.#rooms.set(room, people)
-    const last = first && newest(first)
-    const others = first && without(first, entry.at)
+    const last = first && newestEntry(first)
+    const others = first && unlinkServerEntry(first, entry.at)
     if (entry.tabs > 0) {
       entry.next = others
       people.set(id, entry)
@@ -229,7 +229,7 @@ export class Rooms<M> {
    * Yields the people who have disconnected but are still listed, each with the rest of their grace period.
    */
   *inGrace(now: number): Generator<{ room: string; id: string; entry: ServerPresence; leftMs: number }> {
-    for (let leave = this.#first; leave !== undefined; leave = leave.next) {
+    for (let leave = this.#firstLeave; leave !== undefined; leave = leave.next) {
       const { until, room, id, entry } = leave
       if (until > now && this.#rooms.get(room)?.get(id) === entry)
         yield { room, id, entry, leftMs: until - now }
@@ -238,15 +238,15 @@ export class Rooms<M> {
 
   /** Inserts a person into the expiry queue, almost always at its tail. */
   #enqueueLeave(leave: PendingLeave): void {
-    let before = this.#last
+    let before = this.#lastLeave
     if (before !== undefined && before.until > leave.until) {
       before = undefined
-      for (let one = this.#first; one !== undefined && one.until <= leave.until; one = one.next) before = one
+      for (let one = this.#firstLeave; one !== undefined && one.until <= leave.until; one = one.next) before = one
     }
-    leave.next = before === undefined ? this.#first : before.next
-    if (before === undefined) this.#first = leave
+    leave.next = before === undefined ? this.#firstLeave : before.next
+    if (before === undefined) this.#firstLeave = leave
     else before.next = leave
-    if (leave.next === undefined) this.#last = leave
+    if (leave.next === undefined) this.#lastLeave = leave
   }
 
   /** Removes a server's entries, except those for which `stays` returns true. */
@@ -264,10 +264,10 @@ export class Rooms<M> {
 
   /** Removes the people whose grace period has expired. */
   expire(now: number): void {
-    while (this.#first !== undefined && this.#first.until <= now) {
-      const { room, id, entry, next } = this.#first
-      this.#first = next
-      if (next === undefined) this.#last = undefined
+    while (this.#firstLeave !== undefined && this.#firstLeave.until <= now) {
+      const { room, id, entry, next } = this.#firstLeave
+      this.#firstLeave = next
+      if (next === undefined) this.#lastLeave = undefined
       const people = this.#rooms.get(room)
       // A person who has reconnected has a different entry.
       if (people?.get(id) !== entry) continue
@@ -279,8 +279,8 @@ export class Rooms<M> {
 
   /** Removes and returns the undelivered changes of all watches. */
   takeChanges(): { watch: Watch<M>; changes: Changes<M> }[] {
-    const changed = Array.from(this.#changed, (watch) => ({ watch, changes: this.#compare(watch) }))
-    for (const { watch } of changed) if (watch.before.size === 0) this.#changed.delete(watch)
+    const changed = Array.from(this.#changedWatches, (watch) => ({ watch, changes: this.#computeChanges(watch) }))
+    for (const { watch } of changed) if (watch.before.size === 0) this.#changedWatches.delete(watch)
     return changed.filter(
       ({ changes: { joined, updated, left } }) => joined.length + updated.length + left.length > 0,
     )
@@ -291,19 +291,19 @@ export class Rooms<M> {
    * or leave that was later undone, the listener gets the change now and its reversal in the next call. This
    * keeps `joined` and `left` alternating for each person.
    */
-  #compare(watch: Watch<M>): Changes<M> {
+  #computeChanges(watch: Watch<M>): Changes<M> {
     const { room, before } = watch
     watch.before = new Map()
     const changes = { joined: [] as Person<M>[], updated: [] as Person<M>[], left: [] as string[] }
     for (const [id, { was, read }] of before) {
-      let is = this.#get(room, id)
+      let is = this.#findPerson(room, id)
       if (read !== undefined && !was === !is && !was !== !read.as) {
         is = read.as
-        watch.before.set(id, { was: is, reads: this.#reads.get(room) ?? 0 })
+        watch.before.set(id, { was: is, reads: this.#readCounts.get(room) ?? 0 })
       }
       if (is === undefined) was && changes.left.push(id)
-      else if (was === undefined) changes.joined.push(exported(is))
-      else if (read !== undefined || !isDeepStrictEqual(was.meta, is.meta)) changes.updated.push(exported(is))
+      else if (was === undefined) changes.joined.push(copyPerson(is))
+      else if (read !== undefined || !isDeepStrictEqual(was.meta, is.meta)) changes.updated.push(copyPerson(is))
     }
     return changes
   }
@@ -314,16 +314,16 @@ export class Rooms<M> {
    */
   willChange(room: string, id: string): void {
     for (const watch of this.#watches.get(room) ?? []) {
-      const reads = this.#reads.get(room) ?? 0
+      const reads = this.#readCounts.get(room) ?? 0
       const before = watch.before.get(id)
-      if (before === undefined) watch.before.set(id, { was: this.#get(room, id), reads })
+      if (before === undefined) watch.before.set(id, { was: this.#findPerson(room, id), reads })
       else if (before.reads !== reads) {
         before.reads = reads
-        const [as, { was }] = [this.#get(room, id), before]
+        const [as, { was }] = [this.#findPerson(room, id), before]
         if (!as !== !was) before.read = { as }
         else if (!isDeepStrictEqual(as?.meta, was?.meta)) before.read ??= { as }
       }
-      this.#changed.add(watch)
+      this.#changedWatches.add(watch)
     }
   }
 }
@@ -332,7 +332,7 @@ export class Rooms<M> {
  * Removes the entry of the server `at` from a person's linked list, along with any placeholder that has no
  * connections. Returns the new head of the list.
  */
-function without(first: ServerPresence, at: string): ServerPresence | undefined {
+function unlinkServerEntry(first: ServerPresence, at: string): ServerPresence | undefined {
   let head: ServerPresence | undefined = first
   while (head !== undefined && (head.at === at || head.tabs === 0)) head = head.next
   for (let entry = head; entry !== undefined; entry = entry.next) {

@@ -28,7 +28,7 @@ export interface UpdateBatch {
 export const MESSAGE_BYTES = 30_000
 
 /** Maximum decompressed size of a received message. Every valid message is smaller. */
-const TEXT_BYTES_MAX = 64 << 10
+const INFLATED_BYTES_MAX = 64 << 10
 
 /**
  * Builds one compressed message from presence updates. Names and fields repeat, so compression can shrink a
@@ -68,11 +68,11 @@ const isCount = (value: unknown): value is number => Number.isSafeInteger(value)
  * Maximum nesting depth of received metadata; 1,000 bytes of JSON cannot nest deeper. Deeper values are
  * rejected, because copying or comparing them could overflow the stack.
  */
-const DEPTH_MAX = 500
+const META_DEPTH_MAX = 500
 
-function isShallow(value: unknown, depth: number): boolean {
+function isWithinDepth(value: unknown, depth: number): boolean {
   if (typeof value !== 'object' || value === null) return true
-  return depth > 0 && Object.values(value).every((field) => isShallow(field, depth - 1))
+  return depth > 0 && Object.values(value).every((field) => isWithinDepth(field, depth - 1))
 }
 
 function isPresenceUpdate(value: unknown): value is PresenceUpdate {
@@ -84,14 +84,14 @@ function isPresenceUpdate(value: unknown): value is PresenceUpdate {
     isCount(tabs) &&
     isCount(stamp) &&
     isCount(leftMs) &&
-    isShallow(meta, DEPTH_MAX)
+    isWithinDepth(meta, META_DEPTH_MAX)
   )
 }
 
 /** Decodes a message; undefined if it is malformed or in an unknown format. */
 export function read(bytes: unknown): UpdateBatch | undefined {
   try {
-    const text = inflateRawSync(bytes as Uint8Array, { maxOutputLength: TEXT_BYTES_MAX }).toString()
+    const text = inflateRawSync(bytes as Uint8Array, { maxOutputLength: INFLATED_BYTES_MAX }).toString()
     const batch = JSON.parse(text)
     const isValid = isText(batch?.run) && Array.isArray(batch.said) && batch.said.every(isPresenceUpdate)
     return isValid ? { run: batch.run, said: batch.said, more: batch.more === true } : undefined

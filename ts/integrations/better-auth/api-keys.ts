@@ -5,7 +5,7 @@ import { isRecord, isString, recordOf } from '../../common/shapes.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { State } from '../../state/state.js'
 import { shared } from '../common/shared.js'
-import { fieldsOf, hashOf, VALUE_PREFIX } from './values.js'
+import { parseJsonObject, hashKey, VALUE_PREFIX } from './values.js'
 
 /**
  * Prefix of all storage keys of the `@better-auth/api-key` plugin. The plugin stores each API key twice, by
@@ -32,7 +32,7 @@ interface Usage {
 
 const isUsage = recordOf<Usage>({ of: isString, fields: isRecord })
 
-const pick = (fields: Record<string, unknown>, isUsageField: boolean): Record<string, unknown> =>
+const pickFields = (fields: Record<string, unknown>, isUsageField: boolean): Record<string, unknown> =>
   Object.fromEntries(Object.entries(fields).filter(([name]) => USAGE_FIELDS.has(name) === isUsageField))
 
 /** Whether a key of the storage belongs to `@better-auth/api-key`. */
@@ -56,36 +56,36 @@ export class ApiKeys {
     this.#state = space.state
     this.#inbound = new Inbound(space)
     // Rejects when the cluster stops.
-    this.#inbound.watch(DELETED_PREFIX, isString, (key) => this.#purge(key)).catch(() => {})
-    for (const key of this.#state.keys({ prefix: DELETED_PREFIX })) this.#purge(key)
+    this.#inbound.watch(DELETED_PREFIX, isString, (key) => this.#purgeDeletedKey(key)).catch(() => {})
+    for (const key of this.#state.keys({ prefix: DELETED_PREFIX })) this.#purgeDeletedKey(key)
   }
 
   get(key: string): string | null {
-    const id = hashOf(key)
+    const id = hashKey(key)
     const record = this.#inbound.get(VALUE_PREFIX + id, isString)
     if (record === undefined || this.#isDeleted(id, record)) return null
     const usage = this.#inbound.get(USAGE_PREFIX + id, isUsage)
-    return usage?.of === hashOf(record) ? JSON.stringify({ ...fieldsOf(record), ...usage.fields }) : record
+    return usage?.of === hashKey(record) ? JSON.stringify({ ...parseJsonObject(record), ...usage.fields }) : record
   }
 
   async set(key: string, value: string, ttlMs: number | undefined): Promise<void> {
-    const id = hashOf(key)
+    const id = hashKey(key)
     if (this.#isDeleted(id, value)) return
     const record = this.#inbound.get(VALUE_PREFIX + id, isString)
     // The plugin rewrites an owner's unchanged list of API keys each time a key is used. Skip that write,
     // because it could erase a key that another server has just added to the list.
     if (key.startsWith(LIST_PREFIX) && record === value) return
-    const [before, after] = [fieldsOf(record), fieldsOf(value)]
-    const isUsageOnly = before && after && isDeepStrictEqual(pick(before, false), pick(after, false))
+    const [before, after] = [parseJsonObject(record), parseJsonObject(value)]
+    const isUsageOnly = before && after && isDeepStrictEqual(pickFields(before, false), pickFields(after, false))
     const [name, stored] = isUsageOnly
-      ? [USAGE_PREFIX + id, { of: hashOf(record ?? ''), fields: pick(after, true) }]
+      ? [USAGE_PREFIX + id, { of: hashKey(record ?? ''), fields: pickFields(after, true) }]
       : [VALUE_PREFIX + id, value]
     const { version } = this.#state.set(name, stored, { ttlMs })
     await spreadToAll(this.#cluster, this.#state, name, version)
   }
 
   async delete(key: string): Promise<void> {
-    const id = hashOf(key)
+    const id = hashKey(key)
     const changed: string[] = []
     const isMarked = this.#isDeleted(id, this.#inbound.get(VALUE_PREFIX + id, isString))
     if (!key.startsWith(LIST_PREFIX) && !isMarked) changed.push(this.#markDeleted(id))
@@ -100,7 +100,7 @@ export class ApiKeys {
    * API key under a new ID.
    */
   #markDeleted(id: string): string {
-    const deleted = String(fieldsOf(this.#inbound.get(VALUE_PREFIX + id, isString))?.id ?? '')
+    const deleted = String(parseJsonObject(this.#inbound.get(VALUE_PREFIX + id, isString))?.id ?? '')
     beyondQuota(this.#cluster, () => this.#state.set(DELETED_PREFIX + id, deleted, { ttlMs: DELETED_TTL_MS }))
     return DELETED_PREFIX + id
   }
@@ -108,11 +108,11 @@ export class ApiKeys {
   #isDeleted(id: string, record: string | undefined): boolean {
     const deleted = this.#inbound.get(DELETED_PREFIX + id, isString)
     if (deleted === undefined) return false
-    return deleted === '' || record === undefined || deleted === String(fieldsOf(record)?.id)
+    return deleted === '' || record === undefined || deleted === String(parseJsonObject(record)?.id)
   }
 
   /** Deletes any copy of a deleted API key that this server wrote before it learned of the deletion. */
-  #purge(markerKey: string): void {
+  #purgeDeletedKey(markerKey: string): void {
     const id = markerKey.slice(DELETED_PREFIX.length)
     if (!this.#isDeleted(id, this.#inbound.get(VALUE_PREFIX + id, isString))) return
     this.#state.delete(VALUE_PREFIX + id)

@@ -6,10 +6,10 @@ import { isRecord } from '../../common/shapes.js'
 export const VALUE_PREFIX = '='
 
 /** Hashes a storage key, because keys contain client input of any length. */
-export const hashOf = (key: string): string => createHash('sha256').update(key, 'utf16le').digest('base64url')
+export const hashKey = (key: string): string => createHash('sha256').update(key, 'utf16le').digest('base64url')
 
 /** Parses a JSON object. Returns undefined for any other text. */
-export function fieldsOf(text: string | undefined): Record<string, unknown> | undefined {
+export function parseJsonObject(text: string | undefined): Record<string, unknown> | undefined {
   const parsed: unknown = attempt(() => JSON.parse(text ?? ''))
   return isRecord(parsed) ? parsed : undefined
 }

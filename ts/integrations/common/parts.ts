@@ -7,18 +7,18 @@ import type { Namespace } from '../../namespace.js'
 /**
  * Maximum size of a message that is broadcast in parts, in bytes: half of the send queue for a slow member.
  */
-const BYTES_MAX = 32 * 1_048_576
+const MESSAGE_BYTES_MAX = 32 * 1_048_576
 /**
  * Initial part size in bytes. It is halved, down to `PART_BYTES_MIN`, until a part fits
  * `limits.valueBytesMax`.
  */
-const PART_BYTES = 524_288
+const PART_BYTES_MAX = 524_288
 const PART_BYTES_MIN = 256
 /**
  * Maximum number of partly received messages; each sender has at most one. The oldest message is evicted
  * first, because its sender has probably died.
  */
-const SENDERS_MAX = 64
+const INCOMPLETE_MESSAGES_MAX = 64
 
 /** One fragment of a message that is too large for a single broadcast. */
 export type Part = [sender: string, index: number, count: number, bytes: Buffer]
@@ -29,7 +29,7 @@ export const isPart: Shape<Part> = tupleOf<Part>(isString, isCount, isCount, isB
 export const isTooLarge = (error: unknown): boolean => codeOf(error) === 'ERR_HEARSAY_VALUE'
 
 /** Splits a message into parts of at most `size` bytes. */
-function split(sender: string, bytes: Buffer, size: number): Part[] {
+function splitIntoParts(sender: string, bytes: Buffer, size: number): Part[] {
   const count = Math.ceil(bytes.length / size)
   return Array.from({ length: count }, (_, index) => {
     return [sender, index, count, bytes.subarray(index * size, (index + 1) * size)]
@@ -44,11 +44,11 @@ export function broadcastParts(
   bytes: Buffer,
   tooLargeError: unknown,
 ): Sent {
-  if (bytes.length > BYTES_MAX) throw tooLargeError
-  for (let size = PART_BYTES; ; size /= 2) {
+  if (bytes.length > MESSAGE_BYTES_MAX) throw tooLargeError
+  for (let size = PART_BYTES_MAX; ; size /= 2) {
     try {
       // The first part is the largest, so a size error occurs before anything has been sent.
-      const sent = split(sender, bytes, size).map((part) => space.broadcast(topic, part))
+      const sent = splitIntoParts(sender, bytes, size).map((part) => space.broadcast(topic, part))
       return sent.at(-1) as Sent
     } catch (error) {
       if (!isTooLarge(error) || size <= PART_BYTES_MIN) throw error
@@ -67,9 +67,9 @@ export async function sendParts(
   id: string,
   bytes: Buffer,
 ): Promise<void> {
-  for (let size = PART_BYTES; ; size /= 2) {
+  for (let size = PART_BYTES_MAX; ; size /= 2) {
     try {
-      for (const part of split(id, bytes, size)) await space.send(to, topic, part)
+      for (const part of splitIntoParts(id, bytes, size)) await space.send(to, topic, part)
       return
     } catch (error) {
       if (!isTooLarge(error) || size <= PART_BYTES_MIN) throw error
@@ -79,7 +79,7 @@ export async function sendParts(
 
 /** Reassembles messages from their parts. Each sender's parts must arrive in order, one message at a time. */
 export class Reassembler {
-  readonly #incomplete = new BoundedMap<string, Buffer[]>(SENDERS_MAX)
+  readonly #incomplete = new BoundedMap<string, Buffer[]>(INCOMPLETE_MESSAGES_MAX)
 
   /** Adds a part. Returns the complete message if this was its last part. */
   add([sender, index, count, bytes]: Part): Buffer | undefined {

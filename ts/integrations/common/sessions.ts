@@ -19,20 +19,20 @@ const DESTROYED_PREFIX = '-'
  */
 const MARKER_GRACE_MS = 3_600_000
 /** Maximum number of remembered session IDs that were destroyed while this server had no such session. */
-const UNKNOWN_MAX = 10_000
+const UNKNOWN_IDS_MAX = 10_000
 /** How many of the IDs in `#destroyedUnknown` each sweep checks for a session that has arrived late. */
-const UNKNOWN_PER_SWEEP = 500
+const UNKNOWN_IDS_PER_SWEEP = 500
 /**
  * How long a session change that another server sent directly is cached. Replication is expected to deliver
  * the same change within this time.
  */
-const RECENT_TTL_MS = 10_000
+const CHANGE_CACHE_TTL_MS = 10_000
 const SWEEP_INTERVAL_MS = 1_000
 /**
  * Capacity of the cache of session changes from other servers, in characters. Evicting a change is safe,
  * because replication delivers it later.
  */
-const RECENT_CHARS_MAX = 16_000_000
+const CHANGE_CACHE_CHARS_MAX = 16_000_000
 /**
  * After a server has failed to acknowledge a session change in time, how long it is sent no further changes.
  */
@@ -110,7 +110,7 @@ export class Sessions {
   /**
    * Session changes that were received directly and may not have replicated yet, by session ID, oldest first.
    */
-  readonly #recent = new BoundedMap<string, RecentWrite>(RECENT_CHARS_MAX, {
+  readonly #recentWrites = new BoundedMap<string, RecentWrite>(CHANGE_CACHE_CHARS_MAX, {
     weigh: (recent, sid) => sizeOf(sid, recent),
   })
   /**
@@ -118,16 +118,16 @@ export class Sessions {
    * `performance.now()`. Any visitor can make up such an ID, so its destruction is recorded in the shared
    * state only if the session arrives later.
    */
-  readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_MAX)
+  readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX)
   readonly #skippedUntil = new Map<string, number>()
-  #sweeper: Timer | undefined
+  #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: 'json' })
     shortenTombstones(cluster, name)
     this.#inbound = new Inbound(this.#space)
-    this.#inbound.respond(CHANGE_TOPIC, isAnything, (change) => this.#apply(change as SessionChange))
+    this.#inbound.respond(CHANGE_TOPIC, isAnything, (change) => this.#applyChange(change as SessionChange))
     void this.#watchMarkers()
   }
 
@@ -177,7 +177,7 @@ export class Sessions {
     // There is nothing to delete. The call only validates the session ID, and throws if it is too long.
     this.#space.state.delete(SESSION_PREFIX + sid)
     const change = { gone: [sid], unmarked: true }
-    this.#apply(change)
+    this.#applyChange(change)
     await this.#notifyAll(change, timeoutMs)
   }
 
@@ -193,7 +193,7 @@ export class Sessions {
     const ids = new Set(
       this.#space.state.keys({ prefix: SESSION_PREFIX }).map((key) => key.slice(SESSION_PREFIX.length)),
     )
-    for (const sid of this.#recent.keys()) if (this.#read(sid) !== undefined) ids.add(sid)
+    for (const sid of this.#recentWrites.keys()) if (this.#read(sid) !== undefined) ids.add(sid)
     return [...ids].filter((sid) => !this.#isDestroyed(sid))
   }
 
@@ -220,16 +220,16 @@ export class Sessions {
   }
 
   #recentWrite(sid: string): RecentWrite | undefined {
-    const recent = this.#recent.get(sid)
+    const recent = this.#recentWrites.get(sid)
     return recent !== undefined && recent.expiresAt > performance.now() ? recent : undefined
   }
 
   #read(sid: string): StoredSession | undefined {
-    return this.#isDestroyed(sid) ? undefined : this.#newest(sid)
+    return this.#isDestroyed(sid) ? undefined : this.#newestVersion(sid)
   }
 
   /** Returns the newest version of a session, even if it was destroyed. */
-  #newest(sid: string): StoredSession | undefined {
+  #newestVersion(sid: string): StoredSession | undefined {
     const stored = this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)
     const recent = this.#recentWrite(sid)
     if (recent?.text === undefined || (stored !== undefined && stored.at >= recent.at)) return stored
@@ -248,7 +248,7 @@ export class Sessions {
    */
   #markDestroyed(sid: string): void {
     const { state } = this.#space
-    const stored = this.#newest(sid)
+    const stored = this.#newestVersion(sid)
     const remaining =
       stored === undefined ? 0 : Math.max(0, expiryOf(stored.data, stored.at, this.ttlMs) - epochMs())
     state.delete(SESSION_PREFIX + sid)
@@ -260,9 +260,9 @@ export class Sessions {
    * If a session with this destroyed ID has arrived, deletes it and records its destruction in the shared
    * state. Returns whether there was such a session.
    */
-  #markIfKnown(sid: string): boolean {
+  #markDestroyedIfKnown(sid: string): boolean {
     const isMarked = attempt(() => {
-      if (this.#newest(sid) === undefined) return false
+      if (this.#newestVersion(sid) === undefined) return false
       this.#markDestroyed(sid)
       return true
     })
@@ -280,7 +280,7 @@ export class Sessions {
       }
     }
     const change = { gone: ids }
-    this.#apply(change)
+    this.#applyChange(change)
     await this.#notifyAll(change, timeoutMs)
     if (firstError !== undefined) throw firstError
   }
@@ -311,13 +311,13 @@ export class Sessions {
    * Caches a session write or destruction, usually from another server. Returns `true` as the
    * acknowledgement.
    */
-  #apply(change: SessionChange): true {
+  #applyChange(change: SessionChange): true {
     const now = performance.now()
     if (isObject(change) && 'gone' in change && listOf(isString)(change.gone)) {
       for (const sid of change.gone) {
-        if (change.unmarked === true && !this.#markIfKnown(sid))
+        if (change.unmarked === true && !this.#markDestroyedIfKnown(sid))
           this.#destroyedUnknown.set(sid, now + MARKER_GRACE_MS)
-        this.#cache(sid, { at: 0, text: undefined, expiresAt: now + RECENT_TTL_MS })
+        this.#cacheChange(sid, { at: 0, text: undefined, expiresAt: now + CHANGE_CACHE_TTL_MS })
       }
       return true
     }
@@ -326,29 +326,29 @@ export class Sessions {
       throw this.#inbound.drop()
     const { at, data } = change
     if (!this.#isDestroyed(sid) && (this.#read(sid)?.at ?? 0) < at)
-      this.#cache(sid, { at, text: JSON.stringify(data), expiresAt: now + Math.min(ttlMs, RECENT_TTL_MS) })
+      this.#cacheChange(sid, { at, text: JSON.stringify(data), expiresAt: now + Math.min(ttlMs, CHANGE_CACHE_TTL_MS) })
     return true
   }
 
-  #cache(sid: string, recent: RecentWrite): void {
-    this.#recent.set(sid, recent)
-    this.#sweeper ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
+  #cacheChange(sid: string, recent: RecentWrite): void {
+    this.#recentWrites.set(sid, recent)
+    this.#sweepTimer ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 
   #sweep(): void {
     const now = performance.now()
-    for (const [sid, { expiresAt }] of this.#recent) if (expiresAt <= now) this.#recent.delete(sid)
+    for (const [sid, { expiresAt }] of this.#recentWrites) if (expiresAt <= now) this.#recentWrites.delete(sid)
     for (
-      let remaining = Math.min(this.#destroyedUnknown.size, UNKNOWN_PER_SWEEP);
+      let remaining = Math.min(this.#destroyedUnknown.size, UNKNOWN_IDS_PER_SWEEP);
       remaining > 0;
       remaining--
     ) {
       const [sid = '', expiresAt = 0] = this.#destroyedUnknown.oldest() ?? []
-      if (this.#markIfKnown(sid) || expiresAt <= now) this.#destroyedUnknown.delete(sid)
+      if (this.#markDestroyedIfKnown(sid) || expiresAt <= now) this.#destroyedUnknown.delete(sid)
       else this.#destroyedUnknown.set(sid, expiresAt)
     }
-    const isIdle = this.#recent.size + this.#destroyedUnknown.size === 0 || !isRunning(this.#cluster)
-    this.#sweeper = isIdle ? undefined : after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
+    const isIdle = this.#recentWrites.size + this.#destroyedUnknown.size === 0 || !isRunning(this.#cluster)
+    this.#sweepTimer = isIdle ? undefined : after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 }
 

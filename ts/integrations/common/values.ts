@@ -6,13 +6,13 @@ import { perProcess } from '../../common/per-process.js'
  * The first byte of an encoded value that plain JSON cannot represent. It is followed by the length of the
  * JSON (4 bytes), the JSON with placeholders, and the binary data.
  */
-const EXTENDED = 0
+const EXTENDED_FORMAT_TAG = 0
 const HEADER_BYTES = 5
 /**
  * First character of the strings that stand in for dates, BigInts and binary data in JSON. In an ordinary
  * string, a leading occurrence is escaped by doubling it.
  */
-const PLACEHOLDER = '\0'
+const PLACEHOLDER_PREFIX = '\0'
 
 const isBytes = (value: unknown): value is ArrayBuffer | ArrayBufferView =>
   ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value)
@@ -24,11 +24,11 @@ function bufferOf(value: ArrayBuffer | ArrayBufferView): Buffer {
 }
 
 /** Whether a value can be sent as plain JSON: it contains no binary data, BigInt or `toJSON` method. */
-function isPlain(value: unknown): boolean {
+function isPlainJson(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return typeof value !== 'bigint'
-  if (Array.isArray(value)) return value.every(isPlain)
+  if (Array.isArray(value)) return value.every(isPlainJson)
   if (isBytes(value) || ('toJSON' in value && typeof value.toJSON === 'function')) return false
-  for (const field of Object.values(value)) if (!isPlain(field)) return false
+  for (const field of Object.values(value)) if (!isPlainJson(field)) return false
   return true
 }
 
@@ -37,11 +37,11 @@ function isPlain(value: unknown): boolean {
  * `JSON.stringify`, which would expand each `Buffer` into an array of numbers before a replacer sees it.
  */
 function withPlaceholders(value: unknown, key: string, putBytes: (bytes: Buffer) => string): unknown {
-  if (typeof value === 'string') return value.startsWith(PLACEHOLDER) ? PLACEHOLDER + value : value
-  if (typeof value === 'bigint') return `${PLACEHOLDER}n${value}`
+  if (typeof value === 'string') return value.startsWith(PLACEHOLDER_PREFIX) ? PLACEHOLDER_PREFIX + value : value
+  if (typeof value === 'bigint') return `${PLACEHOLDER_PREFIX}n${value}`
   if (typeof value !== 'object' || value === null) return value
   if (isBytes(value)) return putBytes(bufferOf(value))
-  if (types.isDate(value)) return `${PLACEHOLDER}d${value.getTime()}`
+  if (types.isDate(value)) return `${PLACEHOLDER_PREFIX}d${value.getTime()}`
   if ('toJSON' in value && typeof value.toJSON === 'function') {
     const json: unknown = value.toJSON(key)
     return json === value ? fieldsWithPlaceholders(value, putBytes) : withPlaceholders(json, key, putBytes)
@@ -64,12 +64,12 @@ function encodeExtended(value: unknown): Uint8Array {
     withPlaceholders(value, '', (bytes) => {
       parts.push(bytes)
       used += bytes.length
-      return `${PLACEHOLDER}b${used - bytes.length} ${bytes.length}`
+      return `${PLACEHOLDER_PREFIX}b${used - bytes.length} ${bytes.length}`
     }),
   )
   const json = Buffer.from(text ?? 'null')
   const head = Buffer.alloc(HEADER_BYTES)
-  head.writeUInt8(EXTENDED)
+  head.writeUInt8(EXTENDED_FORMAT_TAG)
   head.writeUInt32LE(json.length, 1)
   return Buffer.concat([head, json, ...parts])
 }
@@ -78,7 +78,7 @@ function encodeExtended(value: unknown): Uint8Array {
 function fromPlaceholder(value: string, rest: Buffer): unknown {
   const text = value.slice(2)
   switch (value[1]) {
-    case PLACEHOLDER:
+    case PLACEHOLDER_PREFIX:
       return value.slice(1)
     case 'b': {
       const [from = Number.NaN, length = Number.NaN] = text.split(' ').map(Number)
@@ -104,7 +104,7 @@ function decodeExtended(bytes: Buffer): unknown {
   for (let holder = holders.pop(); holder !== undefined; holder = holders.pop()) {
     for (const [key, value] of Object.entries(holder)) {
       if (typeof value === 'object' && value !== null) holders.push(value as Record<string, unknown>)
-      else if (typeof value === 'string' && value.startsWith(PLACEHOLDER))
+      else if (typeof value === 'string' && value.startsWith(PLACEHOLDER_PREFIX))
         holder[key] = fromPlaceholder(value, rest)
     }
   }
@@ -117,9 +117,9 @@ function decodeExtended(bytes: Buffer): unknown {
  * There is one instance per process, because namespaces compare codecs by identity.
  */
 export const values: ValueCodec = perProcess<ValueCodec>('values codec', () => ({
-  encode: (value) => (isPlain(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value)),
+  encode: (value) => (isPlainJson(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value)),
   decode: (encoded) => {
     const bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length)
-    return bytes[0] === EXTENDED ? decodeExtended(bytes) : JSON.parse(bytes.toString())
+    return bytes[0] === EXTENDED_FORMAT_TAG ? decodeExtended(bytes) : JSON.parse(bytes.toString())
   },
 }))

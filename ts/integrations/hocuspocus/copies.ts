@@ -11,7 +11,7 @@ import { values } from '../common/values.js'
  */
 export type Receive = (message: Buffer, from: string) => Promise<void>
 
-interface Copies {
+interface DocumentCopies {
   receivers: Set<Receive>
   stopResponding(): void
 }
@@ -24,7 +24,7 @@ export class LocalCopies {
   readonly #inbound: Inbound
   /** The name of this member. */
   readonly self: string
-  readonly #open = new Map<string, Copies>()
+  readonly #copiesByTopic = new Map<string, DocumentCopies>()
   #lastReplyId = 0
 
   constructor(cluster: AnyCluster, name: string) {
@@ -41,21 +41,21 @@ export class LocalCopies {
       if (from !== this.self) await this.deliver(topic, message, undefined, from)
       return true
     }
-    const { receivers, stopResponding } = getOrMake(this.#open, topic, () => ({
+    const { receivers, stopResponding } = getOrMake(this.#copiesByTopic, topic, () => ({
       receivers: new Set<Receive>(),
       stopResponding: this.#inbound.respond(topic, isBuffer, respond),
     }))
     receivers.add(receive)
     return () => {
       if (!receivers.delete(receive) || receivers.size > 0) return
-      this.#open.delete(topic)
+      this.#copiesByTopic.delete(topic)
       stopResponding()
     }
   }
 
   /** Passes a message to every open copy of a document in this process, except the copy that sent it. */
   async deliver(topic: string, message: Buffer, sender?: Receive, from: string = this.self): Promise<void> {
-    const others = [...(this.#open.get(topic)?.receivers ?? [])].filter((one) => one !== sender)
+    const others = [...(this.#copiesByTopic.get(topic)?.receivers ?? [])].filter((one) => one !== sender)
     // Yield first: a local sender may be inside a Yjs transaction, which the replies must not join.
     if (sender !== undefined) await Promise.resolve()
     await Promise.all(others.map((receive) => receive(message, from)))

@@ -22,7 +22,7 @@ const CONTEXT_BYTES_MAX = 4_096
  * Validates a Hocuspocus message, and throws if it is malformed. For a sync message, returns its Yjs sync
  * type (`step`) and the author's connection context, if one is appended.
  */
-export function inspect(message: IncomingMessage, bytes: Buffer): { step?: number; context?: Buffer } {
+export function inspectMessage(message: IncomingMessage, bytes: Buffer): { step?: number; context?: Buffer } {
   message.readVarString()
   const type = message.readVarUint()
   const step = type === SYNC || type === SYNC_REPLY ? message.readVarUint() : undefined
@@ -48,7 +48,7 @@ export function withContext(message: Uint8Array, context: Uint8Array | undefined
  * Encodes the context of the connection that made a change. Returns undefined if it is empty, too large or
  * cannot be encoded.
  */
-export function contextOf(origin: unknown): Uint8Array | undefined {
+export function encodeContext(origin: unknown): Uint8Array | undefined {
   if (!isRecord(origin)) return undefined
   // In Hocuspocus 3, the origin is the connection itself.
   const { context } = isRecord(origin.connection) ? origin.connection : origin

@@ -30,7 +30,7 @@ import type { State } from '../../state/state.js'
 import { values } from '../common/values.js'
 import { QueueSizes } from './queues.js'
 import { SubscribeCalls } from './subscribe-calls.js'
-import { matcherOf, type Subscription, Subscriptions } from './subscriptions.js'
+import { createTopicMatcher, type Subscription, Subscriptions } from './subscriptions.js'
 
 /** State key prefixes. Each is followed by the hash of a client ID, or of a topic. */
 const SESSION_PREFIX = 's/'
@@ -42,7 +42,7 @@ const RETAINED_PREFIX = 'r/'
  * Maximum number of entries in each of `#ackedEarly` and `#retainedPreviews`. Both track messages whose
  * broadcast reached this broker before their stored copy had replicated.
  */
-const EARLY_MAX = 100_000
+const UNREPLICATED_MESSAGES_MAX = 100_000
 /** How long a QoS 2 publisher waits for its message to replicate to another member. */
 const REPLICATION_TIMEOUT_MS = 1_000
 
@@ -59,7 +59,7 @@ const REDELIVERY_INTERVAL_MS = 1_000
  * The session of a connected client is rewritten to extend its TTL once it is older than this fraction of
  * `sessionMs`.
  */
-const RENEW_FRACTION = 1 / 8
+const SESSION_RENEW_FRACTION = 1 / 8
 const RENEW_INTERVAL_MAX_MS = 3_600_000
 /**
  * Codes of the write errors after which an MQTT packet is dropped instead of the error being thrown. aedes
@@ -249,21 +249,21 @@ export class HearsayPersistence {
   readonly #keepMs: number
   readonly #sessionMs: number
   readonly #subscriptionsMax: number
-  readonly #queues: QueueSizes
+  readonly #queueSizes: QueueSizes
   readonly #subscriptions = new Subscriptions()
   readonly #sessions = new Map<string, Session>()
   /** State keys of the messages that this broker has sent, by client hash and then by MQTT message ID. */
-  readonly #sent = new Map<string, Map<number, string>>()
+  readonly #sentMessages = new Map<string, Map<number, string>>()
   /**
    * State keys of queued messages that a client acknowledged before the queue entry had replicated to this
    * broker. Each entry is deleted as soon as it arrives.
    */
-  readonly #ackedEarly = new BoundedMap<string, true>(EARLY_MAX)
+  readonly #ackedEarly = new BoundedMap<string, true>(UNREPLICATED_MESSAGES_MAX)
   /**
    * Retained MQTT messages that other brokers have broadcast, but whose stored copies have not replicated
    * here yet. `at` is the arrival time. An empty payload means that the retained message was deleted.
    */
-  readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(EARLY_MAX)
+  readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(UNREPLICATED_MESSAGES_MAX)
   /**
    * By state key: when to send a queued message to a locally connected client, if the emitter has not
    * delivered it by then.
@@ -271,7 +271,7 @@ export class HearsayPersistence {
   readonly #redeliverAt = new Map<string, number>()
   /** The will messages of locally connected clients, by state key. */
   readonly #wills = new Map<string, Packet>()
-  readonly #subscribes = new SubscribeCalls((id, added) => this.#add(id, added))
+  readonly #subscribeCalls = new SubscribeCalls((id, added) => this.#storeSubscriptions(id, added))
   #redeliveryTimer: NodeJS.Timeout | undefined
   #renewTimer: NodeJS.Timeout | undefined
   readonly #destroyed = new AbortController()
@@ -301,7 +301,7 @@ export class HearsayPersistence {
     this.#keepMs = keepMs
     this.#sessionMs = sessionMs
     this.#subscriptionsMax = subscriptionsMax
-    this.#queues = new QueueSizes(queueMax, queueBytesMax)
+    this.#queueSizes = new QueueSizes(queueMax, queueBytesMax)
   }
 
   /** Loads the cluster's sessions. aedes calls it when the broker starts. */
@@ -311,11 +311,11 @@ export class HearsayPersistence {
     this.#watch(SESSION_PREFIX, isSession, (key, session) => this.#indexSession(key, session))
     this.#watch(OUTGOING_PREFIX, isQueued, (key, queued) => {
       if (queued === undefined) {
-        this.#queues.delete(clientOf(key), key)
-        this.#forgetSent(key)
+        this.#queueSizes.delete(clientHashOf(key), key)
+        this.#forgetSentMessage(key)
       } else if (this.#ackedEarly.delete(key)) this.#dequeue(key)
       else {
-        this.#queues.set(clientOf(key), key, bytesOf(queued))
+        this.#queueSizes.set(clientHashOf(key), key, bytesOf(queued))
         this.#scheduleRedelivery(key)
       }
     })
@@ -329,7 +329,7 @@ export class HearsayPersistence {
         own !== undefined &&
         this.broker?.clients?.[own.clientId ?? ''] !== undefined
       ) {
-        if (!this.#state.has(key)) this.#put(key, own)
+        if (!this.#state.has(key)) this.#storePacket(key, own)
       }
     })
     if (broker.mq) retainedListeners.set(broker.mq, (packet) => this.#receiveRetained(packet))
@@ -341,36 +341,36 @@ export class HearsayPersistence {
     // Decode one message at a time, because all queues together may not fit in the heap.
     for (const key of this.#state.keys({ prefix: OUTGOING_PREFIX })) {
       const queued = this.#inbound.get(key, isQueued)
-      if (queued !== undefined) this.#queues.set(clientOf(key), key, bytesOf(queued))
+      if (queued !== undefined) this.#queueSizes.set(clientHashOf(key), key, bytesOf(queued))
     }
     if (!Number.isFinite(this.#sessionMs) || this.#destroyed.signal.aborted) return
-    const renewMs = Math.min(this.#sessionMs * RENEW_FRACTION, RENEW_INTERVAL_MAX_MS)
-    this.#renewTimer ??= setInterval(() => attempt(() => this.#renewAll()), renewMs).unref()
+    const renewMs = Math.min(this.#sessionMs * SESSION_RENEW_FRACTION, RENEW_INTERVAL_MAX_MS)
+    this.#renewTimer ??= setInterval(() => attempt(() => this.#renewSessions()), renewMs).unref()
   }
 
   /**
    * Renews the sessions of the clients that are connected here, and sets a TTL on sessions that have none.
    */
-  #renewAll(): void {
+  #renewSessions(): void {
     for (const [key, { client, at }] of this.#sessions) {
-      if (at === undefined || this.broker?.clients?.[client] !== undefined) this.#renew(key)
+      if (at === undefined || this.broker?.clients?.[client] !== undefined) this.#renewSession(key)
     }
   }
 
-  #renew(key: string): void {
+  #renewSession(key: string): void {
     const session = this.#inbound.get(key, isSession)
-    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * RENEW_FRACTION) return
+    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * SESSION_RENEW_FRACTION) return
     // Ignore errors, so that a full store does not stop the client from connecting. The next renewal tries
     // again.
-    attempt(() => this.#save(key, session))
+    attempt(() => this.#saveSession(key, session))
   }
 
   /**
    * Writes a session with a TTL somewhat longer than `sessionMs`. The extra time covers the interval between
    * the last renewal and the client's disconnect.
    */
-  #save(key: string, session: Session): void {
-    const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * RENEW_FRACTION))
+  #saveSession(key: string, session: Session): void {
+    const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * SESSION_RENEW_FRACTION))
     this.#state.set(key, { ...session, at: epochMs() }, Number.isFinite(ttlMs) ? { ttlMs } : {})
   }
 
@@ -389,7 +389,7 @@ export class HearsayPersistence {
 
   /** Returns the client that a queued message is for, if it is connected to this broker. */
   #connectedClient(key: string): NonNullable<Broker['clients']>[string] | undefined {
-    const client = this.#sessions.get(SESSION_PREFIX + clientOf(key))?.client
+    const client = this.#sessions.get(SESSION_PREFIX + clientHashOf(key))?.client
     return client === undefined ? undefined : this.broker?.clients?.[client]
   }
 
@@ -412,13 +412,13 @@ export class HearsayPersistence {
       if (due > now) return
       this.#redeliverAt.delete(key)
       const [client, queued] = [this.#connectedClient(key), this.#inbound.get(key, isQueued)]
-      const isSent = [...(this.#sent.get(clientOf(key))?.values() ?? [])].includes(key)
+      const isSent = [...(this.#sentMessages.get(clientHashOf(key))?.values() ?? [])].includes(key)
       if (client === undefined || queued === undefined || queued.packet.cmd === 'pubrel' || isSent) continue
       // Publish the message without its broker ID and counter. aedes assigns new ones, and queues it under a
       // new key.
       const { brokerId: _, brokerCounter: __, ...packet } = queued.packet
       this.#dequeue(key)
-      if (getOrMake(matchers, client, () => grantedTo(client))(packet.topic)) client.publish(packet, () => {})
+      if (getOrMake(matchers, client, () => grantedTopicMatcher(client))(packet.topic)) client.publish(packet, () => {})
     }
     clearInterval(this.#redeliveryTimer)
     this.#redeliveryTimer = undefined
@@ -438,7 +438,7 @@ export class HearsayPersistence {
     for (const { topic } of old?.subscriptions ?? []) this.#subscriptions.remove(old?.client ?? '', topic)
     if (session === undefined) {
       this.#sessions.delete(key)
-      this.#forgetUnqueued(key.slice(SESSION_PREFIX.length))
+      this.#forgetUnqueuedMessages(key.slice(SESSION_PREFIX.length))
     } else this.#sessions.set(key, session)
     for (const one of session?.subscriptions ?? []) {
       if (one.qos > 0) this.#subscriptions.add(session?.client ?? '', one)
@@ -446,18 +446,18 @@ export class HearsayPersistence {
   }
 
   /** Writes a packet to the state. Returns false if it is too large, or if the state or quota is full. */
-  #put(key: string, value: unknown, ttlMs?: number): boolean {
+  #storePacket(key: string, value: unknown, ttlMs?: number): boolean {
     try {
       this.#state.set(key, value, { ttlMs })
       return true
     } catch (error) {
       if (!CAPACITY_ERRORS.includes(codeOf(error))) throw error
-      return this.#drop('mqttNotStored', error)
+      return this.#recordDrop('mqttNotStored', error)
     }
   }
 
   /** Counts a dropped packet, and warns once per cause. */
-  #drop(kind: keyof typeof DROP_WARNINGS, cause?: unknown): false {
+  #recordDrop(kind: keyof typeof DROP_WARNINGS, cause?: unknown): false {
     countDropped(this.#cluster, kind)
     if (!this.#warned.has(kind)) process.emitWarning(new Error(DROP_WARNINGS[kind], { cause }))
     this.#warned.add(kind)
@@ -481,7 +481,7 @@ export class HearsayPersistence {
       )
     }
     const session = subscriptions.length > 0 ? { client, subscriptions } : undefined
-    if (session) this.#save(key, session)
+    if (session) this.#saveSession(key, session)
     else this.#state.delete(key)
     this.#indexSession(key, session)
     await spreadToAll(this.#cluster, this.#state, key)
@@ -489,10 +489,10 @@ export class HearsayPersistence {
 
   /** Adds subscriptions to the session of a client. */
   addSubscriptions(client: Client, added: Subscription[]): Promise<void> {
-    return this.#subscribes.add(client, added)
+    return this.#subscribeCalls.add(client, added)
   }
 
-  #add(id: string, added: Subscription[]): Promise<void> {
+  #storeSubscriptions(id: string, added: Subscription[]): Promise<void> {
     return this.#updateSubscriptions(id, (old) => {
       const all = new Map(old.map((one) => [one.topic, one]))
       for (const one of added) all.set(one.topic, one)
@@ -512,7 +512,7 @@ export class HearsayPersistence {
    */
   async subscriptionsByClient({ id }: Client): Promise<Subscription[]> {
     const key = SESSION_PREFIX + hash(id)
-    this.#renew(key)
+    this.#renewSession(key)
     return this.#inbound.get(key, isSession)?.subscriptions ?? []
   }
 
@@ -525,7 +525,7 @@ export class HearsayPersistence {
 
   /** Removes all subscriptions of a client. */
   async cleanSubscriptions({ id }: Client): Promise<void> {
-    this.#sent.delete(hash(id))
+    this.#sentMessages.delete(hash(id))
     await this.#updateSubscriptions(id, () => [])
   }
 
@@ -559,7 +559,7 @@ export class HearsayPersistence {
     return resolveSync(() => {
       this.#lastQueuedAt = Math.max(this.#lastQueuedAt, epochMs())
       const queued: QueuedMessage = {
-        packet: { ...storable(packet), messageId: undefined },
+        packet: { ...copyForStorage(packet), messageId: undefined },
         at: this.#lastQueuedAt,
       }
       // `client.publish` queues a message without a subscription.
@@ -576,42 +576,42 @@ export class HearsayPersistence {
 
   /** Adds a message to its client's queue. Returns false if it was dropped. */
   #enqueue(key: string, queued: QueuedMessage): boolean {
-    const [client, bytes] = [clientOf(key), bytesOf(queued)]
-    if (!this.#queues.admits(client, key, bytes)) return this.#drop('mqttQueueFull')
-    if (!this.#put(key, queued, this.#keepMs)) return false
-    this.#queues.set(client, key, bytes)
+    const [client, bytes] = [clientHashOf(key), bytesOf(queued)]
+    if (!this.#queueSizes.admits(client, key, bytes)) return this.#recordDrop('mqttQueueFull')
+    if (!this.#storePacket(key, queued, this.#keepMs)) return false
+    this.#queueSizes.set(client, key, bytes)
     return true
   }
 
   #dequeue(key: string): void {
     this.#state.delete(key)
-    this.#queues.delete(clientOf(key), key)
+    this.#queueSizes.delete(clientHashOf(key), key)
   }
 
   /**
    * Forgets the MQTT message IDs of messages that were sent to a client but did not fit in its queue. IDs are
    * normally forgotten when the queue entry is deleted, but these messages never had an entry.
    */
-  #forgetUnqueued(client: string): void {
-    const sent = this.#sent.get(client)
-    for (const [messageId, key] of sent ?? []) if (!this.#queues.has(client, key)) sent?.delete(messageId)
-    if (sent?.size === 0) this.#sent.delete(client)
+  #forgetUnqueuedMessages(client: string): void {
+    const sent = this.#sentMessages.get(client)
+    for (const [messageId, key] of sent ?? []) if (!this.#queueSizes.has(client, key)) sent?.delete(messageId)
+    if (sent?.size === 0) this.#sentMessages.delete(client)
   }
 
   #sentTo(client: string): Map<number, string> {
-    return getOrMake(this.#sent, hash(client), () => new Map())
+    return getOrMake(this.#sentMessages, hash(client), () => new Map())
   }
 
   /**
    * Forgets the MQTT message ID and redelivery deadline of a message that was deleted from its queue, for
    * example because the client acknowledged it at another broker.
    */
-  #forgetSent(key: string): void {
+  #forgetSentMessage(key: string): void {
     this.#redeliverAt.delete(key)
-    const client = clientOf(key)
-    const sent = this.#sent.get(client)
+    const client = clientHashOf(key)
+    const sent = this.#sentMessages.get(client)
     for (const [messageId, one] of sent ?? []) if (one === key) sent?.delete(messageId)
-    if (sent?.size === 0) this.#sent.delete(client)
+    if (sent?.size === 0) this.#sentMessages.delete(client)
   }
 
   /** Records the message ID of an outgoing packet, or replaces the packet with its `pubrel`. */
@@ -624,7 +624,7 @@ export class HearsayPersistence {
     this.#redeliverAt.delete(key)
     // QoS 1 allows duplicates, so its message ID is not stored: a redelivery can use a new one.
     if (!isRelease && qos !== 2) return
-    this.#enqueue(key, { packet: storable(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
+    this.#enqueue(key, { packet: copyForStorage(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
   }
 
   /**
@@ -633,11 +633,11 @@ export class HearsayPersistence {
    */
   async outgoingClearMessageId({ id }: Client, packet: Packet): Promise<Packet | undefined> {
     const { messageId } = packet
-    const sent = this.#sent.get(hash(id))
+    const sent = this.#sentMessages.get(hash(id))
     const key = messageId === undefined ? outgoingKey(id, packet) : sent?.get(messageId)
     if (key === undefined) return undefined
     if (messageId !== undefined) sent?.delete(messageId)
-    if (sent?.size === 0) this.#sent.delete(hash(id))
+    if (sent?.size === 0) this.#sentMessages.delete(hash(id))
     const queued = this.#inbound.get(key, isQueued)
     if (queued !== undefined) this.#dequeue(key)
     else this.#ackedEarly.set(key, true)
@@ -652,8 +652,8 @@ export class HearsayPersistence {
     const { id } = client
     // Reuse the MQTT message IDs of messages that this broker has already sent, so that the client recognizes
     // them.
-    const ids = new Map([...(this.#sent.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
-    const isGranted = grantedTo(client)
+    const ids = new Map([...(this.#sentMessages.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
+    const isGranted = grantedTopicMatcher(client)
     const queued: [string, QueuedMessage][] = []
     for (const [key, one] of this.#inbound.entries(`${OUTGOING_PREFIX}${hash(id)}/`, isQueued)) {
       if (!one.matched || ids.has(key) || isGranted(one.packet.topic)) queued.push([key, one])
@@ -672,7 +672,7 @@ export class HearsayPersistence {
 
   /** Stores a client's QoS 2 message until the client releases it. */
   async incomingStorePacket({ id }: Client, packet: Packet): Promise<void> {
-    this.#put(incomingKey(id, packet), storable(packet), this.#keepMs)
+    this.#storePacket(incomingKey(id, packet), copyForStorage(packet), this.#keepMs)
   }
 
   /** Reads a message stored by `incomingStorePacket`; rejects if there is none. */
@@ -698,7 +698,7 @@ export class HearsayPersistence {
       const key = RETAINED_PREFIX + hash(packet.topic)
       this.#retainedPreviews.delete(key)
       // If the new message cannot be stored, later subscribers must not get the outdated one.
-      if (packet.payload.length === 0 || !this.#put(key, storable(packet))) this.#state.delete(key)
+      if (packet.payload.length === 0 || !this.#storePacket(key, copyForStorage(packet))) this.#state.delete(key)
     })
   }
 
@@ -709,7 +709,7 @@ export class HearsayPersistence {
 
   /** Streams the retained messages that match any of these patterns, each once. */
   createRetainedStreamCombi(patterns: string[]): Readable {
-    const matches = matcherOf(patterns)
+    const matches = createTopicMatcher(patterns)
     const since = performance.now() - RETAINED_PREVIEW_TTL_MS
     this.#retainedPreviews.deleteWhile(({ at }) => at <= since)
     const retained = new Map<string, Packet>()
@@ -729,8 +729,8 @@ export class HearsayPersistence {
   /** Stores a client's will message. */
   async putWill({ id }: Client, packet: Packet): Promise<void> {
     Object.assign(packet, { brokerId: this.broker?.id ?? '', clientId: id })
-    const [key, will] = [WILL_PREFIX + hash(id), storable(packet)]
-    if (this.#put(key, will)) this.#wills.set(key, will)
+    const [key, will] = [WILL_PREFIX + hash(id), copyForStorage(packet)]
+    if (this.#storePacket(key, will)) this.#wills.set(key, will)
   }
 
   /** Reads a client's will message; `undefined` if there is none. */
@@ -774,12 +774,12 @@ export class HearsayPersistence {
  * connection. The session's stored subscriptions cannot be used for this, because aedes also stores the
  * topics that `authorizeSubscribe` denied.
  */
-function grantedTo({ subscriptions }: { subscriptions?: object }): (topic: string) => boolean {
-  return subscriptions === undefined ? () => true : matcherOf(Object.keys(subscriptions))
+function grantedTopicMatcher({ subscriptions }: { subscriptions?: object }): (topic: string) => boolean {
+  return subscriptions === undefined ? () => true : createTopicMatcher(Object.keys(subscriptions))
 }
 
 /** Copies a packet for storage, without its wire length. */
-function storable(packet: Packet): Packet {
+function copyForStorage(packet: Packet): Packet {
   const { length: _, ...rest } = packet
   return rest
 }
@@ -803,7 +803,7 @@ function outgoingKey(client: string, { brokerId, brokerCounter, messageId }: Pac
 }
 
 /** Extracts the client hash from the state key of an outgoing message. */
-function clientOf(key: string): string {
+function clientHashOf(key: string): string {
   return key.slice(OUTGOING_PREFIX.length, key.indexOf('/', OUTGOING_PREFIX.length))
 }
 

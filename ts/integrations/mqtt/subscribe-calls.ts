@@ -1,7 +1,7 @@
 import type { Subscription } from './subscriptions.js'
 
 /** The most recent attempt to store the subscriptions of one MQTT SUBSCRIBE packet. */
-interface Write {
+interface SubscriptionWrite {
   readonly client: { id: string }
   /** The subscriptions as they were stored. `authorizeSubscribe` can modify the originals between calls. */
   readonly copy: Subscription[]
@@ -20,7 +20,7 @@ interface Write {
  */
 export class SubscribeCalls {
   readonly #store: (id: string, list: Subscription[]) => Promise<void>
-  readonly #writes = new WeakMap<Subscription[], Write>()
+  readonly #writes = new WeakMap<Subscription[], SubscriptionWrite>()
 
   constructor(store: (id: string, list: Subscription[]) => Promise<void>) {
     this.#store = store
@@ -44,7 +44,7 @@ export class SubscribeCalls {
   }
 
   #write(client: { id: string }, list: Subscription[]): Promise<void> {
-    const write: Write = { client, copy: list.map((one) => ({ ...one })), done: this.#store(client.id, list) }
+    const write: SubscriptionWrite = { client, copy: list.map((one) => ({ ...one })), done: this.#store(client.id, list) }
     this.#writes.set(list, write)
     write.done.then(
       () => this.#writes.get(list) === write && this.#writes.delete(list),

@@ -30,7 +30,7 @@ export class Subscriptions<T extends Subscription> {
       const child: TreeNode<T> = node.children.get(level) ?? { levels: levels.slice(depth) }
       node.children.set(level, child)
       const mismatchAt = child.levels.findIndex((expected, index) => expected !== levels[depth + index])
-      if (mismatchAt !== -1) split(child, mismatchAt)
+      if (mismatchAt !== -1) splitNode(child, mismatchAt)
       node = child
     }
     node.subscribers ??= new Map()
@@ -49,10 +49,10 @@ export class Subscriptions<T extends Subscription> {
     }
     if (!node.subscribers?.delete(client) || node.subscribers.size > 0) return
     node.subscribers = undefined
-    if (node.children?.size) merge(node)
+    if (node.children?.size) mergeWithOnlyChild(node)
     else {
       parent.children?.delete(node.levels[0] as string)
-      if (parent !== this.#root) merge(parent)
+      if (parent !== this.#root) mergeWithOnlyChild(parent)
     }
   }
 
@@ -84,14 +84,14 @@ export class Subscriptions<T extends Subscription> {
 }
 
 /** Returns a function that checks whether a topic matches any of these filters. */
-export function matcherOf(filters: Iterable<string>): (topic: string) => boolean {
+export function createTopicMatcher(filters: Iterable<string>): (topic: string) => boolean {
   const all = new Subscriptions()
   for (const topic of filters) all.add('', { topic, qos: 0 })
   return (topic) => all.match(topic).length > 0
 }
 
 /** Splits a node, moving its levels from `index` onward into a new child. */
-function split<T>(node: TreeNode<T>, index: number): void {
+function splitNode<T>(node: TreeNode<T>, index: number): void {
   const rest = { ...node, levels: node.levels.slice(index) }
   node.levels = node.levels.slice(0, index)
   node.children = new Map([[rest.levels[0] as string, rest]])
@@ -99,7 +99,7 @@ function split<T>(node: TreeNode<T>, index: number): void {
 }
 
 /** Merges a node that has no subscriptions with its only child. */
-function merge<T>(node: TreeNode<T>): void {
+function mergeWithOnlyChild<T>(node: TreeNode<T>): void {
   if (node.subscribers !== undefined || node.children?.size !== 1) return
   const [{ levels, children, subscribers }] = [...node.children.values()] as [TreeNode<T>]
   Object.assign(node, { levels: node.levels.concat(levels), children, subscribers })

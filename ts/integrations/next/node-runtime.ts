@@ -15,7 +15,7 @@ export const handlerPath = (): string => createRequire(import.meta.url).resolve(
  * Starts a standalone member on the loopback interface, to hold cache entries when the process's regular
  * member has failed to start. The standalone member stops once the regular member is running.
  */
-async function privateMember(): Promise<Cluster> {
+async function startFallbackMember(): Promise<Cluster> {
   const cluster = (await Cluster.start({ bind: '127.0.0.1:0' })).unref()
   whenMemberStarted(() => void cluster.stop())
   return cluster
@@ -29,7 +29,7 @@ export function useCacheHandler(): NextUseCacheHandler {
   return nextUseCacheHandler(async () => {
     const tags = tagsOfProcess()
     await tags.joined()
-    const cluster = tags.cluster ?? (await processMember().catch(privateMember))
+    const cluster = tags.cluster ?? (await processMember().catch(startFallbackMember))
     return { cluster, pages: cache(cluster, 'next') }
   })
 }

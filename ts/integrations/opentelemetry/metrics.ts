@@ -12,7 +12,7 @@ import { HISTOGRAMS } from '../../operation/metrics/histograms.js'
  * Converts `hearsay_store_keys` to `hearsay.store_keys`. Drops the suffixes `_seconds` and `_total`, which
  * Prometheus exporters add back.
  */
-const nameOf = (name: string): string => name.replace(/(_seconds)?(_total)?$/, '').replace('_', '.')
+const toOtelName = (name: string): string => name.replace(/(_seconds)?(_total)?$/, '').replace('_', '.')
 
 const unitOf = (name: string): string => (/_seconds(_total)?$/.test(name) ? 's' : '')
 
@@ -27,7 +27,7 @@ export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Met
   const observables = new Map<string, Observable>()
   for (const { name, help, type } of read()) {
     const make = type === 'counter' ? 'createObservableCounter' : 'createObservableGauge'
-    observables.set(name, meter[make](nameOf(name), { description: help, unit: unitOf(name) }))
+    observables.set(name, meter[make](toOtelName(name), { description: help, unit: unitOf(name) }))
   }
   let tasks: readonly Sample[] = []
 
@@ -51,7 +51,7 @@ export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Met
 
   for (const { of, name, help, label } of HISTOGRAMS) {
     const advice = { explicitBucketBoundaries: [...BUCKETS] }
-    const histogram = meter.createHistogram(nameOf(name), { description: help, unit: 's', advice })
+    const histogram = meter.createHistogram(toOtelName(name), { description: help, unit: 's', advice })
     telemetry[of].listener = (seconds, series) => {
       attempt(() => histogram.record(seconds, { [label]: series.name, outcome: series.outcome, ...member }))
     }

@@ -21,7 +21,7 @@ import type { Operation, Scope, Tracer } from '../../common/tracing.js'
 type Template = (topic: string, namespace: string | undefined) => string | undefined
 
 /** Matches a valid W3C `traceparent` whose sampled flag is not set. */
-const UNSAMPLED = /^traceparent:00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][02468ace]$/m
+const UNSAMPLED_TRACEPARENT = /^traceparent:00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][02468ace]$/m
 
 /** A scope that activates a context without creating a span. */
 class ContextScope implements Scope {
@@ -50,7 +50,7 @@ class SpanScope extends ContextScope {
   }
 
   end(failure: { error: unknown } | undefined): void {
-    safely(() => {
+    tryOrLog(() => {
       // Omit the error's message, because it can contain keys and payloads.
       if (failure !== undefined) {
         this.#span.setAttribute('error.type', errorType(failure.error))
@@ -104,11 +104,11 @@ export class SpanTracer implements Tracer {
   readonly #template: Template | undefined
   readonly #counts: { malformed: number }
   /**
-   * `#sent` and `#received` cache the scope of the last unsampled broadcast in each direction. The broadcasts
-   * of one trace come in bursts, so the next broadcast can often reuse the scope.
+   * `#lastSent` and `#lastReceived` cache the scope of the last unsampled broadcast in each direction. The
+   * broadcasts of one trace come in bursts, so the next broadcast can often reuse the scope.
    */
-  #sent: ContextScope = ROOT_SCOPE
-  #received: { encoded: string; scope: ContextScope } | undefined
+  #lastSent: ContextScope = ROOT_SCOPE
+  #lastReceived: { encoded: string; scope: ContextScope } | undefined
 
   constructor(source: SpanSource, template: Template | undefined, counts: { malformed: number }) {
     this.#source = source
@@ -120,18 +120,18 @@ export class SpanTracer implements Tracer {
     try {
       const parent = context.active()
       const isBroadcast = operation.operation === 'broadcast'
-      if (isBroadcast && parent === this.#sent.context) return this.#sent
+      if (isBroadcast && parent === this.#lastSent.context) return this.#lastSent
       const caller = trace.getSpanContext(parent)
       if (caller === undefined || !isSpanContextValid(caller)) return undefined
       if (isBroadcast && (caller.traceFlags & TraceFlags.SAMPLED) === 0) {
-        this.#sent = new ContextScope(parent, inject(parent))
-        return this.#sent
+        this.#lastSent = new ContextScope(parent, injectContext(parent))
+        return this.#lastSent
       }
-      const span = this.#source.startSpan(...this.#describe(operation, true), parent)
+      const span = this.#source.startSpan(...this.#describeSpan(operation, true), parent)
       const active = trace.setSpan(parent, span)
-      return new SpanScope(span, active, operation.topic === undefined ? undefined : inject(active))
+      return new SpanScope(span, active, operation.topic === undefined ? undefined : injectContext(active))
     } catch (error) {
-      report(error)
+      logTracingError(error)
       return undefined
     }
   }
@@ -139,19 +139,19 @@ export class SpanTracer implements Tracer {
   handle(operation: Operation, encoded: string | undefined): Scope {
     if (encoded === undefined) return ROOT_SCOPE
     const isBroadcast = operation.operation === 'broadcast'
-    if (isBroadcast && encoded === this.#received?.encoded) return this.#received.scope
-    if (isBroadcast && UNSAMPLED.test(encoded)) {
-      this.#received = { encoded, scope: new ContextScope(new LazyContext(() => this.#extract(encoded))) }
-      return this.#received.scope
+    if (isBroadcast && encoded === this.#lastReceived?.encoded) return this.#lastReceived.scope
+    if (isBroadcast && UNSAMPLED_TRACEPARENT.test(encoded)) {
+      this.#lastReceived = { encoded, scope: new ContextScope(new LazyContext(() => this.#extract(encoded))) }
+      return this.#lastReceived.scope
     }
     const parent = this.#extract(encoded)
     const caller = trace.getSpanContext(parent)
     if (caller === undefined || (isBroadcast && (caller.traceFlags & TraceFlags.SAMPLED) === 0)) {
       return new ContextScope(parent)
     }
-    const [name, options] = this.#describe(operation, false)
+    const [name, options] = this.#describeSpan(operation, false)
     if (options.kind === SpanKind.CONSUMER) options.links = [{ context: caller }]
-    const span = safely(() => this.#source.startSpan(name, options, parent))
+    const span = tryOrLog(() => this.#source.startSpan(name, options, parent))
     return span === undefined ? new ContextScope(parent) : new SpanScope(span, trace.setSpan(parent, span))
   }
 
@@ -160,7 +160,7 @@ export class SpanTracer implements Tracer {
    * returns the root context.
    */
   #extract(encoded: string): Context {
-    const extracted = safely(() => {
+    const extracted = tryOrLog(() => {
       const carrier = decodeCarrier(encoded)
       const parent = propagation.extract(ROOT_CONTEXT, carrier)
       const caller = trace.getSpanContext(parent)
@@ -172,9 +172,9 @@ export class SpanTracer implements Tracer {
   }
 
   /** Returns a span's name, kind and attributes, following the semantic conventions for RPC and messaging. */
-  #describe({ operation, self, namespace, topic }: Operation, isCaller: boolean): [string, SpanOptions] {
+  #describeSpan({ operation, self, namespace, topic }: Operation, isCaller: boolean): [string, SpanOptions] {
     if (topic === undefined) return [operation, { kind: SpanKind.INTERNAL }]
-    const custom = this.#template && safely(() => this.#template?.(topic, namespace))
+    const custom = this.#template && tryOrLog(() => this.#template?.(topic, namespace))
     const template = typeof custom === 'string' ? custom : (namespace ?? topic)
     if (operation === 'request' || operation === 'query') {
       const attributes = { 'rpc.system.name': 'hearsay', 'rpc.method': template }
@@ -193,8 +193,8 @@ export class SpanTracer implements Tracer {
   }
 }
 
-function inject(active: Context): Carrier | undefined {
-  return safely(() => {
+function injectContext(active: Context): Carrier | undefined {
+  return tryOrLog(() => {
     const carrier: Carrier = {}
     // Make the context active before injecting it, for Sentry. Its propagator injects only the active
     // context, and its context manager activates a copy of the context that it is given.
@@ -215,13 +215,13 @@ function errorType(error: unknown): string {
  * Runs a call into the OpenTelemetry SDK, a propagator or the user's `template` function. Exceptions go to
  * the diagnostic log, so that tracing never fails the traced operation.
  */
-function safely<T>(fn: () => T): T | undefined {
+function tryOrLog<T>(fn: () => T): T | undefined {
   try {
     return fn()
   } catch (error) {
-    report(error)
+    logTracingError(error)
     return undefined
   }
 }
 
-const report = (error: unknown): void => diag.error('hearsay: tracing failed', error)
+const logTracingError = (error: unknown): void => diag.error('hearsay: tracing failed', error)

@@ -44,13 +44,13 @@ const BATCH_TOPICS_MAX = 1_000
 /** Timeout of the request for one page of another server's past events. */
 const HISTORY_TIMEOUT_MS = 2_000
 /** Maximum size of one page of past events, in bytes. A page with a single event can be larger. */
-const HISTORY_BYTES = 262_144
+const PAGE_BYTES_MAX = 262_144
 /** Bytes added to each event's size to account for its overhead, both in memory and in a page of events. */
 const EVENT_OVERHEAD_BYTES = 500
 /**
  * Maximum number of new events buffered for a slow subscriber. A replay raises the limit by its own length.
  */
-const BUFFERED_MAX = 10_000
+const BUFFERED_EVENTS_MAX = 10_000
 /** Minimum time between two sweeps for expired events. */
 const SWEEP_INTERVAL_MIN_MS = 1_000
 /**
@@ -75,17 +75,17 @@ interface RetainedEvent {
 }
 
 /** An event in a reader's buffer, still encoded. */
-interface Event {
+interface BufferedEvent {
   id: string
   data: Buffer
 }
 
 /** A reader's stream of event IDs and data. Each reader decodes its own copy of the data. */
-export type Events = Stream<Event, [id: string, data: unknown]>
+export type Events = Stream<BufferedEvent, [id: string, data: unknown]>
 
 interface Reader {
   stream: Events
-  options: StreamOptions<Event, [id: string, data: unknown]>
+  options: StreamOptions<BufferedEvent, [id: string, data: unknown]>
   /** Aborts the stream with an `AbortError`. */
   controller: AbortController
   /** Whether the replay of missed events has finished, so that new events are delivered as they arrive. */
@@ -143,13 +143,13 @@ interface HistoryPage {
  * IDs, which clients send in headers and URLs.
  */
 const isPublisher = (value: unknown): value is string => isString(value) && /^[\w-]{8}$/.test(value)
-const WIRE_EVENT = [isPublisher, isCount, isBuffer] as const
-const isWireEvent = tupleOf<WireEvent>(...WIRE_EVENT)
+const WIRE_EVENT_VALIDATORS = [isPublisher, isCount, isBuffer] as const
+const isWireEvent = tupleOf<WireEvent>(...WIRE_EVENT_VALIDATORS)
 const isPosition = tupleOf<HistoryRequest['from']>(isCount, isCount)
 const isHistoryRequest = recordOf<HistoryRequest>({ topics: listOf(isString), from: isPosition })
-const isTransfer = listOf(tupleOf<TransferredEvent>(isString, isNumber, ...WIRE_EVENT))
+const isTransfer = listOf(tupleOf<TransferredEvent>(isString, isNumber, ...WIRE_EVENT_VALIDATORS))
 const isHistoryPage = recordOf<HistoryPage>({
-  events: listOf(tupleOf<HistoryPage['events'][number]>(isCount, isNumber, ...WIRE_EVENT)),
+  events: listOf(tupleOf<HistoryPage['events'][number]>(isCount, isNumber, ...WIRE_EVENT_VALIDATORS)),
   from: optional(isPosition),
 })
 
@@ -163,17 +163,17 @@ export class EventLog {
   readonly #inbound: Inbound
   /** How long events are kept for replay, in milliseconds. */
   #keepMs = 0
-  readonly #id: string = randomBytes(6).toString('base64url')
+  readonly #publisherId: string = randomBytes(6).toString('base64url')
   readonly #topics = new Map<string, Topic>()
   /** The retained events of all topics, oldest first. */
   readonly #retained = new BoundedMap<number, RetainedEvent>(0, {
     weigh: ({ wire }) => sizeOf(wire),
     evicted: removeFromTopic,
   })
-  #number = 0
+  #lastPublishedNumber = 0
   #lastSequence = 0
   #fetchBatch: { topics: string[]; done: Promise<void> } | undefined
-  #sweeper: Timer | undefined
+  #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
@@ -211,21 +211,21 @@ export class EventLog {
   }
 
   publish(name: string, data: unknown): Sent {
-    const wire: WireEvent = [this.#id, ++this.#number, Buffer.from(values.encode(data))]
+    const wire: WireEvent = [this.#publisherId, ++this.#lastPublishedNumber, Buffer.from(values.encode(data))]
     const sent = this.#space.broadcast(topicOf(this.#space, EVENT_TOPIC_PREFIX + name), wire)
-    const topic = this.#topic(name)
+    const topic = this.#getOrCreateTopic(name)
     // Keep the event for replay. If this server subscribes to the topic, `#receive` does that instead, so
     // that the event is ordered with the events of other servers.
-    if (topic.unsubscribe === undefined) this.#retain(topic, wire, performance.now())
+    if (topic.unsubscribe === undefined) this.#retainEvent(topic, wire, performance.now())
     return sent
   }
 
   subscribe(name: string, lastEventId: string | undefined, signal: AbortSignal | undefined): Events {
-    const topic = this.#topic(name)
+    const topic = this.#getOrCreateTopic(name)
     this.#listen(topic)
     const { controller, unlink } = linkedTo(signal)
     const options: Reader['options'] = {
-      max: BUFFERED_MAX,
+      max: BUFFERED_EVENTS_MAX,
       map: ({ id, data }) => attempt(() => [id, this.#inbound.decode(() => values.decode(data))]),
       onDropped: () => {
         const text = `over ${options.max} events are buffered for a slow reader`
@@ -250,12 +250,12 @@ export class EventLog {
       cursorExpiresAt: 0,
     }
     topic.readers.set(stream, reader)
-    if (cursor !== undefined) void this.#resume(topic, reader, cursor)
+    if (cursor !== undefined) void this.#replayMissedEvents(topic, reader, cursor)
     return stream
   }
 
-  #topic(name: string): Topic {
-    this.#sweeper ??= this.#sweepLater()
+  #getOrCreateTopic(name: string): Topic {
+    this.#sweepTimer ??= this.#scheduleSweep()
     return getOrMake(this.#topics, name, () => ({
       name,
       retained: new Map(),
@@ -283,7 +283,7 @@ export class EventLog {
   #receive(topic: Topic, wire: WireEvent): void {
     const [publisher, number, data] = wire
     const now = performance.now()
-    this.#retain(topic, wire, now)
+    this.#retainEvent(topic, wire, now)
     topic.last.delete(publisher)
     topic.last.set(publisher, { number, at: now })
     // All readers that are not resuming from an earlier event ID get the same ID, so format it only once.
@@ -317,7 +317,7 @@ export class EventLog {
   }
 
   /** Replays the events that a client missed, then switches its reader to live delivery. */
-  async #resume(topic: Topic, reader: Reader, cursor: ReplayCursor): Promise<void> {
+  async #replayMissedEvents(topic: Topic, reader: Reader, cursor: ReplayCursor): Promise<void> {
     topic.historyFetched ??= this.#fetchHistory(topic.name)
     await topic.historyFetched
     const since = performance.now() - (epochMs() - cursor.since)
@@ -326,7 +326,7 @@ export class EventLog {
       return last === undefined ? at > since : number > last
     })
     reader.options.max += missed.length
-    for (const { wire } of inOrder(missed)) {
+    for (const { wire } of sortForReplay(missed)) {
       const [publisher, number, data] = wire
       cursor.numbers.delete(publisher)
       cursor.numbers.set(publisher, number)
@@ -336,7 +336,7 @@ export class EventLog {
     reader.live = true
   }
 
-  #retain(topic: Topic, wire: WireEvent, at: number): void {
+  #retainEvent(topic: Topic, wire: WireEvent, at: number): void {
     const key = wire[0] + wire[1]
     if (topic.retained.has(key)) return
     const now = performance.now()
@@ -345,10 +345,10 @@ export class EventLog {
     const retained = { topic, wire: copy, at, retainedAt: now, sequence: ++this.#lastSequence }
     topic.retained.set(key, retained)
     this.#retained.set(retained.sequence, retained)
-    this.#prune(now)
+    this.#removeExpiredEvents(now)
   }
 
-  #prune(now: number): void {
+  #removeExpiredEvents(now: number): void {
     this.#retained.deleteWhile((retained) => {
       const isDue = retained.retainedAt + this.#keepMs <= now
       if (isDue) removeFromTopic(retained)
@@ -359,7 +359,7 @@ export class EventLog {
   /** Removes expired events, idle subscriptions, and topics that have neither readers nor events. */
   #sweep(): void {
     const now = performance.now()
-    this.#prune(now)
+    this.#removeExpiredEvents(now)
     for (const [name, topic] of this.#topics) {
       for (const [publisher, { at }] of topic.last) if (at + this.#keepMs < now) topic.last.delete(publisher)
       if (topic.readers.size > 0 || topic.readerClosedAt + this.#keepMs > now) continue
@@ -369,10 +369,10 @@ export class EventLog {
       topic.last.clear()
       if (topic.retained.size === 0) this.#topics.delete(name)
     }
-    this.#sweeper = this.#topics.size === 0 ? undefined : this.#sweepLater()
+    this.#sweepTimer = this.#topics.size === 0 ? undefined : this.#scheduleSweep()
   }
 
-  #sweepLater(): Timer {
+  #scheduleSweep(): Timer {
     return after(Math.max(this.#keepMs, SWEEP_INTERVAL_MIN_MS), () => this.#sweep()).unref()
   }
 
@@ -441,7 +441,7 @@ export class EventLog {
         const now = performance.now()
         for (const [index, ageMs, ...wire] of history.events) {
           const topic = this.#topics.get(topics[index] ?? '')
-          if (topic !== undefined) this.#retain(topic, wire, now - ageMs)
+          if (topic !== undefined) this.#retainEvent(topic, wire, now - ageMs)
         }
         from = history.from
       }
@@ -456,7 +456,7 @@ export class EventLog {
 
   #acceptTransfer(batch: readonly TransferredEvent[]): boolean {
     const now = performance.now()
-    for (const [name, ageMs, ...wire] of batch) this.#retain(this.#topic(name), wire, now - ageMs)
+    for (const [name, ageMs, ...wire] of batch) this.#retainEvent(this.#getOrCreateTopic(name), wire, now - ageMs)
     return true
   }
 
@@ -472,8 +472,8 @@ export class EventLog {
           .filter(({ sequence }) => sequence > transferredUpTo)
           .reverse()
         transferredUpTo = this.#lastSequence
-        for (const page of pagesOf(events)) {
-          while (!(await this.#transfer(servers[0], page, deadline))) servers.shift()
+        for (const page of splitIntoPages(events)) {
+          while (!(await this.#transferPage(servers[0], page, deadline))) servers.shift()
         }
       }
     } catch {
@@ -482,7 +482,7 @@ export class EventLog {
   }
 
   /** Resolves to whether the server accepted the events. Throws if there is no server or no time left. */
-  async #transfer(
+  async #transferPage(
     server: string | undefined,
     events: readonly RetainedEvent[],
     deadline: number,
@@ -508,7 +508,7 @@ export class EventLog {
       for (const { wire, at, sequence } of this.#topics.get(topics[index] ?? '')?.retained.values() ?? []) {
         if (index === first && sequence <= after) continue
         bytes += sizeOf(wire)
-        if (bytes > HISTORY_BYTES && events.length > 0) return { events, from: [index, sequence - 1] }
+        if (bytes > PAGE_BYTES_MAX && events.length > 0) return { events, from: [index, sequence - 1] }
         events.push([index, now - at, ...wire])
       }
     }
@@ -525,13 +525,13 @@ function removeFromTopic({ topic, wire: [publisher, number] }: RetainedEvent): v
 
 const sizeOf = ([, , data]: WireEvent): number => data.length + EVENT_OVERHEAD_BYTES
 
-/** Divides events into pages of at most `HISTORY_BYTES`, or of one larger event. */
-function* pagesOf(events: readonly RetainedEvent[]): Generator<RetainedEvent[]> {
+/** Divides events into pages of at most `PAGE_BYTES_MAX`, or of one larger event. */
+function* splitIntoPages(events: readonly RetainedEvent[]): Generator<RetainedEvent[]> {
   let page: RetainedEvent[] = []
   let bytes = 0
   for (const retained of events) {
     const size = sizeOf(retained.wire) + Buffer.byteLength(retained.topic.name)
-    if (bytes + size > HISTORY_BYTES && page.length > 0) {
+    if (bytes + size > PAGE_BYTES_MAX && page.length > 0) {
       yield page
       page = []
       bytes = 0
@@ -546,7 +546,7 @@ function* pagesOf(events: readonly RetainedEvent[]): Generator<RetainedEvent[]> 
  * Sorts events by time, but keeps each publisher's events in sequence, because servers report slightly
  * different times.
  */
-function inOrder(events: RetainedEvent[]): RetainedEvent[] {
+function sortForReplay(events: RetainedEvent[]): RetainedEvent[] {
   const sorted = events.sort((a, b) => a.wire[1] - b.wire[1])
   const latest = new Map<string, number>()
   const timed = sorted.map((retained) => {

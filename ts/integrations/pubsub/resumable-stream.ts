@@ -25,9 +25,9 @@ const isMessage = either(isString, isPart)
  * Part of the name of every channel that carries requests to resume a stream. Those requests are validated
  * here, because resumable-stream parses them without any checks.
  */
-const REQUEST_CHANNEL = ':rs:request:'
+const RESUME_CHANNEL_INFIX = ':rs:request:'
 
-function isRequest(message: unknown): message is string {
+function isResumeRequest(message: unknown): message is string {
   const request: unknown = attempt(() => JSON.parse(message as string))
   if (!isRecord(request) || !isString(request.listenerId)) return false
   return typeof (request.skipCharacters ?? 0) !== 'object'
@@ -93,7 +93,7 @@ export function resumableStream(
   { name = 'resumable-stream' }: { name?: string | undefined } = {},
 ): { publisher: StreamPublisher; subscriber: StreamSubscriber } {
   checkVersion('resumable-stream')
-  const clients = new FirstUse(cluster, (started) => clientsOf(started, name))
+  const clients = new FirstUse(cluster, (started) => createClients(started, name))
   // resumable-stream connects when its context is created, which can be during a build.
   const connect = async (): Promise<void> => {}
   return {
@@ -117,7 +117,7 @@ interface Clients {
   subscriber: Omit<StreamSubscriber, 'connect'>
 }
 
-function clientsOf(cluster: AnyCluster, name: string): Clients {
+function createClients(cluster: AnyCluster, name: string): Clients {
   const space = cluster.namespace(name, { codec: values })
   const inbound = new Inbound(space)
   const sender = randomUUID()
@@ -187,7 +187,7 @@ function clientsOf(cluster: AnyCluster, name: string): Clients {
       const unsubscribe = inbound.subscribe(topic(channel), isMessage, (payload) => {
         const message = typeof payload === 'string' ? payload : parts.add(payload)?.toString()
         if (message === undefined) return
-        if (!channel.includes(REQUEST_CHANNEL) || inbound.accepts(message, isRequest)) callback(message)
+        if (!channel.includes(RESUME_CHANNEL_INFIX) || inbound.accepts(message, isResumeRequest)) callback(message)
       })
       unsubscribers.set(channel, [...(unsubscribers.get(channel) ?? []), unsubscribe])
     },

@@ -41,7 +41,7 @@ const TRANSFER_TOPIC = 'take'
  * Maximum number of members on the hash ring that are tried as a key's owner. Members that are known to run
  * no rate limiter do not count.
  */
-const OWNERS_MAX = 16
+const OWNER_CANDIDATES_MAX = 16
 /** After a key's owner has timed out, how long hits are counted locally instead of being sent to it. */
 const OWNER_BACKOFF_MS = 1_000
 /** How long a server that has taken over a key waits for the key's previous owner to report its hit count. */
@@ -55,10 +55,10 @@ const TRANSFER_TIMEOUT_MS = 1_000
 /** Maximum number of counts in one transfer message. */
 const TRANSFER_BATCH_MAX = 200
 /** While searching for counts to hand over, how many keys are checked before yielding to the event loop. */
-const SCAN_BATCH = 1_000
+const SCAN_BATCH_SIZE = 1_000
 
 /** Limiter names are truncated to this length. */
-const LIMITER_LENGTH_MAX = 128
+const LIMITER_NAME_LENGTH_MAX = 128
 /** How long `health()` reports `limiter-full` after an unexpired count was evicted. */
 const EVICTION_WARNING_TTL_MS = 60_000
 
@@ -73,7 +73,7 @@ type TransferredCount = [key: string, hits: number, leftMs: number, limiter?: st
  * send their cached counts. While an owner is unresponsive, each server counts locally.
  */
 export class Counters {
-  readonly #name: string
+  readonly #selfName: string
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
@@ -85,7 +85,7 @@ export class Counters {
    * How many times a member has announced that it runs a rate limiter. If this number changes during a
    * request, an error saying that the recipient has no limiter may be out of date.
    */
-  #announcements = 0
+  #announcementCount = 0
   /** Members that timed out, with the time until which they are skipped. */
   readonly #skippedUntil = new Map<string, number>()
   /**
@@ -103,7 +103,7 @@ export class Counters {
   #mustTransfer = false
 
   constructor(cluster: AnyCluster, space: string) {
-    this.#name = cluster.self.name
+    this.#selfName = cluster.self.name
     this.#cluster = cluster
     this.#space = cluster.namespace(space, { codec: 'json' })
     this.#inbound = new Inbound(this.#space)
@@ -113,7 +113,7 @@ export class Counters {
         this.#withoutLimiter.delete(name)
         this.#skippedUntil.delete(name)
       }
-      void this.#transfer()
+      void this.#transferCounts()
     })
     this.#inbound.respond(COUNT_TOPIC, isAnything, (payload) => {
       const request = this.#inbound.decode(() => checkRequest(payload))
@@ -125,14 +125,14 @@ export class Counters {
     })
     this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch) => this.#acceptTransfer(batch))
     this.#inbound.subscribe(JOINED_TOPIC, isAnything, (_payload, { from }) => {
-      this.#announcements++
+      this.#announcementCount++
       this.#withoutLimiter.delete(from)
-      void this.#transfer()
+      void this.#transferCounts()
     })
     this.#inbound.subscribe(LEAVING_TOPIC, isAnything, (_payload, { from }) => this.#withoutLimiter.add(from))
     this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix) => this.#deletePrefix(prefix))
     this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {
-      if (from !== this.#name) this.#counts.delete(key)
+      if (from !== this.#selfName) this.#counts.delete(key)
     })
     this.#space.broadcast(JOINED_TOPIC, true)
     addProbe(cluster, () => {
@@ -192,30 +192,30 @@ export class Counters {
     const { limiter = '', limit } = hit
     // Replace an infinite limit, which JSON cannot encode.
     const ranked = {
-      limiter: limiter.slice(0, LIMITER_LENGTH_MAX),
+      limiter: limiter.slice(0, LIMITER_NAME_LENGTH_MAX),
       limit: limit !== undefined && Number.isFinite(limit) ? limit : 1,
     }
     return this.#requestCount({ ...hit, key, ...ranked }, timeoutMs, requiresOwner)
   }
 
   /** Lists the candidates for a key's owner, in ring order. */
-  #owners(key: string): string[] {
-    return this.#ring.owners(key, OWNERS_MAX + this.#withoutLimiter.size)
+  #ownerCandidates(key: string): string[] {
+    return this.#ring.owners(key, OWNER_CANDIDATES_MAX + this.#withoutLimiter.size)
   }
 
   async #requestCount(hit: CountRequest, timeoutMs: number, requiresOwner = false): Promise<Count> {
     const { key } = hit
     // This lookup only serves to throw if the cluster has stopped.
-    if (requiresOwner) this.#cluster.member(this.#name)
-    for (const owner of this.#owners(key)) {
-      if (owner === this.#name && !this.#isLeaving) return this.#applyAsOwner(hit)
-      if (owner === this.#name || this.#withoutLimiter.has(owner)) continue
+    if (requiresOwner) this.#cluster.member(this.#selfName)
+    for (const owner of this.#ownerCandidates(key)) {
+      if (owner === this.#selfName && !this.#isLeaving) return this.#applyAsOwner(hit)
+      if (owner === this.#selfName || this.#withoutLimiter.has(owner)) continue
       if ((this.#skippedUntil.get(owner) ?? 0) > performance.now()) {
         if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} recently failed to answer`)
         break
       }
       const request: CountRequest = { ...hit }
-      const announcements = this.#announcements
+      const announcements = this.#announcementCount
       const known = this.#counts.find(key)
       if (known !== undefined && known.by !== owner) {
         request.known = { hits: known.hits, leftMs: known.leftMs }
@@ -227,7 +227,7 @@ export class Counters {
         return count
       } catch (error) {
         const code = codeOf(error)
-        if (code === 'ERR_HEARSAY_NO_ANSWER' && announcements === this.#announcements)
+        if (code === 'ERR_HEARSAY_NO_ANSWER' && announcements === this.#announcementCount)
           this.#withoutLimiter.add(owner)
         // The member has no limiter, has left or has died, so try the next candidate.
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_UNKNOWN_MEMBER') continue
@@ -251,7 +251,7 @@ export class Counters {
   #applyAsOwner(request: CountRequest): Count | Promise<Count> {
     const { key, windowMs } = request
     if (performance.now() - this.#startedAt >= windowMs) return this.#applyLocally(request)
-    const fetched = this.#formerCounts.get(key) ?? this.#fetchFromFormer(request)
+    const fetched = this.#formerCounts.get(key) ?? this.#fetchFromFormerOwner(request)
     if (fetched === FETCHED) return this.#applyLocally(request)
     return fetched.then((known) => {
       const { alone = 0 } = request
@@ -261,11 +261,11 @@ export class Counters {
     })
   }
 
-  #fetchFromFormer({ key, max, over }: CountRequest): Promise<Count | undefined> {
+  #fetchFromFormerOwner({ key, max, over }: CountRequest): Promise<Count | undefined> {
     const fetchCount = async (): Promise<Count | undefined> => {
-      for (const owner of this.#owners(key)) {
-        if (owner === this.#name || this.#withoutLimiter.has(owner)) continue
-        const announcements = this.#announcements
+      for (const owner of this.#ownerCandidates(key)) {
+        if (owner === this.#selfName || this.#withoutLimiter.has(owner)) continue
+        const announcements = this.#announcementCount
         try {
           // `windowMs: 0` stops the previous owner from fetching the count from yet another member.
           const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
@@ -274,7 +274,7 @@ export class Counters {
           })
         } catch (error) {
           if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
-          if (announcements === this.#announcements) this.#withoutLimiter.add(owner)
+          if (announcements === this.#announcementCount) this.#withoutLimiter.add(owner)
         }
       }
       return undefined
@@ -285,7 +285,7 @@ export class Counters {
   }
 
   #applyLocally(request: CountRequest, isLocalFallback = false): Count {
-    const count = this.#counts.apply(request, this.#name, isLocalFallback)
+    const count = this.#counts.apply(request, this.#selfName, isLocalFallback)
     // Make other servers drop their cached counts too. They would otherwise restore the old count when the
     // key moves to another owner.
     if (request.act === 'reset' && count.hits > 0)
@@ -295,21 +295,21 @@ export class Counters {
 
   #acceptTransfer(batch: unknown): boolean {
     for (const [key, hits, leftMs, limiter, limit] of this.#inbound.decode(() => checkTransferred(batch))) {
-      this.#counts.take(key, { hits, leftMs, limiter, limit }, this.#name)
+      this.#counts.take(key, { hits, leftMs, limiter, limit }, this.#selfName)
     }
     // If this member is leaving too, forward the counts to their next owner.
-    if (this.#isLeaving) void this.#transfer()
+    if (this.#isLeaving) void this.#transferCounts()
     return true
   }
 
   async #leave(timeoutMs: number): Promise<void> {
     this.#isLeaving = true
     attempt(() => this.#space.broadcast(LEAVING_TOPIC, true))
-    await Promise.race([this.#transfer(), sleep(timeoutMs, { ref: false })])
+    await Promise.race([this.#transferCounts(), sleep(timeoutMs, { ref: false })])
   }
 
   /** Hands over each hit count whose key now belongs to another server on the hash ring. */
-  #transfer(): Promise<void> {
+  #transferCounts(): Promise<void> {
     this.#mustTransfer = true
     this.#transferring ??= this.#transferAll()
     return this.#transferring
@@ -335,18 +335,18 @@ export class Counters {
    */
   async #countsByNewOwner(): Promise<Map<string, TransferredCount[]>> {
     const byOwner = new Map<string, TransferredCount[]>()
-    const needsTransfer = new Map([[this.#name, true]])
+    const needsTransfer = new Map([[this.#selfName, true]])
     // Stop before the keys that are added during the scan, because their hits already go to the new owners.
     let left = this.#counts.size
     for (const key of this.#counts.keys()) {
       if (left-- === 0) break
-      if (left % SCAN_BATCH === 0) await new Promise(setImmediate)
+      if (left % SCAN_BATCH_SIZE === 0) await new Promise(setImmediate)
       const count = this.#counts.find(key)
       if (count === undefined) continue
       const { hits, leftMs, by, limiter, limit } = count
       if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
       const owner = needsTransfer.get(by) ? this.#nextOwner(key) : undefined
-      if (owner === undefined || owner === this.#name) continue
+      if (owner === undefined || owner === this.#selfName) continue
       getOrMake(byOwner, owner, () => []).push([key, hits, leftMs, limiter, limit])
     }
     return byOwner
@@ -355,16 +355,16 @@ export class Counters {
   /** Returns the member that should take over a key, or undefined if there is none. */
   #nextOwner(key: string): string | undefined {
     const isEligible = (owner: string): boolean =>
-      owner === this.#name ? !this.#isLeaving : !this.#withoutLimiter.has(owner)
+      owner === this.#selfName ? !this.#isLeaving : !this.#withoutLimiter.has(owner)
     const first = this.#ring.owner(key)
     if (first === undefined || isEligible(first)) return first
-    return this.#owners(key).find(isEligible)
+    return this.#ownerCandidates(key).find(isEligible)
   }
 
   async #transferTo(owner: string, all: readonly TransferredCount[]): Promise<void> {
     for (let from = 0; from < all.length; from += TRANSFER_BATCH_MAX) {
       const batch = all.slice(from, from + TRANSFER_BATCH_MAX)
-      const announcements = this.#announcements
+      const announcements = this.#announcementCount
       try {
         await this.#space.request(owner, TRANSFER_TOPIC, batch, { timeoutMs: TRANSFER_TIMEOUT_MS })
       } catch (error) {
@@ -372,7 +372,7 @@ export class Counters {
         // other error the member is gone or unresponsive, and the next change of the hash ring restarts the
         // transfer.
         if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return
-        if (announcements === this.#announcements) this.#withoutLimiter.add(owner)
+        if (announcements === this.#announcementCount) this.#withoutLimiter.add(owner)
         this.#mustTransfer = true
         return
       }
@@ -384,8 +384,8 @@ export class Counters {
 const isNumber = (value: unknown): value is number => typeof value === 'number' && value >= 0
 const isCount = recordOf<Count>({ hits: (hits): hits is number => Number.isFinite(hits), leftMs: isNumber })
 
-const isRanked = (limiter: unknown = '', limit: unknown = 1): boolean =>
-  typeof limiter === 'string' && limiter.length <= LIMITER_LENGTH_MAX && Number.isFinite(limit)
+const isEvictionRank = (limiter: unknown = '', limit: unknown = 1): boolean =>
+  typeof limiter === 'string' && limiter.length <= LIMITER_NAME_LENGTH_MAX && Number.isFinite(limit)
 
 /** Validates a request from another server. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
 function checkRequest(request: unknown): CountRequest {
@@ -407,7 +407,7 @@ function checkRequest(request: unknown): CountRequest {
     Number.isFinite(points) &&
     Number.isFinite(alone) &&
     isNumber(blockMs) &&
-    isRanked(limiter, limit) &&
+    isEvictionRank(limiter, limit) &&
     (known === undefined || (Number.isFinite(known?.hits) && isNumber(known.leftMs)))
   if (isValid) return request as CountRequest
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed rate limit request')
@@ -420,16 +420,16 @@ function checkTransferred(batch: unknown): TransferredCount[] {
     typeof one[0] === 'string' &&
     Number.isFinite(one[1]) &&
     isNumber(one[2]) &&
-    isRanked(one[3], one[4])
+    isEvictionRank(one[3], one[4])
   if (Array.isArray(batch) && batch.every(isValid)) return batch
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed rate limit counts')
 }
 
-const countersIn = shared('rate-limit', (cluster: AnyCluster, space) => new Counters(cluster, space))
+const sharedCounters = shared('rate-limit', (cluster: AnyCluster, space) => new Counters(cluster, space))
 
 /** Returns the counters for a namespace. All limiters in the process that use the namespace share them. */
 export function countersOf(cluster: AnyCluster, keysMax: number, space = 'rate-limit'): Counters {
-  const found = countersIn(cluster, space)
+  const found = sharedCounters(cluster, space)
   found.keysMax = Math.max(found.keysMax, keysMax)
   return found
 }

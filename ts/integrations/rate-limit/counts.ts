@@ -1,5 +1,5 @@
 import { performance } from '../../common/timers.js'
-import { LimiterTable, type Window } from './limiter-table.js'
+import { LimiterTable, type RateLimitWindow } from './limiter-table.js'
 
 /**
  * An operation on a key's count:
@@ -66,7 +66,7 @@ export interface CountRequest extends Hit {
   isPassedOn?: boolean
 }
 
-interface Entry extends Window {
+interface CountEntry extends RateLimitWindow {
   /** The member that owned this count when it was last updated. */
   by: string
   /** Hits counted locally while the owner was unresponsive, and not yet reported to it. */
@@ -75,7 +75,7 @@ interface Entry extends Window {
 
 /** The counts that one process owns or caches, by key. */
 export class Counts {
-  readonly #entries = new LimiterTable<Entry>()
+  readonly #entries = new LimiterTable<CountEntry>()
 
   /** Maximum number of entries. */
   get max(): number {
@@ -87,7 +87,7 @@ export class Counts {
   }
 
   /** Statistics on the counts that were evicted from the full table before their window expired. */
-  get evicted(): LimiterTable<Window>['evicted'] {
+  get evicted(): LimiterTable<RateLimitWindow>['evicted'] {
     return this.#entries.evicted
   }
 
@@ -101,9 +101,9 @@ export class Counts {
   }
 
   /** Returns a key's count with its owner and unreported hits, or undefined if its window has expired. */
-  find(key: string): (Count & Omit<Entry, 'endsAt'>) | undefined {
+  find(key: string): (Count & Omit<CountEntry, 'endsAt'>) | undefined {
     const now = performance.now()
-    const entry = this.#live(key, now)
+    const entry = this.#unexpiredEntry(key, now)
     if (entry === undefined) return undefined
     const { hits, endsAt, by, alone, limiter, limit } = entry
     return { hits, leftMs: endsAt - now, by, alone, limiter, limit }
@@ -156,7 +156,7 @@ export class Counts {
   apply(request: CountRequest, by: string, isLocalFallback = false): Count {
     const { act, key, windowMs, max, over, known, alone = 0, points = 1, blockMs = 0 } = request
     const now = performance.now()
-    const live = this.#live(key, now)
+    const live = this.#unexpiredEntry(key, now)
     const { limiter = live?.limiter ?? '', limit = live?.limit ?? 1 } = request
     const entry = {
       hits: live?.hits ?? 0,
@@ -195,7 +195,7 @@ export class Counts {
     return { hits: entry.hits, leftMs: Math.max(0, entry.endsAt - now) }
   }
 
-  #live(key: string, now: number): Entry | undefined {
+  #unexpiredEntry(key: string, now: number): CountEntry | undefined {
     const entry = this.#entries.get(key)
     return entry !== undefined && entry.endsAt > now ? entry : undefined
   }

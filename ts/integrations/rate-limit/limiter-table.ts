@@ -5,7 +5,7 @@ import { performance } from '../../common/timers.js'
  * How many entries are checked for expiry at each insertion. With four, at most a quarter of the table is
  * expired.
  */
-const SWEEP_BATCH = 4
+const SWEEP_BATCH_SIZE = 4
 /**
  * Keys that are over their rate limit are evicted last, unless they exceed this fraction of a limiter's keys.
  * If they could fill the table, new clients would evict each other before any of them reached the limit.
@@ -13,7 +13,7 @@ const SWEEP_BATCH = 4
 const OVER_LIMIT_FRACTION_MAX = 0.9
 
 /** One key's rate limit window, with the fields that {@link LimiterTable} needs for expiry and eviction. */
-export interface Window {
+export interface RateLimitWindow {
   hits: number
   /** When the window ends, by `performance.now()`. */
   endsAt: number
@@ -38,7 +38,7 @@ const sizeOf = <W>({ within, over }: LimiterKeys<W>): number => within.size + ov
  * not affect the others. Keys that are within their limit are evicted first, so that a flood does not unblock
  * a blocked client.
  */
-export class LimiterTable<W extends Window> {
+export class LimiterTable<W extends RateLimitWindow> {
   /** Maximum number of keys. */
   max = 0
   /**
@@ -56,7 +56,7 @@ export class LimiterTable<W extends Window> {
    * The position of the scan for expired entries. The scan cycles through the whole table, because windows
    * differ in length and so do not expire in insertion order.
    */
-  #sweep = this.#windows.entries()
+  #sweepCursor = this.#windows.entries()
 
   get size(): number {
     return this.#windows.size
@@ -104,17 +104,17 @@ export class LimiterTable<W extends Window> {
 
   #evictIfFull(): void {
     const now = performance.now()
-    for (let scanned = 0; scanned < SWEEP_BATCH; scanned++) {
-      const next = this.#sweep.next()
+    for (let scanned = 0; scanned < SWEEP_BATCH_SIZE; scanned++) {
+      const next = this.#sweepCursor.next()
       if (next.done) {
-        this.#sweep = this.#windows.entries()
+        this.#sweepCursor = this.#windows.entries()
         break
       }
       const [key, { endsAt }] = next.value
       if (endsAt <= now) this.delete(key)
     }
     while (this.#windows.size >= this.max) {
-      const victim = this.#victim()
+      const victim = this.#nextToEvict()
       if (victim === undefined) return
       const [key, { endsAt, hits, limit }] = victim
       this.delete(key)
@@ -125,7 +125,7 @@ export class LimiterTable<W extends Window> {
     }
   }
 
-  #victim(): [string, W] | undefined {
+  #nextToEvict(): [string, W] | undefined {
     let largest: LimiterKeys<W> | undefined
     for (const keys of this.#byLimiter.values()) {
       if (largest === undefined || sizeOf(keys) > sizeOf(largest)) largest = keys

@@ -49,7 +49,7 @@ export class PendingRequests {
     const onResponse = (value: unknown): void => {
       handlers.onResponse(value)
       // The only client has responded, so stop waiting for the other servers.
-      if (handlers.single) for (const server of [...unfinished.keys()]) this.#settle(id, server)
+      if (handlers.single) for (const server of [...unfinished.keys()]) this.#markServerFinished(id, server)
     }
     const timer = after(timeoutMs, () => {
       this.#pending.delete(id)
@@ -95,7 +95,7 @@ export class PendingRequests {
       from.received++
       open.onResponse(response)
     }
-    if (isLast || from.received === from.expected) this.#settle(id, server)
+    if (isLast || from.received === from.expected) this.#markServerFinished(id, server)
   }
 
   /** Records how many of a server's clients will acknowledge a broadcast. */
@@ -103,16 +103,16 @@ export class PendingRequests {
     const from = this.#pending.get(id)?.unfinished.get(server)
     if (from === undefined) return
     from.expected = clients
-    if (from.received >= clients) this.#settle(id, server)
+    if (from.received >= clients) this.#markServerFinished(id, server)
   }
 
   removeServer(server: string): void {
     // A request to a single client stays pending. The client may have been on that server, and the caller
     // must then get Socket.IO's timeout.
-    for (const [id, { single }] of [...this.#pending]) if (!single) this.#settle(id, server)
+    for (const [id, { single }] of [...this.#pending]) if (!single) this.#markServerFinished(id, server)
   }
 
-  #settle(id: string, server: string): void {
+  #markServerFinished(id: string, server: string): void {
     const open = this.#pending.get(id)
     const from = open?.unfinished.get(server)
     if (open === undefined || from === undefined) return

@@ -18,7 +18,7 @@ const adaptersOf = perProcess('closable adapters', () => new WeakMap<ClosableIo,
  * servers would otherwise keep waiting for this server, and never receive its clients' sessions. Returns a
  * function that unregisters the adapter.
  */
-export function closeWith(io: ClosableIo, adapter: Closable): () => void {
+export function closeAdapterWithServer(io: ClosableIo, adapter: Closable): () => void {
   const adapters = getOrMake(adaptersOf, io, () => {
     const all = new Set<Closable>()
     const close = io.close.bind(io)

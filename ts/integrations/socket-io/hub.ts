@@ -8,7 +8,7 @@ import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
 import type { DisconnectedSession, ResumeRequest } from './recovery.js'
-import { Turns } from './turns.js'
+import { EventLoopPacer } from './turns.js'
 import {
   type AddressedResponse,
   type Announcement,
@@ -28,9 +28,9 @@ const ANNOUNCE_TOPIC = 'servers'
  * How long an announcement of local adapters to a member waits, so that more adapters can join the same
  * message. Members and Socket.IO namespaces often appear at the same time.
  */
-const BATCH_DELAY_MS = 10
+const ANNOUNCE_BATCH_DELAY_MS = 10
 /** Delay before an unanswered announcement is retried. */
-const RETRY_DELAY_MS = 1_000
+const ANNOUNCE_RETRY_DELAY_MS = 1_000
 /** Maximum number of servers in one announcement. */
 const SERVERS_PER_MESSAGE = 1_000
 
@@ -72,7 +72,7 @@ export class Hub {
   /**
    * Admits one reconnecting client per turn of the event loop, so that a mass reconnect does not block it.
    */
-  readonly turns: Turns = new Turns()
+  readonly turns: EventLoopPacer = new EventLoopPacer()
   /** The local adapters, by Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
   /** When each member last sent a heartbeat or an announcement. */
@@ -126,15 +126,15 @@ export class Hub {
     return this.#lastSeen.get(member) ?? Number.NEGATIVE_INFINITY
   }
 
-  /** Announces adapters to a member, in a batch that is sent after `BATCH_DELAY_MS`. */
+  /** Announces adapters to a member, in a batch that is sent after `ANNOUNCE_BATCH_DELAY_MS`. */
   announce(member: string, adapters: Iterable<HubAdapter>): void {
     const waiting = this.#pendingAnnouncements.get(member) ?? new Set()
     for (const adapter of adapters) waiting.add(adapter)
     if (this.#pendingAnnouncements.has(member)) return
     this.#pendingAnnouncements.set(member, waiting)
-    after(BATCH_DELAY_MS, () => {
+    after(ANNOUNCE_BATCH_DELAY_MS, () => {
       this.#pendingAnnouncements.delete(member)
-      void this.#send(member, [...waiting])
+      void this.#sendAnnouncements(member, [...waiting])
     }).unref()
   }
 
@@ -145,15 +145,15 @@ export class Hub {
   async announceToAll(adapter: HubAdapter, timeoutMs: number): Promise<void> {
     // After the member has stopped, the server continues alone.
     const members = attempt(() => this.#cluster.members({ liveness: 'alive' })) ?? []
-    const sent = members.map(({ name }) => this.#send(name, [adapter]))
+    const sent = members.map(({ name }) => this.#sendAnnouncements(name, [adapter]))
     await within(Promise.all(sent), timeoutMs, 'a member has not answered').catch(() => {})
   }
 
-  *#all(): Generator<HubAdapter> {
+  *#allAdapters(): Generator<HubAdapter> {
     for (const adapters of this.#adapters.values()) yield* adapters
   }
 
-  async #send(member: string, adapters: HubAdapter[]): Promise<void> {
+  async #sendAnnouncements(member: string, adapters: HubAdapter[]): Promise<void> {
     const announcements = adapters.map(({ announcement }) => announcement)
     if (member === this.#cluster.self.name) {
       this.#addServers([...announcements, ...this.#localAnnouncements(announcements)], member)
@@ -168,7 +168,7 @@ export class Hub {
         // Any other error means that the member is gone, or has no Socket.IO server.
         if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
         // The other member is unresponsive, or this one is overloaded.
-        await sleep(RETRY_DELAY_MS)
+        await sleep(ANNOUNCE_RETRY_DELAY_MS)
       }
     }
   }
@@ -196,15 +196,15 @@ export class Hub {
     const cluster = this.#cluster
     const onGone = ({ id, name }: Member): void => {
       this.#lastSeen.delete(name)
-      for (const adapter of this.#all()) adapter.removeServers((instanceId) => instanceId === id)
+      for (const adapter of this.#allAdapters()) adapter.removeServers((instanceId) => instanceId === id)
     }
     // A restarted member has a new ID, so remove the servers of its previous instance.
     const onJoined = ({ name, id }: Member): void => {
-      for (const adapter of this.#all()) {
+      for (const adapter of this.#allAdapters()) {
         adapter.removeServers((instanceId, from) => from === name && instanceId !== id)
         adapter.startJoinGrace()
       }
-      this.announce(name, this.#all())
+      this.announce(name, this.#allAdapters())
     }
     cluster.on('memberDied', onGone).on('memberLeft', onGone)
     cluster.on('memberJoined', onJoined).on('memberRevived', onJoined)
@@ -217,7 +217,7 @@ export class Hub {
         return this.#localAnnouncements(announcements)
       }),
       this.inbound.subscribe(RESPONSES_TOPIC, isAddressedResponse, (answer) => {
-        for (const adapter of this.#all()) adapter.handleResponse(answer)
+        for (const adapter of this.#allAdapters()) adapter.handleResponse(answer)
       }),
       this.inbound.respond(SESSIONS_TOPIC, isResumeRequest, (request, { from }) =>
         this.#takeSession(request, from),
@@ -231,7 +231,7 @@ export class Hub {
   }
 
   async #takeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | null> {
-    const adapters = [...this.#all()]
+    const adapters = [...this.#allAdapters()]
     let found: DisconnectedSession | undefined
     for (const adapter of adapters) found ??= adapter.takeSession(request)
     // If no local server has the session, ask the member that it has moved to. Passing this member's name

@@ -9,14 +9,14 @@ const SWEEP_INTERVAL_MS = 5_000
 /** Memory overhead per retained packet, in bytes. */
 const PACKET_OVERHEAD_BYTES = 300
 /** Maximum number of servers whose last packet number is tracked. */
-const SERVERS_MAX = 10_000
+const TRACKED_SERVERS_MAX = 10_000
 /** Maximum length of a session ID or offset accepted from a client. Valid ones are shorter. */
 const ID_LENGTH_MAX = 64
 
 /** Maximum number of closed servers whose sessions are retained. */
 const HANDOVERS_MAX = 100
 /** Maximum number of recent packets whose delivery order a closing server sends to the other servers. */
-const ORDER_MAX = 20_000
+const HANDOVER_PACKETS_MAX = 20_000
 /** Maximum number of client sessions in one message from a closing server. */
 const SESSIONS_PER_MESSAGE = 100
 
@@ -70,12 +70,12 @@ export interface ResumeRequest {
 }
 
 /** The recipients of a packet. */
-interface Audience {
+interface PacketRecipients {
   rooms: string[]
   except: string[]
 }
 
-interface RetainedPacket extends Audience {
+interface RetainedPacket extends PacketRecipients {
   server: string
   number: number
   /** The packet's content as clients receive it, with the offset as its last element. */
@@ -103,16 +103,16 @@ export class Recovery {
   #packets: (RetainedPacket | undefined)[] = []
   /** Total size of the retained packets. */
   bytes = 0
-  #sweeper: Timer | undefined
+  #sweepTimer: Timer | undefined
   /** The position of `#packets[0]` among all the packets that this server has delivered. */
-  #begin = 0
+  #basePosition = 0
   /** The position of the oldest packet that has not been evicted. */
-  #first = 0
+  #oldestPosition = 0
   /**
    * By sending server: the number (`last`) and arrival time (`at`) of its latest packet. All its packets
    * numbered from `since` to `last` are retained here.
    */
-  readonly #received = new BoundedMap<string, { last: number; at: number; since: number }>(SERVERS_MAX)
+  readonly #receivedByServer = new BoundedMap<string, { last: number; at: number; since: number }>(TRACKED_SERVERS_MAX)
   readonly #handovers = new BoundedMap<string, ReceivedHandover & { until: number }>(HANDOVERS_MAX)
   readonly #sessions = new BoundedMap<string, { session: DisconnectedSession['session']; until: number }>(
     RETAINED_MAX,
@@ -121,13 +121,13 @@ export class Recovery {
    * The resume requests of clients that came from another server, by session ID. A client that disconnects
    * again before it receives a packet here repeats the same request.
    */
-  readonly #arrived = new BoundedMap<
+  readonly #arrivedSessions = new BoundedMap<
     string,
     { request: ResumeRequest; disconnected: DisconnectedSession; until: number }
   >(RETAINED_MAX)
   /** The member that took each of this server's sessions, by session ID. */
-  readonly #departed = new BoundedMap<string, { to: string; until: number }>(RETAINED_MAX)
-  readonly #tables = [this.#sessions, this.#arrived, this.#departed, this.#handovers]
+  readonly #departedSessions = new BoundedMap<string, { to: string; until: number }>(RETAINED_MAX)
+  readonly #tables = [this.#sessions, this.#arrivedSessions, this.#departedSessions, this.#handovers]
   /** The content of packets that Socket.IO could not encode. */
   readonly #discarded = new WeakSet<unknown[]>()
 
@@ -140,8 +140,8 @@ export class Recovery {
 
   /** Drops all packets and sessions, and stops the sweep timer. */
   close(): void {
-    this.#sweeper?.cancel()
-    this.#sweeper = undefined
+    this.#sweepTimer?.cancel()
+    this.#sweepTimer = undefined
     this.#packets = []
     this.bytes = 0
     for (const table of this.#tables) table.clear()
@@ -150,32 +150,32 @@ export class Recovery {
   /** Removes expired packets and sessions, so that an idle server frees their memory too. */
   #sweep(): void {
     const now = performance.now()
-    this.#prune(now)
+    this.#evictOldPackets(now)
     for (const table of this.#tables) table.deleteWhile(({ until }) => until <= now)
-    this.#sweeper = undefined
-    if (this.#first < this.#end || this.#tables.some(({ size }) => size > 0)) this.#sweepLater()
+    this.#sweepTimer = undefined
+    if (this.#oldestPosition < this.#endPosition || this.#tables.some(({ size }) => size > 0)) this.#scheduleSweep()
   }
 
-  #sweepLater(): void {
-    this.#sweeper ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
+  #scheduleSweep(): void {
+    this.#sweepTimer ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 
   /** The sequence number for the next packet that this server sends. */
   get next(): number {
-    return (this.#received.get(this.#server)?.last ?? 0) + 1
+    return (this.#receivedByServer.get(this.#server)?.last ?? 0) + 1
   }
 
   /** Retains a packet that is about to be delivered. Returns the offset from which a client can resume. */
-  retain(server: string, number: number, data: unknown[], { rooms, except }: Audience): string {
-    const received = this.#received.get(server)
+  retain(server: string, number: number, data: unknown[], { rooms, except }: PacketRecipients): string {
+    const received = this.#receivedByServer.get(server)
     const since = received?.last === number - 1 ? received.since : number
     const now = performance.now()
-    this.#received.set(server, { last: number, at: now, since })
+    this.#receivedByServer.set(server, { last: number, at: now, since })
     const bytes = PACKET_OVERHEAD_BYTES + bytesOf(data)
     this.#packets.push({ server, number, data, rooms, except, at: now, bytes })
     this.bytes += bytes
-    this.#prune(now)
-    this.#sweepLater()
+    this.#evictOldPackets(now)
+    this.#scheduleSweep()
     return this.offset
   }
 
@@ -184,7 +184,7 @@ export class Recovery {
    * order.
    */
   get offset(): string {
-    return `${this.#server} ${this.#end - 1}`
+    return `${this.#server} ${this.#endPosition - 1}`
   }
 
   /**
@@ -197,30 +197,30 @@ export class Recovery {
 
   /** Retains the session of a client that has disconnected from this server. */
   persist(session: DisconnectedSession['session']): void {
-    this.#remember(this.#sessions, session.pid, { session })
+    this.#storeWithExpiry(this.#sessions, session.pid, { session })
   }
 
   /** Records a session that came from another server, with its client's resume request. */
   recordArrival(request: ResumeRequest, disconnected: DisconnectedSession): void {
-    this.#remember(this.#arrived, request.pid, { request, disconnected })
+    this.#storeWithExpiry(this.#arrivedSessions, request.pid, { request, disconnected })
   }
 
   /** Records that the member `to` has taken one of this server's sessions. */
   recordDeparture(pid: string, to: string): void {
-    this.#remember(this.#departed, pid, { to })
+    this.#storeWithExpiry(this.#departedSessions, pid, { to })
   }
 
   /** Returns the member that last took one of this server's sessions. */
   lastTakerOf(pid: string): string | undefined {
-    const found = this.#departed.get(pid)
+    const found = this.#departedSessions.get(pid)
     return found !== undefined && found.until > performance.now() ? found.to : undefined
   }
 
-  #remember<T>(table: BoundedMap<string, T & { until: number }>, key: string, what: T): void {
+  #storeWithExpiry<T>(table: BoundedMap<string, T & { until: number }>, key: string, what: T): void {
     const now = performance.now()
     table.set(key, { ...what, until: now + this.#keepMs })
     table.deleteWhile(({ until }) => until <= now)
-    this.#sweepLater()
+    this.#scheduleSweep()
   }
 
   /**
@@ -228,7 +228,7 @@ export class Recovery {
    * offset names this server, or if it resumed its session here earlier.
    */
   mayHave({ server, pid }: ResumeRequest): boolean {
-    return server === this.#server || this.#arrived.has(pid)
+    return server === this.#server || this.#arrivedSessions.has(pid)
   }
 
   /**
@@ -242,10 +242,10 @@ export class Recovery {
     if (server !== this.#server) return this.#takeResumed(request) ?? this.#takeFromHandover(request)
     const found = this.#sessions.get(pid)
     if (found === undefined || found.until < performance.now()) return undefined
-    if (position < this.#first || position >= this.#end) return undefined
+    if (position < this.#oldestPosition || position >= this.#endPosition) return undefined
     this.#sessions.delete(pid)
     const after = this.#packetsFrom(position + 1)
-    const received = [...this.#received].map(([name, { last }]): [string, number] => [name, last])
+    const received = [...this.#receivedByServer].map(([name, { last }]): [string, number] => [name, last])
     const { session } = found
     const now = performance.now()
     const missed = new Map<string, number>()
@@ -255,7 +255,7 @@ export class Recovery {
     }
     return {
       session,
-      had: numbersBefore(received, after),
+      had: packetNumbersBefore(received, after),
       uptimeMs: now - this.#startedAt,
       missedMs: [...missed],
     }
@@ -279,12 +279,12 @@ export class Recovery {
    * received a packet. Such a client still sends the recovery offset from its previous server.
    */
   #takeResumed({ server, pid, position }: ResumeRequest): DisconnectedSession | undefined {
-    const [arrival, found] = [this.#arrived.get(pid), this.#sessions.get(pid)]
+    const [arrival, found] = [this.#arrivedSessions.get(pid), this.#sessions.get(pid)]
     const now = performance.now()
     if (arrival === undefined || arrival.until < now || found === undefined || found.until < now)
       return undefined
     if (arrival.request.server !== server || arrival.request.position !== position) return undefined
-    this.#arrived.delete(pid)
+    this.#arrivedSessions.delete(pid)
     this.#sessions.delete(pid)
     return this.#withElapsedTime({ ...arrival.disconnected, session: found.session }, arrival.until)
   }
@@ -300,19 +300,19 @@ export class Recovery {
     const after = order.slice(position + 1 - first).map(([index, number]) => {
       return { server: received[index]?.[0] ?? '', number }
     })
-    return this.#withElapsedTime({ session, had: numbersBefore(received, after), uptimeMs }, until)
+    return this.#withElapsedTime({ session, had: packetNumbersBefore(received, after), uptimeMs }, until)
   }
 
   /** Builds the handover messages that let other servers restore this server's sessions after it closes. */
   createHandover(): SessionHandover[] {
     const sessions = [...this.#sessions.values()].map(({ session }) => session)
     if (sessions.length === 0) return []
-    const names = [...this.#received.keys()]
+    const names = [...this.#receivedByServer.keys()]
     const indexes = new Map(names.map((name, index) => [name, index]))
-    const first = Math.max(this.#first, this.#end - ORDER_MAX)
+    const first = Math.max(this.#oldestPosition, this.#endPosition - HANDOVER_PACKETS_MAX)
     const handover: SessionHandover = {
       server: this.#server,
-      heard: names.map((name) => [name, this.#received.get(name)?.last ?? 0]),
+      heard: names.map((name) => [name, this.#receivedByServer.get(name)?.last ?? 0]),
       order: this.#packetsFrom(first).map(({ server, number }) => [indexes.get(server) ?? -1, number]),
       first,
       uptimeMs: performance.now() - this.#startedAt,
@@ -329,7 +329,7 @@ export class Recovery {
   acceptHandover({ sessions, ...rest }: SessionHandover): void {
     const { server } = rest
     if (!this.#handovers.has(server))
-      this.#remember(this.#handovers, server, { ...rest, sessions: new Map() })
+      this.#storeWithExpiry(this.#handovers, server, { ...rest, sessions: new Map() })
     for (const session of sessions) this.#handovers.get(server)?.sessions.set(session.pid, session)
   }
 
@@ -341,14 +341,14 @@ export class Recovery {
     const now = performance.now()
     // Give up if the client missed a packet that was sent before this server started, from a sender that this
     // server has never heard from. That packet will never arrive, whereas a later one is still in flight.
-    if (missedMs.some(([server, ageMs]) => !this.#received.has(server) && now - ageMs < this.#startedAt))
+    if (missedMs.some(([server, ageMs]) => !this.#receivedByServer.has(server) && now - ageMs < this.#startedAt))
       return undefined
-    const numbers = new Map([...this.#numbersAt(now - uptimeMs), ...had])
-    for (const [server, { last, since }] of this.#received) {
+    const numbers = new Map([...this.#packetNumbersAt(now - uptimeMs), ...had])
+    for (const [server, { last, since }] of this.#receivedByServer) {
       const number = numbers.get(server) ?? 0
       if (number < last && number + 1 < since) return undefined
     }
-    const missedPackets = this.#packetsFrom(this.#first)
+    const missedPackets = this.#packetsFrom(this.#oldestPosition)
       .filter(({ server, number }) => number > (numbers.get(server) ?? 0))
       .filter((packet) => isAddressedTo(session, packet))
       .map(({ data }) => data)
@@ -360,46 +360,46 @@ export class Recovery {
    * Returns, by sending server, the number of the last packet that arrived before `time`. Servers for which
    * that number is no longer known are omitted.
    */
-  #numbersAt(time: number): Map<string, number> {
+  #packetNumbersAt(time: number): Map<string, number> {
     const numbers = new Map<string, number>()
-    for (const { server, number, at } of this.#packetsFrom(this.#first)) {
+    for (const { server, number, at } of this.#packetsFrom(this.#oldestPosition)) {
       if (at >= time) break
       numbers.set(server, number)
     }
-    for (const [server, { last, at }] of this.#received) if (at < time) numbers.set(server, last)
+    for (const [server, { last, at }] of this.#receivedByServer) if (at < time) numbers.set(server, last)
     return numbers
   }
 
-  get #end(): number {
-    return this.#begin + this.#packets.length
+  get #endPosition(): number {
+    return this.#basePosition + this.#packets.length
   }
 
-  /** Returns the packets from `position` onward, which must be at least `#first`. */
+  /** Returns the packets from `position` onward, which must be at least `#oldestPosition`. */
   #packetsFrom(position: number): RetainedPacket[] {
-    return this.#packets.slice(position - this.#begin) as RetainedPacket[]
+    return this.#packets.slice(position - this.#basePosition) as RetainedPacket[]
   }
 
-  #prune(now: number): void {
-    for (; this.#first < this.#end; this.#first++) {
-      const at = this.#first - this.#begin
+  #evictOldPackets(now: number): void {
+    for (; this.#oldestPosition < this.#endPosition; this.#oldestPosition++) {
+      const at = this.#oldestPosition - this.#basePosition
       const { server, number, at: retainedAt, bytes } = this.#packets[at] as RetainedPacket
-      const isFull = this.#end - this.#first > RETAINED_MAX || this.bytes > this.#bytesMax
+      const isFull = this.#endPosition - this.#oldestPosition > RETAINED_MAX || this.bytes > this.#bytesMax
       if (retainedAt + this.#keepMs > now && !isFull) break
       this.#packets[at] = undefined
       this.bytes -= bytes
-      const received = this.#received.get(server)
+      const received = this.#receivedByServer.get(server)
       if (received !== undefined) received.since = Math.max(received.since, number + 1)
     }
-    const old = this.#first - this.#begin
+    const old = this.#oldestPosition - this.#basePosition
     if (old < 1_000 || old * 2 < this.#packets.length) return
     this.#packets = this.#packets.slice(old)
-    this.#begin = this.#first
+    this.#basePosition = this.#oldestPosition
   }
 }
 
 function isAddressedTo(
   { rooms: joined }: DisconnectedSession['session'],
-  { rooms, except }: Audience,
+  { rooms, except }: PacketRecipients,
 ): boolean {
   const isIn = (room: string): boolean => joined.includes(room)
   return (rooms.length === 0 || rooms.some(isIn)) && !except.some(isIn)
@@ -419,7 +419,7 @@ function bytesOf(value: unknown): number {
  * Computes the last packet number that a client got from each server. `received` has the latest numbers, and
  * `after` lists the packets that were delivered after the client's last packet.
  */
-function numbersBefore(
+function packetNumbersBefore(
   received: DisconnectedSession['had'],
   after: readonly { server: string; number: number }[],
 ): DisconnectedSession['had'] {

@@ -9,13 +9,13 @@ import { type AdapterMessage, isMessage } from './wire.js'
  * Maximum number of rooms for which a packet is sent on each room's own topic. A packet for more rooms goes
  * to all servers.
  */
-const ROOMS_MAX = 8
+const ROOMS_PER_PACKET_MAX = 8
 /**
  * After `socketsJoin`, how long the room's packets are sent to all servers. This gives servers whose clients
  * have just joined the room time to subscribe to its topic.
  */
 const JOIN_GRACE_MS = 3_000
-const JOINING_MAX = 10_000
+const JOINING_ROOMS_MAX = 10_000
 
 type RoomListener = (message: AdapterMessage, sender: { from: string }) => void
 
@@ -23,7 +23,7 @@ type RoomListener = (message: AdapterMessage, sender: { from: string }) => void
  * Maps the rooms of a Socket.IO namespace to topics. A server subscribes to the rooms in which it has
  * clients.
  */
-export class Rooms {
+export class RoomTopics {
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #topicPrefix: string
@@ -32,12 +32,12 @@ export class Rooms {
   /**
    * The rooms of recent `socketsJoin` calls, each with the time until which its packets go to all servers.
    */
-  readonly #joining = new BoundedMap<string, number>(JOINING_MAX, {
+  readonly #joiningRooms = new BoundedMap<string, number>(JOINING_ROOMS_MAX, {
     evicted: (until) => {
       this.#allJoiningUntil = until
     },
   })
-  /** If `#joining` has overflowed, the packets of every room go to all servers until this time. */
+  /** If `#joiningRooms` has overflowed, the packets of every room go to all servers until this time. */
   #allJoiningUntil = 0
 
   constructor(space: Namespace, inbound: Inbound, topic: string, listener: RoomListener) {
@@ -50,7 +50,7 @@ export class Rooms {
 
   /** Subscribes to a room when its first local client joins. Throws like `subscribe`. */
   enter(room: unknown): void {
-    this.#unsubscribers.set(room, this.#inbound.subscribe(this.#topic(room), isMessage, this.#listener))
+    this.#unsubscribers.set(room, this.#inbound.subscribe(this.#topicOfRoom(room), isMessage, this.#listener))
   }
 
   /** Unsubscribes from a room when its last local client leaves. */
@@ -67,19 +67,19 @@ export class Rooms {
   /** Sends these rooms' packets to all servers for `JOIN_GRACE_MS`. Call it for each `socketsJoin`. */
   startJoinGrace(rooms: readonly unknown[]): void {
     const now = performance.now()
-    this.#joining.deleteWhile((until) => until <= now)
-    for (const room of rooms) this.#joining.set(String(room), now + JOIN_GRACE_MS)
+    this.#joiningRooms.deleteWhile((until) => until <= now)
+    for (const room of rooms) this.#joiningRooms.set(String(room), now + JOIN_GRACE_MS)
   }
 
   /** Returns the topics for a packet to these rooms, or undefined if it must go to all servers. */
   topics(rooms: readonly unknown[]): string[] | undefined {
     const now = performance.now()
-    if (rooms.length === 0 || rooms.length > ROOMS_MAX || this.#allJoiningUntil > now) return undefined
-    if (rooms.some((room) => (this.#joining.get(String(room)) ?? 0) > now)) return undefined
-    return rooms.map((room) => this.#topic(room))
+    if (rooms.length === 0 || rooms.length > ROOMS_PER_PACKET_MAX || this.#allJoiningUntil > now) return undefined
+    if (rooms.some((room) => (this.#joiningRooms.get(String(room)) ?? 0) > now)) return undefined
+    return rooms.map((room) => this.#topicOfRoom(room))
   }
 
-  #topic(room: unknown): string {
+  #topicOfRoom(room: unknown): string {
     // Include the type, because Socket.IO treats 5 and '5' as different rooms.
     return topicOf(this.#space, `${this.#topicPrefix}${typeof room} ${String(room)}`)
   }

@@ -1,7 +1,7 @@
 import { setImmediate } from '../../common/timers.js'
 
 /** Lets callers continue one at a time, each in its own turn of the event loop. */
-export class Turns {
+export class EventLoopPacer {
   #last: Promise<void> = Promise.resolve()
 
   next(): Promise<void> {

@@ -58,18 +58,18 @@ export interface SocketDetails {
 type Fields = Record<string, unknown>
 
 /** The Socket.IO packet type of events. */
-export const EVENT = 2
+export const EVENT_PACKET_TYPE = 2
 
 /** Accepts any string as a {@link RoomInterest}. Receivers treat an unknown value as `all`. */
 const isRoomInterest = isString as Shape<RoomInterest>
 /** Validates broadcast options. Room names are not checked, because Socket.IO allows any value as a room. */
 const opts = recordOf<Fields>({ rooms: isList, except: isList, flags: optional(isRecord) })
 const packet = (value: unknown): value is Fields =>
-  isRecord(value) && isCount(value.type) && (value.type !== EVENT || isList(value.data))
+  isRecord(value) && isCount(value.type) && (value.type !== EVENT_PACKET_TYPE || isList(value.data))
 const requestId = isString
 
 /** The shape of `data` for each type of message. */
-const MESSAGES = new Map<unknown, Shape<unknown>>([
+const MESSAGE_VALIDATORS = new Map<unknown, Shape<unknown>>([
   [MessageType.INITIAL_HEARTBEAT, isAnything],
   [MessageType.HEARTBEAT, isAnything],
   [MessageType.ADAPTER_CLOSE, isAnything],
@@ -87,7 +87,7 @@ const MESSAGES = new Map<unknown, Shape<unknown>>([
 const sockets = listOf(recordOf<SocketDetails>({ id: isString, handshake: isRecord, rooms: isList }))
 
 /** The shape of `data` for each type of response. */
-const RESPONSES = new Map<unknown, Shape<unknown>>([
+const RESPONSE_VALIDATORS = new Map<unknown, Shape<unknown>>([
   [MessageType.FETCH_SOCKETS_RESPONSE, recordOf<Fields>({ requestId, sockets })],
   [MessageType.BROADCAST_CLIENT_COUNT, recordOf<Fields>({ requestId, clientCount: isCount })],
   [MessageType.BROADCAST_ACK, recordOf<Fields>({ requestId })],
@@ -103,10 +103,10 @@ const isEnvelope = recordOf<Fields>({
 })
 
 export const isMessage = (value: unknown): value is AdapterMessage =>
-  isEnvelope(value) && MESSAGES.get(value.type)?.(value.data) === true
+  isEnvelope(value) && MESSAGE_VALIDATORS.get(value.type)?.(value.data) === true
 
 const isResponse = (value: unknown): value is ClusterResponse =>
-  isEnvelope(value) && RESPONSES.get(value.type)?.(value.data) === true
+  isEnvelope(value) && RESPONSE_VALIDATORS.get(value.type)?.(value.data) === true
 
 export const isAddressedResponse: Shape<AddressedResponse> = recordOf<AddressedResponse>({
   to: isString,
@@ -129,18 +129,18 @@ const isSession = recordOf<DisconnectedSession['session']>({
   pid: isString,
   rooms: isList as Shape<string[]>,
 })
-const isNumbers = listOf(tupleOf<[string, number]>(isString, isNumber))
+const isNumbersByServer = listOf(tupleOf<[string, number]>(isString, isNumber))
 
 export const isDisconnectedSession: Shape<DisconnectedSession> = recordOf<DisconnectedSession>({
   session: isSession,
-  had: isNumbers,
+  had: isNumbersByServer,
   uptimeMs: isNumber,
-  missedMs: optional(isNumbers),
+  missedMs: optional(isNumbersByServer),
 })
 
 export const isSessionHandover: Shape<SessionHandover> = recordOf<SessionHandover>({
   server: isString,
-  heard: isNumbers,
+  heard: isNumbersByServer,
   order: listOf(tupleOf<[number, number]>(isNumber, isNumber)),
   first: isCount,
   uptimeMs: isNumber,

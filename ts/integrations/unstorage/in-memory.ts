@@ -11,7 +11,7 @@ interface LocalDriver {
 }
 
 /** Creates an in-process driver for use during a build, when no member starts. */
-export function inMemory(): LocalDriver {
+export function inMemoryDriver(): LocalDriver {
   const items = new Map<string, string>()
   const keysOf = (base = ''): string[] => [...items.keys()].filter((key) => key.startsWith(base))
   return {

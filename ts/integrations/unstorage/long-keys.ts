@@ -2,49 +2,49 @@ import { createHash } from 'node:crypto'
 import { either, isString, recordOf, type Shape } from '../../common/shapes.js'
 
 /** How many leading characters of a long key are preserved, so that listing by prefix finds it. */
-const HEAD_LENGTH = 64
+const KEPT_PREFIX_LENGTH = 64
 /**
  * Matches a shortened key. unstorage truncates keys at the first question mark, so no user key has this form.
  */
-const SHORTENED = /\?[\w-]{43}$/
+const SHORTENED_KEY_PATTERN = /\?[\w-]{43}$/
 
 /** A stored item: its text, plus its full key if the key was shortened. */
-export type Stored = string | { key: string; text: string }
+export type StoredItem = string | { key: string; text: string }
 
-export const isStored: Shape<Stored> = either(
+export const isStored: Shape<StoredItem> = either(
   isString,
-  recordOf<Exclude<Stored, string>>({ key: isString, text: isString }),
+  recordOf<Exclude<StoredItem, string>>({ key: isString, text: isString }),
 )
 
 /**
  * Returns the prefix by which to list stored keys, so that every key that starts with `base` is found even if
  * it was shortened.
  */
-export function headOf(base: string): string {
-  const head = base.slice(0, HEAD_LENGTH).toWellFormed()
+export function storedPrefixOf(base: string): string {
+  const head = base.slice(0, KEPT_PREFIX_LENGTH).toWellFormed()
   // Slicing may have split a surrogate pair, so stop at the first replacement character.
   return head.split('\ufffd', 1)[0] ?? ''
 }
 
 /** Shortens a key to its first characters and its hash. */
-export const shortened = (key: string): string =>
-  `${headOf(key)}?${createHash('sha256').update(key, 'utf16le').digest('base64url')}`
+export const shortenKey = (key: string): string =>
+  `${storedPrefixOf(key)}?${createHash('sha256').update(key, 'utf16le').digest('base64url')}`
 
-export const isShortened = (name: string): boolean => SHORTENED.test(name)
+export const isShortened = (name: string): boolean => SHORTENED_KEY_PATTERN.test(name)
 
 /**
  * Builds the value to store for an item. If the storage key `name` is a shortened form of `key`, the value
  * includes the full key.
  */
-export const toStored = (name: string, key: string, text: string): Stored =>
+export const toStored = (name: string, key: string, text: string): StoredItem =>
   name === key ? text : { key, text }
 
-const isWrapped = (name: string, stored: unknown): stored is Exclude<Stored, string> =>
+const hasFullKey = (name: string, stored: unknown): stored is Exclude<StoredItem, string> =>
   isShortened(name) && typeof (stored as { key?: unknown } | null | undefined)?.key === 'string'
 
 /** Returns the text of the item stored under `name`, or null if there is none. */
 export const textOf = (name: string, stored: unknown): string | null =>
-  isWrapped(name, stored) ? stored.text : ((stored as string | undefined) ?? null)
+  hasFullKey(name, stored) ? stored.text : ((stored as string | undefined) ?? null)
 
 /** Returns the full key of the item stored under `name`. */
-export const keyOf = (name: string, stored: unknown): string => (isWrapped(name, stored) ? stored.key : name)
+export const fullKeyOf = (name: string, stored: unknown): string => (hasFullKey(name, stored) ? stored.key : name)
