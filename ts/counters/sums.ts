@@ -1,21 +1,21 @@
 import { BoundedMap } from '../common/bounded.js'
 import { performance } from '../common/timers.js'
 import type { Inbound } from '../messages/inbound.js'
-import { counterOf, FLOOR_KEY, isSum, type Ledger, periodOf, type Reading } from './ledger.js'
+import { counterKeyOf, FLOOR_KEY, isSum, type Ledger, periodOf, type CounterSnapshot } from './ledger.js'
 
-/** Maximum counters whose sums are cached. */
-const CACHED_MAX = 10_000
-/** A watcher that lags misses changes, so a cached sum is read again after this time. */
+/** Maximum number of counters whose sums are cached. */
+const CACHED_SUMS_MAX = 10_000
+/** How long a cached sum is used before it is recomputed. A lagging state watcher can miss changes. */
 const CACHE_TTL_MS = 1_000
 
 /**
- * Caches the sums of counters, and adjusts them for each changed part, so that a read does not visit all
- * parts.
+ * Caches the sum of each counter, so that a read does not have to add up all of the counter's state entries.
+ * When one entry changes, the cached sum is adjusted by the difference.
  */
-export class Sums {
+export class SumCache {
   readonly #ledger: Ledger
   readonly #inbound: Inbound
-  readonly #cached = new BoundedMap<string, Reading & { expiresAt: number }>(CACHED_MAX)
+  readonly #cached = new BoundedMap<string, CounterSnapshot & { expiresAt: number }>(CACHED_SUMS_MAX)
 
   constructor(ledger: Ledger, inbound: Inbound) {
     this.#ledger = ledger
@@ -31,17 +31,17 @@ export class Sums {
   }
 
   /**
-   * Updates the cache for a changed state key. Reads the current value, because the event's value may be
-   * older than the cached one.
+   * Updates the cached sum after a state key has changed. It reads the key's current value, because the value
+   * in a change event may be older than the cached one.
    */
   refresh(stateKey: string): void {
     if (stateKey === FLOOR_KEY) this.clear()
-    const [key, period] = [counterOf(stateKey), periodOf(stateKey)]
+    const [key, period] = [counterKeyOf(stateKey), periodOf(stateKey)]
     const cached = this.#cached.get(key)
     if (cached === undefined || period <= cached.upTo) return
     const value = Number.isNaN(period) ? undefined : this.#inbound.get(stateKey, isSum)
     if (value === undefined) {
-      // The base has changed, or a part was folded into it.
+      // Compaction or a reset has changed the counter, so recompute its sum at the next read.
       this.#cached.delete(key)
       return
     }

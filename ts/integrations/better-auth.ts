@@ -15,7 +15,7 @@ import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
-import { fieldsOf, hashOf, VALUE_PREFIX } from './better-auth/values.js'
+import { parseJsonObject, hashKey, VALUE_PREFIX } from './better-auth/values.js'
 import { type SessionContent, sessionsOf } from './common/sessions.js'
 import { countersOf } from './rate-limit/counters.js'
 
@@ -73,8 +73,8 @@ const VERIFICATION_PREFIX = 'verification:'
 /** better-auth writes keys with this prefix to sign a user out everywhere. */
 const REVOCATION_PREFIX = 'revoked-sessions-before-'
 /**
- * better-auth accepts a DPoP proof if `increment` returns 1 for a key with this prefix, so that count must be
- * exact.
+ * Prefix of the keys that detect replayed OAuth DPoP proofs. better-auth accepts a proof only if `increment`
+ * returns 1 for its key, so these counts must be exact.
  */
 const DPOP_PROOF_PREFIX = 'dpop-proof:'
 /** How long a write waits for other servers to acknowledge it. */
@@ -93,15 +93,18 @@ interface Session extends SessionContent {
   text?: string
 }
 
-const toMs = (ttl: number): number => Math.min(Math.ceil(ttl * 1_000), TTL_MAX_MS)
+const secondsToMs = (ttl: number): number => Math.min(Math.ceil(ttl * 1_000), TTL_MAX_MS)
 
 /** Recognizes a session by its key: better-auth stores each session under its token. */
 const isSession = (key: string, value: string): boolean =>
   attempt(() => JSON.parse(value).session.token === key) === true
 
-/** Whether `value` updates the stored verification. False for a new verification with the same identifier. */
+/**
+ * Whether `value` is an update of the stored verification record, as opposed to a new verification under the
+ * same key.
+ */
 function isUpdateOf(stored: string | undefined, value: string): boolean {
-  const [before, after] = [fieldsOf(stored), fieldsOf(value)]
+  const [before, after] = [parseJsonObject(stored), parseJsonObject(value)]
   if ((before?.id ?? before?.createdAt) === undefined) return false
   return before?.id === after?.id && before?.createdAt === after?.createdAt
 }
@@ -122,7 +125,7 @@ function isUpdateOf(stored: string | undefined, value: string): boolean {
 export function hearsayStorage(cluster: ClusterSource, options: AuthStorageOptions = {}): AuthStorage {
   checkVersion('better-auth')
   const checked = checkOptions(options, '')
-  const storage = new FirstUse(cluster, (started) => storageOf(started, checked))
+  const storage = new FirstUse(cluster, (started) => createStorage(started, checked))
   // No method uses `this`: the rate limiter of better-auth calls `increment` unbound.
   return {
     get: (key) => storage.use(({ get }) => get(key)),
@@ -133,7 +136,7 @@ export function hearsayStorage(cluster: ClusterSource, options: AuthStorageOptio
   }
 }
 
-function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorage {
+function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthStorage {
   const { name = 'better-auth', quota, timeoutMs = 250, keysMax = 100_000 } = options
   const space = cluster.namespace(name, { codec: 'json', quota })
   const { state } = space
@@ -147,7 +150,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     try {
       await sessions.set(id, session, ttlMs, WRITE_TIMEOUT_MS)
     } catch (error) {
-      // Destroy the old copy, because it may grant a role that the user has just lost.
+      // The update failed, so destroy the outdated session: it may grant a role that the user has just lost.
       if (sessions.get(id) !== undefined) await sessions.destroy(id, WRITE_TIMEOUT_MS)
       throw error
     }
@@ -157,7 +160,7 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     async get(key) {
       await untilSynced(cluster)
       if (isApiKey(key)) return apiKeys.get(key)
-      const id = hashOf(key)
+      const id = hashKey(key)
       return (
         (sessions.get(id) as Session | undefined)?.text ?? inbound.get(VALUE_PREFIX + id, isString) ?? null
       )
@@ -165,19 +168,20 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
 
     async set(key, value, ttl) {
       await untilSynced(cluster)
-      const id = hashOf(key)
+      const id = hashKey(key)
       // As with Redis, a value without a positive TTL does not expire.
-      const ttlMs = ttl !== undefined && ttl > 0 ? toMs(ttl) : undefined
+      const ttlMs = ttl !== undefined && ttl > 0 ? secondsToMs(ttl) : undefined
       if (isApiKey(key)) return apiKeys.set(key, value, ttlMs)
       if (isSession(key, value)) {
-        // The TTL is rounded down, so it is 0 in the last second of a session.
+        // better-auth rounds the TTL down, so a TTL of 0 means that the session is in its last second.
         return setSession(id, value, ttlMs ?? (ttl === undefined ? TTL_MAX_MS : 1_000))
       }
       if (
         key.startsWith(VERIFICATION_PREFIX) &&
         isUpdateOf(inbound.get(VALUE_PREFIX + id, isString), value)
       ) {
-        // A plain write would restore a verification that another server has consumed.
+        // Update atomically. A plain write could bring back a one-time token that another server has just
+        // consumed.
         await state.update(
           VALUE_PREFIX + id,
           (stored) => (isUpdateOf(stored as string, value) ? value : stored),
@@ -199,16 +203,17 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
     async delete(key) {
       await untilSynced(cluster)
       if (isApiKey(key)) return apiKeys.delete(key)
-      const id = hashOf(key)
+      const id = hashKey(key)
       if (state.delete(VALUE_PREFIX + id)) await spreadToAll(cluster, state, VALUE_PREFIX + id)
-      // The key may belong to a session that has not replicated yet. Destroying it does not block later
-      // writes of other kinds of values.
+      // The key is not a plain value, so treat it as a session, possibly one that has not replicated here
+      // yet. If it is not a session, destroying it is harmless: plain values can still be written under the
+      // key.
       else await sessions.destroy(id, WRITE_TIMEOUT_MS)
     },
 
     async getAndDelete(key) {
       await untilSynced(cluster)
-      const stateKey = VALUE_PREFIX + hashOf(key)
+      const stateKey = VALUE_PREFIX + hashKey(key)
       // Check locally first, so that a guessed token takes no lock and leaves no tombstone.
       if (!state.has(stateKey)) return null
       let taken: string | null = null
@@ -221,13 +226,14 @@ function storageOf(cluster: AnyCluster, options: AuthStorageOptions): AuthStorag
 
     async increment(key, ttl) {
       if (!(ttl > 0)) throw wrongArgument('ttl', 'a positive number of seconds', ttl)
-      const windowMs = toMs(ttl)
+      const windowMs = secondsToMs(ttl)
       if (key.startsWith(DPOP_PROOF_PREFIX)) {
-        return (await state.update(VALUE_PREFIX + hashOf(key), (count = 0) => count + 1, {
+        return (await state.update(VALUE_PREFIX + hashKey(key), (count = 0) => count + 1, {
           ttlMs: windowMs,
         })) as number
       }
-      // better-auth passes no limiter name, so the window length identifies the rule.
+      // better-auth does not say which rate limit rule applies, so use the window length as the limiter's
+      // name.
       const hit = { act: 'add', key, windowMs, max: 0, over: 'nothing', limiter: String(ttl) } as const
       return (await counters.count(hit, timeoutMs)).hits
     },

@@ -33,7 +33,7 @@ import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './co
 import { topicOf } from './common/topic.js'
 import { values } from './common/values.js'
 import { type LocalCopies, localCopiesOf, type Receive } from './hocuspocus/copies.js'
-import { contextOf, inspect, STATE_VECTOR, UPDATE, withContext } from './hocuspocus/wire.js'
+import { encodeContext, inspectMessage, STATE_VECTOR, UPDATE, withContext } from './hocuspocus/wire.js'
 
 checkVersion('@hocuspocus/server')
 
@@ -41,20 +41,24 @@ checkVersion('@hocuspocus/server')
 const STATE_TOPIC_PREFIX = 'state '
 /** The Yjs transaction origin of changes from other servers. Hocuspocus 4 expects an object of this shape. */
 const REMOTE_ORIGIN = { source: 'local' } as const
-/** Origins of remote changes that must not trigger a store, for Hocuspocus 4 and 3. */
+/** Transaction origins for remote changes that must not trigger a database write, in Hocuspocus 4 and 3. */
 const SKIP_STORE_ORIGIN = { source: 'local', skipStoreHooks: true } as const
 const SKIP_STORE_ORIGIN_V3 = '__hocuspocus__redis__origin__'
 const isRemote = (origin: unknown): boolean =>
   [REMOTE_ORIGIN, SKIP_STORE_ORIGIN, SKIP_STORE_ORIGIN_V3].includes(origin as never)
-/** Limits both how long a store waits for its document's lock, and how long it holds the lock. */
+/**
+ * When saving a document: the maximum time to wait for its lock, and also the maximum time to hold the lock.
+ */
 const STORE_TIMEOUT_MS = 30_000
-const LOCK_BYTES_MAX = 256
+const LOCK_NAME_BYTES_MAX = 256
 /**
  * Maximum bytes of messages queued while a document loads from the database. Beyond it, the queue is applied
  * immediately.
  */
 const QUEUED_BYTES_MAX = 64 * 1_048_576
-/** Initial and maximum delay between fetches, while a document has a gap. */
+/**
+ * Initial and maximum delay between fetches from other servers, while a document is missing earlier changes.
+ */
 const GAP_BACKOFF_MS = 500
 const GAP_BACKOFF_MAX_MS = 30_000
 
@@ -84,7 +88,7 @@ export interface DocumentsOptions {
 interface OpenDocument {
   name: string
   topic: string
-  /** The topic on which servers fetch the document. */
+  /** The topic on which a server asks the other servers for the changes that its copy lacks. */
   stateTopic: string
   document: Document
   receive: Receive
@@ -92,14 +96,16 @@ interface OpenDocument {
    * Messages from other servers, held until the document has loaded from the database. Undefined afterwards.
    */
   queued: { messages: [bytes: Buffer, from: string][]; bytes: number } | undefined
-  /** The encoded connection context of the latest change that had one, from any server. */
+  /**
+   * The encoded Hocuspocus `context` (such as the user) of the latest change that had one, from any server.
+   */
   context: Uint8Array | undefined
-  /** The last gap seen (changes that Yjs is waiting for), and the earliest time of the next fetch for it. */
+  /** The earlier changes that Yjs was last seen waiting for, and the earliest time to fetch them again. */
   gap: { missing: string; backoff: Backoff; nextAt: number; timer?: Timer | undefined }
   isFetching: boolean
   /**
-   * Whether changes were lost during the current fetch. Its replies may lack them, so another fetch must
-   * follow.
+   * Whether another fetch was requested while one was running. The replies to the running fetch may lack the
+   * newly lost changes, so a second fetch must follow.
    */
   needsRefetch: boolean
   /** Functions that remove the document's subscriptions and listeners. */
@@ -107,10 +113,10 @@ interface OpenDocument {
 }
 
 /**
- * Runs a synchronous call with Yjs's pending changes hidden. Yjs would otherwise add them to every reply,
- * however large they are.
+ * Runs a synchronous call while hiding the changes that Yjs cannot apply yet because their predecessors are
+ * missing. Yjs would otherwise add those changes to every sync reply, however large they are.
  */
-function withoutPending<T>({ store }: Document, call: () => T): T {
+function withPendingChangesHidden<T>({ store }: Document, call: () => T): T {
   const { pendingStructs, pendingDs } = store
   Object.assign(store, { pendingStructs: null, pendingDs: null })
   try {
@@ -137,8 +143,8 @@ export class HearsayDocuments implements Extension {
   priority = 1_000
   readonly #member: FirstUse<AnyCluster>
   /**
-   * Set once the member has started. Hocuspocus calls `onLoadDocument`, which waits for the start, before a
-   * document's other hooks.
+   * This field and the next three are set once the member has started. Other hooks can rely on them, because
+   * Hocuspocus calls `onLoadDocument` first, and that hook waits for the start.
    */
   #cluster!: AnyCluster
   #space!: Namespace
@@ -148,15 +154,15 @@ export class HearsayDocuments implements Extension {
   readonly #module: HocuspocusModule
   readonly #isVersion3: boolean
   readonly #timeoutMs: number
-  readonly #open = new Map<string, OpenDocument>()
+  readonly #openDocuments = new Map<string, OpenDocument>()
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
   /** Documents that had no local connections when they were last stored. */
   readonly #withoutConnections = new WeakSet<Document>()
-  /** Documents whose latest store is in progress or has failed. */
+  /** Documents whose latest write to the database is in progress or has failed. */
   readonly #storing = new WeakSet<Document>()
   /** Fetches all open documents again, because a partition or a queue overflow may have lost changes. */
-  readonly #fetchAll = (): void => {
-    for (const open of this.#open.values()) void this.#fetch(open)
+  readonly #syncAllDocuments = (): void => {
+    for (const open of this.#openDocuments.values()) void this.#syncDocument(open)
   }
 
   /**
@@ -184,21 +190,21 @@ export class HearsayDocuments implements Extension {
     this.#inbound = new Inbound(this.#space)
     this.#copies = localCopiesOf(cluster, name)
     // Resubscribe the documents that were opened before `lazyCluster` replaced its member.
-    for (const open of this.#open.values()) this.#listen(open)
-    this.#fetchAll()
-    cluster.on('memberRevived', this.#fetchAll).on('lagged', this.#fetchAll)
-    return () => cluster.off('memberRevived', this.#fetchAll).off('lagged', this.#fetchAll)
+    for (const open of this.#openDocuments.values()) this.#subscribeToDocument(open)
+    this.#syncAllDocuments()
+    cluster.on('memberRevived', this.#syncAllDocuments).on('lagged', this.#syncAllDocuments)
+    return () => cluster.off('memberRevived', this.#syncAllDocuments).off('lagged', this.#syncAllDocuments)
   }
 
   /**
    * Hocuspocus hook: fetches the document from other servers before the database is read.
    *
-   * A server that no longer has the document has finished storing it by then, and later changes arrive by
-   * subscription.
+   * No change is missed: a server that has closed the document has already saved it to the database, and
+   * later changes arrive as broadcasts.
    */
   async onLoadDocument({ documentName: name, document, instance }: onLoadDocumentPayload): Promise<void> {
     if (this.#member.running === undefined) await this.#member.use(() => {})
-    this.#close(this.#open.get(name))
+    this.#closeDocument(this.#openDocuments.get(name))
     const open: OpenDocument = {
       name,
       topic: topicOf(this.#space, name),
@@ -212,15 +218,15 @@ export class HearsayDocuments implements Extension {
       needsRefetch: false,
       cleanups: [],
     }
-    this.#open.set(name, open)
+    this.#openDocuments.set(name, open)
     // Hocuspocus has no hook for a failed load.
-    instance.loadingDocuments.get(name)?.catch(() => this.#close(open))
+    instance.loadingDocuments.get(name)?.catch(() => this.#closeDocument(open))
     // This throws if the cluster has stopped; the server then continues on its own.
-    attempt(() => this.#listen(open))
-    await this.#fetch(open)
+    attempt(() => this.#subscribeToDocument(open))
+    await this.#syncDocument(open)
   }
 
-  #listen(open: OpenDocument): void {
+  #subscribeToDocument(open: OpenDocument): void {
     const parts = new Reassembler()
     const own = this.#cluster.self.name
     open.cleanups.push(
@@ -235,24 +241,24 @@ export class HearsayDocuments implements Extension {
   /** Hocuspocus hook: applies the changes received during the load, and starts publishing local changes. */
   async afterLoadDocument(payload: afterLoadDocumentPayload): Promise<void> {
     const { documentName: name, document, instance } = payload
-    const open = this.#open.get(name)
+    const open = this.#openDocuments.get(name)
     if (open?.document !== document) return
     let hasReceived = false
     const onUpdate = (update: Uint8Array, origin: unknown): void => {
       hasReceived ||= origin === REMOTE_ORIGIN
       if (isRemote(origin)) return
-      const context = contextOf(origin)
+      const context = encodeContext(origin)
       open.context = context ?? open.context
-      const message = this.#message(name).createSyncMessage().writeUpdate(update).toUint8Array()
+      const message = this.#newMessage(name).createSyncMessage().writeUpdate(update).toUint8Array()
       // If the broadcast fails, start a fetch. Other servers respond by requesting the changes they lack, and
       // replies have no size limit.
-      if (!this.#publish(name, withContext(message, context))) void this.#fetch(open)
+      if (!this.#publish(name, withContext(message, context))) void this.#syncDocument(open)
     }
     const onAwareness = ({ added, updated, removed }: Record<string, number[]>, origin: unknown): void => {
       // In Hocuspocus 3, awareness updates from other servers have no origin.
       if (isRemote(origin) || origin === undefined) return
       const clients = [added, updated, removed].flatMap((some) => some ?? [])
-      const message = this.#message(name).createAwarenessUpdateMessage(document.awareness, clients)
+      const message = this.#newMessage(name).createAwarenessUpdateMessage(document.awareness, clients)
       this.#publish(name, message.toUint8Array())
     }
     document.on('update', onUpdate)
@@ -261,39 +267,42 @@ export class HearsayDocuments implements Extension {
       document.off('update', onUpdate)
       document.awareness.off('update', onAwareness)
     })
-    await this.#flush(open)
+    await this.#applyQueuedMessages(open)
     if (!this.#isVersion3 || !hasReceived) return
-    // Early releases of Hocuspocus 3 start listening for changes after this hook, so they would never store
-    // the queued ones.
+    // Save the document explicitly. Early releases of Hocuspocus 3 start listening for changes only after
+    // this hook, so they would never save the changes that arrived during the load.
     const store = { ...payload, context: {}, clientsCount: 0, transactionOrigin: REMOTE_ORIGIN }
     void instance.storeDocumentHooks(document, store as never)
   }
 
-  /** Applies the queued messages. Hocuspocus stores only changes that are applied after the load. */
-  async #flush(open: OpenDocument): Promise<void> {
+  /**
+   * Applies the messages that arrived while the document was loading. They had to wait, because Hocuspocus
+   * saves only changes that are applied after the load.
+   */
+  async #applyQueuedMessages(open: OpenDocument): Promise<void> {
     const messages = open.queued?.messages ?? []
     open.queued = undefined
-    await Promise.all(messages.map(([bytes, from]) => this.#apply(open, bytes, from)))
+    await Promise.all(messages.map(([bytes, from]) => this.#applyMessage(open, bytes, from)))
   }
 
-  #close(open: OpenDocument | undefined): void {
+  #closeDocument(open: OpenDocument | undefined): void {
     if (open === undefined) return
     for (const cleanup of open.cleanups.splice(0)) cleanup()
     open.gap.timer?.cancel()
-    if (this.#open.get(open.name) === open) this.#open.delete(open.name)
+    if (this.#openDocuments.get(open.name) === open) this.#openDocuments.delete(open.name)
   }
 
   /** Syncs a document with all other servers, in both directions. */
-  async #fetch(open: OpenDocument): Promise<void> {
+  async #syncDocument(open: OpenDocument): Promise<void> {
     const { name, document } = open
-    if (this.#open.get(name) !== open) return
+    if (this.#openDocuments.get(name) !== open) return
     open.needsRefetch = open.isFetching
     if (open.isFetching) return
     open.isFetching = true
     const options = { timeoutMs: this.#timeoutMs }
     const messages = [
-      this.#message(name).createSyncMessage().writeFirstSyncStepFor(document),
-      this.#message(name).writeQueryAwareness(),
+      this.#newMessage(name).createSyncMessage().writeFirstSyncStepFor(document),
+      this.#newMessage(name).writeQueryAwareness(),
     ]
     try {
       await Promise.all(
@@ -308,17 +317,17 @@ export class HearsayDocuments implements Extension {
       // The cluster has stopped.
     }
     open.isFetching = false
-    if (open.needsRefetch) void this.#fetch(open)
+    if (open.needsRefetch) void this.#syncDocument(open)
   }
 
   /**
-   * Schedules one fetch for each new gap. A gap exists when a change depends on others that this server
-   * lacks.
+   * Schedules a fetch from other servers whenever a document's gap changes. A gap exists when a received
+   * change depends on earlier changes that this server lacks.
    *
    * Fetches back off, because a client can send changes whose predecessors never arrive. A gap that closes
-   * also triggers a fetch, because the changes that were waiting for it have not been broadcast.
+   * also triggers a fetch, because the changes that it held back have not been broadcast.
    */
-  #watchGap(open: OpenDocument): void {
+  #scheduleSyncForGap(open: OpenDocument): void {
     const { gap } = open
     const { pendingStructs, pendingDs } = open.document.store
     const missing = `${[...(pendingStructs?.missing ?? [])].sort().join(' ')}${pendingDs?.length ?? ''}`
@@ -331,42 +340,46 @@ export class HearsayDocuments implements Extension {
     gap.timer?.cancel()
     gap.timer = after(Math.max(0, gap.nextAt - performance.now()), () => {
       if (gap.missing !== '') gap.nextAt = performance.now() + gap.backoff.next()
-      void this.#fetch(open)
+      void this.#syncDocument(open)
     }).unref()
   }
 
   /**
-   * Applies or queues a message from another server. Resolves when it is queued, or when its sender has the
-   * replies. Never rejects.
+   * Applies a message from another server, or queues it while the document is loading. Resolves when the
+   * message is queued, or when any replies have reached its sender. Never rejects.
    */
   async #receive(open: OpenDocument, bytes: Buffer, from: string): Promise<void> {
     const { queued } = open
     if (queued === undefined) {
-      const { sent } = await this.#apply(open, bytes, from)
+      const { sent } = await this.#applyMessage(open, bytes, from)
       return sent
     }
     queued.messages.push([bytes, from])
     queued.bytes += bytes.length
-    if (queued.bytes > QUEUED_BYTES_MAX) await this.#flush(open)
+    if (queued.bytes > QUEUED_BYTES_MAX) await this.#applyQueuedMessages(open)
   }
 
-  /** Applies a message. The returned `sent` resolves when the sender has the replies. Never rejects. */
-  async #apply(open: OpenDocument, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
+  /**
+   * Applies a message from another server to the document. The returned `sent` resolves when any replies have
+   * reached that server. Never rejects.
+   */
+  async #applyMessage(open: OpenDocument, bytes: Buffer, from: string): Promise<{ sent?: Promise<void> }> {
     const { document } = open
     const replies: Uint8Array[] = []
-    // Check first too: a local client may have opened a gap that this message closes.
-    this.#watchGap(open)
+    // Check for missing changes before applying the message too, because the message may supply changes that
+    // a local client's edit is waiting for.
+    this.#scheduleSyncForGap(open)
     try {
-      const { context, step } = inspect(new this.#module.IncomingMessage(bytes), bytes)
-      // An update replaces the context. A reply does not, because its context may be older than the local
-      // one.
+      const { context, step } = inspectMessage(new this.#module.IncomingMessage(bytes), bytes)
+      // Remember the connection context of the latest author. A live update replaces the known context. A
+      // sync reply does not, because its context may be older.
       open.context = step === UPDATE ? (context ?? open.context) : (open.context ?? context)
       const message = new this.#module.IncomingMessage(bytes)
       message.writeVarString(message.readVarString())
       const origin = this.#originFor(document)
       const receiver = new this.#module.MessageReceiver(message, origin as never)
       const apply = (): unknown => receiver.apply(document, undefined, (reply) => void replies.push(reply))
-      if (step === STATE_VECTOR) await withoutPending(document, apply)
+      if (step === STATE_VECTOR) await withPendingChangesHidden(document, apply)
       // Hocuspocus 3 drops an update's origin. Without the transaction, the update would be rebroadcast and
       // never stored.
       else if (step === UPDATE && this.#isVersion3) await document.transact(apply, origin)
@@ -375,11 +388,11 @@ export class HearsayDocuments implements Extension {
       this.#inbound.drop()
       return {}
     }
-    this.#watchGap(open)
-    return { sent: this.#reply(open, from, replies) }
+    this.#scheduleSyncForGap(open)
+    return { sent: this.#sendReplies(open, from, replies) }
   }
 
-  async #reply(open: OpenDocument, to: string, replies: readonly Uint8Array[]): Promise<void> {
+  async #sendReplies(open: OpenDocument, to: string, replies: readonly Uint8Array[]): Promise<void> {
     for (const reply of replies) {
       const bytes = withContext(reply, open.context)
       if (to === this.#copies.self) await this.#copies.deliver(open.stateTopic, bytes, open.receive)
@@ -389,9 +402,9 @@ export class HearsayDocuments implements Extension {
   }
 
   /**
-   * Chooses the transaction origin for a remote change. Once a document has no local connections, remote
-   * changes do not trigger stores. They would keep it in memory, and prevent a shutdown, for as long as other
-   * servers write.
+   * Chooses the Yjs transaction origin for a remote change, which decides whether Hocuspocus saves the
+   * change. Saving stops once a document has no local connections. Otherwise edits on other servers would
+   * keep the document in memory here, and prevent a shutdown.
    */
   #originFor(document: Document): unknown {
     if (!this.#withoutConnections.has(document) || document.getConnectionsCount() > 0) return REMOTE_ORIGIN
@@ -403,7 +416,7 @@ export class HearsayDocuments implements Extension {
     documentName: name,
     payload,
   }: beforeBroadcastStatelessPayload): Promise<void> {
-    this.#publish(name, this.#message(name).writeBroadcastStateless(payload).toUint8Array())
+    this.#publish(name, this.#newMessage(name).writeBroadcastStateless(payload).toUint8Array())
   }
 
   /**
@@ -417,36 +430,38 @@ export class HearsayDocuments implements Extension {
     if (document.getConnectionsCount() > 0) this.#withoutConnections.delete(document)
     else this.#withoutConnections.add(document)
     this.#storing.add(document)
-    // After a failed store the document stays in memory. Let remote changes trigger another store, which
-    // unloads it.
+    // If saving fails, Hocuspocus keeps the document in memory. Let remote changes trigger another save in
+    // that case, because a successful save unloads the document.
     void document.saveMutex?.waitForUnlock().then(() => {
       if (this.#storing.has(document)) this.#withoutConnections.delete(document)
     })
-    this.#addContext(payload)
-    // Hocuspocus skips `afterStoreDocument` after an error, so an earlier store may still hold the lock.
-    await this.#release(name)
-    const key = nameOf(name, LOCK_BYTES_MAX)
+    this.#addAuthorContext(payload)
+    // Hocuspocus skips `afterStoreDocument` after an error, so a failed save may still hold the document's
+    // lock.
+    await this.#releaseLock(name)
+    const key = nameOf(name, LOCK_NAME_BYTES_MAX)
     const held = await this.#space.lock(key, { timeoutMs: STORE_TIMEOUT_MS }).catch(() => undefined)
     if (held === undefined) return
     const release = (): void => {
-      if (this.#locks.get(name)?.held === held) void this.#release(name)
+      if (this.#locks.get(name)?.held === held) void this.#releaseLock(name)
     }
     this.#locks.set(name, { held, timer: after(STORE_TIMEOUT_MS, release).unref() })
-    // Early releases of Hocuspocus 3 have no mutex.
+    // Release the lock when the save finishes, even if it fails. Early releases of Hocuspocus 3 have no
+    // `saveMutex`.
     if (document.saveMutex?.isLocked()) void document.saveMutex.waitForUnlock().then(release)
   }
 
   /**
-   * Passes the author's context to the hooks that store a remote change. This works because all hooks share
-   * one payload object.
+   * Adds the connection context of a remote change's author to `payload`, for the extensions that save the
+   * document. They see the context because Hocuspocus passes the same payload object to all hooks.
    */
-  #addContext(payload: onStoreDocumentPayload): void {
+  #addAuthorContext(payload: onStoreDocumentPayload): void {
     const fields = payload as unknown as Record<string, unknown>
     const [origin, field] =
       'lastContext' in fields
         ? [fields.lastTransactionOrigin, 'lastContext']
         : [fields.transactionOrigin, 'context']
-    const bytes = this.#open.get(payload.documentName)?.context
+    const bytes = this.#openDocuments.get(payload.documentName)?.context
     if (bytes === undefined || !isRemote(origin)) return
     const context = attempt(() => values.decode(bytes))
     if (this.#inbound.accepts(context, isRecord)) fields[field] = context
@@ -455,10 +470,10 @@ export class HearsayDocuments implements Extension {
   /** Hocuspocus hook: releases the document's lock. */
   async afterStoreDocument({ documentName: name, document }: afterStoreDocumentPayload): Promise<void> {
     this.#storing.delete(document)
-    await this.#release(name)
+    await this.#releaseLock(name)
   }
 
-  async #release(name: string): Promise<void> {
+  async #releaseLock(name: string): Promise<void> {
     const lock = this.#locks.get(name)
     this.#locks.delete(name)
     lock?.timer.cancel()
@@ -469,26 +484,26 @@ export class HearsayDocuments implements Extension {
   async afterUnloadDocument({ documentName: name, instance }: afterUnloadDocumentPayload): Promise<void> {
     // The document may have been reopened meanwhile, or be loading.
     if (!instance.documents.has(name) && !instance.loadingDocuments.has(name))
-      this.#close(this.#open.get(name))
+      this.#closeDocument(this.#openDocuments.get(name))
   }
 
   /** Hocuspocus hook: unsubscribes from all documents. */
   async onDestroy(): Promise<void> {
-    for (const open of [...this.#open.values()]) this.#close(open)
+    for (const open of [...this.#openDocuments.values()]) this.#closeDocument(open)
     this.#detach()
   }
 
-  #message(name: string): OutgoingMessage {
+  #newMessage(name: string): OutgoingMessage {
     return new this.#module.OutgoingMessage(name)
   }
 
   /**
-   * Broadcasts a message. Returns false if it is too large even for parts, the broadcast queue is full, or
-   * the cluster has stopped.
+   * Broadcasts a Hocuspocus message to the other servers. Returns false if the message is too large even when
+   * split into parts, the broadcast queue is full, or the cluster has stopped.
    */
   #publish(name: string, message: Uint8Array): boolean {
     const bytes = Buffer.from(message.buffer, message.byteOffset, message.length)
-    const open = this.#open.get(name)
+    const open = this.#openDocuments.get(name)
     if (open !== undefined) void this.#copies.deliver(open.stateTopic, bytes, open.receive)
     const topic = open?.topic ?? topicOf(this.#space, name)
     try {

@@ -28,7 +28,7 @@ import type { Sent } from '../messages/publisher.js'
 import { isTooLarge } from './common/parts.js'
 import { shared } from './common/shared.js'
 import { PendingRequests } from './socket-io/answers.js'
-import { type ClosableIo, closeWith } from './socket-io/closing.js'
+import { type ClosableIo, closeAdapterWithServer } from './socket-io/closing.js'
 import { Hub, type HubAdapter, RESPONSES_TOPIC, SESSIONS_TOPIC } from './socket-io/hub.js'
 import {
   type DisconnectedSession,
@@ -37,12 +37,12 @@ import {
   type ResumeRequest,
   type SessionHandover,
 } from './socket-io/recovery.js'
-import { Rooms } from './socket-io/rooms.js'
+import { RoomTopics } from './socket-io/rooms.js'
 import {
   type AdapterMessage,
   type AddressedResponse,
   type Announcement,
-  EVENT,
+  EVENT_PACKET_TYPE,
   isDisconnectedSession,
   isMessage,
   isSessionHandover,
@@ -54,29 +54,35 @@ checkVersion('socket.io')
 checkVersion('socket.io-adapter')
 
 /** Maximum length in bytes of a Socket.IO namespace's name as a topic. A longer name is hashed. */
-const TOPIC_MAX = 128
-/** Prefix of the topic on which a closing server hands over its sessions. The namespace's topic follows. */
+const TOPIC_BYTES_MAX = 128
+/**
+ * Prefix of the topic on which a closing server hands over its clients' recoverable sessions. The name of the
+ * Socket.IO namespace follows.
+ */
 const HANDOVER_TOPIC_PREFIX = 'estate '
 /** How long a closing server waits for other servers to receive its sessions. */
 const HANDOVER_TIMEOUT_MS = 1_000
-/** How long room packets go to all servers after a member joins, because its servers may not be known yet. */
+/**
+ * After a member joins, how long packets for a room are sent to all servers instead of only the room's
+ * subscribers. The new member's Socket.IO servers may not be known yet.
+ */
 const JOIN_GRACE_MS = 2_000
 /**
- * Maximum number of multi-room packets remembered per server, for deduplication. Such a packet can arrive
- * once per room.
+ * Maximum number of packet IDs remembered per sending server, to drop duplicates. A packet for several rooms
+ * can arrive once per room.
  */
-const COPIES_MAX = 10_000
+const SEEN_PACKET_IDS_MAX = 10_000
 /** Interval between checks for missed heartbeats, while requests are pending. */
-const SILENCE_CHECK_INTERVAL_MS = 1_000
+const HEARTBEAT_CHECK_INTERVAL_MS = 1_000
 /** Maximum number of sockets in one part of a `fetchSockets` response. */
 const SOCKETS_PER_MESSAGE = 200
 
-const NOT_SENT = 'other servers did not get a message'
-const NOT_STARTED = 'the cluster failed to start, so other servers get no messages'
-const NOT_ENCODED = 'a broadcast could not be encoded and was dropped'
-const SOCKET_STRIPPED =
+const NOT_SENT_WARNING = 'other servers did not get a message'
+const NOT_STARTED_WARNING = 'the cluster failed to start, so other servers get no messages'
+const NOT_ENCODED_WARNING = 'a broadcast could not be encoded and was dropped'
+const SOCKET_STRIPPED_WARNING =
   'fetchSockets on another server got a socket without its auth or data, which could not be sent'
-const NOT_RECOVERABLE = 'the session of a client could not be handed over to other servers'
+const NOT_RECOVERABLE_WARNING = 'the session of a client could not be handed over to other servers'
 
 /** Options of {@link createAdapter}. */
 export interface AdapterOptions {
@@ -113,18 +119,21 @@ export interface AdapterOptions {
 /** What an adapter knows about another server. */
 interface RemoteServer {
   from: string
-  /** The ID of that member's process instance. */
+  /** The ID of the process that runs the server. It changes when the member `from` restarts. */
   instanceId: string | undefined
   /** When the server last sent a message. */
   at: number
-  /** Which room packets the server needs. Undefined until it has announced that. */
+  /**
+   * Whether the server needs all packets, or only those for its own rooms. Undefined until it has announced
+   * this.
+   */
   takes: RoomInterest | undefined
   /** The IDs of the multi-room packets received from the server. */
   copies: BoundedMap<number, true>
 }
 
 /** A packet that is replayed to recovering clients. */
-interface Packet {
+interface ReplayablePacket {
   data: unknown[]
   rooms: string[]
   except: string[]
@@ -156,8 +165,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #hubs: FirstUse<Hub>
   /** `#hub` and `#rooms` are set once the cluster is running. */
   #hub!: Hub
-  #rooms!: Rooms
-  /** The hub through which this adapter has discovered the other servers. */
+  #rooms!: RoomTopics
+  /** The hub through which this adapter has discovered the other servers; undefined before the discovery. */
   #joined: Hub | undefined
   #joining: Promise<void> | undefined
   #stopRetrying: (() => void) | undefined
@@ -171,20 +180,20 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #requests = new PendingRequests()
   readonly #requestsTimeoutMs: number
   readonly #heartbeatTimeoutMs: number
-  #silenceTimer: NodeJS.Timeout | undefined
+  #heartbeatCheckTimer: NodeJS.Timeout | undefined
   readonly #warned = new Set<string>()
   /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */
   readonly #recovery: Recovery | undefined
   /**
-   * Which room packets this server needs: all of them if it recovers clients, or has too many rooms to
-   * subscribe to.
+   * Whether this server needs all packets, or only those for its own rooms. It needs all packets if it uses
+   * connection state recovery, or has too many rooms to subscribe to each.
    */
-  #interest: RoomInterest = 'rooms'
+  #roomInterest: RoomInterest = 'rooms'
   #joinGraceUntil = 0
   #lastCopyId = 0
   /**
-   * Numbers recoverable packets if this server has no `#recovery`, because other servers may still replay
-   * them.
+   * The sequence number of the last replayable packet sent, if this server has no `#recovery` to number them.
+   * Other servers may use connection state recovery, and need the numbers.
    */
   #lastPacketNumber = 0
 
@@ -200,11 +209,11 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (recovery) {
       this.#recovery = new Recovery(this.uid, recovery.maxDisconnectionDuration, recoveryBytesMax)
     }
-    this.#topic = nameOf(namespace.name, TOPIC_MAX)
+    this.#topic = nameOf(namespace.name, TOPIC_BYTES_MAX)
     this.#cleanups = [hubs.listen((hub) => this.#attach(hub, heartbeatInterval), false)]
     queueMicrotask(() => {
       if (!this.#isInitialised && this.#closing === undefined)
-        this.#cleanups.push(closeWith(namespace.server, this))
+        this.#cleanups.push(closeAdapterWithServer(namespace.server, this))
     })
   }
 
@@ -220,16 +229,17 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   #attach(hub: Hub, heartbeatMs: number): () => void {
     const receive = (message: AdapterMessage, { from }: { from: string }): void =>
       this.#receive(message, from)
-    const rooms = new Rooms(hub.space, hub.inbound, this.#topic, receive)
+    const rooms = new RoomTopics(hub.space, hub.inbound, this.#topic, receive)
     const enter = (room: unknown): void => this.#subscribeToRoom(room)
     const leave = (room: unknown): void => rooms.leave(room)
-    // Servers that were known through a previous member may be gone.
+    // Forget the known servers. If `lazyCluster` has replaced this process's member, some of them may have
+    // closed in the meantime.
     this.removeServers(() => true)
     this.#hub = hub
     this.#rooms = rooms
     const cleanups = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
     if (this.#recovery) {
-      this.#interest = 'all'
+      this.#roomInterest = 'all'
       const acceptHandover = (handover: SessionHandover): void => this.#recovery?.acceptHandover(handover)
       cleanups.push(
         hub.inbound.subscribe(HANDOVER_TOPIC_PREFIX + this.#topic, isSessionHandover, acceptHandover),
@@ -238,7 +248,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     for (const room of this.rooms.keys()) enter(room)
     this.startJoinGrace()
     hub.add(this, heartbeatMs)
-    // Announce here instead of in `init`, which Socket.IO calls only from 4.8.2.
+    // Announce this server here instead of in `init`, because Socket.IO before 4.8.2 does not call `init`.
     this.publish({ type: MessageType.INITIAL_HEARTBEAT })
     return () => {
       for (const cleanup of cleanups) cleanup()
@@ -252,7 +262,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    * Starts the cluster if it starts on first use, and discovers the other servers, so that the first
    * `fetchSockets` includes them.
    */
-  #join(): Promise<void> {
+  #discoverServers(): Promise<void> {
     this.#joining ??= this.#hubs
       .use((hub) => hub.announceToAll(this, this.#requestsTimeoutMs).then(() => hub))
       .then(
@@ -262,7 +272,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         },
         (error) => {
           this.#joining = undefined
-          this.#warn(error, NOT_STARTED)
+          this.#warn(error, NOT_STARTED_WARNING)
           throw error
         },
       )
@@ -275,8 +285,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Starts the cluster when a client connects. A failed start is retried, because a client that only receives
-   * makes no further call.
+   * Called by Socket.IO when a client connects or joins rooms. It starts a lazy cluster, and keeps retrying a
+   * failed start, because a client that only receives would never trigger another attempt.
    */
   override addAll(id: string, rooms: Set<Room>): void {
     if (!this.sids.has(id) && this.#hubs.running === undefined) {
@@ -295,17 +305,20 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const isAttached = this.#hubs.running !== undefined
     const left = isAttached && this.#handOverSessions()
     if (isAttached) this.publish({ type: MessageType.ADAPTER_CLOSE })
-    clearInterval(this.#silenceTimer)
+    clearInterval(this.#heartbeatCheckTimer)
     this.#stopRetrying?.()
     for (const cleanup of this.#cleanups) cleanup()
     await left
     this.#recovery?.close()
   }
 
-  /** Hands this server's sessions over. Resolves when the other servers have received them. */
+  /**
+   * Broadcasts the recoverable sessions of this server's clients before it closes. Resolves when the other
+   * servers have received them.
+   */
   async #handOverSessions(): Promise<void> {
     try {
-      const sent = this.#recovery?.createHandover().flatMap((part) => this.#handOver(part))
+      const sent = this.#recovery?.createHandover().flatMap((part) => this.#broadcastHandover(part))
       await sent?.at(-1)?.reached({ timeoutMs: HANDOVER_TIMEOUT_MS })
     } catch (error) {
       this.#warn(error)
@@ -313,29 +326,29 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Broadcasts sessions. A batch that cannot be sent is split in halves, so that one client's data cannot
-   * lose the other sessions.
+   * Broadcasts a batch of client sessions. If the batch is too large or cannot be encoded, it is split in
+   * halves, so that one bad session does not prevent the handover of the others.
    */
-  #handOver(handover: SessionHandover): Sent[] {
+  #broadcastHandover(handover: SessionHandover): Sent[] {
     try {
       return [this.#hub.space.broadcast(HANDOVER_TOPIC_PREFIX + this.#topic, handover)]
     } catch (error) {
       const { sessions } = handover
       if (!isUnsendable(error) || sessions.length === 0) throw error
       const half = sessions.length >> 1
-      if (half === 0) this.#warn(error, NOT_RECOVERABLE)
-      const first = this.#handOver({ ...handover, sessions: sessions.slice(0, half) })
+      if (half === 0) this.#warn(error, NOT_RECOVERABLE_WARNING)
+      const first = this.#broadcastHandover({ ...handover, sessions: sessions.slice(0, half) })
       if (half === 0) return first
       return [
         ...first,
-        ...this.#handOver({ ...handover, heard: [], order: [], sessions: sessions.slice(half) }),
+        ...this.#broadcastHandover({ ...handover, heard: [], order: [], sessions: sessions.slice(half) }),
       ]
     }
   }
 
   /**
-   * Lists the responsive servers, and stops waiting for responses from silent ones. Those stay known, because
-   * they may resume.
+   * Lists the servers with a recent heartbeat, and makes pending requests stop waiting for the other servers.
+   * Silent servers are not forgotten, because they may resume.
    */
   #liveServers(): string[] {
     const since = performance.now() - this.#heartbeatTimeoutMs
@@ -348,23 +361,23 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /** Checks for missed heartbeats until no request is pending. */
-  #watchSilence(): void {
-    this.#silenceTimer ??= setInterval(() => {
+  #startHeartbeatChecks(): void {
+    this.#heartbeatCheckTimer ??= setInterval(() => {
       this.#liveServers()
       if (this.#requests.size > 0) return
-      clearInterval(this.#silenceTimer)
-      this.#silenceTimer = undefined
-    }, SILENCE_CHECK_INTERVAL_MS).unref()
+      clearInterval(this.#heartbeatCheckTimer)
+      this.#heartbeatCheckTimer = undefined
+    }, HEARTBEAT_CHECK_INTERVAL_MS).unref()
   }
 
   override async serverCount(): Promise<number> {
-    if (!this.#isJoined) await this.#join().catch(() => {})
+    if (!this.#isJoined) await this.#discoverServers().catch(() => {})
     return 1 + this.#liveServers().length
   }
 
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
-    if (!this.#isJoined && !opts.flags?.local) await this.#join()
-    const own = await super.fetchSockets(locally(opts))
+    if (!this.#isJoined && !opts.flags?.local) await this.#discoverServers()
+    const own = await super.fetchSockets(withLocalFlag(opts))
     const others = opts.flags?.local ? [] : this.#liveServers()
     if (others.length === 0) return own
     const requestId = randomUUID()
@@ -374,8 +387,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         if (error) reject(error)
         else resolve(own.concat(sockets))
       })
-      this.#watchSilence()
-      this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: encoded(opts), requestId } })
+      this.#startHeartbeatChecks()
+      this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: toWireOptions(opts), requestId } })
     })
   }
 
@@ -392,7 +405,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       return
     }
     try {
-      if (!this.#isJoined) await this.#join()
+      if (!this.#isJoined) await this.#discoverServers()
     } catch (error) {
       ack(error, [])
       return
@@ -406,25 +419,25 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#requests.request(requestId, others, this.#requestsTimeoutMs, (error, answers) =>
       ack(error, answers),
     )
-    this.#watchSilence()
+    this.#startHeartbeatChecks()
     this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: packet.slice(0, -1) } })
   }
 
   /**
-   * Turns errors into warnings. Socket.IO ignores this promise, so the caller of `emit` could not catch a
-   * rejection.
+   * Broadcasts a packet, and reports errors as warnings. Socket.IO ignores the returned promise, so the
+   * caller of `emit` could not catch a rejection.
    */
   override async broadcast(packet: { data?: unknown }, opts: BroadcastOptions): Promise<void> {
     try {
       await super.broadcast(packet, opts)
     } catch (error) {
-      this.#discard(packet, error)
+      this.#discardPacket(packet, error)
     }
   }
 
-  #discard({ data }: { data?: unknown }, error: unknown): void {
+  #discardPacket({ data }: { data?: unknown }, error: unknown): void {
     if (isList(data)) this.#recovery?.discard(data)
-    this.#warn(error, NOT_ENCODED)
+    this.#warn(error, NOT_ENCODED_WARNING)
   }
 
   override broadcastWithAck(
@@ -435,11 +448,11 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   ): void {
     const send = (): void => this.#broadcastWithAck(packet, opts, count, ack)
     if (this.#isJoined) send()
-    // If the start fails, the local clients still get the packet.
+    // If the cluster fails to start, still send the packet to the local clients.
     else
-      this.#join()
+      this.#discoverServers()
         .then(send, send)
-        .catch((error) => this.#warn(error, NOT_ENCODED))
+        .catch((error) => this.#warn(error, NOT_ENCODED_WARNING))
   }
 
   #broadcastWithAck(
@@ -458,19 +471,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       const flags: { timeout?: number; expectSingleResponse?: boolean } = opts.flags ?? {}
       const handlers = { onResponse: ack, onSettled: count, single: flags.expectSingleResponse === true }
       onAnswer = this.#requests.open(requestId, others, flags.timeout ?? 0, handlers)
-      this.#watchSilence()
-      this.publish({ type: MessageType.BROADCAST, data: { packet, requestId, opts: encoded(opts) } })
+      this.#startHeartbeatChecks()
+      this.publish({ type: MessageType.BROADCAST, data: { packet, requestId, opts: toWireOptions(opts) } })
     }
-    super.broadcastWithAck(packet, locally(opts), count, onAnswer)
+    super.broadcastWithAck(packet, withLocalFlag(opts), count, onAnswer)
   }
 
-  /** The entry by which the hub announces this adapter to other members. */
+  /** Describes this adapter to other members: its namespace, its server ID, and which packets it needs. */
   get announcement(): Announcement {
-    return [this.nsp.name, this.uid, this.#interest]
+    return [this.nsp.name, this.uid, this.#roomInterest]
   }
 
   addServer(uid: string, from: string, takes: RoomInterest): void {
-    if (uid !== this.uid) this.#remoteServer(uid, from).takes = takes
+    if (uid !== this.uid) this.#recordServerSeen(uid, from).takes = takes
   }
 
   startJoinGrace(): void {
@@ -506,7 +519,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const none = null as never
     const request = parseResumeRequest(pid, offset)
     if (request === undefined) return none
-    if (!this.#isJoined) await this.#join()
+    if (!this.#isJoined) await this.#discoverServers()
     const disconnected = this.takeSession(request) ?? (await this.#fetchSession(request))
     if (disconnected !== undefined && request.server !== this.uid)
       this.#recovery?.recordArrival(request, disconnected)
@@ -520,11 +533,11 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   takeSession(request: ResumeRequest): DisconnectedSession | undefined {
     const found = this.#recovery?.take(request)
     if (found !== undefined || !this.#recovery?.mayHave(request)) return found
-    // A busy server may not have noticed the disconnect yet. Only the client knows `pid`, so its old
-    // connection is safe to close.
+    // The client's old connection may still be open here, if this server has not noticed the disconnect yet.
+    // Closing it is safe, because only that client knows the private session ID `pid`.
     for (const old of (this.nsp as ConnectedSockets).sockets.values()) {
       if (old.pid !== request.pid) continue
-      // This persists the session immediately, however long the transport takes to close.
+      // `_onclose` makes Socket.IO save the session immediately, without waiting for the transport to close.
       old._onclose('transport close')
       old.conn.close(true)
       return this.#recovery.take(request)
@@ -542,8 +555,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Requests a session from the server named in the client's offset. If that is this server, it requests it
-   * from the member that took it last.
+   * Fetches a reconnecting client's session from the server that the client's recovery offset names. If the
+   * offset names this server, the session has moved, and is fetched from the member that took it last.
    */
   async #fetchSession(request: ResumeRequest): Promise<DisconnectedSession | undefined> {
     const at =
@@ -563,7 +576,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    */
   protected override async doPublish(message: ClusterMessage): Promise<string> {
     try {
-      if (!this.#isJoined) await this.#join()
+      if (!this.#isJoined) await this.#discoverServers()
       return this.#send(message)
     } catch (error) {
       if (this.#joined !== undefined) this.#warn(error)
@@ -572,28 +585,29 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   #send(message: ClusterMessage): string {
-    const packet = recoverable(message)
+    const packet = replayablePacketOf(message)
     // Number the packet even without local recovery, because other servers may replay it.
     const number = packet && (this.#recovery?.next ?? ++this.#lastPacketNumber)
     const { INITIAL_HEARTBEAT, HEARTBEAT, SOCKETS_JOIN } = MessageType
     const isHeartbeat = message.type === INITIAL_HEARTBEAT || message.type === HEARTBEAT
     if (message.type === SOCKETS_JOIN) this.#rooms.startJoinGrace(message.data.rooms)
-    const topics = this.#topics(message)
+    const topics = this.#chooseTopics(message)
     const sent: AdapterMessage = {
       ...message,
       ...(number !== undefined && { number }),
-      ...(isHeartbeat && { takes: this.#interest }),
+      ...(isHeartbeat && { takes: this.#roomInterest }),
       ...(topics.length > 1 && { copy: ++this.#lastCopyId }),
     }
     for (const topic of topics) this.#hub.space.broadcast(topic, sent)
-    return this.#retain(this.uid, number, packet)
+    return this.#retainForReplay(this.uid, number, packet)
   }
 
   /**
-   * Chooses a message's topics. A room packet uses its rooms' topics, unless some server may need all
-   * packets. Other messages go to all servers.
+   * Chooses the topics on which to broadcast a message. A packet for specific rooms uses the topics of those
+   * rooms, unless some server may need all packets. Any other message uses the topic that all servers
+   * subscribe to.
    */
-  #topics(message: ClusterMessage): string[] {
+  #chooseTopics(message: ClusterMessage): string[] {
     const all = [this.#topic]
     if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return all
     if (this.#joinGraceUntil > performance.now()) return all
@@ -602,18 +616,18 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   #subscribeToRoom(room: unknown): void {
-    if (this.#interest === 'all') return
+    if (this.#roomInterest === 'all') return
     try {
       this.#rooms.enter(room)
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_BUSY') return
       // The member has reached its topic limit, so receive all packets from now on.
-      this.#interest = 'all'
+      this.#roomInterest = 'all'
       this.publish({ type: MessageType.HEARTBEAT })
     }
   }
 
-  #retain(server: string, number: number | undefined, packet: Packet | undefined): string {
+  #retainForReplay(server: string, number: number | undefined, packet: ReplayablePacket | undefined): string {
     if (this.#recovery === undefined || number === undefined || packet === undefined) return ''
     return this.#recovery.retain(server, number, packet.data, packet)
   }
@@ -658,8 +672,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         size = Math.ceil(part.length / 2)
         if (part.length > 1) continue
         // One socket cannot be sent. Strip some of its fields instead of failing the whole response.
-        this.#warn(error, SOCKET_STRIPPED)
-        const smaller = stripped(part[0] as SocketDetails)
+        this.#warn(error, SOCKET_STRIPPED_WARNING)
+        const smaller = shrinkSocketDetails(part[0] as SocketDetails)
         if (smaller === undefined) throw error
         sockets[sent] = smaller
       }
@@ -673,7 +687,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#removeServer(uid)
       return
     }
-    const server = this.#remoteServer(uid, from)
+    const server = this.#recordServerSeen(uid, from)
     if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
       server.takes = message.takes
       if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.announce(from, [this])
@@ -684,26 +698,26 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       server.copies.set(copy, true)
     }
     try {
-      this.onMessage(message, this.#retain(uid, message.number, recoverable(message)))
+      this.onMessage(message, this.#retainForReplay(uid, message.number, replayablePacketOf(message)))
     } catch (error) {
-      // Errors of other message types come from the application's listeners. A broadcast can fail because
-      // only Socket.IO rejects a value, such as a BigInt.
+      // Drop a broadcast that Socket.IO cannot encode, such as one with a BigInt. For other message types the
+      // error comes from the application's listeners, so rethrow it.
       if (message.type !== MessageType.BROADCAST) throw error
-      this.#discard(message.data.packet as { data?: unknown }, error)
+      this.#discardPacket(message.data.packet as { data?: unknown }, error)
     }
   }
 
-  #remoteServer(uid: string, from: string): RemoteServer {
+  #recordServerSeen(uid: string, from: string): RemoteServer {
     const begin = (): RemoteServer => ({
       from,
       instanceId: this.#hub.idOf(from),
       at: 0,
       takes: undefined,
-      copies: new BoundedMap(COPIES_MAX),
+      copies: new BoundedMap(SEEN_PACKET_IDS_MAX),
     })
     const server = getOrMake(this.#servers, uid, begin)
-    // A server keeps its uid when `lazyCluster` replaces its member. Messages of the old member can arrive
-    // late.
+    // A server keeps its uid when `lazyCluster` replaces its member, so update the member's name. Check that
+    // the sender is live, because messages from the old member can arrive late.
     if (server.from !== from && this.#hub.isLive(from))
       Object.assign(server, { from, instanceId: this.#hub.idOf(from) })
     server.at = performance.now()
@@ -716,7 +730,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /** Emits one warning per kind of error, because Socket.IO does not report adapter errors. */
-  #warn(error: unknown, what: string = NOT_SENT): void {
+  #warn(error: unknown, what: string = NOT_SENT_WARNING): void {
     const code = codeOf(error)
     if (code === 'ERR_HEARSAY_STOPPED') this.removeServers(() => true)
     if (['ERR_HEARSAY_STOPPED', 'ERR_HEARSAY_UNKNOWN_MEMBER'].includes(code)) return
@@ -730,10 +744,11 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 const isUnsendable = (error: unknown): boolean => isTooLarge(error) || codeOf(error) === 'ERR_HEARSAY_CODEC'
 
 /**
- * Strips the next of these from a socket: `auth`, `data`, the rest of the handshake, its rooms. Returns
- * undefined if nothing is left to strip.
+ * Makes a socket's description smaller, so that it can be sent. Each call removes one more field, in this
+ * order: `auth`, `data`, the rest of the handshake, the rooms. Returns undefined if nothing is left to
+ * remove.
  */
-function stripped(socket: SocketDetails): SocketDetails | undefined {
+function shrinkSocketDetails(socket: SocketDetails): SocketDetails | undefined {
   const { id, handshake, rooms, data } = socket
   const hasContent = (value: unknown): boolean => Object.keys(value ?? {}).length > 0
   if (hasContent(handshake.auth)) return { ...socket, handshake: { ...handshake, auth: {} } }
@@ -746,17 +761,17 @@ function stripped(socket: SocketDetails): SocketDetails | undefined {
  * Returns a message's packet if Socket.IO can replay it: an event that is not volatile and needs no
  * acknowledgement.
  */
-function recoverable(message: ClusterMessage): Packet | undefined {
+function replayablePacketOf(message: ClusterMessage): ReplayablePacket | undefined {
   if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return undefined
   const { rooms, except, flags } = message.data.opts
   const { type, id, data } = message.data.packet as { type: number; id?: number; data: unknown[] }
-  return type === EVENT && id === undefined && flags?.volatile === undefined
+  return type === EVENT_PACKET_TYPE && id === undefined && flags?.volatile === undefined
     ? { data, rooms, except }
     : undefined
 }
 
 /** Converts broadcast options to their wire form. */
-function encoded({ rooms, except, flags }: BroadcastOptions): {
+function toWireOptions({ rooms, except, flags }: BroadcastOptions): {
   rooms: string[]
   except: string[]
   flags: NonNullable<BroadcastOptions['flags']>
@@ -765,7 +780,7 @@ function encoded({ rooms, except, flags }: BroadcastOptions): {
 }
 
 /** Restricts broadcast options to this server's clients. */
-function locally(opts: BroadcastOptions): BroadcastOptions {
+function withLocalFlag(opts: BroadcastOptions): BroadcastOptions {
   return { ...opts, flags: { ...opts.flags, local: true } }
 }
 

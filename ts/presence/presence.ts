@@ -13,15 +13,23 @@ import { Rooms, ServerPresence } from './rooms.js'
 import type { Changes, Person, Presence, PresenceCluster, Tab } from './types.js'
 import { MESSAGE_BYTES, Message, type PresenceUpdate, read, type UpdateBatch } from './wire.js'
 
-/** Minimum interval between broadcasts, and between calls of a listener. */
+/**
+ * Minimum interval between two broadcasts of presence changes, and between two calls of a room's listener.
+ */
 const BATCH_INTERVAL_MS = 50
-/** Timeout of the request for one page of a member's list. */
+/** Timeout of the request for one page of another member's presence list. */
 const REQUEST_TIMEOUT_MS = 30_000
-/** How long a new server waits for a silent one, whose event loop is probably blocked. */
+/**
+ * At startup, how long to wait for the next page of a member's presence list before giving up on waiting. A
+ * member that stays silent this long probably has a blocked event loop.
+ */
 const SYNC_TIMEOUT_MS = 5_000
-/** Delay from the first lost message to the resync that covers all losses until then. */
+/**
+ * After a broadcast was lost, how long to wait before fetching all presence lists again. Further losses
+ * during the wait share that one fetch.
+ */
 const RESYNC_DELAY_MS = 1_000
-/** A failed request is retried after {@link BATCH_INTERVAL_MS}, with exponential backoff up to this. */
+/** Maximum delay between retries of a failed request. The backoff starts at {@link BATCH_INTERVAL_MS}. */
 const RETRY_DELAY_MAX_MS = 2_000
 
 /** A person's connections to one room on this server. */
@@ -42,17 +50,17 @@ class LocalPresence extends ServerPresence {
 }
 
 /**
- * The fetch of a member's whole presence list. It is kept after it completes, so that each process instance
- * is fetched only once.
+ * Tracks the download of another member's presence list. The record is kept after the download completes, so
+ * that the list is downloaded only once from each process.
  */
 interface ListFetch {
   readonly run: string
   /**
-   * People that the member has broadcast updates for during the fetch. These override the list. Undefined
-   * once the fetch is complete.
+   * The people for whom the member has broadcast an update during the download. The downloaded list may be
+   * older, so its entries for these people are ignored. Undefined once the download is complete.
    */
   since: Set<string> | undefined
-  /** Whether broadcasts were lost during the fetch, so that it must be repeated. */
+  /** Whether broadcasts were lost during the download, in which case the list must be downloaded again. */
   isOutdated: boolean
   /** Number of pages received. */
   pages: number
@@ -60,13 +68,13 @@ interface ListFetch {
   answered: Promise<void>
 }
 
-/** The cursor of a member that is fetching this server's list. */
+/** How far another member has got in downloading this server's presence list. */
 interface ListCursor {
   readonly fetchId: string
   readonly people: IterableIterator<PresenceUpdate>
 }
 
-const keyOf = (room: string, id: string): string => `${room.length} ${room}${id}`
+const personKey = (room: string, id: string): string => `${room.length} ${room}${id}`
 
 /**
  * Replicates presence. Each server publishes only its own connections, and every update has a person's
@@ -79,28 +87,28 @@ export class ClusterPresence<M> implements Presence<M> {
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #clock: Clock
-  readonly #seconds: () => number
-  readonly #bytesMax: number
-  readonly #me: string
+  readonly #epochSeconds: () => number
+  readonly #messageBytesMax: number
+  readonly #selfName: string
   readonly #rooms: Rooms<M>
   /** The people who are connected to this server. */
   readonly #local = new Set<LocalPresence>()
   /** Local changes that have not been broadcast yet. */
   readonly #unpublished = new Set<LocalPresence>()
-  /** For each member with entries here, the process instance that sent them. */
+  /** By member name: the id of the process whose presence entries this server holds. */
   readonly #instances = new Map<string, string>()
   readonly #fetches = new Map<string, ListFetch>()
   readonly #cursors = new Map<string, ListCursor>()
-  /** Counts the list fetches, to give each a unique id. */
+  /** Number of presence list downloads started so far. It gives each download a unique id. */
   #fetchCount = 0
-  #timer: Timer | undefined
+  #flushTimer: Timer | undefined
   #flushAt = Number.POSITIVE_INFINITY
   /** When other servers and listeners were last notified. */
   #publishedAt = Number.NEGATIVE_INFINITY
-  #lagged: Timer | undefined
-  /** Whether the initial fetch from all members is over. */
+  #resyncTimer: Timer | undefined
+  /** Whether the initial download of all members' presence lists has finished or timed out. */
   #isReady = false
-  #hasEnded = false
+  #hasStopped = false
   #isWarned = false
 
   constructor(
@@ -115,24 +123,24 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#space = space
     this.#inbound = new Inbound(space)
     this.#clock = clock
-    this.#seconds = seconds
-    this.#bytesMax = bytesMax
-    this.#me = cluster.self.name
+    this.#epochSeconds = seconds
+    this.#messageBytesMax = bytesMax
+    this.#selfName = cluster.self.name
     this.#rooms = new Rooms(graceMs)
-    this.#inbound.respond('who', isAnything, (fetchId, { from }) => this.#answer(from, fetchId))
+    this.#inbound.respond('who', isAnything, (fetchId, { from }) => this.#nextListPage(from, fetchId))
     this.#inbound.subscribe('said', isAnything, (bytes, { from }) => this.#receive(from, bytes))
     const gone = ({ name, id }: Member): void => this.#handleGone(name, id)
     cluster.on('memberDied', gone).on('memberLeft', gone)
     cluster.on('memberJoined', ({ name, id }) => {
-      this.#forgetDead(name)
-      void this.#sync(name, id)
+      this.#dropStaleEntries(name)
+      void this.#fetchListOnce(name, id)
     })
-    cluster.on('memberRevived', ({ name, id }) => this.#resync(name, id))
+    cluster.on('memberRevived', ({ name, id }) => this.#refetchList(name, id))
     cluster.on('lagged', ({ source }) => {
-      if (source !== 'watch') this.#lagged ??= clock.after(RESYNC_DELAY_MS, () => this.#catchUp())
+      if (source !== 'watch') this.#resyncTimer ??= clock.after(RESYNC_DELAY_MS, () => this.#refetchAllLists())
     })
-    this.ready = this.#begin()
-    // Avoid an unhandled rejection. An application that ignores `ready` learns of the stop elsewhere.
+    this.ready = this.#fetchInitialLists()
+    // Avoid an unhandled rejection if the member stops and the application never awaits `ready`.
     this.ready.catch(() => {})
   }
 
@@ -140,8 +148,8 @@ export class ClusterPresence<M> implements Presence<M> {
     checkText('a room', room)
     checkText('an id', id)
     const checked = meta === undefined ? undefined : checkMeta(meta)
-    const known = this.#rooms.entry(room, id, this.#me) as LocalPresence | undefined
-    const entry = known ?? new LocalPresence(this.#me, room, id)
+    const known = this.#rooms.entry(room, id, this.#selfName) as LocalPresence | undefined
+    const entry = known ?? new LocalPresence(this.#selfName, room, id)
     this.change(entry, 1, checked)
     return new LocalTab(this, entry)
   }
@@ -169,22 +177,22 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Adds `more` to a person's connections on this server, and replaces their metadata unless `meta` is
-   * undefined.
+   * Changes the number of a person's connections on this server by `more` (1, 0 or -1). Also replaces the
+   * person's metadata, unless `meta` is undefined.
    */
   change(entry: LocalPresence, more: number, meta: unknown): void {
     // Applications close their sockets after the member has stopped, so ignore late calls.
-    if (this.#hasEnded) return
+    if (this.#hasStopped) return
     const { room, id } = entry
     this.#rooms.willChange(room, id)
     if (meta !== undefined) {
-      entry.stamp = this.#rooms.stamp(room, id, this.#me, this.#seconds())
+      entry.stamp = this.#rooms.stamp(room, id, this.#selfName, this.#epochSeconds())
       entry.meta = meta
     } else if (entry.tabs === 0) this.#rooms.adopt(entry, room, id)
     entry.tabs += more
     if (entry.tabs === 0) {
       this.#local.delete(entry)
-      this.#rooms.put(this.#clock.now(), room, id, new ServerPresence(this.#me, 0, 0, undefined))
+      this.#rooms.put(this.#clock.now(), room, id, new ServerPresence(this.#selfName, 0, 0, undefined))
     } else if (!this.#local.has(entry)) {
       this.#local.add(entry)
       this.#rooms.put(this.#clock.now(), room, id, entry)
@@ -194,8 +202,8 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Schedules the next flush or expiry. The first change is flushed immediately, and those that follow are
-   * batched.
+   * Sets the timer for the next broadcast of changes, or else for the next expiry of a grace period. The
+   * first change after a quiet time is sent immediately, and the changes that follow are batched.
    */
   #scheduleFlush(): void {
     const now = this.#clock.now()
@@ -203,16 +211,16 @@ export class ClusterPresence<M> implements Presence<M> {
     const due = isBusy ? now : (this.#rooms.nextAt ?? Number.POSITIVE_INFINITY)
     const at = Math.max(now, due, this.#publishedAt + BATCH_INTERVAL_MS)
     if (at >= this.#flushAt) return
-    this.#timer?.cancel()
+    this.#flushTimer?.cancel()
     this.#flushAt = at
-    this.#timer = this.#clock.after(at - now, () => this.#flush())
+    this.#flushTimer = this.#clock.after(at - now, () => this.#flush())
   }
 
   #flush(): void {
     this.#flushAt = Number.POSITIVE_INFINITY
     this.#publishedAt = this.#clock.now()
-    this.#publish()
-    if (this.#hasEnded) return
+    this.#broadcastChanges()
+    if (this.#hasStopped) return
     this.#rooms.expire(this.#clock.now())
     for (const { watch, changes } of this.#rooms.takeChanges()) {
       try {
@@ -227,11 +235,11 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /** Broadcasts the pending local changes. */
-  #publish(): void {
+  #broadcastChanges(): void {
     while (this.#unpublished.size > 0) {
       const entries: LocalPresence[] = []
       try {
-        const message = new Message(this.#cluster.self.id, this.#bytesMax)
+        const message = new Message(this.#cluster.self.id, this.#messageBytesMax)
         for (const entry of this.#unpublished) {
           if (message.isFull) break
           message.add(entry.toUpdate())
@@ -240,18 +248,18 @@ export class ClusterPresence<M> implements Presence<M> {
         this.#space.broadcast('said', message.bytes())
       } catch (error) {
         const code = codeOf(error)
-        this.#hasEnded = code === 'ERR_HEARSAY_STOPPED'
-        if (this.#hasEnded) this.#unpublished.clear()
-        if (code === 'ERR_HEARSAY_VALUE') this.#warn()
-        // Any other error is backpressure. The next flush retries.
+        this.#hasStopped = code === 'ERR_HEARSAY_STOPPED'
+        if (this.#hasStopped) this.#unpublished.clear()
+        if (code === 'ERR_HEARSAY_VALUE') this.#warnValueLimit()
+        // Keep the unsent changes, so that the next flush retries them. The usual cause is backpressure.
         return
       }
       for (const entry of entries) this.#unpublished.delete(entry)
     }
   }
 
-  /** Warns once that local entries cannot be sent to the other servers. */
-  #warn(): void {
+  /** Warns once that `limits.valueBytesMax` is too small for presence messages. */
+  #warnValueLimit(): void {
     if (this.#isWarned) return
     this.#isWarned = true
     const text =
@@ -260,28 +268,31 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   #receive(from: string, bytes: unknown): void {
-    if (from === this.#me) return
-    const updates = this.#read(bytes)
+    if (from === this.#selfName) return
+    const updates = this.#decodeUpdates(bytes)
     // Ignore a delayed message from a process instance that has exited.
-    if (updates === undefined || !this.#accept(from, updates.run)) return
+    if (updates === undefined || !this.#acceptInstance(from, updates.run)) return
     const since = this.#fetches.get(from)?.since
     for (const [room, id, tabs, stamp, meta] of updates.said) {
-      since?.add(keyOf(room, id))
+      since?.add(personKey(room, id))
       this.#rooms.put(this.#clock.now(), room, id, new ServerPresence(from, tabs, stamp, meta))
     }
     this.#scheduleFlush()
   }
 
-  #read(bytes: unknown): UpdateBatch | undefined {
+  #decodeUpdates(bytes: unknown): UpdateBatch | undefined {
     const updates = read(bytes)
     if (updates === undefined) this.#inbound.drop()
     return updates
   }
 
-  /** Returns whether this process instance is live. If so, drops the entries of its predecessor. */
-  #accept(name: string, run: string): boolean {
+  /**
+   * Returns whether `run` is the id of the member's live process. If it is, also drops any presence entries
+   * that an earlier process with the same member name sent.
+   */
+  #acceptInstance(name: string, run: string): boolean {
     if (this.#liveInstance(name) !== run) return false
-    this.#forgetDead(name)
+    this.#dropStaleEntries(name)
     this.#instances.set(name, run)
     return true
   }
@@ -295,14 +306,15 @@ export class ClusterPresence<M> implements Presence<M> {
   #handleGone(name: string, run: string): void {
     this.#cursors.delete(name)
     if (this.#fetches.get(name)?.run === run) this.#fetches.delete(name)
-    this.#forgetDead(name)
+    this.#dropStaleEntries(name)
   }
 
   /**
-   * Drops a member's entries if the process instance that sent them is not live. That need not be the
-   * instance whose exit was just reported: after two quick restarts, the middle one may have sent nothing.
+   * Drops a member's presence entries if the process that sent them is no longer live. The sender is not
+   * always the process whose exit was just reported: after two quick restarts, the second process may have
+   * exited without sending anything.
    */
-  #forgetDead(name: string): void {
+  #dropStaleEntries(name: string): void {
     const run = this.#instances.get(name)
     if (run === undefined || run === this.#liveInstance(name)) return
     this.#instances.delete(name)
@@ -310,7 +322,7 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#scheduleFlush()
   }
 
-  async #begin(): Promise<void> {
+  async #fetchInitialLists(): Promise<void> {
     await untilReady(this.#cluster)
     await Promise.all(this.#cluster.members().map(({ name, id }) => this.#untilSynced(name, id)))
     // `members` throws if the member has stopped meanwhile.
@@ -320,27 +332,27 @@ export class ClusterPresence<M> implements Presence<M> {
 
   /** Resolves when a member has sent its presence list, is gone or has timed out. */
   async #untilSynced(name: string, run: string): Promise<void> {
-    const answered = this.#sync(name, run).then(() => true)
+    const answered = this.#fetchListOnce(name, run).then(() => true)
     const fetch = this.#fetches.get(name)
     let pages: number | undefined
     do pages = fetch?.pages
     while ((await this.#clock.within(answered, SYNC_TIMEOUT_MS)) === undefined && fetch?.pages !== pages)
   }
 
-  /** Resynchronizes with all members after lost messages or events. */
-  #catchUp(): void {
-    this.#lagged = undefined
+  /** Downloads the presence lists of all members again, after broadcasts or membership events were lost. */
+  #refetchAllLists(): void {
+    this.#resyncTimer = undefined
     for (const [name, run] of this.#instances)
       if (this.#liveInstance(name) !== run) this.#handleGone(name, run)
-    for (const { name, id } of attempt(() => this.#cluster.members()) ?? []) this.#resync(name, id)
+    for (const { name, id } of attempt(() => this.#cluster.members()) ?? []) this.#refetchList(name, id)
   }
 
   /**
-   * Fetches a member's whole presence list, once per process instance. Resolves when it has answered or is
-   * gone.
+   * Downloads a member's presence list, unless a download from the same process has already been started.
+   * Resolves when the member has answered or is gone.
    */
-  #sync(name: string, run: string): Promise<void> {
-    if (name === this.#me) return Promise.resolve()
+  #fetchListOnce(name: string, run: string): Promise<void> {
+    if (name === this.#selfName) return Promise.resolve()
     const known = this.#fetches.get(name)
     if (known?.run === run) return known.answered
     const fetch: ListFetch = {
@@ -351,24 +363,24 @@ export class ClusterPresence<M> implements Presence<M> {
       answered: Promise.resolve(),
     }
     this.#fetches.set(name, fetch)
-    fetch.answered = this.#untilAnswered(name, fetch)
+    fetch.answered = this.#fetchWithRetries(name, fetch)
     return fetch.answered
   }
 
   /**
-   * Fetches the list again after lost messages. A fetch in flight finishes first: under load it otherwise
-   * never would.
+   * Downloads a member's presence list again after lost broadcasts. A download in progress is allowed to
+   * finish first, because under load it would otherwise be restarted forever.
    */
-  #resync(name: string, run: string): void {
+  #refetchList(name: string, run: string): void {
     const known = this.#fetches.get(name)
     if (known?.run === run && known.since !== undefined) known.isOutdated = true
     else {
       this.#fetches.delete(name)
-      void this.#sync(name, run)
+      void this.#fetchListOnce(name, run)
     }
   }
 
-  async #untilAnswered(name: string, fetch: ListFetch): Promise<void> {
+  async #fetchWithRetries(name: string, fetch: ListFetch): Promise<void> {
     const backoff = new Backoff(BATCH_INTERVAL_MS, RETRY_DELAY_MAX_MS)
     while (this.#fetches.get(name) === fetch) {
       fetch.since = new Set()
@@ -387,7 +399,7 @@ export class ClusterPresence<M> implements Presence<M> {
     fetch.since = undefined
   }
 
-  /** Fetches a member's list page by page, and replaces its entries with it. */
+  /** Downloads a member's presence list page by page, and replaces the local copy of that list. */
   async #readList(name: string, fetch: ListFetch, since: ReadonlySet<string>): Promise<void> {
     const fetchId = Buffer.from(`${this.#cluster.self.id} ${++this.#fetchCount}`)
     const named = new Set<ServerPresence>()
@@ -396,14 +408,14 @@ export class ClusterPresence<M> implements Presence<M> {
       // The member is gone, or has restarted.
       if (this.#fetches.get(name) !== fetch) return
       fetch.pages++
-      const updates = answer === undefined ? undefined : this.#read(answer)
-      if (updates === undefined || !this.#accept(name, updates.run)) break
+      const updates = answer === undefined ? undefined : this.#decodeUpdates(answer)
+      if (updates === undefined || !this.#acceptInstance(name, updates.run)) break
       const now = this.#clock.now()
       for (const [room, id, tabs, stamp, meta, leftMs] of updates.said) {
-        if (since.size > 0 && since.has(keyOf(room, id))) continue
+        if (since.size > 0 && since.has(personKey(room, id))) continue
         if (leftMs !== undefined) {
-          // Take entries in their grace period only at startup. Later this server sees the disconnects
-          // itself.
+          // This person has disconnected, but stays listed for a grace period. Copy such entries only at
+          // startup, because afterwards this server sees each disconnect itself.
           if (!this.#isReady)
             this.#rooms.addInGrace(
               now,
@@ -422,13 +434,16 @@ export class ClusterPresence<M> implements Presence<M> {
     }
     if (this.#instances.has(name)) {
       const stays = (room: string, id: string, entry: ServerPresence): boolean =>
-        named.has(entry) || since.has(keyOf(room, id))
+        named.has(entry) || since.has(personKey(room, id))
       this.#rooms.drop(this.#clock.now(), name, stays)
     }
     this.#scheduleFlush()
   }
 
-  /** Requests the next page of a member's list. Undefined if the member has not opened presence. */
+  /**
+   * Requests the next page of a member's presence list. Returns undefined if the member does not use
+   * presence.
+   */
   async #requestPage(name: string, fetchId: Uint8Array): Promise<unknown> {
     try {
       return await this.#space.request(name, 'who', fetchId, { timeoutMs: REQUEST_TIMEOUT_MS })
@@ -439,25 +454,28 @@ export class ClusterPresence<M> implements Presence<M> {
   }
 
   /**
-   * Yields the local entries, then the people in their grace period, whom a new server would otherwise show
-   * as offline.
+   * Yields the presence list that other servers download: first the people connected to this server, then
+   * those who disconnected recently and are still listed. A new server would otherwise show the latter as
+   * offline too early.
    */
-  *#people(): Generator<PresenceUpdate> {
+  *#listEntries(): Generator<PresenceUpdate> {
     for (const entry of this.#local) yield entry.toUpdate()
     for (const { room, id, entry, leftMs } of this.#rooms.inGrace(this.#clock.now()))
       yield [room, id, 0, entry.stamp, entry.meta, Math.ceil(leftMs)]
   }
 
   /**
-   * Returns the next page of the local list. The requester repeats one fetch id until it has all pages, and a
-   * different id restarts the cursor. A delayed request can therefore cause duplicates, but never gaps.
-   * Changes during the fetch arrive as `said` broadcasts.
+   * Answers a request for the next page of this server's presence list.
+   *
+   * The requester sends the same fetch id until it has all pages, and a different id starts again at the
+   * first page. A delayed request can therefore cause duplicates, but never gaps. Changes during the download
+   * reach the requester as broadcasts.
    */
-  #answer(from: string, payload: unknown): Uint8Array {
+  #nextListPage(from: string, payload: unknown): Uint8Array {
     const fetchId = Buffer.from(payload as Uint8Array).toString()
     const known = this.#cursors.get(from)
-    const cursor = known?.fetchId === fetchId ? known : { fetchId, people: this.#people() }
-    const message = new Message(this.#cluster.self.id, this.#bytesMax)
+    const cursor = known?.fetchId === fetchId ? known : { fetchId, people: this.#listEntries() }
+    const message = new Message(this.#cluster.self.id, this.#messageBytesMax)
     let isAtEnd = false
     while (!isAtEnd && !message.isFull) {
       const { value, done } = cursor.people.next()

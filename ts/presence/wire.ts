@@ -1,8 +1,8 @@
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 
 /**
- * One server's complete state for one person in one room, so applying it twice is harmless. With `leftMs`,
- * the person has no tabs anywhere and may still return within that time.
+ * One server's complete state for one person in one room, so applying an update twice is harmless. If
+ * `leftMs` is set, the person has no connection on any server, and stays listed for that many milliseconds.
  */
 export type PresenceUpdate = [
   room: string,
@@ -17,22 +17,22 @@ export type PresenceUpdate = [
 export interface UpdateBatch {
   run: string
   said: PresenceUpdate[]
-  /** Whether another page follows. Only set in replies. */
+  /** Whether another page of the presence list follows. Always false in a broadcast. */
   more: boolean
 }
 
 /**
- * Size at which a message is full. `limits.valueBytesMax` must allow this plus one {@link PresenceUpdate} of
- * up to about 5,000 bytes.
+ * A message accepts no more updates once it has this many bytes. `limits.valueBytesMax` must allow this size
+ * plus one {@link PresenceUpdate} of up to about 5,000 bytes.
  */
 export const MESSAGE_BYTES = 30_000
 
-/** Limit on the decompressed size, above that of any valid message. */
-const TEXT_BYTES_MAX = 64 << 10
+/** Maximum decompressed size of a received message. Every valid message is smaller. */
+const INFLATED_BYTES_MAX = 64 << 10
 
 /**
- * Collects updates until a message is full. It is sent compressed, because repeated names and fields can
- * shrink it to about a quarter.
+ * Builds one compressed message from presence updates. Names and fields repeat, so compression can shrink a
+ * message to about a quarter.
  */
 export class Message {
   readonly #run: string
@@ -65,14 +65,14 @@ const isText = (value: unknown): value is string => typeof value === 'string' &&
 const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && Number(value) >= 0
 
 /**
- * Deepest nesting of a `meta` of 1,000 bytes. Deeper ones could overflow the stack when they are copied or
- * compared.
+ * Maximum nesting depth of received metadata; 1,000 bytes of JSON cannot nest deeper. Deeper values are
+ * rejected, because copying or comparing them could overflow the stack.
  */
-const DEPTH_MAX = 500
+const META_DEPTH_MAX = 500
 
-function isShallow(value: unknown, depth: number): boolean {
+function isWithinDepth(value: unknown, depth: number): boolean {
   if (typeof value !== 'object' || value === null) return true
-  return depth > 0 && Object.values(value).every((field) => isShallow(field, depth - 1))
+  return depth > 0 && Object.values(value).every((field) => isWithinDepth(field, depth - 1))
 }
 
 function isPresenceUpdate(value: unknown): value is PresenceUpdate {
@@ -84,14 +84,14 @@ function isPresenceUpdate(value: unknown): value is PresenceUpdate {
     isCount(tabs) &&
     isCount(stamp) &&
     isCount(leftMs) &&
-    isShallow(meta, DEPTH_MAX)
+    isWithinDepth(meta, META_DEPTH_MAX)
   )
 }
 
 /** Decodes a message; undefined if it is malformed or in an unknown format. */
 export function read(bytes: unknown): UpdateBatch | undefined {
   try {
-    const text = inflateRawSync(bytes as Uint8Array, { maxOutputLength: TEXT_BYTES_MAX }).toString()
+    const text = inflateRawSync(bytes as Uint8Array, { maxOutputLength: INFLATED_BYTES_MAX }).toString()
     const batch = JSON.parse(text)
     const isValid = isText(batch?.run) && Array.isArray(batch.said) && batch.said.every(isPresenceUpdate)
     return isValid ? { run: batch.run, said: batch.said, more: batch.more === true } : undefined

@@ -14,25 +14,28 @@ const CHANGE_TOPIC = 'written'
 const SESSION_PREFIX = '+'
 const DESTROYED_PREFIX = '-'
 /**
- * How long a destroy marker outlives the session's TTL. It must outlast any request that could still write
- * the session.
+ * How long the marker of a destroyed session is kept after the session would have expired. The marker must
+ * outlast any HTTP request that could still write the session back.
  */
 const MARKER_GRACE_MS = 3_600_000
+/** Maximum number of remembered session IDs that were destroyed while this server had no such session. */
+const UNKNOWN_IDS_MAX = 10_000
+/** How many of the IDs in `#destroyedUnknown` each sweep checks for a session that has arrived late. */
+const UNKNOWN_IDS_PER_SWEEP = 500
 /**
- * How many destroyed IDs without a known session are remembered, and how many each sweep looks up in the
- * state.
+ * How long a session change that another server sent directly is cached. Replication is expected to deliver
+ * the same change within this time.
  */
-const UNKNOWN_MAX = 10_000
-const UNKNOWN_PER_SWEEP = 500
-/** How long another server's change is cached. The shared state delivers the same change within this time. */
-const RECENT_TTL_MS = 10_000
+const CHANGE_CACHE_TTL_MS = 10_000
 const SWEEP_INTERVAL_MS = 1_000
 /**
- * Capacity for recent changes, in characters. The oldest are evicted first, and arrive later through the
- * shared state.
+ * Capacity of the cache of session changes from other servers, in characters. Evicting a change is safe,
+ * because replication delivers it later.
  */
-const RECENT_CHARS_MAX = 16_000_000
-/** How long notifications skip a server after it has timed out. */
+const CHANGE_CACHE_CHARS_MAX = 16_000_000
+/**
+ * After a server has failed to acknowledge a session change in time, how long it is sent no further changes.
+ */
 const PEER_BACKOFF_MS = 1_000
 /** Maximum number of sessions destroyed by one message. */
 const CLEAR_BATCH_MAX = 1_000
@@ -44,14 +47,14 @@ export interface SessionContent {
 }
 
 interface StoredSession {
-  /** Write time by the writer's clock. Always greater than that of the version it replaces. */
+  /** Write time by the writer's clock. It is always greater than the `at` of the previous version. */
   at: number
   data: SessionContent
 }
 
 /**
- * Notifies other servers of a write or a destroy. `unmarked` means that the sender did not know the session,
- * and wrote no marker.
+ * The message that tells other servers of a written session, or of destroyed ones (`gone`). `unmarked` means
+ * that the sender did not have the session, and so has not recorded its destruction in the shared state.
  */
 type SessionChange = { gone: string[]; unmarked?: boolean } | (StoredSession & { sid: string; ttlMs: number })
 
@@ -59,7 +62,7 @@ interface RecentWrite {
   at: number
   /** The session as JSON; undefined if it was destroyed. */
   text: string | undefined
-  /** By `performance.now()`. */
+  /** When this cache entry expires, by `performance.now()`. */
   expiresAt: number
 }
 
@@ -85,7 +88,7 @@ function expiryOf({ cookie }: SessionContent, usedAt: number, ttlMs: number): nu
   return Number.isNaN(end) ? usedAt + ttlMs : end
 }
 
-/** Serializes a session without its cookie's expiry, for comparison. */
+/** Serializes a session without its cookie's expiry, to detect whether anything else has changed. */
 const withoutExpiry = (data: SessionContent): string =>
   JSON.stringify({ ...data, cookie: { ...data.cookie, expires: undefined, originalExpires: undefined } })
 
@@ -96,29 +99,35 @@ const withoutExpiry = (data: SessionContent): string =>
  * directly to all servers, and waits for their acknowledgements.
  */
 export class Sessions {
-  /** TTL for sessions whose cookie has no expiry: the longest one among the stores in this process. */
+  /**
+   * TTL for sessions whose cookie has no expiry. It is the longest `ttlMs` of the stores that share this
+   * object.
+   */
   ttlMs = 0
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
-  /** Recent writes of other servers, oldest first. */
-  readonly #recent = new BoundedMap<string, RecentWrite>(RECENT_CHARS_MAX, {
+  /**
+   * Session changes that were received directly and may not have replicated yet, by session ID, oldest first.
+   */
+  readonly #recentWrites = new BoundedMap<string, RecentWrite>(CHANGE_CACHE_CHARS_MAX, {
     weigh: (recent, sid) => sizeOf(sid, recent),
   })
   /**
-   * IDs that were destroyed without a known session, with their expiry by `performance.now()`. Any visitor
-   * can cause these, so they get a marker in the shared state only if the session arrives later.
+   * Session IDs that were destroyed while no such session was known, with their expiry by
+   * `performance.now()`. Any visitor can make up such an ID, so its destruction is recorded in the shared
+   * state only if the session arrives later.
    */
-  readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_MAX)
+  readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX)
   readonly #skippedUntil = new Map<string, number>()
-  #sweeper: Timer | undefined
+  #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
     this.#space = cluster.namespace(name, { codec: 'json' })
     shortenTombstones(cluster, name)
     this.#inbound = new Inbound(this.#space)
-    this.#inbound.respond(CHANGE_TOPIC, isAnything, (change) => this.#apply(change as SessionChange))
+    this.#inbound.respond(CHANGE_TOPIC, isAnything, (change) => this.#applyChange(change as SessionChange))
     void this.#watchMarkers()
   }
 
@@ -165,10 +174,10 @@ export class Sessions {
   async destroy(sid: string, timeoutMs: number): Promise<void> {
     if (this.#isDestroyed(sid)) return
     if (this.#read(sid) !== undefined) return this.#destroyAll([sid], timeoutMs)
-    // Called to validate the ID: it throws if the key is too long.
+    // There is nothing to delete. The call only validates the session ID, and throws if it is too long.
     this.#space.state.delete(SESSION_PREFIX + sid)
     const change = { gone: [sid], unmarked: true }
-    this.#apply(change)
+    this.#applyChange(change)
     await this.#notifyAll(change, timeoutMs)
   }
 
@@ -184,13 +193,14 @@ export class Sessions {
     const ids = new Set(
       this.#space.state.keys({ prefix: SESSION_PREFIX }).map((key) => key.slice(SESSION_PREFIX.length)),
     )
-    for (const sid of this.#recent.keys()) if (this.#read(sid) !== undefined) ids.add(sid)
+    for (const sid of this.#recentWrites.keys()) if (this.#read(sid) !== undefined) ids.add(sid)
     return [...ids].filter((sid) => !this.#isDestroyed(sid))
   }
 
   /**
-   * Deletes a session whenever its destroy marker arrives. A server across a partition may have rewritten the
-   * session, which would otherwise reappear when the marker expires.
+   * Deletes a session whenever the marker of its destruction replicates to this server. During a network
+   * partition another server may have rewritten the session, which would otherwise reappear when the marker
+   * expires.
    */
   async #watchMarkers(): Promise<void> {
     const { state } = this.#space
@@ -210,16 +220,16 @@ export class Sessions {
   }
 
   #recentWrite(sid: string): RecentWrite | undefined {
-    const recent = this.#recent.get(sid)
+    const recent = this.#recentWrites.get(sid)
     return recent !== undefined && recent.expiresAt > performance.now() ? recent : undefined
   }
 
   #read(sid: string): StoredSession | undefined {
-    return this.#isDestroyed(sid) ? undefined : this.#newest(sid)
+    return this.#isDestroyed(sid) ? undefined : this.#newestVersion(sid)
   }
 
   /** Returns the newest version of a session, even if it was destroyed. */
-  #newest(sid: string): StoredSession | undefined {
+  #newestVersion(sid: string): StoredSession | undefined {
     const stored = this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)
     const recent = this.#recentWrite(sid)
     if (recent?.text === undefined || (stored !== undefined && stored.at >= recent.at)) return stored
@@ -232,10 +242,13 @@ export class Sessions {
     return written
   }
 
-  /** Deletes a session, and writes a marker that outlives any copy of it, such as one across a partition. */
+  /**
+   * Deletes a session, and records its destruction with a marker in the shared state. The marker outlives
+   * every copy of the session, including copies on the other side of a network partition.
+   */
   #markDestroyed(sid: string): void {
     const { state } = this.#space
-    const stored = this.#newest(sid)
+    const stored = this.#newestVersion(sid)
     const remaining =
       stored === undefined ? 0 : Math.max(0, expiryOf(stored.data, stored.at, this.ttlMs) - epochMs())
     state.delete(SESSION_PREFIX + sid)
@@ -243,10 +256,13 @@ export class Sessions {
     beyondQuota(this.#cluster, () => state.set(DESTROYED_PREFIX + sid, 1, { ttlMs }))
   }
 
-  /** Writes the marker for a destroyed ID if its session has arrived since. Returns whether it did. */
-  #markIfKnown(sid: string): boolean {
+  /**
+   * If a session with this destroyed ID has arrived, deletes it and records its destruction in the shared
+   * state. Returns whether there was such a session.
+   */
+  #markDestroyedIfKnown(sid: string): boolean {
     const isMarked = attempt(() => {
-      if (this.#newest(sid) === undefined) return false
+      if (this.#newestVersion(sid) === undefined) return false
       this.#markDestroyed(sid)
       return true
     })
@@ -264,7 +280,7 @@ export class Sessions {
       }
     }
     const change = { gone: ids }
-    this.#apply(change)
+    this.#applyChange(change)
     await this.#notifyAll(change, timeoutMs)
     if (firstError !== undefined) throw firstError
   }
@@ -291,14 +307,17 @@ export class Sessions {
     )
   }
 
-  /** Applies a change, usually from another server. Returns `true` as the acknowledgement. */
-  #apply(change: SessionChange): true {
+  /**
+   * Caches a session write or destruction, usually from another server. Returns `true` as the
+   * acknowledgement.
+   */
+  #applyChange(change: SessionChange): true {
     const now = performance.now()
     if (isObject(change) && 'gone' in change && listOf(isString)(change.gone)) {
       for (const sid of change.gone) {
-        if (change.unmarked === true && !this.#markIfKnown(sid))
+        if (change.unmarked === true && !this.#markDestroyedIfKnown(sid))
           this.#destroyedUnknown.set(sid, now + MARKER_GRACE_MS)
-        this.#cache(sid, { at: 0, text: undefined, expiresAt: now + RECENT_TTL_MS })
+        this.#cacheChange(sid, { at: 0, text: undefined, expiresAt: now + CHANGE_CACHE_TTL_MS })
       }
       return true
     }
@@ -307,36 +326,36 @@ export class Sessions {
       throw this.#inbound.drop()
     const { at, data } = change
     if (!this.#isDestroyed(sid) && (this.#read(sid)?.at ?? 0) < at)
-      this.#cache(sid, { at, text: JSON.stringify(data), expiresAt: now + Math.min(ttlMs, RECENT_TTL_MS) })
+      this.#cacheChange(sid, { at, text: JSON.stringify(data), expiresAt: now + Math.min(ttlMs, CHANGE_CACHE_TTL_MS) })
     return true
   }
 
-  #cache(sid: string, recent: RecentWrite): void {
-    this.#recent.set(sid, recent)
-    this.#sweeper ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
+  #cacheChange(sid: string, recent: RecentWrite): void {
+    this.#recentWrites.set(sid, recent)
+    this.#sweepTimer ??= after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 
   #sweep(): void {
     const now = performance.now()
-    for (const [sid, { expiresAt }] of this.#recent) if (expiresAt <= now) this.#recent.delete(sid)
+    for (const [sid, { expiresAt }] of this.#recentWrites) if (expiresAt <= now) this.#recentWrites.delete(sid)
     for (
-      let remaining = Math.min(this.#destroyedUnknown.size, UNKNOWN_PER_SWEEP);
+      let remaining = Math.min(this.#destroyedUnknown.size, UNKNOWN_IDS_PER_SWEEP);
       remaining > 0;
       remaining--
     ) {
       const [sid = '', expiresAt = 0] = this.#destroyedUnknown.oldest() ?? []
-      if (this.#markIfKnown(sid) || expiresAt <= now) this.#destroyedUnknown.delete(sid)
+      if (this.#markDestroyedIfKnown(sid) || expiresAt <= now) this.#destroyedUnknown.delete(sid)
       else this.#destroyedUnknown.set(sid, expiresAt)
     }
-    const isIdle = this.#recent.size + this.#destroyedUnknown.size === 0 || !isRunning(this.#cluster)
-    this.#sweeper = isIdle ? undefined : after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
+    const isIdle = this.#recentWrites.size + this.#destroyedUnknown.size === 0 || !isRunning(this.#cluster)
+    this.#sweepTimer = isIdle ? undefined : after(SWEEP_INTERVAL_MS, () => this.#sweep()).unref()
   }
 }
 
 /** Size of a cache entry in characters, plus 100 for its overhead. */
 const sizeOf = (sid: string, { text = '' }: RecentWrite): number => sid.length + text.length + 100
 
-/** Returns the sessions for a name. All stores in the process share them. */
+/** Returns the session storage with this name. All session stores in the process share one instance. */
 export const sessionsOf: (cluster: AnyCluster, name: string) => Sessions = shared(
   'sessions',
   (cluster, name) => new Sessions(cluster, name),

@@ -6,25 +6,25 @@ import { shared } from '../common/shared.js'
 import { values } from '../common/values.js'
 
 /**
- * Delivers a message from member `from` to one open copy of a document. Resolves when the sender has the
- * replies. Never rejects.
+ * Delivers a message from the member `from` to one open copy of a document. Resolves when any replies have
+ * reached that member. Never rejects.
  */
 export type Receive = (message: Buffer, from: string) => Promise<void>
 
-interface Copies {
+interface DocumentCopies {
   receivers: Set<Receive>
   stopResponding(): void
 }
 
 /**
- * Tracks the open copies of each document in this process, by fetch topic. Several bundles or a hot reload
- * can each run a Hocuspocus server, but a member can have only one responder per topic.
+ * Routes messages to all open copies of a document in this process. Several bundles or a hot reload can each
+ * run a Hocuspocus server with its own copy, but a member can register only one responder per topic.
  */
 export class LocalCopies {
   readonly #inbound: Inbound
   /** The name of this member. */
   readonly self: string
-  readonly #open = new Map<string, Copies>()
+  readonly #copiesByTopic = new Map<string, DocumentCopies>()
   #lastReplyId = 0
 
   constructor(cluster: AnyCluster, name: string) {
@@ -32,27 +32,30 @@ export class LocalCopies {
     this.self = cluster.self.name
   }
 
-  /** Registers a copy to receive other members' fetches. Returns a function that removes it. */
+  /**
+   * Registers an open copy of a document for the sync requests of other members. Returns a function that
+   * unregisters the copy.
+   */
   add(topic: string, receive: Receive): () => void {
     const respond = async (message: Buffer, { from }: { from: string }): Promise<true> => {
       if (from !== this.self) await this.deliver(topic, message, undefined, from)
       return true
     }
-    const { receivers, stopResponding } = getOrMake(this.#open, topic, () => ({
+    const { receivers, stopResponding } = getOrMake(this.#copiesByTopic, topic, () => ({
       receivers: new Set<Receive>(),
       stopResponding: this.#inbound.respond(topic, isBuffer, respond),
     }))
     receivers.add(receive)
     return () => {
       if (!receivers.delete(receive) || receivers.size > 0) return
-      this.#open.delete(topic)
+      this.#copiesByTopic.delete(topic)
       stopResponding()
     }
   }
 
-  /** Passes a message to all copies except its sender. */
+  /** Passes a message to every open copy of a document in this process, except the copy that sent it. */
   async deliver(topic: string, message: Buffer, sender?: Receive, from: string = this.self): Promise<void> {
-    const others = [...(this.#open.get(topic)?.receivers ?? [])].filter((one) => one !== sender)
+    const others = [...(this.#copiesByTopic.get(topic)?.receivers ?? [])].filter((one) => one !== sender)
     // Yield first: a local sender may be inside a Yjs transaction, which the replies must not join.
     if (sender !== undefined) await Promise.resolve()
     await Promise.all(others.map((receive) => receive(message, from)))

@@ -30,7 +30,7 @@ import type { State } from '../../state/state.js'
 import { values } from '../common/values.js'
 import { QueueSizes } from './queues.js'
 import { SubscribeCalls } from './subscribe-calls.js'
-import { matcherOf, type Subscription, Subscriptions } from './subscriptions.js'
+import { createTopicMatcher, type Subscription, Subscriptions } from './subscriptions.js'
 
 /** State key prefixes. Each is followed by the hash of a client ID, or of a topic. */
 const SESSION_PREFIX = 's/'
@@ -39,29 +39,31 @@ const INCOMING_PREFIX = 'i/'
 const WILL_PREFIX = 'w/'
 const RETAINED_PREFIX = 'r/'
 /**
- * Capacity of the two tables for messages that arrive before their state entries: `#ackedEarly` and
- * `#retainedPreviews`.
+ * Maximum number of entries in each of `#ackedEarly` and `#retainedPreviews`. Both track messages whose
+ * broadcast reached this broker before their stored copy had replicated.
  */
-const EARLY_MAX = 100_000
+const UNREPLICATED_MESSAGES_MAX = 100_000
 /** How long a QoS 2 publisher waits for its message to replicate to another member. */
 const REPLICATION_TIMEOUT_MS = 1_000
 
 /**
- * How long to wait for the emitter to deliver a queued message to a connected client, before sending it from
- * the state. That is needed if the client connected before the entry arrived, or if the broadcast was lost.
+ * How long a queued message may stay unsent to a connected client before it is sent from its stored copy. The
+ * emitter normally delivers the message, but does not if the broadcast was lost or came before the client
+ * connected.
  */
 const REDELIVERY_DELAY_MS = 5_000
-/** Interval between checks for overdue messages. */
+/** Interval between checks for queued messages that have waited longer than `REDELIVERY_DELAY_MS`. */
 const REDELIVERY_INTERVAL_MS = 1_000
 
 /**
- * A connected client's session is rewritten once it is older than this fraction of `sessionMs`. The check
- * runs at the same interval.
+ * The session of a connected client is rewritten to extend its TTL once it is older than this fraction of
+ * `sessionMs`.
  */
-const RENEW_FRACTION = 1 / 8
+const SESSION_RENEW_FRACTION = 1 / 8
 const RENEW_INTERVAL_MAX_MS = 3_600_000
 /**
- * Write errors that only drop the packet. If they were thrown, aedes would close the publisher's connection.
+ * Codes of the write errors after which an MQTT packet is dropped instead of the error being thrown. aedes
+ * would respond to a thrown error by closing the publisher's connection.
  */
 const CAPACITY_ERRORS = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_STORE_FULL', 'ERR_HEARSAY_QUOTA']
 
@@ -72,17 +74,23 @@ const DROP_WARNINGS = {
 }
 
 /**
- * By packet: resolves when its queue entries have replicated to another member. The emitter waits for it
- * before acknowledging the publisher.
+ * Maps a QoS 2 packet to a promise that resolves when its queued copies have replicated to another member.
+ * `HearsayEmitter` awaits the promise before the publisher gets its acknowledgement.
  */
 export const pendingReplications: WeakMap<object, Promise<unknown>> = perProcess(
   'copied packets',
   () => new WeakMap(),
 )
 
-/** How long a retained message from another broker is served while its state entry has not arrived. */
+/**
+ * How long a retained MQTT message that was received by broadcast is served from memory, while its stored
+ * copy has not replicated to this broker.
+ */
 const RETAINED_PREVIEW_TTL_MS = 10_000
-/** The listener for other brokers' retained messages, by the `mq` of a broker. */
+/**
+ * Maps a broker's emitter to the callback through which it passes other brokers' retained MQTT messages to
+ * the persistence.
+ */
 export const retainedListeners: WeakMap<object, (packet: Packet) => void> = perProcess(
   'retained listeners',
   () => new WeakMap(),
@@ -91,9 +99,9 @@ export const retainedListeners: WeakMap<object, (packet: Packet) => void> = perP
 /**
  * Runs `work`, and returns a promise whose `then` calls back synchronously.
  *
- * aedes numbers a message, calls several persistence methods in sequence, and then emits it. Any asynchronous
- * step between them lets later messages overtake it. aedes then takes its lower number for a duplicate, and
- * never delivers it.
+ * aedes numbers a message, calls several persistence methods in sequence, and then emits the message. If one
+ * of those calls were asynchronous, later messages could overtake this message. aedes would then mistake it
+ * for a duplicate because of its lower number, and never deliver it.
  */
 function resolveSync<T>(work: () => T): Promise<T> {
   let value: T
@@ -169,7 +177,7 @@ export interface Broker {
   id: string
   /** The connected clients, by ID. */
   clients?: Record<string, { subscriptions?: object; publish(packet: Packet, done: () => void): void }>
-  /** The broker's emitter. Messages are queued while `current` has reached `concurrency`. */
+  /** The broker's emitter. It queues new messages while `current` is at least `concurrency`. */
   mq?: { current?: number; concurrency?: number }
 }
 
@@ -189,8 +197,8 @@ interface QueuedMessage {
   /** When it was queued, in milliseconds since the Unix epoch. */
   at: number
   /**
-   * Whether it was queued for a stored subscription and is unsent. Entries from older releases lack this
-   * field.
+   * Whether the message was queued because it matched a stored subscription, and has not been sent yet.
+   * Entries written by older releases lack this field.
    */
   matched?: boolean
 }
@@ -241,26 +249,29 @@ export class HearsayPersistence {
   readonly #keepMs: number
   readonly #sessionMs: number
   readonly #subscriptionsMax: number
-  readonly #queues: QueueSizes
+  readonly #queueSizes: QueueSizes
   readonly #subscriptions = new Subscriptions()
   readonly #sessions = new Map<string, Session>()
   /** State keys of the messages that this broker has sent, by client hash and then by MQTT message ID. */
-  readonly #sent = new Map<string, Map<number, string>>()
+  readonly #sentMessages = new Map<string, Map<number, string>>()
   /**
-   * State keys of messages that were acknowledged here before their entries arrived from the publisher's
-   * broker.
+   * State keys of queued messages that a client acknowledged before the queue entry had replicated to this
+   * broker. Each entry is deleted as soon as it arrives.
    */
-  readonly #ackedEarly = new BoundedMap<string, true>(EARLY_MAX)
+  readonly #ackedEarly = new BoundedMap<string, true>(UNREPLICATED_MESSAGES_MAX)
   /**
-   * Retained messages from other brokers whose state entries have not arrived, with their arrival times. An
-   * empty payload is a delete.
+   * Retained MQTT messages that other brokers have broadcast, but whose stored copies have not replicated
+   * here yet. `at` is the arrival time. An empty payload means that the retained message was deleted.
    */
-  readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(EARLY_MAX)
-  /** Redelivery deadlines, by state key, of messages that arrived while their client was connected here. */
+  readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(UNREPLICATED_MESSAGES_MAX)
+  /**
+   * By state key: when to send a queued message to a locally connected client, if the emitter has not
+   * delivered it by then.
+   */
   readonly #redeliverAt = new Map<string, number>()
   /** The will messages of locally connected clients, by state key. */
   readonly #wills = new Map<string, Packet>()
-  readonly #subscribes = new SubscribeCalls((id, added) => this.#add(id, added))
+  readonly #subscribeCalls = new SubscribeCalls((id, added) => this.#storeSubscriptions(id, added))
   #redeliveryTimer: NodeJS.Timeout | undefined
   #renewTimer: NodeJS.Timeout | undefined
   readonly #destroyed = new AbortController()
@@ -290,7 +301,7 @@ export class HearsayPersistence {
     this.#keepMs = keepMs
     this.#sessionMs = sessionMs
     this.#subscriptionsMax = subscriptionsMax
-    this.#queues = new QueueSizes(queueMax, queueBytesMax)
+    this.#queueSizes = new QueueSizes(queueMax, queueBytesMax)
   }
 
   /** Loads the cluster's sessions. aedes calls it when the broker starts. */
@@ -300,71 +311,72 @@ export class HearsayPersistence {
     this.#watch(SESSION_PREFIX, isSession, (key, session) => this.#indexSession(key, session))
     this.#watch(OUTGOING_PREFIX, isQueued, (key, queued) => {
       if (queued === undefined) {
-        this.#queues.delete(clientOf(key), key)
-        this.#forgetSent(key)
+        this.#queueSizes.delete(clientHashOf(key), key)
+        this.#forgetSentMessage(key)
       } else if (this.#ackedEarly.delete(key)) this.#dequeue(key)
       else {
-        this.#queues.set(clientOf(key), key, bytesOf(queued))
+        this.#queueSizes.set(clientHashOf(key), key, bytesOf(queued))
         this.#scheduleRedelivery(key)
       }
     })
     this.#watch(RETAINED_PREFIX, isPacket, (key) => this.#retainedPreviews.delete(key))
     this.#watch(WILL_PREFIX, isPacket, (key, will) => {
-      // Restore the will of a local client. Its previous broker deletes the will when it closes the old
-      // connection, possibly before it has seen the new will.
+      // If a connected client's will message was deleted, write it again. The client's previous broker
+      // deletes the will when it closes the old connection, and may delete the new will by accident.
       const own = this.#wills.get(key)
       if (
         will === undefined &&
         own !== undefined &&
         this.broker?.clients?.[own.clientId ?? ''] !== undefined
       ) {
-        if (!this.#state.has(key)) this.#put(key, own)
+        if (!this.#state.has(key)) this.#storePacket(key, own)
       }
     })
     if (broker.mq) retainedListeners.set(broker.mq, (packet) => this.#receiveRetained(packet))
-    // aedes accepts clients once `setup` resolves. A client whose session had not replicated yet would get a
-    // new one.
+    // Wait for the shared state, because aedes accepts clients once `setup` resolves. A client whose session
+    // had not replicated yet would be given an empty session.
     await untilSynced(this.#cluster)
     for (const [key, session] of this.#inbound.entries(SESSION_PREFIX, isSession))
       this.#indexSession(key, session)
     // Decode one message at a time, because all queues together may not fit in the heap.
     for (const key of this.#state.keys({ prefix: OUTGOING_PREFIX })) {
       const queued = this.#inbound.get(key, isQueued)
-      if (queued !== undefined) this.#queues.set(clientOf(key), key, bytesOf(queued))
+      if (queued !== undefined) this.#queueSizes.set(clientHashOf(key), key, bytesOf(queued))
     }
     if (!Number.isFinite(this.#sessionMs) || this.#destroyed.signal.aborted) return
-    const renewMs = Math.min(this.#sessionMs * RENEW_FRACTION, RENEW_INTERVAL_MAX_MS)
-    this.#renewTimer ??= setInterval(() => attempt(() => this.#renewAll()), renewMs).unref()
+    const renewMs = Math.min(this.#sessionMs * SESSION_RENEW_FRACTION, RENEW_INTERVAL_MAX_MS)
+    this.#renewTimer ??= setInterval(() => attempt(() => this.#renewSessions()), renewMs).unref()
   }
 
   /**
    * Renews the sessions of the clients that are connected here, and sets a TTL on sessions that have none.
    */
-  #renewAll(): void {
+  #renewSessions(): void {
     for (const [key, { client, at }] of this.#sessions) {
-      if (at === undefined || this.broker?.clients?.[client] !== undefined) this.#renew(key)
+      if (at === undefined || this.broker?.clients?.[client] !== undefined) this.#renewSession(key)
     }
   }
 
-  #renew(key: string): void {
+  #renewSession(key: string): void {
     const session = this.#inbound.get(key, isSession)
-    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * RENEW_FRACTION) return
-    // A full state must not keep the client out; the next check tries again.
-    attempt(() => this.#save(key, session))
+    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * SESSION_RENEW_FRACTION) return
+    // Ignore errors, so that a full store does not stop the client from connecting. The next renewal tries
+    // again.
+    attempt(() => this.#saveSession(key, session))
   }
 
   /**
-   * Writes a session. Its TTL includes the time for which the session of a connected client may go without a
-   * renewal.
+   * Writes a session with a TTL somewhat longer than `sessionMs`. The extra time covers the interval between
+   * the last renewal and the client's disconnect.
    */
-  #save(key: string, session: Session): void {
-    const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * RENEW_FRACTION))
+  #saveSession(key: string, session: Session): void {
+    const ttlMs = Math.ceil(this.#sessionMs * (1 + 2 * SESSION_RENEW_FRACTION))
     this.#state.set(key, { ...session, at: epochMs() }, Number.isFinite(ttlMs) ? { ttlMs } : {})
   }
 
   /**
-   * Caches a retained message from another broker. New subscribers need it immediately, and its state entry
-   * may arrive later.
+   * Caches a retained MQTT message that another broker has broadcast. New subscribers need the message
+   * immediately, but its stored copy may replicate later.
    */
   #receiveRetained(packet: Packet): void {
     const key = RETAINED_PREFIX + hash(packet.topic)
@@ -377,7 +389,7 @@ export class HearsayPersistence {
 
   /** Returns the client that a queued message is for, if it is connected to this broker. */
   #connectedClient(key: string): NonNullable<Broker['clients']>[string] | undefined {
-    const client = this.#sessions.get(SESSION_PREFIX + clientOf(key))?.client
+    const client = this.#sessions.get(SESSION_PREFIX + clientHashOf(key))?.client
     return client === undefined ? undefined : this.broker?.clients?.[client]
   }
 
@@ -400,12 +412,13 @@ export class HearsayPersistence {
       if (due > now) return
       this.#redeliverAt.delete(key)
       const [client, queued] = [this.#connectedClient(key), this.#inbound.get(key, isQueued)]
-      const isSent = [...(this.#sent.get(clientOf(key))?.values() ?? [])].includes(key)
+      const isSent = [...(this.#sentMessages.get(clientHashOf(key))?.values() ?? [])].includes(key)
       if (client === undefined || queued === undefined || queued.packet.cmd === 'pubrel' || isSent) continue
-      // aedes assigns a new broker ID and counter, and queues the message under a new key.
+      // Publish the message without its broker ID and counter. aedes assigns new ones, and queues it under a
+      // new key.
       const { brokerId: _, brokerCounter: __, ...packet } = queued.packet
       this.#dequeue(key)
-      if (getOrMake(matchers, client, () => grantedTo(client))(packet.topic)) client.publish(packet, () => {})
+      if (getOrMake(matchers, client, () => grantedTopicMatcher(client))(packet.topic)) client.publish(packet, () => {})
     }
     clearInterval(this.#redeliveryTimer)
     this.#redeliveryTimer = undefined
@@ -425,7 +438,7 @@ export class HearsayPersistence {
     for (const { topic } of old?.subscriptions ?? []) this.#subscriptions.remove(old?.client ?? '', topic)
     if (session === undefined) {
       this.#sessions.delete(key)
-      this.#forgetUnqueued(key.slice(SESSION_PREFIX.length))
+      this.#forgetUnqueuedMessages(key.slice(SESSION_PREFIX.length))
     } else this.#sessions.set(key, session)
     for (const one of session?.subscriptions ?? []) {
       if (one.qos > 0) this.#subscriptions.add(session?.client ?? '', one)
@@ -433,18 +446,18 @@ export class HearsayPersistence {
   }
 
   /** Writes a packet to the state. Returns false if it is too large, or if the state or quota is full. */
-  #put(key: string, value: unknown, ttlMs?: number): boolean {
+  #storePacket(key: string, value: unknown, ttlMs?: number): boolean {
     try {
       this.#state.set(key, value, { ttlMs })
       return true
     } catch (error) {
       if (!CAPACITY_ERRORS.includes(codeOf(error))) throw error
-      return this.#drop('mqttNotStored', error)
+      return this.#recordDrop('mqttNotStored', error)
     }
   }
 
   /** Counts a dropped packet, and warns once per cause. */
-  #drop(kind: keyof typeof DROP_WARNINGS, cause?: unknown): false {
+  #recordDrop(kind: keyof typeof DROP_WARNINGS, cause?: unknown): false {
     countDropped(this.#cluster, kind)
     if (!this.#warned.has(kind)) process.emitWarning(new Error(DROP_WARNINGS[kind], { cause }))
     this.#warned.add(kind)
@@ -468,7 +481,7 @@ export class HearsayPersistence {
       )
     }
     const session = subscriptions.length > 0 ? { client, subscriptions } : undefined
-    if (session) this.#save(key, session)
+    if (session) this.#saveSession(key, session)
     else this.#state.delete(key)
     this.#indexSession(key, session)
     await spreadToAll(this.#cluster, this.#state, key)
@@ -476,10 +489,10 @@ export class HearsayPersistence {
 
   /** Adds subscriptions to the session of a client. */
   addSubscriptions(client: Client, added: Subscription[]): Promise<void> {
-    return this.#subscribes.add(client, added)
+    return this.#subscribeCalls.add(client, added)
   }
 
-  #add(id: string, added: Subscription[]): Promise<void> {
+  #storeSubscriptions(id: string, added: Subscription[]): Promise<void> {
     return this.#updateSubscriptions(id, (old) => {
       const all = new Map(old.map((one) => [one.topic, one]))
       for (const one of added) all.set(one.topic, one)
@@ -499,7 +512,7 @@ export class HearsayPersistence {
    */
   async subscriptionsByClient({ id }: Client): Promise<Subscription[]> {
     const key = SESSION_PREFIX + hash(id)
-    this.#renew(key)
+    this.#renewSession(key)
     return this.#inbound.get(key, isSession)?.subscriptions ?? []
   }
 
@@ -512,7 +525,7 @@ export class HearsayPersistence {
 
   /** Removes all subscriptions of a client. */
   async cleanSubscriptions({ id }: Client): Promise<void> {
-    this.#sent.delete(hash(id))
+    this.#sentMessages.delete(hash(id))
     await this.#updateSubscriptions(id, () => [])
   }
 
@@ -546,7 +559,7 @@ export class HearsayPersistence {
     return resolveSync(() => {
       this.#lastQueuedAt = Math.max(this.#lastQueuedAt, epochMs())
       const queued: QueuedMessage = {
-        packet: { ...storable(packet), messageId: undefined },
+        packet: { ...copyForStorage(packet), messageId: undefined },
         at: this.#lastQueuedAt,
       }
       // `client.publish` queues a message without a subscription.
@@ -563,39 +576,42 @@ export class HearsayPersistence {
 
   /** Adds a message to its client's queue. Returns false if it was dropped. */
   #enqueue(key: string, queued: QueuedMessage): boolean {
-    const [client, bytes] = [clientOf(key), bytesOf(queued)]
-    if (!this.#queues.admits(client, key, bytes)) return this.#drop('mqttQueueFull')
-    if (!this.#put(key, queued, this.#keepMs)) return false
-    this.#queues.set(client, key, bytes)
+    const [client, bytes] = [clientHashOf(key), bytesOf(queued)]
+    if (!this.#queueSizes.admits(client, key, bytes)) return this.#recordDrop('mqttQueueFull')
+    if (!this.#storePacket(key, queued, this.#keepMs)) return false
+    this.#queueSizes.set(client, key, bytes)
     return true
   }
 
   #dequeue(key: string): void {
     this.#state.delete(key)
-    this.#queues.delete(clientOf(key), key)
+    this.#queueSizes.delete(clientHashOf(key), key)
   }
 
   /**
-   * Forgets the IDs of sent messages that a full queue dropped. They have no state entry whose deletion would
-   * clean them up.
+   * Forgets the MQTT message IDs of messages that were sent to a client but did not fit in its queue. IDs are
+   * normally forgotten when the queue entry is deleted, but these messages never had an entry.
    */
-  #forgetUnqueued(client: string): void {
-    const sent = this.#sent.get(client)
-    for (const [messageId, key] of sent ?? []) if (!this.#queues.has(client, key)) sent?.delete(messageId)
-    if (sent?.size === 0) this.#sent.delete(client)
+  #forgetUnqueuedMessages(client: string): void {
+    const sent = this.#sentMessages.get(client)
+    for (const [messageId, key] of sent ?? []) if (!this.#queueSizes.has(client, key)) sent?.delete(messageId)
+    if (sent?.size === 0) this.#sentMessages.delete(client)
   }
 
   #sentTo(client: string): Map<number, string> {
-    return getOrMake(this.#sent, hash(client), () => new Map())
+    return getOrMake(this.#sentMessages, hash(client), () => new Map())
   }
 
-  /** Forgets a message that has left its queue. The client may have acknowledged it at another broker. */
-  #forgetSent(key: string): void {
+  /**
+   * Forgets the MQTT message ID and redelivery deadline of a message that was deleted from its queue, for
+   * example because the client acknowledged it at another broker.
+   */
+  #forgetSentMessage(key: string): void {
     this.#redeliverAt.delete(key)
-    const client = clientOf(key)
-    const sent = this.#sent.get(client)
+    const client = clientHashOf(key)
+    const sent = this.#sentMessages.get(client)
     for (const [messageId, one] of sent ?? []) if (one === key) sent?.delete(messageId)
-    if (sent?.size === 0) this.#sent.delete(client)
+    if (sent?.size === 0) this.#sentMessages.delete(client)
   }
 
   /** Records the message ID of an outgoing packet, or replaces the packet with its `pubrel`. */
@@ -608,7 +624,7 @@ export class HearsayPersistence {
     this.#redeliverAt.delete(key)
     // QoS 1 allows duplicates, so its message ID is not stored: a redelivery can use a new one.
     if (!isRelease && qos !== 2) return
-    this.#enqueue(key, { packet: storable(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
+    this.#enqueue(key, { packet: copyForStorage(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
   }
 
   /**
@@ -617,11 +633,11 @@ export class HearsayPersistence {
    */
   async outgoingClearMessageId({ id }: Client, packet: Packet): Promise<Packet | undefined> {
     const { messageId } = packet
-    const sent = this.#sent.get(hash(id))
+    const sent = this.#sentMessages.get(hash(id))
     const key = messageId === undefined ? outgoingKey(id, packet) : sent?.get(messageId)
     if (key === undefined) return undefined
     if (messageId !== undefined) sent?.delete(messageId)
-    if (sent?.size === 0) this.#sent.delete(hash(id))
+    if (sent?.size === 0) this.#sentMessages.delete(hash(id))
     const queued = this.#inbound.get(key, isQueued)
     if (queued !== undefined) this.#dequeue(key)
     else this.#ackedEarly.set(key, true)
@@ -634,9 +650,10 @@ export class HearsayPersistence {
    */
   outgoingStream(client: Client): Readable {
     const { id } = client
-    // Messages that this broker has already sent keep their IDs, by which the client identifies them.
-    const ids = new Map([...(this.#sent.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
-    const isGranted = grantedTo(client)
+    // Reuse the MQTT message IDs of messages that this broker has already sent, so that the client recognizes
+    // them.
+    const ids = new Map([...(this.#sentMessages.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
+    const isGranted = grantedTopicMatcher(client)
     const queued: [string, QueuedMessage][] = []
     for (const [key, one] of this.#inbound.entries(`${OUTGOING_PREFIX}${hash(id)}/`, isQueued)) {
       if (!one.matched || ids.has(key) || isGranted(one.packet.topic)) queued.push([key, one])
@@ -655,7 +672,7 @@ export class HearsayPersistence {
 
   /** Stores a client's QoS 2 message until the client releases it. */
   async incomingStorePacket({ id }: Client, packet: Packet): Promise<void> {
-    this.#put(incomingKey(id, packet), storable(packet), this.#keepMs)
+    this.#storePacket(incomingKey(id, packet), copyForStorage(packet), this.#keepMs)
   }
 
   /** Reads a message stored by `incomingStorePacket`; rejects if there is none. */
@@ -681,7 +698,7 @@ export class HearsayPersistence {
       const key = RETAINED_PREFIX + hash(packet.topic)
       this.#retainedPreviews.delete(key)
       // If the new message cannot be stored, later subscribers must not get the outdated one.
-      if (packet.payload.length === 0 || !this.#put(key, storable(packet))) this.#state.delete(key)
+      if (packet.payload.length === 0 || !this.#storePacket(key, copyForStorage(packet))) this.#state.delete(key)
     })
   }
 
@@ -692,7 +709,7 @@ export class HearsayPersistence {
 
   /** Streams the retained messages that match any of these patterns, each once. */
   createRetainedStreamCombi(patterns: string[]): Readable {
-    const matches = matcherOf(patterns)
+    const matches = createTopicMatcher(patterns)
     const since = performance.now() - RETAINED_PREVIEW_TTL_MS
     this.#retainedPreviews.deleteWhile(({ at }) => at <= since)
     const retained = new Map<string, Packet>()
@@ -712,8 +729,8 @@ export class HearsayPersistence {
   /** Stores a client's will message. */
   async putWill({ id }: Client, packet: Packet): Promise<void> {
     Object.assign(packet, { brokerId: this.broker?.id ?? '', clientId: id })
-    const [key, will] = [WILL_PREFIX + hash(id), storable(packet)]
-    if (this.#put(key, will)) this.#wills.set(key, will)
+    const [key, will] = [WILL_PREFIX + hash(id), copyForStorage(packet)]
+    if (this.#storePacket(key, will)) this.#wills.set(key, will)
   }
 
   /** Reads a client's will message; `undefined` if there is none. */
@@ -753,21 +770,24 @@ export class HearsayPersistence {
 }
 
 /**
- * Returns a function that checks a topic against a connection's granted subscriptions. The stored list cannot
- * be used, because aedes stores all topics of a SUBSCRIBE packet, including those that `authorizeSubscribe`
- * denied.
+ * Returns a function that checks whether a topic matches the subscriptions that the broker granted to a
+ * connection. The session's stored subscriptions cannot be used for this, because aedes also stores the
+ * topics that `authorizeSubscribe` denied.
  */
-function grantedTo({ subscriptions }: { subscriptions?: object }): (topic: string) => boolean {
-  return subscriptions === undefined ? () => true : matcherOf(Object.keys(subscriptions))
+function grantedTopicMatcher({ subscriptions }: { subscriptions?: object }): (topic: string) => boolean {
+  return subscriptions === undefined ? () => true : createTopicMatcher(Object.keys(subscriptions))
 }
 
 /** Copies a packet for storage, without its wire length. */
-function storable(packet: Packet): Packet {
+function copyForStorage(packet: Packet): Packet {
   const { length: _, ...rest } = packet
   return rest
 }
 
-/** The size that counts towards `queueBytesMax`. A `pubrel` has neither topic nor payload. */
+/**
+ * Returns the size of a queued message that counts towards `queueBytesMax`: its topic plus its payload. A
+ * `pubrel` packet has neither.
+ */
 function bytesOf({ packet: { topic, payload } }: QueuedMessage): number {
   const lengthOf = (part: unknown): number => (isString(part) || isBuffer(part) ? Buffer.byteLength(part) : 0)
   return lengthOf(topic) + lengthOf(payload)
@@ -783,7 +803,7 @@ function outgoingKey(client: string, { brokerId, brokerCounter, messageId }: Pac
 }
 
 /** Extracts the client hash from the state key of an outgoing message. */
-function clientOf(key: string): string {
+function clientHashOf(key: string): string {
   return key.slice(OUTGOING_PREFIX.length, key.indexOf('/', OUTGOING_PREFIX.length))
 }
 

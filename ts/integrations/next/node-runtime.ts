@@ -12,24 +12,24 @@ export { isBuild } from '../../first-use.js'
 export const handlerPath = (): string => createRequire(import.meta.url).resolve('hearsay/next')
 
 /**
- * Starts a loopback member that holds the cache entries after this process's member failed to start. It stops
- * once that member runs.
+ * Starts a standalone member on the loopback interface, to hold cache entries when the process's regular
+ * member has failed to start. The standalone member stops once the regular member is running.
  */
-async function privateMember(): Promise<Cluster> {
+async function startFallbackMember(): Promise<Cluster> {
   const cluster = (await Cluster.start({ bind: '127.0.0.1:0' })).unref()
   whenMemberStarted(() => void cluster.stop())
   return cluster
 }
 
 /**
- * Creates the `'use cache'` handler on the cluster that shares tags. Without such a cluster, entries stay in
- * this process.
+ * Creates the `'use cache'` handler, which stores its entries in the cluster that shares tag revalidations.
+ * If there is no such cluster, the entries stay in this process.
  */
 export function useCacheHandler(): NextUseCacheHandler {
   return nextUseCacheHandler(async () => {
     const tags = tagsOfProcess()
     await tags.joined()
-    const cluster = tags.cluster ?? (await processMember().catch(privateMember))
+    const cluster = tags.cluster ?? (await processMember().catch(startFallbackMember))
     return { cluster, pages: cache(cluster, 'next') }
   })
 }

@@ -28,25 +28,35 @@ import { formatId, parseId, type ReplayCursor } from './event-id.js'
 
 const HISTORY_TOPIC = 'history'
 const TRANSFER_TOPIC = 'take'
-/** How long a server has to accept a page of events from a leaving one, before the next server is tried. */
+/**
+ * When this server leaves and hands over its events: how long a server has to accept one page of them, before
+ * the next server is tried.
+ */
 const TRANSFER_TIMEOUT_MS = 500
 /** Prefix of the broadcast topics that carry events. The application's topic name follows. */
 const EVENT_TOPIC_PREFIX = 'topic '
-/** How long topics are batched before their history is fetched, because clients often reconnect together. */
+/**
+ * How long a request for past events waits, so that requests for other topics can join it. Clients often
+ * reconnect at the same time.
+ */
 const BATCH_DELAY_MS = 5
 const BATCH_TOPICS_MAX = 1_000
-/** Timeout and maximum size of one page of history. A page with a single event can be larger. */
+/** Timeout of the request for one page of another server's past events. */
 const HISTORY_TIMEOUT_MS = 2_000
-const HISTORY_BYTES = 262_144
-/** Memory overhead per retained event, in bytes. It also covers an event's overhead in a page. */
+/** Maximum size of one page of past events, in bytes. A page with a single event can be larger. */
+const PAGE_BYTES_MAX = 262_144
+/** Bytes added to each event's size to account for its overhead, both in memory and in a page of events. */
 const EVENT_OVERHEAD_BYTES = 500
-/** Maximum number of live events buffered for a slow reader. Replayed events are allowed in addition. */
-const BUFFERED_MAX = 10_000
+/**
+ * Maximum number of new events buffered for a slow subscriber. A replay raises the limit by its own length.
+ */
+const BUFFERED_EVENTS_MAX = 10_000
 /** Minimum time between two sweeps for expired events. */
 const SWEEP_INTERVAL_MIN_MS = 1_000
 /**
- * The assumed maximum time for an event to reach all servers. An event ID lists each publisher seen within
- * twice this time. From all other publishers, the client has every event that is older than this time.
+ * The assumed maximum time for an event to reach all servers. It keeps event IDs short: an ID lists only the
+ * publishers seen within twice this time. From any other publisher, the client is assumed to have every event
+ * older than this time.
  */
 const DELIVERY_DELAY_MAX_MS = 10_000
 
@@ -56,50 +66,60 @@ type WireEvent = [publisher: string, number: number, data: Buffer]
 interface RetainedEvent {
   topic: Topic
   wire: WireEvent
-  /** Estimated publication time, and arrival time on this server; both by `performance.now()`. */
+  /** The estimated time of publication, by `performance.now()`. */
   at: number
+  /** When the event arrived on this server, by `performance.now()`. */
   retainedAt: number
-  /** Its position in order of arrival. */
+  /** The event's position in this server's order of arrival. */
   sequence: number
 }
 
 /** An event in a reader's buffer, still encoded. */
-interface Event {
+interface BufferedEvent {
   id: string
   data: Buffer
 }
 
 /** A reader's stream of event IDs and data. Each reader decodes its own copy of the data. */
-export type Events = Stream<Event, [id: string, data: unknown]>
+export type Events = Stream<BufferedEvent, [id: string, data: unknown]>
 
 interface Reader {
   stream: Events
-  options: StreamOptions<Event, [id: string, data: unknown]>
+  options: StreamOptions<BufferedEvent, [id: string, data: unknown]>
   /** Aborts the stream with an `AbortError`. */
   controller: AbortController
-  /** Whether the replay has finished, so that events are delivered as they arrive. */
+  /** Whether the replay of missed events has finished, so that new events are delivered as they arrive. */
   live: boolean
-  /** The client's cursor when it resumed. It filters out late duplicates until `cursorExpiresAt`. */
+  /**
+   * Which events the client already had when it reconnected. Late duplicates of those events are dropped
+   * until `cursorExpiresAt`.
+   */
   cursor: ReplayCursor | undefined
   cursorExpiresAt: number
 }
 
 interface Topic {
   name: string
-  /** The retained events, by publisher and number. */
+  /** The events kept for replay, keyed by publisher ID plus sequence number. */
   retained: Map<string, RetainedEvent>
-  /** The number and arrival time of each publisher's last broadcast event, most recent publisher last. */
+  /**
+   * By publisher ID: the sequence number and arrival time of its last event. The most recent publisher is
+   * last.
+   */
   last: Map<string, { number: number; at: number }>
   readers: Map<Events, Reader>
-  /** Cancels the broadcast subscription, which outlives its last reader by the retention time. */
+  /**
+   * Cancels the subscription to this topic's broadcasts. The subscription stays open for `keepMs` after the
+   * last reader has closed.
+   */
   unsubscribe: (() => void) | undefined
   /** When the subscription started, in milliseconds since the Unix epoch. */
   subscribedAt: number
   /** When a reader last closed, by `performance.now()`. */
   readerClosedAt: number
   /**
-   * Resolves when this topic's history has been fetched from the other servers. Undefined if a fetch is
-   * needed.
+   * Resolves when this topic's past events have been fetched from the other servers. Undefined if the next
+   * client that resumes must start a fetch.
    */
   historyFetched: Promise<void> | undefined
 }
@@ -118,15 +138,18 @@ interface HistoryPage {
   from?: HistoryRequest['from']
 }
 
-/** Publisher IDs are restricted, because they become part of event IDs, which go into headers and URLs. */
+/**
+ * Validates a publisher ID. Only URL-safe characters are allowed, because publisher IDs become part of event
+ * IDs, which clients send in headers and URLs.
+ */
 const isPublisher = (value: unknown): value is string => isString(value) && /^[\w-]{8}$/.test(value)
-const WIRE_EVENT = [isPublisher, isCount, isBuffer] as const
-const isWireEvent = tupleOf<WireEvent>(...WIRE_EVENT)
+const WIRE_EVENT_VALIDATORS = [isPublisher, isCount, isBuffer] as const
+const isWireEvent = tupleOf<WireEvent>(...WIRE_EVENT_VALIDATORS)
 const isPosition = tupleOf<HistoryRequest['from']>(isCount, isCount)
 const isHistoryRequest = recordOf<HistoryRequest>({ topics: listOf(isString), from: isPosition })
-const isTransfer = listOf(tupleOf<TransferredEvent>(isString, isNumber, ...WIRE_EVENT))
+const isTransfer = listOf(tupleOf<TransferredEvent>(isString, isNumber, ...WIRE_EVENT_VALIDATORS))
 const isHistoryPage = recordOf<HistoryPage>({
-  events: listOf(tupleOf<HistoryPage['events'][number]>(isCount, isNumber, ...WIRE_EVENT)),
+  events: listOf(tupleOf<HistoryPage['events'][number]>(isCount, isNumber, ...WIRE_EVENT_VALIDATORS)),
   from: optional(isPosition),
 })
 
@@ -138,19 +161,19 @@ export class EventLog {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
-  /** The retention time. */
+  /** How long events are kept for replay, in milliseconds. */
   #keepMs = 0
-  readonly #id: string = randomBytes(6).toString('base64url')
+  readonly #publisherId: string = randomBytes(6).toString('base64url')
   readonly #topics = new Map<string, Topic>()
   /** The retained events of all topics, oldest first. */
   readonly #retained = new BoundedMap<number, RetainedEvent>(0, {
     weigh: ({ wire }) => sizeOf(wire),
     evicted: removeFromTopic,
   })
-  #number = 0
+  #lastPublishedNumber = 0
   #lastSequence = 0
   #fetchBatch: { topics: string[]; done: Promise<void> } | undefined
-  #sweeper: Timer | undefined
+  #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
@@ -164,7 +187,8 @@ export class EventLog {
       stopAccepting()
       await this.#transferAll(performance.now() + timeoutMs)
     })
-    // A member that was unreachable may have events that earlier fetches missed.
+    // A member that was unreachable may have events that this server could not fetch, so fetch past events
+    // again.
     cluster.on('memberRevived', () => this.#invalidateHistory(this.#topics.keys()))
     void this.#abortOnStop()
   }
@@ -180,28 +204,28 @@ export class EventLog {
     this.#retained.clear()
   }
 
-  /** Raises the retention time and memory limit to at least these values. */
+  /** Raises how long events are kept for replay, and their memory limit, to at least these values. */
   keep(ms: number, bytesMax: number): void {
     this.#keepMs = Math.max(this.#keepMs, ms)
     this.#retained.max = Math.max(this.#retained.max, bytesMax)
   }
 
   publish(name: string, data: unknown): Sent {
-    const wire: WireEvent = [this.#id, ++this.#number, Buffer.from(values.encode(data))]
+    const wire: WireEvent = [this.#publisherId, ++this.#lastPublishedNumber, Buffer.from(values.encode(data))]
     const sent = this.#space.broadcast(topicOf(this.#space, EVENT_TOPIC_PREFIX + name), wire)
-    const topic = this.#topic(name)
-    // With a subscription, the event loops back to `#receive`, which retains it in order with other servers'
-    // events.
-    if (topic.unsubscribe === undefined) this.#retain(topic, wire, performance.now())
+    const topic = this.#getOrCreateTopic(name)
+    // Keep the event for replay. If this server subscribes to the topic, `#receive` does that instead, so
+    // that the event is ordered with the events of other servers.
+    if (topic.unsubscribe === undefined) this.#retainEvent(topic, wire, performance.now())
     return sent
   }
 
   subscribe(name: string, lastEventId: string | undefined, signal: AbortSignal | undefined): Events {
-    const topic = this.#topic(name)
+    const topic = this.#getOrCreateTopic(name)
     this.#listen(topic)
     const { controller, unlink } = linkedTo(signal)
     const options: Reader['options'] = {
-      max: BUFFERED_MAX,
+      max: BUFFERED_EVENTS_MAX,
       map: ({ id, data }) => attempt(() => [id, this.#inbound.decode(() => values.decode(data))]),
       onDropped: () => {
         const text = `over ${options.max} events are buffered for a slow reader`
@@ -226,12 +250,12 @@ export class EventLog {
       cursorExpiresAt: 0,
     }
     topic.readers.set(stream, reader)
-    if (cursor !== undefined) void this.#resume(topic, reader, cursor)
+    if (cursor !== undefined) void this.#replayMissedEvents(topic, reader, cursor)
     return stream
   }
 
-  #topic(name: string): Topic {
-    this.#sweeper ??= this.#sweepLater()
+  #getOrCreateTopic(name: string): Topic {
+    this.#sweepTimer ??= this.#scheduleSweep()
     return getOrMake(this.#topics, name, () => ({
       name,
       retained: new Map(),
@@ -259,10 +283,10 @@ export class EventLog {
   #receive(topic: Topic, wire: WireEvent): void {
     const [publisher, number, data] = wire
     const now = performance.now()
-    this.#retain(topic, wire, now)
+    this.#retainEvent(topic, wire, now)
     topic.last.delete(publisher)
     topic.last.set(publisher, { number, at: now })
-    // All readers without a cursor get the same ID, so format it only once.
+    // All readers that are not resuming from an earlier event ID get the same ID, so format it only once.
     let sharedId: string | undefined
     for (const reader of topic.readers.values()) {
       if (!reader.live) continue
@@ -278,8 +302,8 @@ export class EventLog {
   }
 
   /**
-   * Returns the cursor of a client that has every event received here so far, plus those covered by
-   * `resumedFrom`.
+   * Returns the replay position to encode in the next event ID. It covers every event that this server has
+   * received on the topic, plus the events that the client had before it reconnected (`resumedFrom`).
    */
   #cursorOf({ last, subscribedAt: since }: Topic, resumedFrom?: ReplayCursor): ReplayCursor {
     const from = performance.now() - 2 * DELIVERY_DELAY_MAX_MS
@@ -293,7 +317,7 @@ export class EventLog {
   }
 
   /** Replays the events that a client missed, then switches its reader to live delivery. */
-  async #resume(topic: Topic, reader: Reader, cursor: ReplayCursor): Promise<void> {
+  async #replayMissedEvents(topic: Topic, reader: Reader, cursor: ReplayCursor): Promise<void> {
     topic.historyFetched ??= this.#fetchHistory(topic.name)
     await topic.historyFetched
     const since = performance.now() - (epochMs() - cursor.since)
@@ -302,7 +326,7 @@ export class EventLog {
       return last === undefined ? at > since : number > last
     })
     reader.options.max += missed.length
-    for (const { wire } of inOrder(missed)) {
+    for (const { wire } of sortForReplay(missed)) {
       const [publisher, number, data] = wire
       cursor.numbers.delete(publisher)
       cursor.numbers.set(publisher, number)
@@ -312,7 +336,7 @@ export class EventLog {
     reader.live = true
   }
 
-  #retain(topic: Topic, wire: WireEvent, at: number): void {
+  #retainEvent(topic: Topic, wire: WireEvent, at: number): void {
     const key = wire[0] + wire[1]
     if (topic.retained.has(key)) return
     const now = performance.now()
@@ -321,10 +345,10 @@ export class EventLog {
     const retained = { topic, wire: copy, at, retainedAt: now, sequence: ++this.#lastSequence }
     topic.retained.set(key, retained)
     this.#retained.set(retained.sequence, retained)
-    this.#prune(now)
+    this.#removeExpiredEvents(now)
   }
 
-  #prune(now: number): void {
+  #removeExpiredEvents(now: number): void {
     this.#retained.deleteWhile((retained) => {
       const isDue = retained.retainedAt + this.#keepMs <= now
       if (isDue) removeFromTopic(retained)
@@ -335,7 +359,7 @@ export class EventLog {
   /** Removes expired events, idle subscriptions, and topics that have neither readers nor events. */
   #sweep(): void {
     const now = performance.now()
-    this.#prune(now)
+    this.#removeExpiredEvents(now)
     for (const [name, topic] of this.#topics) {
       for (const [publisher, { at }] of topic.last) if (at + this.#keepMs < now) topic.last.delete(publisher)
       if (topic.readers.size > 0 || topic.readerClosedAt + this.#keepMs > now) continue
@@ -345,16 +369,16 @@ export class EventLog {
       topic.last.clear()
       if (topic.retained.size === 0) this.#topics.delete(name)
     }
-    this.#sweeper = this.#topics.size === 0 ? undefined : this.#sweepLater()
+    this.#sweepTimer = this.#topics.size === 0 ? undefined : this.#scheduleSweep()
   }
 
-  #sweepLater(): Timer {
+  #scheduleSweep(): Timer {
     return after(Math.max(this.#keepMs, SWEEP_INTERVAL_MIN_MS), () => this.#sweep()).unref()
   }
 
   /**
-   * Fetches a topic's history from all other servers. Calls within `BATCH_DELAY_MS` share one request. Never
-   * rejects.
+   * Fetches a topic's past events from all other servers. Calls within `BATCH_DELAY_MS` share one request.
+   * Never rejects.
    */
   #fetchHistory(topic: string): Promise<void> {
     let batch = this.#fetchBatch
@@ -371,7 +395,9 @@ export class EventLog {
     return batch.done
   }
 
-  /** Makes the next client that resumes one of these topics fetch its history from all servers again. */
+  /**
+   * Marks these topics' past events as incomplete, so that the next client that resumes triggers a new fetch.
+   */
   #invalidateHistory(topics: Iterable<string>): void {
     for (const name of topics) {
       const topic = this.#topics.get(name)
@@ -379,15 +405,17 @@ export class EventLog {
     }
   }
 
-  /** Fetches history from all servers. Resolves to whether the result is complete. */
+  /**
+   * Fetches the past events of these topics from all other servers. Resolves to false if some may be missing.
+   */
   async #fetchFromAll(topics: string[]): Promise<boolean> {
     try {
       const own = this.#cluster.self.name
       for (let isRetry = false; ; isRetry = true) {
         const others = this.#cluster.members().filter(({ name }) => name !== own)
         const outcomes = await Promise.all(others.map(({ name }) => this.#fetchFrom(name, topics)))
-        // Repeat once if a server has left: it handed its events to another server, which may have responded
-        // before that.
+        // If a server has left during the fetch, repeat the fetch once. The leaving server may have handed
+        // its events to a server that had already responded.
         if (isRetry || !outcomes.includes('gone')) return !outcomes.includes('late')
       }
     } catch {
@@ -397,8 +425,8 @@ export class EventLog {
   }
 
   /**
-   * Fetches all pages of one server's history. `late` means that it timed out or was busy, and may respond to
-   * a later fetch.
+   * Fetches the past events of these topics from one server, page by page. Resolves to `late` if the server
+   * timed out or was busy, and to `gone` if it is no longer a member.
    */
   async #fetchFrom(server: string, topics: string[]): Promise<'complete' | 'late' | 'gone'> {
     let from: HistoryRequest['from'] | undefined = [0, 0]
@@ -408,12 +436,12 @@ export class EventLog {
         const history: HistoryPage = await this.#inbound.request(server, HISTORY_TOPIC, page, isHistoryPage, {
           timeoutMs: HISTORY_TIMEOUT_MS,
         })
-        // A position that does not advance would be requested forever.
+        // Reject a page whose continuation position does not advance, or this loop would never end.
         if (history.from !== undefined && !isAfter(history.from, from)) throw this.#inbound.drop()
         const now = performance.now()
         for (const [index, ageMs, ...wire] of history.events) {
           const topic = this.#topics.get(topics[index] ?? '')
-          if (topic !== undefined) this.#retain(topic, wire, now - ageMs)
+          if (topic !== undefined) this.#retainEvent(topic, wire, now - ageMs)
         }
         from = history.from
       }
@@ -421,14 +449,14 @@ export class EventLog {
     } catch (error) {
       const code = codeOf(error)
       if (code === 'ERR_HEARSAY_UNKNOWN_MEMBER') return 'gone'
-      // Treat any other error as an empty history. Other servers may have the same events.
+      // After any other error, treat the server as having no events. Other servers may have the same events.
       return code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY' ? 'late' : 'complete'
     }
   }
 
   #acceptTransfer(batch: readonly TransferredEvent[]): boolean {
     const now = performance.now()
-    for (const [name, ageMs, ...wire] of batch) this.#retain(this.#topic(name), wire, now - ageMs)
+    for (const [name, ageMs, ...wire] of batch) this.#retainEvent(this.#getOrCreateTopic(name), wire, now - ageMs)
     return true
   }
 
@@ -444,8 +472,8 @@ export class EventLog {
           .filter(({ sequence }) => sequence > transferredUpTo)
           .reverse()
         transferredUpTo = this.#lastSequence
-        for (const page of pagesOf(events)) {
-          while (!(await this.#transfer(servers[0], page, deadline))) servers.shift()
+        for (const page of splitIntoPages(events)) {
+          while (!(await this.#transferPage(servers[0], page, deadline))) servers.shift()
         }
       }
     } catch {
@@ -454,7 +482,7 @@ export class EventLog {
   }
 
   /** Resolves to whether the server accepted the events. Throws if there is no server or no time left. */
-  async #transfer(
+  async #transferPage(
     server: string | undefined,
     events: readonly RetainedEvent[],
     deadline: number,
@@ -480,7 +508,7 @@ export class EventLog {
       for (const { wire, at, sequence } of this.#topics.get(topics[index] ?? '')?.retained.values() ?? []) {
         if (index === first && sequence <= after) continue
         bytes += sizeOf(wire)
-        if (bytes > HISTORY_BYTES && events.length > 0) return { events, from: [index, sequence - 1] }
+        if (bytes > PAGE_BYTES_MAX && events.length > 0) return { events, from: [index, sequence - 1] }
         events.push([index, now - at, ...wire])
       }
     }
@@ -497,13 +525,13 @@ function removeFromTopic({ topic, wire: [publisher, number] }: RetainedEvent): v
 
 const sizeOf = ([, , data]: WireEvent): number => data.length + EVENT_OVERHEAD_BYTES
 
-/** Divides events into pages of at most `HISTORY_BYTES`, or of one larger event. */
-function* pagesOf(events: readonly RetainedEvent[]): Generator<RetainedEvent[]> {
+/** Divides events into pages of at most `PAGE_BYTES_MAX`, or of one larger event. */
+function* splitIntoPages(events: readonly RetainedEvent[]): Generator<RetainedEvent[]> {
   let page: RetainedEvent[] = []
   let bytes = 0
   for (const retained of events) {
     const size = sizeOf(retained.wire) + Buffer.byteLength(retained.topic.name)
-    if (bytes + size > HISTORY_BYTES && page.length > 0) {
+    if (bytes + size > PAGE_BYTES_MAX && page.length > 0) {
       yield page
       page = []
       bytes = 0
@@ -518,7 +546,7 @@ function* pagesOf(events: readonly RetainedEvent[]): Generator<RetainedEvent[]> 
  * Sorts events by time, but keeps each publisher's events in sequence, because servers report slightly
  * different times.
  */
-function inOrder(events: RetainedEvent[]): RetainedEvent[] {
+function sortForReplay(events: RetainedEvent[]): RetainedEvent[] {
   const sorted = events.sort((a, b) => a.wire[1] - b.wire[1])
   const latest = new Map<string, number>()
   const timed = sorted.map((retained) => {
@@ -530,7 +558,7 @@ function inOrder(events: RetainedEvent[]): RetainedEvent[] {
   return timed.sort((a, b) => a.at - b.at).map(({ retained }) => retained)
 }
 
-/** Returns the event log for a name. All `HearsayEvents` in the process share it. */
+/** Returns the event log with this name. All `HearsayEvents` objects in the process share one instance. */
 export const eventLogOf: (cluster: AnyCluster, name: string) => EventLog = shared(
   'event-log',
   (cluster, name) => new EventLog(cluster, name),

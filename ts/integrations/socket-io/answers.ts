@@ -3,18 +3,21 @@ import { after, type Timer } from '../../common/timers.js'
 /** Callbacks for the responses to one request. */
 interface ResponseHandlers {
   onResponse: (response: unknown) => void
-  /** Called once per server, with its number of responses, when it has sent them all or is gone. */
+  /**
+   * Called once per server, when the server has sent all its responses or is gone. Gets the number of
+   * responses.
+   */
   onSettled: (responses: number) => void
   /** Called if some servers have not finished by the timeout. */
   onTimeout?: () => void
-  /** Whether exactly one client will respond, from an unknown server. */
+  /** Whether the request is for a single client, so that the first response completes it. */
   single?: boolean
 }
 
 interface PendingRequest extends ResponseHandlers {
   /**
-   * The servers that have not finished, with their expected (undefined until announced) and received numbers
-   * of responses.
+   * The servers that still owe responses, each with the number of responses expected and received. `expected`
+   * is undefined until the server has announced it.
    */
   unfinished: Map<string, { expected: number | undefined; received: number }>
   timer: Timer
@@ -46,7 +49,7 @@ export class PendingRequests {
     const onResponse = (value: unknown): void => {
       handlers.onResponse(value)
       // The only client has responded, so stop waiting for the other servers.
-      if (handlers.single) for (const server of [...unfinished.keys()]) this.#settle(id, server)
+      if (handlers.single) for (const server of [...unfinished.keys()]) this.#markServerFinished(id, server)
     }
     const timer = after(timeoutMs, () => {
       this.#pending.delete(id)
@@ -92,7 +95,7 @@ export class PendingRequests {
       from.received++
       open.onResponse(response)
     }
-    if (isLast || from.received === from.expected) this.#settle(id, server)
+    if (isLast || from.received === from.expected) this.#markServerFinished(id, server)
   }
 
   /** Records how many of a server's clients will acknowledge a broadcast. */
@@ -100,16 +103,16 @@ export class PendingRequests {
     const from = this.#pending.get(id)?.unfinished.get(server)
     if (from === undefined) return
     from.expected = clients
-    if (from.received >= clients) this.#settle(id, server)
+    if (from.received >= clients) this.#markServerFinished(id, server)
   }
 
   removeServer(server: string): void {
     // A request to a single client stays pending. The client may have been on that server, and the caller
     // must then get Socket.IO's timeout.
-    for (const [id, { single }] of [...this.#pending]) if (!single) this.#settle(id, server)
+    for (const [id, { single }] of [...this.#pending]) if (!single) this.#markServerFinished(id, server)
   }
 
-  #settle(id: string, server: string): void {
+  #markServerFinished(id: string, server: string): void {
     const open = this.#pending.get(id)
     const from = open?.unfinished.get(server)
     if (open === undefined || from === undefined) return
