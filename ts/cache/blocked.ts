@@ -1,24 +1,26 @@
 import { codeOf } from '../common/errors.js'
 import type { Namespace } from '../namespace.js'
 
-/** Topic of the command to clear the cache and repeat all handshakes. */
+/** Topic of the command that tells a member to clear its cache and repeat its handshakes with all peers. */
 export const RESET_TOPIC = 'anew'
-/** Timeout for a live member to acknowledge that its process has received the command. */
+/** How long to wait until a member's process acknowledges the reset command (`RESET_TOPIC`). */
 const SEND_TIMEOUT_MS = 5_000
 /**
- * A member that stays silent for this long after receiving the command counts as paused. Must exceed the
- * pause after which a cache clears itself.
+ * A member counts as blocked if it answers no probe for this long after it received the reset command. This
+ * must exceed the pause after which a cache clears itself (`PAUSE_THRESHOLD_MS` in `cache.ts`).
  */
 const PAUSE_THRESHOLD_MS = 2_500
 
 /**
- * Detects members whose event loop is blocked. Such a member stays alive but never answers, so an
- * invalidation would wait for it forever. Skipping it until its next handshake is safe: it serves no values
- * while blocked, and clears its cache when it resumes.
+ * Detects members whose event loop is blocked. Such a member stays alive but never answers, so a cache
+ * invalidation would wait for it forever.
+ *
+ * Invalidations can safely skip a blocked member: it serves no values while blocked, and clears its cache
+ * when it resumes.
  */
 export class BlockedMembers {
   readonly #space: Namespace
-  /** Checks that a member answers. Rejects as `cluster.request` does. */
+  /** Sends a request without effect, to test whether a member answers. Rejects as `cluster.request` does. */
   readonly #probe: (name: string, timeoutMs: number) => Promise<unknown>
   readonly #checks = new Map<string, Promise<boolean>>()
   readonly #blocked = new Set<string>()
@@ -33,14 +35,15 @@ export class BlockedMembers {
   }
 
   /**
-   * Resolves with whether a member's event loop is blocked. The check clears that member's cache, so use it
-   * only after several timeouts.
+   * Resolves with whether a member's event loop is blocked. Testing this clears that member's cache, so call
+   * it only after several requests to the member have timed out.
    */
   examine(name: string): Promise<boolean> {
     let isBlocked = this.#checks.get(name)
     if (isBlocked === undefined) {
       isBlocked = this.#isPaused(name).then((isPaused) => {
-        // `forget` may have been called during the check, for example after a handshake.
+        // Discard the result if `forget` was called meanwhile, for example because the member sent a
+        // handshake.
         if (this.#checks.get(name) !== isBlocked) return false
         if (isPaused) this.#blocked.add(name)
         else this.#checks.delete(name)
@@ -51,7 +54,7 @@ export class BlockedMembers {
     return isBlocked
   }
 
-  /** Called when a paused member resumes or its process exits. */
+  /** Stops treating a member as blocked. Called when the member resumes or its process exits. */
   forget(name: string): void {
     this.#checks.delete(name)
     this.#blocked.delete(name)

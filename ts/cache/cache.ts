@@ -40,13 +40,18 @@ import {
 /** How often this process checks whether it was paused, and expires abandoned loads. */
 const TICK_INTERVAL_MS = 250
 /**
- * After a longer pause this process may have been declared dead and missed invalidations. The failure
- * detector needs longer than this to declare a paused process dead.
+ * After a pause longer than this, the process clears its cache, because it may have been declared dead and
+ * missed invalidations. The failure detector needs longer than this to declare a paused process dead.
  */
 const PAUSE_THRESHOLD_MS = 2_000
-/** Maximum time that `get` waits for the handshakes, and for reconnected members to report their deletes. */
+/**
+ * Maximum time that `get` waits until this member is sure to know of all invalidations (`Peers.isSynced`).
+ */
 const SYNC_TIMEOUT_MS = 1_000
-/** Maximum attempts to list one member's values. An attempt fails if that member has evicted the cursor. */
+/**
+ * How often `entries` tries to list one member's values. An attempt fails if that member has discarded the
+ * pagination cursor.
+ */
 const LIST_ATTEMPTS_MAX = 3
 
 const tooLarge = (key: string, why: string): HearsayError =>
@@ -148,16 +153,16 @@ export class ClusterCache implements Cache<unknown>, Attached {
     // A closed cache receives no invalidations, so bypass it.
     if (this.#isClosed) return this.#read(await this.#finder.loadUncached(key, load))
     this.#checkForPause(this.#clock.now())
-    // If the wait times out, continue without caching the result: a possibly stale value is better than no
-    // answer.
+    // Wait until this member knows of all invalidations. After a timeout, continue without caching the
+    // result: a possibly stale value is better than no answer.
     if (!this.#peers.isSynced) await this.#clock.within(this.#peers.untilSynced(), SYNC_TIMEOUT_MS)
     const now = this.#clock.now()
     if (this.#limits.minMembers > 1 && this.#cluster.size < this.#limits.minMembers) {
       return this.#read(await this.#finder.loadUncached(key, load))
     }
     const written = this.#deletes.unsentWrite(key)
-    // Read this process's own unsent write. After a delete, fall through if there is a `load`, so that the
-    // cluster still loads the value only once.
+    // Read-your-writes: a `set` or `delete` that is still queued in this process takes precedence. If the key
+    // was deleted and there is a `load`, use the normal lookup, so that only one member loads the value.
     if (written !== undefined && (written !== null || load === undefined))
       return this.#read(written ?? undefined)
     const entry = this.#memory.copies.get(key, now) ?? this.#memory.own.get(key, now)
@@ -215,7 +220,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
     const { prefix = '' } = listOptions(options ?? {}, 'entries')
     if (this.#isClosed) return
     await this.#clock.within(this.#peers.settled, this.#limits.timeoutMs)
-    // Deduplicate: a former owner may still hold a value that it has handed over.
+    // Skip duplicate keys: a key's former owner may still hold a value that it has sent to the new owner.
     const listed = new Set<string>()
     for (const name of [this.#peers.me, ...this.#peers.instances.keys()]) {
       for (let [token, tries] = [0, 0]; tries < LIST_ATTEMPTS_MAX; ) {
@@ -239,7 +244,8 @@ export class ClusterCache implements Cache<unknown>, Attached {
           token = reply.token
           if (token === 0) break
         } else {
-          // The member evicted the cursor because of too many concurrent listings. Start again.
+          // The member serves too many listings, and has discarded this one's cursor. Restart from its first
+          // page.
           token = 0
           tries++
         }
@@ -339,8 +345,8 @@ export class ClusterCache implements Cache<unknown>, Attached {
       case 'list':
         return this.#lists.next(request.token, request.prefix)
       case 'take':
-        // Store the values even while leaving, and forward them if time allows: older releases ignore the
-        // reply.
+        // Store the transferred values even if this member is leaving, so that it can forward them. A sender
+        // of an older release ignores the reply `leaving`, and would not send them elsewhere.
         this.#owner.take(request.puts)
         if (this.#handOver.isLeaving) return { is: 'leaving' }
         if (!this.#memory.isOpen) return { is: 'again' }

@@ -3,11 +3,11 @@ import { HearsayError } from '../common/errors.js'
 import { signal } from '../common/wait.js'
 import type { CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 
-/** Maximum length of a key in characters. Keys appear in many messages. */
+/** Maximum length of a cache key in characters. It is limited because keys appear in many messages. */
 const KEY_MAX = 1_024
 const TAGS_MAX = 64
 const TAG_MAX = 256
-/** One year. A longer duration is almost certainly in the wrong unit. */
+/** Maximum of the duration options: one year. A longer duration is almost certainly in the wrong unit. */
 const TIME_MAX = 31_536_000_000
 const DAY = 86_400_000
 
@@ -31,14 +31,14 @@ export function checkKey(key: unknown): asserts key is string {
   throw new HearsayError('ERR_HEARSAY_KEY', `a cache key ${reason(key, KEY_MAX)}`)
 }
 
-/** Checks one or several keys; throws `ERR_HEARSAY_KEY`. */
+/** Validates one key or an array of keys, and returns an array. Throws `ERR_HEARSAY_KEY`. */
 export function keyList(keys: unknown): readonly string[] {
   const list: readonly unknown[] = Array.isArray(keys) ? keys : [keys]
   for (const key of list) checkKey(key)
   return list as readonly string[]
 }
 
-/** Checks one or several tags; throws `ERR_HEARSAY_TAGS`. */
+/** Validates one tag or an array of tags, and returns an array. Throws `ERR_HEARSAY_TAGS`. */
 export function tagList(tags: unknown): readonly string[] {
   const list: readonly unknown[] = Array.isArray(tags) ? tags : [tags]
   if (list.length <= TAGS_MAX && list.every((tag) => isText(tag, TAG_MAX))) return list as readonly string[]
@@ -51,8 +51,8 @@ export function tagList(tags: unknown): readonly string[] {
 }
 
 /**
- * Clamps the `ttlMs` that a `load` has set to between 0 and a year. Throws `ERR_HEARSAY_OPTION` unless it is
- * a number.
+ * Clamps the TTL that the user's `load` function has set to between 0 and a year. Throws `ERR_HEARSAY_OPTION`
+ * if the TTL is not a number.
  */
 export function lifetimeOf(ttlMs: unknown): number {
   if (typeof ttlMs === 'number' && !Number.isNaN(ttlMs)) return Math.min(Math.max(0, ttlMs), TIME_MAX)

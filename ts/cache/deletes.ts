@@ -4,7 +4,10 @@ import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { type CacheRequest, type Drop, type Put, parts } from './wire.js'
 
-/** Maximum time that deletes wait for earlier ones in flight. The waiting ones are then sent as one batch. */
+/**
+ * Maximum time that new deletes wait for the previous batch to finish. All deletes that accumulate meanwhile
+ * are sent as one batch.
+ */
 const BATCH_DELAY_MS = 5
 
 /** Deletes that are sent together, and the new values to store after them. */
@@ -13,9 +16,11 @@ export class Batch {
   readonly tags: Set<string> = new Set()
   all = false
   readonly puts: Map<string, Put> = new Map()
-  /** Keys whose new value was too large to send to the owner. They were deleted but not set. */
+  /**
+   * Keys whose new value was too large to send to the key's owner. Their old value was deleted nevertheless.
+   */
   readonly lost: Set<string> = new Set()
-  /** Members that have not answered yet. */
+  /** Members that have not acknowledged this batch yet. */
   readonly silent: Set<string> = new Set()
   done: Promise<void> = Promise.resolve()
 
@@ -43,8 +48,9 @@ export class Batch {
 /**
  * Invalidates values on all members. Every member with this cache must acknowledge each delete.
  *
- * The first round drops the values. A member that has not received it yet can still serve an old value to one
- * that has, so a second round drops such copies.
+ * A delete is sent to all members up to twice. The first round removes the values. During that round, a
+ * member can still copy an old value from a member that the round has not reached. The second round removes
+ * those copies.
  */
 export class Deletes {
   readonly #clock: Clock
@@ -60,8 +66,8 @@ export class Deletes {
   }
 
   /**
-   * Lets `add` extend the next batch, and resolves when all members have applied that batch. Rejects with
-   * `ERR_HEARSAY_TIMEOUT` after `timeoutMs`.
+   * Queues an invalidation: the callback `add` puts it into the next batch. Resolves when all members have
+   * applied that batch. Rejects with `ERR_HEARSAY_TIMEOUT` after `timeoutMs`.
    */
   async drop(add: (batch: Batch) => void, timeoutMs: number): Promise<Batch> {
     const batch = this.#waiting ?? this.#startBatch()
@@ -78,8 +84,9 @@ export class Deletes {
   }
 
   /**
-   * Returns this process's unsent write of a key, for read-your-writes: the value, null for a delete, or
-   * undefined if there is none. Once the batch is sent, the owner receives the write before any later read.
+   * Returns the write of a key that is still queued in this process, for read-your-writes: the value's JSON,
+   * null for a delete, or undefined if nothing is queued. Writes that were already sent need no such lookup,
+   * because they reach the key's owner before any later read.
    */
   unsentWrite(key: string): string | null | undefined {
     const batch = this.#waiting
@@ -87,7 +94,7 @@ export class Deletes {
     return batch.puts.get(key)?.text ?? null
   }
 
-  /** Clears the cache on all members, without waiting for this member's handshakes. */
+  /** Clears the cache on all known members. Unlike `drop`, it does not wait for handshakes with new peers. */
   clearAll(): Promise<void> {
     const batch = new Batch()
     batch.clear()
@@ -98,8 +105,9 @@ export class Deletes {
     const batch = new Batch()
     this.#waiting = batch
     batch.done = Promise.race([this.#previousBatch, this.#clock.pause(BATCH_DELAY_MS)]).then(async () => {
-      // The recipients are known only after the handshakes, which restart if this process is paused. Check
-      // the member list last, because callers can add to the batch until then.
+      // The batch must reach every member with this cache, and only the handshakes reveal which members have
+      // it. So wait until no new handshake has started. Look for new members last, because callers can add
+      // deletes to the batch until it is sent.
       let handshakes: Promise<void>
       do {
         handshakes = this.#peers.settled
@@ -119,7 +127,7 @@ export class Deletes {
     const drop: Drop = { keys: [...batch.keys], tags: [...batch.tags], all: batch.all }
     const now = (): number => this.#clock.now()
     const began = now()
-    // The second round is needed only if some member shared an old value after the first round began.
+    // A second round of the delete is needed only if a member sent an old value to a peer during the first.
     let wasCopied = false
     const recordShared = (gaveMs: number): void => {
       wasCopied ||= gaveMs <= now() - began + 1
@@ -143,7 +151,7 @@ export class Deletes {
     if (!wasCopied) return
     this.#memory.dropCopies(drop)
     await this.#forEachPeer(async (name, run) => {
-      // A member that joined after the first round gets this message as its first round.
+      // A member that joined after the first round has not seen the delete, so it must apply it in full.
       await this.#notify(batch, name, run, { ...first, isFirst: !notified.has(run) }, drop, [])
     })
   }
@@ -160,8 +168,8 @@ export class Deletes {
   }
 
   /**
-   * Sends a round to one member, split into parts. For each part, resolves with how many milliseconds ago
-   * that member last shared one of the values.
+   * Sends a delete to one member, in as many messages as its size needs. For each message, resolves with how
+   * many milliseconds ago that member last sent one of the deleted values to a peer.
    */
   async #notify(
     batch: Batch,
@@ -182,7 +190,7 @@ export class Deletes {
       // The new values exceed the cluster's payload limit. Send the deletes without them.
       if (reply === null) for (const { key } of part.puts) batch.lost.add(key)
       if (reply === null) reply = await this.#peers.notify(name, run, { ...request, puts: [] })
-      // Without a reply, assume the worst: the member shared an old value just before it exited.
+      // Without a reply, assume the worst: the member sent an old value to a peer just before it exited.
       sharedAgoMs.push(reply?.is === 'done' ? (reply.gaveMs ?? 0) : 0)
     }
     batch.silent.delete(name)

@@ -2,22 +2,28 @@ import { BoundedMap } from '../common/bounded.js'
 import type { Drop, Put, Stamp } from './wire.js'
 
 /**
- * The log takes half as much memory as the cache's values, within these bounds. A log that overflows stays
- * correct, but the cache then loses more values when members join, leave or reconnect.
+ * Bounds on the memory of the invalidation log, which otherwise gets half of the cache's `maxBytes`. If the
+ * log overflows, the cache stays correct, but discards more values when members join, leave or reconnect.
  */
 const LOG_BYTES_MIN = 4_000_000
 const LOG_BYTES_MAX = 40_000_000
 /** Heap bytes of a logged key or tag, excluding its text. */
 const DROP_OVERHEAD_BYTES = 350
 /**
- * Upper bound on the time that a delete takes to reach all members. A copy of a value that was deleted within
- * this window is not shared.
+ * Upper bound on the time that a delete takes to reach all members. For this long after a key was deleted, a
+ * member does not pass its local copy of the key to peers, because the copy may be outdated.
  */
 const GUARD_WINDOW_MS = 15_000
-/** How long received deletes are remembered. Another member may receive them `GUARD_WINDOW_MS` later. */
+/**
+ * How long the sender and sequence number of a delete are remembered. This exceeds `GUARD_WINDOW_MS`, because
+ * another member may receive the same delete that much later.
+ */
 const HISTORY_TTL_MS = 2 * GUARD_WINDOW_MS
 
-/** The log key of `clear`. A cache key is logged with the prefix `k`, and a tag with `t`. */
+/**
+ * The key under which a `clear` of the whole cache is logged. A deleted cache key is logged with the prefix
+ * `k`, and a deleted tag with `t`.
+ */
 const ALL = 'a'
 
 /** A received delete and its arrival time. */
@@ -29,7 +35,7 @@ const NONE: readonly SeenDrop[] = []
 
 /** A log of the invalidations that this member has received. */
 export class DropLog {
-  /** The time of the latest delete for each log key (see `ALL`), oldest first. */
+  /** When each cache key or tag was last deleted, oldest first. `ALL` describes the keys of this map. */
   readonly #deletedAt = new BoundedMap<string, number>(LOG_BYTES_MAX, {
     weigh: (_, logKey) => DROP_OVERHEAD_BYTES + 2 * logKey.length,
     evicted: (at, logKey) => {
@@ -38,8 +44,9 @@ export class DropLog {
     },
   })
   /**
-   * For everything deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of arrival.
-   * `#deletedAt` bounds it.
+   * For each key or tag deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of
+   * arrival. This map needs no limit of its own, because an eviction from `#deletedAt` also removes the entry
+   * here.
    */
   readonly #seen = new BoundedMap<string, readonly SeenDrop[]>(Number.POSITIVE_INFINITY)
   /** The log is complete only after this time. Earlier deletes may have been evicted. */
@@ -50,16 +57,17 @@ export class DropLog {
     this.#deletedAt.max = Math.min(Math.max(cacheBytesMax / 2, LOG_BYTES_MIN), LOG_BYTES_MAX)
   }
 
-  /** Logs a delete. `by` is its stamp, if the sender set one. */
+  /** Logs a delete. `by` has the sender's process id and sequence number, if the sender included them. */
   record({ keys, tags, all }: Drop, now: number, by?: Stamp): void {
-    // Treat an unstamped delete as newer than any stamp that another member can present.
+    // A delete without a sequence number counts as infinitely new, so no transferred value can claim to be
+    // newer.
     const seen = [{ run: by?.run ?? '', number: by?.number ?? Number.POSITIVE_INFINITY, at: now }] as const
     if (all) this.#recordOne(ALL, seen)
     for (const key of keys) this.#recordOne(`k${key}`, seen)
     for (const tag of tags) this.#recordOne(`t${tag}`, seen)
   }
 
-  /** Removes the stamps of deletes that are older than `HISTORY_TTL_MS`. */
+  /** Forgets the senders and sequence numbers of deletes that are older than `HISTORY_TTL_MS`. */
   sweep(now: number): void {
     this.#seen.deleteWhile((seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS)
   }
@@ -78,15 +86,15 @@ export class DropLog {
   }
 
   #seenFor(key: string, tags: readonly string[]): SeenDrop[] {
-    // This runs for each value of a hand-over, where `flatMap` is too slow.
+    // Avoid `flatMap`, which is too slow: this runs for every value that is transferred to a new owner.
     const seen = [...(this.#seen.get(ALL) ?? NONE), ...(this.#seen.get(`k${key}`) ?? NONE)]
     for (const tag of tags) seen.push(...(this.#seen.get(`t${tag}`) ?? NONE))
     return seen
   }
 
   /**
-   * The stamps of the recent deletes of a key and its tags. A value that is still cached here is newer than
-   * all of them.
+   * Returns the sender and sequence number of each recent delete of this key or its tags. If this member
+   * still caches a value for the key, that value is newer than all those deletes.
    */
   before(key: string, tags: readonly string[]): Stamp[] {
     return this.#seenFor(key, tags)
@@ -95,8 +103,9 @@ export class DropLog {
   }
 
   /**
-   * Whether a handed-over value may predate a recent delete. The value is safe if `after` shows that its
-   * sender had already received that delete, or a later one from the same member.
+   * Whether a value that its former owner has transferred may be older than a recent delete. `after` lists
+   * the deletes that the former owner had received. The value is safe if that list has each recent delete, or
+   * a later one from the same member.
    */
   mayBeOld({ key, tags, after = [] }: Put, now: number): boolean {
     if (!this.isRecent(key, tags, now)) return false
@@ -123,8 +132,8 @@ export class DropLog {
   }
 
   /**
-   * Returns all that was deleted since `GUARD_WINDOW_MS` before `from`. Returns a full clear if the log does
-   * not reach back that far.
+   * Returns the keys and tags that were deleted after `from`, or up to `GUARD_WINDOW_MS` earlier. If the log
+   * does not reach back that far, returns an invalidation of the whole cache.
    */
   since(from: number): Drop {
     const since = from - GUARD_WINDOW_MS

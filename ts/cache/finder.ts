@@ -11,13 +11,19 @@ import type { Load, Loading } from './types.js'
 import type { CacheRequest, Reply, Value } from './wire.js'
 
 /**
- * An owner that does not answer in this time is skipped. Killed processes are detected much sooner, so this
- * covers hanging ones. A shorter timeout would reload values whenever servers are busy.
+ * How long a lookup waits for the key's owner before it tries the next member on the hash ring. This covers
+ * hanging processes, since killed ones are detected much sooner. A shorter timeout would reload values
+ * whenever servers are busy.
  */
 const OWNER_TIMEOUT_MS = 1_500
-/** How often a loading member renews its load with the owner: well within the owner's `LOAD_LEASE_MS`. */
+/**
+ * How often a member that is loading a value tells the key's owner that the load is still running. This must
+ * be well below `LOAD_LEASE_MS`, after which the owner lets another member load the value.
+ */
 const HEARTBEAT_INTERVAL_MS = 300
-/** Maximum failed requests to owners, after which this member loads the value on its own. */
+/**
+ * After this many failed requests to a key's owners, this member loads the value itself, without caching it.
+ */
 const OWNER_FAILURES_MAX = 4
 
 /** The cache's options that apply to a load. */
@@ -29,8 +35,9 @@ interface LoadTimes {
 }
 
 /**
- * One call of `load`; `outer` is the load that made the call, if any. Async resources that a load creates,
- * such as a connection, keep its context after it has ended.
+ * One call of the user's `load` function, tracked to detect a load that requests its own key. `outer` is the
+ * enclosing load, if any. `hasEnded` is needed because resources that a load creates, such as a connection,
+ * keep its async context afterwards.
  */
 interface LoadCall {
   key: string
@@ -95,7 +102,8 @@ export class Finder {
 
   async #fetch(key: string, load: Load<unknown> | undefined, fetch: Fetch): Promise<string | undefined> {
     try {
-      // Yield until the caller has registered the fetch, so that deletes can mark it.
+      // Yield until `find` has added this fetch to `memory.fetches`, where a concurrent delete can invalidate
+      // it.
       await null
       const end = this.#clock.now() + this.#times.loadMs
       let token: number | undefined
@@ -158,7 +166,8 @@ export class Finder {
   }
 
   /**
-   * Loads a value under the owner's token, renews the token meanwhile, and reports the result to the owner.
+   * Loads a value with the permission (`token`) of the key's owner. Sends the owner heartbeats during the
+   * load, and the result afterwards.
    */
   async #loadFor(
     owner: string,
@@ -194,7 +203,7 @@ export class Finder {
     }
   }
 
-  /** Loads a value, and keeps a copy unless this member owns the key. */
+  /** Loads a value, and stores it in the near cache unless this member owns the key (`isOwn`). */
   async #load(key: string, load: Load<unknown>, isOwn: boolean): Promise<Value> {
     const flight = new Flight()
     this.#memory.running.add(key, flight)
@@ -249,16 +258,16 @@ export class Finder {
     } finally {
       run.hasEnded = true
       this.counts.loadMs += this.#clock.now() - began
-      // While an `AsyncLocalStorage` is in use, Node.js 20 and 22 call its hooks for every promise of the
-      // process.
+      // Disable the `AsyncLocalStorage` after the last load. While it is enabled, Node.js 20 and 22 call its
+      // hooks for every promise of the process.
       if (--this.#running === 0) this.#currentLoad.disable()
     }
   }
 }
 
 /**
- * Encodes a value as JSON; undefined stays undefined. Like the state, throws `ERR_HEARSAY_CODEC` for values
- * that JSON would drop or replace.
+ * Encodes a value as JSON; undefined stays undefined. Throws `ERR_HEARSAY_CODEC` for values that JSON would
+ * drop or replace, as `state.set` does.
  */
 export function textOf(key: string, value: unknown): string | undefined {
   return value === undefined ? undefined : (encode('json', `the value of '${key}'`, value) as string)

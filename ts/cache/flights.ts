@@ -1,16 +1,22 @@
 import type { Drop } from './wire.js'
 
-/** A fetch or load in progress. A delete marks it, so that its possibly stale result is not cached. */
+/**
+ * A lookup or load that is in progress. A concurrent delete is recorded here, so that the possibly stale
+ * result is not cached.
+ */
 export class Flight {
-  /** Set when the key is deleted. Callers that already wait still get the result, but it is not cached. */
+  /**
+   * Set if the key is deleted meanwhile. Callers that already wait still get the result, but it is not
+   * cached.
+   */
   isDropped = false
   /**
-   * Tags deleted since the flight began. The value's own tags are not known yet, so later calls must not join
-   * this flight.
+   * Tags that were deleted since this lookup or load began. The value may turn out to have one of them, so
+   * later callers must not share the result.
    */
   #deletedTags: Set<string> | undefined
 
-  /** Whether later calls may join this flight. */
+  /** Whether later callers may share this result, which is true until a delete may have affected it. */
   get isOpen(): boolean {
     return !this.isDropped && this.#deletedTags === undefined
   }
@@ -26,11 +32,14 @@ export class Flight {
   }
 }
 
-/** The flights of one kind, by key. A key has several if a delete has marked the earlier ones. */
+/**
+ * Lookups or loads in progress, by cache key. A key can have several, because a new one starts when a delete
+ * has invalidated the earlier ones.
+ */
 export class Flights<F extends Flight> {
   readonly #byKey = new Map<string, F[]>()
 
-  /** Returns a flight that a new call may join and that satisfies `fits`. */
+  /** Returns a lookup or load of this key that satisfies `fits`, and whose result a new caller may share. */
   open(key: string, fits: (flight: F) => boolean = () => true): F | undefined {
     return this.#byKey.get(key)?.find((flight) => flight.isOpen && fits(flight))
   }
@@ -55,6 +64,7 @@ export class Flights<F extends Flight> {
     else this.#byKey.set(key, left)
   }
 
+  /** Records a delete in all lookups and loads that it may affect, so that they cache no outdated result. */
   mark({ keys, tags, all }: Drop): void {
     for (const key of keys) for (const flight of this.#byKey.get(key) ?? []) flight.isDropped = true
     if (!all && tags.length === 0) return

@@ -6,25 +6,25 @@ import type { Peers } from './peers.js'
 import { asValue, type Entry } from './store.js'
 import { type Drop, PART_BYTES, type Put, parts, putBytes } from './wire.js'
 
-/** Maximum concurrent messages with values while this member leaves. */
+/** Maximum messages that a leaving member has in flight while it transfers its cached values. */
 const TRANSFERS_IN_FLIGHT_MAX = 8
-/** Values scanned between yields to the event loop, when searching for those that a new member owns. */
+/** While searching for the values that a new member owns, yield to the event loop after this many values. */
 const SCAN_BATCH = 1_000
 /**
- * Timeout of one message with values. Must be shorter than the time for which the receiver rejects deleted
- * values.
+ * Timeout of one message that transfers values. It must be shorter than `GUARD_WINDOW_MS`, the time for which
+ * the receiver can recognize that a transferred value has been deleted.
  */
 const TRANSFER_TIMEOUT_MS = 10_000
 /**
- * How long a leaving member waits for members that are still opening the cache, if others could take the
- * values.
+ * How long a leaving member waits for peers that are still opening the cache. The limit applies only if some
+ * other peer could take the values instead.
  */
 const SETTLE_TIMEOUT_MS = 1_000
-/** How often a leaving member checks whether those members have opened it. */
+/** How often a leaving member checks whether its peers are ready to accept its values. */
 const POLL_INTERVAL_MS = 5
 /**
- * The second pass sends what was written during the first. More passes would let constant writes delay the
- * exit.
+ * How many times a leaving member goes through its values to transfer them. The second pass sends what was
+ * written during the first. More passes would let constant writes delay the exit.
  */
 const PASSES = 2
 
@@ -51,11 +51,11 @@ export class HandOver {
   readonly #peers: Peers
   /** Clears the cache if this process has been paused. */
   readonly #checkForPause: () => void
-  /** Entries that need not be sent again. */
+  /** Entries that this leaving member has already transferred, and need not send again. */
   readonly #transferred = new WeakSet<Entry>()
   /** Members that get no values, because they are leaving too, have exited or do not answer. */
   readonly #excluded = new Set<string>()
-  /** Members that reject values until they have finished their handshakes. */
+  /** Members that reject transferred values for now, because they are still opening the cache. */
   readonly #handshaking = new Set<string>()
   #arrivals = 0
 
@@ -66,7 +66,7 @@ export class HandOver {
     this.#checkForPause = checkForPause
   }
 
-  /** Called when a member starts caching. Sends it the values that it owns. */
+  /** Called when a peer starts caching. Sends that peer the values whose keys it now owns. */
   arrived(name: string): void {
     this.#arrivals++
     this.#handshaking.delete(name)
@@ -103,8 +103,8 @@ export class HandOver {
     this.#peers.meetAll()
     for (let passes = 0; passes < PASSES && this.#memory.own.size > 0 && this.#clock.now() < end; ) {
       const isOpening = this.#hasOpeningPeer()
-      // Finish the handshakes first: one that arrived after this member left would make the peer clear its
-      // cache.
+      // Complete the handshakes with new peers first. A peer that received this member's handshake only after
+      // this member had left would clear its cache.
       const isSettling = this.#clock.now() < settleUntil && (isOpening || this.#peers.hasPendingHandshakes)
       const isNeeded = isOpening && this.#peers.nextOwner('', this.#unavailable()) === undefined
       const mustWait = !this.#peers.isSynced || isSettling || isNeeded
@@ -124,7 +124,10 @@ export class HandOver {
     return new Set([...this.#excluded, ...this.#handshaking])
   }
 
-  /** Sends the values that have not been transferred yet. Resolves with false if some were rejected. */
+  /**
+   * Sends all values that have not been transferred yet, until the time `end`. Resolves with false if a
+   * receiver rejected some.
+   */
   async #pass(end: number): Promise<boolean> {
     const shares = this.#shares()
     let areAccepted = true
@@ -139,7 +142,10 @@ export class HandOver {
     return areAccepted
   }
 
-  /** Groups the keys that have not been transferred by their next owner, recently read keys first. */
+  /**
+   * Groups the untransferred keys by the member that will own them after this one leaves. Recently read keys
+   * come first.
+   */
   #shares(): Share[] {
     const unavailable = this.#unavailable()
     const byOwner = new Map<string, string[]>()
@@ -156,13 +162,13 @@ export class HandOver {
   }
 
   /**
-   * Sends the next values of a share in one message. Resolves with false if they must be sent again, possibly
-   * to another member.
+   * Sends one message with the next values for a new owner. Resolves with false if the values must be sent
+   * again, possibly to another member.
    */
   async #send(share: Share, timeoutMs: number): Promise<boolean> {
     const { owner, keys } = share
     this.#checkForPause()
-    // Until it has synced, this member may hold values that the other side of a partition has deleted.
+    // Send nothing while this member may have missed deletes, or while the new owner accepts no values.
     if (!this.#peers.isSynced || this.#excluded.has(owner) || this.#handshaking.has(owner)) {
       share.next = keys.length
       return false
@@ -187,14 +193,18 @@ export class HandOver {
     return isDone
   }
 
-  /** Sends one message, and records why the owner rejected it. Resolves as `#send` does. */
+  /**
+   * Sends values to their new owner, and records the reason if it rejects them. Resolves with false if the
+   * values must be sent again.
+   */
   async #offer(owner: string, puts: readonly Put[], timeoutMs: number): Promise<boolean> {
     const arrivals = this.#arrivals
     try {
       const { is } = await this.#peers.request(owner, { ask: 'take', puts }, timeoutMs)
       if (is === 'done') return true
       if (is !== 'again') this.#excluded.add(owner)
-      // Skip this if a member arrived meanwhile: the owner's `here` may have overtaken its reply.
+      // The owner is still opening the cache. Do not record that if any peer has started caching since the
+      // request: the owner's announcement (`here`) may have overtaken this reply.
       else if (arrivals === this.#arrivals) this.#handshaking.add(owner)
     } catch (error) {
       const code = codeOf(error)
@@ -206,8 +216,8 @@ export class HandOver {
   }
 
   /**
-   * Converts an entry for transfer. Returns undefined for a stale or negative entry, which is not worth
-   * sending.
+   * Converts a cache entry for transfer to another member. Returns undefined if the entry is stale or only
+   * records a missing value, because neither is worth sending.
    */
   #putOf(key: string, entry: Entry, now: number): Put | undefined {
     const value = asValue(entry, now)
@@ -216,8 +226,8 @@ export class HandOver {
   }
 
   /**
-   * Sends a new member the values that it now owns. It also fetches them on demand, but only for a limited
-   * time.
+   * Sends a newly joined member the values whose keys it now owns. That member also fetches them from here on
+   * a miss, but only during its first `ttlMs`.
    */
   async #transferShare(name: string): Promise<void> {
     let scanned = 0

@@ -77,7 +77,7 @@ export function cache<V = unknown>(
   options?: CacheOptions,
 ): Cache<V | undefined>
 export function cache(cluster: CacheCluster, name: string, options: Options = {}): Cache<unknown> {
-  // A namespace name is limited to 64 bytes, but a cache name can have 96, so long ones are hashed.
+  // Hash a long cache name, because its 32 characters can take 96 bytes and a namespace name has at most 64.
   const space = checkedCluster(cluster).namespace(`cache/${nameOf(checkName(name), 58)}`, { codec: VIEWS })
   const opened = attachedTo(cluster).find((part) => part.name === name)
   if (opened === undefined) return new ClusterCache(name, cluster, space, new Clock(), options)
@@ -92,11 +92,15 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
 
 type Options = CacheOptions & { load?: Load<unknown> }
 
-/** Returns the name of an option that differs; undefined if all match or `requested` is empty. */
+/**
+ * Returns the name of an option that differs from those of the open cache. Returns undefined if all match, or
+ * if no options were requested.
+ */
 function differing(requested: Options, opened: Options, isOtherCopy: boolean): string | undefined {
   const names = Object.keys(requested) as (keyof Options)[]
   if (names.length === 0) return undefined
-  // Each bundle has its own functions and objects, such as `load`, so only their presence can be compared.
+  // If another bundled copy of hearsay opened the cache, functions and objects such as `load` are never
+  // identical. Compare only their presence then.
   const comparable = (value: unknown): unknown => (isOtherCopy && Object(value) === value ? Object : value)
   return [...names, ...(Object.keys(opened) as (keyof Options)[])].find(
     (name) => comparable(requested[name]) !== comparable(opened[name]),

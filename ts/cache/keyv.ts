@@ -8,8 +8,8 @@ import type { Cache } from './types.js'
 /** TTL for values that are stored without one: a year, which in practice means until eviction. */
 const DEFAULT_TTL_MS = 31_536_000_000
 /**
- * Keyv 5 passes a TTL and keyv 6 an expiry time, both in milliseconds. A number above this can only be an
- * expiry time.
+ * Distinguishes the TTL that keyv 5 passes from the expiry time that keyv 6 passes, both in milliseconds. A
+ * number above this can only be an expiry time.
  */
 const EXPIRY_TIME_MIN = 1e11
 
@@ -38,11 +38,11 @@ export interface KeyvEntry {
  * ```
  */
 export class KeyvStore extends EventEmitter {
-  /** Declares a dialect that keyv 5 knows, because it otherwise disables iteration. */
+  /** Options that keyv reads. Keyv 5 disables iteration unless the store names a dialect that it knows. */
   opts: Record<string, unknown> = { dialect: 'redis' }
   readonly #source: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)
   #namespace: string | undefined
-  /** Whether a Keyv has set the namespace. */
+  /** Whether a `Keyv` instance has assigned this store's `namespace`. */
   #hasNamespace = false
   /** Whether a Keyv is being constructed with this store, and is about to set its namespace. */
   #isKeyvStarting = false
@@ -82,7 +82,10 @@ export class KeyvStore extends EventEmitter {
     this.#namespace = namespace
   }
 
-  /** Adds a listener. Keyv calls this just before it sets its namespace. */
+  /**
+   * Adds a listener. The constructor of `Keyv` listens for `error` just before it sets the namespace, which
+   * lets this store detect a second `Keyv`.
+   */
   override on(event: string | symbol, listener: (...args: never[]) => void): this {
     if (event === 'error') {
       this.#isKeyvStarting = true

@@ -5,7 +5,10 @@ import { isTooLong, type Put, type Reply } from './wire.js'
 
 /** Maximum bytes of keys and values in one page. A single larger value gets its own page. */
 const PAGE_BYTES = 200_000
-/** Maximum open cursors. Beyond it, the least recently used one is evicted. */
+/**
+ * Maximum listings that this member serves concurrently. Beyond that, it discards the least recently used
+ * cursor.
+ */
 const CURSORS_MAX = 64
 
 interface Cursor {

@@ -3,11 +3,13 @@ import { type Fetch, Flight, Flights } from './flights.js'
 import { Store } from './store.js'
 import type { Drop, Put, Stamp, Value } from './wire.js'
 
-/** A load that this member, as the key's owner, has granted to some process. */
+/**
+ * The owner's record of a load: this member owns the key, and has permitted one process to load its value.
+ */
 export class OwnedLoad extends Flight {
   readonly key: string
   readonly token: number
-  /** When the loading process last renewed the load. */
+  /** When the loading process last confirmed that the load is still running. */
   renewedAt: number
   hasEnded = false
   endedAt: number = Number.POSITIVE_INFINITY
@@ -33,11 +35,14 @@ export class Memory {
   /** Loads of the keys that this member owns, in whichever process they run. */
   readonly loads: Flights<OwnedLoad> = new Flights()
   readonly drops: DropLog
-  /** Whether values are cached. False until all other members send their deletes here. */
+  /**
+   * Whether caching is enabled. It stays disabled until all peers know that they must send their deletes
+   * here.
+   */
   isOpen = false
   /**
-   * Until this time a partition is healing, and owners may lack deletes that this member has. Recently
-   * deleted keys are not copied meanwhile.
+   * Until this time, the near cache does not store recently deleted keys. A network partition is healing, and
+   * the owner of such a key may not have received the delete yet.
    */
   healsUntil: number = Number.NEGATIVE_INFINITY
   refusedFills = 0
@@ -49,7 +54,7 @@ export class Memory {
     this.drops = new DropLog(bytesMax)
   }
 
-  /** Starts caching. Results of the flights that are already in progress are not cached. */
+  /** Starts caching. The results of lookups and loads that are already in progress are not cached. */
   open(): void {
     this.clear()
     this.isOpen = true
@@ -61,7 +66,7 @@ export class Memory {
     this.clear()
   }
 
-  /** Caches the result of a flight, unless a delete has invalidated it meanwhile. */
+  /** Caches the result of a lookup or load (`flight`), unless a delete has invalidated it meanwhile. */
   keep(store: Store, key: string, value: Value, flight: Flight, now: number): void {
     if (!this.isOpen || value.leftMs + value.staleMs <= 0) return
     const mayBeOld =
@@ -71,8 +76,8 @@ export class Memory {
   }
 
   /**
-   * Applies the first round of a delete: removes the old values and marks the flights. Returns how many
-   * milliseconds ago one of the values was last shared with another member.
+   * Applies a delete: removes the old values, invalidates lookups and loads in progress, and stores the new
+   * values `puts`. Returns how many milliseconds ago this member last sent one of the old values to a peer.
    */
   drop(drop: Drop, puts: readonly Put[], now: number, by?: Stamp): number {
     const sharedAt = this.#sharedAt(drop, now)
@@ -84,15 +89,19 @@ export class Memory {
   }
 
   /**
-   * Applies the second round: removes copies made from members that received the first round later than this
-   * one. Owned values stay, because any that exist at this point were loaded after the delete.
+   * Applies the second round of a delete, which removes near-cache copies. They may have come from a peer
+   * that had not received the delete yet. Values of keys that this member owns stay, because they were loaded
+   * after the delete.
    */
   dropCopies(drop: Drop): void {
     forget(this.copies, drop)
     this.fetches.mark(drop)
   }
 
-  /** Removes all values and marks all flights. Used when deletes may have been missed. */
+  /**
+   * Removes all values, and invalidates all lookups and loads in progress. Used when deletes may have been
+   * missed.
+   */
   clear(): void {
     const everything = { keys: [], tags: [], all: true }
     for (const store of [this.own, this.copies]) store.clear()
@@ -100,8 +109,8 @@ export class Memory {
   }
 
   /**
-   * When one of the deleted values was last shared with another member. Returns `now` if that is unknown, as
-   * for tags and running loads.
+   * When this member last sent one of the deleted values to a peer. Returns `now` if that is unknown, which
+   * is the case for deleted tags and for keys that are being loaded.
    */
   #sharedAt({ keys, tags, all }: Drop, now: number): number {
     if (all || tags.length > 0) return now

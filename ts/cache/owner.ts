@@ -5,9 +5,11 @@ import type { Peers } from './peers.js'
 import { asValue, type Entry } from './store.js'
 import { type CacheRequest, isTooLong, type Put, type Reply } from './wire.js'
 
-/** Maximum time that a request waits for a running load before it gets the reply `wait`. */
+/** Maximum time that a request waits for another member's load. The requester is then told to poll again. */
 const LONG_POLL_MS = 200
-/** A load that is not renewed within this time is abandoned, so that another process can load the value. */
+/**
+ * If a loading process sends no heartbeat for this long, the key's owner lets another process load the value.
+ */
 export const LOAD_LEASE_MS = 1_200
 /** Timeout for fetching a value from the key's former owner, after which it is loaded instead. */
 const FORMER_OWNER_TIMEOUT_MS = 100
@@ -23,10 +25,14 @@ export class Owner {
   readonly #memory: Memory
   readonly #peers: Peers
   readonly #byToken = new Map<number, OwnedLoad>()
-  /** The results of loads. Created only when a request waits for one, which is rare. */
+  /**
+   * The promised result of each load. An entry is created only if a request waits for that load, which is
+   * rare.
+   */
   readonly #outcomes = new WeakMap<OwnedLoad, Deferred<Reply>>()
   /**
-   * The next token. It starts at a random number, so that tokens differ between owners and across restarts.
+   * The token that identifies the next load. It starts at a random number, so that tokens differ between
+   * owners and across restarts.
    */
   #token = Math.floor(Math.random() * 2 ** 20) * 2 ** 32
   /** Until this time, a miss first queries the key's former owner. */
@@ -40,16 +46,16 @@ export class Owner {
   }
 
   /**
-   * Called when this member joins the ring. Former owners may hold fresh values of its keys for another
-   * `ttlMs`.
+   * Called when this member joins the hash ring. For the next `ttlMs`, the former owners of its keys may
+   * still hold fresh values, so a miss queries them first.
    */
   begin(ttlMs: number): void {
     this.#isNewUntil = this.#clock.now() + ttlMs
   }
 
   /**
-   * Answers a member's request for a value. Never forwards it: two members that consider each other the owner
-   * would deadlock.
+   * Answers a member's request for a value. The request is never forwarded, because two members that each
+   * consider the other the key's owner would deadlock.
    */
   serve({ key, canLoad, token }: CacheRequest & { ask: 'get' }): Reply | Promise<Reply> {
     const load = token === undefined ? undefined : this.#byToken.get(token)
@@ -61,12 +67,12 @@ export class Owner {
   }
 
   /**
-   * Answers a miss with a token to load the value, or with the result of a running load. `entry` is the stale
-   * value, if any.
+   * Answers a cache miss, either by permitting the requester to load the value or with the result of a
+   * running load. `entry` is the stale value, if any.
    */
   async #serveMiss(key: string, canLoad: boolean, entry: Entry | undefined, now: number): Promise<Reply> {
-    // Until this member receives all deletes, a running load or a former owner's value may predate a delete
-    // that the requester has seen.
+    // Use a running load or the former owner's value only while caching is enabled. Otherwise this member may
+    // have missed a delete that the requester has seen.
     let running = this.#memory.isOpen ? this.#runningLoad(key, now) : undefined
     if (running === undefined && this.#memory.isOpen) {
       const before = entry === undefined ? await this.#fetchFromFormerOwner(key) : undefined
@@ -85,7 +91,9 @@ export class Owner {
     return this.#awaitLoad(running)
   }
 
-  /** Answers with the value if it is cached and fresh, and otherwise with `again`. */
+  /**
+   * Answers with the value if it is cached and fresh. Otherwise answers `again`, and does not start a load.
+   */
   peek(key: string): Reply {
     const now = this.#clock.now()
     const entry = this.#servableEntry(key, now)
@@ -93,7 +101,7 @@ export class Owner {
     return replyWith(entry, now)
   }
 
-  /** Renews the load with this token. */
+  /** Extends the lease of a running load, so that no other process is permitted to load the same key. */
   renew(token: number): void {
     const load = this.#byToken.get(token)
     if (load !== undefined) load.renewedAt = this.#clock.now()
@@ -119,14 +127,17 @@ export class Owner {
     }
   }
 
-  /** Abandons loads whose lease has long expired without any request noticing. */
+  /** Abandons loads whose process stopped sending heartbeats long ago, if no request has done so already. */
   sweep(now: number): void {
     for (const load of this.#byToken.values()) {
       if (!load.hasEnded && now - load.renewedAt > 2 * LOAD_LEASE_MS) this.#abandon(load)
     }
   }
 
-  /** Returns the owned entry of a key, or else a local copy if no delete of it can still be in progress. */
+  /**
+   * Returns the entry that may be sent to a peer. A near-cache copy qualifies only if the key was not deleted
+   * recently, because the copy could then be outdated.
+   */
   #servableEntry(key: string, now: number): Entry | undefined {
     const own = this.#memory.own.get(key, now)
     if (own !== undefined) return own
@@ -188,8 +199,8 @@ export class Owner {
   }
 
   /**
-   * Fetches a value from the key's former owner, which saves a load. Only applies while this member is new on
-   * the ring.
+   * Fetches a value from the key's former owner, which saves a load. This is tried only during the first
+   * `ttlMs` after this member joined the hash ring.
    */
   async #fetchFromFormerOwner(key: string): Promise<Reply | undefined> {
     const now = this.#clock.now()

@@ -23,40 +23,37 @@ import {
 
 /** The topic of all cache requests. */
 export const TOPIC = 'ask'
-/** Timeout of one attempt to notify a member. */
+/** Timeout of one attempt to send a member a delete or an announcement. `Peers.notify` then retries. */
 const NOTIFY_TIMEOUT_MS = 1_500
-/** After this many consecutive timeouts, this member checks whether the other one's event loop is blocked. */
+/** After this many consecutive timeouts of a peer, this member checks whether its event loop is blocked. */
 const TIMEOUTS_MAX = 2
 /**
- * By this time every member has noticed that a partition healed. Deletes are then resent, because returning
- * members may have copied a stale value from a member that had not received the delete yet.
+ * After a partition heals, deletes are sent again with this delay, by which all members have reconnected.
+ * Until then, a peer may have copied a stale value from a member that had not received the delete yet.
  */
 export const RESEND_DELAY_MS = 1_500
 /**
- * After this delay, a reconnected member accepts values for invalidated keys again, and is sent the values
- * that it owns.
+ * How long after a peer reconnects it is sent the values of the keys that it owns. Any earlier, it would
+ * reject values of keys that were invalidated during the partition.
  */
 const TRANSFER_DELAY_MS = 20_000
-/** How long a reconnected member has to report its deletes. After that this member clears its cache. */
+/** If a reconnected peer does not report its deletes within this time, this member clears its cache. */
 const RETURN_TIMEOUT_MS = 1_000
-/**
- * First delay before the handshake is repeated with members that do not know each other yet. It doubles each
- * time.
- */
+/** First delay before repeating handshakes with peers that do not know each other yet. It then doubles. */
 const HANDSHAKE_BACKOFF_MS = 5
-/** How long a new member waits until all others know each other. */
+/** Maximum time that a new member delays caching because some of its peers do not know each other yet. */
 const HANDSHAKE_TIMEOUT_MS = 3_000
 /**
- * Maximum lookups of an unknown member. Its messages can arrive shortly before its member record, or after it
- * has exited.
+ * How often to retry a peer that is missing from the member list. A peer's cache messages can arrive shortly
+ * before it is listed, or after it has exited.
  */
 const LOOKUPS_MAX = 100
 /** Maximum dead members that are remembered, so that they can be sent the deletes that they missed. */
 const DEAD_MAX = 1_024
-/** Maximum process instances whose last stamp is remembered. */
+/** Maximum peer processes for which the sequence number of the last delete or write is remembered. */
 const STAMPS_MAX = 4_096
 
-/** A request without effect, which tests whether a member answers. No load has the token 0. */
+/** A request that only tests whether a member answers: it renews load 0, which never exists. */
 const PING: CacheRequest = { ask: 'loading', token: 0 }
 const NO_MEMBERS: ReadonlySet<string> = new Set()
 
@@ -70,7 +67,7 @@ export interface PeersHost {
   clearAll(): Promise<void>
   /** Clears the local cache, and stops caching until `opened` is called. */
   closed(): void
-  /** Starts caching. Called once all members send their deletes here. */
+  /** Starts caching. Called once all peers know that they must send their deletes to this member. */
   opened(): void
   /** Called when a member starts caching, and so takes over a share of the keys. */
   arrived(name: string): void
@@ -83,9 +80,9 @@ interface Handshake {
 }
 
 /**
- * Tracks the members that have this cache, and which of them owns each key.
+ * Tracks the members that have this cache (the peers), and which of them owns each key.
  *
- * A new member completes a handshake with all others before it caches, joins the ring or deletes, so that
+ * A new member announces itself to all others in a handshake before it caches, owns keys or deletes, so that
  * every member knows where to send invalidations.
  *
  * Members that started separately may hold values that the other side has deleted. When they meet, both clear
@@ -117,30 +114,30 @@ export class Peers {
   readonly #returning = new Set<string>()
   /** Callers that wait until `isSynced` is true. */
   readonly #syncWaiters: (() => void)[] = []
-  /** Members that were already caching when this one arrived. */
+  /** Peers that were already caching when this member joined, and so may hold values of its keys. */
   readonly #formerOwners = new Set<string>()
   /**
-   * While the handshakes are repeated: how many peers this member had before. Members that it has not met yet
-   * may have missed its earlier deletes.
+   * How many peers this member had before it restarted its handshakes; undefined once they are complete.
+   * Members that were not among those peers may have missed its earlier deletes.
    */
   #peersBeforeReset: number | undefined
   /**
-   * Set after meeting members that started separately. Each clears its cache when it meets this member, but
-   * can then copy stale values from one that has not, so a cluster-wide clear must follow.
+   * Whether a cluster-wide clear is due, after meeting members that started separately. Each of them clears
+   * its cache on meeting this member, but can then copy stale values from a member that has not cleared yet.
    */
   #mustClear = false
-  /** Set if this member was paused during its handshakes, and must repeat them. */
+  /** Whether the handshakes in progress must start over, for example because this process was paused. */
   #mustRepeat = false
   /** Members whose handshake is in progress or due. */
   readonly #pendingHandshakes = new Set<string>()
   /** The live members seen so far, with or without this cache: name to process instance id. */
   readonly #seenMembers: Map<string, string>
-  /** The packed member list at the last `catchUp`; undefined if an event has changed `#seenMembers` since. */
+  /** The encoded member list at the last `catchUp`, to detect changes cheaply. Member events reset it. */
   #lastMemberList: Buffer | undefined
   readonly #cleanups: (() => void)[] = []
   #hasEnded = false
   #lastSequence = 0
-  /** The highest stamp number received from each process instance. */
+  /** The highest sequence number of a delete or write received from each peer process. */
   readonly #lastStamps = new BoundedMap<string, number>(STAMPS_MAX)
 
   constructor(cluster: CacheCluster, space: Namespace, clock: Clock, host: PeersHost) {
@@ -170,12 +167,13 @@ export class Peers {
   }
 
   /**
-   * Handles members that the cluster already lists although their events are still queued. Returns `settled`,
-   * which then includes their handshakes.
+   * Starts handshakes with members that have joined or reconnected, but whose events are still queued.
+   * Returns the promise `settled`, which then includes those handshakes.
    */
   catchUp(): Promise<void> {
     if (this.#hasEnded) return this.settled
-    // This runs for every delete, and decoding the list costs several times more than comparing its bytes.
+    // Skip an unchanged member list. This runs for every delete, and comparing bytes is cheaper than
+    // decoding.
     const listed = packedMembers(this.#cluster)
     if (listed !== undefined && this.#lastMemberList?.equals(listed)) return this.settled
     for (const { name, id } of this.#cluster.members()) {
@@ -217,27 +215,27 @@ export class Peers {
     return this.#pendingHandshakes.size > 0
   }
 
-  /** The members without a completed handshake. */
+  /** The names of the members whose first handshake with this member is still pending. */
   get unmet(): string[] {
     return [...this.#pendingHandshakes].filter((name) => !this.instances.has(name))
   }
 
   /**
-   * Whether a member must not be served values yet. The two may have started separately, in which case this
-   * one must first drop what the other side has deleted.
+   * Whether a member must not be served values yet, because its handshake is pending. If the two members
+   * started separately, this one must first drop the values that the other has deleted.
    */
   awaitsHandshake(name: string): boolean {
     return this.isSettled && this.#pendingHandshakes.has(name) && !this.instances.has(name)
   }
 
-  /** The stamp of the next message that deletes or sets values. */
+  /** Returns this process's id and next sequence number, for a message that deletes or sets values. */
   stamp(): Stamp {
     return { run: this.#cluster.self.id, number: ++this.#lastSequence }
   }
 
   /**
-   * Records the stamp of a received message. Returns false if a newer one arrived first: the message was
-   * delayed, perhaps by a partition, and its values may have been deleted since.
+   * Records a message's sequence number, and returns whether the values in it may be stored. They may not if
+   * a newer message of the sender arrived first, because they may have been deleted since.
    */
   recordStamp(name: string, { run, number }: Stamp): boolean {
     const last = this.#lastStamps.get(run) ?? 0
@@ -252,7 +250,7 @@ export class Peers {
     return this.#inbound.decode(() => readReply(reply))
   }
 
-  /** The owner of a key, skipping unresponsive members; undefined if the ring has no other candidate. */
+  /** The owner of a key on the hash ring, skipping unresponsive members; undefined if none is left. */
   ownerOf(key: string): string | undefined {
     if (this.#ring.size === 0) return undefined
     if (this.#unresponsive.size === 0) return this.#ring.owner(key)
@@ -313,8 +311,8 @@ export class Peers {
   }
 
   /**
-   * Called for each request from a member. If it was excluded as blocked, it was not paused, so it will not
-   * repeat the handshake by itself.
+   * Called for each request from a peer. If the peer was excluded as blocked, starts a new handshake with it.
+   * The peer has evidently not noticed a pause, so it will not start one itself.
    */
   markResponsive(name: string): void {
     if (!this.#blocked.has(name)) return
@@ -323,8 +321,8 @@ export class Peers {
   }
 
   /**
-   * Removes a peer that has exited or closed the cache. Does nothing if another process instance has its
-   * name.
+   * Removes a peer that has exited or closed the cache, unless its name now belongs to a process other than
+   * `run`.
    */
   gone(name: string, run: string | undefined = this.instances.get(name)): void {
     if (this.instances.get(name) !== run) return
@@ -449,7 +447,8 @@ export class Peers {
       unmerged.clear()
       for (const name of disputed) this.#pendingHandshakes.add(name)
       disputed.clear()
-      // Each reply lists the peers of its sender, so two members that join concurrently discover each other.
+      // Each handshake reply lists its sender's peers, so two members that join concurrently discover each
+      // other.
       await Promise.all(
         [...this.#pendingHandshakes].map((name) => this.#handshakeWith(name, handshakes, unmerged)),
       )
@@ -458,9 +457,8 @@ export class Peers {
           if (name === this.me) continue
           if (!handshakes.has(name)) this.#pendingHandshakes.add(name)
           else if (this.instances.has(witness) && this.#isPresumedDead(name)) {
-            // The witness still uses a member that is dead here. If that member is in fact alive, the witness
-            // could read values from it that this one has deleted. Repeat both handshakes until the two views
-            // agree.
+            // The peer `witness` still uses a member that this one considers dead. If that member is alive,
+            // `witness` could read deleted values from it. Repeat both handshakes until the two views agree.
             disputed.add(name)
             unmerged.add(witness)
           }
@@ -480,9 +478,9 @@ export class Peers {
   }
 
   /**
-   * Completes a handshake, and detects pairs of peers that do not know each other. Both are kept off the ring
-   * until they do. Of each pair, `unmerged` receives the one that knows fewer members, which will learn of
-   * the other first.
+   * Completes a handshake, and detects pairs of peers that do not know each other. Neither peer of a pair
+   * owns keys until they do. The one that knows fewer members is added to `unmerged` for another handshake,
+   * because it will learn of the other first.
    */
   async #handshakeWith(
     name: string,
@@ -509,8 +507,8 @@ export class Peers {
   }
 
   /**
-   * Retries a handshake until it is answered. Undefined if the member has no such cache, is gone or has a
-   * blocked event loop.
+   * Retries a handshake until the member answers. Resolves with undefined if the member does not have this
+   * cache, is gone or has a blocked event loop.
    */
   async #sendHello(name: string): Promise<(Reply & { is: 'known' }) | undefined> {
     for (let [turn, timeouts] = [0, 0]; !this.#hasEnded && !this.#blocked.has(name); turn++) {
@@ -523,7 +521,7 @@ export class Peers {
         if (member === undefined || member.liveness === 'dead' || member.liveness === 'left') return undefined
         const reply = await this.request(name, { ask: 'hello', ...this.#introduction() }, 1_000)
         if (reply.is !== 'known') return undefined
-        // If its own handshake arrived meanwhile, the cache has already been cleared for it.
+        // The peer is not new if its own handshake arrived meanwhile, which has already cleared this cache.
         const isNew = this.instances.get(name) !== reply.run
         this.#addPeer(name, reply.run)
         if (reply.isSettled) {
@@ -542,14 +540,14 @@ export class Peers {
   }
 
   /**
-   * Starts a handshake with a member that has not sent one: both may have started alone. Deletes wait for it,
-   * so that they include that member.
+   * Starts a handshake with a member that is not a known peer, in case both opened the cache while alone.
+   * Deletes wait for the handshake, so that they reach that member too.
    */
   #startHandshake(name: string): void {
     if (this.#hasEnded || name === this.me || this.instances.has(name) || this.#pendingHandshakes.has(name))
       return
     this.#pendingHandshakes.add(name)
-    // `#handshakeAll` is running, and will pick it up.
+    // While the initial handshakes are running, `#handshakeAll` picks up the pending member.
     if (!this.isSettled) return
     const handshake = this.#sendHello(name).then((reply) => {
       this.#pendingHandshakes.delete(name)
@@ -558,10 +556,7 @@ export class Peers {
     this.settled = Promise.all([this.settled, handshake]).then(() => {})
   }
 
-  /**
-   * Exchanges missed deletes with a member that returns from a partition. Until then nothing is served from
-   * memory.
-   */
+  /** Exchanges missed deletes with a member that has reconnected after a partition. `get` waits for this. */
   async #handleRevived(name: string, run: string): Promise<void> {
     this.#seenMembers.set(name, run)
     this.#blocked.forget(name)
@@ -599,8 +594,8 @@ export class Peers {
   }
 
   /**
-   * Retries a request until the member answers. Undefined if it is gone or has a blocked event loop. Rejects
-   * if the message is too long, or with `ERR_HEARSAY_STOPPED` if this member has stopped.
+   * Retries a request until the member answers. Resolves with undefined if the member is gone or blocked.
+   * Rejects if the message is too long, or with `ERR_HEARSAY_STOPPED` if this member has stopped.
    */
   async notify(name: string, run: string, request: CacheRequest): Promise<Reply | undefined> {
     for (let [timeouts, unknown] = [0, 0]; this.instances.get(name) === run; ) {

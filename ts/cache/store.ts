@@ -9,7 +9,10 @@ export interface Entry {
   /** Between `freshUntil` and this time, the stale value is served while it reloads. */
   readonly staleUntil: number
   readonly tags: readonly string[]
-  /** When the value was last shared with another member. */
+  /**
+   * When the value was last sent to another member. A delete uses it to tell whether copies may be in
+   * transit.
+   */
   sharedAt: number
   wasRead: boolean
   bytes: number
@@ -42,12 +45,13 @@ function bytesOf(key: string, { text, tags }: Value): number {
 }
 
 /**
- * A size-bounded map of values with second-chance eviction: the oldest entry is evicted unless it was read
- * since its last turn.
+ * A size-bounded map of values with second-chance eviction. The oldest entry is evicted first, but an entry
+ * that was read since the last eviction attempt moves to the back instead.
  */
 export class Store {
   /**
-   * The map itself is unbounded, because second-chance eviction has to inspect each entry. See `#evict`.
+   * The entries in eviction order. The map has no limit of its own, because `#evict` must inspect each entry
+   * before removing it.
    */
   readonly #entries = new BoundedMap<string, Entry>(Number.POSITIVE_INFINITY)
   readonly #byTag = new Map<string, Set<string>>()
@@ -56,7 +60,9 @@ export class Store {
   bytes = 0
   /** Number of entries evicted so far. */
   evicted = 0
-  /** The last time that any value without an entry here was shared with another member. */
+  /**
+   * Like `Entry.sharedAt`, for all values that have no entry here: when one was last sent to another member.
+   */
   sharedAt: number = Number.NEGATIVE_INFINITY
 
   constructor(bytesMax: number) {
@@ -64,8 +70,8 @@ export class Store {
   }
 
   /**
-   * Explains why a value is too large to cache; undefined if it fits. A store of 0 bytes is disabled on
-   * purpose, and reports nothing.
+   * Explains why a value is too large to cache, or returns undefined if it fits. Also returns undefined if
+   * the capacity is 0, because the user has then disabled the store on purpose.
    */
   refusal(key: string, value: Value): string | undefined {
     const [bytes, most] = [bytesOf(key, value), Math.floor(this.#bytesMax / 4)]
@@ -100,7 +106,7 @@ export class Store {
     else entry.sharedAt = now
   }
 
-  /** When this key's value was last shared with another member. */
+  /** When this key's value was last sent to another member. */
   keySharedAt(key: string): number {
     return this.#entries.get(key)?.sharedAt ?? Number.NEGATIVE_INFINITY
   }
@@ -171,7 +177,7 @@ export class Store {
       if (key === newest) this.#entries.set(key, entry)
       else if (entry.wasRead) {
         entry.wasRead = false
-        // Move it to the back. It is evicted on its next turn if the store is still too full.
+        // Give a recently read entry a second chance: move it to the back of the eviction order.
         this.#entries.set(key, entry)
       } else {
         this.delete(key)

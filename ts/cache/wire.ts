@@ -10,10 +10,12 @@ export interface Value {
   tags: readonly string[]
 }
 
-/** A value with its key, as sent by `set` and by a handover. */
+/** A value with its key, as sent by `set` or transferred to the key's new owner. */
 export interface Put extends Value {
   key: string
-  /** In a handover: the deletes that the value is newer than. Older releases omit it. */
+  /**
+   * For a transferred value: the deletes that are known to be older than the value. Older releases omit it.
+   */
   after?: readonly Stamp[] | undefined
 }
 
@@ -31,7 +33,10 @@ export interface Drop {
   all: boolean
 }
 
-/** Orders a member's deletes and writes: its process instance id and an increasing sequence number. */
+/**
+ * Orders one member's deletes and writes. `run` is the id of its process, and `number` increases with each
+ * message.
+ */
 export interface Stamp {
   run: string
   number: number
@@ -41,7 +46,9 @@ export interface Stamp {
 export interface Introduction {
   /** The sender's process instance id. */
   run: string
-  /** Whether the sender is caching, or was until it restarted its handshakes. */
+  /**
+   * Whether the sender is caching. It stays true while the sender repeats its handshakes, as after a pause.
+   */
   isSettled: boolean
   /** How many peers the sender had while it was caching. */
   others?: number | undefined
@@ -49,7 +56,7 @@ export interface Introduction {
 
 /** A request between two members that have the same cache. */
 export type CacheRequest =
-  /** Requests a value, or the token to load it. With `token`, polls that load. */
+  /** Requests a value, or permission to load it. With `token`, polls for the result of that running load. */
   | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined }
   /** Requests a value only if it is cached. */
   | { ask: 'peek'; key: string }
@@ -60,11 +67,12 @@ export type CacheRequest =
   /** Reports that the loaded value is too large to send. */
   | { ask: 'tooLong'; key: string; token: number }
   /**
-   * Invalidates values. `isFirst` marks the first of the two rounds. `batch` identifies the delete to all
-   * recipients, and comes from the same sequence as `number`.
+   * Invalidates values, and stores `puts`. A delete may be sent twice: `isFirst` is false the second time,
+   * which removes only near-cache copies. `batch` is a sequence number like `number`, but all recipients of
+   * one delete get the same.
    */
   | ({ ask: 'drop'; drop: Drop; isFirst: boolean; puts: readonly Put[]; batch?: number | undefined } & Stamp)
-  /** Reports deletes made during a partition. `isLast` marks the final part. */
+  /** Reports the deletes that the receiver missed during a partition. `isLast` marks the final message. */
   | ({ ask: 'missed'; drop: Drop; isLast: boolean } & Stamp)
   /**
    * Requests a page of the owned values whose keys start with `prefix`. `token` is the cursor from the
@@ -81,7 +89,7 @@ export type CacheRequest =
 /** The reply to a cache request. */
 export type Reply =
   | ({ is: 'value' } & Value)
-  /** The requester must load the value under this token. A stale value may be included. */
+  /** Permits the requester to load the value. `token` identifies the load. A stale value may be included. */
   | ({ is: 'load'; token: number } & Partial<Value>)
   /** A page of owned values. `token` is the next cursor, or 0 after the last page. */
   | { is: 'list'; token: number; puts: readonly Put[] }
@@ -92,11 +100,13 @@ export type Reply =
   | { is: 'failed'; message: string }
   /** The value is too large to send, so each process must load its own copy. */
   | { is: 'tooLong' }
-  /** Acknowledgement. For a delete, `gaveMs` is how long ago the sender last shared one of the values. */
+  /**
+   * Acknowledgement. For a delete, `gaveMs` is how long ago the sender last sent one of the values to a peer.
+   */
   | { is: 'done'; gaveMs?: number | undefined }
-  /** The sender is leaving too, so the values must go to another member. */
+  /** Rejects transferred values: the sender is leaving too, so they must go to another member. */
   | { is: 'leaving' }
-  /** The sender never considered the requester dead, and so has sent it every delete. */
+  /** Answers `missed`: the sender never considered the requester dead, and so has sent it every delete. */
   | { is: 'neverLost' }
   /** The handshake reply, with the peers that the sender knows. */
   | ({ is: 'known'; names: readonly string[] } & Introduction)
@@ -182,7 +192,7 @@ function fits(value: unknown, fields: readonly string[]): boolean {
 const GET = 0xffff_ff01
 /** Marks a reply with an untagged value. It is followed by `leftMs`, `staleMs` and the value's text. */
 const VALUE_WITHOUT_TAGS = 0xffff_ff02
-/** Offset of the text in such a reply. */
+/** Byte offset of the value's text in a `VALUE_WITHOUT_TAGS` reply. */
 const VALUE_TEXT_AT = 20
 
 /**
@@ -269,10 +279,16 @@ function read(data: unknown, kind: 'ask' | 'is', kinds: Readonly<Record<string, 
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed cache message')
 }
 
-/** A put in the JSON header. `size` is the byte length of its text, which follows the header. */
+/**
+ * A key and its metadata in a message's JSON header. The value's text follows the header, and has `size`
+ * bytes.
+ */
 type SizedPut = Put & { size?: number }
 
-/** Assigns each put its text. Returns false if the sizes do not add up to `texts`. */
+/**
+ * Splits the bytes after the JSON header into the `text` of each value. Returns false if the sizes in the
+ * header do not add up to the length of `texts`.
+ */
 function readTexts(puts: SizedPut[], texts: Buffer): boolean {
   let at = 0
   for (const put of puts) {
@@ -287,20 +303,22 @@ function readTexts(puts: SizedPut[], texts: Buffer): boolean {
 
 /** Approximate maximum bytes of keys, tags and values in one message. */
 export const PART_BYTES: number = 200_000
-/** JSON overhead of a put, and of each of its tags. */
+/** Estimated JSON overhead in bytes of one value in a message, and of each of its tags. */
 const PUT_BYTES = 100
 const TAG_BYTES = 3
-/** Approximate JSON size of a stamp. */
+/** Estimated JSON size of one entry of `Put.after`. */
 const STAMP_BYTES = 60
 
-/** Estimates the bytes of a put in a message. */
+/** Estimates the bytes that a key and its value take in a message. */
 export function putBytes({ key, text = '', tags, after }: Put): number {
   let bytes = PUT_BYTES + key.length + text.length + (after?.length ?? 0) * STAMP_BYTES
   for (const tag of tags) bytes += tag.length + TAG_BYTES
   return bytes
 }
 
-/** Splits deletes and puts into parts that each fit in a message. Always yields at least one part. */
+/**
+ * Splits an invalidation and its new values into parts that each fit in a message. Yields at least one part.
+ */
 export function* parts(
   { keys, tags, all }: Drop,
   puts: readonly Put[] = [],

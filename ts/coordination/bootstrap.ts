@@ -5,7 +5,9 @@ import type { Locks } from './lock.js'
 
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000
-/** The space of the lock that is requested to trigger the bootstrap. */
+/**
+ * Namespace of the dummy lock that `bootstrapLocks` requests, because a lock request triggers the bootstrap.
+ */
 const BOOTSTRAP_SPACE = '\0bootstrap'
 
 /** @internal See `Cluster.bootstrapLocks`. */

@@ -29,8 +29,8 @@ const claimOptions = object({
 const DEFAULT_TTL_MS = 3_600_000
 const DEFAULT_TIMEOUT_MS = 30_000
 /**
- * How long the list of live members is cached. When a blocked event loop resumes, other work runs before the
- * member events arrive.
+ * How long the list of live members is cached. The cache expires by time and not on member events, because
+ * after a blocked event loop those events arrive only after other work has run.
  */
 const MEMBERS_TTL_MS = 250
 
@@ -52,7 +52,7 @@ export interface ClaimParts {
   name: string
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
-  /** A ring of all members. */
+  /** Creates a consistent-hash ring of all live members. */
   ring(): ClusterRing
   /** Holds the granted claims in its state, and carries the requests about claims. */
   namespace: Pick<Messaging, 'request' | 'respond' | 'subscribe'> & { name: string; state: State }
@@ -97,8 +97,8 @@ export class Claiming {
   }
 
   /**
-   * Aborts this member's `claim` calls, and hands its granted votes to other members. Call it before the
-   * member leaves.
+   * Aborts this member's `claim` calls before it leaves. Granted claims that are not in the shared state yet
+   * are passed to other members, so that their keys stay reserved.
    */
   leave(): void {
     this.#claims.leave()
@@ -163,7 +163,8 @@ function hostOf(parts: ClaimParts, inbound: Inbound, routes: ClaimRoutes, batche
     },
     request(member, request, timeoutMs, signal) {
       if (request.ask !== 'claim') return silent.until(member, batcher.request(member, request, timeoutMs))
-      // Do not batch a `claim`: its answer waits for a vote, and would delay the rest of the batch.
+      // Send a `claim` request on its own. Its answer waits for other members' votes, and would delay a whole
+      // batch.
       const answer = routes.request(member, request, isVerdict, { timeoutMs, signal })
       return silent.until(member, answer)
     },

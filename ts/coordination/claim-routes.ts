@@ -5,17 +5,22 @@ import type { Inbound } from '../messages/inbound.js'
 
 /** Topic of the requests that members send each other about claims. */
 export const CLAIM_TOPIC = 'claim'
-/** Topic of a request to forward one of those. */
+/** Topic on which a member asks a third member (the relay) to forward a request about a claim. */
 const RELAY_TOPIC = 'claim-relay'
-/** Timeout of one probe. A pending probe keeps the process alive. */
+/**
+ * Timeout of one probe, which tests whether a member is reachable. A pending probe keeps the process alive.
+ */
 const PROBE_TIMEOUT_MS = 5_000
-/** How long a probe waits on the current route before it tries others. */
+/** How long a probe waits on the current route before it also tries the direct link and other relays. */
 const REROUTE_DELAY_MS = 1_000
-/** Number of members that one probe tries as relays. */
+/** How many random members a probe tries as relays when the current route does not answer. */
 const RELAYS_TRIED = 3
 /** Maximum time for which a relay waits for an answer. */
 const RELAY_TIMEOUT_MAX_MS = 20_000
-/** A request that is too large, or whose timeout is short, fails on every route. */
+/**
+ * Errors that do not count against a relay, because a request that is too large or whose timeout is short
+ * fails on every route.
+ */
 const CALLER_ERRORS: readonly string[] = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_TIMEOUT']
 
 interface RequestOptions {
@@ -34,15 +39,16 @@ const isRelayed = recordOf<Relayed>({ to: isString, request: isAnything, timeout
 /** What {@link ClaimRoutes} needs of its cluster. */
 export interface RoutesHost {
   inbound: Inbound
-  /** A request that changes nothing. */
+  /** The payload of a probe: a claim request that changes nothing. */
   probe: unknown
   /** The other live members; none if this member has stopped. */
   relays(): string[]
 }
 
 /**
- * Sends requests about claims, through a third member while the direct link is down (`C8`). Otherwise the two
- * ends of a failed link would exclude each other, and disagree with all other members about the ring.
+ * Sends requests about claims. While the direct link to a member is down, a third member relays them (`C8`).
+ * Otherwise the two ends of a failed link would exclude each other, and disagree with all other members about
+ * who owns each key.
  */
 export class ClaimRoutes {
   readonly #host: RoutesHost
@@ -62,7 +68,8 @@ export class ClaimRoutes {
     const { inbound } = this.#host
     inbound.respond(RELAY_TOPIC, isRelayed, ({ to, request, timeoutMs }) => {
       const options = { timeoutMs: Math.min(timeoutMs, RELAY_TIMEOUT_MAX_MS) }
-      // Throwing would report this member's responder as failing.
+      // Return a failure as a value. If this responder threw, this member's health would report it as
+      // failing.
       return inbound.request(to, CLAIM_TOPIC, request, isAnything, options).then(
         (answer) => [true, answer],
         (error) => [false, codeOf(error) ?? ''],
@@ -70,7 +77,10 @@ export class ClaimRoutes {
     })
   }
 
-  /** Rejects as `cluster.request` does, and also if the request's route turns out to be down. */
+  /**
+   * Sends a request directly or through the member's relay. Rejects as `cluster.request` does, and also if
+   * that route turns out to be down.
+   */
   async request<T>(member: string, request: unknown, shape: Shape<T>, options: RequestOptions): Promise<T> {
     const relay = this.#relays.get(member)
     if (relay !== undefined) this.#recheck(member)
@@ -82,7 +92,8 @@ export class ClaimRoutes {
       if (!shape(answer)) throw this.#host.inbound.drop()
       return answer
     } catch (error) {
-      // These errors do not show that the relay has failed. A probe detects one that does not answer.
+      // Stop using the relay, unless the request was aborted, was too large or timed out. Probes detect a
+      // relay that does not answer at all.
       const isCallersFault = options.signal?.aborted || CALLER_ERRORS.includes(codeOf(error))
       if (!isCallersFault) this.#dropRelay(member, relay)
       throw error
@@ -92,8 +103,8 @@ export class ClaimRoutes {
   }
 
   /**
-   * Resolves to true if the member answers on any route or is gone, and to false after a timeout. If another
-   * route answers before the current one, later requests take it.
+   * Tests whether a member is reachable, directly or through a relay. Resolves with true if it answers or is
+   * gone, and with false after a timeout. Later requests use the route that answered first.
    */
   async probe(member: string): Promise<boolean> {
     const current = this.#relays.get(member)
@@ -123,7 +134,10 @@ export class ClaimRoutes {
     return result.promise.finally(timer.cancel)
   }
 
-  /** Random relays, so that repeated probes get past members that cannot forward. */
+  /**
+   * Picks members to try as relays. They are random, so that repeated probes get past members that cannot
+   * forward.
+   */
   #candidates(member: string): string[] {
     const left = this.#host.relays().filter((relay) => relay !== member)
     const pick = (): string[] => left.splice(Math.floor(Math.random() * left.length), 1)
@@ -137,7 +151,8 @@ export class ClaimRoutes {
   #reroute(member: string, relay: string | undefined): void {
     if (relay === undefined) this.#relays.delete(member)
     else this.#relays.set(member, relay)
-    // The caller retries with a new attempt. Resending would make the owner decide one attempt twice.
+    // Reject the requests on the old route, so that their callers start new attempts. Resending a request
+    // would make the key's owner decide the same attempt twice.
     for (const entry of this.#inFlight) {
       if (entry.member === member && entry.relay !== relay) entry.reject(new Error(`no route to ${member}`))
     }

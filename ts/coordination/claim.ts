@@ -17,31 +17,32 @@ const OWNERS = 3
 /** First delay before a claim is retried. It doubles up to the maximum. */
 const RETRY_DELAY_MS = 20
 const RETRY_DELAY_MAX_MS = 500
-/** First delay before the owner of a key checks again whether a competing attempt has finished. */
+/** First delay before the owner of a key checks again whether a competing claim has been decided. */
 const CONFLICT_BACKOFF_MS = 5
 /** How often a newly started member checks whether it has met the rest of the cluster. */
 const JOIN_POLL_INTERVAL_MS = 50
 /** Timeout of one request, after which the claim is retried. */
 const REQUEST_TIMEOUT_MS = 20_000
 /**
- * How long the owner of a key waits for an earlier claim of the key to settle. It polls after 5, 10, 20 ms
- * and so on.
+ * Limit of the backoff with which the owner of a key waits for a competing claim to be decided. The delay
+ * doubles from `CONFLICT_BACKOFF_MS`, and the owner gives up once it exceeds this.
  */
 const CONFLICT_TIMEOUT_MS = 300
 /**
- * After this time a member may vote for another claim, unless the first was granted or this member is still
- * deciding it.
+ * How long a member's vote reserves a key for one claim. Afterwards the member may vote for a competing
+ * claim, unless the first claim was granted or this member is still deciding it.
  */
 const VOTE_TTL_MS = 2_000
 /**
- * Delay before the claiming member is queried about a granted claim that is not in the shared state. It
- * doubles for each query.
+ * If a granted claim has not appeared in the shared state after this delay, a voter asks the claiming member
+ * whether it still wants the key. The delay doubles for each query.
  */
 const SETTLE_DELAY_MS = 500
-/** How long a claiming member waits for another member to write the claim too. */
+/** How long the winner of a claim waits for another member to write a backup of the claim. */
 const BACKUP_TIMEOUT_MS = 2_000
 /**
- * The wait instead of that if all other members are blocked. The state replicates without their event loops.
+ * If no other member can write a backup of a claim because all are blocked, the winner waits this long
+ * instead. The shared state replicates even to members whose event loop is blocked.
  */
 const REPLICATION_DELAY_MS = 500
 /**
@@ -50,7 +51,9 @@ const REPLICATION_DELAY_MS = 500
  * decide alone.
  */
 const IN_PROGRESS_MAX = 128
-/** Maximum number of unsettled votes; further claims are rejected. */
+/**
+ * Maximum keys for which this member holds a vote at one time. Further claims fail with `ERR_HEARSAY_BUSY`.
+ */
 const VOTES_MAX = 65_536
 
 /**
@@ -69,14 +72,14 @@ export type ClaimRequest =
   | { ask: 'release' | 'forget' | 'wants'; key: string; id: string }
 
 /**
- * `yes`: granted. `no`: another claim has the key. `later`: no agreement yet, so retry. An object is an
- * error.
+ * The answer to a claim request. `yes`: granted. `no`: another claim has the key. `later`: no agreement yet,
+ * so retry. An object is an error.
  */
 export type Verdict = 'yes' | 'no' | 'later' | { code: string; message: string }
 
 /**
- * A permanent failure, because no retry would fit either. The text is short, since the reply has the same
- * size limit.
+ * The error for a claim whose messages exceed the payload limit. It is final, because a retry would not fit
+ * either. The text is short, since the reply that carries it has the same limit.
  */
 const TOO_LONG = {
   code: 'ERR_HEARSAY_VALUE',
@@ -111,20 +114,21 @@ export interface ClaimsHost {
   /** The responsive member that has been running longest. */
   oldest(): string | undefined
   /**
-   * Why a member no longer takes part; undefined if it does. Unknown and unresponsive members count as dead.
+   * Returns why a member no longer takes part in claims, or undefined if it still does. Unknown and
+   * unresponsive members count as dead.
    */
   fate(member: string): 'left' | 'dead' | undefined
   /** Sends a request. Rejects if the member dies, leaves or times out, or if the signal is aborted. */
   request(member: string, request: ClaimRequest, timeoutMs: number, signal?: AbortSignal): Promise<Verdict>
   /** The number of members that are live but unresponsive. */
   silent(): number
-  /** Probes a member, because another member has excluded it and it may be unresponsive. */
+  /** Starts to probe a member that another member has excluded from a claim, since it may be unresponsive. */
   doubt(member: string): void
   /** The id of the claim that the shared state holds for a key. */
   read(key: string): string | undefined
   /**
-   * Writes a claim to the shared state. Throws if it is full. The backup of another member's claim is exempt
-   * from quotas.
+   * Writes a claim to the shared state, and throws if the store is full. The backup of another member's claim
+   * (`isBackup`) is exempt from quotas.
    */
   write(key: string, id: string, ttlMs: number, isBackup?: boolean): void
 }
@@ -136,7 +140,7 @@ function splitId(id: string): { member: string; call: string; attempt: number } 
   return { member: id.slice(0, space), call: id.slice(0, slash), attempt: Number(id.slice(slash + 1)) }
 }
 
-/** Whether `other` is a later attempt of the same call as `id`, and so supersedes it. */
+/** Whether the attempt id `other` belongs to the same `claim` call as `id`, and is a later attempt. */
 function isLater(id: string, other: string): boolean {
   if (id === other) return false
   const [a, b] = [splitId(id), splitId(other)]
@@ -171,30 +175,35 @@ interface Pending {
   /** The id of the current attempt, and the owner that it was sent to. */
   id: string
   owner: string | undefined
-  /** Whether the call has acquired its permit, so that other members may know of it. */
+  /**
+   * Whether the call has passed the concurrency limit (`IN_PROGRESS_MAX`), so other members may know of it.
+   */
   hasBegun: boolean
   hasKey: boolean
-  /** Aborts the call. It keeps the key only if it already has it. */
+  /** Aborts the call. A call that has already won the key keeps it. */
   controller: AbortController
 }
 
 /**
- * Decides claims in two phases. The key's owner on the hash ring first collects votes from the other deciding
- * members, then has them commit, after which they vote for no other claim. The claiming member writes a
- * granted claim to the shared state.
+ * Implements `claim`, which grants a key to one caller, with a two-phase commit. The key's owner on the hash
+ * ring first collects votes from a few other members. It then has them commit, after which they vote for no
+ * other claim of the key. The winner writes the claim to the shared state.
  */
 export class Claims {
   readonly #host: ClaimsHost
   readonly #votes = new Map<string, Vote>()
   /** This process's calls in progress, by the prefix that the ids of their attempts share. */
   readonly #pending = new Map<string, Pending>()
-  /** Distinguishes this process instance's calls from those of an earlier one with the same name. */
+  /**
+   * A random id of this process. It distinguishes its calls from those of an earlier process with the same
+   * name.
+   */
   readonly #run: string = crypto.randomUUID()
-  /** Recently finished attempts. Delayed messages about them are rejected. */
+  /** The ids of recently finished claim attempts, so that delayed messages about them can be rejected. */
   readonly #finished = new BoundedMap<string, true>(VOTES_MAX)
   /**
-   * The voters of each attempt that this member is deciding. They are recorded because the ring can change
-   * meanwhile.
+   * The members that were asked to vote on each attempt that this member is deciding. They are recorded
+   * because the hash ring can change meanwhile.
    */
   readonly #deciding = new Map<string, ReadonlySet<string>>()
   readonly #semaphore = new Semaphore({ concurrency: IN_PROGRESS_MAX, queueMax: Number.POSITIVE_INFINITY })
@@ -281,7 +290,9 @@ export class Claims {
     }
   }
 
-  /** Waits for a permit to decide a claim. The caller must release it. */
+  /**
+   * Waits until fewer than `IN_PROGRESS_MAX` claims are in progress. The caller must release `#semaphore`.
+   */
   async #acquire(key: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
     const acquired = this.#semaphore.acquire()
     if (acquired === true) return
@@ -334,7 +345,7 @@ export class Claims {
         return 'later'
       }
       case 'grant':
-        // A leaving member hands over claims that this one may never have voted for.
+        // Without `ifAgreed`, the grant comes from a leaving member, and this member may not have voted yet.
         if (request.ifAgreed !== true) this.#agree(request.key, request.id)
         return this.#grant(request.key, request.id, request.ttlMs, request.ageMs)
       case 'release':
@@ -353,8 +364,8 @@ export class Claims {
   }
 
   /**
-   * Writes another member's claim as a backup. If the store is full, it keeps the vote instead of throwing,
-   * which would fail the whole batch.
+   * Writes another member's claim to the shared state as a backup. If the store is full, this member keeps
+   * its vote and answers `later`. Throwing would fail all other requests in the same message.
    */
   #backUp(key: string, id: string, ttlMs: number): Verdict {
     try {
@@ -368,8 +379,8 @@ export class Claims {
   }
 
   /**
-   * Sends one attempt to the key's owner. An unanswered attempt is released, because it may have been
-   * granted.
+   * Sends one attempt of a claim to the key's owner. If no answer arrives, the attempt is withdrawn, because
+   * the owner may have granted it.
    */
   async #attempt(
     pending: Pending,
@@ -385,7 +396,7 @@ export class Claims {
     return verdict ?? 'later'
   }
 
-  /** Another member's verdict; undefined if that member is gone or times out. */
+  /** Sends a request and resolves with the answer, or with undefined if the member is gone or times out. */
   async #tryRequest(...args: Parameters<ClaimsHost['request']>): Promise<Verdict | undefined> {
     try {
       return await this.#host.request(...args)
@@ -404,7 +415,7 @@ export class Claims {
     return members
   }
 
-  /** Runs both phases of an attempt, as the key's owner. */
+  /** Decides a claim as the key's owner: collects the votes of the other members, then has them commit. */
   async #decide({ key, id, ttlMs, members, withinMs }: ClaimRequest & { ask: 'claim' }): Promise<Verdict> {
     const host = this.#host
     let verdict: Verdict = 'later'
@@ -412,7 +423,8 @@ export class Claims {
     for (;;) {
       const [owner] = host.owners(key, 1)
       if (owner !== undefined && owner !== host.name) {
-        // The claiming member has excluded the member that owns the key in this view. Check that member too.
+        // This member considers another one the key's owner, but the claiming member has skipped that one.
+        // Probe it, because it may be unresponsive.
         host.doubt(owner)
         return 'later'
       }
@@ -424,7 +436,7 @@ export class Claims {
     }
     if (verdict !== 'yes') return verdict
     const others = this.#votersOf(key, members)
-    // The ring may lag behind the number of members.
+    // Too few voters for the caller's `minMembers`: the hash ring may not include the newest members yet.
     if (others.size + 1 < members) {
       this.#forget(key, id)
       return 'later'
@@ -447,7 +459,7 @@ export class Claims {
     return verdict
   }
 
-  /** Votes for a claim, unless another claim has the key or the vote. */
+  /** Votes for a claim, unless the key is already taken or this member has voted for a competing claim. */
   #agree(key: string, id: string): Verdict {
     const host = this.#host
     const held = host.read(key)
@@ -457,7 +469,7 @@ export class Claims {
     if (before?.id === id) return 'yes'
     if (before !== undefined && !isLater(before.id, id)) {
       const fate = host.fate(splitId(before.id).member)
-      // The other claiming member may have received its grant before it crashed.
+      // Refuse: the member that was granted the key has crashed, but may have acted on the grant before.
       if (before.isLost || (before.ttlMs !== undefined && fate === 'dead')) return 'no'
       if (before.ttlMs !== undefined && !this.#isAbandoned(before)) return 'later'
       const isOpen = host.now() - before.votedAt < VOTE_TTL_MS || this.#deciding.has(before.id)
@@ -468,8 +480,8 @@ export class Claims {
     }
     const vote: Vote = { id, votedAt: host.now(), ttlMs: undefined, isLost: false }
     this.#votes.set(key, vote)
-    // Keep the vote for the whole request timeout: on a busy machine the grant can arrive late, and is valid
-    // unless another claim took the vote.
+    // Keep the vote for the whole request timeout. On a busy machine the commit (`grant`) can arrive late,
+    // and it is valid unless this member has voted for another claim since.
     host.later(REQUEST_TIMEOUT_MS, () => {
       if (vote.ttlMs === undefined && this.#votes.get(key) === vote) this.#votes.delete(key)
     })
@@ -477,8 +489,8 @@ export class Claims {
   }
 
   /**
-   * Commits this member's vote, if it still belongs to this attempt. `ageMs` is how long a leaving member has
-   * already held the vote.
+   * Commits this member's vote, unless it has since voted for another attempt. If a leaving member passed the
+   * vote on, `ageMs` is how long that member had held it.
    */
   #grant(key: string, id: string, ttlMs: number, ageMs?: number): Verdict {
     const vote = this.#votes.get(key)
@@ -492,8 +504,8 @@ export class Claims {
   }
 
   /**
-   * Whether the claiming member left without receiving the grant. Otherwise its claim would have reached the
-   * shared state by this time.
+   * Whether the claiming member left without using its grant. This is assumed `BACKUP_TIMEOUT_MS` after it
+   * left, because a claim that it had written would have reached the shared state by then.
    */
   #isAbandoned(vote: Vote): boolean {
     const host = this.#host
@@ -531,8 +543,8 @@ export class Claims {
   }
 
   /**
-   * Reports whether an attempt of this member has won (`yes`), is in progress (`later`) or has failed (`no`).
-   * Attempts of an earlier process instance get `yes`, because they may have won.
+   * Reports whether a claim attempt of this member has won (`yes`), is in progress (`later`) or has failed
+   * (`no`). Attempts from before a restart of this member get `yes`, because they may have won.
    */
   #wants(key: string, id: string): Verdict {
     const { call } = splitId(id)
@@ -544,7 +556,8 @@ export class Claims {
   }
 
   /**
-   * Waits until another member has also written the granted claim, so that it survives a crash of this one.
+   * Waits until another member has also written the granted claim, so that the claim survives a crash of this
+   * member.
    */
   async #keep(key: string, id: string, ttlMs: number): Promise<void> {
     const keep = { ask: 'keep', key, id, ttlMs } as const
@@ -568,7 +581,10 @@ export class Claims {
     this.#finished.set(id, true)
   }
 
-  /** Withdraws the votes for a failed attempt. Ids are never reused, so it need not wait for the replies. */
+  /**
+   * Withdraws the votes for a failed attempt. No reply is awaited, which is safe because attempt ids are
+   * never reused.
+   */
   #undo(key: string, id: string, others: ReadonlySet<string>): void {
     this.#forget(key, id)
     for (const other of others) void this.#tryRequest(other, { ask: 'forget', key, id }, REQUEST_TIMEOUT_MS)

@@ -13,7 +13,8 @@ import type { StepDown } from './observer.js'
 const leadOptions = object({ filter: object({ tags }), signal }, IN_FILTER)
 
 /**
- * Delay before this member is a candidate again after its task returned or failed, so that others get a turn.
+ * After a leader's task returns or fails, the member waits this long before it is a candidate again, so that
+ * another member can be elected.
  */
 const RESTART_DELAY_MS = 1_000
 /** How often a leader checks that it still has the tags of its filter. */
@@ -69,20 +70,21 @@ export function lead(
   /** The task's lock, while this member leads. */
   let leading: Held | undefined
 
-  // Check `valid`, because the task may have released the lock itself.
+  // Holding the lock object is not enough to lead, because the task may have released the lock itself.
   const leads = (): boolean => leading?.valid === true
   const candidacy = host.locks.observer?.candidate(space, name, leads)
   const isEligible = (): boolean => hasTags(host.self(), filter?.tags)
 
   /**
-   * Runs one term: waits for the lock, then runs the task until this member steps down, loses a required tag
-   * or loses the lock.
+   * Runs one period of leadership: waits for the task's lock, then runs the task until this member steps
+   * down, loses a required tag or loses the lock.
    */
   const term = async (): Promise<void> => {
     if (!isEligible()) return
     let held: Held | undefined
     let withdraw: (() => void) | undefined
-    // Avoid `AbortSignal.any`, which would leak memory for each term for as long as the candidacy lasts.
+    // Forward aborts by hand. `AbortSignal.any` would leak memory with each election, until `lead` is
+    // stopped.
     const ending = new AbortController()
     const signal = refreshingSignal(ending, () => void held?.signal.aborted)
     const end = (why: unknown, reason: StepDown): void => {
@@ -129,8 +131,8 @@ export function lead(
       candidacy?.steppedDown('returned')
     } catch (error) {
       candidacy?.steppedDown('threw')
-      // After a step-down, the lock request and calls that use the signal reject with an `AbortError`. That
-      // is not a failure.
+      // After a step-down, the lock request and calls that use the signal reject with an `AbortError`. Do not
+      // report that as a failure of the task.
       if (!(signal.aborted && isAbort(error))) throw error
     } finally {
       leading = undefined
@@ -172,7 +174,7 @@ export function lead(
   }
 }
 
-/** Why the signal of a leader's lock was aborted. */
+/** Derives why a leader stepped down from the state of its lock, whose signal was aborted. */
 function stepDownReason(held: Held | undefined): StepDown {
   if (held?.valid) return 'leaving'
   return codeOf(held?.signal.reason?.cause) === 'ERR_HEARSAY_STOPPED' ? 'stopped' : 'lock-lost'

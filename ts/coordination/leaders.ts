@@ -7,7 +7,9 @@ import type { LoopOptions } from '../common/wait.js'
 import type { State } from '../state/state.js'
 import { checkKey } from './lock.js'
 
-/** How often a leader retries an announcement that its full store has rejected. */
+/**
+ * How often a leader retries writing its announcement to the shared state while the store is out of space.
+ */
 const RETRY_INTERVAL_MS = 1_000
 
 /** The leader of a task. */
@@ -33,11 +35,11 @@ export interface LeadersHost {
 const isAnnouncement = recordOf<{ name: string; token: number }>({ name: isString, token: isCount })
 
 /**
- * @internal Tracks the leader of each task. A leader announces itself in an ephemeral value, which disappears
- * with its member.
+ * @internal Tracks the leader of each task. A leader announces itself with an ephemeral state value, which
+ * disappears when that member leaves or dies.
  *
- * Each member has its own key for a task, and the highest fencing token wins. With one shared key, wall
- * clocks would decide instead.
+ * Each member writes to its own state key, and the announcement with the highest fencing token wins. With one
+ * shared key, the last write by wall clock would win instead.
  */
 export class Leaders {
   readonly #host: LeadersHost
@@ -63,8 +65,8 @@ export class Leaders {
       : setInterval(() => write() && clearInterval(retry), RETRY_INTERVAL_MS).unref()
     return () => {
       clearInterval(retry)
-      // Compare tokens, because another candidacy of this member may have been elected since. An error means
-      // that the member has stopped, which removes the value anyway.
+      // Delete the announcement only if it has this token, because another `lead` call of this member may
+      // have been elected since. An error means that the member has stopped, which removes the value anyway.
       attempt(() => (state.get(key) as { token?: number } | undefined)?.token === token && state.delete(key))
     }
   }
@@ -128,7 +130,7 @@ export class Leaders {
 }
 
 /**
- * The prefix of a task's state keys. Including the length keeps one task's prefix from matching another
- * task's keys.
+ * The prefix of the state keys in which a task's leaders announce themselves. It includes the length of the
+ * task's name, so that it cannot match the keys of a task with a longer name.
  */
 const prefixOf = (space: string, task: string): string => `${space}\0${task.length}\0${task}`

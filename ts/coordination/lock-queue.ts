@@ -2,26 +2,31 @@ import { clearInterval, performance, setInterval } from '../common/timers.js'
 
 /**
  * Maximum lock requests that await their first answer. More would delay the messages that the lock
- * coordinator needs to keep its role.
+ * coordinator needs to stay elected.
  */
 const IN_FLIGHT_MAX = 256
-/** A request that is unanswered for this long is waiting for a holder, and no longer counts as in flight. */
+/**
+ * A lock request that is unanswered for this long is assumed to wait for the lock's holder. It then no longer
+ * counts toward `IN_FLIGHT_MAX`.
+ */
 const CONTENDED_AFTER_MS = 50
-/** How often the queue checks for such requests. */
+/**
+ * How often the queue looks for requests older than `CONTENDED_AFTER_MS`, and for calls near their deadline.
+ */
 const SWEEP_INTERVAL_MS = 25
 
 interface QueuedCall {
   send(): number | undefined
   /**
-   * When the call times out. Shortly before that it bypasses the queue, so that its error can say why the
-   * lock was not granted.
+   * When the call times out. Shortly before that, its request is sent regardless of the limit, so that the
+   * timeout error can say why the lock was not granted.
    */
   deadline: number
 }
 
 /** Paces this member's lock requests, of which a program may make thousands in one turn of the event loop. */
 export class LockQueue {
-  /** When each possibly unanswered request was sent, oldest first. */
+  /** The send time of each lock request that counts toward `IN_FLIGHT_MAX`, by request id, oldest first. */
   readonly #inFlight = new Map<number, number>()
   readonly #queued = new Set<QueuedCall>()
   #sweepTimer: NodeJS.Timeout | undefined

@@ -32,12 +32,12 @@ const TRY_LOCK_TIMEOUT_MS = 5_000
 const REQUESTS_MAX = 65_536
 
 /**
- * Prefix of the space of leader election locks, which separates them from ordinary locks. The namespace's
- * name follows.
+ * Internal namespace prefix of leader election locks, which separates them from ordinary locks. The name of
+ * the user's namespace follows.
  */
 export const LEAD_SPACE = '\0lead'
 
-/** Prefix of the space of the locks that `state.update` takes. The state key follows. */
+/** Internal namespace prefix of the locks that `state.update` takes. The state key follows. */
 const UPDATE_SPACE = '\0update'
 
 /** Options of `lock`. */
@@ -81,18 +81,18 @@ export interface LockHost {
   name(): string
   /** Whether this member has the writes that earlier lock holders have replicated. */
   isSynced(): boolean
-  /** Waits until it has them. Rejects as `Cluster.ready` does. */
+  /** Waits until `isSynced` is true. Rejects as `Cluster.ready` does. */
   synced(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
   /** @internal Records waits and lost locks. */
   observer?: LockObserver
 }
 
-/** A lock that a member holds, as operators see it. */
+/** Describes a lock that a member holds, for logs and operator tools. */
 export interface HeldLock {
   readonly key: string
   /** The name of its namespace, if it has one. */
   readonly namespace?: string
-  /** Whether this is the leader's lock of the task `key`. */
+  /** Whether this is a leader election lock, in which case `key` is the name of the task. */
   readonly leads: boolean
   readonly token: number
   /** How long the lock has been held, in milliseconds. */
@@ -119,7 +119,7 @@ class Lease implements Held {
   readonly #controller = new AbortController()
   readonly signal: AbortSignal = refreshingSignal(this.#controller, () => this.#checkLease())
   #ended = false
-  /** For a lock of `state.update`: settled when the addon advances the round. */
+  /** Only for a lock of `state.update`: resolves when the addon has completed the update's current stage. */
   step: Deferred<void> | undefined
 
   constructor(locks: Locks, { space, key, hasWork }: Pending, request: number, token: number) {
@@ -131,7 +131,7 @@ class Lease implements Held {
     this.token = token
   }
 
-  /** The addon's request id of `lock`, if `locks` granted it. */
+  /** Returns the addon's request id of `lock`, or undefined if it is not a lock that `locks` has granted. */
   static requestOf(lock: unknown, locks: Locks): number | undefined {
     const isLease = typeof lock === 'object' && lock !== null && #request in lock
     return isLease && lock.#locks === locks ? lock.#request : undefined
@@ -167,7 +167,7 @@ class Lease implements Held {
     return this.release()
   }
 
-  /** Detects a lost lock before its event arrives. */
+  /** Asks the addon whether the lock is still held, to detect a loss before the `lockLost` event arrives. */
   #checkLease(): void {
     if (!this.#ended && !this.#locks.holds(this.#request)) this.expire()
   }
@@ -206,9 +206,15 @@ export class Locks {
   /** The request ids of the held locks that have a running callback. */
   readonly #working = new Set<number>()
   readonly #queue = new LockQueue()
-  /** Maps wrappers to their locks, so that the `lock` option of writes accepts them too. */
+  /**
+   * Maps each lock wrapper that `lead` passes to a task to the real lock, so that writes can be fenced with
+   * it.
+   */
   readonly #aliases = new WeakMap<object, Held>()
-  /** Aborted to finish the wait in `stepDown`. */
+  /**
+   * Aborted when the last callback under a lock has finished, which lets `stepDown` return before its
+   * timeout.
+   */
   #stepDownWait: AbortController | undefined
   #heartbeat: NodeJS.Timeout | undefined
   #ended: Error | undefined
@@ -255,8 +261,8 @@ export class Locks {
 
   /** @internal Waits for the lock under which `state.update` changes a key, until `signal` is aborted. */
   async lockStateKey(key: string, signal: AbortSignal): Promise<KeyLock> {
-    // The state key goes into the space, which has no length limit, because it can be too long for a lock
-    // name.
+    // A state key can be too long for a lock name, so it goes into the lock's namespace, which has no length
+    // limit.
     const held = await this.acquire(UPDATE_SPACE + key, 'update', { timeoutMs: DELAY_MAX_MS, signal }, true)
     const request = this.requestOf(held) as number
     const advanced = async (): Promise<void> => {
@@ -273,7 +279,10 @@ export class Locks {
     return Lease.requestOf(this.#aliases.get(lock as object) ?? lock, this)
   }
 
-  /** Lets `alias` fence writes as `lock` does, and returns it. */
+  /**
+   * Registers `alias` as a wrapper of `lock`, so that the `lock` option of writes accepts it. Returns
+   * `alias`.
+   */
   alias(lock: Held, alias: Held): Held {
     this.#aliases.set(alias, lock)
     return alias
@@ -295,8 +304,9 @@ export class Locks {
   }
 
   /**
-   * Prepares to leave: rejects all lock requests, and aborts the signals of held locks. Resolves when their
-   * callbacks have settled, so that these do not overlap with the next holders, or after `timeoutMs`.
+   * Prepares this member to leave: rejects all lock requests, and aborts the signals of held locks. Then
+   * waits up to `timeoutMs` for the callbacks that run under locks, so that they do not overlap with the next
+   * holders.
    */
   async stepDown(why: Error, timeoutMs: number): Promise<void> {
     this.#ended ??= why
@@ -337,7 +347,7 @@ export class Locks {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = wait
     throwIfAborted(signal)
     if (this.#ended !== undefined) throw stoppedError(this.#ended)
-    // The length prefix keeps keys of different spaces from colliding.
+    // Prefix the length of the namespace, so that lock names of different namespaces cannot collide.
     const full = `${space.length}\0${space}${key}`
     if (this.#queue.size + this.#pending.size + this.#held.size >= REQUESTS_MAX) {
       const message = `too many held locks and lock requests: at most ${REQUESTS_MAX}`
@@ -354,8 +364,8 @@ export class Locks {
           deadline,
           signal,
         })
-        // Check again: the member may have been isolated when it sent the request, and have reconnected
-        // since.
+        // Check `isSynced` again after the grant. This member may have been partitioned when it sent the
+        // request, and still lack the writes of earlier holders.
         if (this.#ended === undefined && this.#host.isSynced()) return held
         await held.release()
         // A listener stopped this member right after the grant.
@@ -366,7 +376,7 @@ export class Locks {
     }
   }
 
-  /** Sends one lock request and waits for the grant. `full` is the key prefixed with its space. */
+  /** Sends one lock request and waits for the grant. `full` is the lock's name with its namespace prefix. */
   async #request(
     wanted: Pick<Pending, 'space' | 'key' | 'hasWork'>,
     full: string,
@@ -482,8 +492,8 @@ export class Locks {
   }
 
   /**
-   * Starts the heartbeat that shows the addon that the event loop is running. Without it, the addon releases
-   * the locks after `locks.blockedMaxMs`.
+   * Starts a heartbeat that shows the addon that the event loop is running. If the heartbeat stops for
+   * `locks.blockedMaxMs`, the addon releases this member's locks.
    */
   #startHeartbeat(): void {
     if (this.#heartbeat !== undefined) return

@@ -4,7 +4,9 @@ import type { Telemetry } from '../common/telemetry.js'
 import { performance } from '../common/timers.js'
 import { isInternal } from '../common/tracing.js'
 
-/** Maximum tasks with their own metric series. Further ones are summed under the empty name. */
+/**
+ * Maximum leader election tasks with their own metric series. Further tasks are summed under the empty name.
+ */
 const TASKS_MAX = 256
 
 /** Why a leader stepped down. */

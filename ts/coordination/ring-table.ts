@@ -6,8 +6,8 @@ const keyWords = new Uint32Array(256)
 const keyBytes = new Uint8Array(keyWords.buffer)
 
 /**
- * The two halves of the latest hash. {@link hash} writes them here, because returning two numbers would
- * allocate.
+ * The upper and lower 32 bits of the latest hash. {@link hash} writes them to these variables, because
+ * returning two numbers would allocate.
  */
 let high = 0
 let low = 0
@@ -42,7 +42,8 @@ function hash(words: Uint32Array, length: number): void {
       h4 ^= d
       break
     }
-    // Mix a full block into the four lanes. Each lane adds the next one, as in the reference implementation.
+    // Mix a 16-byte block into the four state words. Each word adds the next, as in the reference
+    // implementation.
     h1 = (Math.imul(((h1 << 19) | (h1 >>> 13)) + h2, 5) + 0x561ccd1b) | 0
     h2 ^= b
     h2 = (Math.imul(((h2 << 17) | (h2 >>> 15)) + h3, 5) + 0x0bcaa747) | 0
@@ -90,7 +91,10 @@ function hashKey(key: string): void {
  */
 export class Lookup {
   readonly #table: RingTable
-  /** Right shift that turns the upper half of a hash into an index in `starts`. */
+  /**
+   * Right shift that turns the upper 32 bits of a hash into an index in `starts`, the table that says where
+   * to begin the search on the ring.
+   */
   readonly #shift: number
 
   constructor(table: RingTable) {
@@ -98,13 +102,13 @@ export class Lookup {
     this.#shift = 32 - Math.log2(table.starts.length)
   }
 
-  /** The name of the first point at or after the key's hash; undefined if the ring is empty. */
+  /** The node of the first ring point at or after the key's hash; undefined if the ring is empty. */
   owner(key: string): string | undefined {
     const { owners, names } = this.#table
     return owners.length === 0 ? undefined : names[owners[this.#first(key)] as number]
   }
 
-  /** The first `n` distinct names at or after the key's hash. */
+  /** The first `n` distinct nodes on the ring at or after the key's hash. */
   owners(key: string, n: number): string[] {
     const { owners, names } = this.#table
     const found: string[] = []

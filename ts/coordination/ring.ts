@@ -19,7 +19,7 @@ import { binding, type NativeRing, type RingEntry } from '../native.js'
 import type { HashRingOptions, RingChange, RingMember, RingOptions } from './ring-options.js'
 import { Lookup } from './ring-table.js'
 
-/** Lookups of up to this many owners are faster in TypeScript, and larger ones in the addon. */
+/** `owners` looks up at most this many nodes in TypeScript. For more, a call into the addon is faster. */
 const WALK_MAX = 16
 
 const ringShape = { virtualNodes: integer(1, 65_536), zoneAware: boolean }
@@ -248,8 +248,8 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
 bindListeners(ClusterRing.prototype)
 
 /**
- * Events that change which members are alive or suspect, or their tags. `lagged` means that some of them may
- * have been lost.
+ * Events after which the rings are rebuilt, because the live members or their tags have changed. `lagged` is
+ * included because it means that such events may have been lost.
  */
 const VIEW_EVENTS: ReadonlySet<NativeEvent['type']> = new Set([
   'memberJoined',

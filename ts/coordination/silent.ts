@@ -3,8 +3,8 @@ import { getOrMake } from '../common/maps.js'
 /** How often unanswered probes are checked. */
 const CHECK_INTERVAL_MS = 500
 /**
- * A member is excluded after this many checks without an answer. Counting checks, not time, means that a
- * local pause counts only once.
+ * A member counts as unresponsive after this many checks without an answer. Checks are counted instead of
+ * time, so that a pause of this process counts as only one miss.
  */
 const MISSED_CHECKS_MAX = 6
 
@@ -18,8 +18,8 @@ interface Watched {
 }
 
 /**
- * Tracks live members that do not answer, usually because their event loops are blocked. Each member probes
- * them itself, and excludes them from decisions until they answer.
+ * Tracks live members that do not answer, usually because their event loops are blocked. They are excluded
+ * from votes on claims until they answer. Each member finds them with its own probes.
  */
 export class SilentMembers {
   readonly #watched = new Map<string, Watched>()
@@ -58,7 +58,7 @@ export class SilentMembers {
     }
   }
 
-  /** Probes a member because another member excludes it. */
+  /** Starts to probe a member that another member has excluded from a claim, since it may be unresponsive. */
   doubt(member: string): void {
     const watched = this.#watch(member)
     if (!watched.isProbing) this.#startProbe(member, watched)

@@ -1,25 +1,25 @@
 import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
 import { clearTimeout, performance, setTimeout } from '../common/timers.js'
 
-// Measures how long this thread's event loop is blocked. While the loop is busy, a JavaScript timer detects
-// blocking by firing late. While it is idle, the native timer of `monitorEventLoopDelay` does so at a fifth
-// of the cost.
+// Measures how long this thread's event loop is blocked, from how late a timer fires. A busy loop is measured
+// with a JavaScript timer. An idle loop uses the native timer of `monitorEventLoopDelay`, which costs a fifth
+// as much.
 
 /** The event loop counts as blocked if a timer fires more than this late. */
 const BLOCKED_THRESHOLD_MS = 100
 /** Time between two calls of `measure` while the loop is busy. */
 const BUSY_INTERVAL_MS = 250
-/** Period of the native timer. */
+/** Period of the native timer of `monitorEventLoopDelay`, which detects blocking while the loop is idle. */
 const IDLE_RESOLUTION_MS = 1_000
 /** Time between two calls of `measure` while the loop is idle. */
 const IDLE_INTERVAL_MS = 10_000
 /** The loop counts as idle if its utilization is below this fraction. */
 const IDLE_SHARE = 0.1
 
-/** Number of clusters that use the measurement. */
+/** Number of clusters in this thread that monitor the event loop. */
 let watchers = 0
 let timer: NodeJS.Timeout | undefined
-/** Intervals of the native timer, in nanoseconds. */
+/** Histogram of the times between two ticks of the native timer, in nanoseconds. */
 let intervals: IntervalHistogram | undefined
 let isIdle = false
 /** When `measure` last ran, and the loop's total active time at that point. */
@@ -29,14 +29,18 @@ let activeBefore = 0
 let blocked = 0
 
 /**
- * The longest interval of the native timer since the last reset if it indicates blocking, and otherwise 0.
+ * Returns the longest time between two ticks of the native timer since the histogram was reset. Returns 0 if
+ * that time is too short to indicate a blocked event loop.
  */
 function longestIntervalMs(): number {
   const longest = (intervals?.max ?? 0) / 1e6
   return longest > IDLE_RESOLUTION_MS + BLOCKED_THRESHOLD_MS ? longest : 0
 }
 
-/** Adds the time that the loop was blocked since the last call, and schedules the next call. */
+/**
+ * Adds the time that the event loop was blocked since the last call to the total, and schedules the next
+ * call.
+ */
 function measure(): void {
   const now = performance.now()
   const passed = now - measuredAt
@@ -50,8 +54,8 @@ function measure(): void {
     intervals?.reset()
     isIdle = false
   }
-  // The histogram misses the first interval after a start or reset, so switch to idle mode only once it has a
-  // sample.
+  // Rely on the native timer (`isIdle`) only once its histogram has a sample, because the histogram misses
+  // the first interval after a start or reset.
   if (passed >= BUSY_INTERVAL_MS)
     isIdle = (intervals?.count ?? 0) > 0 && active > 0 && worked < passed * IDLE_SHARE
   measuredAt = now
@@ -92,8 +96,8 @@ function end(): void {
 
 /** Total milliseconds that this thread's event loop was blocked while it was monitored. */
 export function blockedMs(): number {
-  // In idle mode, measure only once the native timer has recorded the delay. An earlier measurement would
-  // lose the current block.
+  // While the loop is idle, measurements are rare, so take one now if the native timer has recorded a delay.
+  // Measuring before the timer has recorded it would lose that delay.
   if (watchers > 0 && isIdle && longestIntervalMs() > 0) measure()
   return Math.round(blocked)
 }

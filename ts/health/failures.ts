@@ -2,19 +2,19 @@ import { messageOf } from '../common/errors.js'
 import { epochMs, performance } from '../common/timers.js'
 
 /**
- * Maximum names that are counted separately for each kind. Beyond it, the least recently failed name is
- * merged into the empty name.
+ * Maximum leader tasks, and maximum responder topics, whose failures are counted separately. Beyond that, the
+ * count of the one that failed least recently is merged into an entry with an empty name.
  */
 const NAMES_MAX = 256
 /** Error messages are truncated to this many characters. */
 const TEXT_MAX = 200
-/** The window that `recent` covers. */
+/** The time window in which failures count toward `UNHEALTHY_THRESHOLD`. */
 const WINDOW_MS = 300_000
-/** Minimum time between two samples of the counts, which limits the history to 31 samples. */
+/** Minimum time between two snapshots of the failure counts, which limits the history to 31 snapshots. */
 const SAMPLE_INTERVAL_MS = 10_000
 /**
- * Failures per window at which a callback is reported as unhealthy. Responders get more, because they also
- * throw to reject invalid requests.
+ * Failures within `WINDOW_MS` at which a callback is reported as a health problem. The threshold is higher
+ * for responders, because they also throw to reject invalid requests.
  */
 const UNHEALTHY_THRESHOLD = { leader: 3, responder: 30 } as const
 
@@ -26,7 +26,7 @@ export type FailureKind = 'leader' | 'responder'
 /** The failure count of one callback. */
 export interface Failure {
   readonly kind: FailureKind
-  /** The task or topic; empty for the merged overflow entry. */
+  /** The name of the task or topic. It is empty for the entry that sums up callbacks beyond `NAMES_MAX`. */
   readonly name: string
   readonly count: number
   /** Time of the last failure, in milliseconds since the Unix epoch. */
@@ -41,12 +41,15 @@ type ByName = Map<string, Failure>
 const keyOf = ({ kind, name }: Failure): string => `${kind} ${name}`
 
 /**
- * Counts errors thrown by leader tasks and responders. The cluster calls them again, so one that always fails
- * would otherwise go unnoticed.
+ * Counts errors thrown by leader tasks and responders. The cluster keeps calling a callback that throws, so
+ * one that always fails would otherwise go unnoticed.
  */
 export class Failures {
   readonly #names: Readonly<Record<FailureKind, ByName>> = { leader: new Map(), responder: new Map() }
-  /** Earlier samples of the counts, oldest first. */
+  /**
+   * Earlier snapshots of the failure counts, oldest first, from which the counts within `WINDOW_MS` are
+   * derived.
+   */
   readonly #samples: { at: number; counts: ReadonlyMap<string, number> }[] = []
 
   /** Counts a failure. */
@@ -77,8 +80,8 @@ export class Failures {
   }
 
   /**
-   * Returns the callbacks that fail repeatedly, most recent first, each with its failure count in the window.
-   * Call it at least every {@link SAMPLE_INTERVAL_MS}, because it also takes the samples.
+   * Returns the callbacks that fail repeatedly, most recent first, each with its failures within `WINDOW_MS`.
+   * Call this at least every {@link SAMPLE_INTERVAL_MS}, because it also takes the snapshots of the counts.
    */
   recent(): (Failure & { recentCount: number })[] {
     const at = performance.now()
@@ -86,7 +89,8 @@ export class Failures {
     const last = this.#samples.at(-1)
     if (last === undefined ? all.length > 0 : at - last.at >= SAMPLE_INTERVAL_MS)
       this.#samples.push({ at, counts: new Map(all.map((one) => [keyOf(one), one.count])) })
-    // The baseline is the newest sample from before the window, or else the oldest one within it.
+    // Subtract the counts of the newest snapshot from before the window. Without one, all failures count as
+    // recent.
     while (this.#samples.length > 1 && at - (this.#samples[1]?.at ?? at) >= WINDOW_MS) this.#samples.shift()
     const first = this.#samples[0]
     const isOld = first !== undefined && at - first.at >= WINDOW_MS

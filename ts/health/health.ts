@@ -19,16 +19,17 @@ export interface SeedTrouble {
   alone: boolean
 }
 
-/** Maximum failing leaders and responders that are reported. */
+/** Maximum failing leader tasks and responders that `health()` lists as problems. */
 const FAILING_MAX = 8
 
 /**
- * How often the addon is polled for problems. It reports them itself, except when its own thread is stuck.
+ * How often the addon is polled for health problems. It normally reports them with an event, but cannot if
+ * its own thread is stuck.
  */
 const POLL_INTERVAL_MS = 10_000
-/** Delay of the check that follows a failure in user code or a pause of the process. */
+/** Delay of the extra health check that follows a failure in user code or a pause of the process. */
 const RECHECK_DELAY_MS = 1_000
-/** A check that is this late indicates that the process was paused. */
+/** If the timer of the periodic health check fires this late, the process is assumed to have been paused. */
 const PAUSE_THRESHOLD_MS = 100
 
 /** The stable code of a {@link Problem}. The manual lists their meanings (docs/health.md#problems). */
@@ -133,8 +134,8 @@ function ahead(ms: number | undefined): string {
 }
 
 /**
- * The part of a message that says what waits for a seed. It applies to a lone member that is not one of its
- * own seeds.
+ * The end of a message about an unusable seed, which lists the calls that wait for a seed. The addon sets
+ * `waits` if this member is alone and is not one of its own seeds.
  */
 const waiting = (waits: number | undefined): string =>
   waits === undefined
@@ -149,8 +150,8 @@ const clockOff = (own: boolean, member: string, aheadMs: number | undefined): Te
 ]
 
 /**
- * Message and remedy of each problem. `own` means that the problem makes this member unhealthy, for example
- * because it concerns its only seed.
+ * Builds the message and remedy of each problem code. A finding has `own` set if the problem makes this
+ * member unhealthy, for example because it concerns the member's only seed.
  */
 const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   'not-running': ({ detail }) => [`the member is ${detail}`, 'Start a new member.'],
@@ -343,7 +344,7 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
   ],
 }
 
-/** Converts a finding to a public problem, with its message and remedy. */
+/** Converts the raw result of a health check to a public `Problem`, by adding its message and remedy. */
 function problem(found: Finding): Problem {
   const code = found.code as ProblemCode
   const [message, remedy] = TEXTS[code](found)
@@ -359,7 +360,9 @@ function problem(found: Finding): Problem {
   }
 }
 
-/** Default fields of a finding, which make it a warning. */
+/**
+ * Default fields for a problem that is detected in TypeScript. With `own: false`, its severity is `warning`.
+ */
 const WARNING = { own: false, member: '', address: '', detail: '', facts: {} } as const
 
 /** Builds a problem of severity `error` that was detected in TypeScript, not by the addon. */
@@ -393,8 +396,8 @@ export interface HealthHost {
   storageFailure(): string
   seedTrouble(): SeedTrouble | undefined
   /**
-   * The member's address if other machines can reach it and `keys` was passed as undefined; otherwise
-   * undefined.
+   * Returns this member's address if it is unintentionally unprotected: other machines can reach it, and the
+   * option `keys` was passed as undefined. Otherwise returns undefined.
    */
   openAddress(): string | undefined
   /** Emits the event `problem`. */
@@ -433,11 +436,13 @@ export class HealthWatch {
   now(): Health {
     const native = this.#host.native()
     if (native === undefined) return notRunning(this.#host.phase())
-    // The driver may have exited before its `stopped` event has arrived.
+    // Reading the health throws if the native thread has exited but its `stopped` event has not arrived yet.
     return attempt(() => this.#evaluate(native)) ?? notRunning('stopped')
   }
 
-  /** Throws if the driver has exited. */
+  /**
+   * Collects the current problems from the addon and from TypeScript. Throws if the native thread has exited.
+   */
   #evaluate(native: NativeCluster): Health {
     const { live, joined, findings } = readHealth(native.health())
     const problems = [...findings, ...probeFindings(this.#cluster)].map(problem)
@@ -468,7 +473,7 @@ export class HealthWatch {
     return { healthy: reasons.length === 0, reasons, live, ready: live && joined, problems }
   }
 
-  /** Schedules a check for changes that the addon does not report, such as a failed callback. */
+  /** Schedules a health check, for changes that the addon does not report, such as a failed callback. */
   checkSoon(): void {
     this.#recheck ??= after(RECHECK_DELAY_MS, () => {
       this.#recheck = undefined
@@ -493,14 +498,15 @@ export class HealthWatch {
     this.#known = new Map()
     const begun: Problem[] = []
     for (const problem of health.problems) {
-      // The addon is still diagnosing the cause, and may yet report a more specific problem.
+      // Do not report a silent seed while the addon is still diagnosing it, since a more specific problem may
+      // follow.
       if (problem.code === 'seed-silent' && problem.evidence.detail === undefined) continue
       const key = keyOf(problem)
       if (!before.delete(key) && !this.#known.has(key)) begun.push(problem)
       this.#known.set(key, problem)
     }
-    // Emit resolutions first. When a warning turns into an error, a listener that tracks problems by code
-    // would otherwise drop the error.
+    // Emit the resolved problems before the new ones. When a warning turns into an error with the same code,
+    // a listener that tracks problems by code would otherwise drop the error.
     for (const problem of before.values()) this.#host.ended(problem)
     for (const problem of begun) this.#host.began(problem)
   }

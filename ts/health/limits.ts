@@ -1,7 +1,10 @@
-// Texts of the problems whose remedy depends on whether values or tombstones fill the store.
+// Texts of the health problems about storage limits. Their remedy depends on whether values or tombstones
+// fill the store.
 import type { Finding } from '../addon/reader.js'
 
-/** Message and remedy of `store-filling`. */
+/**
+ * Message and remedy of the health problem `store-filling`, which warns that the store is nearing a limit.
+ */
 export function storeFilling({ detail, facts }: Finding): [message: string, remedy: string] {
   const { max = 1, used = 0, byTombstones = 0, fullInMs } = facts
   const level = `the store is at ${Math.floor((100 * used) / max)}% of \`${detail}\` (${used} of ${max}, including ${byTombstones} for deleted and expired keys)`
@@ -20,7 +23,9 @@ export function storeFilling({ detail, facts }: Finding): [message: string, reme
   return [level, `Delete keys, which ${frees}, or ${raise}`]
 }
 
-/** The first sentence of the remedy of `quota-reached`. */
+/**
+ * The first sentence of the remedy for `quota-reached`, the problem that a namespace's quota rejects writes.
+ */
 export function quotaRemedy({ facts }: Finding): string {
   const { tombstoneBytes = 0, bytesMax = Number.POSITIVE_INFINITY } = facts
   return tombstoneBytes > bytesMax / 2

@@ -8,13 +8,13 @@ export function addProbe(cluster: object, probe: Probe): void {
   if (native !== undefined) healthProbes.push(probe)
 }
 
-/** The current findings of a member's probes. */
+/** Runs the health checks that integrations have added with `addProbe`, and returns their warnings. */
 export function probeFindings(cluster: object): Finding[] {
   const found = internalsOf(cluster).healthProbes.flatMap((probe) => probe() ?? [])
   return found.map((finding) => ({ ...finding, own: false, member: '', address: '' }))
 }
 
-/** The unprotected HTTP handlers of a cluster. */
+/** Returns the cluster's registry of HTTP handlers that authenticate no caller. */
 export function unprotectedOf(cluster: object): UnprotectedHandlers {
   const internals = internalsOf(cluster)
   internals.unprotectedHandlers ??= new UnprotectedHandlers()

@@ -13,7 +13,9 @@ const hasMode = (path: string, bit: number): boolean =>
 const isReadable = (directory: string): boolean =>
   hasMode(directory, OTHERS_ENTER) && hasMode(join(directory, 'hearsay.log'), OTHERS_READ)
 
-/** Warns if every user of the machine can read the store at `path`. Access for a group counts as intended. */
+/**
+ * Warns if every user of the machine can read the store at `path`. Group access is assumed to be intended.
+ */
 export function warnOfReadableStore(path: string | undefined, log: Log): void {
   if (path === undefined || process.platform === 'win32' || !hasMode(path, OTHERS_ENTER)) return
   // Processes that share a path use numbered subdirectories.

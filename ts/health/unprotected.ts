@@ -1,6 +1,8 @@
 /** The HTTP handlers of one cluster that authenticate no caller. */
 export class UnprotectedHandlers {
-  /** `unset` names the option that was passed as undefined, if any. */
+  /**
+   * One entry for each handler. `unset` names the authentication option that was passed as undefined, if any.
+   */
   readonly all: Set<{ readonly unset: string | undefined }> = new Set()
   onChange: () => void = () => {}
 

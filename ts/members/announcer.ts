@@ -13,8 +13,8 @@ import { type ClusterEvent, type ClusterEvents, EVENTS, type Lagged, toClusterEv
 const EVENTS_MAX = 1_024
 
 /**
- * An unresponsive seed is reported on stderr only after this time. When a whole service starts, the first
- * members are alone for a few seconds. A lone member becomes ready after the same time.
+ * An unresponsive seed is reported on stderr only after this delay, because the first members of a service
+ * are normally alone for a few seconds. A member that stays alone becomes ready after the same time.
  */
 const SEED_WARNING_DELAY_MS = 10_000
 
@@ -29,7 +29,7 @@ const PRINTED: ReadonlySet<ProblemCode> = new Set([
   'work-failing',
 ])
 
-/** A public event. Member events stay packed, and are decoded only if they have a consumer. */
+/** An event for the application. Member events stay encoded, and are decoded only if they have a consumer. */
 export type Published = ClusterEvent | MemberEvent
 
 /** Delivers public events to a cluster's listeners, `events()` iterators and logger. */
@@ -38,10 +38,11 @@ export class Announcer {
   readonly #log: Log
   readonly #streams = new Set<Stream<ClusterEvent, ClusterEvent>>()
   /**
-   * Buffers events until the caller of `Cluster.start` has had a turn to add listeners; undefined afterwards.
+   * The events that wait until the caller of `Cluster.start` has had a chance to add listeners; undefined
+   * afterwards.
    */
   #buffered: Published[] | undefined = []
-  /** Items that slow readers have missed since the last `lagged` event, by source. */
+  /** How many events, state changes and broadcasts slow readers have missed since the last `lagged` event. */
   readonly #lag = { events: 0, watch: 0, broadcasts: 0 }
   /** Codes of errors that were printed to stderr. */
   readonly #printed = new Set<string>()
@@ -97,15 +98,15 @@ export class Announcer {
   }
 
   /**
-   * Counts items that a slow reader has missed. The `lagged` event follows with the next batch, or in the
-   * next event loop turn at the latest.
+   * Counts events or state changes that a slow iterator has missed. A `lagged` event reports them with the
+   * next events, or in the next turn of the event loop at the latest.
    */
   lagged(source: 'events' | 'watch', count: number): void {
     if (this.#lag.events + this.#lag.watch === 0) setImmediate(() => this.publish([]))
     this.#lag[source] += count
   }
 
-  /** Counts items that the addon has dropped. The `lagged` event follows with the current batch. */
+  /** Counts items that the addon has dropped. The next call of `publish` reports them in a `lagged` event. */
   dropped(source: Lagged['source'], count: number): void {
     this.#lag[source] += count
   }
@@ -121,8 +122,8 @@ export class Announcer {
     const event = published instanceof MemberEvent ? toClusterEvent(published) : published
     if (event === undefined) return
     for (const stream of this.#streams) {
-      // A lagging iterator yields its own `lagged` at the gap. Queueing this one too would evict another
-      // event, and so cause the next `lagged`.
+      // Skip an iterator that has overflowed, because it yields its own `lagged` event. Queueing this event
+      // too would evict another one, and so cause yet another `lagged`.
       if (!(event.type === 'lagged' && event.source === 'events' && stream.hasGap)) stream.push(event)
     }
     try {
@@ -173,8 +174,8 @@ export class Announcer {
   }
 
   /**
-   * Prints an error to stderr if there is no logger. Only the first of each code is printed, because every
-   * inbound message can cause one.
+   * Prints an error to stderr if there is no logger. Only the first error with each code is printed, because
+   * every inbound message can cause one.
    */
   #print(error: Error): void {
     const code = error instanceof HearsayError ? error.code : ''

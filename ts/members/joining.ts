@@ -12,16 +12,16 @@ import type { SeedFailed } from './events.js'
 const ALONE_INTERVAL_MIN_MS = 1_000
 const ALONE_INTERVAL_MAX_MS = 30_000
 /**
- * Interval between calls once there are other members. It grows with the cluster, so that all members
- * together make at most four calls per second.
+ * Minimum interval between calls of the seed function once this member has peers. The interval grows with the
+ * cluster, so that all members together make at most four calls per second.
  */
 const DISCOVERY_INTERVAL_MS = 10_000
 const INTERVAL_PER_MEMBER_MS = 250
 /** Minimum delay between a member's departure and the resulting call of the seed function. */
 const REDISCOVERY_DELAY_MS = 1_000
 /**
- * If a call of the seed function is still pending after this time, another is made. A late result of the
- * first can still be used.
+ * If a call of the seed function is still pending after this time, the function is called again. A late
+ * result of the first call can still be used.
  */
 const DISCOVERY_TIMEOUT_MS = 60_000
 /**
@@ -33,8 +33,8 @@ const REPORT_BACKOFF_MS = 30_000
 /** What {@link Joining} needs of its cluster. */
 export interface JoinHost {
   /**
-   * Begins a join through `seeds`. The addon also keeps trying `retained`, without waiting for them. Throws
-   * once the cluster has stopped.
+   * Starts to join through `seeds`. The addon also keeps contacting the earlier seeds in `retained`, but the
+   * join does not wait for those. Throws once the cluster has stopped.
    */
   begin(seeds: string[], retained: string[]): void
   /** Throws once the cluster is leaving or stopping. */
@@ -46,20 +46,25 @@ export interface JoinHost {
   /** Called when the result of {@link Joining.trouble} changes. */
   troubled(): void
   joinTimeoutMs: number
-  /** The option `seeds`; empty if that is a function. */
+  /** The addresses in the option `seeds`; empty if the option is a function. */
   seeds: readonly string[]
 }
 
 /**
- * Extra time for the addon to report the end of a join. On a busy machine that report is late, and seed
- * failures must arrive before it.
+ * Time beyond `joinTimeoutMs` that a join waits for the addon to report its end. On a busy machine that
+ * report is late, and the join must not return before the `seedFailed` events have arrived.
  */
 const JOIN_GRACE_MS = 5_000
 
-/** Serializes a member's joins, and polls the seed function if the option `seeds` is one. */
+/**
+ * Runs a member's attempts to join one at a time. If the option `seeds` is a function, also calls it
+ * periodically to discover members.
+ */
 export class Joining {
   readonly #host: JoinHost
-  /** One controller for each pending {@link wait}, oldest first. */
+  /**
+   * One controller for each caller that waits for a join to finish, oldest first. Aborting it ends the wait.
+   */
   #waiting: AbortController[] = []
   #lastJoin: Promise<void> = Promise.resolve()
   #seedFunction: SeedFunction | undefined
@@ -67,7 +72,9 @@ export class Joining {
   /** When the seed function is called next. */
   #due = Number.POSITIVE_INFINITY
   readonly #aloneBackoff = new Backoff(ALONE_INTERVAL_MIN_MS, ALONE_INTERVAL_MAX_MS)
-  /** Seeds of the option `seeds`, or the latest ones that its function returned. */
+  /**
+   * The addresses in the option `seeds`. If the option is a function, the addresses that it last returned.
+   */
   #optionSeeds: readonly string[]
   /** Seeds of the latest call of `Cluster.join`. */
   #joinSeeds: readonly string[] = []
@@ -82,7 +89,7 @@ export class Joining {
   /** When the seed function was called last. */
   #calledAt = 0
   #trouble: Omit<SeedTrouble, 'alone'> | undefined
-  /** Earliest time at which another failure emits `seedFailed`. */
+  /** Earliest time at which another failure of the seed function emits `seedFailed`. */
   #nextReportAt = Number.NEGATIVE_INFINITY
   readonly #reportBackoff = new Backoff(REPORT_BACKOFF_MS)
 
@@ -91,12 +98,12 @@ export class Joining {
     this.#optionSeeds = host.seeds
   }
 
-  /** Resolves the oldest wait. Called when the addon reports that a join has finished. */
+  /** Called when the addon reports that a join has finished. Wakes the caller that has waited longest. */
   ended(): void {
     this.#waiting.shift()?.abort()
   }
 
-  /** Resolves all waits, and stops polling the seed function. */
+  /** Wakes all callers that wait for a join, and stops polling the seed function. */
   end(): void {
     this.#seedFunction = undefined
     clearTimeout(this.#timer)
@@ -115,8 +122,8 @@ export class Joining {
   }
 
   /**
-   * Joins through these seeds, after all earlier joins. They replace the seeds of an earlier call, but not
-   * those of the option `seeds`.
+   * Joins through these seeds, once all earlier joins have finished. The seeds replace those of an earlier
+   * `join` call, but not those of the option `seeds`.
    */
   async join(seeds: string[]): Promise<void> {
     if (seeds.length === 0) return
@@ -154,7 +161,8 @@ export class Joining {
     this.#calledAt = performance.now()
     const answered = new AbortController()
     const used = this.#resolveAndJoin(seeds, call, () => answered.abort())
-    // If the member stops while a late result is being used, nothing awaits this promise.
+    // Avoid an unhandled rejection. After a timeout nothing awaits this promise, which rejects if the member
+    // stops.
     used.catch(() => {})
     try {
       await sleep(joinTimeoutMs, { ref: false, signal: answered.signal })
@@ -189,7 +197,8 @@ export class Joining {
     if (size === undefined || !mustJoin) return
     await this.#enqueue(() => {
       this.#optionSeeds = list
-      // Pass unchanged seeds as retained, so that their failures are not reported again on every poll.
+      // Pass an unchanged list as background seeds, so that their failures are not reported again on every
+      // poll.
       return isNew ? this.#join(list, this.#joinSeeds) : this.#join([], [...list, ...this.#joinSeeds])
     })
   }
@@ -253,13 +262,16 @@ export class Joining {
     this.#schedule(this.#pollIntervalMs())
   }
 
-  /** Polls soon after a member has died or left, because its replacement may have another address. */
+  /**
+   * Calls the seed function soon after a member has died or left, because its replacement may have another
+   * address.
+   */
   departed(): void {
     if (this.#seedFunction !== undefined)
       this.#schedule(REDISCOVERY_DELAY_MS + (Math.random() * this.#pollIntervalMs()) / 4)
   }
 
-  /** Milliseconds until the next regular poll. */
+  /** Milliseconds until the next regular call of the seed function. */
   #pollIntervalMs(): number {
     const size = this.#host.size() ?? 1
     if (size === 1) return this.#aloneBackoff.delayMs
@@ -267,7 +279,7 @@ export class Joining {
     return Math.max(DISCOVERY_INTERVAL_MS, size * INTERVAL_PER_MEMBER_MS) * (0.9 + Math.random() / 5)
   }
 
-  /** Schedules a poll after `afterMs`, unless one is due sooner. */
+  /** Schedules a call of the seed function after `afterMs`, unless one is due sooner. */
   #schedule(afterMs: number): void {
     const due = performance.now() + afterMs
     if (due >= this.#due) return

@@ -5,10 +5,14 @@ import { watchLoop } from '../health/blocked.js'
 import type { PortSharing } from './port-sharing.js'
 
 /**
- * How long a stopping cluster waits for the native driver to confirm. After that it counts as stopped anyway.
+ * How long a stopping cluster waits for the native thread to confirm the stop. The cluster then counts as
+ * stopped anyway.
  */
 const STOP_TIMEOUT_MS = 5_000
-/** Replaces `STOP_TIMEOUT_MS` if `storage` is set, because the driver then flushes to disk for up to 30 s. */
+/**
+ * The timeout for stopping if the option `storage` is set. It is longer than `STOP_TIMEOUT_MS`, because the
+ * native thread first flushes to disk for up to 30 s.
+ */
 const SAVE_TIMEOUT_MS = 35_000
 
 /** @internal The timers that a member holds from its start until it has stopped. */
@@ -20,13 +24,13 @@ export class Lifetime {
   readonly #overdue: () => void
   #deadline: Timer | undefined
 
-  /** `overdue` is called if the driver does not report in time that it has stopped. */
+  /** `overdue` is called if the native thread does not report in time that it has stopped. */
   constructor(hasStorage: boolean, overdue: () => void) {
     this.#graceMs = hasStorage ? SAVE_TIMEOUT_MS : STOP_TIMEOUT_MS
     this.#overdue = overdue
   }
 
-  /** Sets the deadline for the driver to stop. `leaveMs` is the time that it may first spend on leaving. */
+  /** Sets the deadline for the native thread to stop. `leaveMs` is extra time for a graceful leave. */
   expectStop(leaveMs: number): void {
     this.#deadline?.cancel()
     this.#deadline = after(leaveMs + this.#graceMs, this.#overdue)
@@ -40,7 +44,9 @@ export class Lifetime {
   }
 }
 
-/** @internal The error with which an event stops the member; undefined for all other events. */
+/**
+ * @internal Returns the error for an addon event that forces this member to stop; undefined for other events.
+ */
 export function fatalErrorOf(event: NativeEvent, portSharing: PortSharing): HearsayError | undefined {
   if (event.type === 'failed') return new HearsayError('ERR_HEARSAY_INTERNAL', event.reason)
   if (event.type !== 'nameConflict') return undefined

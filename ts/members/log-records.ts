@@ -2,12 +2,15 @@ import type { NativeEvent } from '../addon/packed.js'
 import type { Log } from '../common/log.js'
 import { after } from '../common/timers.js'
 
-/** Processes that start together can briefly form separate clusters. They merge within this time. */
+/**
+ * A member of another cluster is logged only after this delay. Processes that start together can briefly form
+ * separate clusters, which merge within this time.
+ */
 const MERGE_GRACE_MS = 5_000
 
 /**
- * Logs the addon events that exist only for the log, and ignores all others. `isForeign` returns whether no
- * live member has an address.
+ * Logs the addon events that exist only for the log, and ignores all others. `isForeign` returns true for an
+ * address that belongs to no live member.
  */
 export function logEvent(log: Log, event: NativeEvent, isForeign: (address: string) => boolean): void {
   switch (event.type) {

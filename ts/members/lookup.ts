@@ -15,13 +15,13 @@ export function listMembers(
     .sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0))
 }
 
-/** The member with this name, in any liveness. */
+/** Returns the member with this name, even if it is dead or has left. */
 export function findMember(name: string, native: NativeCluster): Member | undefined {
   const member = readMember(callAddon(native, (n) => n.member(name)))
   return member && withGoneAt(member, native)
 }
 
-/** Adds `goneAt` to a member that is dead or has left. */
+/** If a member is dead or has left, adds the time at which that happened (`goneAt`). */
 function withGoneAt(member: Member, native: NativeCluster): Member {
   const agoMs = member.liveness === 'dead' || member.liveness === 'left' ? native.goneMs(member.name) : null
   return agoMs === null ? member : { ...member, goneAt: epochMs() - agoMs }

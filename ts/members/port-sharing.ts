@@ -6,18 +6,21 @@ import { codeOf, type HearsayError } from '../common/errors.js'
 import { perProcess } from '../common/per-process.js'
 import type { Waiters } from './ready.js'
 
-/** Maximum names that one start tries, including the configured one. */
+/** Maximum member names that `startNamed` tries after name conflicts, including the configured name. */
 const NAMES_MAX = 4
 /**
- * If another member has the port, this one joins through it. This is how long it waits to learn whether its
- * name is free.
+ * If another member on this machine has the configured port, this member joins through it. This is how long
+ * it waits to learn whether its own name is free.
  */
 const SETTLE_TIMEOUT_MS = 10_000
-/** Maximum bytes of a name before a dash and eight digits are appended. */
+/**
+ * A member name is truncated to this many bytes before a random suffix (a dash and eight digits) is appended.
+ */
 const STEM_BYTES_MAX = 119
 
 /**
- * The name conflict errors that a new name can resolve, because the other process has the same configuration.
+ * The name conflict errors after which `startNamed` retries with another name, because the conflict is with
+ * another copy of this process.
  */
 const resolvable = new WeakSet<object>()
 
@@ -43,7 +46,8 @@ export async function startNamed<T>(name: string, start: (name: string) => Start
     try {
       return await begun
     } catch (error) {
-      // The start can fail just before the event with the real reason arrives, so wait for it.
+      // The start can fail just before the event with the real reason arrives, so wait until the member has
+      // stopped.
       if (codeOf(error) === 'ERR_HEARSAY_STOPPED') await ended
       const reason = why() ?? error
       if (tries >= NAMES_MAX || !resolvable.has(reason as object)) throw reason
@@ -64,7 +68,9 @@ export class PortSharing {
    */
   #hasOtherPort = false
 
-  /** Records whether the bound address `local` has the port of the option `bind`. */
+  /**
+   * Called after the bind. Records whether the bound address `local` has another port than the option `bind`.
+   */
   started(bind: string, local: string): void {
     this.#hasOtherPort = portOf(bind) !== '0' && portOf(bind) !== portOf(local)
     if (this.#hasOtherPort && [...binds.values()].includes(bind)) {
@@ -80,8 +86,8 @@ export class PortSharing {
   }
 
   /**
-   * If another member has the configured port, treats it like a seed: waits until it accepts this member or
-   * rejects its name, then waits for its state.
+   * If another member on this machine has the configured port, waits to join through it. The wait lasts until
+   * that member has accepted this one and sent its state, or has rejected this member's name.
    */
   async settle(waits: Waiters, joinTimeoutMs: number): Promise<void> {
     if (!this.#hasOtherPort) return
@@ -90,7 +96,7 @@ export class PortSharing {
       await waits.until(goal)
       await waits.until({ ...goal, ready: true, timeoutMs: joinTimeoutMs })
     } catch {
-      // Continue without the other member. The caller detects if this one has stopped.
+      // Continue without the member that has the port. If this member has stopped, the caller detects that.
     }
   }
 

@@ -2,8 +2,8 @@ import { type Deferred, deferred, HearsayError, untilAborted } from '../common/e
 import { after, clearInterval, setInterval } from '../common/timers.js'
 
 /**
- * How often waiters poll their condition. Events cover most changes, but none reports that a member has
- * become ready again.
+ * How often pending `waitFor` and `ready` calls check their condition. Events cover most changes, but no
+ * event reports that a member has become ready again.
  */
 const POLL_INTERVAL_MS = 250
 
@@ -14,8 +14,8 @@ export interface WaitHost {
   /** Whether this member has joined and received the state. */
   ready(): boolean
   /**
-   * Whether this member has the writes that earlier lock holders have replicated, except those that its clock
-   * or a full store makes it reject.
+   * Whether this member has received the writes that earlier lock holders replicated. Writes that it rejects,
+   * because of its clock or because its store is out of space, count as received.
    */
   synced(): boolean
   /** Descriptions of this member's known problems, for timeout errors. */
@@ -26,13 +26,19 @@ export interface WaitHost {
 export interface Goal {
   /** Minimum number of live members, including this one. */
   members: number
-  /** `true` also requires {@link WaitHost.ready}. `synced` requires only {@link WaitHost.synced}. */
+  /**
+   * With `true`, this member must also have joined and received the state. With `synced`, it needs only the
+   * writes of earlier lock holders, and `members` is ignored.
+   */
   ready: boolean | 'synced'
   timeoutMs: number
   signal: AbortSignal | undefined
 }
 
-/** The goal that a member must reach before it gets a lock. A stopped member reaches it too. */
+/**
+ * The condition for getting a lock: this member has the writes of earlier lock holders. A stopped member
+ * meets the condition too.
+ */
 export const SYNCED = { members: 0, ready: 'synced' } as const
 
 /** The pending calls of `waitFor` and `ready`, and the lock requests of a member that is still syncing. */
@@ -41,7 +47,8 @@ export class Waiters {
   readonly #waiters = new Set<Deferred<void> & { readonly goal: Goal }>()
   #checks: NodeJS.Timeout | undefined
   /**
-   * The member's size and readiness when it began to leave, and the error for goals that these do not meet.
+   * Set when this member begins to leave: the cluster size and readiness at that time. Later waits are judged
+   * by these values, and reject with `why` if they are not met.
    */
   #last: { size: number; ready: boolean; why: Error } | undefined
 
@@ -71,19 +78,19 @@ export class Waiters {
     }
   }
 
-  /** Resolves the waits whose goal is reached; called after each batch of events. */
+  /** Resolves the waiting calls whose condition is met. Called after each batch of events. */
   check(): void {
     for (const { goal, resolve } of this.#waiters) if (this.reached(goal)) resolve()
   }
 
-  /** Rejects all waits with `why`. */
+  /** Rejects all waiting calls with the error `why`. */
   end(why: Error): void {
     for (const { reject } of this.#waiters) reject(why)
   }
 
   /**
-   * Call this before the member leaves. It freezes the current state: goals that are already met resolve, and
-   * all others reject with `why`.
+   * Called before this member leaves. Waiting calls resolve if their condition is already met, and reject
+   * with `why` otherwise. Later calls are judged by the cluster size and readiness of this moment.
    */
   leave(why: Error): void {
     this.#last = { size: this.#host.size(), ready: this.#host.ready(), why }

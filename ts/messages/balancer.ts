@@ -30,16 +30,16 @@ export interface AnyOptions extends WaitOptions {
 }
 
 /**
- * How often the in-flight limits of members that were busy are raised. The step doubles until a request is
- * rejected again.
+ * When a member rejects a request as busy, the balancer limits the requests in flight to it. The limit is
+ * raised again at this interval, by a step that doubles until the next rejection.
  */
 const RAMP_INTERVAL_MS = 20
-/** Range of the random backoff for a member that has no responder or is gone. */
+/** Range of the random time for which a member gets no requests after it had no responder or was gone. */
 const ABSENT_BACKOFF_MS = [200, 400] as const
 /**
- * First and longest backoff after a request to a member timed out, perhaps because its event loop is blocked.
- * The member is skipped unless all are backing off. Afterwards one request probes it, and each failure
- * doubles the backoff.
+ * First and longest time for which a member is avoided after a request to it timed out, perhaps because its
+ * event loop is blocked. It is still used if no other member is available. After the backoff one request
+ * probes the member, and each failure doubles the backoff.
  */
 const TIMEOUT_BACKOFF_MS = [1_000, 30_000] as const
 /**
@@ -51,7 +51,7 @@ const DEADLINE_MARGIN = 0.1
 const MEMBERS_TTL_MS = 200
 /** Maximum number of queued requests. */
 const WAITING_MAX = 65_536
-/** Idle groups are evicted above this number. */
+/** Maximum combinations of topic and tags whose routing state is kept. Beyond that, idle ones are evicted. */
 const GROUPS_MAX = 4_096
 
 /**
@@ -63,7 +63,9 @@ const RETRYABLE: ReadonlySet<string> = new Set([
   'ERR_HEARSAY_UNKNOWN_MEMBER',
   'ERR_HEARSAY_TIMEOUT',
 ])
-/** Abort reason of a request to a suspected member that is to be retried elsewhere. */
+/**
+ * The abort reason with which an idempotent request is cancelled, to retry it away from a suspected member.
+ */
 const FAILOVER = Symbol('moved')
 
 const checkAny = object({ tags })
@@ -93,13 +95,15 @@ interface Candidate {
   near: boolean
   /** The member gets no requests before this time, by `performance.now()`. */
   availableAt: number
-  /** Number of this group's requests in flight to the member. */
+  /** Number of requests in flight to the member, for this topic and tag selector. */
   inFlight: number
   /** Limit for `inFlight`: how many requests the member had when it last rejected one. */
   limit: number
   /** The next increase of `limit`. */
   growth: number
-  /** Current backoff after timeouts, and when it expires. 0 while the member answers. */
+  /**
+   * How long the member is avoided after a timeout, or 0 while it answers. `backoffUntil` is when that ends.
+   */
   backoffMs: number
   backoffUntil: number
   readonly backoff: Backoff
@@ -107,7 +111,7 @@ interface Candidate {
 
 /** A request that is waiting to be assigned a member. */
 interface Wait {
-  /** Its position in call order. */
+  /** The request's sequence number, which keeps queued requests in the order of the calls. */
   sequence: number
   near: boolean
   deadline: number
@@ -127,8 +131,8 @@ interface Group {
   /** The version of the member list that `candidates` was built from. */
   membersVersion: number
   /**
-   * Queued requests, in call order. Retries go first, because they are older than all requests in `waiting`.
-   * Rejections arrive in any order, so this list is sorted on insertion.
+   * Rejected requests that wait for another attempt, sorted by call order. They are served before `waiting`,
+   * the queue of requests that have not been sent yet, because they are older.
    */
   retries: Waiter[]
   waiting: Set<Waiter>
@@ -183,7 +187,7 @@ export class LoadBalancer {
       mayHaveRun: false,
     }
     let rejection: HearsayError | undefined
-    // The group was idle, so the limits from earlier rejections are stale.
+    // No request for this topic and tags was active, so reset the in-flight limits from earlier rejections.
     if (group.active++ === 0) for (const one of group.candidates) one.limit = Number.POSITIVE_INFINITY
     try {
       for (;;) {
@@ -263,7 +267,7 @@ export class LoadBalancer {
     })
   }
 
-  /** The group's candidates, rebuilt if the member list has changed. */
+  /** The live members that match the group's tags. The list is rebuilt if the membership may have changed. */
   #candidates(group: Group, now: number): readonly Candidate[] {
     if (now > this.#membersReadAt + MEMBERS_TTL_MS) {
       this.#membersReadAt = now
@@ -307,7 +311,8 @@ export class LoadBalancer {
     const sameZone = near ? free.filter((candidate) => candidate.near) : []
     if (sameZone.length > 0) free = sameZone
     const picked = this.#lessBusy(free)
-    // Extend the backoff, so that this request is the only probe.
+    // This request tests a member that timed out earlier. Extend the backoff, so that no others follow it
+    // yet.
     if (picked !== undefined && picked.backoffMs > 0) picked.backoffUntil = now + picked.backoffMs
     return picked
   }
@@ -375,7 +380,7 @@ export class LoadBalancer {
       const [next] = group.retries.length > 0 ? group.retries : group.waiting
       if (next === undefined) return
       if (performance.now() >= next.deadline) {
-        // The event loop was busy, so its timer is late.
+        // The request's deadline has passed, but its timer has not fired yet because the event loop was busy.
         next.settle(undefined)
         continue
       }
@@ -394,8 +399,8 @@ export class LoadBalancer {
         candidate.growth *= 2
       }
       this.#dispatchQueued(group)
-      // Keep ramping with an empty queue too, or a member that was busy once would stay limited until the
-      // group is idle.
+      // Keep raising the limits even if no request is queued. Otherwise a member that was busy once would
+      // stay limited for as long as any request of the group is active.
       const isLimited = group.active > 0 && group.candidates.some(({ limit }) => limit < WAITING_MAX)
       if (isLimited || group.retries.length + group.waiting.size > 0) this.#scheduleRamp(group)
     }).unref()

@@ -1,13 +1,13 @@
-// The wire format of a responder's error (`O6`). It is the message in UTF-8, or this for callers that support
-// it: `0xFF | length u16 | JSON [name, code] | message`.
+// Encodes the error that a responder threw, for the caller (`O6`). The plain format is the message in UTF-8.
+// Callers that support it get the detailed format: `0xFF | length u16 | JSON [name, code] | message`.
 
 import { attempt, HearsayError, messageOf } from '../common/errors.js'
 
-/** Marks the detailed format. This byte never occurs in UTF-8. */
+/** First byte of an encoded error that includes its name and code. This byte never occurs in UTF-8 text. */
 const MARK = 0xff
-/** Messages are truncated to this many characters. */
+/** Error messages are truncated to this many characters. */
 const MESSAGE_MAX = 4_096
-/** Names and codes are truncated to this many characters. */
+/** The `name` and `code` of an error are truncated to this many characters. */
 const NAME_MAX = 128
 
 const asName = (value: unknown): string | undefined =>

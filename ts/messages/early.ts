@@ -5,7 +5,10 @@ import type { Incoming } from './envelope.js'
 const BYTES_MAX = 16 << 20
 /** Estimated memory overhead of one message. */
 const MESSAGE_BYTES = 500
-/** Topics of hearsay's own namespaces. Their subscribers exist before this member joins. */
+/**
+ * Prefix of the topics of hearsay's internal namespaces. Their messages are never buffered, because their
+ * subscribers exist before this member joins.
+ */
 const OWN_TOPICS = '\0hearsay/hearsay/'
 
 /**
@@ -23,8 +26,8 @@ export class StartupBuffer {
   }
 
   /**
-   * Buffers a message that cannot be delivered yet, and returns whether it did. A message that has a
-   * subscriber is buffered only behind others, to preserve order.
+   * Buffers a message that cannot be delivered yet, and returns whether it did. If the topic has a
+   * subscriber, the message is buffered only when earlier ones are, to preserve their order.
    */
   hold(message: Incoming, isSubscribed: boolean): boolean {
     const buffered = this.#buffered

@@ -12,7 +12,7 @@ export interface Sender {
 /** A subscriber or a responder. */
 export type Handler = (payload: unknown, sender: Sender) => unknown
 
-/** A handler as it is stored. If `operation` is passed, the call is traced. */
+/** A handler that is bound to the async context of its registration. Passing `operation` traces the call. */
 export type BoundHandler = (
   payload: unknown,
   sender: Sender,
@@ -21,8 +21,8 @@ export type BoundHandler = (
 ) => unknown
 
 /**
- * @internal Binds a handler to the current `AsyncLocalStorage` context. Tracing happens inside, so that it
- * replaces only the trace context (`O4`).
+ * @internal Binds a handler to the current `AsyncLocalStorage` context. The trace span starts inside that
+ * context, so the handler gets the sender's trace and keeps all its other async state (`O4`).
  */
 export function bindHandler(handler: Handler, tracing: Tracing): BoundHandler {
   return bound<BoundHandler>((payload, sender, operation, context) =>
@@ -38,8 +38,8 @@ export function checkHandler(handler: unknown): void {
 }
 
 /**
- * Like {@link decode}, but calls `what` only after a failure: building the description costs more than
- * decoding a short message.
+ * Decodes a payload like {@link decode}. `what` describes the payload for the error message. It is called
+ * only after a failure, because building the description costs more than decoding a short message.
  */
 export function decodeNamed(
   codec: Codec,

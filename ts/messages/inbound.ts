@@ -49,14 +49,17 @@ export class Inbound {
     }
   }
 
-  /** As `subscribe` of the namespace, for valid payloads only. */
+  /** Subscribes to a topic of the namespace. Payloads that do not match `shape` are counted and dropped. */
   subscribe<T>(topic: string, shape: Shape<T>, handler: (payload: T, sender: Sender) => unknown): () => void {
     return this.#space.subscribe(topic, (payload, sender) =>
       this.accepts(payload, shape) ? handler(payload, sender) : undefined,
     )
   }
 
-  /** As `respond` of the namespace. The sender of a malformed request gets `ERR_HEARSAY_RESPONDER`. */
+  /**
+   * Registers a responder in the namespace. If a request does not match `shape`, its sender gets
+   * `ERR_HEARSAY_RESPONDER`.
+   */
   respond<T>(
     topic: string,
     shape: Shape<T>,
@@ -71,7 +74,7 @@ export class Inbound {
   }
 
   /**
-   * As `request` of the namespace. Rejects with `ERR_HEARSAY_CODEC` if the answer does not have the shape.
+   * Sends a request in the namespace. Rejects with `ERR_HEARSAY_CODEC` if the answer does not match `shape`.
    */
   async request<T>(
     member: string | AnyMember,

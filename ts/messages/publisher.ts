@@ -55,7 +55,9 @@ export interface PublisherHost {
 export class Publisher {
   readonly #host: PublisherHost
   readonly #transport: MessageTransport
-  /** Whether a broadcast was backlogged since the last `drained` event. */
+  /**
+   * Whether a broadcast has signalled backpressure since the addon last reported that its send queue drained.
+   */
   #backlogged = false
   #nextDrainId = 0
 
@@ -120,7 +122,7 @@ export class Publisher {
     }
   }
 
-  /** Called when the addon reports that the backlog has drained. */
+  /** Called when the addon reports that its queue of unsent broadcasts has drained. */
   handleDrained(): void {
     this.#backlogged = false
   }

@@ -21,7 +21,8 @@ export interface QueryOptions extends WaitOptions {
   filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
 }
 
-// The methods are spelled out because `AsyncIterableIterator` has no return type before TypeScript 5.6.
+// This interface declares its methods itself, because `AsyncIterableIterator` has no type parameter for the
+// return value before TypeScript 5.6.
 /** The answers to a query, in order of arrival. */
 export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
   /**
@@ -59,8 +60,8 @@ export class Queries {
   }
 
   /**
-   * Sends a query. `finished` settles with it, for tracing: it rejects if the query was aborted, or with the
-   * first failed answer.
+   * Sends a query, and returns an iterator over its answers. For tracing, `finished` settles when the query
+   * ends. It rejects if the query was aborted or any answer was an error.
    */
   start(
     topic: Topic,

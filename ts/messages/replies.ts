@@ -9,14 +9,14 @@ import type { Reply } from './requests.js'
 import type { Topic } from './topic.js'
 
 /**
- * Status of a query answer whose member left or died first. Query answers also use `QUERY_LOST`, and `ok`,
- * `none` and `failed` of `Status`.
+ * The status of a query's answer when the member left or died before it answered. The other statuses of such
+ * answers are `QUERY_LOST`, `Status.ok`, `Status.none` and `Status.failed`.
  */
 export const QUERY_GONE = 4
 
 /**
- * The error text that signals a full responder queue to a query. The NUL distinguishes it from errors that
- * responders throw.
+ * The error text with which a member answers a query while its responder's queue is full. The NUL character
+ * distinguishes this text from errors that responders throw.
  */
 export const QUERY_BUSY = 'too many requests run here\0'
 
@@ -25,7 +25,7 @@ export type Answer<V = unknown> =
   | { from: string; value: V; error?: undefined }
   | { from: string; error: HearsayError; value?: undefined }
 
-/** Decodes an answer. A decoding error has `mayHaveRun`, because the responder has run. */
+/** Decodes a responder's answer. A decoding error has `mayHaveRun` set, because the responder has run. */
 function decodeAnswer({ codec, short }: Topic, from: string, bytes: Uint8Array): unknown {
   try {
     const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)

@@ -18,8 +18,9 @@ export interface Reply {
 }
 
 /**
- * How long a reported load stays valid, or the latency of the answered request if that is longer. Without
- * expiry, a member that was busy once would get no requests while others have capacity.
+ * How long the load that a member reported in an answer stays valid. The request's latency is used instead if
+ * that is longer. Without expiry, a member that was busy once would get no requests while others have
+ * capacity.
  */
 const LOAD_TTL_MS = 1_000
 
@@ -32,8 +33,8 @@ export interface RequestsHost {
   /** Sends the queued request or answer, no later than the end of this event loop turn. */
   flushBatched(): void
   /**
-   * Runs the responder of a topic. Never rejects. `ticket` is undefined for a request from this member to
-   * itself.
+   * Runs the responder of a topic. Never rejects. `ticket` is the addon's handle for the request, and
+   * undefined for a request from this member to itself.
    */
   respond(message: Incoming, ticket?: number): Promise<Reply>
   /** Logs and counts an answer that the addon rejected, and returns an error reply to send instead. */
@@ -44,7 +45,7 @@ export interface RequestsHost {
 interface PendingRequest {
   peer: Peer
   timeoutMs: number
-  /** By `performance.now()`. */
+  /** When the request was sent, by `performance.now()`. */
   sentAt: number
   resolve(reply: Reply): void
   reject(error: Error): void
@@ -52,15 +53,20 @@ interface PendingRequest {
   removeAbortListener: (() => void) | undefined
 }
 
-/** A member that this one has sent requests to. */
+/** The load-balancing statistics of a member that has been sent requests. */
 interface Peer {
   name: string
-  /** Number of pending requests from this member to it. */
+  /** Number of requests to the peer that have no outcome yet. */
   inFlight: number
-  /** The load that its last answer reported, and when that report expires. */
+  /**
+   * How many requests were running or queued at the peer, as its last answer reported. The report is ignored
+   * after `loadExpiresAt`.
+   */
   load: number
   loadExpiresAt: number
-  /** Whether the member has died or left. Its entry is then deleted with its last pending request. */
+  /**
+   * Whether the peer has died or left. This record is then deleted once no request to the peer is pending.
+   */
   isGone: boolean
 }
 
@@ -70,7 +76,7 @@ interface Peer {
  */
 export class Requests {
   readonly #host: RequestsHost
-  /** By request id. */
+  /** The outbound requests that have no outcome yet, by request id. */
   readonly #pending = new Map<number, PendingRequest>()
   readonly #peers = new Map<string, Peer>()
 
@@ -169,7 +175,8 @@ export class Requests {
   /** Settles the promise of an outbound request. */
   handleAnswer({ id, status, load, bytes }: AnswerMessage): void {
     if (status === LocalStatus.silent) {
-      // Before retransmitting, read the answers that arrived while this thread was busy.
+      // Some requests are due for retransmission. Delay that by one turn of the event loop, to first read the
+      // answers that arrived while this thread was busy.
       setImmediate(() => attempt(() => this.#host.native().repeatRequests()))
       return
     }
@@ -186,7 +193,7 @@ export class Requests {
               `left or died before it ${mayHaveRun ? 'answered' : 'received the request'}`,
             ] as const)
       const error = new HearsayError(code, `${peer.name} ${reason}`, { mayHaveRun })
-      // An answer that has already arrived takes precedence over the error.
+      // Reject only in the next turn of the event loop, so that an answer that has already arrived wins.
       setImmediate(() => this.#fail(id, error))
       return
     }

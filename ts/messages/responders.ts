@@ -14,8 +14,8 @@ import type { Reply } from './requests.js'
 import type { Topic } from './topic.js'
 
 /**
- * A request from a newly started member can arrive before its member record. An error reply needs that
- * record, and polls for it this many times.
+ * How often to look up the caller in the member list before replying with an error, whose format depends on
+ * the caller's version. A request from a newly started member can arrive before that member is listed.
  */
 const RECORD_TRIES = 25
 const RECORD_POLL_INTERVAL_MS = 20
@@ -54,7 +54,10 @@ interface Responder extends Topic {
   responder: BoundHandler
 }
 
-/** A reply. An error reply may carry its alternative encoding beside `bytes`; see `cause.ts`. */
+/**
+ * A responder's reply. An error has two encodings: `plain` is only the message, and `detailed` adds the name
+ * and code. `bytes` holds the one to send.
+ */
 interface ResponderReply extends Reply {
   plain?: Uint8Array
   detailed?: Uint8Array
@@ -64,7 +67,7 @@ interface ResponderReply extends Reply {
 export class Responders {
   readonly #host: RespondersHost
   readonly #tracing: Tracing
-  /** By full topic name. */
+  /** The responders by topic name, including the namespace prefix. */
   readonly #responders = new Map<string, Responder>()
 
   constructor(host: RespondersHost, tracing: Tracing) {
@@ -79,7 +82,7 @@ export class Responders {
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `this member already has a responder for '${short}'`)
     }
     callAddon(this.#host.native(), (n) => n.respond(full))
-    // Convert thenables, because tracing only awaits native promises.
+    // Convert a thenable result to a native promise, because tracing only awaits native promises.
     const promising: Handler = (payload, sender) => {
       const answer = responder(payload, sender)
       return isThenable(answer) ? Promise.resolve(answer) : answer
@@ -134,8 +137,8 @@ export class Responders {
   }
 
   /**
-   * Whether the caller understands the name and code of an error. An older version would show them as part of
-   * the message.
+   * Whether the caller can decode an error reply that includes the error's name and code. An older version of
+   * hearsay would show them as part of the message.
    */
   async #readsCauses(from: string, ticket: number, isQuery: boolean): Promise<boolean> {
     for (let tries = 0; tries < RECORD_TRIES; tries++) {
@@ -154,8 +157,8 @@ export class Responders {
   }
 
   /**
-   * Builds the reply for an answer that the addon rejected, for example as too long. The caller must not
-   * mistake that for a fault in its request.
+   * Builds the error reply for an answer that the addon refused to send, for example because it is too long.
+   * The message blames the answer, so that the caller does not suspect its own request.
    */
   unsendableReply(full: string, error: unknown): Reply {
     const topic = this.#responders.get(full)?.short ?? full
@@ -182,7 +185,8 @@ export class Responders {
     try {
       send(reply)
     } catch (error) {
-      // Send an error instead. `native()` throws first if the failure was that the member has stopped.
+      // The answer could not be sent, so send an error instead. If this member has stopped, `native()` throws
+      // and nothing is sent or logged.
       attempt(() => {
         this.#host.native()
         send(this.unsendableReply(message.topic, error))

@@ -28,8 +28,8 @@ import {
 import { MessageTransport } from './transport.js'
 
 /**
- * @internal What {@link MessageRouter} needs from its cluster. `undecodable` applies to
- * {@link OPERATOR_TOPIC} only.
+ * @internal What {@link MessageRouter} needs from its cluster. The inherited callback `undecodable` is called
+ * only for payloads on {@link OPERATOR_TOPIC}.
  */
 export interface RouterHost extends Encoding, PublisherHost, RespondersHost, SubscriptionsHost {
   telemetry: Telemetry
@@ -137,7 +137,7 @@ export class MessageRouter {
       // An object from `members()` has tags too, but must not be mistaken for a tag selector.
       if (typeof member === 'object' && member !== null && !('name' in member)) {
         const encoded = encodeFor(topic, payload)
-        // A retry needs the bytes later, and a custom codec may reuse its buffer.
+        // Copy the bytes of a custom codec, which may reuse its buffer before a retry sends them again.
         const bytes = topic.codec === 'json' ? encoded : Buffer.from(encoded)
         this.#host.native()
         const send: SendRequest = async (to, timeoutMs, signal) =>
@@ -163,7 +163,7 @@ export class MessageRouter {
     }
   }
 
-  /** Starts a query. For `finished`, see {@link Queries.start}. */
+  /** Starts a query. `finished` settles when the query ends, for tracing. */
   query(
     name: string,
     payload: unknown,
@@ -232,8 +232,8 @@ export class MessageRouter {
   }
 
   /**
-   * Takes a message out of its tracing envelope, if any. A malformed envelope keeps the envelope's topic,
-   * which has no handlers.
+   * Takes a message out of the envelope that carries its trace context, if it has one. A malformed envelope
+   * is returned unchanged, and reaches no handler because its topic is reserved.
    */
   #unwrap<M extends Incoming>(message: M): M {
     if (message.topic !== CONTEXT_TOPIC) return message

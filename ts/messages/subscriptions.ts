@@ -32,7 +32,7 @@ interface Subscription extends Topic {
 export class Subscriptions {
   readonly #host: SubscriptionsHost
   readonly #tracing: Tracing
-  /** By full topic name. */
+  /** The subscriptions by topic name, including the namespace prefix. */
   readonly #subscriptions = new Map<string, Subscription>()
   readonly #startupBuffer: StartupBuffer
 
@@ -42,7 +42,7 @@ export class Subscriptions {
     this.#startupBuffer = new StartupBuffer(host.failed)
   }
 
-  /** Whether the topic with this full name has a subscriber. */
+  /** Whether a topic has a subscriber. `full` is the topic's name with its namespace prefix. */
   has(full: string): boolean {
     return this.#subscriptions.has(full)
   }
@@ -54,7 +54,7 @@ export class Subscriptions {
       callAddon(native, (n) => n.subscribe(full))
       return { ...topic, handlers: new Set(), snapshot: undefined }
     })
-    // Wrapped, because the same function may subscribe twice.
+    // Wrap the handler in an object, so that the set has two entries if the same function subscribes twice.
     const added = { handler: bindHandler(handler, this.#tracing) }
     subscription.handlers.add(added)
     subscription.snapshot = undefined

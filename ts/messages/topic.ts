@@ -3,11 +3,11 @@ import { type Codec, encodePayload } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 
 /**
- * The topic on which the command line and the live page reach all members. Its payloads are JSON, whatever
- * the cluster's codec.
+ * The topic on which the command line and the live status page send requests to members. Its payloads are
+ * JSON, whatever the cluster's codec.
  */
 export const OPERATOR_TOPIC = '\0hearsay/operator'
-/** The namespace that tracing and metrics see for that topic, which marks it as internal. */
+/** The namespace under which tracing and metrics see `OPERATOR_TOPIC`, so that they treat it as internal. */
 export const OPERATOR_SPACE = 'hearsay/operator'
 
 /** @internal Prefix of all topics in namespaces. The namespace's name and U+0000 follow. */
@@ -17,13 +17,13 @@ export const SPACE_TOPICS = '\0hearsay/'
 export interface Encoding {
   codec: Codec
   /**
-   * Called for a payload that cannot be decoded. Returns true if it counted the payload, which suppresses the
-   * `error` event.
+   * Called for a payload that cannot be decoded. Returns true if it has counted the payload as malformed, in
+   * which case no `error` event is emitted.
    */
   undecodable?: (() => boolean) | undefined
 }
 
-/** @internal A namespace as messaging sees it. */
+/** @internal The name, topic prefix and payload encoding of a namespace. */
 export interface Space extends Encoding {
   name: string
   /** Prefix of its topics. */
@@ -40,8 +40,8 @@ export interface Topic extends Encoding {
 }
 
 /**
- * @internal Validates a topic name and resolves it in `space`. Without a namespace, `root` has the cluster's
- * encoding.
+ * @internal Validates a topic name, and adds the prefix and codec of the namespace `space`. A topic outside
+ * any namespace uses `root`, the cluster's encoding.
  */
 export function resolveTopic(name: unknown, space: Space | undefined, root: Encoding): Topic {
   if (typeof name !== 'string' || !name.isWellFormed())

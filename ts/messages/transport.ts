@@ -7,16 +7,25 @@ import { nextTick, setImmediate } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Incoming } from './envelope.js'
 
-/** A batch of this many requests and answers is sent immediately, not at the end of the turn. */
+/**
+ * Once this many requests and answers are queued, they are sent without waiting for the end of the event loop
+ * turn.
+ */
 const BATCH_MAX = 16
 /** Size of `streamBuffer`. */
 const READ_BYTES = 256 << 10
-/** Read buffer of the streams. It is consumed synchronously, so all clusters of a thread share it. */
+/**
+ * The buffer into which inbound TCP streams are read. It is consumed synchronously, so all clusters of a
+ * thread can share it.
+ */
 let streamBuffer: Buffer | undefined
-/** The addon copies decrypted messages into this buffer, which all clusters of a thread share too. */
+/** The addon copies decrypted inbound messages into this buffer. All clusters of a thread share it. */
 const messageBuffer = Buffer.allocUnsafeSlow(64 << 10)
 
-/** Shorter payloads share one copy of the buffer. Longer ones get their own, which saves a later copy. */
+/**
+ * Inbound payloads below this size are slices of one shared copy of `messageBuffer`. A longer payload gets
+ * its own buffer, which saves a later copy.
+ */
 const SHORT_BYTES = 4 << 10
 
 /**
@@ -77,7 +86,9 @@ export class MessageTransport {
   #unflushed = 0
   /** Broadcasts from this member that its own subscribers get in the next turn of the event loop. */
   #local: Incoming[] = []
-  /** Sender and topic of the previous record. The addon omits them when they repeat. */
+  /**
+   * Sender, topic and trace context of the previous inbound message. The addon omits them when they repeat.
+   */
   #from = ''
   #topic = ''
   #context = ''
@@ -89,8 +100,9 @@ export class MessageTransport {
   }
 
   /**
-   * Broadcasts to all other members and, if `isSubscribed`, to local subscribers. Returns the sequence number
-   * times two, plus 1 if the broadcast is backlogged. Errors of the addon pass through.
+   * Broadcasts to all other members and, if `isSubscribed`, to local subscribers. Returns two values packed
+   * into one number: the broadcast's sequence number times two, plus 1 to signal backpressure. Errors of the
+   * addon pass through.
    */
   publish(
     native: NativeCluster,
@@ -108,7 +120,7 @@ export class MessageTransport {
     return published
   }
 
-  /** Sends the current batch at the end of this turn of the event loop. */
+  /** Sends the queued outbound messages at the end of this turn of the event loop. */
   flushSoon(): void {
     if (this.#isFlushScheduled) return
     this.#isFlushScheduled = true
@@ -116,8 +128,8 @@ export class MessageTransport {
   }
 
   /**
-   * Like {@link flushSoon}, for a request or an answer. A full batch is sent immediately, so that the
-   * receiver can start working on it.
+   * Schedules sending after a request or an answer was queued. Once `BATCH_MAX` are queued they are sent
+   * immediately, so that the receiver can start working on them.
    */
   flushBatched(): void {
     if (++this.#unflushed >= BATCH_MAX) this.#send()
@@ -141,12 +153,12 @@ export class MessageTransport {
     this.#dispatch(local)
   }
 
-  /** Handles the messages of streams that the addon reads itself. */
+  /** Dispatches the inbound messages from TCP streams that the addon reads itself, instead of Node.js. */
   drain(native: NativeCluster): void {
     this.#drainInbox(native, native.drainMessages(messageBuffer))
   }
 
-  /** Reads a stream that the addon has accepted, from its file descriptor `fd`. */
+  /** Takes over reading a TCP stream that the addon has accepted. `fd` is the stream's file descriptor. */
   adopt(native: NativeCluster, stream: number, fd: number): void {
     streamBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES)
     const buffer = streamBuffer
@@ -175,8 +187,8 @@ export class MessageTransport {
   }
 
   /**
-   * Dispatches the messages in `messageBuffer`, of which `first` bytes are filled, and all that remain in the
-   * addon's inbox.
+   * Dispatches the messages in the first `first` bytes of `messageBuffer`, and then all messages that remain
+   * in the addon's inbox.
    */
   #drainInbox(native: NativeCluster, first: number): void {
     const messages: Message[] = []

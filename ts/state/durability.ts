@@ -28,8 +28,8 @@ export interface DurabilityHost {
 export class Durability {
   readonly #host: DurabilityHost
   /**
-   * One for each `spread` that waits for all live members. Aborting it restarts the wait with the current
-   * membership.
+   * One controller for each `state.spread` call that waits for all live members. Aborting it restarts that
+   * wait with the current membership.
    */
   readonly #restarts = new Set<AbortController>()
   #lastFlushId = 0
@@ -63,12 +63,12 @@ export class Durability {
     await this.#host.pending.wait(`flush ${id}`, signal)
   }
 
-  /** Restarts the waits for all live members when the membership changes. */
+  /** When the membership changes, restarts the `state.spread` calls that wait for all live members. */
   handleEvent(event: NativeEvent): void {
     if (SIZE_EVENTS.has(event.type)) for (const restart of [...this.#restarts]) restart.abort()
   }
 
-  /** Waits for acknowledgements from all other members that are live when it resolves. */
+  /** Waits until all other live members have acknowledged a write, including members that join meanwhile. */
   async #spreadToAll(
     key: string,
     version: string | undefined,
@@ -86,7 +86,7 @@ export class Durability {
           controller.signal,
         )
       } catch (error) {
-        // Only a membership change is retried.
+        // Wait again if a membership change aborted the wait. Any other error goes to the caller.
         if (signal?.aborted || !controller.signal.aborted) throw error
       } finally {
         this.#restarts.delete(controller)

@@ -15,7 +15,10 @@ const exposed = perProcess('exposed', () => new WeakMap<object, Exposed>())
 export const exposedBy = (root: object): Exposed =>
   getOrMake(exposed, root, () => ({ namespaces: new Map(), counters: new Map() }))
 
-/** @internal Applies the option `expose`. Undefined changes nothing. */
+/**
+ * @internal Adds a namespace or counter to the exposed ones, or removes it, according to the option `expose`.
+ * If the option is undefined, nothing changes.
+ */
 export function setExposed<T>(all: Map<string, T>, name: string, one: T, expose: boolean | undefined): void {
   if (expose === true) all.set(name, one)
   else if (expose === false) all.delete(name)

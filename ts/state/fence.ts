@@ -24,7 +24,7 @@ export interface FenceOptions {
   lock?: Fence | undefined
 }
 
-/** @internal A {@link Fence} with the addon's request id of its lock. */
+/** @internal The validated `lock` option of a write: the lock's name and its request id in the addon. */
 export interface CheckedFence {
   key: string
   request: number

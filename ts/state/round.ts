@@ -5,19 +5,22 @@ import type { CheckedFence } from './fence.js'
 
 /** Maximum members that an error message lists by name. */
 const NAMED_MAX = 10
-/** How often a suspended round checks whether it can resume. */
+/** How often an atomic update that was suspended for lack of progress checks whether it can resume. */
 const SUSPENDED_POLL_MS = 50
 
-/** @internal The lock of a state key, which a round holds. */
+/** @internal The lock on a state key, which `state.update` holds while it reads and writes the key. */
 export interface KeyLock {
   /** The addon's request id of the lock. */
   readonly request: number
-  /** Resolves at this lock's next `updateAdvanced` event. Rejects if the lock is lost or released first. */
+  /**
+   * Resolves when the addon has completed the update's current stage (the event `updateAdvanced`). Rejects if
+   * the lock is lost or released first.
+   */
   advanced(): Promise<void>
   release(): Promise<void>
 }
 
-/** @internal What rounds need of their cluster. */
+/** @internal What {@link Rounds} and {@link Round} need of their cluster. */
 export interface RoundHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
@@ -28,15 +31,18 @@ export interface RoundHost {
   }
 }
 
-/** @internal What a round writes. */
+/** @internal The value and TTL that an atomic update writes. */
 export interface Outcome {
-  /** Undefined deletes the key. */
+  /** The encoded value, or undefined to delete the key. */
   bytes: Buffer | undefined
   /** The new TTL, or undefined for none; `kept` leaves the expiry time as it was. */
   ttlMs: number | undefined | 'kept'
 }
 
-/** @internal Begins the rounds of `state.update`. The protocol is in `crates/proto/src/updates`. */
+/**
+ * @internal Starts the rounds of `state.update`. A round is one read-modify-write of a key under its lock.
+ * The protocol is in `crates/proto/src/updates`.
+ */
 export class Rounds {
   readonly #host: RoundHost
 
@@ -44,19 +50,19 @@ export class Rounds {
     this.#host = host
   }
 
-  /** Resolves when this member has the lock of the key. */
+  /** Acquires the lock of a state key, and resolves with a round that can read and write the key. */
   async begin(key: string, signal: AbortSignal): Promise<Round> {
     return new Round(this.#host, key, await this.#host.locks.lockStateKey(key, signal))
   }
 
-  /** Throws `ERR_HEARSAY_LOCK_LOST` unless the caller's lock is held. */
+  /** Throws `ERR_HEARSAY_LOCK_LOST` if the caller passed a `lock` option and that lock is no longer held. */
   checkFence(fence: CheckedFence | undefined): void {
     if (fence !== undefined && !this.#host.locks.holds(fence.request)) throw notHeld(fence)
   }
 
   /**
-   * Describes what a call is waiting for, for its timeout error. `round` is undefined until this member holds
-   * the key's lock.
+   * Describes what a `state.update` call is waiting for, for its timeout error. `round` is undefined until
+   * this member holds the key's lock.
    */
   obstacle(round: Round | undefined): { code: HearsayErrorCode; text: string } {
     const voters = attempt(() => this.#host.native().missingQuorum())
@@ -66,17 +72,17 @@ export class Rounds {
 }
 
 /**
- * @internal One read and one write of a key under its lock. Its waits reject with `ERR_HEARSAY_LOCK_LOST`,
- * `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
+ * @internal One read-modify-write of a state key under its lock. Its async methods reject with
+ * `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
  *
- * The addon suspends a round that makes no progress, and releases its lock (`U9`). The round then waits
- * without the lock.
+ * If a round makes no progress, the addon suspends it and releases the lock (`U9`). The round reacquires the
+ * lock once it can continue.
  */
 export class Round {
   readonly #host: RoundHost
   readonly #key: string
   #lock: KeyLock
-  /** Cancels the wait for a new lock. */
+  /** Cancels the wait to reacquire the key's lock after this round was suspended. */
   #relocking: AbortController | undefined
   #hasWritten = false
   #isConfirmed = false
@@ -87,38 +93,41 @@ export class Round {
     this.#lock = lock
   }
 
-  /** Whether {@link Round.commit} has written, so that its outcome may take effect even if it rejects. */
+  /**
+   * Whether {@link Round.commit} has written the value. The write may then take effect even if `commit`
+   * rejects.
+   */
   get hasWritten(): boolean {
     return this.#hasWritten
   }
 
   /**
-   * Resolves when this member has the newest value, and a stamp above that of every earlier round (`U5`,
-   * `U6`).
+   * Prepares to read the key. Resolves when this member has the newest value, and a version for its write
+   * that is higher than that of every earlier update of the key (`U5`, `U6`).
    */
   async prepare(): Promise<void> {
     this.#call((native) => native.beginUpdate(this.#lock.request, this.#key))
     if (!(await this.#advanced())) await this.#resume()
   }
 
-  /** The encoded value. */
+  /** Returns the key's current encoded value, or undefined if it has none. */
   read(): Buffer | undefined {
     const bytes = this.#call((native) => native.readUpdate(this.#lock.request, this.#key))
-    // The addon drops the round with its lock, and that must not look like a missing key.
+    // If the lock was lost, the addon returns no value. Throw, so that this does not look like a missing key.
     if (!this.#host.locks.holds(this.#lock.request)) throw keyLockLost()
     return bytes ?? undefined
   }
 
   /**
-   * Writes while the lock of the key and `fence` are held (`U3`), and resolves when all live members have the
-   * write (`U4`).
+   * Writes the new value, provided that the key's lock and the caller's own lock (`fence`) are still held
+   * (`U3`). Resolves when all live members have the write (`U4`).
    */
   async commit(outcome: Outcome, fence: CheckedFence | undefined): Promise<void> {
     while (!this.#write(outcome, fence)) await this.#resume()
     this.#hasWritten = true
     while (!(await this.#advanced())) {
-      // The value is written back like any value that a round has read (`U7`), which changes nothing and so
-      // needs no fence.
+      // The key's lock was lost before all members confirmed the write. Reacquire it and write the same value
+      // again (`U7`). That changes nothing, so the caller's own lock need not be checked.
       do await this.#resume()
       while (!this.#write({ bytes: outcome.bytes, ttlMs: 'kept' }, undefined))
     }
@@ -154,7 +163,10 @@ export class Round {
     return written === 'written'
   }
 
-  /** Waits for the current stage. Resolves with false if the key's lock is lost first. */
+  /**
+   * Waits until the addon completes the current read or write. Resolves with false if the key's lock is lost
+   * first.
+   */
   async #advanced(): Promise<boolean> {
     try {
       await this.#lock.advanced()
@@ -166,12 +178,13 @@ export class Round {
   }
 
   /**
-   * Reacquires the lock, and resolves when the round is prepared again. Rejects unless the round was
-   * suspended and is still current (`U10`).
+   * Reacquires the key's lock, and resolves when this round can write again. Rejects if the addon did not
+   * suspend the round, or if the round is outdated (`U10`).
    */
   async #resume(): Promise<void> {
     do {
-      // Taking the lock before the silent members answer would stall the other callers again.
+      // Wait without the lock until the unresponsive members answer. Holding it would stall other callers
+      // again.
       while (this.#isObstructed()) await sleep(SUSPENDED_POLL_MS)
       this.#relocking = new AbortController()
       const before = this.#lock.request
@@ -180,7 +193,7 @@ export class Round {
     } while (!(await this.#advanced()))
   }
 
-  /** Whether the suspended round must wait longer. Throws if it cannot resume. */
+  /** Whether this suspended update is still unable to make progress. Throws if it can never resume. */
   #isObstructed(): boolean {
     const status = this.#call((native) => native.updateStatus(this.#lock.request, this.#key))
     if (!status?.isSuspended) throw keyLockLost()
@@ -193,7 +206,7 @@ export class Round {
   }
 }
 
-/** Explains why a round is stuck, for an error message. */
+/** Explains why an atomic update is stuck, for an error message. */
 function describe(status: RoundStatus | undefined): string {
   const { obstacle, members = [] } = status ?? {}
   const more = members.length > NAMED_MAX ? ` and ${members.length - NAMED_MAX} more` : ''
@@ -212,7 +225,7 @@ function describe(status: RoundStatus | undefined): string {
   }
 }
 
-/** @internal The error of a round that has lost its lock. */
+/** @internal The error of an atomic update that has lost the lock of its key. */
 export function keyLockLost(): HearsayError {
   return new HearsayError('ERR_HEARSAY_LOCK_LOST', 'this member lost the lock of the key')
 }

@@ -36,7 +36,7 @@ const spreadOptions = object({ ...waitShape, others: waitShape.members, version 
 
 /** The checked options of `state.spread`. */
 export interface Spread extends Omit<Wait, 'members'> {
-  /** Undefined: all live members. */
+  /** How many other members must acknowledge the write; undefined for all live members. */
   others: number | undefined
   version?: string
 }

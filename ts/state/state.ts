@@ -40,11 +40,11 @@ export interface Written {
   backlogged: boolean
 }
 
-/** Maximum changes queued for a slow watcher. Beyond it, only the newest change of each key is kept. */
+/** Maximum changes queued for a slow watcher. Beyond that, only the newest change of each key is kept. */
 const WATCH_MAX = 1_024
 /**
- * The kind byte of a packed entry that is followed by another. On the last entry of a page, it means that
- * there is a next page.
+ * Marks an entry in a page of scan results that is followed by another entry. On the last entry of a page, it
+ * means that there is a next page.
  */
 const MORE = 1
 /** @internal The longest TTL: 1,000 years. */
@@ -82,8 +82,8 @@ export interface StateHost {
   native(): NativeCluster
   codec: Codec
   /**
-   * Prefix of the keys of a namespace: {@link SPACES}, its name, U+0000. Empty for the state of the
-   * application.
+   * Prefix of this namespace's keys: {@link SPACES}, the namespace's name and U+0000. Empty for
+   * `cluster.state`.
    */
   space: string
   /** The watchers of all namespaces. */
@@ -95,13 +95,13 @@ export interface StateHost {
   durability: Durability
   updates: Updates
   telemetry: Telemetry
-  /** The addon's request id of a lock of this member; undefined for any other value. */
+  /** Returns the addon's request id of a lock that this member acquired; undefined for any other value. */
   requestOf(lock: unknown): number | undefined
 }
 
 const hosts = perProcess('state hosts', () => new WeakMap<object, StateHost>())
 
-/** @internal The host of a state, for code that works with encoded values. */
+/** @internal Returns the internals behind a `State`, for code that works with encoded values. */
 export const hostOf = (state: State): StateHost => hosts.get(state) as StateHost
 
 /**
@@ -263,7 +263,8 @@ export class State<S extends SchemaShape = NoSchema> {
       const value: unknown = change(current as CurrentValue<S, K>)
       checkNoPromise(value)
       const bytes = value === undefined ? undefined : Buffer.from(this.#encode(key, value))
-      // Check the size here, so that an oversized value fails only its own call and not the whole round.
+      // Check the size here, so that an oversized value fails only this call, not the others that are batched
+      // with it.
       this.#call((native) => native.checkWrite(full, bytes?.length ?? 0))
       return { value, bytes }
     }
@@ -411,8 +412,8 @@ export class State<S extends SchemaShape = NoSchema> {
       return callAddon(this.#host.native(), call)
     } catch (error) {
       const { space } = this.#host
-      // The addon's key length includes the namespace prefix, which the caller cannot see, so explain the
-      // difference.
+      // The key length in the addon's error includes the namespace prefix, which the caller cannot see. Add
+      // the length of that prefix to the message.
       if (space === '' || codeOf(error) !== 'ERR_HEARSAY_KEY' || / got 0$/.test(messageOf(error))) throw error
       const text = `${messageOf(error)}, ${Buffer.byteLength(space)} of them for the namespace`
       throw new HearsayError('ERR_HEARSAY_KEY', text)
@@ -495,7 +496,10 @@ const watchOptions = object({
   timeoutMs: (value) => timeoutMs(value, 'watch.timeoutMs'),
 })
 const ttlMs = integer(1, TTL_MAX_MS)
-/** Accepts any value. `State` validates this option, because only the member can recognize its own locks. */
+/**
+ * Accepts any value for the option `lock`. `State` validates it later, because only the member can recognize
+ * its own locks.
+ */
 const lock = (value: unknown): unknown => value
 const writeOptions = object({ ttlMs, ephemeral: boolean, lock })
 const deleteOptions = object({ lock })

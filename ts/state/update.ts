@@ -10,7 +10,7 @@ import type { Outcome, Round, Rounds } from './round.js'
 
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000
-/** Maximum pending calls of one member. */
+/** Maximum `state.update` calls that one member has pending. */
 const CALLS_MAX = 65_536
 /** Maximum keys that one member updates concurrently. Calls for other keys are queued. */
 const KEYS_MAX = 256
@@ -53,37 +53,43 @@ export interface Update {
 }
 
 interface Call extends Update {
-  /** The caller's async context, because one round runs the functions of many callers. */
+  /**
+   * The caller's async context. It is restored for the caller's function, which runs in a batch with others.
+   */
   context: AsyncResource
   timer: Timer
   abort(): void
   resolve(value: unknown): void
   reject(error: unknown): void
   /**
-   * What the caller's function did. It is reported only once the round is confirmed, because it may have seen
-   * an unconfirmed value.
+   * What the caller's function returned or threw. The caller gets it only after the write is confirmed,
+   * because the function may have seen a value that was not confirmed yet.
    */
   result?: { value: unknown } | { thrown: unknown }
 }
 
-/** The calls of this member for one key. */
+/** This member's pending `state.update` calls for one key. */
 interface Queue {
   /** The pending calls, in order of arrival. */
   calls: Set<Call>
   /** Cancels the wait for the lock of the key. */
   locking?: AbortController | undefined
   round?: Round | undefined
-  /** Whether the current round has written, or is about to. */
+  /** Whether the batch of calls in progress has written its result, or is about to. */
   mayHaveWritten: boolean
 }
 
 /**
- * @internal Queues the calls of `state.update` by key, and runs all that wait for a key in one round (`U2`).
+ * @internal Queues the calls of `state.update` by key. The calls that wait for the same key run as one batch,
+ * with one lock acquisition, one read and one write (`U2`).
  */
 export class Updates {
   readonly #rounds: Rounds
   readonly #queues = new Map<string, Queue>()
-  /** Queues that wait because {@link KEYS_MAX} others are being served, with their keys. */
+  /**
+   * The queues that wait for their turn, with their keys. At most {@link KEYS_MAX} keys are updated at a
+   * time.
+   */
   readonly #parked = new Map<Queue, string>()
   #serving = 0
   #calls = 0
@@ -134,7 +140,10 @@ export class Updates {
     }
   }
 
-  /** Runs one round. The queue then goes behind the parked ones, so that busy keys do not starve others. */
+  /**
+   * Runs one batch of a key's calls. Remaining calls then wait behind those of other keys, so that a busy key
+   * does not starve the rest.
+   */
   async #serve(key: string, queue: Queue): Promise<void> {
     this.#serving++
     let batch: Call[] | undefined
@@ -150,7 +159,7 @@ export class Updates {
       await this.#commit(round, queue, batch, bytes)
       for (const call of batch) if (call.result !== undefined) this.#settle(key, queue, call, call.result)
     } catch (error) {
-      // No function has run yet, so the next round can take all calls.
+      // If the lock was lost before any caller's function ran, keep all calls queued for another attempt.
       const isRetried = batch === undefined && codeOf(error) === 'ERR_HEARSAY_LOCK_LOST'
       for (const call of isRetried ? [] : (batch ?? [...queue.calls])) {
         this.#settle(key, queue, call, { thrown: failure(call, error, mayHaveRun(queue, call)) })
@@ -165,7 +174,9 @@ export class Updates {
     }
   }
 
-  /** Runs the functions of a batch in order, writes the last result, and waits for its confirmation. */
+  /**
+   * Runs the callers' functions in order, writes the final value, and waits until all live members have it.
+   */
   async #commit(round: Round, queue: Queue, batch: Call[], read: Buffer | undefined): Promise<void> {
     const [first] = batch
     if (first === undefined) return
@@ -176,7 +187,7 @@ export class Updates {
       if (!queue.calls.has(call)) continue
       try {
         const { value, bytes } = call.context.runInAsyncScope(call.apply, undefined, outcome.bytes)
-        // The function has aborted its own call.
+        // Discard the result if the caller's function aborted its own `update` call.
         if (!queue.calls.has(call)) continue
         if (outcome.bytes === undefined || !call.keepTtl) outcome.ttlMs = call.ttlMs
         outcome.bytes = bytes
@@ -215,7 +226,8 @@ export class Updates {
 }
 
 /**
- * Returns the leading calls of a queue that have the same fence, because a batch is committed as one write.
+ * Returns the calls at the front of a queue that have the same `lock` option. A batch is committed as one
+ * write, which only one lock can fence.
  */
 function nextBatch(queue: Queue): Call[] {
   const batch: Call[] = []

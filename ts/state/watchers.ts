@@ -14,7 +14,7 @@ export type StateChange<K extends string = string, V = unknown> =
   | { type: 'set'; key: K; value: V; version: string; origin: string | null }
   | { type: 'delete' | 'expire'; key: K; value: undefined; version: string; origin: string | null }
 
-/** One call of `state.watch`. */
+/** The queue of changes behind one `state.watch` iterator. */
 export type Watcher = Stream<RawChange, StateChange>
 
 /**
@@ -22,7 +22,10 @@ export type Watcher = Stream<RawChange, StateChange>
  * distinct prefix length, not per watcher, so a server can afford a watcher for each client.
  */
 export class Watchers {
-  /** The watchers of each prefix, each with the sequence number of the last change before it started. */
+  /**
+   * The watchers of each key prefix. Each maps to the sequence number of the last change before it started,
+   * and receives only later changes.
+   */
   readonly #byPrefix = new Map<string, Map<Watcher, number>>()
   /** The number of watched prefixes of each length. */
   readonly #lengths = new Map<number, number>()

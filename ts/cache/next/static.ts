@@ -42,19 +42,19 @@ export type NextCacheHandlerClass = new (context: object) => NextCacheHandler
 /** A custom cache handler class. All its methods are optional. */
 export type OwnCacheHandlerClass = new (context: object) => Partial<NextCacheHandler>
 
-// Next.js loads the cache handler by its path, and the application may bundle a second copy. Both find the
-// shared tags on the global object.
+// Key of the `SharedTags` on the global object. It is global because this module can be loaded twice: by
+// Next.js as the cache handler, and in the application's bundle.
 const SHARED = Symbol.for('hearsay.next')
 
-/** Maximum tags, and maximum entries, whose last revalidation or lookup time is remembered. */
+/** Limit of the two maps that remember when each tag was last revalidated and each entry last looked up. */
 const REMEMBERED_MAX = 100_000
 const DIRECTORY = 'next/dist/server/lib/incremental-cache'
 const globals = globalThis as { [SHARED]?: SharedTags }
 const globalTags = (): SharedTags => (globals[SHARED] ??= new SharedTags())
 
 /**
- * Returns the shared tags, and applies other instances' revalidations through `Handler`. The first call
- * starts a member if the environment configures one, except during a build.
+ * Returns this process's `SharedTags`, and applies the revalidations of other Next.js instances through
+ * `Handler`. The first call starts a cluster member if the environment configures one, except during a build.
  */
 export function sharedTags(Handler: OwnCacheHandlerClass, context: object): SharedTags {
   const tags = tagsOfProcess()
@@ -67,9 +67,7 @@ export function sharedTags(Handler: OwnCacheHandlerClass, context: object): Shar
   return tags
 }
 
-/**
- * Returns the shared tags of this process. The first call connects them to its member, if one is configured.
- */
+/** Returns this process's `SharedTags`. The first call also starts a cluster member, if one is configured. */
 export function tagsOfProcess(): SharedTags {
   if (globals[SHARED] !== undefined) return globals[SHARED]
   checkVersion('next')
@@ -84,8 +82,8 @@ export function tagsOfProcess(): SharedTags {
 }
 
 /**
- * Shares the tags of static pages over the cluster of a `'use cache'` handler, unless they already have a
- * cluster. Returns a function that publishes revalidations.
+ * Lets the `'use cache'` handler revalidate static pages on other instances too. Its cluster is used for
+ * that, unless the static pages already have one. Returns a function that publishes revalidated tags.
  */
 export function shareStatic(
   cluster: Cluster,
@@ -97,7 +95,7 @@ export function shareStatic(
     tags.applyBy((tag, durations, at) => applier.revalidateTag([tag], durations, at))
   }
   if (!tags.ownsMember && tags.cluster === undefined) follow(cluster)
-  // If hearsay's `cacheHandler` is installed, it publishes them itself.
+  // If hearsay's `cacheHandler` is installed, that handler already publishes the revalidated tags.
   return async (names, durations) => {
     if (!tags.isPublishing) await tags.publish(names, durations)
   }
@@ -118,8 +116,8 @@ function follow(cluster: Cluster): void {
 }
 
 /**
- * The cluster that shares the tags, or that will from the first request on. That request can arrive while the
- * member starts.
+ * Returns the cluster over which revalidated tags are shared. Falls back to this process's member, because
+ * the first request can arrive while that member is still starting.
  */
 export async function getCluster(): Promise<Cluster | undefined> {
   return globals[SHARED]?.cluster ?? currentMember()
@@ -180,8 +178,8 @@ export function dated(
   /** When each tag was last revalidated here, by `performance.now()`. */
   const revalidated = new BoundedMap<string, number>(REMEMBERED_MAX)
   /**
-   * When each entry was last looked up. For a stale or missing entry it is the first such lookup, which
-   * started its rendering.
+   * When each entry was last looked up. While an entry is stale or missing (`isOld`), the time of the first
+   * lookup is kept, because that lookup started the rendering.
    */
   const lookups = new BoundedMap<string, { at: number; isOld: boolean }>(REMEMBERED_MAX)
 

@@ -13,13 +13,18 @@ import type { State } from '../../state/state.js'
 const PREFIX = 'tags/'
 /** Longer tags are hashed, because a state key is limited to 512 bytes. */
 const NAME_BYTES_MAX = 400
-/** How long a tag is remembered for instances that start later. */
+/** How long a tag's revalidation stays in the shared state, for Next.js instances that start later. */
 const TAG_TTL_MS = 30 * 86_400_000
 /** Delay before restarting a cluster that failed to start or has stopped. */
 const RESTART_DELAY_MS = 5_000
-/** How long pages wait for a handler that applies revalidations from other instances. */
+/**
+ * Maximum time that page requests wait while the cache handler applies other instances' earlier
+ * revalidations.
+ */
 const APPLY_TIMEOUT_MS = 1_000
-/** Maximum tags that are buffered until the cluster starts. Beyond it, the oldest are dropped. */
+/**
+ * Maximum revalidated tags that are buffered until the cluster starts. Beyond that, the oldest are dropped.
+ */
 const WAITING_MAX = 10_000
 
 /**
@@ -42,7 +47,7 @@ export type Revalidate = (
 ) => Promise<void>
 
 interface Revalidated {
-  /** The process that wrote this. It has already applied its own revalidations. */
+  /** The id of the process that revalidated the tag, so that it can skip its own records. */
   readonly by: string
   readonly tag: string
   readonly durations?: Durations
@@ -72,8 +77,8 @@ function read(value: unknown): Revalidated | undefined {
 const isRevalidated = (value: unknown): value is Revalidated => read(value) !== undefined
 
 /**
- * The cache tags that were revalidated on any member. They are kept in the shared state, because an instance
- * that starts later needs them too: its pages date from the build.
+ * Shares revalidated Next.js cache tags between members. The revalidations are kept in the shared state,
+ * because an instance that starts later needs them too: its pages date from the build.
  */
 export class SharedTags {
   /**
@@ -81,7 +86,7 @@ export class SharedTags {
    * shared.
    */
   readonly #known: Promise<void>
-  /** Resolves `#known`. */
+  /** Lets page requests stop waiting for the revalidations of other members, by resolving `#known`. */
   readonly settle: () => void
   /** Resolves when the revalidations that were read initially have been applied. */
   #applied: Promise<unknown> = Promise.resolve()
@@ -89,7 +94,7 @@ export class SharedTags {
   /** The cluster that currently shares the tags. */
   cluster: Cluster | undefined
   #leaving = false
-  /** Whether this process runs its own member for the tags. */
+  /** Whether this object has started a cluster member itself, instead of using the application's. */
   ownsMember = false
   /** Whether the Next.js cache handler publishes local revalidations. */
   isPublishing = false
@@ -184,9 +189,9 @@ export class SharedTags {
   }
 
   /**
-   * Handles a termination signal. If Next.js or another listener handles it too, requests are still being
-   * served, so the member leaves when the process exits. Otherwise it leaves immediately and raises the
-   * signal again.
+   * Leaves the cluster on a termination signal. If Next.js or another listener also handles the signal,
+   * requests are still being served, so the member leaves only when the process exits. Otherwise the member
+   * leaves immediately and raises the signal again.
    */
   async #leave(signal: NodeJS.Signals): Promise<void> {
     this.#leaving = true
@@ -205,7 +210,8 @@ export class SharedTags {
   }
 
   /**
-   * `isNew`: the tag was just revalidated. It is then dated by the local clock, like the pages cached here.
+   * Applies another member's revalidation to this process's cache. One that has just happened (`isNew`) gets
+   * the local time, because the pages cached here are timestamped by the local clock too.
    */
   async #receive(value: unknown, isNew: boolean): Promise<void> {
     const revalidated = read(value)

@@ -66,8 +66,8 @@ interface Tag {
   staleAt?: number
   expiredAt?: number
   /**
-   * Whether the entries have expired even if the local clock is before `expiredAt`, which came from the
-   * fastest clock in the cluster.
+   * Set if the entries expire immediately. `expiredAt` alone cannot express that, because it comes from the
+   * fastest clock in the cluster and may be in the future here.
    */
   isOver?: boolean
 }
@@ -87,8 +87,8 @@ interface Opened extends NextCacheParts {
   tags: Namespace
   inbound: Inbound
   /**
-   * Resolves with the time on the fastest clock in the cluster, because each instance timestamps entries with
-   * its own clock.
+   * Resolves with the time on the fastest clock in the cluster. A revalidation needs that time to cover all
+   * existing entries, because each instance timestamps entries with its own clock.
    */
   latestClock(): Promise<number>
   /** Publishes revalidated tags to the other instances, for their static pages. */
@@ -100,7 +100,8 @@ const hasStopped = (cluster: CacheCluster): boolean => attempt(() => cluster.siz
 async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | undefined> {
   if (parts === undefined) return undefined
   const { cluster, pages } = parts
-  // Next.js exits right after answering the last request, so hand the pages over during the exit.
+  // Next.js exits right after its last request, so transfer the cached pages to other members during the
+  // exit.
   process.once('exit', () => leaveNow(cluster))
   const tags = cluster.namespace('next-use-cache', { codec: 'json' })
   const inbound = new Inbound(tags)
@@ -148,13 +149,14 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
     })
     return opening
   }
-  // Open eagerly: static pages never call this handler, but must receive revalidations.
+  // Start the cluster without waiting for a request. Static pages never call this handler, but they need the
+  // cluster to receive revalidations.
   setImmediate(() => void parts().catch(() => {})).unref()
   /** Entries that this process is still rendering or storing. */
   const rendering = new Map<string, Promise<Stored | undefined>>()
   /**
-   * Tags whose revalidation time is still being determined. Static pages render again immediately, and must
-   * not get old entries meanwhile.
+   * Tags of the `updateTags` calls that are still waiting for the other instances' clocks. Entries with these
+   * tags count as misses, because static pages render again immediately and must not use old entries.
    */
   const updating = new Set<readonly string[]>()
   let isWarned = false
@@ -213,8 +215,8 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       rendering.set(key, rendered)
       const stored = await rendered
       const saved = stored === undefined ? Promise.resolve() : keep(stored)
-      // Do not await this: until `set` returns, Next.js serves the entry to all callers, even if its tags are
-      // revalidated meanwhile.
+      // Do not wait until the entry is stored. Until `set` returns, Next.js serves the entry to all callers,
+      // even if its tags are revalidated meanwhile.
       void saved
         .catch((error) => {
           // An entry that was not stored is simply rendered again.
