@@ -4,7 +4,7 @@ import type { Namespace } from '../namespace.js'
 /** Topic of the command that tells a member to clear its cache and repeat its handshakes with all peers. */
 export const RESET_TOPIC = 'anew'
 /** How long to wait until a member's process acknowledges the reset command (`RESET_TOPIC`). */
-const SEND_TIMEOUT_MS = 5_000
+const RESET_SEND_TIMEOUT_MS = 5_000
 /**
  * A member counts as blocked if it answers no probe for this long after it received the reset command. This
  * must exceed the pause after which a cache clears itself (`PAUSE_THRESHOLD_MS` in `cache.ts`).
@@ -22,7 +22,7 @@ export class BlockedMembers {
   readonly #space: Namespace
   /** Sends a request without effect, to test whether a member answers. Rejects as `cluster.request` does. */
   readonly #probe: (name: string, timeoutMs: number) => Promise<unknown>
-  readonly #checks = new Map<string, Promise<boolean>>()
+  readonly #blockChecks = new Map<string, Promise<boolean>>()
   readonly #blocked = new Set<string>()
 
   constructor(space: Namespace, probe: (name: string, timeoutMs: number) => Promise<unknown>) {
@@ -38,31 +38,31 @@ export class BlockedMembers {
    * Resolves with whether a member's event loop is blocked. Testing this clears that member's cache, so call
    * it only after several requests to the member have timed out.
    */
-  examine(name: string): Promise<boolean> {
-    let isBlocked = this.#checks.get(name)
+  checkIfBlocked(name: string): Promise<boolean> {
+    let isBlocked = this.#blockChecks.get(name)
     if (isBlocked === undefined) {
       isBlocked = this.#isPaused(name).then((isPaused) => {
         // Discard the result if `forget` was called meanwhile, for example because the member sent a
         // handshake.
-        if (this.#checks.get(name) !== isBlocked) return false
+        if (this.#blockChecks.get(name) !== isBlocked) return false
         if (isPaused) this.#blocked.add(name)
-        else this.#checks.delete(name)
+        else this.#blockChecks.delete(name)
         return isPaused
       })
-      this.#checks.set(name, isBlocked)
+      this.#blockChecks.set(name, isBlocked)
     }
     return isBlocked
   }
 
   /** Stops treating a member as blocked. Called when the member resumes or its process exits. */
   forget(name: string): void {
-    this.#checks.delete(name)
+    this.#blockChecks.delete(name)
     this.#blocked.delete(name)
   }
 
   async #isPaused(name: string): Promise<boolean> {
     try {
-      await this.#space.send(name, RESET_TOPIC, new Uint8Array(), { timeoutMs: SEND_TIMEOUT_MS })
+      await this.#space.send(name, RESET_TOPIC, new Uint8Array(), { timeoutMs: RESET_SEND_TIMEOUT_MS })
     } catch {
       // Either the member is unreachable and will soon be declared dead, or this member has stopped.
       return false

@@ -20,7 +20,7 @@ import {
 } from './check.js'
 import type { Clock } from './clock.js'
 import { type Batch, Deletes } from './deletes.js'
-import { Finder, textOf } from './finder.js'
+import { encodeValue, MissHandler } from './finder.js'
 import { HandOver } from './handover.js'
 import { Lists } from './lists.js'
 import { Memory } from './memory.js'
@@ -54,7 +54,7 @@ const SYNC_TIMEOUT_MS = 1_000
  */
 const LIST_ATTEMPTS_MAX = 3
 
-const tooLarge = (key: string, why: string): HearsayError =>
+const tooLargeError = (key: string, why: string): HearsayError =>
   new HearsayError('ERR_HEARSAY_VALUE', `the value of ${show(key)} cannot be cached: ${why}`)
 
 /**
@@ -72,12 +72,12 @@ export class ClusterCache implements Cache<unknown>, Attached {
   readonly #inbound: Inbound
   readonly #peers: Peers
   readonly #owner: Owner
-  readonly #finder: Finder
+  readonly #missHandler: MissHandler
   readonly #deletes: Deletes
   readonly #lists: Lists
   readonly #handOver: HandOver
   readonly #cleanups: (() => void)[] = []
-  #tickedAt: number
+  #lastPauseCheckAt: number
   #isClosed = false
   #counts = { memory: 0, stale: 0, missing: 0, deletes: 0 }
 
@@ -95,7 +95,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
     this.options = { ...options }
     this.#cluster = cluster
     this.#clock = clock
-    this.#tickedAt = clock.now()
+    this.#lastPauseCheckAt = clock.now()
     this.#load = checked.load
     this.#limits = { ttlMs, staleMs, timeoutMs, minMembers }
     this.#memory = new Memory(maxBytes, near)
@@ -103,7 +103,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
     this.#inbound = inbound
     this.#cleanups.push(
       inbound.respond(TOPIC, isAnything, (request, { from }) => {
-        const reply = this.#answer(
+        const reply = this.#answerRequest(
           from,
           inbound.decode(() => readRequest(request)),
         )
@@ -119,13 +119,13 @@ export class ClusterCache implements Cache<unknown>, Attached {
       closed: () => this.#memory.close(),
       opened: () => {
         this.#memory.open()
-        this.#owner.begin(ttlMs)
+        this.#owner.startOwning(ttlMs)
       },
       arrived: (name) => this.#handOver.arrived(name),
     })
     this.#owner = new Owner(clock, this.#memory, this.#peers)
     const times = { ttlMs, staleMs, missingMs, loadMs }
-    this.#finder = new Finder(clock, this.#memory, this.#peers, this.#owner, times)
+    this.#missHandler = new MissHandler(clock, this.#memory, this.#peers, this.#owner, times)
     this.#deletes = new Deletes(clock, this.#memory, this.#peers)
     this.#lists = new Lists(clock, this.#memory.own)
     this.#handOver = new HandOver(clock, this.#memory, this.#peers, () => this.#checkForPause(clock.now()))
@@ -139,10 +139,10 @@ export class ClusterCache implements Cache<unknown>, Attached {
   }
 
   get(key: string, options?: GetOptions<unknown>): Promise<unknown> {
-    return options === undefined ? this.#get(key, this.#load) : this.#getWith(key, options)
+    return options === undefined ? this.#get(key, this.#load) : this.#getWithOptions(key, options)
   }
 
-  async #getWith(key: string, options: GetOptions<unknown>): Promise<unknown> {
+  async #getWithOptions(key: string, options: GetOptions<unknown>): Promise<unknown> {
     const { load = this.#load, signal } = getOptions(options, 'get')
     throwIfAborted(signal)
     return untilAborted(this.#get(key, load), signal)
@@ -151,32 +151,32 @@ export class ClusterCache implements Cache<unknown>, Attached {
   async #get(key: string, load: Load<unknown> | undefined): Promise<unknown> {
     checkKey(key)
     // A closed cache receives no invalidations, so bypass it.
-    if (this.#isClosed) return this.#read(await this.#finder.loadUncached(key, load))
+    if (this.#isClosed) return this.#parseValue(await this.#missHandler.loadUncached(key, load))
     this.#checkForPause(this.#clock.now())
     // Wait until this member knows of all invalidations. After a timeout, continue without caching the
     // result: a possibly stale value is better than no answer.
     if (!this.#peers.isSynced) await this.#clock.within(this.#peers.untilSynced(), SYNC_TIMEOUT_MS)
     const now = this.#clock.now()
     if (this.#limits.minMembers > 1 && this.#cluster.size < this.#limits.minMembers) {
-      return this.#read(await this.#finder.loadUncached(key, load))
+      return this.#parseValue(await this.#missHandler.loadUncached(key, load))
     }
     const written = this.#deletes.unsentWrite(key)
     // Read-your-writes: a `set` or `delete` that is still queued in this process takes precedence. If the key
     // was deleted and there is a `load`, use the normal lookup, so that only one member loads the value.
     if (written !== undefined && (written !== null || load === undefined))
-      return this.#read(written ?? undefined)
+      return this.#parseValue(written ?? undefined)
     const entry = this.#memory.copies.get(key, now) ?? this.#memory.own.get(key, now)
-    if (entry === undefined) return this.#read(await this.#finder.find(key, load))
+    if (entry === undefined) return this.#parseValue(await this.#missHandler.find(key, load))
     this.#counts.memory++
     if (now >= entry.freshUntil) {
       this.#counts.stale++
       // Revalidate in the background. A failure is counted in the metrics, and the stale value stays.
-      this.#finder.find(key, load).catch(() => {})
+      this.#missHandler.find(key, load).catch(() => {})
     }
-    return this.#read(entry.text)
+    return this.#parseValue(entry.text)
   }
 
-  #read(text: string | undefined): unknown {
+  #parseValue(text: string | undefined): unknown {
     if (text !== undefined) return this.#inbound.decode(() => JSON.parse(text))
     this.#counts.missing++
     return undefined
@@ -185,35 +185,35 @@ export class ClusterCache implements Cache<unknown>, Attached {
   async set(key: string, value: unknown, options?: SetOptions): Promise<void> {
     checkKey(key)
     const { ttlMs = this.#limits.ttlMs, tags = [], ...wait } = setOptions(options ?? {}, 'set')
-    const text = textOf(key, value)
+    const text = encodeValue(key, value)
     if (text === undefined) {
       throw new HearsayError('ERR_HEARSAY_CODEC', "undefined means that there is no value: use 'delete'")
     }
     const put: Put = { key, text, leftMs: ttlMs, staleMs: this.#limits.staleMs, tags }
     const refusal = isTooLong(text)
       ? `its JSON has ${Buffer.byteLength(text)} bytes, and the maximum is ${TEXT_BYTES_MAX}`
-      : this.#memory.own.refusal(key, put)
-    if (refusal !== undefined) throw tooLarge(key, refusal)
-    const { lost } = await this.#drop(wait, (batch) => batch.set(put))
-    if (lost.has(key)) throw tooLarge(key, 'it exceeds limits.valueBytesMax of the cluster')
+      : this.#memory.own.explainIfTooLarge(key, put)
+    if (refusal !== undefined) throw tooLargeError(key, refusal)
+    const { lost } = await this.#invalidate(wait, (batch) => batch.set(put))
+    if (lost.has(key)) throw tooLargeError(key, 'it exceeds limits.valueBytesMax of the cluster')
   }
 
   async delete(keys: string | readonly string[], options?: CacheWait): Promise<void> {
     const list = keyList(keys)
-    await this.#drop(waitOptions(options ?? {}, 'delete'), (batch) => {
+    await this.#invalidate(waitOptions(options ?? {}, 'delete'), (batch) => {
       for (const key of list) batch.delete(key)
     })
   }
 
   async deleteTag(tags: string | readonly string[], options?: CacheWait): Promise<void> {
     const list = tagList(tags)
-    await this.#drop(waitOptions(options ?? {}, 'deleteTag'), (batch) => {
+    await this.#invalidate(waitOptions(options ?? {}, 'deleteTag'), (batch) => {
       for (const tag of list) batch.deleteTag(tag)
     })
   }
 
   async clear(options?: CacheWait): Promise<void> {
-    await this.#drop(waitOptions(options ?? {}, 'clear'), (batch) => batch.clear())
+    await this.#invalidate(waitOptions(options ?? {}, 'clear'), (batch) => batch.clear())
   }
 
   async *entries(options?: { prefix?: string | undefined }): AsyncGenerator<[string, unknown], undefined> {
@@ -239,7 +239,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
           for (const { key, text } of reply.puts) {
             if (text === undefined || listed.has(key)) continue
             listed.add(key)
-            yield [key, this.#read(text)]
+            yield [key, this.#parseValue(text)]
           }
           token = reply.token
           if (token === 0) break
@@ -253,7 +253,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
     }
   }
 
-  async #drop(
+  async #invalidate(
     { timeoutMs = this.#limits.timeoutMs, signal }: CacheWait,
     add: Parameters<Deletes['drop']>[0],
   ): Promise<Batch> {
@@ -267,7 +267,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
 
   metrics(): CacheMetrics {
     const { own, copies, refusedFills } = this.#memory
-    const { owner, stale, loads, loadErrors, loadMs } = this.#finder.counts
+    const { owner, stale, loads, loadErrors, loadMs } = this.#missHandler.counts
     const { memory, missing, deletes } = this.#counts
     return {
       memory,
@@ -302,7 +302,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
     return this.#handOver.leave(timeoutMs)
   }
 
-  #answer(from: string, request: CacheRequest): Reply | Promise<Reply> {
+  #answerRequest(from: string, request: CacheRequest): Reply | Promise<Reply> {
     const now = this.#clock.now()
     this.#checkForPause(now)
     if (request.ask !== 'hello') this.#peers.markResponsive(from)
@@ -312,18 +312,18 @@ export class ClusterCache implements Cache<unknown>, Attached {
       case 'peek':
         return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.peek(request.key)
       case 'loading':
-        this.#owner.renew(request.token)
+        this.#owner.renewLoad(request.token)
         break
       case 'loaded': {
         const { text, leftMs, staleMs, tags } = request
-        this.#owner.ended(request.token, { is: 'value', text, leftMs, staleMs, tags })
+        this.#owner.recordLoadOutcome(request.token, { is: 'value', text, leftMs, staleMs, tags })
         break
       }
       case 'failed':
-        this.#owner.ended(request.token, { is: 'failed', message: request.message })
+        this.#owner.recordLoadOutcome(request.token, { is: 'failed', message: request.message })
         break
       case 'tooLong':
-        this.#owner.ended(request.token, { is: 'tooLong' })
+        this.#owner.recordLoadOutcome(request.token, { is: 'tooLong' })
         break
       case 'drop': {
         const { drop, isFirst, run, batch } = request
@@ -340,7 +340,7 @@ export class ClusterCache implements Cache<unknown>, Attached {
         this.#peers.recordStamp(from, request)
         this.#memory.drop(request.drop, [], now)
         this.#memory.healsUntil = now + RESEND_DELAY_MS
-        if (request.isLast) return this.#peers.returned(from)
+        if (request.isLast) return this.#peers.handleDeletesReported(from)
         break
       case 'list':
         return this.#lists.next(request.token, request.prefix)
@@ -361,8 +361,8 @@ export class ClusterCache implements Cache<unknown>, Attached {
   }
 
   #checkForPause(now: number): void {
-    const wasPaused = now - this.#tickedAt > PAUSE_THRESHOLD_MS
-    this.#tickedAt = now
+    const wasPaused = now - this.#lastPauseCheckAt > PAUSE_THRESHOLD_MS
+    this.#lastPauseCheckAt = now
     if (wasPaused) this.#peers.restartHandshakes()
   }
 }

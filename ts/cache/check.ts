@@ -4,18 +4,18 @@ import { signal } from '../common/wait.js'
 import type { CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 
 /** Maximum length of a cache key in characters. It is limited because keys appear in many messages. */
-const KEY_MAX = 1_024
-const TAGS_MAX = 64
-const TAG_MAX = 256
+const KEY_LENGTH_MAX = 1_024
+const TAGS_PER_VALUE_MAX = 64
+const TAG_LENGTH_MAX = 256
 /** Maximum of the duration options: one year. A longer duration is almost certainly in the wrong unit. */
-const TIME_MAX = 31_536_000_000
-const DAY = 86_400_000
+const DURATION_MAX_MS = 31_536_000_000
+const DAY_MS = 86_400_000
 
 const isText = (value: unknown, max: number): value is string =>
   typeof value === 'string' && value !== '' && value.length <= max && value.isWellFormed()
 
 /** Explains why a value is not a string of 1 to `max` characters, with a remedy if there is one. */
-function reason(value: unknown, max: number): string {
+function explainInvalidText(value: unknown, max: number): string {
   if (typeof value === 'string') {
     if (value === '') return 'must not be empty'
     if (value.length <= max) return `must be well-formed UTF-16, got ${show(value)}`
@@ -27,8 +27,8 @@ function reason(value: unknown, max: number): string {
 
 /** Throws `ERR_HEARSAY_KEY` unless `key` is a valid cache key. */
 export function checkKey(key: unknown): asserts key is string {
-  if (isText(key, KEY_MAX)) return
-  throw new HearsayError('ERR_HEARSAY_KEY', `a cache key ${reason(key, KEY_MAX)}`)
+  if (isText(key, KEY_LENGTH_MAX)) return
+  throw new HearsayError('ERR_HEARSAY_KEY', `a cache key ${explainInvalidText(key, KEY_LENGTH_MAX)}`)
 }
 
 /** Validates one key or an array of keys, and returns an array. Throws `ERR_HEARSAY_KEY`. */
@@ -41,12 +41,12 @@ export function keyList(keys: unknown): readonly string[] {
 /** Validates one tag or an array of tags, and returns an array. Throws `ERR_HEARSAY_TAGS`. */
 export function tagList(tags: unknown): readonly string[] {
   const list: readonly unknown[] = Array.isArray(tags) ? tags : [tags]
-  if (list.length <= TAGS_MAX && list.every((tag) => isText(tag, TAG_MAX))) return list as readonly string[]
-  const wrongOne = list.find((tag) => !isText(tag, TAG_MAX))
+  if (list.length <= TAGS_PER_VALUE_MAX && list.every((tag) => isText(tag, TAG_LENGTH_MAX))) return list as readonly string[]
+  const wrongOne = list.find((tag) => !isText(tag, TAG_LENGTH_MAX))
   const text =
-    list.length > TAGS_MAX
-      ? `a value can have at most ${TAGS_MAX} tags, got ${list.length}`
-      : `a cache tag ${reason(wrongOne, TAG_MAX)}`
+    list.length > TAGS_PER_VALUE_MAX
+      ? `a value can have at most ${TAGS_PER_VALUE_MAX} tags, got ${list.length}`
+      : `a cache tag ${explainInvalidText(wrongOne, TAG_LENGTH_MAX)}`
   throw new HearsayError('ERR_HEARSAY_TAGS', text)
 }
 
@@ -54,14 +54,14 @@ export function tagList(tags: unknown): readonly string[] {
  * Clamps the TTL that the user's `load` function has set to between 0 and a year. Throws `ERR_HEARSAY_OPTION`
  * if the TTL is not a number.
  */
-export function lifetimeOf(ttlMs: unknown): number {
-  if (typeof ttlMs === 'number' && !Number.isNaN(ttlMs)) return Math.min(Math.max(0, ttlMs), TIME_MAX)
+export function clampTtlMs(ttlMs: unknown): number {
+  if (typeof ttlMs === 'number' && !Number.isNaN(ttlMs)) return Math.min(Math.max(0, ttlMs), DURATION_MAX_MS)
   throw wrong('loading.ttlMs', 'a number of milliseconds', ttlMs)
 }
 
-const time = integer(0, TIME_MAX)
-const wait = integer(1, DAY)
-const ttlMs = integer(1, TIME_MAX)
+const time = integer(0, DURATION_MAX_MS)
+const wait = integer(1, DAY_MS)
+const ttlMs = integer(1, DURATION_MAX_MS)
 const load = callable as Check<Load<unknown>>
 
 /** Checks the options of `cache()`. */

@@ -56,7 +56,7 @@ export class Deletes {
   readonly #clock: Clock
   readonly #memory: Memory
   readonly #peers: Peers
-  #waiting: Batch | undefined
+  #queuedBatch: Batch | undefined
   #previousBatch: Promise<unknown> = Promise.resolve()
 
   constructor(clock: Clock, memory: Memory, peers: Peers) {
@@ -70,14 +70,14 @@ export class Deletes {
    * applied that batch. Rejects with `ERR_HEARSAY_TIMEOUT` after `timeoutMs`.
    */
   async drop(add: (batch: Batch) => void, timeoutMs: number): Promise<Batch> {
-    const batch = this.#waiting ?? this.#startBatch()
+    const batch = this.#queuedBatch ?? this.#startBatch()
     add(batch)
     const done = await this.#clock.within(
       batch.done.then(() => true),
       timeoutMs,
     )
     if (done === true) return batch
-    const names = [...new Set([...batch.silent, ...this.#peers.unmet])].sort().join(', ')
+    const names = [...new Set([...batch.silent, ...this.#peers.membersAwaitingHandshake])].sort().join(', ')
     const missing = names === '' ? 'members that are not yet known' : names
     const text = `${missing} may still serve the old value after ${timeoutMs} ms; the invalidation is retried until it is acknowledged`
     throw new HearsayError('ERR_HEARSAY_TIMEOUT', text)
@@ -89,7 +89,7 @@ export class Deletes {
    * because they reach the key's owner before any later read.
    */
   unsentWrite(key: string): string | null | undefined {
-    const batch = this.#waiting
+    const batch = this.#queuedBatch
     if (batch === undefined || !(batch.all || batch.keys.has(key))) return undefined
     return batch.puts.get(key)?.text ?? null
   }
@@ -98,12 +98,12 @@ export class Deletes {
   clearAll(): Promise<void> {
     const batch = new Batch()
     batch.clear()
-    return this.#sendRounds(batch)
+    return this.#sendToAllMembers(batch)
   }
 
   #startBatch(): Batch {
     const batch = new Batch()
-    this.#waiting = batch
+    this.#queuedBatch = batch
     batch.done = Promise.race([this.#previousBatch, this.#clock.pause(BATCH_DELAY_MS)]).then(async () => {
       // The batch must reach every member with this cache, and only the handshakes reveal which members have
       // it. So wait until no new handshake has started. Look for new members last, because callers can add
@@ -113,9 +113,9 @@ export class Deletes {
         handshakes = this.#peers.settled
         await handshakes
       } while (handshakes !== this.#peers.catchUp())
-      this.#waiting = undefined
+      this.#queuedBatch = undefined
       if (!this.#peers.isSettled) throw stoppedError()
-      const rounds = this.#sendRounds(batch)
+      const rounds = this.#sendToAllMembers(batch)
       this.#previousBatch = rounds.catch(() => {})
       await rounds
     })
@@ -123,7 +123,7 @@ export class Deletes {
     return batch
   }
 
-  async #sendRounds(batch: Batch): Promise<void> {
+  async #sendToAllMembers(batch: Batch): Promise<void> {
     const drop: Drop = { keys: [...batch.keys], tags: [...batch.tags], all: batch.all }
     const now = (): number => this.#clock.now()
     const began = now()
@@ -145,14 +145,14 @@ export class Deletes {
     const notified = new Set<string>()
     await this.#forEachPeer(async (name, run) => {
       notified.add(run)
-      const sharedAgoMs = await this.#notify(batch, name, run, first, drop, putsOf.get(name) ?? [])
+      const sharedAgoMs = await this.#sendToMember(batch, name, run, first, drop, putsOf.get(name) ?? [])
       for (const gaveMs of sharedAgoMs) recordShared(gaveMs)
     })
     if (!wasCopied) return
     this.#memory.dropCopies(drop)
     await this.#forEachPeer(async (name, run) => {
       // A member that joined after the first round has not seen the delete, so it must apply it in full.
-      await this.#notify(batch, name, run, { ...first, isFirst: !notified.has(run) }, drop, [])
+      await this.#sendToMember(batch, name, run, { ...first, isFirst: !notified.has(run) }, drop, [])
     })
   }
 
@@ -171,7 +171,7 @@ export class Deletes {
    * Sends a delete to one member, in as many messages as its size needs. For each message, resolves with how
    * many milliseconds ago that member last sent one of the deleted values to a peer.
    */
-  async #notify(
+  async #sendToMember(
     batch: Batch,
     name: string,
     run: string,

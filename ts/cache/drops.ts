@@ -13,34 +13,37 @@ const DROP_OVERHEAD_BYTES = 350
  * Upper bound on the time that a delete takes to reach all members. For this long after a key was deleted, a
  * member does not pass its local copy of the key to peers, because the copy may be outdated.
  */
-const GUARD_WINDOW_MS = 15_000
+const DELETE_PROPAGATION_MAX_MS = 15_000
 /**
- * How long the sender and sequence number of a delete are remembered. This exceeds `GUARD_WINDOW_MS`, because
- * another member may receive the same delete that much later.
+ * How long the sender and sequence number of a delete are remembered. This exceeds
+ * `DELETE_PROPAGATION_MAX_MS`, because another member may receive the same delete that much later.
  */
-const HISTORY_TTL_MS = 2 * GUARD_WINDOW_MS
+const HISTORY_TTL_MS = 2 * DELETE_PROPAGATION_MAX_MS
 
 /**
  * The key under which a `clear` of the whole cache is logged. A deleted cache key is logged with the prefix
  * `k`, and a deleted tag with `t`.
  */
-const ALL = 'a'
+const CLEAR_LOG_KEY = 'a'
 
 /** A received delete and its arrival time. */
-interface SeenDrop extends Stamp {
+interface ReceivedDelete extends Stamp {
   at: number
 }
 
-const NONE: readonly SeenDrop[] = []
+const NO_DELETES: readonly ReceivedDelete[] = []
 
 /** A log of the invalidations that this member has received. */
 export class DropLog {
-  /** When each cache key or tag was last deleted, oldest first. `ALL` describes the keys of this map. */
+  /**
+   * When each cache key or tag was last deleted, oldest first. `CLEAR_LOG_KEY` describes the keys of this
+   * map.
+   */
   readonly #deletedAt = new BoundedMap<string, number>(LOG_BYTES_MAX, {
     weigh: (_, logKey) => DROP_OVERHEAD_BYTES + 2 * logKey.length,
     evicted: (at, logKey) => {
-      this.#seen.delete(logKey)
-      this.#completeFrom = at
+      this.#recentDeletes.delete(logKey)
+      this.#lastEvictedDeleteAt = at
     },
   })
   /**
@@ -48,9 +51,9 @@ export class DropLog {
    * arrival. This map needs no limit of its own, because an eviction from `#deletedAt` also removes the entry
    * here.
    */
-  readonly #seen = new BoundedMap<string, readonly SeenDrop[]>(Number.POSITIVE_INFINITY)
+  readonly #recentDeletes = new BoundedMap<string, readonly ReceivedDelete[]>(Number.POSITIVE_INFINITY)
   /** The log is complete only after this time. Earlier deletes may have been evicted. */
-  #completeFrom = Number.NEGATIVE_INFINITY
+  #lastEvictedDeleteAt = Number.NEGATIVE_INFINITY
 
   /** `cacheBytesMax` is the `maxBytes` of the cache. */
   constructor(cacheBytesMax: number = Number.POSITIVE_INFINITY) {
@@ -62,33 +65,33 @@ export class DropLog {
     // A delete without a sequence number counts as infinitely new, so no transferred value can claim to be
     // newer.
     const seen = [{ run: by?.run ?? '', number: by?.number ?? Number.POSITIVE_INFINITY, at: now }] as const
-    if (all) this.#recordOne(ALL, seen)
-    for (const key of keys) this.#recordOne(`k${key}`, seen)
-    for (const tag of tags) this.#recordOne(`t${tag}`, seen)
+    if (all) this.#recordLogKey(CLEAR_LOG_KEY, seen)
+    for (const key of keys) this.#recordLogKey(`k${key}`, seen)
+    for (const tag of tags) this.#recordLogKey(`t${tag}`, seen)
   }
 
   /** Forgets the senders and sequence numbers of deletes that are older than `HISTORY_TTL_MS`. */
   sweep(now: number): void {
-    this.#seen.deleteWhile((seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS)
+    this.#recentDeletes.deleteWhile((seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS)
   }
 
-  #recordOne(logKey: string, seen: readonly [SeenDrop]): void {
+  #recordLogKey(logKey: string, seen: readonly [ReceivedDelete]): void {
     const [{ run, number, at }] = seen
     this.#deletedAt.set(logKey, at)
-    const before = this.#seen.get(logKey)
-    if (before === undefined) this.#seen.set(logKey, seen)
+    const before = this.#recentDeletes.get(logKey)
+    if (before === undefined) this.#recentDeletes.set(logKey, seen)
     else {
       // A member's deletes can arrive out of order, so keep the highest number.
       const last = before.find((other) => other.run === run)?.number ?? 0
       const others = before.filter((other) => other.run !== run && other.at > at - HISTORY_TTL_MS)
-      this.#seen.set(logKey, [...others, { run, number: Math.max(last, number), at }])
+      this.#recentDeletes.set(logKey, [...others, { run, number: Math.max(last, number), at }])
     }
   }
 
-  #seenFor(key: string, tags: readonly string[]): SeenDrop[] {
+  #recentDeletesOf(key: string, tags: readonly string[]): ReceivedDelete[] {
     // Avoid `flatMap`, which is too slow: this runs for every value that is transferred to a new owner.
-    const seen = [...(this.#seen.get(ALL) ?? NONE), ...(this.#seen.get(`k${key}`) ?? NONE)]
-    for (const tag of tags) seen.push(...(this.#seen.get(`t${tag}`) ?? NONE))
+    const seen = [...(this.#recentDeletes.get(CLEAR_LOG_KEY) ?? NO_DELETES), ...(this.#recentDeletes.get(`k${key}`) ?? NO_DELETES)]
+    for (const tag of tags) seen.push(...(this.#recentDeletes.get(`t${tag}`) ?? NO_DELETES))
     return seen
   }
 
@@ -97,7 +100,7 @@ export class DropLog {
    * still caches a value for the key, that value is newer than all those deletes.
    */
   before(key: string, tags: readonly string[]): Stamp[] {
-    return this.#seenFor(key, tags)
+    return this.#recentDeletesOf(key, tags)
       .filter(({ run }) => run !== '')
       .map(({ run, number }) => ({ run, number }))
   }
@@ -109,15 +112,15 @@ export class DropLog {
    */
   mayBeOld({ key, tags, after = [] }: Put, now: number): boolean {
     if (!this.isRecent(key, tags, now)) return false
-    if (this.#completeFrom > now - GUARD_WINDOW_MS) return true
-    return this.#seenFor(key, tags).some(
+    if (this.#lastEvictedDeleteAt > now - DELETE_PROPAGATION_MAX_MS) return true
+    return this.#recentDeletesOf(key, tags).some(
       ({ run, number }) => !after.some((known) => known.run === run && known.number >= number),
     )
   }
 
   /** Whether the key or one of the tags was deleted so recently that members may still hold the old value. */
   isRecent(key: string, tags: readonly string[], now: number): boolean {
-    return this.isAfter(now - GUARD_WINDOW_MS, key, tags)
+    return this.isAfter(now - DELETE_PROPAGATION_MAX_MS, key, tags)
   }
 
   /**
@@ -125,23 +128,23 @@ export class DropLog {
    * that far.
    */
   isAfter(time: number, key: string, tags: readonly string[]): boolean {
-    if (this.#completeFrom > time) return true
+    if (this.#lastEvictedDeleteAt > time) return true
     const isAfter = (logKey: string): boolean =>
       (this.#deletedAt.get(logKey) ?? Number.NEGATIVE_INFINITY) > time
-    return isAfter(ALL) || isAfter(`k${key}`) || tags.some((tag) => isAfter(`t${tag}`))
+    return isAfter(CLEAR_LOG_KEY) || isAfter(`k${key}`) || tags.some((tag) => isAfter(`t${tag}`))
   }
 
   /**
-   * Returns the keys and tags that were deleted after `from`, or up to `GUARD_WINDOW_MS` earlier. If the log
-   * does not reach back that far, returns an invalidation of the whole cache.
+   * Returns the keys and tags that were deleted after `from`, or up to `DELETE_PROPAGATION_MAX_MS` earlier.
+   * If the log does not reach back that far, returns an invalidation of the whole cache.
    */
   since(from: number): Drop {
-    const since = from - GUARD_WINDOW_MS
-    const allAt = this.#deletedAt.get(ALL) ?? Number.NEGATIVE_INFINITY
-    if (allAt > since || this.#completeFrom > since) return { keys: [], tags: [], all: true }
+    const since = from - DELETE_PROPAGATION_MAX_MS
+    const allAt = this.#deletedAt.get(CLEAR_LOG_KEY) ?? Number.NEGATIVE_INFINITY
+    if (allAt > since || this.#lastEvictedDeleteAt > since) return { keys: [], tags: [], all: true }
     const drop = { keys: [] as string[], tags: [] as string[], all: false }
     for (const [logKey, at] of this.#deletedAt) {
-      if (at > since && logKey !== ALL) (logKey[0] === 'k' ? drop.keys : drop.tags).push(logKey.slice(1))
+      if (at > since && logKey !== CLEAR_LOG_KEY) (logKey[0] === 'k' ? drop.keys : drop.tags).push(logKey.slice(1))
     }
     return drop
   }

@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { encode } from '../common/codec.js'
 import { codeOf, HearsayError, messageOf } from '../common/errors.js'
-import { lifetimeOf, tagList } from './check.js'
+import { clampTtlMs, tagList } from './check.js'
 import type { Clock } from './clock.js'
 import { Fetch, Flight } from './flights.js'
 import type { Memory } from './memory.js'
@@ -49,7 +49,7 @@ interface LoadCall {
  * Handles local cache misses. It queries the key's owner, which returns either the value or a token that
  * permits this process to load it.
  */
-export class Finder {
+export class MissHandler {
   readonly #clock: Clock
   readonly #memory: Memory
   readonly #peers: Peers
@@ -58,7 +58,7 @@ export class Finder {
   /** The load in whose async context the current code runs. */
   readonly #currentLoad = new AsyncLocalStorage<LoadCall>()
   /** Number of loads in progress. */
-  #running = 0
+  #runningLoadCount = 0
   readonly counts = { owner: 0, stale: 0, loads: 0, loadErrors: 0, loadMs: 0 }
 
   constructor(clock: Clock, memory: Memory, peers: Peers, owner: Owner, times: LoadTimes) {
@@ -76,9 +76,9 @@ export class Finder {
   find(key: string, load: Load<unknown> | undefined): Promise<string | undefined> {
     const error = this.#deadlockError(key)
     if (error !== undefined) return Promise.reject(error)
-    const running = this.#memory.fetches.open(key, ({ canLoad }) => canLoad || load === undefined)
+    const running = this.#memory.fetches.findShareable(key, ({ canLoad }) => canLoad || load === undefined)
     if (running !== undefined) return running.text
-    const fetch = new Fetch(load !== undefined, (fetch) => this.#fetch(key, load, fetch))
+    const fetch = new Fetch(load !== undefined, (fetch) => this.#fetchFromOwner(key, load, fetch))
     this.#memory.fetches.add(key, fetch)
     return fetch.text
   }
@@ -97,10 +97,10 @@ export class Finder {
   async loadUncached(key: string, load: Load<unknown> | undefined): Promise<string | undefined> {
     const error = this.#deadlockError(key)
     if (error !== undefined) throw error
-    return load === undefined ? undefined : (await this.#run(key, load)).text
+    return load === undefined ? undefined : (await this.#callLoad(key, load)).text
   }
 
-  async #fetch(key: string, load: Load<unknown> | undefined, fetch: Fetch): Promise<string | undefined> {
+  async #fetchFromOwner(key: string, load: Load<unknown> | undefined, fetch: Fetch): Promise<string | undefined> {
     try {
       // Yield until `find` has added this fetch to `memory.fetches`, where a concurrent delete can invalidate
       // it.
@@ -127,7 +127,7 @@ export class Finder {
         } catch (error) {
           failures++
           token = undefined
-          this.#peers.failed(owner, error)
+          this.#peers.handleRequestFailure(owner, error)
           continue
         }
         switch (reply.is) {
@@ -137,7 +137,7 @@ export class Finder {
             return reply.text
           case 'load': {
             if (load === undefined) return reply.text
-            const loaded = this.#loadFor(owner, reply.token, key, load)
+            const loaded = this.#loadForOwner(owner, reply.token, key, load)
             if (reply.text === undefined) return await loaded
             // Serve the stale value while it reloads. A failed load is counted in the metrics.
             loaded.catch(() => {})
@@ -148,7 +148,7 @@ export class Finder {
             throw new HearsayError('ERR_HEARSAY_LOAD', `the load of '${key}' failed: ${reply.message}`)
           case 'tooLong':
             // The value is too large to send, so each process loads its own copy.
-            return load === undefined ? undefined : (await this.#load(key, load, false)).text
+            return load === undefined ? undefined : (await this.#loadAndKeepCopy(key, load, false)).text
           case 'wait':
             token = reply.token
             break
@@ -169,7 +169,7 @@ export class Finder {
    * Loads a value with the permission (`token`) of the key's owner. Sends the owner heartbeats during the
    * load, and the result afterwards.
    */
-  async #loadFor(
+  async #loadForOwner(
     owner: string,
     token: number,
     key: string,
@@ -185,17 +185,17 @@ export class Finder {
       }
     }
     const stopHeartbeat = this.#clock.every(HEARTBEAT_INTERVAL_MS, () => {
-      if (isOwn) this.#owner.renew(token)
+      if (isOwn) this.#owner.renewLoad(token)
       else void notifyOwner({ ask: 'loading', token })
     })
     try {
-      const value = await this.#load(key, load, isOwn)
-      if (isOwn) this.#owner.ended(token, { is: 'value', ...value })
+      const value = await this.#loadAndKeepCopy(key, load, isOwn)
+      if (isOwn) this.#owner.recordLoadOutcome(token, { is: 'value', ...value })
       else void notifyOwner({ ask: 'loaded', key, token, ...value })
       return value.text
     } catch (error) {
       const message = messageOf(error)
-      if (isOwn) this.#owner.ended(token, { is: 'failed', message })
+      if (isOwn) this.#owner.recordLoadOutcome(token, { is: 'failed', message })
       else void notifyOwner({ ask: 'failed', key, token, message })
       throw error
     } finally {
@@ -204,11 +204,11 @@ export class Finder {
   }
 
   /** Loads a value, and stores it in the near cache unless this member owns the key (`isOwn`). */
-  async #load(key: string, load: Load<unknown>, isOwn: boolean): Promise<Value> {
+  async #loadAndKeepCopy(key: string, load: Load<unknown>, isOwn: boolean): Promise<Value> {
     const flight = new Flight()
     this.#memory.running.add(key, flight)
     try {
-      const value = await this.#run(key, load)
+      const value = await this.#callLoad(key, load)
       if (!isOwn) this.#memory.keep(this.#memory.copies, key, value, flight, this.#clock.now())
       return value
     } finally {
@@ -216,7 +216,7 @@ export class Finder {
     }
   }
 
-  async #run(key: string, load: Load<unknown>): Promise<Value> {
+  async #callLoad(key: string, load: Load<unknown>): Promise<Value> {
     const { ttlMs, staleMs, missingMs, loadMs } = this.#times
     this.counts.loads++
     const began = this.#clock.now()
@@ -236,7 +236,7 @@ export class Finder {
     let outer = this.#currentLoad.getStore()
     while (outer?.hasEnded) outer = outer.outer
     const run: LoadCall = { key, hasEnded: false, outer }
-    this.#running++
+    this.#runningLoadCount++
     try {
       const loaded = this.#currentLoad.run(run, async () => ({ value: await load(key, loading) }))
       const found = await this.#clock.within(loaded, loadMs)
@@ -246,10 +246,10 @@ export class Finder {
         controller().abort(error)
         throw error
       }
-      const text = textOf(key, found.value)
+      const text = encodeValue(key, found.value)
       const tags = tagList(loading.tags)
       const isMissing = text === undefined
-      const lifetime = lifetimeOf(loading.ttlMs)
+      const lifetime = clampTtlMs(loading.ttlMs)
       const leftMs = isMissing ? Math.min(missingMs, lifetime) : lifetime
       return { text, leftMs, staleMs: isMissing ? 0 : staleMs, tags }
     } catch (error) {
@@ -260,7 +260,7 @@ export class Finder {
       this.counts.loadMs += this.#clock.now() - began
       // Disable the `AsyncLocalStorage` after the last load. While it is enabled, Node.js 20 and 22 call its
       // hooks for every promise of the process.
-      if (--this.#running === 0) this.#currentLoad.disable()
+      if (--this.#runningLoadCount === 0) this.#currentLoad.disable()
     }
   }
 }
@@ -269,6 +269,6 @@ export class Finder {
  * Encodes a value as JSON; undefined stays undefined. Throws `ERR_HEARSAY_CODEC` for values that JSON would
  * drop or replace, as `state.set` does.
  */
-export function textOf(key: string, value: unknown): string | undefined {
+export function encodeValue(key: string, value: unknown): string | undefined {
   return value === undefined ? undefined : (encode('json', `the value of '${key}'`, value) as string)
 }

@@ -22,7 +22,7 @@ export class Flight {
   }
 
   /** Whether the result may be cached, given its tags. */
-  keeps(tags: readonly string[]): boolean {
+  mayCacheResult(tags: readonly string[]): boolean {
     return !this.isDropped && !tags.some((tag) => this.#deletedTags?.has(tag))
   }
 
@@ -40,7 +40,7 @@ export class Flights<F extends Flight> {
   readonly #byKey = new Map<string, F[]>()
 
   /** Returns a lookup or load of this key that satisfies `fits`, and whose result a new caller may share. */
-  open(key: string, fits: (flight: F) => boolean = () => true): F | undefined {
+  findShareable(key: string, fits: (flight: F) => boolean = () => true): F | undefined {
     return this.#byKey.get(key)?.find((flight) => flight.isOpen && fits(flight))
   }
 

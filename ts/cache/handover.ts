@@ -3,41 +3,41 @@ import { getOrMake } from '../common/maps.js'
 import type { Clock } from './clock.js'
 import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
-import { asValue, type Entry } from './store.js'
-import { type Drop, PART_BYTES, type Put, parts, putBytes } from './wire.js'
+import { type Entry, entryToValue } from './store.js'
+import { type Drop, estimatePutBytes, PART_BYTES_MAX, type Put, parts } from './wire.js'
 
 /** Maximum messages that a leaving member has in flight while it transfers its cached values. */
 const TRANSFERS_IN_FLIGHT_MAX = 8
 /** While searching for the values that a new member owns, yield to the event loop after this many values. */
-const SCAN_BATCH = 1_000
+const SCAN_BATCH_SIZE = 1_000
 /**
- * Timeout of one message that transfers values. It must be shorter than `GUARD_WINDOW_MS`, the time for which
- * the receiver can recognize that a transferred value has been deleted.
+ * Timeout of one message that transfers values. It must be shorter than `DELETE_PROPAGATION_MAX_MS`, the time
+ * for which the receiver can recognize that a transferred value has been deleted.
  */
 const TRANSFER_TIMEOUT_MS = 10_000
 /**
  * How long a leaving member waits for peers that are still opening the cache. The limit applies only if some
  * other peer could take the values instead.
  */
-const SETTLE_TIMEOUT_MS = 1_000
+const OPENING_PEERS_TIMEOUT_MS = 1_000
 /** How often a leaving member checks whether its peers are ready to accept its values. */
 const POLL_INTERVAL_MS = 5
 /**
  * How many times a leaving member goes through its values to transfer them. The second pass sends what was
  * written during the first. More passes would let constant writes delay the exit.
  */
-const PASSES = 2
+const TRANSFER_PASSES_MAX = 2
 
 const EMPTY_DROP: Drop = { keys: [], tags: [], all: false }
 
 /** The keys that go to one new owner. Those before the index `next` have been handled. */
-interface Share {
+interface KeysForOwner {
   readonly owner: string
   readonly keys: string[]
   next: number
 }
 
-const hasKeysLeft = ({ keys, next }: Share): boolean => next < keys.length
+const hasKeysLeft = ({ keys, next }: KeysForOwner): boolean => next < keys.length
 
 /**
  * Transfers cached values when their ownership moves: to a member that joins, or to the remaining members
@@ -54,10 +54,10 @@ export class HandOver {
   /** Entries that this leaving member has already transferred, and need not send again. */
   readonly #transferred = new WeakSet<Entry>()
   /** Members that get no values, because they are leaving too, have exited or do not answer. */
-  readonly #excluded = new Set<string>()
+  readonly #excludedMembers = new Set<string>()
   /** Members that reject transferred values for now, because they are still opening the cache. */
-  readonly #handshaking = new Set<string>()
-  #arrivals = 0
+  readonly #handshakingMembers = new Set<string>()
+  #arrivalCount = 0
 
   constructor(clock: Clock, memory: Memory, peers: Peers, checkForPause: () => void) {
     this.#clock = clock
@@ -68,16 +68,16 @@ export class HandOver {
 
   /** Called when a peer starts caching. Sends that peer the values whose keys it now owns. */
   arrived(name: string): void {
-    this.#arrivals++
-    this.#handshaking.delete(name)
-    if (!this.isLeaving) void this.#transferShare(name)
+    this.#arrivalCount++
+    this.#handshakingMembers.delete(name)
+    if (!this.isLeaving) void this.#transferToNewOwner(name)
   }
 
   /** Sends all values to their next owners without waiting for replies, for use while the process exits. */
   leaveNow(timeoutMs: number): void {
     const end = this.#clock.now() + timeoutMs
-    for (const share of this.#shares()) {
-      while (hasKeysLeft(share) && this.#clock.now() < end) void this.#send(share, timeoutMs)
+    for (const share of this.#groupKeysByNextOwner()) {
+      while (hasKeysLeft(share) && this.#clock.now() < end) void this.#sendNextValues(share, timeoutMs)
     }
   }
 
@@ -98,44 +98,44 @@ export class HandOver {
   async #transferAll(timeoutMs: number): Promise<void> {
     const began = this.#clock.now()
     const end = began + timeoutMs
-    const settleUntil = began + Math.min(SETTLE_TIMEOUT_MS, timeoutMs / 2)
+    const settleUntil = began + Math.min(OPENING_PEERS_TIMEOUT_MS, timeoutMs / 2)
     // A member may have just opened the cache, with its handshake still in transit.
     this.#peers.meetAll()
-    for (let passes = 0; passes < PASSES && this.#memory.own.size > 0 && this.#clock.now() < end; ) {
+    for (let passes = 0; passes < TRANSFER_PASSES_MAX && this.#memory.own.size > 0 && this.#clock.now() < end; ) {
       const isOpening = this.#hasOpeningPeer()
       // Complete the handshakes with new peers first. A peer that received this member's handshake only after
       // this member had left would clear its cache.
       const isSettling = this.#clock.now() < settleUntil && (isOpening || this.#peers.hasPendingHandshakes)
-      const isNeeded = isOpening && this.#peers.nextOwner('', this.#unavailable()) === undefined
+      const isNeeded = isOpening && this.#peers.nextOwner('', this.#unavailableMembers()) === undefined
       const mustWait = !this.#peers.isSynced || isSettling || isNeeded
-      if (!mustWait && (await this.#pass(end))) passes++
+      if (!mustWait && (await this.#transferRemaining(end))) passes++
       else await this.#clock.pause(POLL_INTERVAL_MS)
     }
   }
 
   /** Whether some member has opened the cache but does not accept values yet. */
   #hasOpeningPeer(): boolean {
-    const isOpening = (name: string): boolean => this.#handshaking.has(name) || !this.#peers.isOnRing(name)
-    return [...this.#peers.instances.keys()].some((name) => isOpening(name) && !this.#excluded.has(name))
+    const isOpening = (name: string): boolean => this.#handshakingMembers.has(name) || !this.#peers.isOnRing(name)
+    return [...this.#peers.instances.keys()].some((name) => isOpening(name) && !this.#excludedMembers.has(name))
   }
 
   /** The members that currently accept no values. */
-  #unavailable(): Set<string> {
-    return new Set([...this.#excluded, ...this.#handshaking])
+  #unavailableMembers(): Set<string> {
+    return new Set([...this.#excludedMembers, ...this.#handshakingMembers])
   }
 
   /**
    * Sends all values that have not been transferred yet, until the time `end`. Resolves with false if a
    * receiver rejected some.
    */
-  async #pass(end: number): Promise<boolean> {
-    const shares = this.#shares()
+  async #transferRemaining(end: number): Promise<boolean> {
+    const shares = this.#groupKeysByNextOwner()
     let areAccepted = true
     const send = async (): Promise<void> => {
       for (let share = shares.find(hasKeysLeft); share !== undefined; share = shares.find(hasKeysLeft)) {
         const left = end - this.#clock.now()
         if (left < 1) return
-        if (!(await this.#send(share, Math.min(Math.ceil(left), TRANSFER_TIMEOUT_MS)))) areAccepted = false
+        if (!(await this.#sendNextValues(share, Math.min(Math.ceil(left), TRANSFER_TIMEOUT_MS)))) areAccepted = false
       }
     }
     await Promise.all(Array.from({ length: TRANSFERS_IN_FLIGHT_MAX }, send))
@@ -146,8 +146,8 @@ export class HandOver {
    * Groups the untransferred keys by the member that will own them after this one leaves. Recently read keys
    * come first.
    */
-  #shares(): Share[] {
-    const unavailable = this.#unavailable()
+  #groupKeysByNextOwner(): KeysForOwner[] {
+    const unavailable = this.#unavailableMembers()
     const byOwner = new Map<string, string[]>()
     const none = (): string[] => []
     for (const wasRead of [true, false]) {
@@ -165,11 +165,11 @@ export class HandOver {
    * Sends one message with the next values for a new owner. Resolves with false if the values must be sent
    * again, possibly to another member.
    */
-  async #send(share: Share, timeoutMs: number): Promise<boolean> {
+  async #sendNextValues(share: KeysForOwner, timeoutMs: number): Promise<boolean> {
     const { owner, keys } = share
     this.#checkForPause()
     // Send nothing while this member may have missed deletes, or while the new owner accepts no values.
-    if (!this.#peers.isSynced || this.#excluded.has(owner) || this.#handshaking.has(owner)) {
+    if (!this.#peers.isSynced || this.#excludedMembers.has(owner) || this.#handshakingMembers.has(owner)) {
       share.next = keys.length
       return false
     }
@@ -180,15 +180,15 @@ export class HandOver {
     for (let bytes = 0; hasKeysLeft(share); share.next++) {
       const key = keys[share.next] as string
       const entry = this.#memory.own.get(key, now)
-      const put = entry && this.#putOf(key, entry, now)
+      const put = entry && this.#toTransferable(key, entry, now)
       if (entry === undefined || put === undefined) continue
-      bytes += putBytes(put)
-      if (bytes > PART_BYTES && puts.length > 0) break
+      bytes += estimatePutBytes(put)
+      if (bytes > PART_BYTES_MAX && puts.length > 0) break
       sent.push(entry)
       puts.push(put)
     }
     if (puts.length === 0) return true
-    const isDone = await this.#offer(owner, puts, timeoutMs)
+    const isDone = await this.#offerValues(owner, puts, timeoutMs)
     if (isDone) for (const entry of sent) this.#transferred.add(entry)
     return isDone
   }
@@ -197,20 +197,20 @@ export class HandOver {
    * Sends values to their new owner, and records the reason if it rejects them. Resolves with false if the
    * values must be sent again.
    */
-  async #offer(owner: string, puts: readonly Put[], timeoutMs: number): Promise<boolean> {
-    const arrivals = this.#arrivals
+  async #offerValues(owner: string, puts: readonly Put[], timeoutMs: number): Promise<boolean> {
+    const arrivals = this.#arrivalCount
     try {
       const { is } = await this.#peers.request(owner, { ask: 'take', puts }, timeoutMs)
       if (is === 'done') return true
-      if (is !== 'again') this.#excluded.add(owner)
+      if (is !== 'again') this.#excludedMembers.add(owner)
       // The owner is still opening the cache. Do not record that if any peer has started caching since the
       // request: the owner's announcement (`here`) may have overtaken this reply.
-      else if (arrivals === this.#arrivals) this.#handshaking.add(owner)
+      else if (arrivals === this.#arrivalCount) this.#handshakingMembers.add(owner)
     } catch (error) {
       const code = codeOf(error)
       // The message is too large for any member, so a retry is pointless.
       if (code === 'ERR_HEARSAY_VALUE') return true
-      if (code !== 'ERR_HEARSAY_BUSY') this.#excluded.add(owner)
+      if (code !== 'ERR_HEARSAY_BUSY') this.#excludedMembers.add(owner)
     }
     return false
   }
@@ -219,8 +219,8 @@ export class HandOver {
    * Converts a cache entry for transfer to another member. Returns undefined if the entry is stale or only
    * records a missing value, because neither is worth sending.
    */
-  #putOf(key: string, entry: Entry, now: number): Put | undefined {
-    const value = asValue(entry, now)
+  #toTransferable(key: string, entry: Entry, now: number): Put | undefined {
+    const value = entryToValue(entry, now)
     if (value.text === undefined || value.leftMs === 0) return undefined
     return { key, ...value, after: this.#memory.drops.before(key, value.tags) }
   }
@@ -229,28 +229,28 @@ export class HandOver {
    * Sends a newly joined member the values whose keys it now owns. That member also fetches them from here on
    * a miss, but only during its first `ttlMs`.
    */
-  async #transferShare(name: string): Promise<void> {
+  async #transferToNewOwner(name: string): Promise<void> {
     let scanned = 0
     let puts: Put[] = []
     try {
       for (const [key, entry] of this.#memory.own.entries()) {
         if (this.#peers.ownerOf(key) === name) {
-          const put = this.#putOf(key, entry, this.#clock.now())
+          const put = this.#toTransferable(key, entry, this.#clock.now())
           if (put !== undefined) puts.push(put)
         }
-        if (++scanned % SCAN_BATCH > 0) continue
-        await this.#transfer(name, puts)
+        if (++scanned % SCAN_BATCH_SIZE > 0) continue
+        await this.#sendInParts(name, puts)
         puts = []
         await this.#clock.pause(1)
       }
-      await this.#transfer(name, puts)
+      await this.#sendInParts(name, puts)
     } catch {
       // The peer is gone or unresponsive, or this member has stopped. The values stay here, where the new
       // owner can fetch them.
     }
   }
 
-  async #transfer(name: string, all: readonly Put[]): Promise<void> {
+  async #sendInParts(name: string, all: readonly Put[]): Promise<void> {
     if (all.length === 0) return
     for (const { puts } of parts(EMPTY_DROP, all)) {
       await this.#peers.request(name, { ask: 'take', puts }, TRANSFER_TIMEOUT_MS)

@@ -36,7 +36,7 @@ export type {
 } from './types.js'
 
 /** `unknown` if a JSON round trip changes this type, otherwise `never`. */
-type IfChanged<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown
+type IfChangedByJson<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown
 
 /**
  * Opens a distributed cache, shared by all members that open the same name.
@@ -59,7 +59,7 @@ type IfChanged<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown
 export function cache<V>(
   cluster: CacheCluster,
   name: string,
-  options: CacheOptions & { load: Load<V> } & IfChanged<V>,
+  options: CacheOptions & { load: Load<V> } & IfChangedByJson<V>,
 ): Cache<V, FromJson<V>>
 export function cache<V>(
   cluster: CacheCluster,
@@ -67,7 +67,7 @@ export function cache<V>(
   options: CacheOptions & { load: Load<V> },
 ): Cache<V>
 export function cache<V = unknown>(
-  cluster: CacheCluster & IfChanged<V>,
+  cluster: CacheCluster & IfChangedByJson<V>,
   name: string,
   options?: CacheOptions,
 ): Cache<V | undefined, FromJson<V> | undefined>
@@ -84,7 +84,7 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
   const text = `the cache '${name}' is already open in this process`
   if (!(opened instanceof ClusterCache)) throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
   const isOtherCopy = Object.getPrototypeOf(opened) !== ClusterCache.prototype
-  const other = differing(options ?? {}, opened.options, isOtherCopy)
+  const other = findDifferingOption(options ?? {}, opened.options, isOtherCopy)
   if (other === undefined) return opened
   const remedy = 'open it once with its options, and then by its name alone'
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${text}, with a different '${other}': ${remedy}`)
@@ -96,7 +96,7 @@ type Options = CacheOptions & { load?: Load<unknown> }
  * Returns the name of an option that differs from those of the open cache. Returns undefined if all match, or
  * if no options were requested.
  */
-function differing(requested: Options, opened: Options, isOtherCopy: boolean): string | undefined {
+function findDifferingOption(requested: Options, opened: Options, isOtherCopy: boolean): string | undefined {
   const names = Object.keys(requested) as (keyof Options)[]
   if (names.length === 0) return undefined
   // If another bundled copy of hearsay opened the cache, functions and objects such as `load` are never

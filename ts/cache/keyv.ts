@@ -40,7 +40,7 @@ export interface KeyvEntry {
 export class KeyvStore extends EventEmitter {
   /** Options that keyv reads. Keyv 5 disables iteration unless the store names a dialect that it knows. */
   opts: Record<string, unknown> = { dialect: 'redis' }
-  readonly #source: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)
+  readonly #cacheOrOpener: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)
   #namespace: string | undefined
   /** Whether a `Keyv` instance has assigned this store's `namespace`. */
   #hasNamespace = false
@@ -55,11 +55,11 @@ export class KeyvStore extends EventEmitter {
   /** Creates a store on a cache, or on a function that opens one. The function is called at each use. */
   constructor(cache: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)) {
     super()
-    this.#source = cache
+    this.#cacheOrOpener = cache
   }
 
-  async #use<T>(work: (cache: Cache<unknown>) => T): Promise<Awaited<T>> {
-    return await work(typeof this.#source === 'function' ? await this.#source() : this.#source)
+  async #withCache<T>(work: (cache: Cache<unknown>) => T): Promise<Awaited<T>> {
+    return await work(typeof this.#cacheOrOpener === 'function' ? await this.#cacheOrOpener() : this.#cacheOrOpener)
   }
 
   /** The namespace, set by keyv. `clear` deletes only its values. */
@@ -105,7 +105,7 @@ export class KeyvStore extends EventEmitter {
   /** Resolves with the stored value, or `undefined` if there is none. */
   // biome-ignore lint/suspicious/noExplicitAny: keyv asks for a value of whatever type the caller names.
   get(key: string): Promise<any> {
-    return this.#use((cache) => cache.get(this.#fullKey(key)))
+    return this.#withCache((cache) => cache.get(this.#fullKey(key)))
   }
 
   /** Resolves with the values, in the order of the keys. */
@@ -129,10 +129,10 @@ export class KeyvStore extends EventEmitter {
     const left = time === undefined ? DEFAULT_TTL_MS : time > EXPIRY_TIME_MIN ? time - epochMs() : time
     const full = this.#fullKey(key)
     // The value has already expired.
-    if (left <= 0) await this.#use((cache) => cache.delete(full))
+    if (left <= 0) await this.#withCache((cache) => cache.delete(full))
     else {
       const tags = this.namespace ? [nameOf(this.namespace)] : []
-      await this.#use((cache) =>
+      await this.#withCache((cache) =>
         cache.set(full, value, { ttlMs: Math.min(Math.ceil(left), DEFAULT_TTL_MS), tags }),
       )
     }
@@ -148,7 +148,7 @@ export class KeyvStore extends EventEmitter {
   async delete(key: string): Promise<boolean> {
     const held = this.has(key)
     // Start the delete synchronously, so that a read right after this call misses.
-    await Promise.all([held, this.#use((cache) => cache.delete(this.#fullKey(key)))])
+    await Promise.all([held, this.#withCache((cache) => cache.delete(this.#fullKey(key)))])
     return held
   }
 
@@ -156,13 +156,13 @@ export class KeyvStore extends EventEmitter {
   // biome-ignore lint/suspicious/noExplicitAny: the two versions of keyv ask for different types.
   async deleteMany(keys: string[]): Promise<any> {
     const held = this.hasMany(keys)
-    await Promise.all([held, this.#use((cache) => cache.delete(keys.map((key) => this.#fullKey(key))))])
+    await Promise.all([held, this.#withCache((cache) => cache.delete(keys.map((key) => this.#fullKey(key))))])
     return this.#prefixesKeys ? held : (await held).includes(true)
   }
 
   /** Deletes all values of the namespace; without a namespace, all values of the cache. */
   clear(): Promise<void> {
-    return this.#use((cache) => (this.namespace ? cache.deleteTag(nameOf(this.namespace)) : cache.clear()))
+    return this.#withCache((cache) => (this.namespace ? cache.deleteTag(nameOf(this.namespace)) : cache.clear()))
   }
 
   /**
@@ -171,7 +171,7 @@ export class KeyvStore extends EventEmitter {
   // biome-ignore lint/suspicious/noExplicitAny: as `get`.
   async *iterator(namespace: string | undefined = this.namespace): AsyncGenerator<any, void> {
     const prefix = namespace ? `${namespace}:` : ''
-    for await (const [key, value] of await this.#use((cache) => cache.entries({ prefix }))) {
+    for await (const [key, value] of await this.#withCache((cache) => cache.entries({ prefix }))) {
       if (!isHash(key)) yield [this.#prefixesKeys ? key.slice(prefix.length) : key, value]
     }
   }

@@ -1,10 +1,10 @@
 import { BoundedMap } from '../common/bounded.js'
 import type { Clock } from './clock.js'
-import { asValue, type Entry, type Store } from './store.js'
+import { type Entry, entryToValue, type Store } from './store.js'
 import { isTooLong, type Put, type Reply } from './wire.js'
 
 /** Maximum bytes of keys and values in one page. A single larger value gets its own page. */
-const PAGE_BYTES = 200_000
+const PAGE_BYTES_MAX = 200_000
 /**
  * Maximum listings that this member serves concurrently. Beyond that, it discards the least recently used
  * cursor.
@@ -51,11 +51,11 @@ export class Lists {
       if (entry.text === undefined || isTooLong(entry.text)) continue
       if (entry.staleUntil <= now || !key.startsWith(prefix)) continue
       bytes += entry.bytes
-      if (bytes > PAGE_BYTES && puts.length > 0) {
+      if (bytes > PAGE_BYTES_MAX && puts.length > 0) {
         list.overflow = value
         break
       }
-      puts.push({ key, ...asValue(entry, now) })
+      puts.push({ key, ...entryToValue(entry, now) })
     }
     const next = token === 0 ? this.#nextToken++ : token
     this.#cursors.set(next, list)

@@ -6,7 +6,7 @@ import type { Drop, Put, Stamp, Value } from './wire.js'
 /**
  * The owner's record of a load: this member owns the key, and has permitted one process to load its value.
  */
-export class OwnedLoad extends Flight {
+export class GrantedLoad extends Flight {
   readonly key: string
   readonly token: number
   /** When the loading process last confirmed that the load is still running. */
@@ -33,7 +33,7 @@ export class Memory {
   /** Loads that run in this process. */
   readonly running: Flights<Flight> = new Flights()
   /** Loads of the keys that this member owns, in whichever process they run. */
-  readonly loads: Flights<OwnedLoad> = new Flights()
+  readonly loads: Flights<GrantedLoad> = new Flights()
   readonly drops: DropLog
   /**
    * Whether caching is enabled. It stays disabled until all peers know that they must send their deletes
@@ -71,7 +71,7 @@ export class Memory {
     if (!this.isOpen || value.leftMs + value.staleMs <= 0) return
     const mayBeOld =
       store === this.copies && now < this.healsUntil && this.drops.isRecent(key, value.tags, now)
-    if (flight.keeps(value.tags) && !mayBeOld) store.set(key, value, now)
+    if (flight.mayCacheResult(value.tags) && !mayBeOld) store.set(key, value, now)
     else this.refusedFills++
   }
 
@@ -80,8 +80,8 @@ export class Memory {
    * values `puts`. Returns how many milliseconds ago this member last sent one of the old values to a peer.
    */
   drop(drop: Drop, puts: readonly Put[], now: number, by?: Stamp): number {
-    const sharedAt = this.#sharedAt(drop, now)
-    for (const store of [this.own, this.copies]) forget(store, drop)
+    const sharedAt = this.#lastSentToPeerAt(drop, now)
+    for (const store of [this.own, this.copies]) removeInvalidated(store, drop)
     for (const flights of [this.fetches, this.running, this.loads]) flights.mark(drop)
     this.drops.record(drop, now, by)
     if (this.isOpen) for (const put of puts) this.own.set(put.key, put, now)
@@ -94,7 +94,7 @@ export class Memory {
    * after the delete.
    */
   dropCopies(drop: Drop): void {
-    forget(this.copies, drop)
+    removeInvalidated(this.copies, drop)
     this.fetches.mark(drop)
   }
 
@@ -112,7 +112,7 @@ export class Memory {
    * When this member last sent one of the deleted values to a peer. Returns `now` if that is unknown, which
    * is the case for deleted tags and for keys that are being loaded.
    */
-  #sharedAt({ keys, tags, all }: Drop, now: number): number {
+  #lastSentToPeerAt({ keys, tags, all }: Drop, now: number): number {
     if (all || tags.length > 0) return now
     let last = Math.max(this.own.sharedAt, this.copies.sharedAt)
     for (const key of keys) {
@@ -123,7 +123,7 @@ export class Memory {
   }
 }
 
-function forget(store: Store, { keys, tags, all }: Drop): void {
+function removeInvalidated(store: Store, { keys, tags, all }: Drop): void {
   if (all) store.clear()
   for (const key of keys) store.delete(key)
   for (const tag of tags) store.deleteTag(tag)

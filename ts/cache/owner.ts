@@ -1,8 +1,8 @@
 import { type Deferred, deferred } from '../common/errors.js'
 import type { Clock } from './clock.js'
-import { type Memory, OwnedLoad } from './memory.js'
+import { GrantedLoad, type Memory } from './memory.js'
 import type { Peers } from './peers.js'
-import { asValue, type Entry } from './store.js'
+import { type Entry, entryToValue } from './store.js'
 import { type CacheRequest, isTooLong, type Put, type Reply } from './wire.js'
 
 /** Maximum time that a request waits for another member's load. The requester is then told to poll again. */
@@ -24,19 +24,19 @@ export class Owner {
   readonly #clock: Clock
   readonly #memory: Memory
   readonly #peers: Peers
-  readonly #byToken = new Map<number, OwnedLoad>()
+  readonly #loadsByToken = new Map<number, GrantedLoad>()
   /**
    * The promised result of each load. An entry is created only if a request waits for that load, which is
    * rare.
    */
-  readonly #outcomes = new WeakMap<OwnedLoad, Deferred<Reply>>()
+  readonly #outcomes = new WeakMap<GrantedLoad, Deferred<Reply>>()
   /**
    * The token that identifies the next load. It starts at a random number, so that tokens differ between
    * owners and across restarts.
    */
-  #token = Math.floor(Math.random() * 2 ** 20) * 2 ** 32
+  #nextLoadToken = Math.floor(Math.random() * 2 ** 20) * 2 ** 32
   /** Until this time, a miss first queries the key's former owner. */
-  #isNewUntil = 0
+  #queryFormerOwnersUntil = 0
   waits = 0
 
   constructor(clock: Clock, memory: Memory, peers: Peers) {
@@ -49,8 +49,8 @@ export class Owner {
    * Called when this member joins the hash ring. For the next `ttlMs`, the former owners of its keys may
    * still hold fresh values, so a miss queries them first.
    */
-  begin(ttlMs: number): void {
-    this.#isNewUntil = this.#clock.now() + ttlMs
+  startOwning(ttlMs: number): void {
+    this.#queryFormerOwnersUntil = this.#clock.now() + ttlMs
   }
 
   /**
@@ -58,7 +58,7 @@ export class Owner {
    * consider the other the key's owner would deadlock.
    */
   serve({ key, canLoad, token }: CacheRequest & { ask: 'get' }): Reply | Promise<Reply> {
-    const load = token === undefined ? undefined : this.#byToken.get(token)
+    const load = token === undefined ? undefined : this.#loadsByToken.get(token)
     if (load !== undefined) return this.#awaitLoad(load)
     const now = this.#clock.now()
     const entry = this.#servableEntry(key, now)
@@ -78,12 +78,12 @@ export class Owner {
       const before = entry === undefined ? await this.#fetchFromFormerOwner(key) : undefined
       if (before !== undefined) return before
       // Another load may have started during the request to the former owner.
-      running = this.#memory.loads.open(key)
+      running = this.#memory.loads.findShareable(key)
     }
     if (running === undefined && canLoad) {
       const begun = this.#grantLoad(key)
       if (entry !== undefined) entry.sharedAt = now
-      const old = entry === undefined ? {} : asValue(entry, now)
+      const old = entry === undefined ? {} : entryToValue(entry, now)
       return { is: 'load', token: begun.token, ...old }
     }
     if (entry !== undefined) return replyWith(entry, now)
@@ -102,18 +102,18 @@ export class Owner {
   }
 
   /** Extends the lease of a running load, so that no other process is permitted to load the same key. */
-  renew(token: number): void {
-    const load = this.#byToken.get(token)
+  renewLoad(token: number): void {
+    const load = this.#loadsByToken.get(token)
     if (load !== undefined) load.renewedAt = this.#clock.now()
   }
 
   /** Records the outcome of a load, and caches its value. */
-  ended(token: number, outcome: Reply): void {
-    const load = this.#byToken.get(token)
+  recordLoadOutcome(token: number, outcome: Reply): void {
+    const load = this.#loadsByToken.get(token)
     if (load === undefined || load.hasEnded) return
     const { own } = this.#memory
     if (outcome.is === 'value') this.#memory.keep(own, load.key, outcome, load, this.#clock.now())
-    this.#settle(load, outcome)
+    this.#finishLoad(load, outcome)
   }
 
   /** Stores values that their former owner has handed over, unless they may be stale. */
@@ -129,8 +129,8 @@ export class Owner {
 
   /** Abandons loads whose process stopped sending heartbeats long ago, if no request has done so already. */
   sweep(now: number): void {
-    for (const load of this.#byToken.values()) {
-      if (!load.hasEnded && now - load.renewedAt > 2 * LOAD_LEASE_MS) this.#abandon(load)
+    for (const load of this.#loadsByToken.values()) {
+      if (!load.hasEnded && now - load.renewedAt > 2 * LOAD_LEASE_MS) this.#abandonLoad(load)
     }
   }
 
@@ -145,29 +145,29 @@ export class Owner {
     return copy !== undefined && !this.#memory.drops.isRecent(key, copy.tags, now) ? copy : undefined
   }
 
-  #runningLoad(key: string, now: number): OwnedLoad | undefined {
-    const load = this.#memory.loads.open(key)
+  #runningLoad(key: string, now: number): GrantedLoad | undefined {
+    const load = this.#memory.loads.findShareable(key)
     if (load === undefined || now - load.renewedAt <= LOAD_LEASE_MS) return load
-    this.#abandon(load)
+    this.#abandonLoad(load)
     return undefined
   }
 
-  #grantLoad(key: string): OwnedLoad {
-    const load = new OwnedLoad(key, this.#token++, this.#clock.now())
-    this.#byToken.set(load.token, load)
+  #grantLoad(key: string): GrantedLoad {
+    const load = new GrantedLoad(key, this.#nextLoadToken++, this.#clock.now())
+    this.#loadsByToken.set(load.token, load)
     this.#memory.loads.add(key, load)
     return load
   }
 
   /** Waits up to `LONG_POLL_MS` for the result of a load, and answers `wait` if it is still running. */
-  async #awaitLoad(load: OwnedLoad): Promise<Reply> {
+  async #awaitLoad(load: GrantedLoad): Promise<Reply> {
     this.waits++
     const outcome = this.#outcomes.get(load) ?? deferred<Reply>()
     this.#outcomes.set(load, outcome)
     const reply = await this.#clock.within(outcome.promise, LONG_POLL_MS)
     if (reply !== undefined) return this.#shareOutcome(load, reply)
     if (this.#clock.now() - load.renewedAt <= LOAD_LEASE_MS) return { is: 'wait', token: load.token }
-    this.#abandon(load)
+    this.#abandonLoad(load)
     return { is: 'again' }
   }
 
@@ -175,27 +175,27 @@ export class Owner {
    * Returns a load's result for a waiting member, or `again` if the value has been deleted since the load
    * finished.
    */
-  #shareOutcome({ key, endedAt }: OwnedLoad, reply: Reply): Reply {
+  #shareOutcome({ key, endedAt }: GrantedLoad, reply: Reply): Reply {
     if (reply.is !== 'value') return reply
     if (this.#memory.drops.isAfter(endedAt, key, reply.tags)) return { is: 'again' }
     this.#memory.own.markShared(key, this.#clock.now())
     return reply
   }
 
-  #abandon(load: OwnedLoad): void {
+  #abandonLoad(load: GrantedLoad): void {
     load.isDropped = true
-    this.#settle(load, { is: 'again' })
+    this.#finishLoad(load, { is: 'again' })
   }
 
-  #settle(load: OwnedLoad, reply: Reply): void {
+  #finishLoad(load: GrantedLoad, reply: Reply): void {
     if (load.hasEnded) return
     load.hasEnded = true
     load.endedAt = this.#clock.now()
     this.#memory.loads.remove(load.key, load)
     const outcome = this.#outcomes.get(load)
     outcome?.resolve(reply)
-    if (outcome === undefined) this.#byToken.delete(load.token)
-    else this.#clock.after(OUTCOME_TTL_MS, () => this.#byToken.delete(load.token))
+    if (outcome === undefined) this.#loadsByToken.delete(load.token)
+    else this.#clock.after(OUTCOME_TTL_MS, () => this.#loadsByToken.delete(load.token))
   }
 
   /**
@@ -205,7 +205,7 @@ export class Owner {
   async #fetchFromFormerOwner(key: string): Promise<Reply | undefined> {
     const now = this.#clock.now()
     const { drops } = this.#memory
-    if (now > this.#isNewUntil || drops.isRecent(key, [], now)) return undefined
+    if (now > this.#queryFormerOwnersUntil || drops.isRecent(key, [], now)) return undefined
     const former = this.#peers.formerOwner(key)
     if (former === undefined) return undefined
     // Register the fetch as a load, so that concurrent requests wait for it.
@@ -215,7 +215,7 @@ export class Owner {
       .catch(() => undefined)
     const isUsable =
       reply?.is === 'value' && !load.isDropped && !drops.isRecent(key, reply.tags, this.#clock.now())
-    this.ended(load.token, isUsable ? reply : { is: 'again' })
+    this.recordLoadOutcome(load.token, isUsable ? reply : { is: 'again' })
     if (!isUsable) return undefined
     this.#memory.own.markShared(key, this.#clock.now())
     return reply
@@ -225,5 +225,5 @@ export class Owner {
 function replyWith(entry: Entry, now: number): Reply {
   if (isTooLong(entry.text)) return { is: 'tooLong' }
   entry.sharedAt = now
-  return { is: 'value', ...asValue(entry, now) }
+  return { is: 'value', ...entryToValue(entry, now) }
 }

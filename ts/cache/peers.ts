@@ -26,7 +26,7 @@ export const TOPIC = 'ask'
 /** Timeout of one attempt to send a member a delete or an announcement. `Peers.notify` then retries. */
 const NOTIFY_TIMEOUT_MS = 1_500
 /** After this many consecutive timeouts of a peer, this member checks whether its event loop is blocked. */
-const TIMEOUTS_MAX = 2
+const TIMEOUTS_BEFORE_BLOCK_CHECK = 2
 /**
  * After a partition heals, deletes are sent again with this delay, by which all members have reconnected.
  * Until then, a peer may have copied a stale value from a member that had not received the delete yet.
@@ -38,7 +38,7 @@ export const RESEND_DELAY_MS = 1_500
  */
 const TRANSFER_DELAY_MS = 20_000
 /** If a reconnected peer does not report its deletes within this time, this member clears its cache. */
-const RETURN_TIMEOUT_MS = 1_000
+const MISSED_DELETES_TIMEOUT_MS = 1_000
 /** First delay before repeating handshakes with peers that do not know each other yet. It then doubles. */
 const HANDSHAKE_BACKOFF_MS = 5
 /** Maximum time that a new member delays caching because some of its peers do not know each other yet. */
@@ -47,11 +47,11 @@ const HANDSHAKE_TIMEOUT_MS = 3_000
  * How often to retry a peer that is missing from the member list. A peer's cache messages can arrive shortly
  * before it is listed, or after it has exited.
  */
-const LOOKUPS_MAX = 100
+const MEMBER_LOOKUPS_MAX = 100
 /** Maximum dead members that are remembered, so that they can be sent the deletes that they missed. */
-const DEAD_MAX = 1_024
+const DEAD_PEERS_MAX = 1_024
 /** Maximum peer processes for which the sequence number of the last delete or write is remembered. */
-const STAMPS_MAX = 4_096
+const TRACKED_SENDERS_MAX = 4_096
 
 /** A request that only tests whether a member answers: it renews load 0, which never exists. */
 const PING: CacheRequest = { ask: 'loading', token: 0 }
@@ -74,7 +74,7 @@ export interface PeersHost {
 }
 
 /** A member's handshake reply: the members that it knows, and whether it is caching. */
-interface Handshake {
+interface HandshakeReply {
   names: ReadonlySet<string>
   isSettled: boolean
 }
@@ -109,9 +109,9 @@ export class Peers {
   /** Members whose last request failed. They are skipped as owners until they answer again. */
   readonly #unresponsive = new Set<string>()
   readonly #blocked: BlockedMembers
-  readonly #dead = new BoundedMap<string, { run: string; at: number }>(DEAD_MAX)
+  readonly #deadPeers = new BoundedMap<string, { run: string; at: number }>(DEAD_PEERS_MAX)
   /** Members that have reconnected after a partition, and have not yet reported the deletes on their side. */
-  readonly #returning = new Set<string>()
+  readonly #reconnectedPeers = new Set<string>()
   /** Callers that wait until `isSynced` is true. */
   readonly #syncWaiters: (() => void)[] = []
   /** Peers that were already caching when this member joined, and so may hold values of its keys. */
@@ -125,9 +125,9 @@ export class Peers {
    * Whether a cluster-wide clear is due, after meeting members that started separately. Each of them clears
    * its cache on meeting this member, but can then copy stale values from a member that has not cleared yet.
    */
-  #mustClear = false
+  #mustClearCluster = false
   /** Whether the handshakes in progress must start over, for example because this process was paused. */
-  #mustRepeat = false
+  #mustRestartHandshakes = false
   /** Members whose handshake is in progress or due. */
   readonly #pendingHandshakes = new Set<string>()
   /** The live members seen so far, with or without this cache: name to process instance id. */
@@ -138,7 +138,7 @@ export class Peers {
   #hasEnded = false
   #lastSequence = 0
   /** The highest sequence number of a delete or write received from each peer process. */
-  readonly #lastStamps = new BoundedMap<string, number>(STAMPS_MAX)
+  readonly #lastSequenceByPeer = new BoundedMap<string, number>(TRACKED_SENDERS_MAX)
 
   constructor(cluster: CacheCluster, space: Namespace, clock: Clock, host: PeersHost) {
     this.#cluster = cluster
@@ -149,20 +149,20 @@ export class Peers {
     this.me = cluster.self.name
     this.#blocked = new BlockedMembers(space, (name, timeoutMs) => this.request(name, PING, timeoutMs))
     this.#seenMembers = new Map(cluster.members().map(({ name, id }) => [name, id]))
-    this.#on('memberDied', ({ name, id }) => {
+    this.#onMemberEvent('memberDied', ({ name, id }) => {
       this.#seenMembers.delete(name)
       this.#blocked.forget(name)
       if (this.instances.get(name) !== id) return
-      this.#dead.set(name, { run: id, at: this.#clock.now() })
-      this.gone(name, id)
+      this.#deadPeers.set(name, { run: id, at: this.#clock.now() })
+      this.removePeer(name, id)
     })
-    this.#on('memberLeft', ({ name, id }) => {
+    this.#onMemberEvent('memberLeft', ({ name, id }) => {
       this.#seenMembers.delete(name)
       this.#blocked.forget(name)
-      this.gone(name, id)
+      this.removePeer(name, id)
     })
-    this.#on('memberJoined', ({ name, id }) => this.#handleJoined(name, id))
-    this.#on('memberRevived', ({ name, id }) => void this.#handleRevived(name, id))
+    this.#onMemberEvent('memberJoined', ({ name, id }) => this.#handleJoined(name, id))
+    this.#onMemberEvent('memberRevived', ({ name, id }) => void this.#handleRevived(name, id))
     this.settled = this.#startHandshakes()
   }
 
@@ -178,7 +178,7 @@ export class Peers {
     if (listed !== undefined && this.#lastMemberList?.equals(listed)) return this.settled
     for (const { name, id } of this.#cluster.members()) {
       if (this.#seenMembers.get(name) === id) continue
-      if (this.#dead.get(name)?.run === id) void this.#handleRevived(name, id)
+      if (this.#deadPeers.get(name)?.run === id) void this.#handleRevived(name, id)
       else this.#handleJoined(name, id)
     }
     this.#lastMemberList = listed
@@ -189,13 +189,13 @@ export class Peers {
     this.#seenMembers.set(name, run)
     this.#blocked.forget(name)
     const before = this.instances.get(name)
-    if (before !== undefined && before !== run) this.gone(name, before)
+    if (before !== undefined && before !== run) this.removePeer(name, before)
     this.#startHandshake(name)
   }
 
   /** Whether the handshakes are complete, and all reconnected members have reported their deletes. */
   get isSynced(): boolean {
-    return this.isSettled && this.#returning.size === 0
+    return this.isSettled && this.#reconnectedPeers.size === 0
   }
 
   /** Resolves when `isSynced` is true. */
@@ -216,7 +216,7 @@ export class Peers {
   }
 
   /** The names of the members whose first handshake with this member is still pending. */
-  get unmet(): string[] {
+  get membersAwaitingHandshake(): string[] {
     return [...this.#pendingHandshakes].filter((name) => !this.instances.has(name))
   }
 
@@ -238,9 +238,9 @@ export class Peers {
    * a newer message of the sender arrived first, because they may have been deleted since.
    */
   recordStamp(name: string, { run, number }: Stamp): boolean {
-    const last = this.#lastStamps.get(run) ?? 0
+    const last = this.#lastSequenceByPeer.get(run) ?? 0
     if (number <= last) return false
-    this.#lastStamps.set(run, number)
+    this.#lastSequenceByPeer.set(run, number)
     return this.instances.get(name) === run
   }
 
@@ -287,9 +287,9 @@ export class Peers {
    * Handles a failed request: skips the member until it answers again, or removes it if it does not have this
    * cache.
    */
-  failed(name: string, error: unknown): void {
+  handleRequestFailure(name: string, error: unknown): void {
     const code = codeOf(error)
-    if (code === 'ERR_HEARSAY_NO_ANSWER') this.gone(name)
+    if (code === 'ERR_HEARSAY_NO_ANSWER') this.removePeer(name)
     if (code !== 'ERR_HEARSAY_TIMEOUT' && code !== 'ERR_HEARSAY_UNKNOWN_MEMBER') return
     const run = this.instances.get(name)
     if (run === undefined || this.#unresponsive.has(name)) return
@@ -303,7 +303,7 @@ export class Peers {
    */
   restartHandshakes(): void {
     this.#host.closed()
-    this.#mustRepeat = true
+    this.#mustRestartHandshakes = true
     if (!this.isSettled) return
     this.isSettled = false
     this.#peersBeforeReset = this.instances.size
@@ -324,11 +324,11 @@ export class Peers {
    * Removes a peer that has exited or closed the cache, unless its name now belongs to a process other than
    * `run`.
    */
-  gone(name: string, run: string | undefined = this.instances.get(name)): void {
+  removePeer(name: string, run: string | undefined = this.instances.get(name)): void {
     if (this.instances.get(name) !== run) return
     this.instances.delete(name)
     this.#unresponsive.delete(name)
-    this.#returning.delete(name)
+    this.#reconnectedPeers.delete(name)
     this.#formerOwners.delete(name)
     this.#ring.remove(name)
     this.#wakeIfSynced()
@@ -367,7 +367,7 @@ export class Peers {
   #mergeWith(name: string, isNew: boolean, others = 0): void {
     if (isNew && this.isSettled) {
       if (others > 0 && others >= this.instances.size - 1) {
-        this.#mustClear = true
+        this.#mustClearCluster = true
         this.restartHandshakes()
       } else this.#host.forgetAll()
     }
@@ -375,8 +375,8 @@ export class Peers {
   }
 
   /** Called when a reconnected member has reported all deletes from its side of the partition. */
-  returned(name: string): Reply {
-    const wasLost = this.#returning.delete(name) || this.#dead.has(name)
+  handleDeletesReported(name: string): Reply {
+    const wasLost = this.#reconnectedPeers.delete(name) || this.#deadPeers.has(name)
     this.#wakeIfSynced()
     return { is: wasLost ? 'done' : 'neverLost' }
   }
@@ -386,7 +386,7 @@ export class Peers {
     for (const end of this.#cleanups) end()
   }
 
-  #on(
+  #onMemberEvent(
     event: 'memberDied' | 'memberLeft' | 'memberJoined' | 'memberRevived',
     act: (member: Member) => void,
   ): void {
@@ -400,7 +400,7 @@ export class Peers {
 
   #addPeer(name: string, run: string): void {
     this.instances.set(name, run)
-    this.#dead.delete(name)
+    this.#deadPeers.delete(name)
     this.#unresponsive.delete(name)
     this.#blocked.forget(name)
   }
@@ -418,15 +418,15 @@ export class Peers {
 
   async #handshakeAll(): Promise<void> {
     await untilReady(this.#cluster)
-    const handshakes = new Map<string, Handshake | undefined>()
+    const handshakes = new Map<string, HandshakeReply | undefined>()
     const unmerged = new Set<string>()
     const disputed = new Set<string>()
-    this.#mustRepeat = true
+    this.#mustRestartHandshakes = true
     const backoff = new Backoff(HANDSHAKE_BACKOFF_MS)
     let waitedMs = 0
     while (!this.#hasEnded) {
-      if (this.#mustRepeat) {
-        this.#mustRepeat = false
+      if (this.#mustRestartHandshakes) {
+        this.#mustRestartHandshakes = false
         handshakes.clear()
         // Include `instances`, because a peer's handshake can arrive before its member record.
         const names = [...this.#cluster.members().map(({ name }) => name), ...this.instances.keys()]
@@ -434,8 +434,8 @@ export class Peers {
       }
       if (this.#pendingHandshakes.size === 0) {
         if (unmerged.size === 0 || waitedMs >= HANDSHAKE_TIMEOUT_MS) {
-          if (!this.#mustClear) break
-          this.#mustClear = false
+          if (!this.#mustClearCluster) break
+          this.#mustClearCluster = false
           await this.#host.clearAll()
           continue
         }
@@ -484,7 +484,7 @@ export class Peers {
    */
   async #handshakeWith(
     name: string,
-    handshakes: Map<string, Handshake | undefined>,
+    handshakes: Map<string, HandshakeReply | undefined>,
     unmerged: Set<string>,
   ): Promise<void> {
     const reply = await this.#sendHello(name)
@@ -514,7 +514,7 @@ export class Peers {
     for (let [turn, timeouts] = [0, 0]; !this.#hasEnded && !this.#blocked.has(name); turn++) {
       try {
         const member = this.#cluster.member(name)
-        if (member === undefined && turn < LOOKUPS_MAX) {
+        if (member === undefined && turn < MEMBER_LOOKUPS_MAX) {
           await this.#clock.pause(10)
           continue
         }
@@ -533,7 +533,7 @@ export class Peers {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_STOPPED') return undefined
         if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(50)
-        else if (++timeouts >= TIMEOUTS_MAX) await this.#blocked.examine(name)
+        else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK) await this.#blocked.checkIfBlocked(name)
       }
     }
     return undefined
@@ -560,16 +560,16 @@ export class Peers {
   async #handleRevived(name: string, run: string): Promise<void> {
     this.#seenMembers.set(name, run)
     this.#blocked.forget(name)
-    const died = this.#dead.get(name)
-    this.#dead.delete(name)
+    const died = this.#deadPeers.get(name)
+    this.#deadPeers.delete(name)
     if (died?.run !== run) {
       this.#startHandshake(name)
       return
     }
     this.#addPeer(name, run)
-    this.#returning.add(name)
-    this.#clock.after(RETURN_TIMEOUT_MS, () => {
-      if (this.#returning.delete(name)) this.#host.forgetAll()
+    this.#reconnectedPeers.add(name)
+    this.#clock.after(MISSED_DELETES_TIMEOUT_MS, () => {
+      if (this.#reconnectedPeers.delete(name)) this.#host.forgetAll()
       this.#wakeIfSynced()
     })
     const missed = [...parts(this.#host.deletedSince(died.at))]
@@ -580,7 +580,7 @@ export class Peers {
         isLast: i === missed.length - 1,
         ...this.stamp(),
       })
-      if (reply?.is === 'neverLost') this.#returning.delete(name)
+      if (reply?.is === 'neverLost') this.#reconnectedPeers.delete(name)
     }
     this.#wakeIfSynced()
     if (this.instances.get(name) === run) this.#addToRing(name)
@@ -607,11 +607,11 @@ export class Peers {
         // Once this cache is closed, no event reports exits, so an unknown member counts as gone immediately.
         const isGone =
           code === 'ERR_HEARSAY_NO_ANSWER' ||
-          (code === 'ERR_HEARSAY_UNKNOWN_MEMBER' && (this.#hasEnded || ++unknown >= LOOKUPS_MAX))
-        if (isGone) this.gone(name, run)
+          (code === 'ERR_HEARSAY_UNKNOWN_MEMBER' && (this.#hasEnded || ++unknown >= MEMBER_LOOKUPS_MAX))
+        if (isGone) this.removePeer(name, run)
         // Unlike a timeout, "unknown" and "busy" fail immediately, so pause before the retry.
         else if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(20)
-        else if (++timeouts >= TIMEOUTS_MAX && (await this.#blocked.examine(name))) this.gone(name, run)
+        else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK && (await this.#blocked.checkIfBlocked(name))) this.removePeer(name, run)
       }
     }
     return undefined

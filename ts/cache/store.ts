@@ -22,12 +22,12 @@ export interface Entry {
  * Heap bytes of an entry, excluding its text and tags: the object, its slots in the map and the eviction
  * order, and the string headers.
  */
-const OVERHEAD_BYTES = 264
+const ENTRY_OVERHEAD_BYTES = 264
 /** Heap bytes of each tag of an entry, excluding its text: its slots in the entry's list and in the index. */
-const TAG_BYTES = 60
+const TAG_OVERHEAD_BYTES = 60
 
 /** Converts an entry to a value, with the durations that remain at `now`. */
-export const asValue = ({ text, freshUntil, staleUntil, tags }: Entry, now: number): Value => ({
+export const entryToValue = ({ text, freshUntil, staleUntil, tags }: Entry, now: number): Value => ({
   text,
   leftMs: Math.max(0, Math.round(freshUntil - now)),
   staleMs: Math.round(staleUntil - Math.max(now, freshUntil)),
@@ -35,12 +35,12 @@ export const asValue = ({ text, freshUntil, staleUntil, tags }: Entry, now: numb
 })
 
 /** Estimates the heap bytes of a value. */
-function bytesOf(key: string, { text, tags }: Value): number {
+function estimateHeapBytes(key: string, { text, tags }: Value): number {
   const length = text?.length ?? 0
   // V8 uses two bytes per character for strings that go beyond Latin-1.
   const isWide = text !== undefined && Buffer.byteLength(text) > length
-  let bytes = OVERHEAD_BYTES + 2 * key.length + (isWide ? 2 * length : length)
-  for (const tag of tags) bytes += TAG_BYTES + tag.length
+  let bytes = ENTRY_OVERHEAD_BYTES + 2 * key.length + (isWide ? 2 * length : length)
+  for (const tag of tags) bytes += TAG_OVERHEAD_BYTES + tag.length
   return bytes
 }
 
@@ -50,11 +50,11 @@ function bytesOf(key: string, { text, tags }: Value): number {
  */
 export class Store {
   /**
-   * The entries in eviction order. The map has no limit of its own, because `#evict` must inspect each entry
-   * before removing it.
+   * The entries in eviction order. The map has no limit of its own, because `#evictToFit` must inspect each
+   * entry before removing it.
    */
   readonly #entries = new BoundedMap<string, Entry>(Number.POSITIVE_INFINITY)
-  readonly #byTag = new Map<string, Set<string>>()
+  readonly #keysByTag = new Map<string, Set<string>>()
   readonly #bytesMax: number
   /** Bytes of all entries. */
   bytes = 0
@@ -73,8 +73,8 @@ export class Store {
    * Explains why a value is too large to cache, or returns undefined if it fits. Also returns undefined if
    * the capacity is 0, because the user has then disabled the store on purpose.
    */
-  refusal(key: string, value: Value): string | undefined {
-    const [bytes, most] = [bytesOf(key, value), Math.floor(this.#bytesMax / 4)]
+  explainIfTooLarge(key: string, value: Value): string | undefined {
+    const [bytes, most] = [estimateHeapBytes(key, value), Math.floor(this.#bytesMax / 4)]
     if (bytes <= most || this.#bytesMax === 0) return undefined
     return `it takes ${bytes} bytes, and the maximum is ${most} bytes, a quarter of the memory for owned values; see maxBytes and near`
   }
@@ -113,12 +113,12 @@ export class Store {
 
   /** Stores a value, unless it needs more than a quarter of the capacity. */
   set(key: string, value: Value, now: number): void {
-    const bytes = bytesOf(key, value)
+    const bytes = estimateHeapBytes(key, value)
     if (bytes > this.#bytesMax / 4) {
       this.delete(key)
       return
     }
-    this.#release(key)
+    this.#removeFromAccounting(key)
     const { text, leftMs, staleMs, tags } = value
     const freshUntil = now + leftMs
     const entry = {
@@ -133,43 +133,43 @@ export class Store {
     this.#entries.set(key, entry)
     this.bytes += bytes
     for (const tag of tags) {
-      const keys = this.#byTag.get(tag)
-      if (keys === undefined) this.#byTag.set(tag, new Set([key]))
+      const keys = this.#keysByTag.get(tag)
+      if (keys === undefined) this.#keysByTag.set(tag, new Set([key]))
       else keys.add(key)
     }
-    if (this.bytes > this.#bytesMax) this.#evict(key)
+    if (this.bytes > this.#bytesMax) this.#evictToFit(key)
   }
 
   delete(key: string): void {
-    this.#release(key)
+    this.#removeFromAccounting(key)
     this.#entries.delete(key)
   }
 
   /** Takes an entry that is about to be replaced or deleted out of the byte count and the tag index. */
-  #release(key: string): void {
+  #removeFromAccounting(key: string): void {
     const entry = this.#entries.get(key)
     if (entry === undefined) return
     this.bytes -= entry.bytes
     if (entry.sharedAt > this.sharedAt) this.sharedAt = entry.sharedAt
     for (const tag of entry.tags) {
-      const keys = this.#byTag.get(tag)
+      const keys = this.#keysByTag.get(tag)
       keys?.delete(key)
-      if (keys?.size === 0) this.#byTag.delete(tag)
+      if (keys?.size === 0) this.#keysByTag.delete(tag)
     }
   }
 
   deleteTag(tag: string): void {
-    for (const key of [...(this.#byTag.get(tag) ?? [])]) this.delete(key)
+    for (const key of [...(this.#keysByTag.get(tag) ?? [])]) this.delete(key)
   }
 
   clear(): void {
     for (const { sharedAt } of this.#entries.values()) if (sharedAt > this.sharedAt) this.sharedAt = sharedAt
     this.#entries.clear()
-    this.#byTag.clear()
+    this.#keysByTag.clear()
     this.bytes = 0
   }
 
-  #evict(newest: string): void {
+  #evictToFit(newest: string): void {
     while (this.bytes > this.#bytesMax) {
       const oldest = this.#entries.oldest()
       if (oldest === undefined) return

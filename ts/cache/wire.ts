@@ -115,11 +115,11 @@ const isText = (value: unknown): boolean => typeof value === 'string'
 const isNumber = (value: unknown): boolean => typeof value === 'number' && value >= 0
 const isFlag = (value: unknown): boolean => typeof value === 'boolean'
 const isTexts = (value: unknown): boolean => Array.isArray(value) && value.every(isText)
-const isStamp = (value: unknown): boolean => fits(value, ['run', 'number'])
-const isPut = (value: unknown): boolean => fits(value, ['key', 'leftMs', 'staleMs', 'tags', 'size'])
+const isStamp = (value: unknown): boolean => hasValidFields(value, ['run', 'number'])
+const isPut = (value: unknown): boolean => hasValidFields(value, ['key', 'leftMs', 'staleMs', 'tags', 'size'])
 
 /** The validator of each field. A field has the same type in all messages. */
-const TYPES: Readonly<Record<string, (value: unknown) => boolean>> = {
+const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = {
   key: isText,
   run: isText,
   message: isText,
@@ -139,19 +139,19 @@ const TYPES: Readonly<Record<string, (value: unknown) => boolean>> = {
   tags: isTexts,
   keys: isTexts,
   names: isTexts,
-  drop: (value) => fits(value, ['keys', 'tags', 'all']),
+  drop: (value) => hasValidFields(value, ['keys', 'tags', 'all']),
   puts: (value) => Array.isArray(value) && value.every(isPut),
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
 /** Optional fields, which older releases omit. */
 const OPTIONAL_FIELDS = ['batch', 'after', 'others']
 
-const VALUE = ['leftMs', 'staleMs', 'tags']
-const REQUESTS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
+const VALUE_FIELDS = ['leftMs', 'staleMs', 'tags']
+const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
   get: ['key', 'canLoad'],
   peek: ['key'],
   loading: ['token'],
-  loaded: ['key', 'token', ...VALUE],
+  loaded: ['key', 'token', ...VALUE_FIELDS],
   failed: ['key', 'token', 'message'],
   tooLong: ['key', 'token'],
   drop: ['drop', 'isFirst', 'puts', 'run', 'number'],
@@ -161,8 +161,8 @@ const REQUESTS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
   hello: ['run', 'isSettled'],
   here: ['run'],
 }
-const REPLIES: Readonly<Record<Reply['is'], readonly string[]>> = {
-  value: VALUE,
+const REPLY_FIELDS: Readonly<Record<Reply['is'], readonly string[]>> = {
+  value: VALUE_FIELDS,
   load: ['token'],
   list: ['token', 'puts'],
   wait: ['token'],
@@ -175,10 +175,10 @@ const REPLIES: Readonly<Record<Reply['is'], readonly string[]>> = {
   known: ['names', 'run', 'isSettled'],
 }
 
-function fits(value: unknown, fields: readonly string[]): boolean {
+function hasValidFields(value: unknown, fields: readonly string[]): boolean {
   if (typeof value !== 'object' || value === null) return false
   const record = value as Readonly<Record<string, unknown>>
-  const isValid = (name: string): boolean => TYPES[name]?.(record[name]) === true
+  const isValid = (name: string): boolean => FIELD_VALIDATORS[name]?.(record[name]) === true
   return fields.every(isValid) && OPTIONAL_FIELDS.every((name) => record[name] === undefined || isValid(name))
 }
 
@@ -189,11 +189,11 @@ function fits(value: unknown, fields: readonly string[]): boolean {
  * Marks a `get` request. It is followed by one byte, which is 1 if the requester can load the value, and then
  * the key.
  */
-const GET = 0xffff_ff01
+const GET_REQUEST_MARKER = 0xffff_ff01
 /** Marks a reply with an untagged value. It is followed by `leftMs`, `staleMs` and the value's text. */
-const VALUE_WITHOUT_TAGS = 0xffff_ff02
-/** Byte offset of the value's text in a `VALUE_WITHOUT_TAGS` reply. */
-const VALUE_TEXT_AT = 20
+const UNTAGGED_VALUE_MARKER = 0xffff_ff02
+/** Byte offset of the value's text in a `UNTAGGED_VALUE_MARKER` reply. */
+const VALUE_TEXT_OFFSET = 20
 
 /**
  * Encodes a message. The general layout is the length of a JSON header, the header, and the unescaped texts
@@ -203,9 +203,9 @@ export function toBytes(
   message: (CacheRequest | Reply) & { text?: string | undefined; puts?: readonly Put[] | undefined },
 ): Uint8Array {
   if ('ask' in message) {
-    if (message.ask === 'get' && message.token === undefined) return getBytes(message)
+    if (message.ask === 'get' && message.token === undefined) return encodeGetRequest(message)
   } else if (message.is === 'value' && message.text !== undefined && message.tags.length === 0) {
-    return valueBytes(message.text, message)
+    return encodeUntaggedValue(message.text, message)
   }
   const { text, puts, ...head } = message
   const texts = text === undefined ? [] : [text]
@@ -222,52 +222,52 @@ export function toBytes(
   return bytes
 }
 
-function getBytes({ key, canLoad }: { key: string; canLoad: boolean }): Uint8Array {
+function encodeGetRequest({ key, canLoad }: { key: string; canLoad: boolean }): Uint8Array {
   const bytes = Buffer.allocUnsafe(5 + Buffer.byteLength(key))
-  bytes.writeUInt32LE(GET)
+  bytes.writeUInt32LE(GET_REQUEST_MARKER)
   bytes[4] = Number(canLoad)
   bytes.write(key, 5)
   return bytes
 }
 
-function valueBytes(text: string, { leftMs, staleMs }: Value): Uint8Array {
-  const bytes = Buffer.allocUnsafe(VALUE_TEXT_AT + Buffer.byteLength(text))
-  bytes.writeUInt32LE(VALUE_WITHOUT_TAGS)
+function encodeUntaggedValue(text: string, { leftMs, staleMs }: Value): Uint8Array {
+  const bytes = Buffer.allocUnsafe(VALUE_TEXT_OFFSET + Buffer.byteLength(text))
+  bytes.writeUInt32LE(UNTAGGED_VALUE_MARKER)
   bytes.writeDoubleLE(leftMs, 4)
   bytes.writeDoubleLE(staleMs, 12)
-  bytes.write(text, VALUE_TEXT_AT)
+  bytes.write(text, VALUE_TEXT_OFFSET)
   return bytes
 }
 
 /** Decodes a request. Throws if it is malformed. */
 export const readRequest = (data: unknown): CacheRequest =>
-  read(data, 'ask', REQUESTS) as unknown as CacheRequest
+  decodeMessage(data, 'ask', REQUEST_FIELDS) as unknown as CacheRequest
 
 /** Decodes a reply. Throws if it is malformed. */
-export const readReply = (data: unknown): Reply => read(data, 'is', REPLIES) as unknown as Reply
+export const readReply = (data: unknown): Reply => decodeMessage(data, 'is', REPLY_FIELDS) as unknown as Reply
 
 function bufferOf(data: unknown): Buffer | undefined {
   if (Buffer.isBuffer(data)) return data
   return data instanceof Uint8Array ? Buffer.from(data.buffer, data.byteOffset, data.length) : undefined
 }
 
-function read(data: unknown, kind: 'ask' | 'is', kinds: Readonly<Record<string, readonly string[]>>): object {
+function decodeMessage(data: unknown, kind: 'ask' | 'is', kinds: Readonly<Record<string, readonly string[]>>): object {
   const bytes = bufferOf(data)
   if (bytes !== undefined && bytes.length >= 4) {
     const size = bytes.readUInt32LE()
-    if (size === GET && kind === 'ask' && bytes.length > 5) {
+    if (size === GET_REQUEST_MARKER && kind === 'ask' && bytes.length > 5) {
       return { ask: 'get', key: bytes.toString('utf8', 5), canLoad: bytes[4] === 1 }
     }
-    if (size === VALUE_WITHOUT_TAGS && kind === 'is' && bytes.length > VALUE_TEXT_AT) {
+    if (size === UNTAGGED_VALUE_MARKER && kind === 'is' && bytes.length > VALUE_TEXT_OFFSET) {
       const [leftMs, staleMs] = [bytes.readDoubleLE(4), bytes.readDoubleLE(12)]
       if (leftMs >= 0 && staleMs >= 0)
-        return { is: 'value', leftMs, staleMs, tags: [], text: bytes.toString('utf8', VALUE_TEXT_AT) }
+        return { is: 'value', leftMs, staleMs, tags: [], text: bytes.toString('utf8', VALUE_TEXT_OFFSET) }
     }
     const end = 4 + size
     if (end <= bytes.length) {
       const head: Record<string, unknown> = JSON.parse(bytes.toString('utf8', 4, end))
       const name = String(head?.[kind])
-      if (Object.hasOwn(kinds, name) && fits(head, kinds[name] ?? [])) {
+      if (Object.hasOwn(kinds, name) && hasValidFields(head, kinds[name] ?? [])) {
         if (head.puts === undefined) {
           if (bytes.length > end) head.text = bytes.toString('utf8', end)
           return head
@@ -302,17 +302,17 @@ function readTexts(puts: SizedPut[], texts: Buffer): boolean {
 }
 
 /** Approximate maximum bytes of keys, tags and values in one message. */
-export const PART_BYTES: number = 200_000
+export const PART_BYTES_MAX: number = 200_000
 /** Estimated JSON overhead in bytes of one value in a message, and of each of its tags. */
-const PUT_BYTES = 100
-const TAG_BYTES = 3
+const PUT_OVERHEAD_BYTES = 100
+const TAG_OVERHEAD_BYTES = 3
 /** Estimated JSON size of one entry of `Put.after`. */
 const STAMP_BYTES = 60
 
 /** Estimates the bytes that a key and its value take in a message. */
-export function putBytes({ key, text = '', tags, after }: Put): number {
-  let bytes = PUT_BYTES + key.length + text.length + (after?.length ?? 0) * STAMP_BYTES
-  for (const tag of tags) bytes += tag.length + TAG_BYTES
+export function estimatePutBytes({ key, text = '', tags, after }: Put): number {
+  let bytes = PUT_OVERHEAD_BYTES + key.length + text.length + (after?.length ?? 0) * STAMP_BYTES
+  for (const tag of tags) bytes += tag.length + TAG_OVERHEAD_BYTES
   return bytes
 }
 
@@ -326,7 +326,7 @@ export function* parts(
   let part = { drop: { keys: [] as string[], tags: [] as string[], all }, puts: [] as Put[] }
   let bytes = 0
   const isFull = (more: number): boolean => {
-    const full = bytes > 0 && bytes + more > PART_BYTES
+    const full = bytes > 0 && bytes + more > PART_BYTES_MAX
     bytes = full ? more : bytes + more
     return full
   }
@@ -341,7 +341,7 @@ export function* parts(
     }
   }
   for (const put of puts) {
-    if (isFull(putBytes(put))) {
+    if (isFull(estimatePutBytes(put))) {
       yield part
       part = next()
     }

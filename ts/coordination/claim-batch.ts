@@ -4,7 +4,7 @@ import { setImmediate } from '../common/timers.js'
 import type { ClaimRequest, Verdict } from './claim.js'
 
 /** Maximum claim requests in one message. */
-const BATCH_MAX = 256
+const REQUESTS_PER_MESSAGE_MAX = 256
 
 interface QueuedRequest {
   request: ClaimRequest
@@ -41,8 +41,8 @@ export class ClaimBatcher {
   /** Sends all queued requests immediately. */
   flush(): void {
     for (const { member, timeoutMs, requests } of this.#batches.values()) {
-      for (let from = 0; from < requests.length; from += BATCH_MAX) {
-        this.#send(member, requests.slice(from, from + BATCH_MAX), timeoutMs)
+      for (let from = 0; from < requests.length; from += REQUESTS_PER_MESSAGE_MAX) {
+        this.#send(member, requests.slice(from, from + REQUESTS_PER_MESSAGE_MAX), timeoutMs)
       }
     }
     this.#batches.clear()

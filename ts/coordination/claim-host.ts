@@ -32,7 +32,7 @@ const DEFAULT_TIMEOUT_MS = 30_000
  * How long the list of live members is cached. The cache expires by time and not on member events, because
  * after a blocked event loop those events arrive only after other work has run.
  */
-const MEMBERS_TTL_MS = 250
+const MEMBER_LIST_TTL_MS = 250
 
 /** Options of `claim`. */
 export interface ClaimOptions extends WaitOptions {
@@ -82,7 +82,7 @@ export class Claiming {
     this.#batcher = new ClaimBatcher((member, request, timeoutMs) =>
       this.#routes.request(member, request, listOf(isVerdict), { timeoutMs }),
     )
-    this.#claims = new Claims(hostOf(parts, this.#inbound, this.#routes, this.#batcher))
+    this.#claims = new Claims(createClaimsHost(parts, this.#inbound, this.#routes, this.#batcher))
   }
 
   /** Answers the requests of other members about claims. */
@@ -124,14 +124,14 @@ export class Claiming {
 }
 
 /** Gives {@link Claims} access to the cluster. */
-function hostOf(parts: ClaimParts, inbound: Inbound, routes: ClaimRoutes, batcher: ClaimBatcher): ClaimsHost {
+function createClaimsHost(parts: ClaimParts, inbound: Inbound, routes: ClaimRoutes, batcher: ClaimBatcher): ClaimsHost {
   const { name, namespace } = parts
   let ring: ClusterRing | undefined
   /** The cached live members, oldest first. */
   let known: { members: readonly Member[]; at: number } | undefined
   const liveMembers = (): readonly Member[] => {
     const at = performance.now()
-    if (known === undefined || at - known.at >= MEMBERS_TTL_MS) {
+    if (known === undefined || at - known.at >= MEMBER_LIST_TTL_MS) {
       const members = readMembers(parts.native().members()).filter(isLive)
       members.sort((a, b) => a.generation - b.generation || (a.name < b.name ? -1 : 1))
       known = { members, at }

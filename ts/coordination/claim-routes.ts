@@ -14,7 +14,7 @@ const PROBE_TIMEOUT_MS = 5_000
 /** How long a probe waits on the current route before it also tries the direct link and other relays. */
 const REROUTE_DELAY_MS = 1_000
 /** How many random members a probe tries as relays when the current route does not answer. */
-const RELAYS_TRIED = 3
+const RELAYS_PER_PROBE = 3
 /** Maximum time for which a relay waits for an answer. */
 const RELAY_TIMEOUT_MAX_MS = 20_000
 /**
@@ -28,13 +28,13 @@ interface RequestOptions {
   signal?: AbortSignal | undefined
 }
 
-interface Relayed {
+interface RelayedRequest {
   to: string
   request: unknown
   timeoutMs: number
 }
 
-const isRelayed = recordOf<Relayed>({ to: isString, request: isAnything, timeoutMs: isCount })
+const isRelayedRequest = recordOf<RelayedRequest>({ to: isString, request: isAnything, timeoutMs: isCount })
 
 /** What {@link ClaimRoutes} needs of its cluster. */
 export interface RoutesHost {
@@ -66,7 +66,7 @@ export class ClaimRoutes {
   /** Forwards the requests of other members. A relay always sends directly, so that no request can loop. */
   serve(): void {
     const { inbound } = this.#host
-    inbound.respond(RELAY_TOPIC, isRelayed, ({ to, request, timeoutMs }) => {
+    inbound.respond(RELAY_TOPIC, isRelayedRequest, ({ to, request, timeoutMs }) => {
       const options = { timeoutMs: Math.min(timeoutMs, RELAY_TIMEOUT_MAX_MS) }
       // Return a failure as a value. If this responder threw, this member's health would report it as
       // failing.
@@ -83,7 +83,7 @@ export class ClaimRoutes {
    */
   async request<T>(member: string, request: unknown, shape: Shape<T>, options: RequestOptions): Promise<T> {
     const relay = this.#relays.get(member)
-    if (relay !== undefined) this.#recheck(member)
+    if (relay !== undefined) this.#recheckDirectLink(member)
     const { promise, reject } = deferred<never>()
     const entry = { member, relay, reject }
     this.#inFlight.add(entry)
@@ -115,16 +115,16 @@ export class ClaimRoutes {
       result.resolve(isReachable)
     }
     const tryRoute = async (relay: string | undefined): Promise<void> => {
-      await this.#probeBy(member, relay)
+      await this.#probeVia(member, relay)
       if (!isSettled) this.#reroute(member, relay)
       settle(true)
     }
     const timer = after(REROUTE_DELAY_MS, () => {
-      for (const relay of [undefined, ...this.#candidates(member)]) {
+      for (const relay of [undefined, ...this.#pickRandomRelays(member)]) {
         if (relay !== current) tryRoute(relay).catch(() => {})
       }
     }).unref()
-    this.#probeBy(member, current).then(
+    this.#probeVia(member, current).then(
       () => settle(true),
       (error) => {
         this.#dropRelay(member, current)
@@ -138,10 +138,10 @@ export class ClaimRoutes {
    * Picks members to try as relays. They are random, so that repeated probes get past members that cannot
    * forward.
    */
-  #candidates(member: string): string[] {
+  #pickRandomRelays(member: string): string[] {
     const left = this.#host.relays().filter((relay) => relay !== member)
     const pick = (): string[] => left.splice(Math.floor(Math.random() * left.length), 1)
-    return Array.from({ length: RELAYS_TRIED }, pick).flat()
+    return Array.from({ length: RELAYS_PER_PROBE }, pick).flat()
   }
 
   #dropRelay(member: string, relay: string | undefined): void {
@@ -159,10 +159,10 @@ export class ClaimRoutes {
   }
 
   /** Stops using the relay once the direct link works again, or the member is gone. */
-  #recheck(member: string): void {
+  #recheckDirectLink(member: string): void {
     if (this.#rechecking.has(member)) return
     this.#rechecking.add(member)
-    void this.#probeBy(member, undefined)
+    void this.#probeVia(member, undefined)
       .then(
         () => true,
         (error) => codeOf(error) !== 'ERR_HEARSAY_TIMEOUT',
@@ -173,7 +173,7 @@ export class ClaimRoutes {
       })
   }
 
-  #probeBy(member: string, relay: string | undefined): Promise<unknown> {
+  #probeVia(member: string, relay: string | undefined): Promise<unknown> {
     return this.#send(member, relay, this.#host.probe, { timeoutMs: PROBE_TIMEOUT_MS })
   }
 
@@ -185,7 +185,7 @@ export class ClaimRoutes {
   ): Promise<unknown> {
     const { inbound } = this.#host
     if (relay === undefined) return inbound.request(to, CLAIM_TOPIC, request, isAnything, options)
-    const relayed: Relayed = { to, request, timeoutMs: options.timeoutMs }
+    const relayed: RelayedRequest = { to, request, timeoutMs: options.timeoutMs }
     const shape = tupleOf<[unknown, unknown]>(isAnything, isAnything)
     const [isAnswered, answer] = await inbound.request(relay, RELAY_TOPIC, relayed, shape, options)
     if (isAnswered !== true) throw new Error(`${relay} could not reach ${to}: ${answer}`)

@@ -13,7 +13,7 @@ import {
 import { Semaphore } from '../common/semaphore.js'
 
 /** Number of members on the ring that must agree to a claim: the key's owner and its successors. */
-const OWNERS = 3
+const RING_VOTER_COUNT = 3
 /** First delay before a claim is retried. It doubles up to the maximum. */
 const RETRY_DELAY_MS = 20
 const RETRY_DELAY_MAX_MS = 500
@@ -37,7 +37,7 @@ const VOTE_TTL_MS = 2_000
  * If a granted claim has not appeared in the shared state after this delay, a voter asks the claiming member
  * whether it still wants the key. The delay doubles for each query.
  */
-const SETTLE_DELAY_MS = 500
+const GRANT_CHECK_DELAY_MS = 500
 /** How long the winner of a claim waits for another member to write a backup of the claim. */
 const BACKUP_TIMEOUT_MS = 2_000
 /**
@@ -50,7 +50,7 @@ const REPLICATION_DELAY_MS = 500
  * On a busy machine their votes would then expire before any is decided, or members would time out and each
  * decide alone.
  */
-const IN_PROGRESS_MAX = 128
+const CONCURRENT_CLAIMS_MAX = 128
 /**
  * Maximum keys for which this member holds a vote at one time. Further claims fail with `ERR_HEARSAY_BUSY`.
  */
@@ -81,7 +81,7 @@ export type Verdict = 'yes' | 'no' | 'later' | { code: string; message: string }
  * The error for a claim whose messages exceed the payload limit. It is final, because a retry would not fit
  * either. The text is short, since the reply that carries it has the same limit.
  */
-const TOO_LONG = {
+const MESSAGE_TOO_LONG_ERROR = {
   code: 'ERR_HEARSAY_VALUE',
   message: 'a message about this claim exceeds limits.valueBytesMax',
 } as const
@@ -134,16 +134,16 @@ export interface ClaimsHost {
 }
 
 /** Parses the id of an attempt, which has the form `MEMBER CALL/ATTEMPT`. */
-function splitId(id: string): { member: string; call: string; attempt: number } {
+function parseAttemptId(id: string): { member: string; call: string; attempt: number } {
   const space = id.lastIndexOf(' ')
   const slash = id.indexOf('/', space)
   return { member: id.slice(0, space), call: id.slice(0, slash), attempt: Number(id.slice(slash + 1)) }
 }
 
 /** Whether the attempt id `other` belongs to the same `claim` call as `id`, and is a later attempt. */
-function isLater(id: string, other: string): boolean {
+function isSupersededBy(id: string, other: string): boolean {
   if (id === other) return false
-  const [a, b] = [splitId(id), splitId(other)]
+  const [a, b] = [parseAttemptId(id), parseAttemptId(other)]
   return a.call === b.call && a.attempt < b.attempt
 }
 
@@ -169,14 +169,15 @@ interface Vote {
 }
 
 /** A `claim` call of this process that is in progress. */
-interface Pending {
+interface PendingClaim {
   key: string
   minMembers: number
   /** The id of the current attempt, and the owner that it was sent to. */
   id: string
   owner: string | undefined
   /**
-   * Whether the call has passed the concurrency limit (`IN_PROGRESS_MAX`), so other members may know of it.
+   * Whether the call has passed the concurrency limit (`CONCURRENT_CLAIMS_MAX`), so other members may know of
+   * it.
    */
   hasBegun: boolean
   hasKey: boolean
@@ -193,21 +194,21 @@ export class Claims {
   readonly #host: ClaimsHost
   readonly #votes = new Map<string, Vote>()
   /** This process's calls in progress, by the prefix that the ids of their attempts share. */
-  readonly #pending = new Map<string, Pending>()
+  readonly #pending = new Map<string, PendingClaim>()
   /**
    * A random id of this process. It distinguishes its calls from those of an earlier process with the same
    * name.
    */
-  readonly #run: string = crypto.randomUUID()
+  readonly #processId: string = crypto.randomUUID()
   /** The ids of recently finished claim attempts, so that delayed messages about them can be rejected. */
-  readonly #finished = new BoundedMap<string, true>(VOTES_MAX)
+  readonly #finishedAttempts = new BoundedMap<string, true>(VOTES_MAX)
   /**
    * The members that were asked to vote on each attempt that this member is deciding. They are recorded
    * because the hash ring can change meanwhile.
    */
-  readonly #deciding = new Map<string, ReadonlySet<string>>()
-  readonly #semaphore = new Semaphore({ concurrency: IN_PROGRESS_MAX, queueMax: Number.POSITIVE_INFINITY })
-  #calls = 0
+  readonly #votersByAttempt = new Map<string, ReadonlySet<string>>()
+  readonly #semaphore = new Semaphore({ concurrency: CONCURRENT_CLAIMS_MAX, queueMax: Number.POSITIVE_INFINITY })
+  #nextCallNumber = 0
   #hasLeft = false
 
   constructor(host: ClaimsHost) {
@@ -219,10 +220,10 @@ export class Claims {
     if (this.#hasLeft) throw stoppedError()
     const host = this.#host
     const deadline = host.now() + timeoutMs
-    const call = `${host.name} ${this.#run}.${this.#calls++}`
+    const call = `${host.name} ${this.#processId}.${this.#nextCallNumber++}`
     throwIfAborted(signal)
     const { controller, unlink } = linkedTo(signal)
-    const pending: Pending = {
+    const pending: PendingClaim = {
       key,
       minMembers,
       id: `${call}/0`,
@@ -243,15 +244,15 @@ export class Claims {
           controller.signal,
         )
       }
-      await this.#acquire(key, Math.max(0, deadline - host.now()), controller.signal)
+      await this.#acquirePermit(key, Math.max(0, deadline - host.now()), controller.signal)
       pending.hasBegun = true
       const backoff = new Backoff(RETRY_DELAY_MS, RETRY_DELAY_MAX_MS)
       // How long the voters reserve the key for an attempt. It must outlast the decision, even if the claim's
       // TTL is shorter.
-      let holdMs = Math.max(ttlMs, SETTLE_DELAY_MS)
+      let holdMs = Math.max(ttlMs, GRANT_CHECK_DELAY_MS)
       for (let attempt = 1; ; attempt++) {
         const held = host.read(key)
-        if ((held !== undefined && splitId(held).call !== call) || host.size() < minMembers) return false
+        if ((held !== undefined && parseAttemptId(held).call !== call) || host.size() < minMembers) return false
         const remainingMs = Math.ceil(deadline - host.now())
         if (remainingMs <= 0) throw timeoutError(key)
         const sentAt = host.now()
@@ -262,7 +263,7 @@ export class Claims {
           members: minMembers,
           withinMs: Math.min(remainingMs, REQUEST_TIMEOUT_MS),
         }
-        const verdict = await untilAborted(this.#attempt(pending, wanted, signal), controller.signal)
+        const verdict = await untilAborted(this.#sendAttempt(pending, wanted, signal), controller.signal)
         throwIfAborted(controller.signal)
         if (typeof verdict === 'object') {
           throw fromNative(Object.assign(new Error(verdict.message), { code: verdict.code }))
@@ -270,10 +271,10 @@ export class Claims {
         if (verdict === 'no') return false
         // If this process was paused, the reservation may have expired and another call may have won the key.
         const tookMs = host.now() - sentAt
-        if (verdict === 'yes' && tookMs < holdMs && this.#isFree(key, pending.id)) {
+        if (verdict === 'yes' && tookMs < holdMs && this.#isKeyFree(key, pending.id)) {
           host.write(key, pending.id, ttlMs)
           pending.hasKey = true
-          await untilAborted(this.#keep(key, pending.id, ttlMs), controller.signal).catch(() => {})
+          await untilAborted(this.#waitForBackup(key, pending.id, ttlMs), controller.signal).catch(() => {})
           return true
         }
         if (verdict === 'yes') holdMs = Math.max(holdMs, Math.min(Math.ceil(2 * tookMs), REQUEST_TIMEOUT_MS))
@@ -281,7 +282,7 @@ export class Claims {
       }
     } catch (error) {
       if (this.#hasLeft) throw stoppedError()
-      if (pending.hasBegun) this.#release(pending)
+      if (pending.hasBegun) this.#abandonAttempt(pending)
       throw error
     } finally {
       if (pending.hasBegun) this.#semaphore.release()
@@ -291,9 +292,10 @@ export class Claims {
   }
 
   /**
-   * Waits until fewer than `IN_PROGRESS_MAX` claims are in progress. The caller must release `#semaphore`.
+   * Waits until fewer than `CONCURRENT_CLAIMS_MAX` claims are in progress. The caller must release
+   * `#semaphore`.
    */
-  async #acquire(key: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
+  async #acquirePermit(key: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
     const acquired = this.#semaphore.acquire()
     if (acquired === true) return
     const late = deferred<never>()
@@ -317,13 +319,13 @@ export class Claims {
     const host = this.#host
     this.#hasLeft = true
     for (const pending of this.#pending.values()) {
-      if (pending.hasBegun && !pending.hasKey) this.#release(pending)
+      if (pending.hasBegun && !pending.hasKey) this.#abandonAttempt(pending)
       pending.controller.abort()
     }
     for (const [key, { id, votedAt: at, ttlMs }] of this.#votes) {
       if (ttlMs === undefined || host.read(key) !== undefined) continue
       const grant = { ask: 'grant', key, id, ttlMs, ageMs: Math.floor(host.now() - at) } as const
-      for (const other of host.owners(key, OWNERS + 1)) {
+      for (const other of host.owners(key, RING_VOTER_COUNT + 1)) {
         if (other !== host.name) void this.#tryRequest(other, grant, REQUEST_TIMEOUT_MS)
       }
     }
@@ -333,12 +335,12 @@ export class Claims {
   async answer(request: ClaimRequest): Promise<Verdict> {
     switch (request.ask) {
       case 'claim':
-        return this.#decide(request)
+        return this.#decideClaim(request)
       case 'agree': {
-        const mine = this.#host.owners(request.key, OWNERS)
+        const mine = this.#host.owners(request.key, RING_VOTER_COUNT)
         const isSame =
           mine.length === request.owners.length && mine.every((owner, i) => owner === request.owners[i])
-        if (isSame) return this.#agree(request.key, request.id)
+        if (isSame) return this.#castVote(request.key, request.id)
         for (const owner of mine) {
           if (owner !== this.#host.name && !request.owners.includes(owner)) this.#host.doubt(owner)
         }
@@ -346,18 +348,18 @@ export class Claims {
       }
       case 'grant':
         // Without `ifAgreed`, the grant comes from a leaving member, and this member may not have voted yet.
-        if (request.ifAgreed !== true) this.#agree(request.key, request.id)
-        return this.#grant(request.key, request.id, request.ttlMs, request.ageMs)
+        if (request.ifAgreed !== true) this.#castVote(request.key, request.id)
+        return this.#commitVote(request.key, request.id, request.ttlMs, request.ageMs)
       case 'release':
-        this.#undo(request.key, request.id, this.#votersOf(request.key, OWNERS))
+        this.#withdrawVotes(request.key, request.id, this.#votersOf(request.key, RING_VOTER_COUNT))
         return 'yes'
       case 'forget':
-        this.#forget(request.key, request.id)
+        this.#forgetAttempt(request.key, request.id)
         return 'yes'
       case 'keep':
-        return this.#backUp(request.key, request.id, request.ttlMs)
+        return this.#writeBackup(request.key, request.id, request.ttlMs)
       case 'wants':
-        return this.#wants(request.key, request.id)
+        return this.#attemptStatus(request.key, request.id)
       default:
         return 'later'
     }
@@ -367,14 +369,14 @@ export class Claims {
    * Writes another member's claim to the shared state as a backup. If the store is full, this member keeps
    * its vote and answers `later`. Throwing would fail all other requests in the same message.
    */
-  #backUp(key: string, id: string, ttlMs: number): Verdict {
+  #writeBackup(key: string, id: string, ttlMs: number): Verdict {
     try {
       if (this.#host.read(key) === undefined) this.#host.write(key, id, ttlMs, true)
     } catch (error) {
       if (codeOf(error) === 'ERR_HEARSAY_STORE_FULL') return 'later'
       throw error
     }
-    this.#forget(key, id)
+    this.#forgetAttempt(key, id)
     return 'yes'
   }
 
@@ -382,17 +384,17 @@ export class Claims {
    * Sends one attempt of a claim to the key's owner. If no answer arrives, the attempt is withdrawn, because
    * the owner may have granted it.
    */
-  async #attempt(
-    pending: Pending,
+  async #sendAttempt(
+    pending: PendingClaim,
     wanted: { ttlMs: number; members: number; withinMs: number },
     signal: AbortSignal | undefined,
   ): Promise<Verdict> {
     const { key, id, owner } = pending
     if (owner === undefined) return 'later'
     const claim = { ask: 'claim', key, id, ...wanted } as const
-    if (owner === this.#host.name) return this.#decide(claim)
+    if (owner === this.#host.name) return this.#decideClaim(claim)
     const verdict = await this.#tryRequest(owner, claim, wanted.withinMs, signal)
-    if (verdict === undefined && pending.id === id) this.#release(pending)
+    if (verdict === undefined && pending.id === id) this.#abandonAttempt(pending)
     return verdict ?? 'later'
   }
 
@@ -401,14 +403,14 @@ export class Claims {
     try {
       return await this.#host.request(...args)
     } catch (error) {
-      return codeOf(error) === TOO_LONG.code ? TOO_LONG : undefined
+      return codeOf(error) === MESSAGE_TOO_LONG_ERROR.code ? MESSAGE_TOO_LONG_ERROR : undefined
     }
   }
 
   /** The other members that must agree to a claim of this key. */
   #votersOf(key: string, count: number): Set<string> {
     const host = this.#host
-    const members = new Set(host.owners(key, Math.max(OWNERS, count)))
+    const members = new Set(host.owners(key, Math.max(RING_VOTER_COUNT, count)))
     const oldest = host.oldest()
     if (oldest !== undefined) members.add(oldest)
     members.delete(host.name)
@@ -416,7 +418,7 @@ export class Claims {
   }
 
   /** Decides a claim as the key's owner: collects the votes of the other members, then has them commit. */
-  async #decide({ key, id, ttlMs, members, withinMs }: ClaimRequest & { ask: 'claim' }): Promise<Verdict> {
+  async #decideClaim({ key, id, ttlMs, members, withinMs }: ClaimRequest & { ask: 'claim' }): Promise<Verdict> {
     const host = this.#host
     let verdict: Verdict = 'later'
     const backoff = new Backoff(CONFLICT_BACKOFF_MS)
@@ -429,8 +431,8 @@ export class Claims {
         return 'later'
       }
       if (owner === undefined || host.size() < members) return 'later'
-      if (host.fate(splitId(id).member) !== undefined || this.#finished.has(id)) return 'later'
-      verdict = this.#agree(key, id)
+      if (host.fate(parseAttemptId(id).member) !== undefined || this.#finishedAttempts.has(id)) return 'later'
+      verdict = this.#castVote(key, id)
       if (verdict !== 'later' || backoff.delayMs > CONFLICT_TIMEOUT_MS) break
       await host.wait(backoff.next())
     }
@@ -438,10 +440,10 @@ export class Claims {
     const others = this.#votersOf(key, members)
     // Too few voters for the caller's `minMembers`: the hash ring may not include the newest members yet.
     if (others.size + 1 < members) {
-      this.#forget(key, id)
+      this.#forgetAttempt(key, id)
       return 'later'
     }
-    this.#deciding.set(id, others)
+    this.#votersByAttempt.set(id, others)
     const requestAll = async (request: ClaimRequest): Promise<Verdict> => {
       const answers = await Promise.all(
         [...others].map((other) => this.#tryRequest(other, request, withinMs)),
@@ -449,30 +451,30 @@ export class Claims {
       const against = answers.filter((answer) => answer !== 'yes')
       return against.find((answer) => answer !== 'later') ?? (against.length > 0 ? 'later' : 'yes')
     }
-    verdict = await requestAll({ ask: 'agree', key, id, owners: host.owners(key, OWNERS) })
-    if (verdict === 'yes') verdict = this.#grant(key, id, ttlMs)
+    verdict = await requestAll({ ask: 'agree', key, id, owners: host.owners(key, RING_VOTER_COUNT) })
+    if (verdict === 'yes') verdict = this.#commitVote(key, id, ttlMs)
     if (verdict === 'yes') verdict = await requestAll({ ask: 'grant', key, id, ttlMs, ifAgreed: true })
-    this.#deciding.delete(id)
+    this.#votersByAttempt.delete(id)
     // The attempt was released meanwhile, for example because the claiming member left.
-    if (this.#finished.has(id)) verdict = 'later'
-    if (verdict !== 'yes') this.#undo(key, id, others)
+    if (this.#finishedAttempts.has(id)) verdict = 'later'
+    if (verdict !== 'yes') this.#withdrawVotes(key, id, others)
     return verdict
   }
 
   /** Votes for a claim, unless the key is already taken or this member has voted for a competing claim. */
-  #agree(key: string, id: string): Verdict {
+  #castVote(key: string, id: string): Verdict {
     const host = this.#host
     const held = host.read(key)
-    if (held !== undefined && !isLater(held, id)) return held === id ? 'yes' : 'no'
-    if (this.#finished.has(id)) return 'later'
+    if (held !== undefined && !isSupersededBy(held, id)) return held === id ? 'yes' : 'no'
+    if (this.#finishedAttempts.has(id)) return 'later'
     const before = this.#votes.get(key)
     if (before?.id === id) return 'yes'
-    if (before !== undefined && !isLater(before.id, id)) {
-      const fate = host.fate(splitId(before.id).member)
+    if (before !== undefined && !isSupersededBy(before.id, id)) {
+      const fate = host.fate(parseAttemptId(before.id).member)
       // Refuse: the member that was granted the key has crashed, but may have acted on the grant before.
       if (before.isLost || (before.ttlMs !== undefined && fate === 'dead')) return 'no'
       if (before.ttlMs !== undefined && !this.#isAbandoned(before)) return 'later'
-      const isOpen = host.now() - before.votedAt < VOTE_TTL_MS || this.#deciding.has(before.id)
+      const isOpen = host.now() - before.votedAt < VOTE_TTL_MS || this.#votersByAttempt.has(before.id)
       if (before.ttlMs === undefined && fate === undefined && isOpen) return 'later'
     }
     if (before === undefined && this.#votes.size >= VOTES_MAX) {
@@ -492,12 +494,12 @@ export class Claims {
    * Commits this member's vote, unless it has since voted for another attempt. If a leaving member passed the
    * vote on, `ageMs` is how long that member had held it.
    */
-  #grant(key: string, id: string, ttlMs: number, ageMs?: number): Verdict {
+  #commitVote(key: string, id: string, ttlMs: number, ageMs?: number): Verdict {
     const vote = this.#votes.get(key)
     if (vote?.id !== id) return this.#host.read(key) === id ? 'yes' : 'later'
     if (vote.ttlMs === undefined) {
       if (ageMs !== undefined) vote.votedAt = this.#host.now() - ageMs
-      this.#settleAfter(SETTLE_DELAY_MS, key, vote)
+      this.#scheduleGrantCheck(GRANT_CHECK_DELAY_MS, key, vote)
     }
     vote.ttlMs = ttlMs
     return 'yes'
@@ -509,25 +511,25 @@ export class Claims {
    */
   #isAbandoned(vote: Vote): boolean {
     const host = this.#host
-    if (!vote.isLost && host.fate(splitId(vote.id).member) === 'left') vote.leftAt ??= host.now()
+    if (!vote.isLost && host.fate(parseAttemptId(vote.id).member) === 'left') vote.leftAt ??= host.now()
     return vote.leftAt !== undefined && host.now() - vote.leftAt >= BACKUP_TIMEOUT_MS
   }
 
-  #settleAfter(ms: number, key: string, vote: Vote): void {
-    // `#settle` rejects only if this member has stopped.
-    this.#host.later(ms, () => void this.#settle(key, vote, ms).catch(() => {}))
+  #scheduleGrantCheck(ms: number, key: string, vote: Vote): void {
+    // `#checkGrantOutcome` rejects only if this member has stopped.
+    this.#host.later(ms, () => void this.#checkGrantOutcome(key, vote, ms).catch(() => {}))
   }
 
   /**
    * Queries the claiming member about a granted claim that is not in the shared state, until the outcome is
    * known or the claim expires.
    */
-  async #settle(key: string, vote: Vote, pause: number): Promise<void> {
+  async #checkGrantOutcome(key: string, vote: Vote, pause: number): Promise<void> {
     const host = this.#host
     if (this.#votes.get(key) !== vote) return
-    const { member } = splitId(vote.id)
+    const { member } = parseAttemptId(vote.id)
     const held = host.read(key)
-    const isKnown = held !== undefined && !isLater(held, vote.id)
+    const isKnown = held !== undefined && !isSupersededBy(held, vote.id)
     const endsAt = vote.votedAt + (vote.ttlMs ?? 0)
     let isOver = isKnown || host.now() > endsAt
     if (!isOver && !vote.isLost && vote.leftAt === undefined && host.fate(member) === undefined) {
@@ -538,30 +540,30 @@ export class Claims {
       isOver = verdict === 'no'
       vote.isLost = verdict === 'yes'
     }
-    if (isOver || this.#isAbandoned(vote)) this.#forget(key, vote.id)
-    else this.#settleAfter(Math.min(pause * 2, Math.max(0, endsAt - host.now()) + 1), key, vote)
+    if (isOver || this.#isAbandoned(vote)) this.#forgetAttempt(key, vote.id)
+    else this.#scheduleGrantCheck(Math.min(pause * 2, Math.max(0, endsAt - host.now()) + 1), key, vote)
   }
 
   /**
    * Reports whether a claim attempt of this member has won (`yes`), is in progress (`later`) or has failed
    * (`no`). Attempts from before a restart of this member get `yes`, because they may have won.
    */
-  #wants(key: string, id: string): Verdict {
-    const { call } = splitId(id)
+  #attemptStatus(key: string, id: string): Verdict {
+    const { call } = parseAttemptId(id)
     const pending = this.#pending.get(call)
     if (pending?.hasKey === false) return pending.id === id ? 'later' : 'no'
     const held = this.#host.read(key)
-    const isEarlierRun = !call.startsWith(`${this.#host.name} ${this.#run}.`)
-    return isEarlierRun || (held !== undefined && splitId(held).call === call) ? 'yes' : 'no'
+    const isEarlierRun = !call.startsWith(`${this.#host.name} ${this.#processId}.`)
+    return isEarlierRun || (held !== undefined && parseAttemptId(held).call === call) ? 'yes' : 'no'
   }
 
   /**
    * Waits until another member has also written the granted claim, so that the claim survives a crash of this
    * member.
    */
-  async #keep(key: string, id: string, ttlMs: number): Promise<void> {
+  async #waitForBackup(key: string, id: string, ttlMs: number): Promise<void> {
     const keep = { ask: 'keep', key, id, ttlMs } as const
-    const others = [...this.#votersOf(key, OWNERS)].slice(0, 2)
+    const others = [...this.#votersOf(key, RING_VOTER_COUNT)].slice(0, 2)
     if (others.length === 0 && this.#host.silent() > 0) await this.#host.wait(REPLICATION_DELAY_MS)
     const writtenBy = async (other: string): Promise<void> => {
       const verdict = await this.#host.request(other, keep, BACKUP_TIMEOUT_MS)
@@ -571,33 +573,33 @@ export class Claims {
   }
 
   /** Whether no other call has the key. The other side of a healed partition may have granted it too. */
-  #isFree(key: string, id: string): boolean {
+  #isKeyFree(key: string, id: string): boolean {
     const held = this.#host.read(key)
-    return held === undefined || held === id || isLater(held, id)
+    return held === undefined || held === id || isSupersededBy(held, id)
   }
 
-  #forget(key: string, id: string): void {
+  #forgetAttempt(key: string, id: string): void {
     if (this.#votes.get(key)?.id === id) this.#votes.delete(key)
-    this.#finished.set(id, true)
+    this.#finishedAttempts.set(id, true)
   }
 
   /**
    * Withdraws the votes for a failed attempt. No reply is awaited, which is safe because attempt ids are
    * never reused.
    */
-  #undo(key: string, id: string, others: ReadonlySet<string>): void {
-    this.#forget(key, id)
+  #withdrawVotes(key: string, id: string, others: ReadonlySet<string>): void {
+    this.#forgetAttempt(key, id)
     for (const other of others) void this.#tryRequest(other, { ask: 'forget', key, id }, REQUEST_TIMEOUT_MS)
   }
 
   /** Abandons an attempt, and notifies all members that may have voted for it. */
-  #release({ key, id, owner, minMembers }: Pending): void {
+  #abandonAttempt({ key, id, owner, minMembers }: PendingClaim): void {
     const others = this.#votersOf(key, minMembers)
-    for (const other of this.#deciding.get(id) ?? []) others.add(other)
+    for (const other of this.#votersByAttempt.get(id) ?? []) others.add(other)
     if (owner !== undefined && owner !== this.#host.name) {
       others.delete(owner)
       void this.#tryRequest(owner, { ask: 'release', key, id }, REQUEST_TIMEOUT_MS)
     }
-    this.#undo(key, id, others)
+    this.#withdrawVotes(key, id, others)
   }
 }

@@ -5,12 +5,12 @@ import { hasTags, type Member, tags } from '../common/member.js'
 import { refreshingSignal } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, setInterval, sleep } from '../common/timers.js'
 import { signal } from '../common/wait.js'
-import { IN_FILTER } from '../members/filter.js'
+import { TAGS_IN_FILTER_HINT } from '../members/filter.js'
 import type { Leaders } from './leaders.js'
 import { checkKey, type Held, LEAD_SPACE, type Locks } from './lock.js'
 import type { StepDown } from './observer.js'
 
-const leadOptions = object({ filter: object({ tags }), signal }, IN_FILTER)
+const leadOptions = object({ filter: object({ tags }), signal }, TAGS_IN_FILTER_HINT)
 
 /**
  * After a leader's task returns or fails, the member waits this long before it is a candidate again, so that
@@ -96,7 +96,7 @@ export function lead(
     const stepDown = (): void => end(stopping.signal.reason, 'stopped')
     const lose = (): void => end(held?.signal.reason, stepDownReason(held))
     const check = (): void => {
-      if (!isEligible()) end(leadershipLost(name), 'tags-changed')
+      if (!isEligible()) end(leadershipLostError(name), 'tags-changed')
     }
     const tagCheck = filter?.tags && setInterval(check, TAG_CHECK_INTERVAL_MS).unref()
     onAbort(stopping.signal, stepDown)
@@ -162,7 +162,7 @@ export function lead(
     candidacy?.end()
   })
   const stop = async (): Promise<void> => {
-    stopping.abort(leadershipLost(name))
+    stopping.abort(leadershipLostError(name))
     await ended
   }
   return {
@@ -180,7 +180,7 @@ function stepDownReason(held: Held | undefined): StepDown {
   return codeOf(held?.signal.reason?.cause) === 'ERR_HEARSAY_STOPPED' ? 'stopped' : 'lock-lost'
 }
 
-const leadershipLost = (name: string): HearsayError =>
+const leadershipLostError = (name: string): HearsayError =>
   new HearsayError('ERR_HEARSAY_LOCK_LOST', `this member no longer leads '${name}'`)
 
 const isAbort = (error: unknown): boolean => error instanceof Error && error.name === 'AbortError'

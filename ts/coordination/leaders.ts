@@ -10,7 +10,7 @@ import { checkKey } from './lock.js'
 /**
  * How often a leader retries writing its announcement to the shared state while the store is out of space.
  */
-const RETRY_INTERVAL_MS = 1_000
+const ANNOUNCE_RETRY_INTERVAL_MS = 1_000
 
 /** The leader of a task. */
 export interface Leader {
@@ -57,12 +57,12 @@ export class Leaders {
   announce(space: string, task: string, token: number): () => void {
     const { state } = this.#namespace()
     const { id, name } = this.#host.self
-    const key = prefixOf(space, task) + id
+    const key = taskKeyPrefix(space, task) + id
     const write = (): boolean =>
       attempt(() => state.set(key, { name, token }, { ephemeral: true })) !== undefined
     const retry: NodeJS.Timeout | undefined = write()
       ? undefined
-      : setInterval(() => write() && clearInterval(retry), RETRY_INTERVAL_MS).unref()
+      : setInterval(() => write() && clearInterval(retry), ANNOUNCE_RETRY_INTERVAL_MS).unref()
     return () => {
       clearInterval(retry)
       // Delete the announcement only if it has this token, because another `lead` call of this member may
@@ -75,10 +75,10 @@ export class Leaders {
   get(space: string, task: string): Leader | undefined {
     checkKey(task, 'task')
     const { state } = this.#namespace()
-    const prefix = prefixOf(space, task)
+    const prefix = taskKeyPrefix(space, task)
     let leader: Leader | undefined
     for (const key of state.keys({ prefix })) {
-      const announced = this.#read(key)
+      const announced = this.#readAnnouncement(key)
       if (announced === undefined || announced.token <= (leader?.token ?? -1)) continue
       const member = attempt(() => this.#host.member(announced.name))
       if (member?.id === key.slice(prefix.length)) leader = { member, token: announced.token }
@@ -89,7 +89,7 @@ export class Leaders {
   /** See `Cluster.watchLeader`. */
   watch(space: string, task: string, options?: LoopOptions): AsyncIterableIterator<LeaderChange> {
     checkKey(task, 'task')
-    const changes = this.#namespace().state.watch(prefixOf(space, task), options)
+    const changes = this.#namespace().state.watch(taskKeyPrefix(space, task), options)
     let last: LeaderChange | undefined
     let isClosed = false
     const iterator: AsyncIterableIterator<LeaderChange> = {
@@ -117,7 +117,7 @@ export class Leaders {
     return iterator
   }
 
-  #read(key: string): { name: string; token: number } | undefined {
+  #readAnnouncement(key: string): { name: string; token: number } | undefined {
     const { state } = this.#namespace()
     const value: unknown = attempt(() => state.get(key))
     if (isAnnouncement(value)) return value
@@ -133,4 +133,4 @@ export class Leaders {
  * The prefix of the state keys in which a task's leaders announce themselves. It includes the length of the
  * task's name, so that it cannot match the keys of a task with a longer name.
  */
-const prefixOf = (space: string, task: string): string => `${space}\0${task.length}\0${task}`
+const taskKeyPrefix = (space: string, task: string): string => `${space}\0${task.length}\0${task}`

@@ -43,13 +43,13 @@ export class LockQueue {
   enqueue(send: () => number | undefined, deadline: number): () => void {
     const call = { send, deadline }
     this.#queued.add(call)
-    this.#advance()
+    this.#sendQueued()
     return () => void this.#queued.delete(call)
   }
 
   /** Called when a request was answered or cancelled. */
   complete(request: number): void {
-    if (this.#inFlight.delete(request)) this.#advance()
+    if (this.#inFlight.delete(request)) this.#sendQueued()
   }
 
   /** Runs all queued calls immediately, so that they reject. Called when the member leaves or stops. */
@@ -65,7 +65,7 @@ export class LockQueue {
     if (request !== undefined) this.#inFlight.set(request, performance.now())
   }
 
-  #advance(): void {
+  #sendQueued(): void {
     for (const call of this.#queued) {
       if (this.#inFlight.size >= IN_FLIGHT_MAX) break
       this.#send(call)
@@ -81,7 +81,7 @@ export class LockQueue {
       this.#inFlight.delete(request)
     }
     for (const call of this.#queued) if (call.deadline <= now + CONTENDED_AFTER_MS) this.#send(call)
-    this.#advance()
+    this.#sendQueued()
     if (this.#queued.size > 0) return
     clearInterval(this.#sweepTimer)
     this.#sweepTimer = undefined

@@ -18,7 +18,7 @@ import { refreshingSignal } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
-import { type KeyLock, keyLockLost } from '../state/round.js'
+import { type KeyLock, keyLockLostError } from '../state/round.js'
 import { LockQueue } from './lock-queue.js'
 import type { LockObserver } from './observer.js'
 
@@ -29,7 +29,7 @@ const DEFAULT_TIMEOUT_MS = 30_000
 /** How long a call with a `timeoutMs` of 0 waits for the first answer. */
 const TRY_LOCK_TIMEOUT_MS = 5_000
 /** Maximum locks that a member holds or waits for. The addon has the same limit. */
-const REQUESTS_MAX = 65_536
+const LOCK_REQUESTS_MAX = 65_536
 
 /**
  * Internal namespace prefix of leader election locks, which separates them from ordinary locks. The name of
@@ -99,7 +99,7 @@ export interface HeldLock {
   readonly heldMs: number
 }
 
-interface Pending {
+interface PendingLockRequest {
   space: string
   key: string
   hasWork: boolean
@@ -115,14 +115,14 @@ class Lease implements Held {
   readonly #request: number
   readonly #locks: Locks
   readonly #space: string
-  readonly #since = performance.now()
+  readonly #grantedAt = performance.now()
   readonly #controller = new AbortController()
   readonly signal: AbortSignal = refreshingSignal(this.#controller, () => this.#checkLease())
   #ended = false
   /** Only for a lock of `state.update`: resolves when the addon has completed the update's current stage. */
   step: Deferred<void> | undefined
 
-  constructor(locks: Locks, { space, key, hasWork }: Pending, request: number, token: number) {
+  constructor(locks: Locks, { space, key, hasWork }: PendingLockRequest, request: number, token: number) {
     this.#locks = locks
     this.#space = space
     this.key = key
@@ -146,11 +146,11 @@ class Lease implements Held {
     return !this.#ended && this.#locks.holds(this.#request)
   }
 
-  get shown(): HeldLock {
+  get description(): HeldLock {
     const leads = this.#space.startsWith(LEAD_SPACE)
     const namespace = leads ? this.#space.slice(LEAD_SPACE.length) : this.#space
     const { key, token } = this
-    const heldMs = Math.round(performance.now() - this.#since)
+    const heldMs = Math.round(performance.now() - this.#grantedAt)
     return { key, ...(namespace === '' ? {} : { namespace }), leads, token, heldMs }
   }
 
@@ -159,7 +159,7 @@ class Lease implements Held {
     const wasLost = !this.valid
     this.#ended = true
     this.#locks.release(this.#request)
-    this.step?.reject(keyLockLost())
+    this.step?.reject(keyLockLostError())
     if (wasLost) this.#reportLoss()
   }
 
@@ -177,23 +177,23 @@ class Lease implements Held {
     if (this.#ended) return
     this.#ended = true
     this.#reportLoss()
-    this.lose(lost(this.key))
+    this.markLost(lockLostError(this.key))
   }
 
   #reportLoss(): void {
     // `state.update` reports the loss of its lock to its caller.
-    if (!this.isInternal) this.#locks.observer?.lost(this.shown)
+    if (!this.isInternal) this.#locks.observer?.lost(this.description)
   }
 
   /** Marks the lock as lost without a release, and aborts its signal. */
-  lose(why: Error): void {
+  markLost(why: Error): void {
     this.#ended = true
     this.#controller.abort(why)
-    this.step?.reject(codeOf(why.cause) === 'ERR_HEARSAY_STOPPED' ? why.cause : keyLockLost())
+    this.step?.reject(codeOf(why.cause) === 'ERR_HEARSAY_STOPPED' ? why.cause : keyLockLostError())
   }
 
   /** Aborts the signal while the lock is still held, so that its callback can finish first. */
-  warn(why: Error): void {
+  abortSignal(why: Error): void {
     this.#controller.abort(why)
   }
 }
@@ -201,10 +201,10 @@ class Lease implements Held {
 /** The locks of one cluster and its namespaces. */
 export class Locks {
   readonly #host: LockHost
-  readonly #pending = new Map<number, Pending>()
+  readonly #pending = new Map<number, PendingLockRequest>()
   readonly #held = new Map<number, Lease>()
   /** The request ids of the held locks that have a running callback. */
-  readonly #working = new Set<number>()
+  readonly #locksWithCallback = new Set<number>()
   readonly #queue = new LockQueue()
   /**
    * Maps each lock wrapper that `lead` passes to a task to the real lock, so that writes can be fenced with
@@ -241,19 +241,19 @@ export class Locks {
         const message = `lock takes the function before the options, got ${show(work)} in its place`
         throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
       }
-      return this.#observed(space, key, checkWait(work, 'lock'), false)
+      return this.#acquireWithMetrics(space, key, checkWait(work, 'lock'), false)
     }
-    const held = await this.#observed(space, key, checkWait(options, 'lock'), true)
+    const held = await this.#acquireWithMetrics(space, key, checkWait(options, 'lock'), true)
     try {
       // A callback that listens for `abort` would miss a loss that happened before it started.
       held.signal.throwIfAborted()
       const result = await work(held)
       // Check `valid` too: a leaving member aborts the signal while the lock is still held.
-      if (held.signal.aborted && !held.valid) throw lost(key, held.signal.reason)
+      if (held.signal.aborted && !held.valid) throw lockLostError(key, held.signal.reason)
       return result
     } catch (error) {
-      if (!held.signal.aborted || isLost(error)) throw error
-      throw lost(key, error)
+      if (!held.signal.aborted || isLockLostError(error)) throw error
+      throw lockLostError(key, error)
     } finally {
       await held.release()
     }
@@ -267,7 +267,7 @@ export class Locks {
     const request = this.requestOf(held) as number
     const advanced = async (): Promise<void> => {
       const lease = this.#held.get(request)
-      if (lease === undefined) throw this.#ended ?? keyLockLost()
+      if (lease === undefined) throw this.#ended ?? keyLockLostError()
       lease.step = deferred()
       await lease.step.promise
     }
@@ -288,7 +288,7 @@ export class Locks {
     return alias
   }
 
-  #observed(
+  #acquireWithMetrics(
     space: string,
     key: string,
     wait: Parameters<Locks['acquire']>[2],
@@ -300,7 +300,7 @@ export class Locks {
 
   /** Whether any callback is running under a lock. */
   get haveWork(): boolean {
-    return this.#working.size > 0
+    return this.#locksWithCallback.size > 0
   }
 
   /**
@@ -318,9 +318,9 @@ export class Locks {
     for (const [request, held] of [...this.#held]) {
       const text = `the lock '${held.key}' is being released because this member is leaving`
       const reason = new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
-      if (held.hasWork) held.warn(reason)
+      if (held.hasWork) held.abortSignal(reason)
       else {
-        held.lose(reason)
+        held.markLost(reason)
         this.release(request)
       }
     }
@@ -349,8 +349,8 @@ export class Locks {
     if (this.#ended !== undefined) throw stoppedError(this.#ended)
     // Prefix the length of the namespace, so that lock names of different namespaces cannot collide.
     const full = `${space.length}\0${space}${key}`
-    if (this.#queue.size + this.#pending.size + this.#held.size >= REQUESTS_MAX) {
-      const message = `too many held locks and lock requests: at most ${REQUESTS_MAX}`
+    if (this.#queue.size + this.#pending.size + this.#held.size >= LOCK_REQUESTS_MAX) {
+      const message = `too many held locks and lock requests: at most ${LOCK_REQUESTS_MAX}`
       throw new HearsayError('ERR_HEARSAY_BUSY', message)
     }
     const deadline = performance.now() + (timeoutMs === 0 ? TRY_LOCK_TIMEOUT_MS : timeoutMs)
@@ -378,7 +378,7 @@ export class Locks {
 
   /** Sends one lock request and waits for the grant. `full` is the lock's name with its namespace prefix. */
   async #request(
-    wanted: Pick<Pending, 'space' | 'key' | 'hasWork'>,
+    wanted: Pick<PendingLockRequest, 'space' | 'key' | 'hasWork'>,
     full: string,
     { timeoutMs, deadline, signal }: { timeoutMs: number; deadline: number; signal: AbortSignal | undefined },
   ): Promise<Lease> {
@@ -421,7 +421,7 @@ export class Locks {
   /** Lists up to `max` held locks, oldest first. `more` counts the rest. */
   list(max: number): { held: HeldLock[]; more: number } {
     const all = [...this.#held.values()].filter((lease) => !lease.isInternal)
-    const held = all.slice(0, max).map((lease) => lease.shown)
+    const held = all.slice(0, max).map((lease) => lease.description)
     return { held, more: all.length - held.length }
   }
 
@@ -433,7 +433,7 @@ export class Locks {
   /** Releases a lock, or cancels the request for it. */
   release(request: number): void {
     this.#pending.delete(request)
-    this.#forget(request)
+    this.#removeHeldLock(request)
     // This fails only if the member has stopped, which has released all its locks.
     attempt(() => this.#host.native().unlock(request))
   }
@@ -442,7 +442,7 @@ export class Locks {
   deliver(event: NativeEvent): void {
     if (event.type === 'lockLost') {
       const held = this.#held.get(event.request)
-      this.#forget(event.request)
+      this.#removeHeldLock(event.request)
       held?.expire()
     } else if (event.type === 'updateAdvanced') {
       const held = this.#held.get(event.request)
@@ -454,13 +454,13 @@ export class Locks {
       const why = isOwn
         ? `${event.message}, which is this member; release it first, because locks are not reentrant`
         : event.message
-      pending?.reject(refused(pending.key, event.code, why))
+      pending?.reject(lockRefusedError(pending.key, event.code, why))
     } else if (event.type === 'lockGranted') {
       const pending = this.#pending.get(event.request)
       if (pending === undefined) return
       const held = new Lease(this, pending, event.request, event.token)
       this.#held.set(event.request, held)
-      if (held.hasWork) this.#working.add(event.request)
+      if (held.hasWork) this.#locksWithCallback.add(event.request)
       this.#startHeartbeat()
       pending.resolve(held)
     }
@@ -477,14 +477,14 @@ export class Locks {
     this.#pending.clear()
     this.#stepDownWait?.abort()
     for (const [request, held] of [...this.#held]) {
-      this.#forget(request)
-      held.lose(lost(held.key, why))
+      this.#removeHeldLock(request)
+      held.markLost(lockLostError(held.key, why))
     }
   }
 
-  #forget(request: number): void {
+  #removeHeldLock(request: number): void {
     this.#held.delete(request)
-    this.#working.delete(request)
+    this.#locksWithCallback.delete(request)
     if (!this.haveWork) this.#stepDownWait?.abort()
     if (this.#held.size > 0) return
     clearInterval(this.#heartbeat)
@@ -515,16 +515,16 @@ export function checkKey(key: unknown, of: 'lock' | 'claim' | 'task' = 'lock'): 
   )
 }
 
-function lost(key: string, cause?: unknown): HearsayError {
-  if (isLost(cause)) return cause
+function lockLostError(key: string, cause?: unknown): HearsayError {
+  if (isLockLostError(cause)) return cause
   return new HearsayError('ERR_HEARSAY_LOCK_LOST', `the lock '${key}' was lost`, { cause })
 }
 
-function isLost(error: unknown): error is HearsayError {
+function isLockLostError(error: unknown): error is HearsayError {
   return codeOf(error) === 'ERR_HEARSAY_LOCK_LOST'
 }
 
-function refused(key: string, code: string, message: string): HearsayError {
+function lockRefusedError(key: string, code: string, message: string): HearsayError {
   const text =
     code === 'ERR_HEARSAY_NO_QUORUM'
       ? `no lock '${key}': ${message}`

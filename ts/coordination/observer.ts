@@ -7,13 +7,13 @@ import { isInternal } from '../common/tracing.js'
 /**
  * Maximum leader election tasks with their own metric series. Further tasks are summed under the empty name.
  */
-const TASKS_MAX = 256
+const TASK_SERIES_MAX = 256
 
 /** Why a leader stepped down. */
 export type StepDown = 'returned' | 'threw' | 'stopped' | 'tags-changed' | 'leaving' | 'lock-lost'
 
 /** What the observer needs to know of a held lock. */
-interface Shown {
+interface LockDescription {
   readonly key: string
   readonly namespace?: string
   readonly leads: boolean
@@ -24,7 +24,7 @@ export interface ObserverHost {
   telemetry: Telemetry
   log(level: LogLevel, fields: object, message: string): void
   /** The locks that this member holds. */
-  held(): readonly Shown[]
+  held(): readonly LockDescription[]
 }
 
 /** Records the elections and step-downs of one `lead` call. */
@@ -55,8 +55,8 @@ export interface LockMetrics {
 export class LockObserver {
   readonly #host: ObserverHost
   readonly #candidates = new Set<{ task: string; leads(): boolean }>()
-  #waiting = 0
-  #lost = 0
+  #waitingCount = 0
+  #lostCount = 0
 
   constructor(host: ObserverHost) {
     this.#host = host
@@ -65,26 +65,26 @@ export class LockObserver {
   /** Counts, times and traces the wait for a lock. `space` is the name of the namespace, or empty. */
   wait<T>(space: string, acquire: () => Promise<T>): Promise<T> {
     if (isInternal(space)) return acquire()
-    return this.#host.telemetry.trace('lock', space, () => this.#time(space, acquire))
+    return this.#host.telemetry.trace('lock', space, () => this.#timeLockWait(space, acquire))
   }
 
-  async #time<T>(space: string, acquire: () => Promise<T>): Promise<T> {
+  async #timeLockWait<T>(space: string, acquire: () => Promise<T>): Promise<T> {
     const since = performance.now()
     let outcome: Outcome = 'error'
-    this.#waiting++
+    this.#waitingCount++
     try {
       const held = await acquire()
       outcome = 'ok'
       return held
     } finally {
-      this.#waiting--
+      this.#waitingCount--
       this.#host.telemetry.lockWaits.record(space, outcome, since)
     }
   }
 
   /** Counts and logs a lock whose lease expired while this member held it. */
-  lost(lock: Shown): void {
-    this.#lost++
+  lost(lock: LockDescription): void {
+    this.#lostCount++
     this.#host.log('warn', lock, 'lock lost')
   }
 
@@ -117,10 +117,10 @@ export class LockObserver {
   metrics(): LockMetrics {
     const leaders = new Map<string, number>()
     for (const { task, leads } of this.#candidates) {
-      const name = leaders.has(task) || leaders.size < TASKS_MAX ? task : ''
+      const name = leaders.has(task) || leaders.size < TASK_SERIES_MAX ? task : ''
       leaders.set(name, (leaders.get(name) ?? 0) + Number(leads()))
     }
     const held = this.#host.held().filter(({ leads, namespace }) => !leads && !isInternal(namespace)).length
-    return { locks: { held, waiting: this.#waiting, lost: this.#lost }, leaders: Object.fromEntries(leaders) }
+    return { locks: { held, waiting: this.#waitingCount, lost: this.#lostCount }, leaders: Object.fromEntries(leaders) }
   }
 }

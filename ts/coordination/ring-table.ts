@@ -89,7 +89,7 @@ function hashKey(key: string): void {
  * Looks up the owners of keys in a copy of a ring's points. It is written in TypeScript, because a call into
  * the addon costs more than the lookup.
  */
-export class Lookup {
+export class RingLookup {
   readonly #table: RingTable
   /**
    * Right shift that turns the upper 32 bits of a hash into an index in `starts`, the table that says where
@@ -105,7 +105,7 @@ export class Lookup {
   /** The node of the first ring point at or after the key's hash; undefined if the ring is empty. */
   owner(key: string): string | undefined {
     const { owners, names } = this.#table
-    return owners.length === 0 ? undefined : names[owners[this.#first(key)] as number]
+    return owners.length === 0 ? undefined : names[owners[this.#firstPointIndex(key)] as number]
   }
 
   /** The first `n` distinct nodes on the ring at or after the key's hash. */
@@ -113,7 +113,7 @@ export class Lookup {
     const { owners, names } = this.#table
     const found: string[] = []
     if (owners.length === 0) return found
-    let at = this.#first(key)
+    let at = this.#firstPointIndex(key)
     for (let left = owners.length; left > 0 && found.length < n; left--) {
       const name = names[owners[at] as number] as string
       if (!found.includes(name)) found.push(name)
@@ -123,7 +123,7 @@ export class Lookup {
   }
 
   /** Index of the first point at or after the key's hash. */
-  #first(key: string): number {
+  #firstPointIndex(key: string): number {
     hashKey(key)
     const { high: upper, low: lower, starts } = this.#table
     const { length } = upper

@@ -14,17 +14,17 @@ import {
 import { bindListeners } from '../common/context.js'
 import { attempt, callAddon, fromNative } from '../common/errors.js'
 import { hasTags, type Member, tags } from '../common/member.js'
-import { IN_FILTER } from '../members/filter.js'
+import { TAGS_IN_FILTER_HINT } from '../members/filter.js'
 import { binding, type NativeRing, type RingEntry } from '../native.js'
 import type { HashRingOptions, RingChange, RingMember, RingOptions } from './ring-options.js'
-import { Lookup } from './ring-table.js'
+import { RingLookup } from './ring-table.js'
 
 /** `owners` looks up at most this many nodes in TypeScript. For more, a call into the addon is faster. */
-const WALK_MAX = 16
+const JS_LOOKUP_OWNERS_MAX = 16
 
 const ringShape = { virtualNodes: integer(1, 65_536), zoneAware: boolean }
 const hashRingOptions = object(ringShape)
-const clusterRingOptions = object({ ...ringShape, filter: object({ tags }), weightTag: text }, IN_FILTER)
+const clusterRingOptions = object({ ...ringShape, filter: object({ tags }), weightTag: text }, TAGS_IN_FILTER_HINT)
 
 const ringMember = object({
   name: text,
@@ -33,7 +33,7 @@ const ringMember = object({
 })
 
 /** Validates one node of a `HashRing`. */
-function entryOf(member: unknown, path: string): RingEntry {
+function toRingEntry(member: unknown, path: string): RingEntry {
   const { name, weight = 1, zone } = ringMember(member, path)
   if (name === undefined) throw wrong(`${path}.name`, 'a string that is not empty', undefined)
   return { name, weight, ...(zone ? { zone } : {}) }
@@ -44,7 +44,7 @@ class Ring {
   readonly #native: NativeRing
   readonly #zoneAware: boolean
   /** A copy of the ring's points. A change discards it, and the next lookup fetches it again. */
-  #lookup: Lookup | undefined
+  #lookup: RingLookup | undefined
   #version: string
 
   /** @internal */
@@ -75,7 +75,7 @@ class Ring {
   /** Returns the name of the node that owns a key, or `undefined` if the ring is empty. */
   owner(key: string): string | undefined {
     if (typeof key !== 'string') throw wrongArgument('key', 'a string', key)
-    return this.#points().owner(key)
+    return this.#currentLookup().owner(key)
   }
 
   /**
@@ -85,12 +85,12 @@ class Ring {
   owners(key: string, n: number): string[] {
     if (typeof key !== 'string') throw wrongArgument('key', 'a string', key)
     if (!Number.isInteger(n) || n < 0 || n > 0xffff_ffff) throw wrongArgument('n', 'an integer >= 0', n)
-    if (this.#zoneAware || n > WALK_MAX) return this.#native.owners(key.toWellFormed(), n)
-    return this.#points().owners(key, n)
+    if (this.#zoneAware || n > JS_LOOKUP_OWNERS_MAX) return this.#native.owners(key.toWellFormed(), n)
+    return this.#currentLookup().owners(key, n)
   }
 
-  #points(): Lookup {
-    this.#lookup ??= new Lookup(this.#native.table())
+  #currentLookup(): RingLookup {
+    this.#lookup ??= new RingLookup(this.#native.table())
     return this.#lookup
   }
 }
@@ -120,7 +120,7 @@ export class HashRing extends Ring {
   constructor(members: Iterable<RingMember> = [], options?: HashRingOptions) {
     super(hashRingOptions(options ?? {}, ''))
     if (typeof members?.[Symbol.iterator] !== 'function') throw wrongArgument('members', 'a list', members)
-    const entries = Array.from(members, (member, i) => entryOf(member, `members[${i}]`))
+    const entries = Array.from(members, (member, i) => toRingEntry(member, `members[${i}]`))
     this.change(entries, [])
     for (const { name } of entries) this.#names.add(name)
   }
@@ -131,7 +131,7 @@ export class HashRing extends Ring {
    * @throws `ERR_HEARSAY_OPTION` for an invalid node.
    */
   add(member: RingMember): boolean {
-    const entry = entryOf(member, 'member')
+    const entry = toRingEntry(member, 'member')
     const changed = this.change([entry], [])
     this.#names.add(entry.name)
     return changed
@@ -169,14 +169,14 @@ export interface ClusterRingEvents {
  */
 export class ClusterRing extends EventEmitter<ClusterRingEvents> {
   readonly #ring: Ring
-  readonly #closed: (ring: ClusterRing) => void
+  readonly #onClose: (ring: ClusterRing) => void
   readonly #options: RingOptions
   #entries = new Map<string, RingEntry>()
 
   /** @internal Use `cluster.ring()`. `closed` is called when the user has closed the ring. */
   constructor(members: readonly Member[], closed: (ring: ClusterRing) => void, options?: RingOptions) {
     super()
-    this.#closed = closed
+    this.#onClose = closed
     this.#options = clusterRingOptions(options ?? {}, 'ring')
     this.#ring = new Ring(this.#options)
     this.update(members)
@@ -207,7 +207,7 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
 
   /** Stops following membership changes. Idempotent. */
   close(): void {
-    this.#closed(this)
+    this.#onClose(this)
   }
 
   /**
@@ -217,7 +217,7 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
     const { filter } = this.#options
     const wanted = new Map<string, RingEntry>()
     for (const member of members)
-      if (hasTags(member, filter?.tags)) wanted.set(member.name, this.#entry(member))
+      if (hasTags(member, filter?.tags)) wanted.set(member.name, this.#ringEntryOf(member))
     const added = [...wanted.keys()].filter((name) => !this.#entries.has(name))
     const removed = [...this.#entries.keys()].filter((name) => !wanted.has(name))
     const changed = [...wanted.values()].filter((entry) => {
@@ -233,7 +233,7 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
    * Builds a member's ring entry. The zone is included only for a zone-aware ring, so that zone changes do
    * not affect other rings.
    */
-  #entry({ name, tags, zone }: Member): RingEntry {
+  #ringEntryOf({ name, tags, zone }: Member): RingEntry {
     const { weightTag, zoneAware } = this.#options
     const tag = weightTag === undefined ? undefined : tags[weightTag]
     const weight = tag === undefined || tag.trim() === '' ? 1 : Number(tag)
@@ -263,12 +263,12 @@ const VIEW_EVENTS: ReadonlySet<NativeEvent['type']> = new Set([
 /** The rings of one cluster. */
 export class Rings {
   readonly #members: () => readonly Member[]
-  readonly #failed: (error: Error) => void
+  readonly #onError: (error: Error) => void
   readonly #rings = new Set<ClusterRing>()
 
   constructor(members: () => readonly Member[], failed: (error: Error) => void) {
     this.#members = members
-    this.#failed = failed
+    this.#onError = failed
   }
 
   /** Creates a ring that follows the membership. */
@@ -293,7 +293,7 @@ export class Rings {
         const change = ring.update(members)
         if (change !== undefined) changes.push([ring, change])
       } catch (error) {
-        this.#failed(fromNative(error))
+        this.#onError(fromNative(error))
       }
     }
     for (const [ring, change] of changes) {

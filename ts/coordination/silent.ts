@@ -8,7 +8,7 @@ const CHECK_INTERVAL_MS = 500
  */
 const MISSED_CHECKS_MAX = 6
 
-interface Watched {
+interface WatchedMember {
   /** Callbacks that reject the requests which wait for this member. */
   waiting: Set<() => void>
   /** Number of checks since the first unanswered probe; undefined while the member answers. */
@@ -22,17 +22,17 @@ interface Watched {
  * from votes on claims until they answer. Each member finds them with its own probes.
  */
 export class SilentMembers {
-  readonly #watched = new Map<string, Watched>()
+  readonly #watched = new Map<string, WatchedMember>()
   readonly #silent = new Set<string>()
   /** Resolves to false if the member did not answer in time, and to true if it answered or is gone. */
   readonly #probe: (member: string) => Promise<boolean>
-  readonly #later: (ms: number, act: () => void) => void
+  readonly #schedule: (ms: number, act: () => void) => void
   #isCheckScheduled = false
 
   /** `later` runs a callback after `ms` milliseconds, without keeping the process alive. */
   constructor(probe: (member: string) => Promise<boolean>, later: (ms: number, act: () => void) => void) {
     this.#probe = probe
-    this.#later = later
+    this.#schedule = later
   }
 
   get size(): number {
@@ -64,8 +64,8 @@ export class SilentMembers {
     if (!watched.isProbing) this.#startProbe(member, watched)
   }
 
-  #watch(member: string): Watched {
-    const begin = (): Watched => ({ waiting: new Set(), missedChecks: undefined, isProbing: false })
+  #watch(member: string): WatchedMember {
+    const begin = (): WatchedMember => ({ waiting: new Set(), missedChecks: undefined, isProbing: false })
     const watched = getOrMake(this.#watched, member, begin)
     this.#scheduleCheck()
     return watched
@@ -74,14 +74,14 @@ export class SilentMembers {
   #scheduleCheck(): void {
     if (this.#isCheckScheduled || this.#watched.size === 0) return
     this.#isCheckScheduled = true
-    this.#later(CHECK_INTERVAL_MS, () => {
+    this.#schedule(CHECK_INTERVAL_MS, () => {
       this.#isCheckScheduled = false
-      this.#check()
+      this.#checkProbes()
       this.#scheduleCheck()
     })
   }
 
-  #check(): void {
+  #checkProbes(): void {
     for (const [member, watched] of this.#watched) {
       if (watched.missedChecks !== undefined && ++watched.missedChecks >= MISSED_CHECKS_MAX) {
         this.#silent.add(member)
@@ -93,7 +93,7 @@ export class SilentMembers {
     }
   }
 
-  #startProbe(member: string, watched: Watched): void {
+  #startProbe(member: string, watched: WatchedMember): void {
     watched.missedChecks ??= 0
     watched.isProbing = true
     void this.#probe(member).then((isOver) => {

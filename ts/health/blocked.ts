@@ -7,14 +7,14 @@ import { clearTimeout, performance, setTimeout } from '../common/timers.js'
 
 /** The event loop counts as blocked if a timer fires more than this late. */
 const BLOCKED_THRESHOLD_MS = 100
-/** Time between two calls of `measure` while the loop is busy. */
+/** Time between two calls of `measureBlockedTime` while the loop is busy. */
 const BUSY_INTERVAL_MS = 250
 /** Period of the native timer of `monitorEventLoopDelay`, which detects blocking while the loop is idle. */
 const IDLE_RESOLUTION_MS = 1_000
-/** Time between two calls of `measure` while the loop is idle. */
+/** Time between two calls of `measureBlockedTime` while the loop is idle. */
 const IDLE_INTERVAL_MS = 10_000
 /** The loop counts as idle if its utilization is below this fraction. */
-const IDLE_SHARE = 0.1
+const IDLE_UTILIZATION_MAX = 0.1
 
 /** Number of clusters in this thread that monitor the event loop. */
 let watchers = 0
@@ -22,9 +22,9 @@ let timer: NodeJS.Timeout | undefined
 /** Histogram of the times between two ticks of the native timer, in nanoseconds. */
 let intervals: IntervalHistogram | undefined
 let isIdle = false
-/** When `measure` last ran, and the loop's total active time at that point. */
+/** When `measureBlockedTime` last ran, and the loop's total active time at that point. */
 let measuredAt = 0
-let activeBefore = 0
+let activeMsAtLastMeasurement = 0
 /** Total time that the loop was blocked, in milliseconds. */
 let blocked = 0
 
@@ -41,12 +41,12 @@ function longestIntervalMs(): number {
  * Adds the time that the event loop was blocked since the last call to the total, and schedules the next
  * call.
  */
-function measure(): void {
+function measureBlockedTime(): void {
   const now = performance.now()
   const passed = now - measuredAt
   // On runtimes without `eventLoopUtilization`, the loop always counts as busy.
   const active = performance.eventLoopUtilization?.().active ?? 0
-  const worked = active - activeBefore
+  const worked = active - activeMsAtLastMeasurement
   const longest = longestIntervalMs()
   if (isIdle) blocked += Math.min(worked, longest)
   if (!isIdle && passed > BUSY_INTERVAL_MS + BLOCKED_THRESHOLD_MS) blocked += passed - BUSY_INTERVAL_MS
@@ -57,27 +57,27 @@ function measure(): void {
   // Rely on the native timer (`isIdle`) only once its histogram has a sample, because the histogram misses
   // the first interval after a start or reset.
   if (passed >= BUSY_INTERVAL_MS)
-    isIdle = (intervals?.count ?? 0) > 0 && active > 0 && worked < passed * IDLE_SHARE
+    isIdle = (intervals?.count ?? 0) > 0 && active > 0 && worked < passed * IDLE_UTILIZATION_MAX
   measuredAt = now
-  activeBefore = active
+  activeMsAtLastMeasurement = active
   clearTimeout(timer)
-  timer = setTimeout(measure, isIdle ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS).unref()
+  timer = setTimeout(measureBlockedTime, isIdle ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS).unref()
 }
 
 /**
  * Monitors this thread's event loop until the returned function is called. Does not keep the process alive.
  */
 export function watchLoop(): () => void {
-  if (watchers++ === 0) begin()
+  if (watchers++ === 0) startMonitoring()
   let released = false
   return () => {
     if (released) return
     released = true
-    if (--watchers === 0) end()
+    if (--watchers === 0) stopMonitoring()
   }
 }
 
-function begin(): void {
+function startMonitoring(): void {
   try {
     intervals ??= monitorEventLoopDelay({ resolution: IDLE_RESOLUTION_MS })
     intervals.enable()
@@ -86,10 +86,10 @@ function begin(): void {
   }
   isIdle = false
   measuredAt = performance.now()
-  measure()
+  measureBlockedTime()
 }
 
-function end(): void {
+function stopMonitoring(): void {
   clearTimeout(timer)
   intervals?.disable()
 }
@@ -98,6 +98,6 @@ function end(): void {
 export function blockedMs(): number {
   // While the loop is idle, measurements are rare, so take one now if the native timer has recorded a delay.
   // Measuring before the timer has recorded it would lose that delay.
-  if (watchers > 0 && isIdle && longestIntervalMs() > 0) measure()
+  if (watchers > 0 && isIdle && longestIntervalMs() > 0) measureBlockedTime()
   return Math.round(blocked)
 }

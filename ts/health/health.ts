@@ -6,8 +6,8 @@ import { shellWord, utc } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
-import { quotaRemedy, storeFilling } from './limits.js'
-import { probeFindings, unprotectedOf } from './probes.js'
+import { quotaRemedy, storeFillingText } from './limits.js'
+import { probeFindings, unprotectedHandlersOf } from './probes.js'
 import type { UnprotectedHandlers } from './unprotected.js'
 
 /** What is wrong with the seed function. */
@@ -20,7 +20,7 @@ export interface SeedTrouble {
 }
 
 /** Maximum failing leader tasks and responders that `health()` lists as problems. */
-const FAILING_MAX = 8
+const REPORTED_CALLBACKS_MAX = 8
 
 /**
  * How often the addon is polled for health problems. It normally reports them with an event, but cannot if
@@ -115,37 +115,37 @@ export interface Health {
   problems: Problem[]
 }
 
-type Text = readonly [message: string, remedy: string]
+type ProblemText = readonly [message: string, remedy: string]
 
-function seconds(ms: number | undefined): string {
+function formatDuration(ms: number | undefined): string {
   const secs = Math.round((ms ?? 0) / 1_000)
   if (secs < 120) return `${secs} s`
   return secs < 7_200 ? `${Math.round(secs / 60)} min` : `${Math.round(secs / 3_600)} h`
 }
 
-const megabytes = (bytes: number | undefined): string => `${Math.round((bytes ?? 0) / 1e6)} MB`
+const formatMegabytes = (bytes: number | undefined): string => `${Math.round((bytes ?? 0) / 1e6)} MB`
 
-const usage = ({ detail, facts }: Finding): string =>
+const describeUsage = ({ detail, facts }: Finding): string =>
   `the namespace ${show(detail)} holds ${facts.entries} keys and ${facts.tombstones} deleted keys in ${facts.bytes} bytes`
 
 /** Describes a clock offset, such as "3 s ahead of" or "3 s behind". */
-function ahead(ms: number | undefined): string {
-  return `${seconds(Math.abs(ms ?? 0))} ${(ms ?? 0) < 0 ? 'behind' : 'ahead of'}`
+function describeClockOffset(ms: number | undefined): string {
+  return `${formatDuration(Math.abs(ms ?? 0))} ${(ms ?? 0) < 0 ? 'behind' : 'ahead of'}`
 }
 
 /**
  * The end of a message about an unusable seed, which lists the calls that wait for a seed. The addon sets
  * `waits` if this member is alone and is not one of its own seeds.
  */
-const waiting = (waits: number | undefined): string =>
+const describeSeedWaits = (waits: number | undefined): string =>
   waits === undefined
     ? ''
     : '; until a seed answers, `ready()` and `claim` wait, and this member cannot acquire locks'
 
-const clockOff = (own: boolean, member: string, aheadMs: number | undefined): Text => [
+const clockOffText = (own: boolean, member: string, aheadMs: number | undefined): ProblemText => [
   own
-    ? `the wall clock is ${ahead(aheadMs)} that of most members`
-    : `the wall clock of ${member} is ${ahead(aheadMs)} that of most members`,
+    ? `the wall clock is ${describeClockOffset(aheadMs)} that of most members`
+    : `the wall clock of ${member} is ${describeClockOffset(aheadMs)} that of most members`,
   'Synchronize the clock of that machine with NTP. Conflicting writes are resolved by timestamp.',
 ]
 
@@ -153,28 +153,28 @@ const clockOff = (own: boolean, member: string, aheadMs: number | undefined): Te
  * Builds the message and remedy of each problem code. A finding has `own` set if the problem makes this
  * member unhealthy, for example because it concerns the member's only seed.
  */
-const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
+const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemText>> = {
   'not-running': ({ detail }) => [`the member is ${detail}`, 'Start a new member.'],
   stuck: ({ facts }) => [
-    `the native thread has made no progress for ${seconds(facts.lateMs)}`,
+    `the native thread has made no progress for ${formatDuration(facts.lateMs)}`,
     'Restart the process. If the machine is not overloaded, please report a bug.',
   ],
   isolated: ({ facts }) => [
-    `no other member has answered for ${seconds(facts.silentMs)}; ${facts.living} count as live, ${facts.dead} as dead`,
+    `no other member has answered for ${formatDuration(facts.silentMs)}; ${facts.living} count as live, ${facts.dead} as dead`,
     facts.living === 0
       ? 'Restart the other members. If they are running, check the network of this machine and the firewall rules for UDP.'
       : 'Check the network of this machine and the firewall rules for UDP. If the other members are down, restart them.',
   ],
   'seed-silent': ({ address, detail, facts }) => [
     facts.answersTcpMs === undefined
-      ? `the seed ${address} does not answer${detail === '' ? '' : ` (${detail})`}${waiting(facts.waits)}`
-      : `the seed ${address} has answered over TCP, but not yet over UDP${waiting(facts.waits)}`,
+      ? `the seed ${address} does not answer${detail === '' ? '' : ` (${detail})`}${describeSeedWaits(facts.waits)}`
+      : `the seed ${address} has answered over TCP, but not yet over UDP${describeSeedWaits(facts.waits)}`,
     `Start the seed, correct \`seeds\`, or open its port for UDP and TCP.${
       facts.waits === undefined ? '' : ' To bootstrap a cluster, a member must be among its own `seeds`.'
     }`,
   ],
   'seed-unresolved': ({ address, detail, facts }) => [
-    `the seed ${address} cannot be used: ${detail}${waiting(facts.waits)}`,
+    `the seed ${address} cannot be used: ${detail}${describeSeedWaits(facts.waits)}`,
     'Check DNS, or correct `seeds` or `bind`. In Kubernetes, set `publishNotReadyAddresses: true` on the headless service. hearsay retries the lookup.',
   ],
   'seeds-failing': ({ detail }) => [
@@ -232,14 +232,14 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     'Give members of one cluster the same `cluster`. If the clusters should be separate, correct their `seeds`.',
   ],
   'clock-off': ({ own, member, facts }) => {
-    if (facts.refusedForMs === undefined) return clockOff(own, member, facts.aheadMs)
+    if (facts.refusedForMs === undefined) return clockOffText(own, member, facts.aheadMs)
     return [
       `other members reject the writes of this member until ${utc(epochMs() + facts.refusedForMs)}, because its clock was ahead`,
       'Wait until then, and all its writes will replicate. Or restart this member without its `storage`, which loses the rejected writes.',
     ]
   },
   'clocks-differ': ({ member, facts }) => [
-    `the wall clock is ${ahead(facts.aheadMs)} that of ${member}; there are too few members to tell which is right`,
+    `the wall clock is ${describeClockOffset(facts.aheadMs)} that of ${member}; there are too few members to tell which is right`,
     'Compare both with a reference clock, and synchronize the wrong one with NTP.',
   ],
   'member-dead': ({ member, address, facts }) => [
@@ -259,11 +259,11 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     'Set `token` or `authorize`. A proxy cannot always be recognised.',
   ],
   'memory-low': ({ own, facts }) => [
-    `this container has ${megabytes(facts.leftBytes)} of its ${megabytes(facts.limitBytes)} of memory left${own ? ', so new keys are rejected' : ''}; the state uses ${megabytes(facts.storeBytes)}`,
+    `this container has ${formatMegabytes(facts.leftBytes)} of its ${formatMegabytes(facts.limitBytes)} of memory left${own ? ', so new keys are rejected' : ''}; the state uses ${formatMegabytes(facts.storeBytes)}`,
     'Give the containers of all members more memory, or delete keys. A process that exceeds the memory limit of its container is OOM-killed.',
   ],
   overload: ({ facts }) => [
-    `outgoing traffic exceeds the available bandwidth: ${facts.dropped} messages were dropped, and the oldest write has waited ${seconds(facts.backlogAgeMs)}`,
+    `outgoing traffic exceeds the available bandwidth: ${facts.dropped} messages were dropped, and the oldest write has waited ${formatDuration(facts.backlogAgeMs)}`,
     'Send less, or raise `bandwidth.bytesPerSecondMax` on all members. Until then, replication lags and broadcasts can be lost.',
   ],
   'no-lock-quorum': ({ detail }) => [
@@ -287,7 +287,7 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     "Check the data that locks and `update` protect. To rule out a split brain, set `locks.bootstrap: 'manual'`.",
   ],
   'updates-waiting': ({ member, facts }) => [
-    `all members have restarted, and updates have waited ${seconds(facts.waitedMs)} for ${member}, whose storage may have newer values`,
+    `all members have restarted, and updates have waited ${formatDuration(facts.waitedMs)} for ${member}, whose storage may have newer values`,
     `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${shellWord(member)}`,
   ],
   'update-value-missing': ({ facts }) => [
@@ -299,13 +299,13 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     'Call `forceLeave` only for processes that have exited, and check `locks.presumeDeadAfterMs`. Behind a service mesh, set `failureDetector.lines: false`.',
   ],
   'state-behind': ({ facts }) => [
-    `this member has not caught up with the state of its peers for ${seconds(facts.behindMs)}, so it may return old or deleted values`,
+    `this member has not caught up with the state of its peers for ${formatDuration(facts.behindMs)}, so it may return old or deleted values`,
     'Fix other reported problems first. Otherwise give this member more CPU, raise `bandwidth.bytesPerSecondMax` on all members, or write less. A large repair clears this warning when it finishes.',
   ],
   'state-differs': ({ own, member, detail, facts }) => [
     own
-      ? `the state of this member has differed from that of ${detail} for ${seconds(facts.lastingMs)}, and anti-entropy has not repaired it: keys may be permanently missing`
-      : `the state of ${member} has differed from that of this member for ${seconds(facts.lastingMs)}, and anti-entropy has not repaired it: keys may be permanently missing`,
+      ? `the state of this member has differed from that of ${detail} for ${formatDuration(facts.lastingMs)}, and anti-entropy has not repaired it: keys may be permanently missing`
+      : `the state of ${member} has differed from that of this member for ${formatDuration(facts.lastingMs)}, and anti-entropy has not repaired it: keys may be permanently missing`,
     'Use `hearsay kv list` to find the member that is missing keys, and check whether its `limits` are lower. Move its `storage` directory away, if it has one, and restart it to fetch the whole state. Please report a bug.',
   ],
   'limiter-full': ({ detail, facts }) => [
@@ -317,15 +317,15 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
     'Remove the cause that the message names. hearsay retries by itself; a crash before then loses the additions that are only in memory.',
   ],
   'quota-reached': (found) => [
-    `a quota rejects writes: ${usage(found)}`,
+    `a quota rejects writes: ${describeUsage(found)}`,
     `${quotaRemedy(found)} Other namespaces and the state of the application are not affected.`,
   ],
-  'store-filling': storeFilling,
+  'store-filling': storeFillingText,
   'store-full': (found) => [
     (found.facts.refused === 0
       ? 'the store is full: new keys are rejected'
       : 'the store is full: this member is missing keys from other members or from its disk, and new keys are rejected') +
-      (found.detail === '' ? '' : `; ${usage(found)}`),
+      (found.detail === '' ? '' : `; ${describeUsage(found)}`),
     'Raise `limits.entriesMax` or `limits.storeBytesMax` on all members, to the same value. Deleting keys frees bytes immediately, but their tombstones count as entries for a day. With `memory-low`, raise the memory limit instead.',
   ],
   'writes-refused': ({ member }) => [
@@ -345,9 +345,9 @@ const TEXTS: Readonly<Record<ProblemCode, (found: Finding) => Text>> = {
 }
 
 /** Converts the raw result of a health check to a public `Problem`, by adding its message and remedy. */
-function problem(found: Finding): Problem {
+function toProblem(found: Finding): Problem {
   const code = found.code as ProblemCode
-  const [message, remedy] = TEXTS[code](found)
+  const [message, remedy] = PROBLEM_TEXTS[code](found)
   const { member, address, detail, facts } = found
   return {
     code,
@@ -363,21 +363,21 @@ function problem(found: Finding): Problem {
 /**
  * Default fields for a problem that is detected in TypeScript. With `own: false`, its severity is `warning`.
  */
-const WARNING = { own: false, member: '', address: '', detail: '', facts: {} } as const
+const WARNING_DEFAULTS = { own: false, member: '', address: '', detail: '', facts: {} } as const
 
 /** Builds a problem of severity `error` that was detected in TypeScript, not by the addon. */
-const ownProblem = (code: ProblemCode, detail: string): Problem =>
-  problem({ ...WARNING, code, own: true, detail })
+const errorProblem = (code: ProblemCode, detail: string): Problem =>
+  toProblem({ ...WARNING_DEFAULTS, code, own: true, detail })
 
 /** The health of a member that is leaving or has stopped. */
-function notRunning(phase: string): Health {
-  const problems = [ownProblem('not-running', phase)]
+function notRunningHealth(phase: string): Health {
+  const problems = [errorProblem('not-running', phase)]
   const reasons = problems.map(({ message }) => message)
   return { healthy: false, reasons, live: phase === 'leaving', ready: false, problems }
 }
 
 /** Identifies a problem regardless of its measurements, so that an ongoing one is reported only once. */
-const keyOf = ({ code, severity, member, evidence }: Problem): string =>
+const problemKey = ({ code, severity, member, evidence }: Problem): string =>
   [
     code,
     severity,
@@ -400,7 +400,7 @@ export interface HealthHost {
    * option `keys` was passed as undefined. Otherwise returns undefined.
    */
   openAddress(): string | undefined
-  /** Emits the event `problem`. */
+  /** Emits the event `toProblem`. */
   began(problem: Problem): void
   /** Emits the event `problemEnded`. */
   ended(problem: Problem): void
@@ -413,14 +413,14 @@ export class HealthWatch {
   readonly #cluster: object
   readonly #unprotected: UnprotectedHandlers
   readonly #timer: NodeJS.Timeout
-  #recheck: Timer | undefined
-  #known = new Map<string, Problem>()
+  #recheckTimer: Timer | undefined
+  #reportedProblems = new Map<string, Problem>()
 
   constructor(cluster: object, failures: Failures, host: HealthHost) {
     this.#host = host
     this.#failures = failures
     this.#cluster = cluster
-    this.#unprotected = unprotectedOf(cluster)
+    this.#unprotected = unprotectedHandlersOf(cluster)
     this.#unprotected.onChange = () => this.update()
     let due = performance.now() + POLL_INTERVAL_MS
     this.#timer = setInterval(() => {
@@ -435,39 +435,39 @@ export class HealthWatch {
 
   now(): Health {
     const native = this.#host.native()
-    if (native === undefined) return notRunning(this.#host.phase())
+    if (native === undefined) return notRunningHealth(this.#host.phase())
     // Reading the health throws if the native thread has exited but its `stopped` event has not arrived yet.
-    return attempt(() => this.#evaluate(native)) ?? notRunning('stopped')
+    return attempt(() => this.#evaluateHealth(native)) ?? notRunningHealth('stopped')
   }
 
   /**
    * Collects the current problems from the addon and from TypeScript. Throws if the native thread has exited.
    */
-  #evaluate(native: NativeCluster): Health {
+  #evaluateHealth(native: NativeCluster): Health {
     const { live, joined, findings } = readHealth(native.health())
-    const problems = [...findings, ...probeFindings(this.#cluster)].map(problem)
+    const problems = [...findings, ...probeFindings(this.#cluster)].map(toProblem)
     const failure = this.#host.storageFailure()
-    if (failure !== '') problems.push(ownProblem('storage-failing', failure))
+    if (failure !== '') problems.push(errorProblem('storage-failing', failure))
     const seedTrouble = this.#host.seedTrouble()
     if (seedTrouble !== undefined) {
       const { code, detail, alone } = seedTrouble
       const isOwn = alone && code === 'seeds-failing'
-      problems.push(problem({ ...WARNING, code, own: isOwn, detail }))
+      problems.push(toProblem({ ...WARNING_DEFAULTS, code, own: isOwn, detail }))
     }
     const openAddress = this.#host.openAddress()
     if (openAddress !== undefined) {
-      problems.push(problem({ ...WARNING, code: 'no-keys', address: openAddress }))
+      problems.push(toProblem({ ...WARNING_DEFAULTS, code: 'no-keys', address: openAddress }))
     }
     const unprotected = this.#unprotected.describe()
     if (unprotected !== undefined)
-      problems.push(problem({ ...WARNING, code: 'http-unprotected', detail: unprotected }))
+      problems.push(toProblem({ ...WARNING_DEFAULTS, code: 'http-unprotected', detail: unprotected }))
     for (const { kind, name, recentCount, lastAt, lastError } of this.#failures
       .recent()
-      .slice(0, FAILING_MAX)) {
+      .slice(0, REPORTED_CALLBACKS_MAX)) {
       const detail = `the ${kind} of '${name}' fails repeatedly: ${lastError}`
-      const found = { ...WARNING, code: 'work-failing', detail, facts: { failures: recentCount } }
+      const found = { ...WARNING_DEFAULTS, code: 'work-failing', detail, facts: { failures: recentCount } }
       const evidence = { kind, name, failures: recentCount, lastAt, lastError }
-      problems.push({ ...problem(found), evidence })
+      problems.push({ ...toProblem(found), evidence })
     }
     const reasons = problems.filter(({ severity }) => severity === 'error').map(({ message }) => message)
     return { healthy: reasons.length === 0, reasons, live, ready: live && joined, problems }
@@ -475,8 +475,8 @@ export class HealthWatch {
 
   /** Schedules a health check, for changes that the addon does not report, such as a failed callback. */
   checkSoon(): void {
-    this.#recheck ??= after(RECHECK_DELAY_MS, () => {
-      this.#recheck = undefined
+    this.#recheckTimer ??= after(RECHECK_DELAY_MS, () => {
+      this.#recheckTimer = undefined
       this.update()
     }).unref()
   }
@@ -484,26 +484,26 @@ export class HealthWatch {
   /** Stops the periodic checks. */
   end(): void {
     clearInterval(this.#timer)
-    this.#recheck?.cancel()
+    this.#recheckTimer?.cancel()
   }
 
   /** Emits the problems that have begun or been resolved since the last call. */
   update(): void {
     const native = this.#host.native()
     if (native === undefined) return
-    const health = attempt(() => this.#evaluate(native))
+    const health = attempt(() => this.#evaluateHealth(native))
     // The member is stopping.
     if (health === undefined) return
-    const before = this.#known
-    this.#known = new Map()
+    const before = this.#reportedProblems
+    this.#reportedProblems = new Map()
     const begun: Problem[] = []
     for (const problem of health.problems) {
       // Do not report a silent seed while the addon is still diagnosing it, since a more specific problem may
       // follow.
       if (problem.code === 'seed-silent' && problem.evidence.detail === undefined) continue
-      const key = keyOf(problem)
-      if (!before.delete(key) && !this.#known.has(key)) begun.push(problem)
-      this.#known.set(key, problem)
+      const key = problemKey(problem)
+      if (!before.delete(key) && !this.#reportedProblems.has(key)) begun.push(problem)
+      this.#reportedProblems.set(key, problem)
     }
     // Emit the resolved problems before the new ones. When a warning turns into an error with the same code,
     // a listener that tracks problems by code would otherwise drop the error.

@@ -5,7 +5,7 @@ import type { Finding } from '../addon/reader.js'
 /**
  * Message and remedy of the health problem `store-filling`, which warns that the store is nearing a limit.
  */
-export function storeFilling({ detail, facts }: Finding): [message: string, remedy: string] {
+export function storeFillingText({ detail, facts }: Finding): [message: string, remedy: string] {
   const { max = 1, used = 0, byTombstones = 0, fullInMs } = facts
   const level = `the store is at ${Math.floor((100 * used) / max)}% of \`${detail}\` (${used} of ${max}, including ${byTombstones} for deleted and expired keys)`
   const forecast =

@@ -15,7 +15,7 @@ export function probeFindings(cluster: object): Finding[] {
 }
 
 /** Returns the cluster's registry of HTTP handlers that authenticate no caller. */
-export function unprotectedOf(cluster: object): UnprotectedHandlers {
+export function unprotectedHandlersOf(cluster: object): UnprotectedHandlers {
   const internals = internalsOf(cluster)
   internals.unprotectedHandlers ??= new UnprotectedHandlers()
   return internals.unprotectedHandlers
@@ -23,7 +23,7 @@ export function unprotectedOf(cluster: object): UnprotectedHandlers {
 
 /** Reports an unprotected HTTP handler in `health()` until the returned function is called. */
 export function reportUnprotected(cluster: object, unset: string | undefined): () => void {
-  const known = unprotectedOf(cluster)
+  const known = unprotectedHandlersOf(cluster)
   const handler = { unset }
   known.all.add(handler)
   known.onChange()

@@ -10,7 +10,7 @@ import type { Problem, ProblemCode } from '../health/health.js'
 import { type ClusterEvent, type ClusterEvents, EVENTS, type Lagged, toClusterEvent } from './events.js'
 
 /** Maximum events queued for one iterator. */
-const EVENTS_MAX = 1_024
+const QUEUED_EVENTS_MAX = 1_024
 
 /**
  * An unresponsive seed is reported on stderr only after this delay, because the first members of a service
@@ -19,7 +19,7 @@ const EVENTS_MAX = 1_024
 const SEED_WARNING_DELAY_MS = 10_000
 
 /** Warnings that are also printed to stderr, because they would go unnoticed without a logger. */
-const PRINTED: ReadonlySet<ProblemCode> = new Set([
+const STDERR_WARNINGS: ReadonlySet<ProblemCode> = new Set([
   'no-keys',
   'http-unprotected',
   'memory-low',
@@ -43,11 +43,11 @@ export class Announcer {
    */
   #buffered: Published[] | undefined = []
   /** How many events, state changes and broadcasts slow readers have missed since the last `lagged` event. */
-  readonly #lag = { events: 0, watch: 0, broadcasts: 0 }
+  readonly #missedCounts = { events: 0, watch: 0, broadcasts: 0 }
   /** Codes of errors that were printed to stderr. */
-  readonly #printed = new Set<string>()
+  readonly #printedErrorCodes = new Set<string>()
   /** Timers that print a warning about an unresponsive or unresolvable seed, by problem code. */
-  readonly #seedAlarms = new Map<string, Timer>()
+  readonly #seedWarningTimers = new Map<string, Timer>()
 
   constructor(emitter: EventEmitter<ClusterEvents>, log: Log) {
     this.#emitter = emitter
@@ -57,7 +57,7 @@ export class Announcer {
   /** Returns an iterator over future events, including those still buffered from the start. */
   stream({ signal, timeoutMs }: LoopOptions): Stream<ClusterEvent, ClusterEvent> {
     const stream: Stream<ClusterEvent, ClusterEvent> = new Stream({
-      max: EVENTS_MAX,
+      max: QUEUED_EVENTS_MAX,
       signal,
       timeoutMs,
       map: (event) => event,
@@ -74,10 +74,10 @@ export class Announcer {
    * after all listeners have run.
    */
   publish(batch: Published[], thrown: unknown[] = []): void {
-    if (this.#lag.events + this.#lag.watch + this.#lag.broadcasts > 0) {
+    if (this.#missedCounts.events + this.#missedCounts.watch + this.#missedCounts.broadcasts > 0) {
       for (const source of ['events', 'watch', 'broadcasts'] as const) {
-        if (this.#lag[source] > 0) batch.push({ type: 'lagged', source, dropped: this.#lag[source] })
-        this.#lag[source] = 0
+        if (this.#missedCounts[source] > 0) batch.push({ type: 'lagged', source, dropped: this.#missedCounts[source] })
+        this.#missedCounts[source] = 0
       }
     }
     if (this.#buffered === undefined) for (const published of batch) this.#publishOne(published, thrown)
@@ -102,18 +102,18 @@ export class Announcer {
    * next events, or in the next turn of the event loop at the latest.
    */
   lagged(source: 'events' | 'watch', count: number): void {
-    if (this.#lag.events + this.#lag.watch === 0) setImmediate(() => this.publish([]))
-    this.#lag[source] += count
+    if (this.#missedCounts.events + this.#missedCounts.watch === 0) setImmediate(() => this.publish([]))
+    this.#missedCounts[source] += count
   }
 
   /** Counts items that the addon has dropped. The next call of `publish` reports them in a `lagged` event. */
   dropped(source: Lagged['source'], count: number): void {
-    this.#lag[source] += count
+    this.#missedCounts[source] += count
   }
 
   /** Finishes the iterators and cancels pending warnings. */
   end(): void {
-    for (const alarm of this.#seedAlarms.values()) alarm.cancel()
+    for (const alarm of this.#seedWarningTimers.values()) alarm.cancel()
     for (const stream of [...this.#streams]) stream.end()
   }
 
@@ -141,11 +141,11 @@ export class Announcer {
     return this.#emitter.emit !== EventEmitter.prototype.emit
   }
 
-  #alarm({ code, message, remedy }: Problem): void {
+  #printProblem({ code, message, remedy }: Problem): void {
     const alarm = (): void => this.#log.alarm(message, remedy)
     if (code === 'seed-silent' || code === 'seed-unresolved') {
-      this.#seedAlarms.get(code)?.cancel()
-      this.#seedAlarms.set(code, after(SEED_WARNING_DELAY_MS, alarm).unref())
+      this.#seedWarningTimers.get(code)?.cancel()
+      this.#seedWarningTimers.set(code, after(SEED_WARNING_DELAY_MS, alarm).unref())
     } else alarm()
   }
 
@@ -167,7 +167,7 @@ export class Announcer {
       emitter.emit('error', event.error)
     } else {
       this.#log.write('error', { error: event.error }, event.error.message)
-      this.#print(event.error)
+      this.#printError(event.error)
       // Notify `errorMonitor` listeners directly, because emitting `error` without a listener would throw.
       ;(emitter as EventEmitter).emit(errorMonitor, event.error)
     }
@@ -177,11 +177,11 @@ export class Announcer {
    * Prints an error to stderr if there is no logger. Only the first error with each code is printed, because
    * every inbound message can cause one.
    */
-  #print(error: Error): void {
+  #printError(error: Error): void {
     const code = error instanceof HearsayError ? error.code : ''
     // Storage failures are already printed as health problems.
-    if (code === 'ERR_HEARSAY_STORAGE' || this.#printed.has(code)) return
-    this.#printed.add(code)
+    if (code === 'ERR_HEARSAY_STORAGE' || this.#printedErrorCodes.has(code)) return
+    this.#printedErrorCodes.add(code)
     this.#log.alarm(
       error.message,
       'Further errors of this kind are not printed: listen for the event `error`.',
@@ -192,11 +192,11 @@ export class Announcer {
     const { message: description, ...fields } = problem
     if (type === 'problem') {
       this.#log.write('warn', { description, ...fields }, 'problem detected')
-      if (fields.severity === 'error' || PRINTED.has(fields.code)) this.#alarm(problem)
+      if (fields.severity === 'error' || STDERR_WARNINGS.has(fields.code)) this.#printProblem(problem)
     } else {
       const { severity, remedy, evidence, ...subject } = fields
       this.#log.write('info', { ...subject, description }, 'problem resolved')
-      this.#seedAlarms.get(problem.code)?.cancel()
+      this.#seedWarningTimers.get(problem.code)?.cancel()
     }
   }
 }

@@ -108,7 +108,7 @@ export const EVENTS: Readonly<Record<keyof ClusterEvents, LogLevel | 'none'>> = 
 }
 
 /** The fields that an event's argument contributes to {@link ClusterEvent}. */
-type Fields<A> = A extends Member
+type EventFields<A> = A extends Member
   ? { member: Member }
   : A extends Problem
     ? { problem: Problem }
@@ -118,7 +118,7 @@ type Fields<A> = A extends Member
 
 /** An event as `cluster.events()` yields it: a union discriminated by `type`. */
 export type ClusterEvent = {
-  [K in keyof ClusterEvents]: { type: K } & Fields<ClusterEvents[K][0]>
+  [K in keyof ClusterEvents]: { type: K } & EventFields<ClusterEvents[K][0]>
 }[keyof ClusterEvents]
 
 /**

@@ -28,7 +28,7 @@ const DISCOVERY_TIMEOUT_MS = 60_000
  * While the seed function keeps failing, `seedFailed` is emitted immediately and again after this delay,
  * which then doubles.
  */
-const REPORT_BACKOFF_MS = 30_000
+const FAILURE_REPORT_BACKOFF_MS = 30_000
 
 /** What {@link Joining} needs of its cluster. */
 export interface JoinHost {
@@ -65,12 +65,12 @@ export class Joining {
   /**
    * One controller for each caller that waits for a join to finish, oldest first. Aborting it ends the wait.
    */
-  #waiting: AbortController[] = []
+  #joinWaiters: AbortController[] = []
   #lastJoin: Promise<void> = Promise.resolve()
   #seedFunction: SeedFunction | undefined
   #timer: NodeJS.Timeout | undefined
   /** When the seed function is called next. */
-  #due = Number.POSITIVE_INFINITY
+  #nextPollAt = Number.POSITIVE_INFINITY
   readonly #aloneBackoff = new Backoff(ALONE_INTERVAL_MIN_MS, ALONE_INTERVAL_MAX_MS)
   /**
    * The addresses in the option `seeds`. If the option is a function, the addresses that it last returned.
@@ -79,19 +79,19 @@ export class Joining {
   /** Seeds of the latest call of `Cluster.join`. */
   #joinSeeds: readonly string[] = []
   /** Whether the addon has received a seed list, even an empty one. */
-  #begun = false
+  #hasStartedJoin = false
   /** The seed function's latest result, joined into one string for comparison. */
-  #lastAnswer = ''
+  #lastSeedResult = ''
   /** How often the seed function has been called. */
-  #calls = 0
+  #seedCallCount = 0
   /** Sequence number of the latest settled call of the seed function, starting at 1. */
-  #answered = 0
+  #lastSettledCall = 0
   /** When the seed function was called last. */
-  #calledAt = 0
-  #trouble: Omit<SeedTrouble, 'alone'> | undefined
+  #lastSeedCallAt = 0
+  #seedProblem: Omit<SeedTrouble, 'alone'> | undefined
   /** Earliest time at which another failure of the seed function emits `seedFailed`. */
   #nextReportAt = Number.NEGATIVE_INFINITY
-  readonly #reportBackoff = new Backoff(REPORT_BACKOFF_MS)
+  readonly #reportBackoff = new Backoff(FAILURE_REPORT_BACKOFF_MS)
 
   constructor(host: JoinHost) {
     this.#host = host
@@ -100,14 +100,14 @@ export class Joining {
 
   /** Called when the addon reports that a join has finished. Wakes the caller that has waited longest. */
   ended(): void {
-    this.#waiting.shift()?.abort()
+    this.#joinWaiters.shift()?.abort()
   }
 
   /** Wakes all callers that wait for a join, and stops polling the seed function. */
   end(): void {
     this.#seedFunction = undefined
     clearTimeout(this.#timer)
-    for (const end of this.#waiting) end.abort()
+    for (const end of this.#joinWaiters) end.abort()
   }
 
   /**
@@ -116,9 +116,9 @@ export class Joining {
    */
   async wait(): Promise<void> {
     const end = new AbortController()
-    this.#waiting.push(end)
+    this.#joinWaiters.push(end)
     await sleep(this.#host.joinTimeoutMs + JOIN_GRACE_MS, { signal: end.signal }).catch(() => {})
-    this.#waiting = this.#waiting.filter((other) => other !== end)
+    this.#joinWaiters = this.#joinWaiters.filter((other) => other !== end)
   }
 
   /**
@@ -127,13 +127,13 @@ export class Joining {
    */
   async join(seeds: string[]): Promise<void> {
     if (seeds.length === 0) return
-    await this.#enqueue(() => {
+    await this.#enqueueJoin(() => {
       this.#joinSeeds = seeds
       return this.#join(seeds, this.#optionSeeds)
     })
   }
 
-  async #enqueue(join: () => Promise<void>): Promise<void> {
+  async #enqueueJoin(join: () => Promise<void>): Promise<void> {
     const turn = this.#lastJoin.then(join)
     this.#lastJoin = turn.catch(() => {})
     await turn
@@ -144,7 +144,7 @@ export class Joining {
     const end = this.wait()
     const unique = [...new Set(seeds)]
     const retained = [...new Set(others)].filter((seed) => !unique.includes(seed))
-    this.#begun = true
+    this.#hasStartedJoin = true
     this.#host.begin(unique, retained.slice(0, SEEDS_MAX - unique.length))
     await end
     this.#host.check()
@@ -157,8 +157,8 @@ export class Joining {
    */
   async discover(seeds: SeedFunction): Promise<void> {
     const { joinTimeoutMs } = this.#host
-    const call = ++this.#calls
-    this.#calledAt = performance.now()
+    const call = ++this.#seedCallCount
+    this.#lastSeedCallAt = performance.now()
     const answered = new AbortController()
     const used = this.#resolveAndJoin(seeds, call, () => answered.abort())
     // Avoid an unhandled rejection. After a timeout nothing awaits this promise, which rejects if the member
@@ -166,7 +166,7 @@ export class Joining {
     used.catch(() => {})
     try {
       await sleep(joinTimeoutMs, { ref: false, signal: answered.signal })
-      this.#failed(new Error(`no answer in ${joinTimeoutMs} ms`))
+      this.#reportSeedFailure(new Error(`no answer in ${joinTimeoutMs} ms`))
     } catch {
       // The sleep was aborted, so the function has settled in time.
       await used
@@ -176,26 +176,26 @@ export class Joining {
   /** Calls the seed function and joins through its result, unless a later call has settled first. */
   async #resolveAndJoin(seeds: SeedFunction, call: number, answered: () => void): Promise<void> {
     let list: string[]
-    const before = this.#lastAnswer
+    const before = this.#lastSeedResult
     try {
       const answer = await seeds()
-      if (call < this.#answered) return
-      list = this.#read(answer)
+      if (call < this.#lastSettledCall) return
+      list = this.#parseSeeds(answer)
     } catch (cause) {
-      if (call >= this.#answered) this.#failed(cause)
+      if (call >= this.#lastSettledCall) this.#reportSeedFailure(cause)
       return
     } finally {
-      this.#answered = Math.max(call, this.#answered)
+      this.#lastSettledCall = Math.max(call, this.#lastSettledCall)
       answered()
     }
-    this.#lastAnswer = list.join()
+    this.#lastSeedResult = list.join()
     const size = this.#host.size()
     // The addon keeps retrying known seeds, so an unchanged list needs no new join unless this member is
     // alone.
-    const isNew = this.#lastAnswer !== before
-    const mustJoin = list.length > 0 ? size === 1 || isNew : !this.#begun
+    const isNew = this.#lastSeedResult !== before
+    const mustJoin = list.length > 0 ? size === 1 || isNew : !this.#hasStartedJoin
     if (size === undefined || !mustJoin) return
-    await this.#enqueue(() => {
+    await this.#enqueueJoin(() => {
       this.#optionSeeds = list
       // Pass an unchanged list as background seeds, so that their failures are not reported again on every
       // poll.
@@ -207,7 +207,7 @@ export class Joining {
    * Validates the seed function's result. Empty entries, such as blank lines of a file, are skipped. Invalid
    * ones are skipped too, but reported as a failure.
    */
-  #read(answer: unknown): string[] {
+  #parseSeeds(answer: unknown): string[] {
     if (!Array.isArray(answer) || answer.length > SEEDS_MAX) return seedList(answer, 'seeds()')
     const texts = answer.map((entry: unknown) => (typeof entry === 'string' ? entry.trim() : (entry ?? '')))
     const list: string[] = []
@@ -221,11 +221,11 @@ export class Joining {
       }
     }
     if (wrong !== undefined && list.length === 0) throw wrong
-    if (wrong !== undefined) this.#failed(wrong)
+    if (wrong !== undefined) this.#reportSeedFailure(wrong)
     else {
       this.#nextReportAt = Number.NEGATIVE_INFINITY
       this.#reportBackoff.reset()
-      this.#setTrouble(list.length === 0 ? { code: 'seeds-empty', detail: '' } : undefined)
+      this.#setSeedProblem(list.length === 0 ? { code: 'seeds-empty', detail: '' } : undefined)
     }
     return list
   }
@@ -236,18 +236,18 @@ export class Joining {
    */
   trouble(): SeedTrouble | undefined {
     const alone = this.#host.size() === 1
-    if (this.#trouble === undefined || (this.#trouble.code === 'seeds-empty' && !alone)) return undefined
-    return { ...this.#trouble, alone }
+    if (this.#seedProblem === undefined || (this.#seedProblem.code === 'seeds-empty' && !alone)) return undefined
+    return { ...this.#seedProblem, alone }
   }
 
-  #setTrouble(trouble: Omit<SeedTrouble, 'alone'> | undefined): void {
-    const isSame = trouble?.code === this.#trouble?.code
-    this.#trouble = trouble
+  #setSeedProblem(trouble: Omit<SeedTrouble, 'alone'> | undefined): void {
+    const isSame = trouble?.code === this.#seedProblem?.code
+    this.#seedProblem = trouble
     if (!isSame) this.#host.troubled()
   }
 
-  #failed(cause: unknown): void {
-    this.#setTrouble({ code: 'seeds-failing', detail: messageOf(cause) })
+  #reportSeedFailure(cause: unknown): void {
+    this.#setSeedProblem({ code: 'seeds-failing', detail: messageOf(cause) })
     const now = performance.now()
     if (now < this.#nextReportAt) return
     this.#nextReportAt = now + this.#reportBackoff.next()
@@ -259,7 +259,7 @@ export class Joining {
   /** Keeps polling the seed function while this member runs, to find members at new addresses. */
   follow(seeds: SeedFunction): void {
     this.#seedFunction = seeds
-    this.#schedule(this.#pollIntervalMs())
+    this.#schedulePoll(this.#pollIntervalMs())
   }
 
   /**
@@ -268,7 +268,7 @@ export class Joining {
    */
   departed(): void {
     if (this.#seedFunction !== undefined)
-      this.#schedule(REDISCOVERY_DELAY_MS + (Math.random() * this.#pollIntervalMs()) / 4)
+      this.#schedulePoll(REDISCOVERY_DELAY_MS + (Math.random() * this.#pollIntervalMs()) / 4)
   }
 
   /** Milliseconds until the next regular call of the seed function. */
@@ -280,24 +280,24 @@ export class Joining {
   }
 
   /** Schedules a call of the seed function after `afterMs`, unless one is due sooner. */
-  #schedule(afterMs: number): void {
+  #schedulePoll(afterMs: number): void {
     const due = performance.now() + afterMs
-    if (due >= this.#due) return
-    this.#due = due
+    if (due >= this.#nextPollAt) return
+    this.#nextPollAt = due
     clearTimeout(this.#timer)
-    this.#timer = setTimeout(() => void this.#poll(), afterMs).unref()
+    this.#timer = setTimeout(() => void this.#pollSeedFunction(), afterMs).unref()
   }
 
-  async #poll(): Promise<void> {
+  async #pollSeedFunction(): Promise<void> {
     const seeds = this.#seedFunction
     const size = this.#host.size()
     if (seeds === undefined || size === undefined) return
     const isPending =
-      this.#answered < this.#calls && performance.now() < this.#calledAt + DISCOVERY_TIMEOUT_MS
+      this.#lastSettledCall < this.#seedCallCount && performance.now() < this.#lastSeedCallAt + DISCOVERY_TIMEOUT_MS
     // This throws only if the cluster stops meanwhile.
     if (!isPending) await this.discover(seeds).catch(() => {})
     if (size === 1) this.#aloneBackoff.next()
-    this.#due = Number.POSITIVE_INFINITY
-    if (this.#seedFunction !== undefined) this.#schedule(this.#pollIntervalMs())
+    this.#nextPollAt = Number.POSITIVE_INFINITY
+    if (this.#seedFunction !== undefined) this.#schedulePoll(this.#pollIntervalMs())
   }
 }

@@ -13,34 +13,34 @@ const STOP_TIMEOUT_MS = 5_000
  * The timeout for stopping if the option `storage` is set. It is longer than `STOP_TIMEOUT_MS`, because the
  * native thread first flushes to disk for up to 30 s.
  */
-const SAVE_TIMEOUT_MS = 35_000
+const STOP_WITH_STORAGE_TIMEOUT_MS = 35_000
 
 /** @internal The timers that a member holds from its start until it has stopped. */
 export class Lifetime {
   /** Keeps the process alive. */
   readonly keepAlive: NodeJS.Timeout = setInterval(() => {}, DELAY_MAX_MS)
-  readonly #releaseLoop = watchLoop()
-  readonly #graceMs: number
-  readonly #overdue: () => void
-  #deadline: Timer | undefined
+  readonly #stopLoopMonitor = watchLoop()
+  readonly #stopTimeoutMs: number
+  readonly #onStopTimeout: () => void
+  #stopTimer: Timer | undefined
 
   /** `overdue` is called if the native thread does not report in time that it has stopped. */
   constructor(hasStorage: boolean, overdue: () => void) {
-    this.#graceMs = hasStorage ? SAVE_TIMEOUT_MS : STOP_TIMEOUT_MS
-    this.#overdue = overdue
+    this.#stopTimeoutMs = hasStorage ? STOP_WITH_STORAGE_TIMEOUT_MS : STOP_TIMEOUT_MS
+    this.#onStopTimeout = overdue
   }
 
   /** Sets the deadline for the native thread to stop. `leaveMs` is extra time for a graceful leave. */
   expectStop(leaveMs: number): void {
-    this.#deadline?.cancel()
-    this.#deadline = after(leaveMs + this.#graceMs, this.#overdue)
+    this.#stopTimer?.cancel()
+    this.#stopTimer = after(leaveMs + this.#stopTimeoutMs, this.#onStopTimeout)
   }
 
   /** Cancels all timers. */
   release(): void {
-    this.#deadline?.cancel()
+    this.#stopTimer?.cancel()
     clearInterval(this.keepAlive)
-    this.#releaseLoop()
+    this.#stopLoopMonitor()
   }
 }
 

@@ -7,28 +7,28 @@ import { perProcess } from '../common/per-process.js'
 import type { Waiters } from './ready.js'
 
 /** Maximum member names that `startNamed` tries after name conflicts, including the configured name. */
-const NAMES_MAX = 4
+const NAME_ATTEMPTS_MAX = 4
 /**
  * If another member on this machine has the configured port, this member joins through it. This is how long
  * it waits to learn whether its own name is free.
  */
-const SETTLE_TIMEOUT_MS = 10_000
+const NAME_CHECK_TIMEOUT_MS = 10_000
 /**
  * A member name is truncated to this many bytes before a random suffix (a dash and eight digits) is appended.
  */
-const STEM_BYTES_MAX = 119
+const BASE_NAME_BYTES_MAX = 119
 
 /**
  * The name conflict errors after which `startNamed` retries with another name, because the conflict is with
  * another copy of this process.
  */
-const resolvable = new WeakSet<object>()
+const resolvableConflicts = new WeakSet<object>()
 
 /** The `bind` option of each running member in this thread that has a fixed port. */
 const binds = perProcess('binds', () => new Map<PortSharing, string>())
 
 /** One attempt to start a member. */
-interface Start<T> {
+interface StartAttempt<T> {
   begun: Promise<T>
   /** Resolves when a failed attempt has freed its sockets and files. */
   ended: Promise<void>
@@ -40,7 +40,7 @@ interface Start<T> {
  * Starts a member under `name`. If another process with the same configuration has that name, retries with
  * eight random hex digits appended.
  */
-export async function startNamed<T>(name: string, start: (name: string) => Start<T>): Promise<T> {
+export async function startNamed<T>(name: string, start: (name: string) => StartAttempt<T>): Promise<T> {
   for (let tries = 1, candidate = name; ; tries++) {
     const { begun, ended, why } = start(candidate)
     try {
@@ -50,9 +50,9 @@ export async function startNamed<T>(name: string, start: (name: string) => Start
       // stopped.
       if (codeOf(error) === 'ERR_HEARSAY_STOPPED') await ended
       const reason = why() ?? error
-      if (tries >= NAMES_MAX || !resolvable.has(reason as object)) throw reason
+      if (tries >= NAME_ATTEMPTS_MAX || !resolvableConflicts.has(reason as object)) throw reason
       await ended
-      candidate = withDigits(name)
+      candidate = withRandomSuffix(name)
     }
   }
 }
@@ -91,7 +91,7 @@ export class PortSharing {
    */
   async settle(waits: Waiters, joinTimeoutMs: number): Promise<void> {
     if (!this.#hasOtherPort) return
-    const goal = { members: 2, ready: false, timeoutMs: SETTLE_TIMEOUT_MS, signal: undefined }
+    const goal = { members: 2, ready: false, timeoutMs: NAME_CHECK_TIMEOUT_MS, signal: undefined }
     try {
       await waits.until(goal)
       await waits.until({ ...goal, ready: true, timeoutMs: joinTimeoutMs })
@@ -105,7 +105,7 @@ export class PortSharing {
    * the same configuration.
    */
   markConflict(conflict: HearsayError, address: string): HearsayError {
-    if (this.#hasOtherPort || hasSameManager(address)) resolvable.add(conflict)
+    if (this.#hasOtherPort || sharesProcessManager(address)) resolvableConflicts.add(conflict)
     return conflict
   }
 }
@@ -116,7 +116,7 @@ const portOf = (address: string): string => address.slice(address.lastIndexOf(':
 /**
  * Whether a process manager runs several copies of this process, and the address `other` is on this machine.
  */
-function hasSameManager(other: string): boolean {
+function sharesProcessManager(other: string): boolean {
   // Loaded lazily, because it costs memory and few processes need it.
   const { isWorker } = process.getBuiltinModule('node:cluster') as unknown as typeof cluster
   if (!isWorker && process.env.NODE_APP_INSTANCE === undefined) return false
@@ -126,8 +126,8 @@ function hasSameManager(other: string): boolean {
 }
 
 /** Appends a dash and eight random hex digits to a name, truncating the name if necessary. */
-function withDigits(name: string): string {
+function withRandomSuffix(name: string): string {
   let stem = name
-  while (Buffer.byteLength(stem) > STEM_BYTES_MAX) stem = Array.from(stem).slice(0, -1).join('')
+  while (Buffer.byteLength(stem) > BASE_NAME_BYTES_MAX) stem = Array.from(stem).slice(0, -1).join('')
   return `${stem}-${crypto.randomUUID().slice(0, 8)}`
 }

@@ -45,12 +45,12 @@ export const SYNCED = { members: 0, ready: 'synced' } as const
 export class Waiters {
   readonly #host: WaitHost
   readonly #waiters = new Set<Deferred<void> & { readonly goal: Goal }>()
-  #checks: NodeJS.Timeout | undefined
+  #pollTimer: NodeJS.Timeout | undefined
   /**
    * Set when this member begins to leave: the cluster size and readiness at that time. Later waits are judged
    * by these values, and reject with `why` if they are not met.
    */
-  #last: { size: number; ready: boolean; why: Error } | undefined
+  #stateAtLeave: { size: number; ready: boolean; why: Error } | undefined
 
   constructor(host: WaitHost) {
     this.#host = host
@@ -62,19 +62,19 @@ export class Waiters {
    */
   async until(goal: Goal): Promise<void> {
     if (this.reached(goal)) return
-    if (this.#last !== undefined) throw this.#last.why
+    if (this.#stateAtLeave !== undefined) throw this.#stateAtLeave.why
     const waiter = { goal, ...deferred<void>() }
     const timer = after(goal.timeoutMs, () => {
-      waiter.reject(new HearsayError('ERR_HEARSAY_TIMEOUT', this.#missing(goal)))
+      waiter.reject(new HearsayError('ERR_HEARSAY_TIMEOUT', this.#describeTimeout(goal)))
     })
-    if (this.#waiters.size === 0) this.#checks = setInterval(() => this.check(), POLL_INTERVAL_MS).unref()
+    if (this.#waiters.size === 0) this.#pollTimer = setInterval(() => this.check(), POLL_INTERVAL_MS).unref()
     this.#waiters.add(waiter)
     try {
       await untilAborted(waiter.promise, goal.signal)
     } finally {
       timer.cancel()
       this.#waiters.delete(waiter)
-      if (this.#waiters.size === 0) clearInterval(this.#checks)
+      if (this.#waiters.size === 0) clearInterval(this.#pollTimer)
     }
   }
 
@@ -93,7 +93,7 @@ export class Waiters {
    * with `why` otherwise. Later calls are judged by the cluster size and readiness of this moment.
    */
   leave(why: Error): void {
-    this.#last = { size: this.#host.size(), ready: this.#host.ready(), why }
+    this.#stateAtLeave = { size: this.#host.size(), ready: this.#host.ready(), why }
     this.check()
     this.end(why)
   }
@@ -101,11 +101,11 @@ export class Waiters {
   /** Whether the goal is currently met. */
   reached({ members, ready }: Pick<Goal, 'members' | 'ready'>): boolean {
     if (ready === 'synced') return this.#host.synced()
-    const last = this.#last
+    const last = this.#stateAtLeave
     return (last?.size ?? this.#host.size()) >= members && (!ready || (last?.ready ?? this.#host.ready()))
   }
 
-  #missing({ members, timeoutMs }: Goal): string {
+  #describeTimeout({ members, timeoutMs }: Goal): string {
     const size = this.#host.size()
     if (size < members) return `waited ${timeoutMs} ms for ${members} members, there are ${size}`
     const why =

@@ -33,7 +33,7 @@ export interface AnyOptions extends WaitOptions {
  * When a member rejects a request as busy, the balancer limits the requests in flight to it. The limit is
  * raised again at this interval, by a step that doubles until the next rejection.
  */
-const RAMP_INTERVAL_MS = 20
+const LIMIT_RAISE_INTERVAL_MS = 20
 /** Range of the random time for which a member gets no requests after it had no responder or was gone. */
 const ABSENT_BACKOFF_MS = [200, 400] as const
 /**
@@ -46,18 +46,18 @@ const TIMEOUT_BACKOFF_MS = [1_000, 30_000] as const
  * A queued request is not sent in this last fraction of its timeout, because the answer would probably be too
  * late.
  */
-const DEADLINE_MARGIN = 0.1
+const DEADLINE_MARGIN_FRACTION = 0.1
 /** Maximum age of the cached member list. Most changes also invalidate it through an event. */
-const MEMBERS_TTL_MS = 200
+const MEMBER_LIST_TTL_MS = 200
 /** Maximum number of queued requests. */
-const WAITING_MAX = 65_536
+const QUEUED_REQUESTS_MAX = 65_536
 /** Maximum combinations of topic and tags whose routing state is kept. Beyond that, idle ones are evicted. */
-const GROUPS_MAX = 4_096
+const MEMBER_GROUPS_MAX = 4_096
 
 /**
  * Errors after which a request fails over to another member, if it certainly has not run or is idempotent.
  */
-const RETRYABLE: ReadonlySet<string> = new Set([
+const RETRYABLE_ERRORS: ReadonlySet<string> = new Set([
   'ERR_HEARSAY_BUSY',
   'ERR_HEARSAY_NO_ANSWER',
   'ERR_HEARSAY_UNKNOWN_MEMBER',
@@ -66,9 +66,9 @@ const RETRYABLE: ReadonlySet<string> = new Set([
 /**
  * The abort reason with which an idempotent request is cancelled, to retry it away from a suspected member.
  */
-const FAILOVER = Symbol('moved')
+const FAILOVER_REASON = Symbol('moved')
 
-const checkAny = object({ tags })
+const checkSelector = object({ tags })
 const checkOptions = object({ timeoutMs, signal, prefer: oneOf('near'), idempotent: boolean })
 
 /** Sends the request to one member; rejects as `request` does. */
@@ -110,7 +110,7 @@ interface Candidate {
 }
 
 /** A request that is waiting to be assigned a member. */
-interface Wait {
+interface UnassignedRequest {
   /** The request's sequence number, which keeps queued requests in the order of the calls. */
   sequence: number
   near: boolean
@@ -119,13 +119,13 @@ interface Wait {
   mayHaveRun: boolean
 }
 
-interface Waiter extends Pick<Wait, 'sequence' | 'near' | 'deadline'> {
+interface QueuedRequest extends Pick<UnassignedRequest, 'sequence' | 'near' | 'deadline'> {
   /** Completes the wait with a member, with an error, or with undefined on timeout. */
   settle(outcome: Candidate | Error | undefined): void
 }
 
 /** The members that match one tag selector, for one topic. */
-interface Group {
+interface MemberGroup {
   tags: readonly [string, string][]
   candidates: Candidate[]
   /** The version of the member list that `candidates` was built from. */
@@ -134,8 +134,8 @@ interface Group {
    * Rejected requests that wait for another attempt, sorted by call order. They are served before `waiting`,
    * the queue of requests that have not been sent yet, because they are older.
    */
-  retries: Waiter[]
-  waiting: Set<Waiter>
+  retries: QueuedRequest[]
+  waiting: Set<QueuedRequest>
   timer: ReturnType<typeof after> | undefined
   /** Number of queued and in-flight requests. */
   active: number
@@ -148,12 +148,12 @@ interface Group {
  */
 export class LoadBalancer {
   readonly #host: BalancerHost
-  readonly #groups = new Map<string, Group>()
+  readonly #groups = new Map<string, MemberGroup>()
   #members: Member[] = []
   #membersVersion = 0
   #membersReadAt = Number.NEGATIVE_INFINITY
-  #waiting = 0
-  #calls = 0
+  #queuedCount = 0
+  #nextSequence = 0
   /** By member: callbacks that abort its idempotent requests, so that they fail over when it is suspected. */
   readonly #failovers = new Map<string, Set<() => void>>()
   /** Set once the cluster has stopped; later requests reject with it. */
@@ -170,19 +170,19 @@ export class LoadBalancer {
     options: AnyOptions | undefined,
     send: SendRequest,
   ): Promise<unknown> {
-    const { tags: wanted = {} } = checkAny(selector, 'member')
+    const { tags: wanted = {} } = checkSelector(selector, 'member')
     const {
       timeoutMs = DEFAULT_TIMEOUT_MS,
       signal,
       prefer,
       idempotent = false,
     } = checkOptions(options ?? {}, 'request')
-    const group = this.#group(wanted, topic)
+    const group = this.#groupFor(wanted, topic)
     const deadline = performance.now() + timeoutMs
-    const wait: Wait = {
-      sequence: this.#calls++,
+    const wait: UnassignedRequest = {
+      sequence: this.#nextSequence++,
       near: prefer === 'near',
-      deadline: deadline - DEADLINE_MARGIN * timeoutMs,
+      deadline: deadline - DEADLINE_MARGIN_FRACTION * timeoutMs,
       signal,
       mayHaveRun: false,
     }
@@ -195,7 +195,7 @@ export class LoadBalancer {
         if (member === undefined) throw noMemberError(group, timeoutMs, rejection, wait.mayHaveRun)
         try {
           const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
-          const answer = await this.#attempt(member.name, remainingMs, signal, idempotent, send)
+          const answer = await this.#sendToMember(member.name, remainingMs, signal, idempotent, send)
           member.backoffMs = 0
           member.backoff.reset()
           return answer
@@ -203,14 +203,14 @@ export class LoadBalancer {
           if (thrown instanceof AbortError) throw thrown
           const error = fromNative(thrown)
           if (error.code === 'ERR_HEARSAY_TIMEOUT') backOff(member)
-          if (!RETRYABLE.has(error.code) || (error.mayHaveRun && !idempotent)) throw error
+          if (!RETRYABLE_ERRORS.has(error.code) || (error.mayHaveRun && !idempotent)) throw error
           if (error.code === 'ERR_HEARSAY_TIMEOUT' && performance.now() >= deadline) throw error
           rejection = error
           wait.mayHaveRun ||= error.mayHaveRun
           if (error.code === 'ERR_HEARSAY_BUSY') {
             member.limit = member.inFlight - 1
             member.growth = 1
-            this.#scheduleRamp(group)
+            this.#scheduleLimitRaise(group)
           } else {
             const [least, most] = ABSENT_BACKOFF_MS
             member.availableAt = performance.now() + least + this.#host.random() * (most - least)
@@ -225,7 +225,7 @@ export class LoadBalancer {
     }
   }
 
-  async #attempt(
+  async #sendToMember(
     member: string,
     timeoutMs: number,
     signal: AbortSignal | undefined,
@@ -234,12 +234,12 @@ export class LoadBalancer {
   ): Promise<unknown> {
     if (!idempotent) return send(member, timeoutMs, signal)
     const { controller, unlink } = linkedTo(signal)
-    const failOver = (): void => controller.abort(FAILOVER)
+    const failOver = (): void => controller.abort(FAILOVER_REASON)
     const failovers = getOrMake(this.#failovers, member, () => new Set()).add(failOver)
     try {
       return await send(member, timeoutMs, controller.signal)
     } catch (error) {
-      if (controller.signal.reason !== FAILOVER) throw error
+      if (controller.signal.reason !== FAILOVER_REASON) throw error
       throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', `${member} is suspected`, { mayHaveRun: true })
     } finally {
       unlink()
@@ -248,11 +248,11 @@ export class LoadBalancer {
     }
   }
 
-  #group(wanted: Readonly<Record<string, string>>, topic: string): Group {
+  #groupFor(wanted: Readonly<Record<string, string>>, topic: string): MemberGroup {
     const sorted = Object.entries(wanted).sort(([a], [b]) => (a < b ? -1 : 1))
     const key = JSON.stringify([topic, sorted])
     return getOrMake(this.#groups, key, () => {
-      if (this.#groups.size >= GROUPS_MAX) {
+      if (this.#groups.size >= MEMBER_GROUPS_MAX) {
         for (const [old, { active }] of this.#groups) if (active === 0) this.#groups.delete(old)
       }
       return {
@@ -268,8 +268,8 @@ export class LoadBalancer {
   }
 
   /** The live members that match the group's tags. The list is rebuilt if the membership may have changed. */
-  #candidates(group: Group, now: number): readonly Candidate[] {
-    if (now > this.#membersReadAt + MEMBERS_TTL_MS) {
+  #candidates(group: MemberGroup, now: number): readonly Candidate[] {
+    if (now > this.#membersReadAt + MEMBER_LIST_TTL_MS) {
       this.#membersReadAt = now
       this.#membersVersion++
       // This fails only if the member has stopped, in which case `end` is called next.
@@ -301,7 +301,7 @@ export class LoadBalancer {
   }
 
   /** Picks the less loaded of two random members with free capacity. */
-  #pick(group: Group, near: boolean): Candidate | undefined {
+  #pickMember(group: MemberGroup, near: boolean): Candidate | undefined {
     const now = performance.now()
     let free = this.#candidates(group, now).filter(
       ({ availableAt, inFlight, limit }) => availableAt <= now && inFlight < limit,
@@ -310,14 +310,14 @@ export class LoadBalancer {
     if (responsive.length > 0) free = responsive
     const sameZone = near ? free.filter((candidate) => candidate.near) : []
     if (sameZone.length > 0) free = sameZone
-    const picked = this.#lessBusy(free)
+    const picked = this.#pickLessBusyOfTwo(free)
     // This request tests a member that timed out earlier. Extend the backoff, so that no others follow it
     // yet.
     if (picked !== undefined && picked.backoffMs > 0) picked.backoffUntil = now + picked.backoffMs
     return picked
   }
 
-  #lessBusy(free: readonly Candidate[]): Candidate | undefined {
+  #pickLessBusyOfTwo(free: readonly Candidate[]): Candidate | undefined {
     const at = Math.floor(this.#host.random() * free.length)
     const one = free[at]
     if (one === undefined || free.length === 1) return one
@@ -331,8 +331,8 @@ export class LoadBalancer {
    * passes first.
    */
   #acquireMember(
-    group: Group,
-    { sequence, near, deadline, signal, mayHaveRun }: Wait,
+    group: MemberGroup,
+    { sequence, near, deadline, signal, mayHaveRun }: UnassignedRequest,
     isRetry: boolean,
   ): Promise<Candidate | undefined> | Candidate | undefined {
     if (signal?.aborted) throw new AbortError(signal.reason, mayHaveRun)
@@ -343,39 +343,39 @@ export class LoadBalancer {
       : first === undefined && group.waiting.size === 0
     // A rejected request is not retried if its answer would be too late.
     const isLate = isRetry && performance.now() >= deadline
-    const member = isFirst && !isLate ? this.#pick(group, near) : undefined
+    const member = isFirst && !isLate ? this.#pickMember(group, near) : undefined
     if (member !== undefined) {
       member.inFlight++
       return member
     }
     if (performance.now() >= deadline) return undefined
-    if (this.#waiting >= WAITING_MAX) {
-      const message = `too many requests are queued for a member: at most ${WAITING_MAX}`
+    if (this.#queuedCount >= QUEUED_REQUESTS_MAX) {
+      const message = `too many requests are queued for a member: at most ${QUEUED_REQUESTS_MAX}`
       throw new HearsayError('ERR_HEARSAY_BUSY', message, { mayHaveRun })
     }
     return new Promise((resolve, reject) => {
-      this.#waiting++
+      this.#queuedCount++
       const settle = (outcome: Candidate | Error | undefined): void => {
-        this.#waiting--
-        if (isRetry) group.retries.splice(indexOf(group.retries, sequence), 1)
+        this.#queuedCount--
+        if (isRetry) group.retries.splice(indexBySequence(group.retries, sequence), 1)
         else group.waiting.delete(waiter)
         timer.cancel()
         offAbort(signal, abort)
         if (outcome instanceof Error) reject(outcome)
         else resolve(outcome)
       }
-      const waiter: Waiter = { sequence, near, deadline, settle }
+      const waiter: QueuedRequest = { sequence, near, deadline, settle }
       const abort = (): void => settle(new AbortError(signal?.reason, mayHaveRun))
       const timer = after(Math.max(0, deadline - performance.now()), () => settle(undefined))
       onAbort(signal, abort)
-      if (isRetry) group.retries.splice(indexOf(group.retries, sequence), 0, waiter)
+      if (isRetry) group.retries.splice(indexBySequence(group.retries, sequence), 0, waiter)
       else group.waiting.add(waiter)
-      this.#scheduleRamp(group)
+      this.#scheduleLimitRaise(group)
     })
   }
 
   /** Assigns members to queued requests, in order, while there is capacity. */
-  #dispatchQueued(group: Group): void {
+  #dispatchQueued(group: MemberGroup): void {
     for (;;) {
       const [next] = group.retries.length > 0 ? group.retries : group.waiting
       if (next === undefined) return
@@ -384,15 +384,15 @@ export class LoadBalancer {
         next.settle(undefined)
         continue
       }
-      const member = this.#pick(group, next.near)
+      const member = this.#pickMember(group, next.near)
       if (member === undefined) return
       member.inFlight++
       next.settle(member)
     }
   }
 
-  #scheduleRamp(group: Group): void {
-    group.timer ??= after(RAMP_INTERVAL_MS, () => {
+  #scheduleLimitRaise(group: MemberGroup): void {
+    group.timer ??= after(LIMIT_RAISE_INTERVAL_MS, () => {
       group.timer = undefined
       for (const candidate of group.candidates) {
         candidate.limit += candidate.growth
@@ -401,8 +401,8 @@ export class LoadBalancer {
       this.#dispatchQueued(group)
       // Keep raising the limits even if no request is queued. Otherwise a member that was busy once would
       // stay limited for as long as any request of the group is active.
-      const isLimited = group.active > 0 && group.candidates.some(({ limit }) => limit < WAITING_MAX)
-      if (isLimited || group.retries.length + group.waiting.size > 0) this.#scheduleRamp(group)
+      const isLimited = group.active > 0 && group.candidates.some(({ limit }) => limit < QUEUED_REQUESTS_MAX)
+      if (isLimited || group.retries.length + group.waiting.size > 0) this.#scheduleLimitRaise(group)
     }).unref()
   }
 
@@ -431,18 +431,18 @@ function backOff(member: Candidate): void {
 }
 
 /** Binary search: the index at which the waiter with this sequence number is, or belongs. */
-function indexOf(waiters: readonly Waiter[], sequence: number): number {
+function indexBySequence(waiters: readonly QueuedRequest[], sequence: number): number {
   let [from, to] = [0, waiters.length]
   while (from < to) {
     const middle = (from + to) >>> 1
-    if ((waiters[middle] as Waiter).sequence < sequence) from = middle + 1
+    if ((waiters[middle] as QueuedRequest).sequence < sequence) from = middle + 1
     else to = middle
   }
   return from
 }
 
 function noMemberError(
-  { tags: wanted, candidates }: Group,
+  { tags: wanted, candidates }: MemberGroup,
   timeoutMs: number,
   rejection: HearsayError | undefined,
   mayHaveRun: boolean,

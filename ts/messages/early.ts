@@ -1,28 +1,28 @@
 import { HearsayError } from '../common/errors.js'
 import type { Incoming } from './envelope.js'
 
-/** Capacity of the buffer: all payloads, plus {@link MESSAGE_BYTES} for each. */
-const BYTES_MAX = 16 << 20
+/** Capacity of the buffer: all payloads, plus {@link MESSAGE_OVERHEAD_BYTES} for each. */
+const BUFFER_BYTES_MAX = 16 << 20
 /** Estimated memory overhead of one message. */
-const MESSAGE_BYTES = 500
+const MESSAGE_OVERHEAD_BYTES = 500
 /**
  * Prefix of the topics of hearsay's internal namespaces. Their messages are never buffered, because their
  * subscribers exist before this member joins.
  */
-const OWN_TOPICS = '\0hearsay/hearsay/'
+const INTERNAL_TOPIC_PREFIX = '\0hearsay/hearsay/'
 
 /**
  * Buffers the messages that arrive before `Cluster.start` resolves. Other members can already send to this
  * one, but the application has not had a chance to subscribe.
  */
 export class StartupBuffer {
-  readonly #failed: (error: HearsayError) => void
+  readonly #onOverflow: (error: HearsayError) => void
   #buffered: Incoming[] | undefined = []
   #bytes = 0
 
   /** `failed` is called once if the buffer overflows. */
   constructor(failed: (error: HearsayError) => void) {
-    this.#failed = failed
+    this.#onOverflow = failed
   }
 
   /**
@@ -32,15 +32,15 @@ export class StartupBuffer {
   hold(message: Incoming, isSubscribed: boolean): boolean {
     const buffered = this.#buffered
     if (buffered === undefined || (isSubscribed && buffered.length === 0)) return false
-    if (message.topic.startsWith(OWN_TOPICS)) return false
-    const bytes = this.#bytes + message.bytes.length + (message.context?.length ?? 0) + MESSAGE_BYTES
-    if (bytes <= BYTES_MAX) {
+    if (message.topic.startsWith(INTERNAL_TOPIC_PREFIX)) return false
+    const bytes = this.#bytes + message.bytes.length + (message.context?.length ?? 0) + MESSAGE_OVERHEAD_BYTES
+    if (bytes <= BUFFER_BYTES_MAX) {
       this.#bytes = bytes
       buffered.push(message)
-    } else if (this.#bytes <= BYTES_MAX) {
+    } else if (this.#bytes <= BUFFER_BYTES_MAX) {
       this.#bytes = bytes
       const text = 'too many messages arrived while this member was starting: the later ones were dropped'
-      this.#failed(new HearsayError('ERR_HEARSAY_BUSY', text))
+      this.#onOverflow(new HearsayError('ERR_HEARSAY_BUSY', text))
     }
     return true
   }

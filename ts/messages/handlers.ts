@@ -41,7 +41,7 @@ export function checkHandler(handler: unknown): void {
  * Decodes a payload like {@link decode}. `what` describes the payload for the error message. It is called
  * only after a failure, because building the description costs more than decoding a short message.
  */
-export function decodeNamed(
+export function decodeWithLazyLabel(
   codec: Codec,
   what: () => string,
   bytes: Buffer,

@@ -9,7 +9,7 @@ import type { Messaging } from './messaging.js'
 import type { RespondOptions } from './responders.js'
 
 /** The methods of a namespace through which data arrives. */
-type Source = Pick<Messaging, 'subscribe' | 'respond' | 'request'> & { state: State }
+type InboundNamespace = Pick<Messaging, 'subscribe' | 'respond' | 'request'> & { state: State }
 
 /**
  * @internal Validates what an integration receives from other members, which may run another version:
@@ -19,9 +19,9 @@ type Source = Pick<Messaging, 'subscribe' | 'respond' | 'request'> & { state: St
  * handlers are not caught, because handlers run the application's listeners.
  */
 export class Inbound {
-  readonly #space: Source
+  readonly #space: InboundNamespace
 
-  constructor(space: Source) {
+  constructor(space: InboundNamespace) {
     this.#space = space
     expectMalformed(space)
   }

@@ -81,10 +81,10 @@ export class Publisher {
       )
       return { members: count, of }
     }
-    return { backlogged, reached, drained: this.#drained }
+    return { backlogged, reached, drained: this.#waitUntilDrained }
   }
 
-  readonly #drained = async (options?: WaitOptions): Promise<void> => {
+  readonly #waitUntilDrained = async (options?: WaitOptions): Promise<void> => {
     const { timeoutMs, signal } = checkWait(options, 'drained')
     throwIfAborted(signal)
     this.#host.native()

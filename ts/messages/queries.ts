@@ -7,13 +7,13 @@ import { AbortError, attempt, callAddon, type Deferred } from '../common/errors.
 import { tags } from '../common/member.js'
 import { Stream } from '../common/stream.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
-import { IN_FILTER } from '../members/filter.js'
+import { TAGS_IN_FILTER_HINT } from '../members/filter.js'
 import type { NativeCluster } from '../native.js'
 import { type Answer, QUERY_GONE, readAnswer } from './replies.js'
 import type { Topic } from './topic.js'
 
 /** Maximum number of unread answers to one query. Each member sends one. */
-const ANSWERS_MAX = 131_072
+const UNREAD_ANSWERS_MAX = 131_072
 
 /** Options of `query`. */
 export interface QueryOptions extends WaitOptions {
@@ -36,7 +36,7 @@ export interface Answers<V = unknown> extends AsyncIterableIterator<Answer<V>> {
   [Symbol.asyncIterator](): Answers<V>
 }
 
-const queryOptions = object({ timeoutMs, signal, filter: object({ tags }) }, IN_FILTER)
+const queryOptions = object({ timeoutMs, signal, filter: object({ tags }) }, TAGS_IN_FILTER_HINT)
 
 /** @internal Validates the options of `query`. */
 export function checkQueryOptions(options: unknown): CheckedQueryOptions {
@@ -52,7 +52,7 @@ export interface CheckedQueryOptions extends WaitOptions {
 export class Queries {
   readonly #native: () => NativeCluster
   /** The answer stream of each open query, by query id. */
-  readonly #open = new Map<number, Pick<Stream<RawAnswer, Answer>, 'push' | 'end'>>()
+  readonly #openQueries = new Map<number, Pick<Stream<RawAnswer, Answer>, 'push' | 'end'>>()
 
   /** `native` returns the running member, or throws `ERR_HEARSAY_STOPPED`. */
   constructor(native: () => NativeCluster) {
@@ -75,7 +75,7 @@ export class Queries {
     let closed = false
     let firstFailure: RawAnswer | undefined
     const stream: Stream<RawAnswer, Answer> = new Stream({
-      max: ANSWERS_MAX,
+      max: UNREAD_ANSWERS_MAX,
       signal,
       mayHaveRun: () => id !== undefined,
       map: (raw) => readAnswer(topic, timeoutMs, raw),
@@ -89,7 +89,7 @@ export class Queries {
         const query = id
         if (query === undefined) return
         endWait()
-        if (this.#open.delete(query)) attempt(() => this.#native().cancelQuery(query))
+        if (this.#openQueries.delete(query)) attempt(() => this.#native().cancelQuery(query))
       },
     })
     if (!closed) {
@@ -104,14 +104,14 @@ export class Queries {
         if (answer.status !== Status.ok) firstFailure ??= answer
         stream.push(answer)
       }
-      this.#open.set(id, { push, end: () => stream.end() })
+      this.#openQueries.set(id, { push, end: () => stream.end() })
       beginWait()
     }
     return stream
   }
 
   handleAnswer(id: number, answer: RawAnswer): void {
-    this.#open.get(id)?.push(answer)
+    this.#openQueries.get(id)?.push(answer)
   }
 
   /**
@@ -119,8 +119,8 @@ export class Queries {
    * (`silent`).
    */
   finish(id: number, gone: readonly string[], silent: readonly string[]): void {
-    const answers = this.#open.get(id)
-    this.#open.delete(id)
+    const answers = this.#openQueries.get(id)
+    this.#openQueries.delete(id)
     const bytes = Buffer.alloc(0)
     for (const from of gone) answers?.push({ from, status: QUERY_GONE, bytes })
     for (const from of silent) answers?.push({ from, status: QUERY_LOST, bytes })
@@ -129,8 +129,8 @@ export class Queries {
 
   /** Finishes all open queries. */
   end(): void {
-    const open = [...this.#open.values()]
-    this.#open.clear()
+    const open = [...this.#openQueries.values()]
+    this.#openQueries.clear()
     for (const answers of open) answers.end()
   }
 }

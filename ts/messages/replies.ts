@@ -4,7 +4,7 @@ import { Status } from '../addon/codes.js'
 import type { RawAnswer } from '../addon/reader.js'
 import { fromNative, HearsayError } from '../common/errors.js'
 import { responderError } from './cause.js'
-import { decodeNamed } from './handlers.js'
+import { decodeWithLazyLabel } from './handlers.js'
 import type { Reply } from './requests.js'
 import type { Topic } from './topic.js'
 
@@ -29,7 +29,7 @@ export type Answer<V = unknown> =
 function decodeAnswer({ codec, short }: Topic, from: string, bytes: Uint8Array): unknown {
   try {
     const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)
-    return decodeNamed(codec, () => `the answer of ${from} to '${short}'`, buffer)
+    return decodeWithLazyLabel(codec, () => `the answer of ${from} to '${short}'`, buffer)
   } catch (error) {
     const { code, message, cause } = fromNative(error)
     throw new HearsayError(code, message, { cause, mayHaveRun: true })

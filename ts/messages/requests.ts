@@ -22,7 +22,7 @@ export interface Reply {
  * that is longer. Without expiry, a member that was busy once would get no requests while others have
  * capacity.
  */
-const LOAD_TTL_MS = 1_000
+const REPORTED_LOAD_TTL_MS = 1_000
 
 /** What {@link Requests} needs from its cluster. */
 export interface RequestsHost {
@@ -43,7 +43,7 @@ export interface RequestsHost {
 
 /** A request from this member that has no outcome yet. */
 interface PendingRequest {
-  peer: Peer
+  peer: PeerLoad
   timeoutMs: number
   /** When the request was sent, by `performance.now()`. */
   sentAt: number
@@ -54,7 +54,7 @@ interface PendingRequest {
 }
 
 /** The load-balancing statistics of a member that has been sent requests. */
-interface Peer {
+interface PeerLoad {
   name: string
   /** Number of requests to the peer that have no outcome yet. */
   inFlight: number
@@ -78,7 +78,7 @@ export class Requests {
   readonly #host: RequestsHost
   /** The outbound requests that have no outcome yet, by request id. */
   readonly #pending = new Map<number, PendingRequest>()
-  readonly #peers = new Map<string, Peer>()
+  readonly #peers = new Map<string, PeerLoad>()
 
   constructor(host: RequestsHost) {
     this.#host = host
@@ -120,7 +120,7 @@ export class Requests {
       }
       this.#pending.set(id, pending)
       if (signal !== undefined) {
-        const abort = (): void => this.#fail(id, new AbortError(signal.reason, true))
+        const abort = (): void => this.#failRequest(id, new AbortError(signal.reason, true))
         onAbort(signal, abort)
         pending.removeAbortListener = () => offAbort(signal, abort)
       }
@@ -131,7 +131,7 @@ export class Requests {
       void this.#host.respond({ from: member, topic, bytes: Buffer.from(bytes), context }).then((reply) => {
         // Copied, because the responder may reuse the buffer of its answer.
         const copy = { ...reply, bytes: Buffer.from(reply.bytes) }
-        const pending = this.#remove(id)
+        const pending = this.#takePending(id)
         if (pending === undefined) return
         this.#cancelInAddon(id)
         recordLoad(pending, reply.load ?? 0)
@@ -141,7 +141,7 @@ export class Requests {
   }
 
   /** Removes a request from the table and returns it, if it is still pending. */
-  #remove(id: number): PendingRequest | undefined {
+  #takePending(id: number): PendingRequest | undefined {
     const pending = this.#pending.get(id)
     if (pending === undefined) return undefined
     this.#pending.delete(id)
@@ -154,8 +154,8 @@ export class Requests {
   }
 
   /** Rejects a request if it is still pending, and cancels it in the addon. */
-  #fail(id: number, error: Error): void {
-    const pending = this.#remove(id)
+  #failRequest(id: number, error: Error): void {
+    const pending = this.#takePending(id)
     if (pending === undefined) return
     this.#cancelInAddon(id)
     pending.reject(error)
@@ -194,11 +194,11 @@ export class Requests {
             ] as const)
       const error = new HearsayError(code, `${peer.name} ${reason}`, { mayHaveRun })
       // Reject only in the next turn of the event loop, so that an answer that has already arrived wins.
-      setImmediate(() => this.#fail(id, error))
+      setImmediate(() => this.#failRequest(id, error))
       return
     }
     recordLoad(pending, load)
-    this.#remove(id)?.resolve({ status, bytes, load })
+    this.#takePending(id)?.resolve({ status, bytes, load })
   }
 
   /** Runs the responder for an inbound request, and sends its reply. */
@@ -226,13 +226,13 @@ export class Requests {
     if (peer.isGone) this.#deleteIfIdle(peer)
   }
 
-  #deleteIfIdle({ name, inFlight }: Peer): void {
+  #deleteIfIdle({ name, inFlight }: PeerLoad): void {
     if (inFlight === 0) this.#peers.delete(name)
   }
 
   /** Rejects all pending requests with `ERR_HEARSAY_STOPPED`. */
   end(): void {
-    for (const id of [...this.#pending.keys()]) this.#remove(id)?.reject(stoppedError(undefined, true))
+    for (const id of [...this.#pending.keys()]) this.#takePending(id)?.reject(stoppedError(undefined, true))
     this.#peers.clear()
   }
 }
@@ -242,5 +242,5 @@ function recordLoad({ peer, sentAt }: PendingRequest, load: number): void {
   peer.load = load
   if (load === 0) return
   const now = performance.now()
-  peer.loadExpiresAt = now + Math.max(LOAD_TTL_MS, now - sentAt)
+  peer.loadExpiresAt = now + Math.max(REPORTED_LOAD_TTL_MS, now - sentAt)
 }

@@ -8,7 +8,7 @@ import type { Tracing } from '../common/tracing.js'
 import type { NativeCluster } from '../native.js'
 import { encodeFailure } from './cause.js'
 import type { Incoming } from './envelope.js'
-import { type BoundHandler, bindHandler, decodeNamed, type Handler } from './handlers.js'
+import { type BoundHandler, bindHandler, decodeWithLazyLabel, type Handler } from './handlers.js'
 import { QUERY_BUSY } from './replies.js'
 import type { Reply } from './requests.js'
 import type { Topic } from './topic.js'
@@ -17,8 +17,8 @@ import type { Topic } from './topic.js'
  * How often to look up the caller in the member list before replying with an error, whose format depends on
  * the caller's version. A request from a newly started member can arrive before that member is listed.
  */
-const RECORD_TRIES = 25
-const RECORD_POLL_INTERVAL_MS = 20
+const CALLER_LOOKUPS_MAX = 25
+const CALLER_LOOKUP_INTERVAL_MS = 20
 
 /** Options of `respond`. */
 export interface RespondOptions {
@@ -116,7 +116,7 @@ export class Responders {
     }
     let reply: ResponderReply
     try {
-      const payload = decodeNamed(codec, () => `the payload of '${short}'`, bytes, registered.undecodable)
+      const payload = decodeWithLazyLabel(codec, () => `the payload of '${short}'`, bytes, registered.undecodable)
       const context = this.#tracing.accept(message.context)
       const traced = this.#tracing.tracesHandlers
         ? { operation, self: this.#host.name, namespace, topic: short, peer: from }
@@ -132,7 +132,7 @@ export class Responders {
     semaphore.release()
     reply.load = semaphore.load
     if (reply.detailed === undefined) return reply
-    const readsCauses = ticket === undefined || (await this.#readsCauses(from, ticket, operation === 'query'))
+    const readsCauses = ticket === undefined || (await this.#supportsDetailedErrors(from, ticket, operation === 'query'))
     return readsCauses ? { ...reply, bytes: reply.detailed, plain: reply.bytes } : reply
   }
 
@@ -140,11 +140,11 @@ export class Responders {
    * Whether the caller can decode an error reply that includes the error's name and code. An older version of
    * hearsay would show them as part of the message.
    */
-  async #readsCauses(from: string, ticket: number, isQuery: boolean): Promise<boolean> {
-    for (let tries = 0; tries < RECORD_TRIES; tries++) {
+  async #supportsDetailedErrors(from: string, ticket: number, isQuery: boolean): Promise<boolean> {
+    for (let tries = 0; tries < CALLER_LOOKUPS_MAX; tries++) {
       const reads = attempt(() => this.#host.native().readsCauses(from, ticket, isQuery))
       if (reads !== null) return reads === true
-      await sleep(RECORD_POLL_INTERVAL_MS, { ref: false })
+      await sleep(CALLER_LOOKUP_INTERVAL_MS, { ref: false })
     }
     return false
   }

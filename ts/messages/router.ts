@@ -19,7 +19,7 @@ import { checkRespondOptions, Responders, type RespondersHost, type RespondOptio
 import { Subscriptions, type SubscriptionsHost } from './subscriptions.js'
 import {
   type Encoding,
-  encodeFor,
+  encodeTopicPayload,
   OPERATOR_SPACE,
   OPERATOR_TOPIC,
   resolveTopic,
@@ -96,7 +96,7 @@ export class MessageRouter {
 
   broadcast(name: string, payload: unknown, space?: Space, context?: string): Sent {
     const topic = resolveTopic(name, space, this.#host)
-    const bytes = encodeFor(topic, payload)
+    const bytes = encodeTopicPayload(topic, payload)
     return this.#publisher.broadcast(topic.full, bytes, this.#subscriptions.has(topic.full), context)
   }
 
@@ -117,7 +117,7 @@ export class MessageRouter {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checkWait(options, 'send')
     checkName(member)
     const topic = resolveTopic(name, space, this.#host)
-    await this.#publisher.send(member, topic.full, encodeFor(topic, payload), timeoutMs, signal, context)
+    await this.#publisher.send(member, topic.full, encodeTopicPayload(topic, payload), timeoutMs, signal, context)
   }
 
   async request(
@@ -136,7 +136,7 @@ export class MessageRouter {
       let answer: unknown
       // An object from `members()` has tags too, but must not be mistaken for a tag selector.
       if (typeof member === 'object' && member !== null && !('name' in member)) {
-        const encoded = encodeFor(topic, payload)
+        const encoded = encodeTopicPayload(topic, payload)
         // Copy the bytes of a custom codec, which may reuse its buffer before a retry sends them again.
         const bytes = topic.codec === 'json' ? encoded : Buffer.from(encoded)
         this.#host.native()
@@ -147,7 +147,7 @@ export class MessageRouter {
         const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } =
           options === undefined ? {} : checkWait(options, 'request')
         checkName(member)
-        const bytes = encodeFor(topic, payload)
+        const bytes = encodeTopicPayload(topic, payload)
         let reply: Reply
         try {
           reply = await this.#requests.send(member, full, bytes, timeoutMs, signal, context)
@@ -174,7 +174,7 @@ export class MessageRouter {
   ): Answers {
     const checked = checkQueryOptions(options)
     const topic = resolveTopic(name, space, this.#host)
-    return this.#queries.start(topic, encodeFor(topic, payload), checked, context, finished)
+    return this.#queries.start(topic, encodeTopicPayload(topic, payload), checked, context, finished)
   }
 
   respond(name: string, responder: Handler, options?: RespondOptions, space?: Space): () => void {

@@ -4,7 +4,7 @@ import type { Operation, Tracing } from '../common/tracing.js'
 import type { NativeCluster } from '../native.js'
 import { StartupBuffer } from './early.js'
 import type { Incoming } from './envelope.js'
-import { type BoundHandler, bindHandler, decodeNamed, type Handler } from './handlers.js'
+import { type BoundHandler, bindHandler, decodeWithLazyLabel, type Handler } from './handlers.js'
 import type { Topic } from './topic.js'
 
 /** What {@link Subscriptions} needs from its cluster. */
@@ -76,7 +76,7 @@ export class Subscriptions {
     const { codec, short, namespace } = subscription
     let payload: unknown
     try {
-      payload = decodeNamed(codec, () => `the payload of '${short}' from ${from}`, bytes)
+      payload = decodeWithLazyLabel(codec, () => `the payload of '${short}' from ${from}`, bytes)
     } catch (error) {
       if (!subscription.undecodable?.()) this.#host.failed(fromNative(error))
       return

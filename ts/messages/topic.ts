@@ -70,6 +70,6 @@ export function resolveTopic(name: unknown, space: Space | undefined, root: Enco
  * Encodes a payload with the codec of its topic. A custom codec may reuse the returned buffer in its next
  * call.
  */
-export function encodeFor(topic: Topic, payload: unknown): Uint8Array {
+export function encodeTopicPayload(topic: Topic, payload: unknown): Uint8Array {
   return encodePayload(topic.codec, `the payload of '${topic.short}'`, payload)
 }

@@ -11,9 +11,9 @@ import type { Incoming } from './envelope.js'
  * Once this many requests and answers are queued, they are sent without waiting for the end of the event loop
  * turn.
  */
-const BATCH_MAX = 16
+const BATCH_MESSAGES_MAX = 16
 /** Size of `streamBuffer`. */
-const READ_BYTES = 256 << 10
+const STREAM_BUFFER_BYTES = 256 << 10
 /**
  * The buffer into which inbound TCP streams are read. It is consumed synchronously, so all clusters of a
  * thread can share it.
@@ -26,7 +26,7 @@ const messageBuffer = Buffer.allocUnsafeSlow(64 << 10)
  * Inbound payloads below this size are slices of one shared copy of `messageBuffer`. A longer payload gets
  * its own buffer, which saves a later copy.
  */
-const SHORT_BYTES = 4 << 10
+const SHORT_PAYLOAD_BYTES = 4 << 10
 
 /**
  * Whether Node.js reads the message streams itself, which saves a thread switch per message. On Windows, in
@@ -83,15 +83,15 @@ export class MessageTransport {
   readonly #streams = new Set<Socket>()
   #isFlushScheduled = false
   /** Number of requests and answers in the current batch. */
-  #unflushed = 0
+  #unflushedCount = 0
   /** Broadcasts from this member that its own subscribers get in the next turn of the event loop. */
-  #local: Incoming[] = []
+  #localBroadcasts: Incoming[] = []
   /**
    * Sender, topic and trace context of the previous inbound message. The addon omits them when they repeat.
    */
-  #from = ''
-  #topic = ''
-  #context = ''
+  #lastSender = ''
+  #lastTopic = ''
+  #lastContext = ''
   /** Number of broadcasts from this member that were delivered to its own subscribers. */
   ownDelivered = 0
 
@@ -114,8 +114,8 @@ export class MessageTransport {
     const published = native.publish(topic, bytes, context)
     this.flushSoon()
     if (isSubscribed) {
-      if (this.#local.length === 0) setImmediate(this.#deliverLocal)
-      this.#local.push({ from: this.#host.name, topic, bytes: Buffer.from(bytes), context })
+      if (this.#localBroadcasts.length === 0) setImmediate(this.#deliverLocal)
+      this.#localBroadcasts.push({ from: this.#host.name, topic, bytes: Buffer.from(bytes), context })
     }
     return published
   }
@@ -128,27 +128,27 @@ export class MessageTransport {
   }
 
   /**
-   * Schedules sending after a request or an answer was queued. Once `BATCH_MAX` are queued they are sent
-   * immediately, so that the receiver can start working on them.
+   * Schedules sending after a request or an answer was queued. Once `BATCH_MESSAGES_MAX` are queued they are
+   * sent immediately, so that the receiver can start working on them.
    */
   flushBatched(): void {
-    if (++this.#unflushed >= BATCH_MAX) this.#send()
+    if (++this.#unflushedCount >= BATCH_MESSAGES_MAX) this.#sendBatch()
     this.flushSoon()
   }
 
   readonly #flush = (): void => {
     this.#isFlushScheduled = false
-    this.#send()
+    this.#sendBatch()
   }
 
-  #send(): void {
-    this.#unflushed = 0
+  #sendBatch(): void {
+    this.#unflushedCount = 0
     attempt(() => this.#host.native().flushMessages())
   }
 
   readonly #deliverLocal = (): void => {
-    const local = this.#local
-    this.#local = []
+    const local = this.#localBroadcasts
+    this.#localBroadcasts = []
     this.ownDelivered += local.length
     this.#dispatch(local)
   }
@@ -160,7 +160,7 @@ export class MessageTransport {
 
   /** Takes over reading a TCP stream that the addon has accepted. `fd` is the stream's file descriptor. */
   adopt(native: NativeCluster, stream: number, fd: number): void {
-    streamBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES)
+    streamBuffer ??= Buffer.allocUnsafeSlow(STREAM_BUFFER_BYTES)
     const buffer = streamBuffer
     const callback = (length: number): boolean => {
       const used = attempt(() => native.received(stream, buffer, length, messageBuffer)) ?? Number.NaN
@@ -183,7 +183,7 @@ export class MessageTransport {
   /** Closes the streams, and drops broadcasts that local subscribers have not received yet. */
   end(): void {
     for (const socket of this.#streams) socket.destroy()
-    this.#local = []
+    this.#localBroadcasts = []
   }
 
   /**
@@ -194,7 +194,7 @@ export class MessageTransport {
     const messages: Message[] = []
     let used = first
     while (used > 0) {
-      this.#unpack(native, used, messages)
+      this.#unpackMessages(native, used, messages)
       used = messageBuffer[0] === 1 ? native.drainMessages(messageBuffer) : 0
     }
     if (messages.length > 0) this.#dispatch(messages)
@@ -203,7 +203,7 @@ export class MessageTransport {
   /**
    * Unpacks the records in `messageBuffer` into `messages`. `crates/addon/src/inbox.rs` describes the format.
    */
-  #unpack(native: NativeCluster, used: number, messages: Message[]): void {
+  #unpackMessages(native: NativeCluster, used: number, messages: Message[]): void {
     const buffer = messageBuffer
     // Short payloads share one copy of the buffer. It must be a copy, because the addon overwrites the buffer
     // on the next read.
@@ -211,7 +211,7 @@ export class MessageTransport {
     const payload = (flags: number, end: number): Buffer => {
       if ((flags & LONG) !== 0) return native.takeLong()
       const start = reader.at
-      if (end - start >= SHORT_BYTES) return Buffer.from(buffer.subarray(start, end))
+      if (end - start >= SHORT_PAYLOAD_BYTES) return Buffer.from(buffer.subarray(start, end))
       copy ??= Buffer.from(buffer.subarray(0, used))
       return copy.subarray(start, end)
     }
@@ -219,10 +219,10 @@ export class MessageTransport {
     while (reader.at < used) {
       const end = reader.count() + reader.at
       const flags = reader.byte()
-      if ((flags & SAME_SENDER) === 0) this.#from = reader.text()
-      if ((flags & SAME_TOPIC) === 0) this.#topic = reader.text()
-      if ((flags & (TRACED | SAME_CONTEXT)) === TRACED) this.#context = reader.text()
-      const [from, topic] = [this.#from, this.#topic]
+      if ((flags & SAME_SENDER) === 0) this.#lastSender = reader.text()
+      if ((flags & SAME_TOPIC) === 0) this.#lastTopic = reader.text()
+      if ((flags & (TRACED | SAME_CONTEXT)) === TRACED) this.#lastContext = reader.text()
+      const [from, topic] = [this.#lastSender, this.#lastTopic]
       if ((flags & REQUEST) !== 0) {
         const ticket = reader.number()
         messages.push({ from, topic, bytes: payload(flags, end), ticket })
@@ -230,7 +230,7 @@ export class MessageTransport {
         const [id, status, load] = [reader.number(), reader.byte(), reader.number()]
         messages.push({ id, status, load, bytes: payload(flags, end) })
       } else {
-        const context = (flags & TRACED) === 0 ? undefined : this.#context
+        const context = (flags & TRACED) === 0 ? undefined : this.#lastContext
         messages.push({ from, topic, bytes: payload(flags, end), context })
       }
       reader.at = end

@@ -5,10 +5,10 @@ import { callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
 import { performance } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
-import { type Spread, spreadTimedOut } from './spread.js'
+import { type Spread, spreadTimeoutError } from './spread.js'
 
 /** The events that change the number of live members. */
-const SIZE_EVENTS: ReadonlySet<string> = new Set([
+const MEMBER_COUNT_EVENTS: ReadonlySet<string> = new Set([
   'memberJoined',
   'memberRevived',
   'memberDied',
@@ -31,7 +31,7 @@ export class Durability {
    * One controller for each `state.spread` call that waits for all live members. Aborting it restarts that
    * wait with the current membership.
    */
-  readonly #restarts = new Set<AbortController>()
+  readonly #spreadRestarts = new Set<AbortController>()
   #lastFlushId = 0
 
   constructor(host: DurabilityHost) {
@@ -49,7 +49,7 @@ export class Durability {
         : await this.#host.pending.waitForAcks((n) => n.spread(key, version, others, timeoutMs), signal)
     if (acknowledged.count < acknowledged.of) {
       if (this.#hasLeft()) throw stoppedError()
-      throw spreadTimedOut(shortKey, timeoutMs, acknowledged)
+      throw spreadTimeoutError(shortKey, timeoutMs, acknowledged)
     }
   }
 
@@ -65,7 +65,7 @@ export class Durability {
 
   /** When the membership changes, restarts the `state.spread` calls that wait for all live members. */
   handleEvent(event: NativeEvent): void {
-    if (SIZE_EVENTS.has(event.type)) for (const restart of [...this.#restarts]) restart.abort()
+    if (MEMBER_COUNT_EVENTS.has(event.type)) for (const restart of [...this.#spreadRestarts]) restart.abort()
   }
 
   /** Waits until all other live members have acknowledged a write, including members that join meanwhile. */
@@ -78,7 +78,7 @@ export class Durability {
     const deadline = performance.now() + timeoutMs
     for (;;) {
       const { controller, unlink } = linkedTo(signal)
-      this.#restarts.add(controller)
+      this.#spreadRestarts.add(controller)
       try {
         const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
         return await this.#host.pending.waitForAcks(
@@ -89,7 +89,7 @@ export class Durability {
         // Wait again if a membership change aborted the wait. Any other error goes to the caller.
         if (signal?.aborted || !controller.signal.aborted) throw error
       } finally {
-        this.#restarts.delete(controller)
+        this.#spreadRestarts.delete(controller)
         unlink()
       }
     }

@@ -31,7 +31,7 @@ export interface CheckedFence {
 }
 
 /** @internal Throws the error of a write whose lock is no longer held. */
-export function fencedOff(key: string, fence: CheckedFence): never {
+export function throwFenceLost(key: string, fence: CheckedFence): never {
   const text = `'${key}' was not written: the lock '${fence.key}' is no longer held`
   throw new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
 }

@@ -4,7 +4,7 @@ import type { NativeCluster, RoundStatus } from '../native.js'
 import type { CheckedFence } from './fence.js'
 
 /** Maximum members that an error message lists by name. */
-const NAMED_MAX = 10
+const LISTED_MEMBERS_MAX = 10
 /** How often an atomic update that was suspended for lack of progress checks whether it can resume. */
 const SUSPENDED_POLL_MS = 50
 
@@ -57,17 +57,17 @@ export class Rounds {
 
   /** Throws `ERR_HEARSAY_LOCK_LOST` if the caller passed a `lock` option and that lock is no longer held. */
   checkFence(fence: CheckedFence | undefined): void {
-    if (fence !== undefined && !this.#host.locks.holds(fence.request)) throw notHeld(fence)
+    if (fence !== undefined && !this.#host.locks.holds(fence.request)) throw lockNotHeldError(fence)
   }
 
   /**
    * Describes what a `state.update` call is waiting for, for its timeout error. `round` is undefined until
    * this member holds the key's lock.
    */
-  obstacle(round: Round | undefined): { code: HearsayErrorCode; text: string } {
+  explainTimeout(round: Round | undefined): { code: HearsayErrorCode; text: string } {
     const voters = attempt(() => this.#host.native().missingQuorum())
     if (typeof voters === 'string') return { code: 'ERR_HEARSAY_NO_QUORUM', text: `no quorum: ${voters}` }
-    return { code: 'ERR_HEARSAY_TIMEOUT', text: describe(round?.status()) }
+    return { code: 'ERR_HEARSAY_TIMEOUT', text: describeObstacle(round?.status()) }
   }
 }
 
@@ -83,7 +83,7 @@ export class Round {
   readonly #key: string
   #lock: KeyLock
   /** Cancels the wait to reacquire the key's lock after this round was suspended. */
-  #relocking: AbortController | undefined
+  #relockController: AbortController | undefined
   #hasWritten = false
   #isConfirmed = false
 
@@ -106,15 +106,15 @@ export class Round {
    * that is higher than that of every earlier update of the key (`U5`, `U6`).
    */
   async prepare(): Promise<void> {
-    this.#call((native) => native.beginUpdate(this.#lock.request, this.#key))
-    if (!(await this.#advanced())) await this.#resume()
+    this.#callAddon((native) => native.beginUpdate(this.#lock.request, this.#key))
+    if (!(await this.#waitForStage())) await this.#resume()
   }
 
   /** Returns the key's current encoded value, or undefined if it has none. */
   read(): Buffer | undefined {
-    const bytes = this.#call((native) => native.readUpdate(this.#lock.request, this.#key))
+    const bytes = this.#callAddon((native) => native.readUpdate(this.#lock.request, this.#key))
     // If the lock was lost, the addon returns no value. Throw, so that this does not look like a missing key.
-    if (!this.#host.locks.holds(this.#lock.request)) throw keyLockLost()
+    if (!this.#host.locks.holds(this.#lock.request)) throw keyLockLostError()
     return bytes ?? undefined
   }
 
@@ -125,7 +125,7 @@ export class Round {
   async commit(outcome: Outcome, fence: CheckedFence | undefined): Promise<void> {
     while (!this.#write(outcome, fence)) await this.#resume()
     this.#hasWritten = true
-    while (!(await this.#advanced())) {
+    while (!(await this.#waitForStage())) {
       // The key's lock was lost before all members confirmed the write. Reacquire it and write the same value
       // again (`U7`). That changes nothing, so the caller's own lock need not be checked.
       do await this.#resume()
@@ -142,14 +142,14 @@ export class Round {
   /** Releases the lock, which also cancels a wait. */
   end(): void {
     if (!this.#isConfirmed) attempt(() => this.#host.native().endUpdate(this.#lock.request, this.#key))
-    this.#relocking?.abort()
+    this.#relockController?.abort()
     void this.#lock.release()
   }
 
   /** Returns false, and writes nothing, if the lock of the key is not held. */
   #write({ bytes, ttlMs }: Outcome, fence: CheckedFence | undefined): boolean {
     const keepsTtl = ttlMs === 'kept'
-    const written = this.#call((native) =>
+    const written = this.#callAddon((native) =>
       native.writeUpdate(
         this.#lock.request,
         this.#key,
@@ -159,7 +159,7 @@ export class Round {
         fence?.request,
       ),
     )
-    if (written === 'fenced' && fence !== undefined) throw notHeld(fence)
+    if (written === 'fenced' && fence !== undefined) throw lockNotHeldError(fence)
     return written === 'written'
   }
 
@@ -167,7 +167,7 @@ export class Round {
    * Waits until the addon completes the current read or write. Resolves with false if the key's lock is lost
    * first.
    */
-  async #advanced(): Promise<boolean> {
+  async #waitForStage(): Promise<boolean> {
     try {
       await this.#lock.advanced()
       return true
@@ -185,32 +185,32 @@ export class Round {
     do {
       // Wait without the lock until the unresponsive members answer. Holding it would stall other callers
       // again.
-      while (this.#isObstructed()) await sleep(SUSPENDED_POLL_MS)
-      this.#relocking = new AbortController()
+      while (this.#isStillStuck()) await sleep(SUSPENDED_POLL_MS)
+      this.#relockController = new AbortController()
       const before = this.#lock.request
-      this.#lock = await this.#host.locks.lockStateKey(this.#key, this.#relocking.signal)
-      this.#call((native) => native.resumeUpdate(before, this.#lock.request, this.#key))
-    } while (!(await this.#advanced()))
+      this.#lock = await this.#host.locks.lockStateKey(this.#key, this.#relockController.signal)
+      this.#callAddon((native) => native.resumeUpdate(before, this.#lock.request, this.#key))
+    } while (!(await this.#waitForStage()))
   }
 
   /** Whether this suspended update is still unable to make progress. Throws if it can never resume. */
-  #isObstructed(): boolean {
-    const status = this.#call((native) => native.updateStatus(this.#lock.request, this.#key))
-    if (!status?.isSuspended) throw keyLockLost()
-    if (status.obstacle === 'noRoom') throw new HearsayError('ERR_HEARSAY_STORE_FULL', describe(status))
+  #isStillStuck(): boolean {
+    const status = this.#callAddon((native) => native.updateStatus(this.#lock.request, this.#key))
+    if (!status?.isSuspended) throw keyLockLostError()
+    if (status.obstacle === 'noRoom') throw new HearsayError('ERR_HEARSAY_STORE_FULL', describeObstacle(status))
     return status.obstacle !== undefined
   }
 
-  #call<T>(act: (native: NativeCluster) => T): T {
+  #callAddon<T>(act: (native: NativeCluster) => T): T {
     return callAddon(this.#host.native(), act)
   }
 }
 
 /** Explains why an atomic update is stuck, for an error message. */
-function describe(status: RoundStatus | undefined): string {
+function describeObstacle(status: RoundStatus | undefined): string {
   const { obstacle, members = [] } = status ?? {}
-  const more = members.length > NAMED_MAX ? ` and ${members.length - NAMED_MAX} more` : ''
-  const names = `${members.slice(0, NAMED_MAX).join(', ')}${more}`
+  const more = members.length > LISTED_MEMBERS_MAX ? ` and ${members.length - LISTED_MEMBERS_MAX} more` : ''
+  const names = `${members.slice(0, LISTED_MEMBERS_MAX).join(', ')}${more}`
   switch (obstacle) {
     case 'silent':
       return `no answer from ${names}`
@@ -226,10 +226,10 @@ function describe(status: RoundStatus | undefined): string {
 }
 
 /** @internal The error of an atomic update that has lost the lock of its key. */
-export function keyLockLost(): HearsayError {
+export function keyLockLostError(): HearsayError {
   return new HearsayError('ERR_HEARSAY_LOCK_LOST', 'this member lost the lock of the key')
 }
 
-function notHeld(fence: CheckedFence): HearsayError {
+function lockNotHeldError(fence: CheckedFence): HearsayError {
   return new HearsayError('ERR_HEARSAY_LOCK_LOST', `the lock '${fence.key}' is no longer held`)
 }

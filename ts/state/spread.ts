@@ -48,7 +48,7 @@ export function checkSpread(options: unknown, call: string): Spread {
 }
 
 /** @internal The error of a `spread` that has timed out. */
-export function spreadTimedOut(
+export function spreadTimeoutError(
   key: string,
   timeoutMs: number,
   { count, of, missing }: Acknowledged,

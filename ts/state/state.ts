@@ -21,7 +21,7 @@ import type { Telemetry } from '../common/telemetry.js'
 import { type LoopOptions, signal, timeoutMs, type WaitOptions, waitShape } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
 import type { Durability } from './durability.js'
-import { type CheckedFence, type Fence, type FenceOptions, fencedOff } from './fence.js'
+import { type CheckedFence, type Fence, type FenceOptions, throwFenceLost } from './fence.js'
 import { checkSpread, type OthersOptions, type SpreadOptions } from './spread.js'
 import type { CurrentValue, UpdateOptions, Updates } from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
@@ -41,12 +41,12 @@ export interface Written {
 }
 
 /** Maximum changes queued for a slow watcher. Beyond that, only the newest change of each key is kept. */
-const WATCH_MAX = 1_024
+const WATCH_BUFFER_MAX = 1_024
 /**
  * Marks an entry in a page of scan results that is followed by another entry. On the last entry of a page, it
  * means that there is a next page.
  */
-const MORE = 1
+const MORE_ENTRIES_MARKER = 1
 /** @internal The longest TTL: 1,000 years. */
 export const TTL_MAX_MS = 31_536_000_000_000
 
@@ -133,16 +133,16 @@ export class State<S extends SchemaShape = NoSchema> {
    * ```
    */
   set<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>, options?: WriteOptions): Written {
-    const full = this.#full(key)
+    const full = this.#fullKey(key)
     const { ttlMs, ephemeral, lock } = checkWrite(options)
-    const fence = this.#fence(lock)
+    const fence = this.#checkLockOption(lock)
     const encoded = this.#encode(key, value)
     /** The version as 32 hex digits, followed by one more character if writes are backlogged. */
-    const written = this.#call((native) => {
+    const written = this.#callAddon((native) => {
       if (fence !== undefined) {
         return (
           native.setFenced(fence.request, full, Buffer.from(encoded), ttlMs, ephemeral) ??
-          fencedOff(key, fence)
+          throwFenceLost(key, fence)
         )
       }
       return typeof encoded === 'string'
@@ -167,9 +167,9 @@ export class State<S extends SchemaShape = NoSchema> {
   setDefault<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>): boolean
   setDefault<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>, options?: unknown): boolean {
     noOptions('setDefault', options)
-    const full = this.#full(key)
+    const full = this.#fullKey(key)
     const encoded = this.#encode(key, value)
-    return this.#call((native) => native.setDefault(full, encoded))
+    return this.#callAddon((native) => native.setDefault(full, encoded))
   }
 
   /**
@@ -182,16 +182,16 @@ export class State<S extends SchemaShape = NoSchema> {
    * ```
    */
   get<K extends KeyOf<S>>(key: K): ValueOf<S, K> | undefined {
-    const full = this.#full(key)
+    const full = this.#fullKey(key)
     const json = this.#host.codec === 'json'
-    const encoded = this.#call((native) => (json ? native.getText(full) : native.getBytes(full)))
+    const encoded = this.#callAddon((native) => (json ? native.getText(full) : native.getBytes(full)))
     return encoded === null ? undefined : (this.#decode(key, encoded) as ValueOf<S, K>)
   }
 
   /** Returns whether the key has a value in the local replica. */
   has(key: KeyOf<S>): boolean {
-    const full = this.#full(key)
-    return this.#call((native) => native.has(full))
+    const full = this.#fullKey(key)
+    return this.#callAddon((native) => native.has(full))
   }
 
   /**
@@ -205,8 +205,8 @@ export class State<S extends SchemaShape = NoSchema> {
    * ```
    */
   ttlMs(key: KeyOf<S>): number | undefined {
-    const full = this.#full(key)
-    const ttlMs = this.#call((native) => native.ttlMs(full))
+    const full = this.#fullKey(key)
+    const ttlMs = this.#callAddon((native) => native.ttlMs(full))
     if (ttlMs === null) return undefined
     return ttlMs < 0 ? Number.POSITIVE_INFINITY : ttlMs
   }
@@ -221,12 +221,12 @@ export class State<S extends SchemaShape = NoSchema> {
    * ```
    */
   delete(key: KeyOf<S>, options?: FenceOptions): boolean {
-    const full = this.#full(key)
+    const full = this.#fullKey(key)
     // When this method is a `forEach` callback, `options` is an array index.
     const hasOptions = typeof options === 'object' && options !== null
-    const fence = hasOptions ? this.#fence(argument(deleteOptions, options, '').lock) : undefined
-    if (fence === undefined) return this.#call((native) => native.delete(full))
-    return this.#call((native) => native.deleteFenced(fence.request, full)) ?? fencedOff(key, fence)
+    const fence = hasOptions ? this.#checkLockOption(argument(deleteOptions, options, '').lock) : undefined
+    if (fence === undefined) return this.#callAddon((native) => native.delete(full))
+    return this.#callAddon((native) => native.deleteFenced(fence.request, full)) ?? throwFenceLost(key, fence)
   }
 
   /**
@@ -252,11 +252,11 @@ export class State<S extends SchemaShape = NoSchema> {
     change: (value: CurrentValue<S, K>) => R,
     options?: UpdateOptions,
   ): Promise<R> {
-    const full = this.#full(key)
+    const full = this.#fullKey(key)
     argument(callable, change, 'change')
     const { ttlMs, keepTtl = true, timeoutMs, signal, lock } = argument(updateOptions, options ?? {}, '')
-    const fence = this.#fence(lock)
-    this.#call((native) => native.checkWrite(full, 0))
+    const fence = this.#checkLockOption(lock)
+    this.#callAddon((native) => native.checkWrite(full, 0))
     const apply = (before: Buffer | undefined): { value: unknown; bytes: Buffer | undefined } => {
       // Copy the input and the output, because the `bytes` codec would share its arrays with the caller.
       const current = before === undefined ? undefined : this.#decode(key, Buffer.from(before))
@@ -265,7 +265,7 @@ export class State<S extends SchemaShape = NoSchema> {
       const bytes = value === undefined ? undefined : Buffer.from(this.#encode(key, value))
       // Check the size here, so that an oversized value fails only this call, not the others that are batched
       // with it.
-      this.#call((native) => native.checkWrite(full, bytes?.length ?? 0))
+      this.#callAddon((native) => native.checkWrite(full, bytes?.length ?? 0))
       return { value, bytes }
     }
     const run = (): Promise<unknown> =>
@@ -285,8 +285,8 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   keys(options?: PrefixOptions): KeyOf<S>[] {
     const keys: string[] = []
-    for (const page of this.#pages(false, options)) {
-      for (const key of readKeys(page)) keys.push(this.#short(key))
+    for (const page of this.#scanPages(false, options)) {
+      for (const key of readKeys(page)) keys.push(this.#shortKey(key))
     }
     return keys as KeyOf<S>[]
   }
@@ -304,9 +304,9 @@ export class State<S extends SchemaShape = NoSchema> {
     options?: PrefixOptions<P>,
   ): [KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>][] {
     const entries: [string, unknown][] = []
-    for (const page of this.#pages(true, options)) {
+    for (const page of this.#scanPages(true, options)) {
       for (const [key, bytes] of readEntries(page)) {
-        const short = this.#short(key)
+        const short = this.#shortKey(key)
         entries.push([short, this.#decode(short, bytes)])
       }
     }
@@ -319,7 +319,7 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   get size(): number {
     if (this.#host.space !== '') return this.keys().length
-    return this.#call((native) => native.length())
+    return this.#callAddon((native) => native.length())
   }
 
   /**
@@ -347,15 +347,15 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   #watch(prefix: string, options: WatchOptions = {}): Watcher {
-    const full = this.#prefix(prefix)
+    const full = this.#fullPrefix(prefix)
     const { signal, timeoutMs } = argument(watchOptions, options, '')
     const native = this.#host.native()
     const watcher: Watcher = new Stream({
-      max: WATCH_MAX,
+      max: WATCH_BUFFER_MAX,
       signal,
       timeoutMs,
       keyOf: (raw) => raw.key,
-      map: (raw) => this.#change(raw),
+      map: (raw) => this.#decodeChange(raw),
       onDropped: (count) => this.#host.lagged(count),
       onClosed: (watcher) => {
         if (this.#host.watchers.delete(full, watcher)) native.unwatch(full)
@@ -384,9 +384,9 @@ export class State<S extends SchemaShape = NoSchema> {
     key: KeyOf<S>,
     options?: SpreadOptions | OthersOptions | Omit<OthersOptions, 'others'>,
   ): Promise<void> {
-    const full = this.#full(key)
+    const full = this.#fullKey(key)
     const checked = checkSpread(options, 'spread')
-    const timeoutMs = checked.timeoutMs ?? this.#call((native) => native.detectionMs())
+    const timeoutMs = checked.timeoutMs ?? this.#callAddon((native) => native.detectionMs())
     await this.#host.durability.spread(full, key, { ...checked, timeoutMs })
   }
 
@@ -400,14 +400,14 @@ export class State<S extends SchemaShape = NoSchema> {
     await this.#host.durability.flush(options)
   }
 
-  #fence(lock: unknown): CheckedFence | undefined {
+  #checkLockOption(lock: unknown): CheckedFence | undefined {
     if (lock === undefined) return undefined
     const request = this.#host.requestOf(lock)
     if (request !== undefined) return { key: (lock as Fence).key, request }
     throw wrongArgument('lock', 'the object that `lock` or `lead` of this member provided', lock)
   }
 
-  #call<T>(call: (native: NativeCluster) => T): T {
+  #callAddon<T>(call: (native: NativeCluster) => T): T {
     try {
       return callAddon(this.#host.native(), call)
     } catch (error) {
@@ -420,9 +420,9 @@ export class State<S extends SchemaShape = NoSchema> {
     }
   }
 
-  #change(raw: RawChange): StateChange | undefined {
+  #decodeChange(raw: RawChange): StateChange | undefined {
     const { type, version, origin } = raw
-    const key = this.#short(raw.key)
+    const key = this.#shortKey(raw.key)
     if (type !== 'set') return { type, key, value: undefined, version, origin }
     try {
       return { type, key, value: this.#decode(key, raw.bytes), version, origin }
@@ -436,24 +436,24 @@ export class State<S extends SchemaShape = NoSchema> {
    * Scans keys, and their values if `values` is set. Yields packed pages for {@link readKeys} and
    * {@link readEntries}.
    */
-  *#pages(values: boolean, options: PrefixOptions = {}): Generator<Buffer, void> {
+  *#scanPages(values: boolean, options: PrefixOptions = {}): Generator<Buffer, void> {
     const { prefix = '', after: start, limit } = argument(prefixOptions, options, '')
-    const full = this.#prefix(prefix)
+    const full = this.#fullPrefix(prefix)
     // The cursor is kept as bytes, because keys that other programs write need not be UTF-8.
     let after: Buffer | undefined = start === undefined ? undefined : Buffer.from(this.#host.space + start)
     for (let left = limit ?? Number.POSITIVE_INFINITY; left > 0; ) {
-      const page = this.#call((native) => native.scan(full, after, values, left))
+      const page = this.#callAddon((native) => native.scan(full, after, values, left))
       if (page.length === 0) return
       yield page
       const { last, count } = countRecords(page)
-      if (page[last + 4] !== MORE) return
+      if (page[last + 4] !== MORE_ENTRIES_MARKER) return
       after = page.subarray(last + 9, last + 9 + page.readUInt32LE(last + 5))
       left -= count
     }
   }
 
   /** Validates a key and adds the namespace prefix. */
-  #full(key: unknown): string {
+  #fullKey(key: unknown): string {
     checkKey(key)
     const { space } = this.#host
     if (space !== '') return key === '' ? '' : space + key
@@ -463,12 +463,12 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 
   /** Validates a key prefix, which may be empty, and adds the namespace prefix. */
-  #prefix(prefix: string): string {
-    return argument(string, prefix, 'prefix') === '' ? this.#host.space : this.#full(prefix)
+  #fullPrefix(prefix: string): string {
+    return argument(string, prefix, 'prefix') === '' ? this.#host.space : this.#fullKey(prefix)
   }
 
   /** Strips the namespace prefix from a key. */
-  #short(full: string): string {
+  #shortKey(full: string): string {
     return full.slice(this.#host.space.length)
   }
 

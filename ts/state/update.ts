@@ -11,9 +11,9 @@ import type { Outcome, Round, Rounds } from './round.js'
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000
 /** Maximum `state.update` calls that one member has pending. */
-const CALLS_MAX = 65_536
+const PENDING_CALLS_MAX = 65_536
 /** Maximum keys that one member updates concurrently. Calls for other keys are queued. */
-const KEYS_MAX = 256
+const CONCURRENT_KEYS_MAX = 256
 
 /** Options of `state.update`. */
 export interface UpdateOptions extends WaitOptions, FenceOptions {
@@ -52,7 +52,7 @@ export interface Update {
   fence: CheckedFence | undefined
 }
 
-interface Call extends Update {
+interface PendingUpdate extends Update {
   /**
    * The caller's async context. It is restored for the caller's function, which runs in a batch with others.
    */
@@ -69,9 +69,9 @@ interface Call extends Update {
 }
 
 /** This member's pending `state.update` calls for one key. */
-interface Queue {
+interface PerKeyQueue {
   /** The pending calls, in order of arrival. */
-  calls: Set<Call>
+  calls: Set<PendingUpdate>
   /** Cancels the wait for the lock of the key. */
   locking?: AbortController | undefined
   round?: Round | undefined
@@ -85,14 +85,14 @@ interface Queue {
  */
 export class Updates {
   readonly #rounds: Rounds
-  readonly #queues = new Map<string, Queue>()
+  readonly #queues = new Map<string, PerKeyQueue>()
   /**
-   * The queues that wait for their turn, with their keys. At most {@link KEYS_MAX} keys are updated at a
-   * time.
+   * The queues that wait for their turn, with their keys. At most {@link CONCURRENT_KEYS_MAX} keys are
+   * updated at a time.
    */
-  readonly #parked = new Map<Queue, string>()
-  #serving = 0
-  #calls = 0
+  readonly #waitingQueues = new Map<PerKeyQueue, string>()
+  #activeKeyCount = 0
+  #pendingCallCount = 0
 
   constructor(rounds: Rounds) {
     this.#rounds = rounds
@@ -102,41 +102,41 @@ export class Updates {
   run(key: string, update: Update): Promise<unknown> {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = update
     throwIfAborted(signal)
-    if (this.#calls >= CALLS_MAX) {
-      const text = `'${update.shortKey}' was not updated: ${CALLS_MAX} updates of this member are pending`
+    if (this.#pendingCallCount >= PENDING_CALLS_MAX) {
+      const text = `'${update.shortKey}' was not updated: ${PENDING_CALLS_MAX} updates of this member are pending`
       throw new HearsayError('ERR_HEARSAY_BUSY', text)
     }
-    const queue = this.#queues.get(key) ?? this.#open(key)
+    const queue = this.#queues.get(key) ?? this.#createQueue(key)
     return new Promise((resolve, reject) => {
-      const fail = (error: Error): void => this.#settle(key, queue, call, { thrown: error })
-      const call: Call = {
+      const fail = (error: Error): void => this.#settleCall(key, queue, call, { thrown: error })
+      const call: PendingUpdate = {
         ...update,
         context: new AsyncResource('hearsay.update'),
-        timer: after(timeoutMs, () => fail(this.#timedOut(queue, call, timeoutMs))),
+        timer: after(timeoutMs, () => fail(this.#timeoutError(queue, call, timeoutMs))),
         abort: () => fail(new AbortError(signal?.reason, mayHaveRun(queue, call))),
         resolve,
         reject,
       }
       queue.calls.add(call)
-      this.#calls++
+      this.#pendingCallCount++
       beginWait()
       onAbort(signal, call.abort)
-      this.#advance()
+      this.#startWaitingQueues()
     })
   }
 
-  #open(key: string): Queue {
-    const queue: Queue = { calls: new Set(), mayHaveWritten: false }
+  #createQueue(key: string): PerKeyQueue {
+    const queue: PerKeyQueue = { calls: new Set(), mayHaveWritten: false }
     this.#queues.set(key, queue)
-    this.#parked.set(queue, key)
+    this.#waitingQueues.set(queue, key)
     return queue
   }
 
-  #advance(): void {
-    for (const [queue, key] of this.#parked) {
-      if (this.#serving >= KEYS_MAX) return
-      this.#parked.delete(queue)
-      void this.#serve(key, queue)
+  #startWaitingQueues(): void {
+    for (const [queue, key] of this.#waitingQueues) {
+      if (this.#activeKeyCount >= CONCURRENT_KEYS_MAX) return
+      this.#waitingQueues.delete(queue)
+      void this.#runBatch(key, queue)
     }
   }
 
@@ -144,9 +144,9 @@ export class Updates {
    * Runs one batch of a key's calls. Remaining calls then wait behind those of other keys, so that a busy key
    * does not starve the rest.
    */
-  async #serve(key: string, queue: Queue): Promise<void> {
-    this.#serving++
-    let batch: Call[] | undefined
+  async #runBatch(key: string, queue: PerKeyQueue): Promise<void> {
+    this.#activeKeyCount++
+    let batch: PendingUpdate[] | undefined
     try {
       queue.locking = new AbortController()
       const round = await this.#rounds.begin(key, queue.locking.signal)
@@ -156,28 +156,28 @@ export class Updates {
       await round.prepare()
       const bytes = round.read()
       batch = nextBatch(queue)
-      await this.#commit(round, queue, batch, bytes)
-      for (const call of batch) if (call.result !== undefined) this.#settle(key, queue, call, call.result)
+      await this.#applyAndCommit(round, queue, batch, bytes)
+      for (const call of batch) if (call.result !== undefined) this.#settleCall(key, queue, call, call.result)
     } catch (error) {
       // If the lock was lost before any caller's function ran, keep all calls queued for another attempt.
       const isRetried = batch === undefined && codeOf(error) === 'ERR_HEARSAY_LOCK_LOST'
       for (const call of isRetried ? [] : (batch ?? [...queue.calls])) {
-        this.#settle(key, queue, call, { thrown: failure(call, error, mayHaveRun(queue, call)) })
+        this.#settleCall(key, queue, call, { thrown: updateFailedError(call, error, mayHaveRun(queue, call)) })
       }
     } finally {
       queue.round?.end()
       queue.round = undefined
       queue.mayHaveWritten = false
-      if (queue.calls.size > 0) this.#parked.set(queue, key)
-      this.#serving--
-      this.#advance()
+      if (queue.calls.size > 0) this.#waitingQueues.set(queue, key)
+      this.#activeKeyCount--
+      this.#startWaitingQueues()
     }
   }
 
   /**
    * Runs the callers' functions in order, writes the final value, and waits until all live members have it.
    */
-  async #commit(round: Round, queue: Queue, batch: Call[], read: Buffer | undefined): Promise<void> {
+  async #applyAndCommit(round: Round, queue: PerKeyQueue, batch: PendingUpdate[], read: Buffer | undefined): Promise<void> {
     const [first] = batch
     if (first === undefined) return
     this.#rounds.checkFence(first.fence)
@@ -203,9 +203,9 @@ export class Updates {
     }
   }
 
-  #settle(key: string, queue: Queue, call: Call, result: NonNullable<Call['result']>): void {
+  #settleCall(key: string, queue: PerKeyQueue, call: PendingUpdate, result: NonNullable<PendingUpdate['result']>): void {
     if (!queue.calls.delete(call)) return
-    this.#calls--
+    this.#pendingCallCount--
     endWait()
     call.timer.cancel()
     offAbort(call.signal, call.abort)
@@ -213,15 +213,15 @@ export class Updates {
     else call.reject(result.thrown)
     if (queue.calls.size > 0) return
     this.#queues.delete(key)
-    this.#parked.delete(queue)
+    this.#waitingQueues.delete(queue)
     queue.locking?.abort()
     queue.round?.end()
   }
 
-  #timedOut(queue: Queue, call: Call, timeoutMs: number): HearsayError {
-    const { code, text } = this.#rounds.obstacle(queue.round)
+  #timeoutError(queue: PerKeyQueue, call: PendingUpdate, timeoutMs: number): HearsayError {
+    const { code, text } = this.#rounds.explainTimeout(queue.round)
     const cause = new HearsayError(code, `timed out after ${timeoutMs} ms: ${text}`)
-    return failure(call, cause, mayHaveRun(queue, call))
+    return updateFailedError(call, cause, mayHaveRun(queue, call))
   }
 }
 
@@ -229,8 +229,8 @@ export class Updates {
  * Returns the calls at the front of a queue that have the same `lock` option. A batch is committed as one
  * write, which only one lock can fence.
  */
-function nextBatch(queue: Queue): Call[] {
-  const batch: Call[] = []
+function nextBatch(queue: PerKeyQueue): PendingUpdate[] {
+  const batch: PendingUpdate[] = []
   for (const call of queue.calls) {
     if (batch.length > 0 && call.fence?.request !== batch[0]?.fence?.request) break
     batch.push(call)
@@ -238,11 +238,11 @@ function nextBatch(queue: Queue): Call[] {
   return batch
 }
 
-function mayHaveRun(queue: Queue, call: Call): boolean {
+function mayHaveRun(queue: PerKeyQueue, call: PendingUpdate): boolean {
   return queue.mayHaveWritten && call.result !== undefined && 'value' in call.result
 }
 
-function failure(call: Call, error: unknown, mayHaveRun: boolean): HearsayError {
+function updateFailedError(call: PendingUpdate, error: unknown, mayHaveRun: boolean): HearsayError {
   const code = error instanceof HearsayError ? error.code : 'ERR_HEARSAY_INTERNAL'
   const state = mayHaveRun
     ? 'The change may still take effect; do not repeat it unless it is idempotent'

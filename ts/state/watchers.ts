@@ -28,14 +28,14 @@ export class Watchers {
    */
   readonly #byPrefix = new Map<string, Map<Watcher, number>>()
   /** The number of watched prefixes of each length. */
-  readonly #lengths = new Map<number, number>()
+  readonly #prefixCountByLength = new Map<number, number>()
 
   add(prefix: string, watcher: Watcher, after: number): void {
     let watchers = this.#byPrefix.get(prefix)
     if (watchers === undefined) {
       watchers = new Map()
       this.#byPrefix.set(prefix, watchers)
-      this.#lengths.set(prefix.length, (this.#lengths.get(prefix.length) ?? 0) + 1)
+      this.#prefixCountByLength.set(prefix.length, (this.#prefixCountByLength.get(prefix.length) ?? 0) + 1)
     }
     watchers.set(watcher, after)
   }
@@ -46,9 +46,9 @@ export class Watchers {
     if (!watchers?.delete(watcher)) return false
     if (watchers.size === 0) {
       this.#byPrefix.delete(prefix)
-      const others = (this.#lengths.get(prefix.length) ?? 1) - 1
-      if (others > 0) this.#lengths.set(prefix.length, others)
-      else this.#lengths.delete(prefix.length)
+      const others = (this.#prefixCountByLength.get(prefix.length) ?? 1) - 1
+      if (others > 0) this.#prefixCountByLength.set(prefix.length, others)
+      else this.#prefixCountByLength.delete(prefix.length)
     }
     return true
   }
@@ -56,7 +56,7 @@ export class Watchers {
   /** Delivers a change to all watchers whose prefix matches its key. */
   deliver(change: RawChange): void {
     const { key, number } = change
-    for (const length of this.#lengths.keys()) {
+    for (const length of this.#prefixCountByLength.keys()) {
       const prefix = key.slice(0, length)
       // Watchers of application keys must not see keys of namespaces.
       if (length > key.length || prefix.startsWith(SPACES) !== key.startsWith(SPACES)) continue

@@ -44,13 +44,13 @@ export type OwnCacheHandlerClass = new (context: object) => Partial<NextCacheHan
 
 // Key of the `SharedTags` on the global object. It is global because this module can be loaded twice: by
 // Next.js as the cache handler, and in the application's bundle.
-const SHARED = Symbol.for('hearsay.next')
+const SHARED_TAGS_KEY = Symbol.for('hearsay.next')
 
 /** Limit of the two maps that remember when each tag was last revalidated and each entry last looked up. */
-const REMEMBERED_MAX = 100_000
-const DIRECTORY = 'next/dist/server/lib/incremental-cache'
-const globals = globalThis as { [SHARED]?: SharedTags }
-const globalTags = (): SharedTags => (globals[SHARED] ??= new SharedTags())
+const TIMESTAMPS_MAX = 100_000
+const NEXT_CACHE_DIRECTORY = 'next/dist/server/lib/incremental-cache'
+const globals = globalThis as { [SHARED_TAGS_KEY]?: SharedTags }
+const globalTags = (): SharedTags => (globals[SHARED_TAGS_KEY] ??= new SharedTags())
 
 /**
  * Returns this process's `SharedTags`, and applies the revalidations of other Next.js instances through
@@ -69,14 +69,14 @@ export function sharedTags(Handler: OwnCacheHandlerClass, context: object): Shar
 
 /** Returns this process's `SharedTags`. The first call also starts a cluster member, if one is configured. */
 export function tagsOfProcess(): SharedTags {
-  if (globals[SHARED] !== undefined) return globals[SHARED]
+  if (globals[SHARED_TAGS_KEY] !== undefined) return globals[SHARED_TAGS_KEY]
   checkVersion('next')
   const tags = globalTags()
   if (!isBuild() && configuredOptions() !== undefined) tags.keep(runningMember)
   else {
     tags.settle()
     // A module that Next.js loads later may still configure a member.
-    whenMemberStarted(follow)
+    whenMemberStarted(shareTagsOver)
   }
   return tags
 }
@@ -85,7 +85,7 @@ export function tagsOfProcess(): SharedTags {
  * Lets the `'use cache'` handler revalidate static pages on other instances too. Its cluster is used for
  * that, unless the static pages already have one. Returns a function that publishes revalidated tags.
  */
-export function shareStatic(
+export function shareStaticPageTags(
   cluster: Cluster,
 ): (tags: readonly string[], durations: Durations | undefined) => Promise<void> {
   const tags = globalTags()
@@ -94,7 +94,7 @@ export function shareStatic(
     const applier = new Handler({ revalidatedTags: [] })
     tags.applyBy((tag, durations, at) => applier.revalidateTag([tag], durations, at))
   }
-  if (!tags.ownsMember && tags.cluster === undefined) follow(cluster)
+  if (!tags.ownsMember && tags.cluster === undefined) shareTagsOver(cluster)
   // If hearsay's `cacheHandler` is installed, that handler already publishes the revalidated tags.
   return async (names, durations) => {
     if (!tags.isPublishing) await tags.publish(names, durations)
@@ -103,11 +103,11 @@ export function shareStatic(
 
 /** Shares tags over this cluster, and makes it the member that `lazyCluster` returns. */
 export function setCluster(cluster: Cluster): void {
-  follow(cluster)
+  shareTagsOver(cluster)
   adoptMember(cluster)
 }
 
-function follow(cluster: Cluster): void {
+function shareTagsOver(cluster: Cluster): void {
   const tags = globalTags()
   if (tags.cluster === cluster) return
   tags.follow(cluster).catch((error) => {
@@ -120,13 +120,13 @@ function follow(cluster: Cluster): void {
  * the first request can arrive while that member is still starting.
  */
 export async function getCluster(): Promise<Cluster | undefined> {
-  return globals[SHARED]?.cluster ?? currentMember()
+  return globals[SHARED_TAGS_KEY]?.cluster ?? currentMember()
 }
 
 /** Loads the default cache of Next.js, which uses memory and the files of the build. */
 export function fileSystemCache(): NextCacheHandlerClass {
   checkVersion('next')
-  const path = `${DIRECTORY}/file-system-cache`
+  const path = `${NEXT_CACHE_DIRECTORY}/file-system-cache`
   let cause: unknown
   // With linked packages, as in a workspace, Next.js resolves only from the application's directory.
   for (const from of [import.meta.url, join(process.cwd(), 'package.json')]) {
@@ -134,7 +134,7 @@ export function fileSystemCache(): NextCacheHandlerClass {
       const require = createRequire(from)
       const found = require(path).default
       if (typeof found?.prototype?.revalidateTag !== 'function') continue
-      return dated(found, require(`${DIRECTORY}/tags-manifest.external`).tagsManifest)
+      return dated(found, require(`${NEXT_CACHE_DIRECTORY}/tags-manifest.external`).tagsManifest)
     } catch (error) {
       cause ??= error
     }
@@ -176,12 +176,12 @@ export function dated(
   manifest: Map<string, Dates> | undefined,
 ): NextCacheHandlerClass {
   /** When each tag was last revalidated here, by `performance.now()`. */
-  const revalidated = new BoundedMap<string, number>(REMEMBERED_MAX)
+  const revalidated = new BoundedMap<string, number>(TIMESTAMPS_MAX)
   /**
    * When each entry was last looked up. While an entry is stale or missing (`isOld`), the time of the first
    * lookup is kept, because that lookup started the rendering.
    */
-  const lookups = new BoundedMap<string, { at: number; isOld: boolean }>(REMEMBERED_MAX)
+  const lookups = new BoundedMap<string, { at: number; isOld: boolean }>(TIMESTAMPS_MAX)
 
   return class extends Cache {
     override async get(key: string, context: object): Promise<unknown> {

@@ -10,9 +10,9 @@ import { leaveNow } from '../../operation/leave-now.js'
 import type { State } from '../../state/state.js'
 
 /** Prefix of the state keys that hold tags. */
-const PREFIX = 'tags/'
+const TAG_KEY_PREFIX = 'tags/'
 /** Longer tags are hashed, because a state key is limited to 512 bytes. */
-const NAME_BYTES_MAX = 400
+const TAG_BYTES_MAX = 400
 /** How long a tag's revalidation stays in the shared state, for Next.js instances that start later. */
 const TAG_TTL_MS = 30 * 86_400_000
 /** Delay before restarting a cluster that failed to start or has stopped. */
@@ -25,7 +25,7 @@ const APPLY_TIMEOUT_MS = 1_000
 /**
  * Maximum revalidated tags that are buffered until the cluster starts. Beyond that, the oldest are dropped.
  */
-const WAITING_MAX = 10_000
+const BUFFERED_TAGS_MAX = 10_000
 
 /**
  * The durations that Next.js passes with a tag. With durations, its entries become stale; without them, they
@@ -46,7 +46,7 @@ export type Revalidate = (
   at: number | undefined,
 ) => Promise<void>
 
-interface Revalidated {
+interface Revalidation {
   /** The id of the process that revalidated the tag, so that it can skip its own records. */
   readonly by: string
   readonly tag: string
@@ -58,13 +58,13 @@ interface Revalidated {
 const spaceOf = (cluster: Cluster): Namespace => cluster.namespace('next', { codec: 'json' })
 const stateOf = (cluster: Cluster): State => spaceOf(cluster).state
 
-function keyOf(tag: string): string {
-  const long = Buffer.byteLength(tag) > NAME_BYTES_MAX || !tag.isWellFormed()
-  return PREFIX + (long ? `#${createHash('sha256').update(tag).digest('hex')}` : tag)
+function stateKeyOfTag(tag: string): string {
+  const long = Buffer.byteLength(tag) > TAG_BYTES_MAX || !tag.isWellFormed()
+  return TAG_KEY_PREFIX + (long ? `#${createHash('sha256').update(tag).digest('hex')}` : tag)
 }
 
 /** Validates a record from another member. Returns undefined if it is malformed. */
-function read(value: unknown): Revalidated | undefined {
+function parseRevalidation(value: unknown): Revalidation | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { by, tag, durations, at } = value as Record<string, unknown>
   if (typeof tag !== 'string' || typeof by !== 'string') return undefined
@@ -74,7 +74,7 @@ function read(value: unknown): Revalidated | undefined {
   return { ...revalidated, durations: typeof expire === 'number' && expire >= 0 ? { expire } : {} }
 }
 
-const isRevalidated = (value: unknown): value is Revalidated => read(value) !== undefined
+const isRevalidation = (value: unknown): value is Revalidation => parseRevalidation(value) !== undefined
 
 /**
  * Shares revalidated Next.js cache tags between members. The revalidations are kept in the shared state,
@@ -85,11 +85,13 @@ export class SharedTags {
    * Resolves when the revalidations of other members have been read, or when it is clear that tags are not
    * shared.
    */
-  readonly #known: Promise<void>
-  /** Lets page requests stop waiting for the revalidations of other members, by resolving `#known`. */
+  readonly #initialTagsRead: Promise<void>
+  /**
+   * Lets page requests stop waiting for the revalidations of other members, by resolving `#initialTagsRead`.
+   */
   readonly settle: () => void
   /** Resolves when the revalidations that were read initially have been applied. */
-  #applied: Promise<unknown> = Promise.resolve()
+  #initialTagsApplied: Promise<unknown> = Promise.resolve()
   #apply: Revalidate | undefined
   /** The cluster that currently shares the tags. */
   cluster: Cluster | undefined
@@ -98,19 +100,19 @@ export class SharedTags {
   ownsMember = false
   /** Whether the Next.js cache handler publishes local revalidations. */
   isPublishing = false
-  readonly #by = randomUUID()
-  readonly #waiting = new BoundedMap<string, Revalidated>(WAITING_MAX)
+  readonly #processId = randomUUID()
+  readonly #bufferedTags = new BoundedMap<string, Revalidation>(BUFFERED_TAGS_MAX)
 
   constructor() {
     const { promise, resolve } = deferred<void>()
-    this.#known = promise
+    this.#initialTagsRead = promise
     this.settle = resolve
   }
 
   /** Resolves once the revalidations of other members have been applied, or if tags are not shared. */
   async joined(): Promise<void> {
-    await this.#known
-    await this.#applied
+    await this.#initialTagsRead
+    await this.#initialTagsApplied
   }
 
   /** Whether {@link applyBy} has been called. */
@@ -121,7 +123,7 @@ export class SharedTags {
   /** Sets the function that applies the revalidations of other members, including those already received. */
   applyBy(apply: Revalidate): void {
     this.#apply = apply
-    if (this.cluster !== undefined) this.#receiveAll(this.cluster)
+    if (this.cluster !== undefined) this.#applyStoredRevalidations(this.cluster)
   }
 
   /**
@@ -144,23 +146,23 @@ export class SharedTags {
       }
       if (!this.#leaving) after(RESTART_DELAY_MS, run).unref()
     }
-    for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => this.#leave(signal))
+    for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => this.#leaveOnSignal(signal))
     void run()
   }
 
   /** Shares tags over a cluster until its member stops. */
   async follow(cluster: Cluster): Promise<void> {
     const inbound = new Inbound(spaceOf(cluster))
-    const changes = stateOf(cluster).watch(PREFIX)
+    const changes = stateOf(cluster).watch(TAG_KEY_PREFIX)
     this.cluster = cluster
     try {
-      this.#receiveAll(cluster)
+      this.#applyStoredRevalidations(cluster)
       this.settle()
-      const waiting = [...this.#waiting.values()]
-      this.#waiting.clear()
-      for (const revalidated of waiting) write(cluster, revalidated)
+      const waiting = [...this.#bufferedTags.values()]
+      this.#bufferedTags.clear()
+      for (const revalidated of waiting) writeRevalidation(cluster, revalidated)
       for await (const { type, value } of changes)
-        if (type === 'set' && inbound.accepts(value, isRevalidated)) void this.#receive(value, true)
+        if (type === 'set' && inbound.accepts(value, isRevalidation)) void this.#applyRevalidation(value, true)
     } finally {
       void changes.return?.()
       if (this.cluster === cluster) this.cluster = undefined
@@ -169,7 +171,7 @@ export class SharedTags {
 
   /** Publishes revalidated tags. Resolves when all live members have them, or after half a second. */
   async publish(tags: readonly string[], durations: Durations | undefined): Promise<void> {
-    const [by, at] = [this.#by, epochMs()]
+    const [by, at] = [this.#processId, epochMs()]
     const revalidations = tags.map((tag) => ({
       by,
       tag,
@@ -178,11 +180,11 @@ export class SharedTags {
     }))
     const cluster = this.cluster
     if (cluster === undefined) {
-      for (const revalidated of revalidations) this.#waiting.set(revalidated.tag, revalidated)
+      for (const revalidated of revalidations) this.#bufferedTags.set(revalidated.tag, revalidated)
       return
     }
     const spreading = revalidations.map((revalidated) => {
-      const { key, version } = write(cluster, revalidated)
+      const { key, version } = writeRevalidation(cluster, revalidated)
       return spreadToAll(cluster, stateOf(cluster), key, version)
     })
     await Promise.all(spreading)
@@ -193,7 +195,7 @@ export class SharedTags {
    * requests are still being served, so the member leaves only when the process exits. Otherwise the member
    * leaves immediately and raises the signal again.
    */
-  async #leave(signal: NodeJS.Signals): Promise<void> {
+  async #leaveOnSignal(signal: NodeJS.Signals): Promise<void> {
     this.#leaving = true
     if (process.listenerCount(signal) > 0) {
       process.once('exit', () => this.cluster && leaveNow(this.cluster))
@@ -203,19 +205,19 @@ export class SharedTags {
     process.kill(process.pid, signal)
   }
 
-  #receiveAll(cluster: Cluster): void {
-    const all = new Inbound(spaceOf(cluster)).entries(PREFIX, isRevalidated)
-    const applied = Promise.all(all.map(([, value]) => this.#receive(value, false)))
-    this.#applied = Promise.race([applied, sleep(APPLY_TIMEOUT_MS, { ref: false })])
+  #applyStoredRevalidations(cluster: Cluster): void {
+    const all = new Inbound(spaceOf(cluster)).entries(TAG_KEY_PREFIX, isRevalidation)
+    const applied = Promise.all(all.map(([, value]) => this.#applyRevalidation(value, false)))
+    this.#initialTagsApplied = Promise.race([applied, sleep(APPLY_TIMEOUT_MS, { ref: false })])
   }
 
   /**
    * Applies another member's revalidation to this process's cache. One that has just happened (`isNew`) gets
    * the local time, because the pages cached here are timestamped by the local clock too.
    */
-  async #receive(value: unknown, isNew: boolean): Promise<void> {
-    const revalidated = read(value)
-    if (revalidated === undefined || revalidated.by === this.#by) return
+  async #applyRevalidation(value: unknown, isNew: boolean): Promise<void> {
+    const revalidated = parseRevalidation(value)
+    if (revalidated === undefined || revalidated.by === this.#processId) return
     const { tag, durations, at } = revalidated
     try {
       await this.#apply?.(tag, durations, isNew ? undefined : at)
@@ -226,8 +228,8 @@ export class SharedTags {
   }
 }
 
-function write(cluster: Cluster, revalidated: Revalidated): { key: string; version: string } {
-  const key = keyOf(revalidated.tag)
+function writeRevalidation(cluster: Cluster, revalidated: Revalidation): { key: string; version: string } {
+  const key = stateKeyOfTag(revalidated.tag)
   const { version } = stateOf(cluster).set(key, revalidated, { ttlMs: TAG_TTL_MS })
   return { key, version }
 }

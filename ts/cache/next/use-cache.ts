@@ -10,11 +10,11 @@ import { leaveNow } from '../../operation/leave-now.js'
 import { nameOf } from '../names.js'
 import type { Cache, CacheCluster } from '../types.js'
 
-const SECOND = 1_000
+const SECOND_MS = 1_000
 /** Maximum TTL of tags and entries: 30 days. */
-const TTL_MAX_MS = 30 * 86_400 * SECOND
+const TTL_MAX_MS = 30 * 86_400 * SECOND_MS
 /** Topic on which an instance requests the current time of another instance. */
-const CLOCK = 'clock'
+const CLOCK_TOPIC = 'clock'
 /** How long a revalidation waits for the clocks of other instances. */
 const CLOCK_TIMEOUT_MS = 500
 
@@ -53,7 +53,7 @@ export interface NextUseCacheHandler {
   updateTags(tags: string[], durations?: { expire?: number | undefined }): Promise<void>
 }
 
-interface Stored extends Omit<NextEntry, 'value'> {
+interface StoredEntry extends Omit<NextEntry, 'value'> {
   /** The bytes of the value, as Latin-1. */
   body: string
 }
@@ -83,7 +83,7 @@ export interface NextCacheParts {
 }
 
 /** The handler's state once its cluster is running. */
-interface Opened extends NextCacheParts {
+interface HandlerState extends NextCacheParts {
   tags: Namespace
   inbound: Inbound
   /**
@@ -97,7 +97,7 @@ interface Opened extends NextCacheParts {
 
 const hasStopped = (cluster: CacheCluster): boolean => attempt(() => cluster.size) === undefined
 
-async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | undefined> {
+async function createHandlerState(parts: NextCacheParts | undefined): Promise<HandlerState | undefined> {
   if (parts === undefined) return undefined
   const { cluster, pages } = parts
   // Next.js exits right after its last request, so transfer the cached pages to other members during the
@@ -106,18 +106,18 @@ async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | und
   const tags = cluster.namespace('next-use-cache', { codec: 'json' })
   const inbound = new Inbound(tags)
   // This throws if another handler in this process already responds, which is fine.
-  attempt(() => inbound.respond(CLOCK, isAnything, () => epochMs()))
+  attempt(() => inbound.respond(CLOCK_TOPIC, isAnything, () => epochMs()))
   const latestClock = async (): Promise<number> => {
     const others = cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== cluster.self.name)
     const clocks = others.map(({ name }) =>
-      inbound.request(name, CLOCK, null, isNumber, { timeoutMs: CLOCK_TIMEOUT_MS }).catch(() => 0),
+      inbound.request(name, CLOCK_TOPIC, null, isNumber, { timeoutMs: CLOCK_TIMEOUT_MS }).catch(() => 0),
     )
     return Math.max(epochMs(), ...(await Promise.all(clocks)))
   }
-  let publish: Opened['publish'] = async () => {}
+  let publish: HandlerState['publish'] = async () => {}
   try {
-    const { shareStatic } = await import('./static.js')
-    publish = shareStatic(cluster as Cluster)
+    const { shareStaticPageTags } = await import('./static.js')
+    publish = shareStaticPageTags(cluster as Cluster)
   } catch {
     // Outside of Next.js there are no static pages.
   }
@@ -132,8 +132,8 @@ async function openedOf(parts: NextCacheParts | undefined): Promise<Opened | und
  * request calls it again. If it resolves to `undefined`, nothing is cached.
  */
 export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefined>): NextUseCacheHandler {
-  let opened: Promise<Opened | undefined> | undefined
-  const parts = async (): Promise<Opened | undefined> => {
+  let opened: Promise<HandlerState | undefined> | undefined
+  const parts = async (): Promise<HandlerState | undefined> => {
     const before = opened
     if (before !== undefined) {
       const held = await before
@@ -141,7 +141,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       if (opened === before) opened = undefined
       else if (opened !== undefined) return opened
     }
-    const opening = isBuild() ? Promise.resolve(undefined) : open().then(openedOf)
+    const opening = isBuild() ? Promise.resolve(undefined) : open().then(createHandlerState)
     opened = opening
     // After a failure, let the next request try again.
     opening.catch(() => {
@@ -153,7 +153,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
   // cluster to receive revalidations.
   setImmediate(() => void parts().catch(() => {})).unref()
   /** Entries that this process is still rendering or storing. */
-  const rendering = new Map<string, Promise<Stored | undefined>>()
+  const rendering = new Map<string, Promise<StoredEntry | undefined>>()
   /**
    * Tags of the `updateTags` calls that are still waiting for the other instances' clocks. Entries with these
    * tags count as misses, because static pages render again immediately and must not use old entries.
@@ -175,7 +175,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       const own = await rendering.get(key)
       const held = await parts()
       // Treat a failed read as a miss, because Next.js would otherwise fail the request.
-      const found = own ?? ((await held?.pages.get(nameOf(key)).catch(() => undefined)) as Stored | undefined)
+      const found = own ?? ((await held?.pages.get(nameOf(key)).catch(() => undefined)) as StoredEntry | undefined)
       if (held === undefined || found === undefined) return undefined
       // A joining instance can fetch entries before it has the revalidated tags, so report a miss until then.
       if (own === undefined && held.cluster.size > 1 && untilSynced(held.cluster) !== undefined)
@@ -183,7 +183,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       const { body, ...entry } = found
       const names = [...entry.tags, ...softTags]
       for (const tags of updating) if (names.some((name) => tags.includes(name))) return undefined
-      const isOver = entry.timestamp + entry.expire * SECOND < epochMs()
+      const isOver = entry.timestamp + entry.expire * SECOND_MS < epochMs()
       if (isOver || latest(held.inbound, names, 'expiredAt') >= entry.timestamp) return undefined
       const isStale = latest(held.inbound, names, 'staleAt') >= entry.timestamp
       return {
@@ -199,15 +199,15 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
     },
 
     async set(key, coming) {
-      const render = async (): Promise<Stored | undefined> => {
+      const render = async (): Promise<StoredEntry | undefined> => {
         const { value, ...entry } = await coming
         const pieces: Uint8Array[] = []
         for await (const piece of value as unknown as AsyncIterable<Uint8Array>) pieces.push(piece)
         if (entry.expire <= 0) return undefined
         return { ...entry, body: Buffer.concat(pieces).toString('latin1') }
       }
-      const keep = async (stored: Stored): Promise<void> => {
-        const ttlMs = Math.ceil(Math.min(stored.expire * SECOND, TTL_MAX_MS))
+      const keep = async (stored: StoredEntry): Promise<void> => {
+        const ttlMs = Math.ceil(Math.min(stored.expire * SECOND_MS, TTL_MAX_MS))
         await (await parts())?.pages.set(nameOf(key), stored, { ttlMs })
       }
       // Next.js reports rendering errors itself.
@@ -249,7 +249,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
             ? { expiredAt: now, isOver: true }
             : {
                 staleAt: now,
-                ...(expire === undefined ? {} : { expiredAt: now + expire * SECOND, isOver: expire === 0 }),
+                ...(expire === undefined ? {} : { expiredAt: now + expire * SECOND_MS, isOver: expire === 0 }),
               }
         const spreading = tags.map((tag) => {
           const { state } = held.tags
