@@ -2,113 +2,125 @@ import { BoundedMap } from '../common/bounded.js'
 import type { Drop, Put, Stamp } from './wire.js'
 
 /**
- * The log takes half as much memory as the cache's values, within these bounds. A log that overflows stays
- * correct, but the cache then loses more values when members join, leave or reconnect.
+ * Bounds on the memory of the invalidation log, which otherwise gets half of the cache's `maxBytes`. If the
+ * log overflows, the cache stays correct, but discards more values when members join, leave or reconnect.
  */
 const LOG_BYTES_MIN = 4_000_000
 const LOG_BYTES_MAX = 40_000_000
 /** Heap bytes of a logged key or tag, excluding its text. */
 const DROP_OVERHEAD_BYTES = 350
 /**
- * Upper bound on the time that a delete takes to reach all members. A copy of a value that was deleted within
- * this window is not shared.
+ * Upper bound on the time that a delete takes to reach all members. For this long after a key was deleted, a
+ * member does not pass its local copy of the key to peers, because the copy may be outdated.
  */
-const GUARD_WINDOW_MS = 15_000
-/** How long received deletes are remembered. Another member may receive them `GUARD_WINDOW_MS` later. */
-const HISTORY_TTL_MS = 2 * GUARD_WINDOW_MS
+const DELETE_PROPAGATION_MAX_MS = 15_000
+/**
+ * How long the sender and sequence number of a delete are remembered. This exceeds
+ * `DELETE_PROPAGATION_MAX_MS`, because another member may receive the same delete that much later.
+ */
+const HISTORY_TTL_MS = 2 * DELETE_PROPAGATION_MAX_MS
 
-/** The log key of `clear`. A cache key is logged with the prefix `k`, and a tag with `t`. */
-const ALL = 'a'
+/**
+ * The key under which a `clear` of the whole cache is logged. A deleted cache key is logged with the prefix
+ * `k`, and a deleted tag with `t`.
+ */
+const CLEAR_LOG_KEY = 'a'
 
 /** A received delete and its arrival time. */
-interface SeenDrop extends Stamp {
+interface ReceivedDelete extends Stamp {
   at: number
 }
 
-const NONE: readonly SeenDrop[] = []
+const NO_DELETES: readonly ReceivedDelete[] = []
 
 /** A log of the invalidations that this member has received. */
 export class DropLog {
-  /** The time of the latest delete for each log key (see `ALL`), oldest first. */
+  /**
+   * When each cache key or tag was last deleted, oldest first. `CLEAR_LOG_KEY` describes the keys of this
+   * map.
+   */
   readonly #deletedAt = new BoundedMap<string, number>(LOG_BYTES_MAX, {
     weigh: (_, logKey) => DROP_OVERHEAD_BYTES + 2 * logKey.length,
     evicted: (at, logKey) => {
-      this.#seen.delete(logKey)
-      this.#completeFrom = at
+      this.#recentDeletes.delete(logKey)
+      this.#lastEvictedDeleteAt = at
     },
   })
   /**
-   * For everything deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of arrival.
-   * `#deletedAt` bounds it.
+   * For each key or tag deleted within `HISTORY_TTL_MS`: the newest delete from each member, in order of
+   * arrival. This map needs no limit of its own, because an eviction from `#deletedAt` also removes the entry
+   * here.
    */
-  readonly #seen = new BoundedMap<string, readonly SeenDrop[]>(Number.POSITIVE_INFINITY)
+  readonly #recentDeletes = new BoundedMap<string, readonly ReceivedDelete[]>(Number.POSITIVE_INFINITY)
   /** The log is complete only after this time. Earlier deletes may have been evicted. */
-  #completeFrom = Number.NEGATIVE_INFINITY
+  #lastEvictedDeleteAt = Number.NEGATIVE_INFINITY
 
   /** `cacheBytesMax` is the `maxBytes` of the cache. */
   constructor(cacheBytesMax: number = Number.POSITIVE_INFINITY) {
     this.#deletedAt.max = Math.min(Math.max(cacheBytesMax / 2, LOG_BYTES_MIN), LOG_BYTES_MAX)
   }
 
-  /** Logs a delete. `by` is its stamp, if the sender set one. */
+  /** Logs a delete. `by` has the sender's process id and sequence number, if the sender included them. */
   record({ keys, tags, all }: Drop, now: number, by?: Stamp): void {
-    // Treat an unstamped delete as newer than any stamp that another member can present.
+    // A delete without a sequence number counts as infinitely new, so no transferred value can claim to be
+    // newer.
     const seen = [{ run: by?.run ?? '', number: by?.number ?? Number.POSITIVE_INFINITY, at: now }] as const
-    if (all) this.#recordOne(ALL, seen)
-    for (const key of keys) this.#recordOne(`k${key}`, seen)
-    for (const tag of tags) this.#recordOne(`t${tag}`, seen)
+    if (all) this.#recordLogKey(CLEAR_LOG_KEY, seen)
+    for (const key of keys) this.#recordLogKey(`k${key}`, seen)
+    for (const tag of tags) this.#recordLogKey(`t${tag}`, seen)
   }
 
-  /** Removes the stamps of deletes that are older than `HISTORY_TTL_MS`. */
+  /** Forgets the senders and sequence numbers of deletes that are older than `HISTORY_TTL_MS`. */
   sweep(now: number): void {
-    this.#seen.deleteWhile((seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS)
+    this.#recentDeletes.deleteWhile((seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS)
   }
 
-  #recordOne(logKey: string, seen: readonly [SeenDrop]): void {
+  #recordLogKey(logKey: string, seen: readonly [ReceivedDelete]): void {
     const [{ run, number, at }] = seen
     this.#deletedAt.set(logKey, at)
-    const before = this.#seen.get(logKey)
-    if (before === undefined) this.#seen.set(logKey, seen)
+    const before = this.#recentDeletes.get(logKey)
+    if (before === undefined) this.#recentDeletes.set(logKey, seen)
     else {
       // A member's deletes can arrive out of order, so keep the highest number.
       const last = before.find((other) => other.run === run)?.number ?? 0
       const others = before.filter((other) => other.run !== run && other.at > at - HISTORY_TTL_MS)
-      this.#seen.set(logKey, [...others, { run, number: Math.max(last, number), at }])
+      this.#recentDeletes.set(logKey, [...others, { run, number: Math.max(last, number), at }])
     }
   }
 
-  #seenFor(key: string, tags: readonly string[]): SeenDrop[] {
-    // This runs for each value of a hand-over, where `flatMap` is too slow.
-    const seen = [...(this.#seen.get(ALL) ?? NONE), ...(this.#seen.get(`k${key}`) ?? NONE)]
-    for (const tag of tags) seen.push(...(this.#seen.get(`t${tag}`) ?? NONE))
+  #recentDeletesOf(key: string, tags: readonly string[]): ReceivedDelete[] {
+    // Avoid `flatMap`, which is too slow: this runs for every value that is transferred to a new owner.
+    const seen = [...(this.#recentDeletes.get(CLEAR_LOG_KEY) ?? NO_DELETES), ...(this.#recentDeletes.get(`k${key}`) ?? NO_DELETES)]
+    for (const tag of tags) seen.push(...(this.#recentDeletes.get(`t${tag}`) ?? NO_DELETES))
     return seen
   }
 
   /**
-   * The stamps of the recent deletes of a key and its tags. A value that is still cached here is newer than
-   * all of them.
+   * Returns the sender and sequence number of each recent delete of this key or its tags. If this member
+   * still caches a value for the key, that value is newer than all those deletes.
    */
   before(key: string, tags: readonly string[]): Stamp[] {
-    return this.#seenFor(key, tags)
+    return this.#recentDeletesOf(key, tags)
       .filter(({ run }) => run !== '')
       .map(({ run, number }) => ({ run, number }))
   }
 
   /**
-   * Whether a handed-over value may predate a recent delete. The value is safe if `after` shows that its
-   * sender had already received that delete, or a later one from the same member.
+   * Whether a value that its former owner has transferred may be older than a recent delete. `after` lists
+   * the deletes that the former owner had received. The value is safe if that list has each recent delete, or
+   * a later one from the same member.
    */
   mayBeOld({ key, tags, after = [] }: Put, now: number): boolean {
     if (!this.isRecent(key, tags, now)) return false
-    if (this.#completeFrom > now - GUARD_WINDOW_MS) return true
-    return this.#seenFor(key, tags).some(
+    if (this.#lastEvictedDeleteAt > now - DELETE_PROPAGATION_MAX_MS) return true
+    return this.#recentDeletesOf(key, tags).some(
       ({ run, number }) => !after.some((known) => known.run === run && known.number >= number),
     )
   }
 
   /** Whether the key or one of the tags was deleted so recently that members may still hold the old value. */
   isRecent(key: string, tags: readonly string[], now: number): boolean {
-    return this.isAfter(now - GUARD_WINDOW_MS, key, tags)
+    return this.isAfter(now - DELETE_PROPAGATION_MAX_MS, key, tags)
   }
 
   /**
@@ -116,23 +128,23 @@ export class DropLog {
    * that far.
    */
   isAfter(time: number, key: string, tags: readonly string[]): boolean {
-    if (this.#completeFrom > time) return true
+    if (this.#lastEvictedDeleteAt > time) return true
     const isAfter = (logKey: string): boolean =>
       (this.#deletedAt.get(logKey) ?? Number.NEGATIVE_INFINITY) > time
-    return isAfter(ALL) || isAfter(`k${key}`) || tags.some((tag) => isAfter(`t${tag}`))
+    return isAfter(CLEAR_LOG_KEY) || isAfter(`k${key}`) || tags.some((tag) => isAfter(`t${tag}`))
   }
 
   /**
-   * Returns all that was deleted since `GUARD_WINDOW_MS` before `from`. Returns a full clear if the log does
-   * not reach back that far.
+   * Returns the keys and tags that were deleted after `from`, or up to `DELETE_PROPAGATION_MAX_MS` earlier.
+   * If the log does not reach back that far, returns an invalidation of the whole cache.
    */
   since(from: number): Drop {
-    const since = from - GUARD_WINDOW_MS
-    const allAt = this.#deletedAt.get(ALL) ?? Number.NEGATIVE_INFINITY
-    if (allAt > since || this.#completeFrom > since) return { keys: [], tags: [], all: true }
+    const since = from - DELETE_PROPAGATION_MAX_MS
+    const allAt = this.#deletedAt.get(CLEAR_LOG_KEY) ?? Number.NEGATIVE_INFINITY
+    if (allAt > since || this.#lastEvictedDeleteAt > since) return { keys: [], tags: [], all: true }
     const drop = { keys: [] as string[], tags: [] as string[], all: false }
     for (const [logKey, at] of this.#deletedAt) {
-      if (at > since && logKey !== ALL) (logKey[0] === 'k' ? drop.keys : drop.tags).push(logKey.slice(1))
+      if (at > since && logKey !== CLEAR_LOG_KEY) (logKey[0] === 'k' ? drop.keys : drop.tags).push(logKey.slice(1))
     }
     return drop
   }

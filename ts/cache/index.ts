@@ -36,7 +36,7 @@ export type {
 } from './types.js'
 
 /** `unknown` if a JSON round trip changes this type, otherwise `never`. */
-type IfChanged<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown
+type IfChangedByJson<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown
 
 /**
  * Opens a distributed cache, shared by all members that open the same name.
@@ -59,7 +59,7 @@ type IfChanged<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown
 export function cache<V>(
   cluster: CacheCluster,
   name: string,
-  options: CacheOptions & { load: Load<V> } & IfChanged<V>,
+  options: CacheOptions & { load: Load<V> } & IfChangedByJson<V>,
 ): Cache<V, FromJson<V>>
 export function cache<V>(
   cluster: CacheCluster,
@@ -67,7 +67,7 @@ export function cache<V>(
   options: CacheOptions & { load: Load<V> },
 ): Cache<V>
 export function cache<V = unknown>(
-  cluster: CacheCluster & IfChanged<V>,
+  cluster: CacheCluster & IfChangedByJson<V>,
   name: string,
   options?: CacheOptions,
 ): Cache<V | undefined, FromJson<V> | undefined>
@@ -77,14 +77,14 @@ export function cache<V = unknown>(
   options?: CacheOptions,
 ): Cache<V | undefined>
 export function cache(cluster: CacheCluster, name: string, options: Options = {}): Cache<unknown> {
-  // A namespace name is limited to 64 bytes, but a cache name can have 96, so long ones are hashed.
+  // Hash a long cache name, because its 32 characters can take 96 bytes and a namespace name has at most 64.
   const space = checkedCluster(cluster).namespace(`cache/${nameOf(checkName(name), 58)}`, { codec: VIEWS })
   const opened = attachedTo(cluster).find((part) => part.name === name)
   if (opened === undefined) return new ClusterCache(name, cluster, space, new Clock(), options)
   const text = `the cache '${name}' is already open in this process`
   if (!(opened instanceof ClusterCache)) throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
   const isOtherCopy = Object.getPrototypeOf(opened) !== ClusterCache.prototype
-  const other = differing(options ?? {}, opened.options, isOtherCopy)
+  const other = findDifferingOption(options ?? {}, opened.options, isOtherCopy)
   if (other === undefined) return opened
   const remedy = 'open it once with its options, and then by its name alone'
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${text}, with a different '${other}': ${remedy}`)
@@ -92,11 +92,15 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
 
 type Options = CacheOptions & { load?: Load<unknown> }
 
-/** Returns the name of an option that differs; undefined if all match or `requested` is empty. */
-function differing(requested: Options, opened: Options, isOtherCopy: boolean): string | undefined {
+/**
+ * Returns the name of an option that differs from those of the open cache. Returns undefined if all match, or
+ * if no options were requested.
+ */
+function findDifferingOption(requested: Options, opened: Options, isOtherCopy: boolean): string | undefined {
   const names = Object.keys(requested) as (keyof Options)[]
   if (names.length === 0) return undefined
-  // Each bundle has its own functions and objects, such as `load`, so only their presence can be compared.
+  // If another bundled copy of hearsay opened the cache, functions and objects such as `load` are never
+  // identical. Compare only their presence then.
   const comparable = (value: unknown): unknown => (isOtherCopy && Object(value) === value ? Object : value)
   return [...names, ...(Object.keys(opened) as (keyof Options)[])].find(
     (name) => comparable(requested[name]) !== comparable(opened[name]),

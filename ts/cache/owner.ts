@@ -1,13 +1,15 @@
 import { type Deferred, deferred } from '../common/errors.js'
 import type { Clock } from './clock.js'
-import { type Memory, OwnedLoad } from './memory.js'
+import { GrantedLoad, type Memory } from './memory.js'
 import type { Peers } from './peers.js'
-import { asValue, type Entry } from './store.js'
+import { type Entry, entryToValue } from './store.js'
 import { type CacheRequest, isTooLong, type Put, type Reply } from './wire.js'
 
-/** Maximum time that a request waits for a running load before it gets the reply `wait`. */
+/** Maximum time that a request waits for another member's load. The requester is then told to poll again. */
 const LONG_POLL_MS = 200
-/** A load that is not renewed within this time is abandoned, so that another process can load the value. */
+/**
+ * If a loading process sends no heartbeat for this long, the key's owner lets another process load the value.
+ */
 export const LOAD_LEASE_MS = 1_200
 /** Timeout for fetching a value from the key's former owner, after which it is loaded instead. */
 const FORMER_OWNER_TIMEOUT_MS = 100
@@ -22,15 +24,19 @@ export class Owner {
   readonly #clock: Clock
   readonly #memory: Memory
   readonly #peers: Peers
-  readonly #byToken = new Map<number, OwnedLoad>()
-  /** The results of loads. Created only when a request waits for one, which is rare. */
-  readonly #outcomes = new WeakMap<OwnedLoad, Deferred<Reply>>()
+  readonly #loadsByToken = new Map<number, GrantedLoad>()
   /**
-   * The next token. It starts at a random number, so that tokens differ between owners and across restarts.
+   * The promised result of each load. An entry is created only if a request waits for that load, which is
+   * rare.
    */
-  #token = Math.floor(Math.random() * 2 ** 20) * 2 ** 32
+  readonly #outcomes = new WeakMap<GrantedLoad, Deferred<Reply>>()
+  /**
+   * The token that identifies the next load. It starts at a random number, so that tokens differ between
+   * owners and across restarts.
+   */
+  #nextLoadToken = Math.floor(Math.random() * 2 ** 20) * 2 ** 32
   /** Until this time, a miss first queries the key's former owner. */
-  #isNewUntil = 0
+  #queryFormerOwnersUntil = 0
   waits = 0
 
   constructor(clock: Clock, memory: Memory, peers: Peers) {
@@ -40,19 +46,19 @@ export class Owner {
   }
 
   /**
-   * Called when this member joins the ring. Former owners may hold fresh values of its keys for another
-   * `ttlMs`.
+   * Called when this member joins the hash ring. For the next `ttlMs`, the former owners of its keys may
+   * still hold fresh values, so a miss queries them first.
    */
-  begin(ttlMs: number): void {
-    this.#isNewUntil = this.#clock.now() + ttlMs
+  startOwning(ttlMs: number): void {
+    this.#queryFormerOwnersUntil = this.#clock.now() + ttlMs
   }
 
   /**
-   * Answers a member's request for a value. Never forwards it: two members that consider each other the owner
-   * would deadlock.
+   * Answers a member's request for a value. The request is never forwarded, because two members that each
+   * consider the other the key's owner would deadlock.
    */
   serve({ key, canLoad, token }: CacheRequest & { ask: 'get' }): Reply | Promise<Reply> {
-    const load = token === undefined ? undefined : this.#byToken.get(token)
+    const load = token === undefined ? undefined : this.#loadsByToken.get(token)
     if (load !== undefined) return this.#awaitLoad(load)
     const now = this.#clock.now()
     const entry = this.#servableEntry(key, now)
@@ -61,23 +67,23 @@ export class Owner {
   }
 
   /**
-   * Answers a miss with a token to load the value, or with the result of a running load. `entry` is the stale
-   * value, if any.
+   * Answers a cache miss, either by permitting the requester to load the value or with the result of a
+   * running load. `entry` is the stale value, if any.
    */
   async #serveMiss(key: string, canLoad: boolean, entry: Entry | undefined, now: number): Promise<Reply> {
-    // Until this member receives all deletes, a running load or a former owner's value may predate a delete
-    // that the requester has seen.
+    // Use a running load or the former owner's value only while caching is enabled. Otherwise this member may
+    // have missed a delete that the requester has seen.
     let running = this.#memory.isOpen ? this.#runningLoad(key, now) : undefined
     if (running === undefined && this.#memory.isOpen) {
       const before = entry === undefined ? await this.#fetchFromFormerOwner(key) : undefined
       if (before !== undefined) return before
       // Another load may have started during the request to the former owner.
-      running = this.#memory.loads.open(key)
+      running = this.#memory.loads.findShareable(key)
     }
     if (running === undefined && canLoad) {
       const begun = this.#grantLoad(key)
       if (entry !== undefined) entry.sharedAt = now
-      const old = entry === undefined ? {} : asValue(entry, now)
+      const old = entry === undefined ? {} : entryToValue(entry, now)
       return { is: 'load', token: begun.token, ...old }
     }
     if (entry !== undefined) return replyWith(entry, now)
@@ -85,7 +91,9 @@ export class Owner {
     return this.#awaitLoad(running)
   }
 
-  /** Answers with the value if it is cached and fresh, and otherwise with `again`. */
+  /**
+   * Answers with the value if it is cached and fresh. Otherwise answers `again`, and does not start a load.
+   */
   peek(key: string): Reply {
     const now = this.#clock.now()
     const entry = this.#servableEntry(key, now)
@@ -93,19 +101,19 @@ export class Owner {
     return replyWith(entry, now)
   }
 
-  /** Renews the load with this token. */
-  renew(token: number): void {
-    const load = this.#byToken.get(token)
+  /** Extends the lease of a running load, so that no other process is permitted to load the same key. */
+  renewLoad(token: number): void {
+    const load = this.#loadsByToken.get(token)
     if (load !== undefined) load.renewedAt = this.#clock.now()
   }
 
   /** Records the outcome of a load, and caches its value. */
-  ended(token: number, outcome: Reply): void {
-    const load = this.#byToken.get(token)
+  recordLoadOutcome(token: number, outcome: Reply): void {
+    const load = this.#loadsByToken.get(token)
     if (load === undefined || load.hasEnded) return
     const { own } = this.#memory
     if (outcome.is === 'value') this.#memory.keep(own, load.key, outcome, load, this.#clock.now())
-    this.#settle(load, outcome)
+    this.#finishLoad(load, outcome)
   }
 
   /** Stores values that their former owner has handed over, unless they may be stale. */
@@ -119,14 +127,17 @@ export class Owner {
     }
   }
 
-  /** Abandons loads whose lease has long expired without any request noticing. */
+  /** Abandons loads whose process stopped sending heartbeats long ago, if no request has done so already. */
   sweep(now: number): void {
-    for (const load of this.#byToken.values()) {
-      if (!load.hasEnded && now - load.renewedAt > 2 * LOAD_LEASE_MS) this.#abandon(load)
+    for (const load of this.#loadsByToken.values()) {
+      if (!load.hasEnded && now - load.renewedAt > 2 * LOAD_LEASE_MS) this.#abandonLoad(load)
     }
   }
 
-  /** Returns the owned entry of a key, or else a local copy if no delete of it can still be in progress. */
+  /**
+   * Returns the entry that may be sent to a peer. A near-cache copy qualifies only if the key was not deleted
+   * recently, because the copy could then be outdated.
+   */
   #servableEntry(key: string, now: number): Entry | undefined {
     const own = this.#memory.own.get(key, now)
     if (own !== undefined) return own
@@ -134,29 +145,29 @@ export class Owner {
     return copy !== undefined && !this.#memory.drops.isRecent(key, copy.tags, now) ? copy : undefined
   }
 
-  #runningLoad(key: string, now: number): OwnedLoad | undefined {
-    const load = this.#memory.loads.open(key)
+  #runningLoad(key: string, now: number): GrantedLoad | undefined {
+    const load = this.#memory.loads.findShareable(key)
     if (load === undefined || now - load.renewedAt <= LOAD_LEASE_MS) return load
-    this.#abandon(load)
+    this.#abandonLoad(load)
     return undefined
   }
 
-  #grantLoad(key: string): OwnedLoad {
-    const load = new OwnedLoad(key, this.#token++, this.#clock.now())
-    this.#byToken.set(load.token, load)
+  #grantLoad(key: string): GrantedLoad {
+    const load = new GrantedLoad(key, this.#nextLoadToken++, this.#clock.now())
+    this.#loadsByToken.set(load.token, load)
     this.#memory.loads.add(key, load)
     return load
   }
 
   /** Waits up to `LONG_POLL_MS` for the result of a load, and answers `wait` if it is still running. */
-  async #awaitLoad(load: OwnedLoad): Promise<Reply> {
+  async #awaitLoad(load: GrantedLoad): Promise<Reply> {
     this.waits++
     const outcome = this.#outcomes.get(load) ?? deferred<Reply>()
     this.#outcomes.set(load, outcome)
     const reply = await this.#clock.within(outcome.promise, LONG_POLL_MS)
     if (reply !== undefined) return this.#shareOutcome(load, reply)
     if (this.#clock.now() - load.renewedAt <= LOAD_LEASE_MS) return { is: 'wait', token: load.token }
-    this.#abandon(load)
+    this.#abandonLoad(load)
     return { is: 'again' }
   }
 
@@ -164,37 +175,37 @@ export class Owner {
    * Returns a load's result for a waiting member, or `again` if the value has been deleted since the load
    * finished.
    */
-  #shareOutcome({ key, endedAt }: OwnedLoad, reply: Reply): Reply {
+  #shareOutcome({ key, endedAt }: GrantedLoad, reply: Reply): Reply {
     if (reply.is !== 'value') return reply
     if (this.#memory.drops.isAfter(endedAt, key, reply.tags)) return { is: 'again' }
     this.#memory.own.markShared(key, this.#clock.now())
     return reply
   }
 
-  #abandon(load: OwnedLoad): void {
+  #abandonLoad(load: GrantedLoad): void {
     load.isDropped = true
-    this.#settle(load, { is: 'again' })
+    this.#finishLoad(load, { is: 'again' })
   }
 
-  #settle(load: OwnedLoad, reply: Reply): void {
+  #finishLoad(load: GrantedLoad, reply: Reply): void {
     if (load.hasEnded) return
     load.hasEnded = true
     load.endedAt = this.#clock.now()
     this.#memory.loads.remove(load.key, load)
     const outcome = this.#outcomes.get(load)
     outcome?.resolve(reply)
-    if (outcome === undefined) this.#byToken.delete(load.token)
-    else this.#clock.after(OUTCOME_TTL_MS, () => this.#byToken.delete(load.token))
+    if (outcome === undefined) this.#loadsByToken.delete(load.token)
+    else this.#clock.after(OUTCOME_TTL_MS, () => this.#loadsByToken.delete(load.token))
   }
 
   /**
-   * Fetches a value from the key's former owner, which saves a load. Only applies while this member is new on
-   * the ring.
+   * Fetches a value from the key's former owner, which saves a load. This is tried only during the first
+   * `ttlMs` after this member joined the hash ring.
    */
   async #fetchFromFormerOwner(key: string): Promise<Reply | undefined> {
     const now = this.#clock.now()
     const { drops } = this.#memory
-    if (now > this.#isNewUntil || drops.isRecent(key, [], now)) return undefined
+    if (now > this.#queryFormerOwnersUntil || drops.isRecent(key, [], now)) return undefined
     const former = this.#peers.formerOwner(key)
     if (former === undefined) return undefined
     // Register the fetch as a load, so that concurrent requests wait for it.
@@ -204,7 +215,7 @@ export class Owner {
       .catch(() => undefined)
     const isUsable =
       reply?.is === 'value' && !load.isDropped && !drops.isRecent(key, reply.tags, this.#clock.now())
-    this.ended(load.token, isUsable ? reply : { is: 'again' })
+    this.recordLoadOutcome(load.token, isUsable ? reply : { is: 'again' })
     if (!isUsable) return undefined
     this.#memory.own.markShared(key, this.#clock.now())
     return reply
@@ -214,5 +225,5 @@ export class Owner {
 function replyWith(entry: Entry, now: number): Reply {
   if (isTooLong(entry.text)) return { is: 'tooLong' }
   entry.sharedAt = now
-  return { is: 'value', ...asValue(entry, now) }
+  return { is: 'value', ...entryToValue(entry, now) }
 }

@@ -9,7 +9,10 @@ export interface Entry {
   /** Between `freshUntil` and this time, the stale value is served while it reloads. */
   readonly staleUntil: number
   readonly tags: readonly string[]
-  /** When the value was last shared with another member. */
+  /**
+   * When the value was last sent to another member. A delete uses it to tell whether copies may be in
+   * transit.
+   */
   sharedAt: number
   wasRead: boolean
   bytes: number
@@ -19,12 +22,12 @@ export interface Entry {
  * Heap bytes of an entry, excluding its text and tags: the object, its slots in the map and the eviction
  * order, and the string headers.
  */
-const OVERHEAD_BYTES = 264
+const ENTRY_OVERHEAD_BYTES = 264
 /** Heap bytes of each tag of an entry, excluding its text: its slots in the entry's list and in the index. */
-const TAG_BYTES = 60
+const TAG_OVERHEAD_BYTES = 60
 
 /** Converts an entry to a value, with the durations that remain at `now`. */
-export const asValue = ({ text, freshUntil, staleUntil, tags }: Entry, now: number): Value => ({
+export const entryToValue = ({ text, freshUntil, staleUntil, tags }: Entry, now: number): Value => ({
   text,
   leftMs: Math.max(0, Math.round(freshUntil - now)),
   staleMs: Math.round(staleUntil - Math.max(now, freshUntil)),
@@ -32,31 +35,34 @@ export const asValue = ({ text, freshUntil, staleUntil, tags }: Entry, now: numb
 })
 
 /** Estimates the heap bytes of a value. */
-function bytesOf(key: string, { text, tags }: Value): number {
+function estimateHeapBytes(key: string, { text, tags }: Value): number {
   const length = text?.length ?? 0
   // V8 uses two bytes per character for strings that go beyond Latin-1.
   const isWide = text !== undefined && Buffer.byteLength(text) > length
-  let bytes = OVERHEAD_BYTES + 2 * key.length + (isWide ? 2 * length : length)
-  for (const tag of tags) bytes += TAG_BYTES + tag.length
+  let bytes = ENTRY_OVERHEAD_BYTES + 2 * key.length + (isWide ? 2 * length : length)
+  for (const tag of tags) bytes += TAG_OVERHEAD_BYTES + tag.length
   return bytes
 }
 
 /**
- * A size-bounded map of values with second-chance eviction: the oldest entry is evicted unless it was read
- * since its last turn.
+ * A size-bounded map of values with second-chance eviction. The oldest entry is evicted first, but an entry
+ * that was read since the last eviction attempt moves to the back instead.
  */
 export class Store {
   /**
-   * The map itself is unbounded, because second-chance eviction has to inspect each entry. See `#evict`.
+   * The entries in eviction order. The map has no limit of its own, because `#evictToFit` must inspect each
+   * entry before removing it.
    */
   readonly #entries = new BoundedMap<string, Entry>(Number.POSITIVE_INFINITY)
-  readonly #byTag = new Map<string, Set<string>>()
+  readonly #keysByTag = new Map<string, Set<string>>()
   readonly #bytesMax: number
   /** Bytes of all entries. */
   bytes = 0
   /** Number of entries evicted so far. */
   evicted = 0
-  /** The last time that any value without an entry here was shared with another member. */
+  /**
+   * Like `Entry.sharedAt`, for all values that have no entry here: when one was last sent to another member.
+   */
   sharedAt: number = Number.NEGATIVE_INFINITY
 
   constructor(bytesMax: number) {
@@ -64,11 +70,11 @@ export class Store {
   }
 
   /**
-   * Explains why a value is too large to cache; undefined if it fits. A store of 0 bytes is disabled on
-   * purpose, and reports nothing.
+   * Explains why a value is too large to cache, or returns undefined if it fits. Also returns undefined if
+   * the capacity is 0, because the user has then disabled the store on purpose.
    */
-  refusal(key: string, value: Value): string | undefined {
-    const [bytes, most] = [bytesOf(key, value), Math.floor(this.#bytesMax / 4)]
+  explainIfTooLarge(key: string, value: Value): string | undefined {
+    const [bytes, most] = [estimateHeapBytes(key, value), Math.floor(this.#bytesMax / 4)]
     if (bytes <= most || this.#bytesMax === 0) return undefined
     return `it takes ${bytes} bytes, and the maximum is ${most} bytes, a quarter of the memory for owned values; see maxBytes and near`
   }
@@ -100,19 +106,19 @@ export class Store {
     else entry.sharedAt = now
   }
 
-  /** When this key's value was last shared with another member. */
+  /** When this key's value was last sent to another member. */
   keySharedAt(key: string): number {
     return this.#entries.get(key)?.sharedAt ?? Number.NEGATIVE_INFINITY
   }
 
   /** Stores a value, unless it needs more than a quarter of the capacity. */
   set(key: string, value: Value, now: number): void {
-    const bytes = bytesOf(key, value)
+    const bytes = estimateHeapBytes(key, value)
     if (bytes > this.#bytesMax / 4) {
       this.delete(key)
       return
     }
-    this.#release(key)
+    this.#removeFromAccounting(key)
     const { text, leftMs, staleMs, tags } = value
     const freshUntil = now + leftMs
     const entry = {
@@ -127,43 +133,43 @@ export class Store {
     this.#entries.set(key, entry)
     this.bytes += bytes
     for (const tag of tags) {
-      const keys = this.#byTag.get(tag)
-      if (keys === undefined) this.#byTag.set(tag, new Set([key]))
+      const keys = this.#keysByTag.get(tag)
+      if (keys === undefined) this.#keysByTag.set(tag, new Set([key]))
       else keys.add(key)
     }
-    if (this.bytes > this.#bytesMax) this.#evict(key)
+    if (this.bytes > this.#bytesMax) this.#evictToFit(key)
   }
 
   delete(key: string): void {
-    this.#release(key)
+    this.#removeFromAccounting(key)
     this.#entries.delete(key)
   }
 
   /** Takes an entry that is about to be replaced or deleted out of the byte count and the tag index. */
-  #release(key: string): void {
+  #removeFromAccounting(key: string): void {
     const entry = this.#entries.get(key)
     if (entry === undefined) return
     this.bytes -= entry.bytes
     if (entry.sharedAt > this.sharedAt) this.sharedAt = entry.sharedAt
     for (const tag of entry.tags) {
-      const keys = this.#byTag.get(tag)
+      const keys = this.#keysByTag.get(tag)
       keys?.delete(key)
-      if (keys?.size === 0) this.#byTag.delete(tag)
+      if (keys?.size === 0) this.#keysByTag.delete(tag)
     }
   }
 
   deleteTag(tag: string): void {
-    for (const key of [...(this.#byTag.get(tag) ?? [])]) this.delete(key)
+    for (const key of [...(this.#keysByTag.get(tag) ?? [])]) this.delete(key)
   }
 
   clear(): void {
     for (const { sharedAt } of this.#entries.values()) if (sharedAt > this.sharedAt) this.sharedAt = sharedAt
     this.#entries.clear()
-    this.#byTag.clear()
+    this.#keysByTag.clear()
     this.bytes = 0
   }
 
-  #evict(newest: string): void {
+  #evictToFit(newest: string): void {
     while (this.bytes > this.#bytesMax) {
       const oldest = this.#entries.oldest()
       if (oldest === undefined) return
@@ -171,7 +177,7 @@ export class Store {
       if (key === newest) this.#entries.set(key, entry)
       else if (entry.wasRead) {
         entry.wasRead = false
-        // Move it to the back. It is evicted on its next turn if the store is still too full.
+        // Give a recently read entry a second chance: move it to the back of the eviction order.
         this.#entries.set(key, entry)
       } else {
         this.delete(key)

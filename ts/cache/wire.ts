@@ -10,10 +10,12 @@ export interface Value {
   tags: readonly string[]
 }
 
-/** A value with its key, as sent by `set` and by a handover. */
+/** A value with its key, as sent by `set` or transferred to the key's new owner. */
 export interface Put extends Value {
   key: string
-  /** In a handover: the deletes that the value is newer than. Older releases omit it. */
+  /**
+   * For a transferred value: the deletes that are known to be older than the value. Older releases omit it.
+   */
   after?: readonly Stamp[] | undefined
 }
 
@@ -31,7 +33,10 @@ export interface Drop {
   all: boolean
 }
 
-/** Orders a member's deletes and writes: its process instance id and an increasing sequence number. */
+/**
+ * Orders one member's deletes and writes. `run` is the id of its process, and `number` increases with each
+ * message.
+ */
 export interface Stamp {
   run: string
   number: number
@@ -41,7 +46,9 @@ export interface Stamp {
 export interface Introduction {
   /** The sender's process instance id. */
   run: string
-  /** Whether the sender is caching, or was until it restarted its handshakes. */
+  /**
+   * Whether the sender is caching. It stays true while the sender repeats its handshakes, as after a pause.
+   */
   isSettled: boolean
   /** How many peers the sender had while it was caching. */
   others?: number | undefined
@@ -49,7 +56,7 @@ export interface Introduction {
 
 /** A request between two members that have the same cache. */
 export type CacheRequest =
-  /** Requests a value, or the token to load it. With `token`, polls that load. */
+  /** Requests a value, or permission to load it. With `token`, polls for the result of that running load. */
   | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined }
   /** Requests a value only if it is cached. */
   | { ask: 'peek'; key: string }
@@ -60,11 +67,12 @@ export type CacheRequest =
   /** Reports that the loaded value is too large to send. */
   | { ask: 'tooLong'; key: string; token: number }
   /**
-   * Invalidates values. `isFirst` marks the first of the two rounds. `batch` identifies the delete to all
-   * recipients, and comes from the same sequence as `number`.
+   * Invalidates values, and stores `puts`. A delete may be sent twice: `isFirst` is false the second time,
+   * which removes only near-cache copies. `batch` is a sequence number like `number`, but all recipients of
+   * one delete get the same.
    */
   | ({ ask: 'drop'; drop: Drop; isFirst: boolean; puts: readonly Put[]; batch?: number | undefined } & Stamp)
-  /** Reports deletes made during a partition. `isLast` marks the final part. */
+  /** Reports the deletes that the receiver missed during a partition. `isLast` marks the final message. */
   | ({ ask: 'missed'; drop: Drop; isLast: boolean } & Stamp)
   /**
    * Requests a page of the owned values whose keys start with `prefix`. `token` is the cursor from the
@@ -81,7 +89,7 @@ export type CacheRequest =
 /** The reply to a cache request. */
 export type Reply =
   | ({ is: 'value' } & Value)
-  /** The requester must load the value under this token. A stale value may be included. */
+  /** Permits the requester to load the value. `token` identifies the load. A stale value may be included. */
   | ({ is: 'load'; token: number } & Partial<Value>)
   /** A page of owned values. `token` is the next cursor, or 0 after the last page. */
   | { is: 'list'; token: number; puts: readonly Put[] }
@@ -92,11 +100,13 @@ export type Reply =
   | { is: 'failed'; message: string }
   /** The value is too large to send, so each process must load its own copy. */
   | { is: 'tooLong' }
-  /** Acknowledgement. For a delete, `gaveMs` is how long ago the sender last shared one of the values. */
+  /**
+   * Acknowledgement. For a delete, `gaveMs` is how long ago the sender last sent one of the values to a peer.
+   */
   | { is: 'done'; gaveMs?: number | undefined }
-  /** The sender is leaving too, so the values must go to another member. */
+  /** Rejects transferred values: the sender is leaving too, so they must go to another member. */
   | { is: 'leaving' }
-  /** The sender never considered the requester dead, and so has sent it every delete. */
+  /** Answers `missed`: the sender never considered the requester dead, and so has sent it every delete. */
   | { is: 'neverLost' }
   /** The handshake reply, with the peers that the sender knows. */
   | ({ is: 'known'; names: readonly string[] } & Introduction)
@@ -105,11 +115,11 @@ const isText = (value: unknown): boolean => typeof value === 'string'
 const isNumber = (value: unknown): boolean => typeof value === 'number' && value >= 0
 const isFlag = (value: unknown): boolean => typeof value === 'boolean'
 const isTexts = (value: unknown): boolean => Array.isArray(value) && value.every(isText)
-const isStamp = (value: unknown): boolean => fits(value, ['run', 'number'])
-const isPut = (value: unknown): boolean => fits(value, ['key', 'leftMs', 'staleMs', 'tags', 'size'])
+const isStamp = (value: unknown): boolean => hasValidFields(value, ['run', 'number'])
+const isPut = (value: unknown): boolean => hasValidFields(value, ['key', 'leftMs', 'staleMs', 'tags', 'size'])
 
 /** The validator of each field. A field has the same type in all messages. */
-const TYPES: Readonly<Record<string, (value: unknown) => boolean>> = {
+const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = {
   key: isText,
   run: isText,
   message: isText,
@@ -129,19 +139,19 @@ const TYPES: Readonly<Record<string, (value: unknown) => boolean>> = {
   tags: isTexts,
   keys: isTexts,
   names: isTexts,
-  drop: (value) => fits(value, ['keys', 'tags', 'all']),
+  drop: (value) => hasValidFields(value, ['keys', 'tags', 'all']),
   puts: (value) => Array.isArray(value) && value.every(isPut),
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
 /** Optional fields, which older releases omit. */
 const OPTIONAL_FIELDS = ['batch', 'after', 'others']
 
-const VALUE = ['leftMs', 'staleMs', 'tags']
-const REQUESTS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
+const VALUE_FIELDS = ['leftMs', 'staleMs', 'tags']
+const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
   get: ['key', 'canLoad'],
   peek: ['key'],
   loading: ['token'],
-  loaded: ['key', 'token', ...VALUE],
+  loaded: ['key', 'token', ...VALUE_FIELDS],
   failed: ['key', 'token', 'message'],
   tooLong: ['key', 'token'],
   drop: ['drop', 'isFirst', 'puts', 'run', 'number'],
@@ -151,8 +161,8 @@ const REQUESTS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
   hello: ['run', 'isSettled'],
   here: ['run'],
 }
-const REPLIES: Readonly<Record<Reply['is'], readonly string[]>> = {
-  value: VALUE,
+const REPLY_FIELDS: Readonly<Record<Reply['is'], readonly string[]>> = {
+  value: VALUE_FIELDS,
   load: ['token'],
   list: ['token', 'puts'],
   wait: ['token'],
@@ -165,10 +175,10 @@ const REPLIES: Readonly<Record<Reply['is'], readonly string[]>> = {
   known: ['names', 'run', 'isSettled'],
 }
 
-function fits(value: unknown, fields: readonly string[]): boolean {
+function hasValidFields(value: unknown, fields: readonly string[]): boolean {
   if (typeof value !== 'object' || value === null) return false
   const record = value as Readonly<Record<string, unknown>>
-  const isValid = (name: string): boolean => TYPES[name]?.(record[name]) === true
+  const isValid = (name: string): boolean => FIELD_VALIDATORS[name]?.(record[name]) === true
   return fields.every(isValid) && OPTIONAL_FIELDS.every((name) => record[name] === undefined || isValid(name))
 }
 
@@ -179,11 +189,11 @@ function fits(value: unknown, fields: readonly string[]): boolean {
  * Marks a `get` request. It is followed by one byte, which is 1 if the requester can load the value, and then
  * the key.
  */
-const GET = 0xffff_ff01
+const GET_REQUEST_MARKER = 0xffff_ff01
 /** Marks a reply with an untagged value. It is followed by `leftMs`, `staleMs` and the value's text. */
-const VALUE_WITHOUT_TAGS = 0xffff_ff02
-/** Offset of the text in such a reply. */
-const VALUE_TEXT_AT = 20
+const UNTAGGED_VALUE_MARKER = 0xffff_ff02
+/** Byte offset of the value's text in a `UNTAGGED_VALUE_MARKER` reply. */
+const VALUE_TEXT_OFFSET = 20
 
 /**
  * Encodes a message. The general layout is the length of a JSON header, the header, and the unescaped texts
@@ -193,9 +203,9 @@ export function toBytes(
   message: (CacheRequest | Reply) & { text?: string | undefined; puts?: readonly Put[] | undefined },
 ): Uint8Array {
   if ('ask' in message) {
-    if (message.ask === 'get' && message.token === undefined) return getBytes(message)
+    if (message.ask === 'get' && message.token === undefined) return encodeGetRequest(message)
   } else if (message.is === 'value' && message.text !== undefined && message.tags.length === 0) {
-    return valueBytes(message.text, message)
+    return encodeUntaggedValue(message.text, message)
   }
   const { text, puts, ...head } = message
   const texts = text === undefined ? [] : [text]
@@ -212,52 +222,52 @@ export function toBytes(
   return bytes
 }
 
-function getBytes({ key, canLoad }: { key: string; canLoad: boolean }): Uint8Array {
+function encodeGetRequest({ key, canLoad }: { key: string; canLoad: boolean }): Uint8Array {
   const bytes = Buffer.allocUnsafe(5 + Buffer.byteLength(key))
-  bytes.writeUInt32LE(GET)
+  bytes.writeUInt32LE(GET_REQUEST_MARKER)
   bytes[4] = Number(canLoad)
   bytes.write(key, 5)
   return bytes
 }
 
-function valueBytes(text: string, { leftMs, staleMs }: Value): Uint8Array {
-  const bytes = Buffer.allocUnsafe(VALUE_TEXT_AT + Buffer.byteLength(text))
-  bytes.writeUInt32LE(VALUE_WITHOUT_TAGS)
+function encodeUntaggedValue(text: string, { leftMs, staleMs }: Value): Uint8Array {
+  const bytes = Buffer.allocUnsafe(VALUE_TEXT_OFFSET + Buffer.byteLength(text))
+  bytes.writeUInt32LE(UNTAGGED_VALUE_MARKER)
   bytes.writeDoubleLE(leftMs, 4)
   bytes.writeDoubleLE(staleMs, 12)
-  bytes.write(text, VALUE_TEXT_AT)
+  bytes.write(text, VALUE_TEXT_OFFSET)
   return bytes
 }
 
 /** Decodes a request. Throws if it is malformed. */
 export const readRequest = (data: unknown): CacheRequest =>
-  read(data, 'ask', REQUESTS) as unknown as CacheRequest
+  decodeMessage(data, 'ask', REQUEST_FIELDS) as unknown as CacheRequest
 
 /** Decodes a reply. Throws if it is malformed. */
-export const readReply = (data: unknown): Reply => read(data, 'is', REPLIES) as unknown as Reply
+export const readReply = (data: unknown): Reply => decodeMessage(data, 'is', REPLY_FIELDS) as unknown as Reply
 
 function bufferOf(data: unknown): Buffer | undefined {
   if (Buffer.isBuffer(data)) return data
   return data instanceof Uint8Array ? Buffer.from(data.buffer, data.byteOffset, data.length) : undefined
 }
 
-function read(data: unknown, kind: 'ask' | 'is', kinds: Readonly<Record<string, readonly string[]>>): object {
+function decodeMessage(data: unknown, kind: 'ask' | 'is', kinds: Readonly<Record<string, readonly string[]>>): object {
   const bytes = bufferOf(data)
   if (bytes !== undefined && bytes.length >= 4) {
     const size = bytes.readUInt32LE()
-    if (size === GET && kind === 'ask' && bytes.length > 5) {
+    if (size === GET_REQUEST_MARKER && kind === 'ask' && bytes.length > 5) {
       return { ask: 'get', key: bytes.toString('utf8', 5), canLoad: bytes[4] === 1 }
     }
-    if (size === VALUE_WITHOUT_TAGS && kind === 'is' && bytes.length > VALUE_TEXT_AT) {
+    if (size === UNTAGGED_VALUE_MARKER && kind === 'is' && bytes.length > VALUE_TEXT_OFFSET) {
       const [leftMs, staleMs] = [bytes.readDoubleLE(4), bytes.readDoubleLE(12)]
       if (leftMs >= 0 && staleMs >= 0)
-        return { is: 'value', leftMs, staleMs, tags: [], text: bytes.toString('utf8', VALUE_TEXT_AT) }
+        return { is: 'value', leftMs, staleMs, tags: [], text: bytes.toString('utf8', VALUE_TEXT_OFFSET) }
     }
     const end = 4 + size
     if (end <= bytes.length) {
       const head: Record<string, unknown> = JSON.parse(bytes.toString('utf8', 4, end))
       const name = String(head?.[kind])
-      if (Object.hasOwn(kinds, name) && fits(head, kinds[name] ?? [])) {
+      if (Object.hasOwn(kinds, name) && hasValidFields(head, kinds[name] ?? [])) {
         if (head.puts === undefined) {
           if (bytes.length > end) head.text = bytes.toString('utf8', end)
           return head
@@ -269,10 +279,16 @@ function read(data: unknown, kind: 'ask' | 'is', kinds: Readonly<Record<string, 
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed cache message')
 }
 
-/** A put in the JSON header. `size` is the byte length of its text, which follows the header. */
+/**
+ * A key and its metadata in a message's JSON header. The value's text follows the header, and has `size`
+ * bytes.
+ */
 type SizedPut = Put & { size?: number }
 
-/** Assigns each put its text. Returns false if the sizes do not add up to `texts`. */
+/**
+ * Splits the bytes after the JSON header into the `text` of each value. Returns false if the sizes in the
+ * header do not add up to the length of `texts`.
+ */
 function readTexts(puts: SizedPut[], texts: Buffer): boolean {
   let at = 0
   for (const put of puts) {
@@ -286,21 +302,23 @@ function readTexts(puts: SizedPut[], texts: Buffer): boolean {
 }
 
 /** Approximate maximum bytes of keys, tags and values in one message. */
-export const PART_BYTES: number = 200_000
-/** JSON overhead of a put, and of each of its tags. */
-const PUT_BYTES = 100
-const TAG_BYTES = 3
-/** Approximate JSON size of a stamp. */
+export const PART_BYTES_MAX: number = 200_000
+/** Estimated JSON overhead in bytes of one value in a message, and of each of its tags. */
+const PUT_OVERHEAD_BYTES = 100
+const TAG_OVERHEAD_BYTES = 3
+/** Estimated JSON size of one entry of `Put.after`. */
 const STAMP_BYTES = 60
 
-/** Estimates the bytes of a put in a message. */
-export function putBytes({ key, text = '', tags, after }: Put): number {
-  let bytes = PUT_BYTES + key.length + text.length + (after?.length ?? 0) * STAMP_BYTES
-  for (const tag of tags) bytes += tag.length + TAG_BYTES
+/** Estimates the bytes that a key and its value take in a message. */
+export function estimatePutBytes({ key, text = '', tags, after }: Put): number {
+  let bytes = PUT_OVERHEAD_BYTES + key.length + text.length + (after?.length ?? 0) * STAMP_BYTES
+  for (const tag of tags) bytes += tag.length + TAG_OVERHEAD_BYTES
   return bytes
 }
 
-/** Splits deletes and puts into parts that each fit in a message. Always yields at least one part. */
+/**
+ * Splits an invalidation and its new values into parts that each fit in a message. Yields at least one part.
+ */
 export function* parts(
   { keys, tags, all }: Drop,
   puts: readonly Put[] = [],
@@ -308,7 +326,7 @@ export function* parts(
   let part = { drop: { keys: [] as string[], tags: [] as string[], all }, puts: [] as Put[] }
   let bytes = 0
   const isFull = (more: number): boolean => {
-    const full = bytes > 0 && bytes + more > PART_BYTES
+    const full = bytes > 0 && bytes + more > PART_BYTES_MAX
     bytes = full ? more : bytes + more
     return full
   }
@@ -323,7 +341,7 @@ export function* parts(
     }
   }
   for (const put of puts) {
-    if (isFull(putBytes(put))) {
+    if (isFull(estimatePutBytes(put))) {
       yield part
       part = next()
     }

@@ -29,10 +29,10 @@ const claimOptions = object({
 const DEFAULT_TTL_MS = 3_600_000
 const DEFAULT_TIMEOUT_MS = 30_000
 /**
- * How long the list of live members is cached. When a blocked event loop resumes, other work runs before the
- * member events arrive.
+ * How long the list of live members is cached. The cache expires by time and not on member events, because
+ * after a blocked event loop those events arrive only after other work has run.
  */
-const MEMBERS_TTL_MS = 250
+const MEMBER_LIST_TTL_MS = 250
 
 /** Options of `claim`. */
 export interface ClaimOptions extends WaitOptions {
@@ -52,7 +52,7 @@ export interface ClaimParts {
   name: string
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
-  /** A ring of all members. */
+  /** Creates a consistent-hash ring of all live members. */
   ring(): ClusterRing
   /** Holds the granted claims in its state, and carries the requests about claims. */
   namespace: Pick<Messaging, 'request' | 'respond' | 'subscribe'> & { name: string; state: State }
@@ -82,7 +82,7 @@ export class Claiming {
     this.#batcher = new ClaimBatcher((member, request, timeoutMs) =>
       this.#routes.request(member, request, listOf(isVerdict), { timeoutMs }),
     )
-    this.#claims = new Claims(hostOf(parts, this.#inbound, this.#routes, this.#batcher))
+    this.#claims = new Claims(createClaimsHost(parts, this.#inbound, this.#routes, this.#batcher))
   }
 
   /** Answers the requests of other members about claims. */
@@ -97,8 +97,8 @@ export class Claiming {
   }
 
   /**
-   * Aborts this member's `claim` calls, and hands its granted votes to other members. Call it before the
-   * member leaves.
+   * Aborts this member's `claim` calls before it leaves. Granted claims that are not in the shared state yet
+   * are passed to other members, so that their keys stay reserved.
    */
   leave(): void {
     this.#claims.leave()
@@ -124,14 +124,14 @@ export class Claiming {
 }
 
 /** Gives {@link Claims} access to the cluster. */
-function hostOf(parts: ClaimParts, inbound: Inbound, routes: ClaimRoutes, batcher: ClaimBatcher): ClaimsHost {
+function createClaimsHost(parts: ClaimParts, inbound: Inbound, routes: ClaimRoutes, batcher: ClaimBatcher): ClaimsHost {
   const { name, namespace } = parts
   let ring: ClusterRing | undefined
   /** The cached live members, oldest first. */
   let known: { members: readonly Member[]; at: number } | undefined
   const liveMembers = (): readonly Member[] => {
     const at = performance.now()
-    if (known === undefined || at - known.at >= MEMBERS_TTL_MS) {
+    if (known === undefined || at - known.at >= MEMBER_LIST_TTL_MS) {
       const members = readMembers(parts.native().members()).filter(isLive)
       members.sort((a, b) => a.generation - b.generation || (a.name < b.name ? -1 : 1))
       known = { members, at }
@@ -163,7 +163,8 @@ function hostOf(parts: ClaimParts, inbound: Inbound, routes: ClaimRoutes, batche
     },
     request(member, request, timeoutMs, signal) {
       if (request.ask !== 'claim') return silent.until(member, batcher.request(member, request, timeoutMs))
-      // Do not batch a `claim`: its answer waits for a vote, and would delay the rest of the batch.
+      // Send a `claim` request on its own. Its answer waits for other members' votes, and would delay a whole
+      // batch.
       const answer = routes.request(member, request, isVerdict, { timeoutMs, signal })
       return silent.until(member, answer)
     },

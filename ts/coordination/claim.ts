@@ -13,35 +13,36 @@ import {
 import { Semaphore } from '../common/semaphore.js'
 
 /** Number of members on the ring that must agree to a claim: the key's owner and its successors. */
-const OWNERS = 3
+const RING_VOTER_COUNT = 3
 /** First delay before a claim is retried. It doubles up to the maximum. */
 const RETRY_DELAY_MS = 20
 const RETRY_DELAY_MAX_MS = 500
-/** First delay before the owner of a key checks again whether a competing attempt has finished. */
+/** First delay before the owner of a key checks again whether a competing claim has been decided. */
 const CONFLICT_BACKOFF_MS = 5
 /** How often a newly started member checks whether it has met the rest of the cluster. */
 const JOIN_POLL_INTERVAL_MS = 50
 /** Timeout of one request, after which the claim is retried. */
 const REQUEST_TIMEOUT_MS = 20_000
 /**
- * How long the owner of a key waits for an earlier claim of the key to settle. It polls after 5, 10, 20 ms
- * and so on.
+ * Limit of the backoff with which the owner of a key waits for a competing claim to be decided. The delay
+ * doubles from `CONFLICT_BACKOFF_MS`, and the owner gives up once it exceeds this.
  */
 const CONFLICT_TIMEOUT_MS = 300
 /**
- * After this time a member may vote for another claim, unless the first was granted or this member is still
- * deciding it.
+ * How long a member's vote reserves a key for one claim. Afterwards the member may vote for a competing
+ * claim, unless the first claim was granted or this member is still deciding it.
  */
 const VOTE_TTL_MS = 2_000
 /**
- * Delay before the claiming member is queried about a granted claim that is not in the shared state. It
- * doubles for each query.
+ * If a granted claim has not appeared in the shared state after this delay, a voter asks the claiming member
+ * whether it still wants the key. The delay doubles for each query.
  */
-const SETTLE_DELAY_MS = 500
-/** How long a claiming member waits for another member to write the claim too. */
+const GRANT_CHECK_DELAY_MS = 500
+/** How long the winner of a claim waits for another member to write a backup of the claim. */
 const BACKUP_TIMEOUT_MS = 2_000
 /**
- * The wait instead of that if all other members are blocked. The state replicates without their event loops.
+ * If no other member can write a backup of a claim because all are blocked, the winner waits this long
+ * instead. The shared state replicates even to members whose event loop is blocked.
  */
 const REPLICATION_DELAY_MS = 500
 /**
@@ -49,8 +50,10 @@ const REPLICATION_DELAY_MS = 500
  * On a busy machine their votes would then expire before any is decided, or members would time out and each
  * decide alone.
  */
-const IN_PROGRESS_MAX = 128
-/** Maximum number of unsettled votes; further claims are rejected. */
+const CONCURRENT_CLAIMS_MAX = 128
+/**
+ * Maximum keys for which this member holds a vote at one time. Further claims fail with `ERR_HEARSAY_BUSY`.
+ */
 const VOTES_MAX = 65_536
 
 /**
@@ -69,16 +72,16 @@ export type ClaimRequest =
   | { ask: 'release' | 'forget' | 'wants'; key: string; id: string }
 
 /**
- * `yes`: granted. `no`: another claim has the key. `later`: no agreement yet, so retry. An object is an
- * error.
+ * The answer to a claim request. `yes`: granted. `no`: another claim has the key. `later`: no agreement yet,
+ * so retry. An object is an error.
  */
 export type Verdict = 'yes' | 'no' | 'later' | { code: string; message: string }
 
 /**
- * A permanent failure, because no retry would fit either. The text is short, since the reply has the same
- * size limit.
+ * The error for a claim whose messages exceed the payload limit. It is final, because a retry would not fit
+ * either. The text is short, since the reply that carries it has the same limit.
  */
-const TOO_LONG = {
+const MESSAGE_TOO_LONG_ERROR = {
   code: 'ERR_HEARSAY_VALUE',
   message: 'a message about this claim exceeds limits.valueBytesMax',
 } as const
@@ -111,35 +114,36 @@ export interface ClaimsHost {
   /** The responsive member that has been running longest. */
   oldest(): string | undefined
   /**
-   * Why a member no longer takes part; undefined if it does. Unknown and unresponsive members count as dead.
+   * Returns why a member no longer takes part in claims, or undefined if it still does. Unknown and
+   * unresponsive members count as dead.
    */
   fate(member: string): 'left' | 'dead' | undefined
   /** Sends a request. Rejects if the member dies, leaves or times out, or if the signal is aborted. */
   request(member: string, request: ClaimRequest, timeoutMs: number, signal?: AbortSignal): Promise<Verdict>
   /** The number of members that are live but unresponsive. */
   silent(): number
-  /** Probes a member, because another member has excluded it and it may be unresponsive. */
+  /** Starts to probe a member that another member has excluded from a claim, since it may be unresponsive. */
   doubt(member: string): void
   /** The id of the claim that the shared state holds for a key. */
   read(key: string): string | undefined
   /**
-   * Writes a claim to the shared state. Throws if it is full. The backup of another member's claim is exempt
-   * from quotas.
+   * Writes a claim to the shared state, and throws if the store is full. The backup of another member's claim
+   * (`isBackup`) is exempt from quotas.
    */
   write(key: string, id: string, ttlMs: number, isBackup?: boolean): void
 }
 
 /** Parses the id of an attempt, which has the form `MEMBER CALL/ATTEMPT`. */
-function splitId(id: string): { member: string; call: string; attempt: number } {
+function parseAttemptId(id: string): { member: string; call: string; attempt: number } {
   const space = id.lastIndexOf(' ')
   const slash = id.indexOf('/', space)
   return { member: id.slice(0, space), call: id.slice(0, slash), attempt: Number(id.slice(slash + 1)) }
 }
 
-/** Whether `other` is a later attempt of the same call as `id`, and so supersedes it. */
-function isLater(id: string, other: string): boolean {
+/** Whether the attempt id `other` belongs to the same `claim` call as `id`, and is a later attempt. */
+function isSupersededBy(id: string, other: string): boolean {
   if (id === other) return false
-  const [a, b] = [splitId(id), splitId(other)]
+  const [a, b] = [parseAttemptId(id), parseAttemptId(other)]
   return a.call === b.call && a.attempt < b.attempt
 }
 
@@ -165,40 +169,46 @@ interface Vote {
 }
 
 /** A `claim` call of this process that is in progress. */
-interface Pending {
+interface PendingClaim {
   key: string
   minMembers: number
   /** The id of the current attempt, and the owner that it was sent to. */
   id: string
   owner: string | undefined
-  /** Whether the call has acquired its permit, so that other members may know of it. */
+  /**
+   * Whether the call has passed the concurrency limit (`CONCURRENT_CLAIMS_MAX`), so other members may know of
+   * it.
+   */
   hasBegun: boolean
   hasKey: boolean
-  /** Aborts the call. It keeps the key only if it already has it. */
+  /** Aborts the call. A call that has already won the key keeps it. */
   controller: AbortController
 }
 
 /**
- * Decides claims in two phases. The key's owner on the hash ring first collects votes from the other deciding
- * members, then has them commit, after which they vote for no other claim. The claiming member writes a
- * granted claim to the shared state.
+ * Implements `claim`, which grants a key to one caller, with a two-phase commit. The key's owner on the hash
+ * ring first collects votes from a few other members. It then has them commit, after which they vote for no
+ * other claim of the key. The winner writes the claim to the shared state.
  */
 export class Claims {
   readonly #host: ClaimsHost
   readonly #votes = new Map<string, Vote>()
   /** This process's calls in progress, by the prefix that the ids of their attempts share. */
-  readonly #pending = new Map<string, Pending>()
-  /** Distinguishes this process instance's calls from those of an earlier one with the same name. */
-  readonly #run: string = crypto.randomUUID()
-  /** Recently finished attempts. Delayed messages about them are rejected. */
-  readonly #finished = new BoundedMap<string, true>(VOTES_MAX)
+  readonly #pending = new Map<string, PendingClaim>()
   /**
-   * The voters of each attempt that this member is deciding. They are recorded because the ring can change
-   * meanwhile.
+   * A random id of this process. It distinguishes its calls from those of an earlier process with the same
+   * name.
    */
-  readonly #deciding = new Map<string, ReadonlySet<string>>()
-  readonly #semaphore = new Semaphore({ concurrency: IN_PROGRESS_MAX, queueMax: Number.POSITIVE_INFINITY })
-  #calls = 0
+  readonly #processId: string = crypto.randomUUID()
+  /** The ids of recently finished claim attempts, so that delayed messages about them can be rejected. */
+  readonly #finishedAttempts = new BoundedMap<string, true>(VOTES_MAX)
+  /**
+   * The members that were asked to vote on each attempt that this member is deciding. They are recorded
+   * because the hash ring can change meanwhile.
+   */
+  readonly #votersByAttempt = new Map<string, ReadonlySet<string>>()
+  readonly #semaphore = new Semaphore({ concurrency: CONCURRENT_CLAIMS_MAX, queueMax: Number.POSITIVE_INFINITY })
+  #nextCallNumber = 0
   #hasLeft = false
 
   constructor(host: ClaimsHost) {
@@ -210,10 +220,10 @@ export class Claims {
     if (this.#hasLeft) throw stoppedError()
     const host = this.#host
     const deadline = host.now() + timeoutMs
-    const call = `${host.name} ${this.#run}.${this.#calls++}`
+    const call = `${host.name} ${this.#processId}.${this.#nextCallNumber++}`
     throwIfAborted(signal)
     const { controller, unlink } = linkedTo(signal)
-    const pending: Pending = {
+    const pending: PendingClaim = {
       key,
       minMembers,
       id: `${call}/0`,
@@ -234,15 +244,15 @@ export class Claims {
           controller.signal,
         )
       }
-      await this.#acquire(key, Math.max(0, deadline - host.now()), controller.signal)
+      await this.#acquirePermit(key, Math.max(0, deadline - host.now()), controller.signal)
       pending.hasBegun = true
       const backoff = new Backoff(RETRY_DELAY_MS, RETRY_DELAY_MAX_MS)
       // How long the voters reserve the key for an attempt. It must outlast the decision, even if the claim's
       // TTL is shorter.
-      let holdMs = Math.max(ttlMs, SETTLE_DELAY_MS)
+      let holdMs = Math.max(ttlMs, GRANT_CHECK_DELAY_MS)
       for (let attempt = 1; ; attempt++) {
         const held = host.read(key)
-        if ((held !== undefined && splitId(held).call !== call) || host.size() < minMembers) return false
+        if ((held !== undefined && parseAttemptId(held).call !== call) || host.size() < minMembers) return false
         const remainingMs = Math.ceil(deadline - host.now())
         if (remainingMs <= 0) throw timeoutError(key)
         const sentAt = host.now()
@@ -253,7 +263,7 @@ export class Claims {
           members: minMembers,
           withinMs: Math.min(remainingMs, REQUEST_TIMEOUT_MS),
         }
-        const verdict = await untilAborted(this.#attempt(pending, wanted, signal), controller.signal)
+        const verdict = await untilAborted(this.#sendAttempt(pending, wanted, signal), controller.signal)
         throwIfAborted(controller.signal)
         if (typeof verdict === 'object') {
           throw fromNative(Object.assign(new Error(verdict.message), { code: verdict.code }))
@@ -261,10 +271,10 @@ export class Claims {
         if (verdict === 'no') return false
         // If this process was paused, the reservation may have expired and another call may have won the key.
         const tookMs = host.now() - sentAt
-        if (verdict === 'yes' && tookMs < holdMs && this.#isFree(key, pending.id)) {
+        if (verdict === 'yes' && tookMs < holdMs && this.#isKeyFree(key, pending.id)) {
           host.write(key, pending.id, ttlMs)
           pending.hasKey = true
-          await untilAborted(this.#keep(key, pending.id, ttlMs), controller.signal).catch(() => {})
+          await untilAborted(this.#waitForBackup(key, pending.id, ttlMs), controller.signal).catch(() => {})
           return true
         }
         if (verdict === 'yes') holdMs = Math.max(holdMs, Math.min(Math.ceil(2 * tookMs), REQUEST_TIMEOUT_MS))
@@ -272,7 +282,7 @@ export class Claims {
       }
     } catch (error) {
       if (this.#hasLeft) throw stoppedError()
-      if (pending.hasBegun) this.#release(pending)
+      if (pending.hasBegun) this.#abandonAttempt(pending)
       throw error
     } finally {
       if (pending.hasBegun) this.#semaphore.release()
@@ -281,8 +291,11 @@ export class Claims {
     }
   }
 
-  /** Waits for a permit to decide a claim. The caller must release it. */
-  async #acquire(key: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
+  /**
+   * Waits until fewer than `CONCURRENT_CLAIMS_MAX` claims are in progress. The caller must release
+   * `#semaphore`.
+   */
+  async #acquirePermit(key: string, timeoutMs: number, signal: AbortSignal): Promise<void> {
     const acquired = this.#semaphore.acquire()
     if (acquired === true) return
     const late = deferred<never>()
@@ -306,13 +319,13 @@ export class Claims {
     const host = this.#host
     this.#hasLeft = true
     for (const pending of this.#pending.values()) {
-      if (pending.hasBegun && !pending.hasKey) this.#release(pending)
+      if (pending.hasBegun && !pending.hasKey) this.#abandonAttempt(pending)
       pending.controller.abort()
     }
     for (const [key, { id, votedAt: at, ttlMs }] of this.#votes) {
       if (ttlMs === undefined || host.read(key) !== undefined) continue
       const grant = { ask: 'grant', key, id, ttlMs, ageMs: Math.floor(host.now() - at) } as const
-      for (const other of host.owners(key, OWNERS + 1)) {
+      for (const other of host.owners(key, RING_VOTER_COUNT + 1)) {
         if (other !== host.name) void this.#tryRequest(other, grant, REQUEST_TIMEOUT_MS)
       }
     }
@@ -322,114 +335,115 @@ export class Claims {
   async answer(request: ClaimRequest): Promise<Verdict> {
     switch (request.ask) {
       case 'claim':
-        return this.#decide(request)
+        return this.#decideClaim(request)
       case 'agree': {
-        const mine = this.#host.owners(request.key, OWNERS)
+        const mine = this.#host.owners(request.key, RING_VOTER_COUNT)
         const isSame =
           mine.length === request.owners.length && mine.every((owner, i) => owner === request.owners[i])
-        if (isSame) return this.#agree(request.key, request.id)
+        if (isSame) return this.#castVote(request.key, request.id)
         for (const owner of mine) {
           if (owner !== this.#host.name && !request.owners.includes(owner)) this.#host.doubt(owner)
         }
         return 'later'
       }
       case 'grant':
-        // A leaving member hands over claims that this one may never have voted for.
-        if (request.ifAgreed !== true) this.#agree(request.key, request.id)
-        return this.#grant(request.key, request.id, request.ttlMs, request.ageMs)
+        // Without `ifAgreed`, the grant comes from a leaving member, and this member may not have voted yet.
+        if (request.ifAgreed !== true) this.#castVote(request.key, request.id)
+        return this.#commitVote(request.key, request.id, request.ttlMs, request.ageMs)
       case 'release':
-        this.#undo(request.key, request.id, this.#votersOf(request.key, OWNERS))
+        this.#withdrawVotes(request.key, request.id, this.#votersOf(request.key, RING_VOTER_COUNT))
         return 'yes'
       case 'forget':
-        this.#forget(request.key, request.id)
+        this.#forgetAttempt(request.key, request.id)
         return 'yes'
       case 'keep':
-        return this.#backUp(request.key, request.id, request.ttlMs)
+        return this.#writeBackup(request.key, request.id, request.ttlMs)
       case 'wants':
-        return this.#wants(request.key, request.id)
+        return this.#attemptStatus(request.key, request.id)
       default:
         return 'later'
     }
   }
 
   /**
-   * Writes another member's claim as a backup. If the store is full, it keeps the vote instead of throwing,
-   * which would fail the whole batch.
+   * Writes another member's claim to the shared state as a backup. If the store is full, this member keeps
+   * its vote and answers `later`. Throwing would fail all other requests in the same message.
    */
-  #backUp(key: string, id: string, ttlMs: number): Verdict {
+  #writeBackup(key: string, id: string, ttlMs: number): Verdict {
     try {
       if (this.#host.read(key) === undefined) this.#host.write(key, id, ttlMs, true)
     } catch (error) {
       if (codeOf(error) === 'ERR_HEARSAY_STORE_FULL') return 'later'
       throw error
     }
-    this.#forget(key, id)
+    this.#forgetAttempt(key, id)
     return 'yes'
   }
 
   /**
-   * Sends one attempt to the key's owner. An unanswered attempt is released, because it may have been
-   * granted.
+   * Sends one attempt of a claim to the key's owner. If no answer arrives, the attempt is withdrawn, because
+   * the owner may have granted it.
    */
-  async #attempt(
-    pending: Pending,
+  async #sendAttempt(
+    pending: PendingClaim,
     wanted: { ttlMs: number; members: number; withinMs: number },
     signal: AbortSignal | undefined,
   ): Promise<Verdict> {
     const { key, id, owner } = pending
     if (owner === undefined) return 'later'
     const claim = { ask: 'claim', key, id, ...wanted } as const
-    if (owner === this.#host.name) return this.#decide(claim)
+    if (owner === this.#host.name) return this.#decideClaim(claim)
     const verdict = await this.#tryRequest(owner, claim, wanted.withinMs, signal)
-    if (verdict === undefined && pending.id === id) this.#release(pending)
+    if (verdict === undefined && pending.id === id) this.#abandonAttempt(pending)
     return verdict ?? 'later'
   }
 
-  /** Another member's verdict; undefined if that member is gone or times out. */
+  /** Sends a request and resolves with the answer, or with undefined if the member is gone or times out. */
   async #tryRequest(...args: Parameters<ClaimsHost['request']>): Promise<Verdict | undefined> {
     try {
       return await this.#host.request(...args)
     } catch (error) {
-      return codeOf(error) === TOO_LONG.code ? TOO_LONG : undefined
+      return codeOf(error) === MESSAGE_TOO_LONG_ERROR.code ? MESSAGE_TOO_LONG_ERROR : undefined
     }
   }
 
   /** The other members that must agree to a claim of this key. */
   #votersOf(key: string, count: number): Set<string> {
     const host = this.#host
-    const members = new Set(host.owners(key, Math.max(OWNERS, count)))
+    const members = new Set(host.owners(key, Math.max(RING_VOTER_COUNT, count)))
     const oldest = host.oldest()
     if (oldest !== undefined) members.add(oldest)
     members.delete(host.name)
     return members
   }
 
-  /** Runs both phases of an attempt, as the key's owner. */
-  async #decide({ key, id, ttlMs, members, withinMs }: ClaimRequest & { ask: 'claim' }): Promise<Verdict> {
+  /** Decides a claim as the key's owner: collects the votes of the other members, then has them commit. */
+  async #decideClaim({ key, id, ttlMs, members, withinMs }: ClaimRequest & { ask: 'claim' }): Promise<Verdict> {
     const host = this.#host
     let verdict: Verdict = 'later'
     const backoff = new Backoff(CONFLICT_BACKOFF_MS)
     for (;;) {
       const [owner] = host.owners(key, 1)
       if (owner !== undefined && owner !== host.name) {
-        // The claiming member has excluded the member that owns the key in this view. Check that member too.
+        // This member considers another one the key's owner, but the claiming member has skipped that one.
+        // Probe it, because it may be unresponsive.
         host.doubt(owner)
         return 'later'
       }
       if (owner === undefined || host.size() < members) return 'later'
-      if (host.fate(splitId(id).member) !== undefined || this.#finished.has(id)) return 'later'
-      verdict = this.#agree(key, id)
+      if (host.fate(parseAttemptId(id).member) !== undefined || this.#finishedAttempts.has(id)) return 'later'
+      verdict = this.#castVote(key, id)
       if (verdict !== 'later' || backoff.delayMs > CONFLICT_TIMEOUT_MS) break
       await host.wait(backoff.next())
     }
     if (verdict !== 'yes') return verdict
     const others = this.#votersOf(key, members)
-    // The ring may lag behind the number of members.
+    // Too few voters for the caller's `minMembers`: the hash ring may not include the newest members yet.
     if (others.size + 1 < members) {
-      this.#forget(key, id)
+      this.#forgetAttempt(key, id)
       return 'later'
     }
-    this.#deciding.set(id, others)
+    this.#votersByAttempt.set(id, others)
     const requestAll = async (request: ClaimRequest): Promise<Verdict> => {
       const answers = await Promise.all(
         [...others].map((other) => this.#tryRequest(other, request, withinMs)),
@@ -437,30 +451,30 @@ export class Claims {
       const against = answers.filter((answer) => answer !== 'yes')
       return against.find((answer) => answer !== 'later') ?? (against.length > 0 ? 'later' : 'yes')
     }
-    verdict = await requestAll({ ask: 'agree', key, id, owners: host.owners(key, OWNERS) })
-    if (verdict === 'yes') verdict = this.#grant(key, id, ttlMs)
+    verdict = await requestAll({ ask: 'agree', key, id, owners: host.owners(key, RING_VOTER_COUNT) })
+    if (verdict === 'yes') verdict = this.#commitVote(key, id, ttlMs)
     if (verdict === 'yes') verdict = await requestAll({ ask: 'grant', key, id, ttlMs, ifAgreed: true })
-    this.#deciding.delete(id)
+    this.#votersByAttempt.delete(id)
     // The attempt was released meanwhile, for example because the claiming member left.
-    if (this.#finished.has(id)) verdict = 'later'
-    if (verdict !== 'yes') this.#undo(key, id, others)
+    if (this.#finishedAttempts.has(id)) verdict = 'later'
+    if (verdict !== 'yes') this.#withdrawVotes(key, id, others)
     return verdict
   }
 
-  /** Votes for a claim, unless another claim has the key or the vote. */
-  #agree(key: string, id: string): Verdict {
+  /** Votes for a claim, unless the key is already taken or this member has voted for a competing claim. */
+  #castVote(key: string, id: string): Verdict {
     const host = this.#host
     const held = host.read(key)
-    if (held !== undefined && !isLater(held, id)) return held === id ? 'yes' : 'no'
-    if (this.#finished.has(id)) return 'later'
+    if (held !== undefined && !isSupersededBy(held, id)) return held === id ? 'yes' : 'no'
+    if (this.#finishedAttempts.has(id)) return 'later'
     const before = this.#votes.get(key)
     if (before?.id === id) return 'yes'
-    if (before !== undefined && !isLater(before.id, id)) {
-      const fate = host.fate(splitId(before.id).member)
-      // The other claiming member may have received its grant before it crashed.
+    if (before !== undefined && !isSupersededBy(before.id, id)) {
+      const fate = host.fate(parseAttemptId(before.id).member)
+      // Refuse: the member that was granted the key has crashed, but may have acted on the grant before.
       if (before.isLost || (before.ttlMs !== undefined && fate === 'dead')) return 'no'
       if (before.ttlMs !== undefined && !this.#isAbandoned(before)) return 'later'
-      const isOpen = host.now() - before.votedAt < VOTE_TTL_MS || this.#deciding.has(before.id)
+      const isOpen = host.now() - before.votedAt < VOTE_TTL_MS || this.#votersByAttempt.has(before.id)
       if (before.ttlMs === undefined && fate === undefined && isOpen) return 'later'
     }
     if (before === undefined && this.#votes.size >= VOTES_MAX) {
@@ -468,8 +482,8 @@ export class Claims {
     }
     const vote: Vote = { id, votedAt: host.now(), ttlMs: undefined, isLost: false }
     this.#votes.set(key, vote)
-    // Keep the vote for the whole request timeout: on a busy machine the grant can arrive late, and is valid
-    // unless another claim took the vote.
+    // Keep the vote for the whole request timeout. On a busy machine the commit (`grant`) can arrive late,
+    // and it is valid unless this member has voted for another claim since.
     host.later(REQUEST_TIMEOUT_MS, () => {
       if (vote.ttlMs === undefined && this.#votes.get(key) === vote) this.#votes.delete(key)
     })
@@ -477,45 +491,45 @@ export class Claims {
   }
 
   /**
-   * Commits this member's vote, if it still belongs to this attempt. `ageMs` is how long a leaving member has
-   * already held the vote.
+   * Commits this member's vote, unless it has since voted for another attempt. If a leaving member passed the
+   * vote on, `ageMs` is how long that member had held it.
    */
-  #grant(key: string, id: string, ttlMs: number, ageMs?: number): Verdict {
+  #commitVote(key: string, id: string, ttlMs: number, ageMs?: number): Verdict {
     const vote = this.#votes.get(key)
     if (vote?.id !== id) return this.#host.read(key) === id ? 'yes' : 'later'
     if (vote.ttlMs === undefined) {
       if (ageMs !== undefined) vote.votedAt = this.#host.now() - ageMs
-      this.#settleAfter(SETTLE_DELAY_MS, key, vote)
+      this.#scheduleGrantCheck(GRANT_CHECK_DELAY_MS, key, vote)
     }
     vote.ttlMs = ttlMs
     return 'yes'
   }
 
   /**
-   * Whether the claiming member left without receiving the grant. Otherwise its claim would have reached the
-   * shared state by this time.
+   * Whether the claiming member left without using its grant. This is assumed `BACKUP_TIMEOUT_MS` after it
+   * left, because a claim that it had written would have reached the shared state by then.
    */
   #isAbandoned(vote: Vote): boolean {
     const host = this.#host
-    if (!vote.isLost && host.fate(splitId(vote.id).member) === 'left') vote.leftAt ??= host.now()
+    if (!vote.isLost && host.fate(parseAttemptId(vote.id).member) === 'left') vote.leftAt ??= host.now()
     return vote.leftAt !== undefined && host.now() - vote.leftAt >= BACKUP_TIMEOUT_MS
   }
 
-  #settleAfter(ms: number, key: string, vote: Vote): void {
-    // `#settle` rejects only if this member has stopped.
-    this.#host.later(ms, () => void this.#settle(key, vote, ms).catch(() => {}))
+  #scheduleGrantCheck(ms: number, key: string, vote: Vote): void {
+    // `#checkGrantOutcome` rejects only if this member has stopped.
+    this.#host.later(ms, () => void this.#checkGrantOutcome(key, vote, ms).catch(() => {}))
   }
 
   /**
    * Queries the claiming member about a granted claim that is not in the shared state, until the outcome is
    * known or the claim expires.
    */
-  async #settle(key: string, vote: Vote, pause: number): Promise<void> {
+  async #checkGrantOutcome(key: string, vote: Vote, pause: number): Promise<void> {
     const host = this.#host
     if (this.#votes.get(key) !== vote) return
-    const { member } = splitId(vote.id)
+    const { member } = parseAttemptId(vote.id)
     const held = host.read(key)
-    const isKnown = held !== undefined && !isLater(held, vote.id)
+    const isKnown = held !== undefined && !isSupersededBy(held, vote.id)
     const endsAt = vote.votedAt + (vote.ttlMs ?? 0)
     let isOver = isKnown || host.now() > endsAt
     if (!isOver && !vote.isLost && vote.leftAt === undefined && host.fate(member) === undefined) {
@@ -526,29 +540,30 @@ export class Claims {
       isOver = verdict === 'no'
       vote.isLost = verdict === 'yes'
     }
-    if (isOver || this.#isAbandoned(vote)) this.#forget(key, vote.id)
-    else this.#settleAfter(Math.min(pause * 2, Math.max(0, endsAt - host.now()) + 1), key, vote)
+    if (isOver || this.#isAbandoned(vote)) this.#forgetAttempt(key, vote.id)
+    else this.#scheduleGrantCheck(Math.min(pause * 2, Math.max(0, endsAt - host.now()) + 1), key, vote)
   }
 
   /**
-   * Reports whether an attempt of this member has won (`yes`), is in progress (`later`) or has failed (`no`).
-   * Attempts of an earlier process instance get `yes`, because they may have won.
+   * Reports whether a claim attempt of this member has won (`yes`), is in progress (`later`) or has failed
+   * (`no`). Attempts from before a restart of this member get `yes`, because they may have won.
    */
-  #wants(key: string, id: string): Verdict {
-    const { call } = splitId(id)
+  #attemptStatus(key: string, id: string): Verdict {
+    const { call } = parseAttemptId(id)
     const pending = this.#pending.get(call)
     if (pending?.hasKey === false) return pending.id === id ? 'later' : 'no'
     const held = this.#host.read(key)
-    const isEarlierRun = !call.startsWith(`${this.#host.name} ${this.#run}.`)
-    return isEarlierRun || (held !== undefined && splitId(held).call === call) ? 'yes' : 'no'
+    const isEarlierRun = !call.startsWith(`${this.#host.name} ${this.#processId}.`)
+    return isEarlierRun || (held !== undefined && parseAttemptId(held).call === call) ? 'yes' : 'no'
   }
 
   /**
-   * Waits until another member has also written the granted claim, so that it survives a crash of this one.
+   * Waits until another member has also written the granted claim, so that the claim survives a crash of this
+   * member.
    */
-  async #keep(key: string, id: string, ttlMs: number): Promise<void> {
+  async #waitForBackup(key: string, id: string, ttlMs: number): Promise<void> {
     const keep = { ask: 'keep', key, id, ttlMs } as const
-    const others = [...this.#votersOf(key, OWNERS)].slice(0, 2)
+    const others = [...this.#votersOf(key, RING_VOTER_COUNT)].slice(0, 2)
     if (others.length === 0 && this.#host.silent() > 0) await this.#host.wait(REPLICATION_DELAY_MS)
     const writtenBy = async (other: string): Promise<void> => {
       const verdict = await this.#host.request(other, keep, BACKUP_TIMEOUT_MS)
@@ -558,30 +573,33 @@ export class Claims {
   }
 
   /** Whether no other call has the key. The other side of a healed partition may have granted it too. */
-  #isFree(key: string, id: string): boolean {
+  #isKeyFree(key: string, id: string): boolean {
     const held = this.#host.read(key)
-    return held === undefined || held === id || isLater(held, id)
+    return held === undefined || held === id || isSupersededBy(held, id)
   }
 
-  #forget(key: string, id: string): void {
+  #forgetAttempt(key: string, id: string): void {
     if (this.#votes.get(key)?.id === id) this.#votes.delete(key)
-    this.#finished.set(id, true)
+    this.#finishedAttempts.set(id, true)
   }
 
-  /** Withdraws the votes for a failed attempt. Ids are never reused, so it need not wait for the replies. */
-  #undo(key: string, id: string, others: ReadonlySet<string>): void {
-    this.#forget(key, id)
+  /**
+   * Withdraws the votes for a failed attempt. No reply is awaited, which is safe because attempt ids are
+   * never reused.
+   */
+  #withdrawVotes(key: string, id: string, others: ReadonlySet<string>): void {
+    this.#forgetAttempt(key, id)
     for (const other of others) void this.#tryRequest(other, { ask: 'forget', key, id }, REQUEST_TIMEOUT_MS)
   }
 
   /** Abandons an attempt, and notifies all members that may have voted for it. */
-  #release({ key, id, owner, minMembers }: Pending): void {
+  #abandonAttempt({ key, id, owner, minMembers }: PendingClaim): void {
     const others = this.#votersOf(key, minMembers)
-    for (const other of this.#deciding.get(id) ?? []) others.add(other)
+    for (const other of this.#votersByAttempt.get(id) ?? []) others.add(other)
     if (owner !== undefined && owner !== this.#host.name) {
       others.delete(owner)
       void this.#tryRequest(owner, { ask: 'release', key, id }, REQUEST_TIMEOUT_MS)
     }
-    this.#undo(key, id, others)
+    this.#withdrawVotes(key, id, others)
   }
 }

@@ -5,15 +5,16 @@ import { hasTags, type Member, tags } from '../common/member.js'
 import { refreshingSignal } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, setInterval, sleep } from '../common/timers.js'
 import { signal } from '../common/wait.js'
-import { IN_FILTER } from '../members/filter.js'
+import { TAGS_IN_FILTER_HINT } from '../members/filter.js'
 import type { Leaders } from './leaders.js'
 import { checkKey, type Held, LEAD_SPACE, type Locks } from './lock.js'
 import type { StepDown } from './observer.js'
 
-const leadOptions = object({ filter: object({ tags }), signal }, IN_FILTER)
+const leadOptions = object({ filter: object({ tags }), signal }, TAGS_IN_FILTER_HINT)
 
 /**
- * Delay before this member is a candidate again after its task returned or failed, so that others get a turn.
+ * After a leader's task returns or fails, the member waits this long before it is a candidate again, so that
+ * another member can be elected.
  */
 const RESTART_DELAY_MS = 1_000
 /** How often a leader checks that it still has the tags of its filter. */
@@ -69,20 +70,21 @@ export function lead(
   /** The task's lock, while this member leads. */
   let leading: Held | undefined
 
-  // Check `valid`, because the task may have released the lock itself.
+  // Holding the lock object is not enough to lead, because the task may have released the lock itself.
   const leads = (): boolean => leading?.valid === true
   const candidacy = host.locks.observer?.candidate(space, name, leads)
   const isEligible = (): boolean => hasTags(host.self(), filter?.tags)
 
   /**
-   * Runs one term: waits for the lock, then runs the task until this member steps down, loses a required tag
-   * or loses the lock.
+   * Runs one period of leadership: waits for the task's lock, then runs the task until this member steps
+   * down, loses a required tag or loses the lock.
    */
   const term = async (): Promise<void> => {
     if (!isEligible()) return
     let held: Held | undefined
     let withdraw: (() => void) | undefined
-    // Avoid `AbortSignal.any`, which would leak memory for each term for as long as the candidacy lasts.
+    // Forward aborts by hand. `AbortSignal.any` would leak memory with each election, until `lead` is
+    // stopped.
     const ending = new AbortController()
     const signal = refreshingSignal(ending, () => void held?.signal.aborted)
     const end = (why: unknown, reason: StepDown): void => {
@@ -94,7 +96,7 @@ export function lead(
     const stepDown = (): void => end(stopping.signal.reason, 'stopped')
     const lose = (): void => end(held?.signal.reason, stepDownReason(held))
     const check = (): void => {
-      if (!isEligible()) end(leadershipLost(name), 'tags-changed')
+      if (!isEligible()) end(leadershipLostError(name), 'tags-changed')
     }
     const tagCheck = filter?.tags && setInterval(check, TAG_CHECK_INTERVAL_MS).unref()
     onAbort(stopping.signal, stepDown)
@@ -129,8 +131,8 @@ export function lead(
       candidacy?.steppedDown('returned')
     } catch (error) {
       candidacy?.steppedDown('threw')
-      // After a step-down, the lock request and calls that use the signal reject with an `AbortError`. That
-      // is not a failure.
+      // After a step-down, the lock request and calls that use the signal reject with an `AbortError`. Do not
+      // report that as a failure of the task.
       if (!(signal.aborted && isAbort(error))) throw error
     } finally {
       leading = undefined
@@ -160,7 +162,7 @@ export function lead(
     candidacy?.end()
   })
   const stop = async (): Promise<void> => {
-    stopping.abort(leadershipLost(name))
+    stopping.abort(leadershipLostError(name))
     await ended
   }
   return {
@@ -172,13 +174,13 @@ export function lead(
   }
 }
 
-/** Why the signal of a leader's lock was aborted. */
+/** Derives why a leader stepped down from the state of its lock, whose signal was aborted. */
 function stepDownReason(held: Held | undefined): StepDown {
   if (held?.valid) return 'leaving'
   return codeOf(held?.signal.reason?.cause) === 'ERR_HEARSAY_STOPPED' ? 'stopped' : 'lock-lost'
 }
 
-const leadershipLost = (name: string): HearsayError =>
+const leadershipLostError = (name: string): HearsayError =>
   new HearsayError('ERR_HEARSAY_LOCK_LOST', `this member no longer leads '${name}'`)
 
 const isAbort = (error: unknown): boolean => error instanceof Error && error.name === 'AbortError'

@@ -2,26 +2,31 @@ import { clearInterval, performance, setInterval } from '../common/timers.js'
 
 /**
  * Maximum lock requests that await their first answer. More would delay the messages that the lock
- * coordinator needs to keep its role.
+ * coordinator needs to stay elected.
  */
 const IN_FLIGHT_MAX = 256
-/** A request that is unanswered for this long is waiting for a holder, and no longer counts as in flight. */
+/**
+ * A lock request that is unanswered for this long is assumed to wait for the lock's holder. It then no longer
+ * counts toward `IN_FLIGHT_MAX`.
+ */
 const CONTENDED_AFTER_MS = 50
-/** How often the queue checks for such requests. */
+/**
+ * How often the queue looks for requests older than `CONTENDED_AFTER_MS`, and for calls near their deadline.
+ */
 const SWEEP_INTERVAL_MS = 25
 
 interface QueuedCall {
   send(): number | undefined
   /**
-   * When the call times out. Shortly before that it bypasses the queue, so that its error can say why the
-   * lock was not granted.
+   * When the call times out. Shortly before that, its request is sent regardless of the limit, so that the
+   * timeout error can say why the lock was not granted.
    */
   deadline: number
 }
 
 /** Paces this member's lock requests, of which a program may make thousands in one turn of the event loop. */
 export class LockQueue {
-  /** When each possibly unanswered request was sent, oldest first. */
+  /** The send time of each lock request that counts toward `IN_FLIGHT_MAX`, by request id, oldest first. */
   readonly #inFlight = new Map<number, number>()
   readonly #queued = new Set<QueuedCall>()
   #sweepTimer: NodeJS.Timeout | undefined
@@ -38,13 +43,13 @@ export class LockQueue {
   enqueue(send: () => number | undefined, deadline: number): () => void {
     const call = { send, deadline }
     this.#queued.add(call)
-    this.#advance()
+    this.#sendQueued()
     return () => void this.#queued.delete(call)
   }
 
   /** Called when a request was answered or cancelled. */
   complete(request: number): void {
-    if (this.#inFlight.delete(request)) this.#advance()
+    if (this.#inFlight.delete(request)) this.#sendQueued()
   }
 
   /** Runs all queued calls immediately, so that they reject. Called when the member leaves or stops. */
@@ -60,7 +65,7 @@ export class LockQueue {
     if (request !== undefined) this.#inFlight.set(request, performance.now())
   }
 
-  #advance(): void {
+  #sendQueued(): void {
     for (const call of this.#queued) {
       if (this.#inFlight.size >= IN_FLIGHT_MAX) break
       this.#send(call)
@@ -76,7 +81,7 @@ export class LockQueue {
       this.#inFlight.delete(request)
     }
     for (const call of this.#queued) if (call.deadline <= now + CONTENDED_AFTER_MS) this.#send(call)
-    this.#advance()
+    this.#sendQueued()
     if (this.#queued.size > 0) return
     clearInterval(this.#sweepTimer)
     this.#sweepTimer = undefined

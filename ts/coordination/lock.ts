@@ -18,7 +18,7 @@ import { refreshingSignal } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
-import { type KeyLock, keyLockLost } from '../state/round.js'
+import { type KeyLock, keyLockLostError } from '../state/round.js'
 import { LockQueue } from './lock-queue.js'
 import type { LockObserver } from './observer.js'
 
@@ -29,15 +29,15 @@ const DEFAULT_TIMEOUT_MS = 30_000
 /** How long a call with a `timeoutMs` of 0 waits for the first answer. */
 const TRY_LOCK_TIMEOUT_MS = 5_000
 /** Maximum locks that a member holds or waits for. The addon has the same limit. */
-const REQUESTS_MAX = 65_536
+const LOCK_REQUESTS_MAX = 65_536
 
 /**
- * Prefix of the space of leader election locks, which separates them from ordinary locks. The namespace's
- * name follows.
+ * Internal namespace prefix of leader election locks, which separates them from ordinary locks. The name of
+ * the user's namespace follows.
  */
 export const LEAD_SPACE = '\0lead'
 
-/** Prefix of the space of the locks that `state.update` takes. The state key follows. */
+/** Internal namespace prefix of the locks that `state.update` takes. The state key follows. */
 const UPDATE_SPACE = '\0update'
 
 /** Options of `lock`. */
@@ -81,25 +81,25 @@ export interface LockHost {
   name(): string
   /** Whether this member has the writes that earlier lock holders have replicated. */
   isSynced(): boolean
-  /** Waits until it has them. Rejects as `Cluster.ready` does. */
+  /** Waits until `isSynced` is true. Rejects as `Cluster.ready` does. */
   synced(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
   /** @internal Records waits and lost locks. */
   observer?: LockObserver
 }
 
-/** A lock that a member holds, as operators see it. */
+/** Describes a lock that a member holds, for logs and operator tools. */
 export interface HeldLock {
   readonly key: string
   /** The name of its namespace, if it has one. */
   readonly namespace?: string
-  /** Whether this is the leader's lock of the task `key`. */
+  /** Whether this is a leader election lock, in which case `key` is the name of the task. */
   readonly leads: boolean
   readonly token: number
   /** How long the lock has been held, in milliseconds. */
   readonly heldMs: number
 }
 
-interface Pending {
+interface PendingLockRequest {
   space: string
   key: string
   hasWork: boolean
@@ -115,14 +115,14 @@ class Lease implements Held {
   readonly #request: number
   readonly #locks: Locks
   readonly #space: string
-  readonly #since = performance.now()
+  readonly #grantedAt = performance.now()
   readonly #controller = new AbortController()
   readonly signal: AbortSignal = refreshingSignal(this.#controller, () => this.#checkLease())
   #ended = false
-  /** For a lock of `state.update`: settled when the addon advances the round. */
+  /** Only for a lock of `state.update`: resolves when the addon has completed the update's current stage. */
   step: Deferred<void> | undefined
 
-  constructor(locks: Locks, { space, key, hasWork }: Pending, request: number, token: number) {
+  constructor(locks: Locks, { space, key, hasWork }: PendingLockRequest, request: number, token: number) {
     this.#locks = locks
     this.#space = space
     this.key = key
@@ -131,7 +131,7 @@ class Lease implements Held {
     this.token = token
   }
 
-  /** The addon's request id of `lock`, if `locks` granted it. */
+  /** Returns the addon's request id of `lock`, or undefined if it is not a lock that `locks` has granted. */
   static requestOf(lock: unknown, locks: Locks): number | undefined {
     const isLease = typeof lock === 'object' && lock !== null && #request in lock
     return isLease && lock.#locks === locks ? lock.#request : undefined
@@ -146,11 +146,11 @@ class Lease implements Held {
     return !this.#ended && this.#locks.holds(this.#request)
   }
 
-  get shown(): HeldLock {
+  get description(): HeldLock {
     const leads = this.#space.startsWith(LEAD_SPACE)
     const namespace = leads ? this.#space.slice(LEAD_SPACE.length) : this.#space
     const { key, token } = this
-    const heldMs = Math.round(performance.now() - this.#since)
+    const heldMs = Math.round(performance.now() - this.#grantedAt)
     return { key, ...(namespace === '' ? {} : { namespace }), leads, token, heldMs }
   }
 
@@ -159,7 +159,7 @@ class Lease implements Held {
     const wasLost = !this.valid
     this.#ended = true
     this.#locks.release(this.#request)
-    this.step?.reject(keyLockLost())
+    this.step?.reject(keyLockLostError())
     if (wasLost) this.#reportLoss()
   }
 
@@ -167,7 +167,7 @@ class Lease implements Held {
     return this.release()
   }
 
-  /** Detects a lost lock before its event arrives. */
+  /** Asks the addon whether the lock is still held, to detect a loss before the `lockLost` event arrives. */
   #checkLease(): void {
     if (!this.#ended && !this.#locks.holds(this.#request)) this.expire()
   }
@@ -177,23 +177,23 @@ class Lease implements Held {
     if (this.#ended) return
     this.#ended = true
     this.#reportLoss()
-    this.lose(lost(this.key))
+    this.markLost(lockLostError(this.key))
   }
 
   #reportLoss(): void {
     // `state.update` reports the loss of its lock to its caller.
-    if (!this.isInternal) this.#locks.observer?.lost(this.shown)
+    if (!this.isInternal) this.#locks.observer?.lost(this.description)
   }
 
   /** Marks the lock as lost without a release, and aborts its signal. */
-  lose(why: Error): void {
+  markLost(why: Error): void {
     this.#ended = true
     this.#controller.abort(why)
-    this.step?.reject(codeOf(why.cause) === 'ERR_HEARSAY_STOPPED' ? why.cause : keyLockLost())
+    this.step?.reject(codeOf(why.cause) === 'ERR_HEARSAY_STOPPED' ? why.cause : keyLockLostError())
   }
 
   /** Aborts the signal while the lock is still held, so that its callback can finish first. */
-  warn(why: Error): void {
+  abortSignal(why: Error): void {
     this.#controller.abort(why)
   }
 }
@@ -201,14 +201,20 @@ class Lease implements Held {
 /** The locks of one cluster and its namespaces. */
 export class Locks {
   readonly #host: LockHost
-  readonly #pending = new Map<number, Pending>()
+  readonly #pending = new Map<number, PendingLockRequest>()
   readonly #held = new Map<number, Lease>()
   /** The request ids of the held locks that have a running callback. */
-  readonly #working = new Set<number>()
+  readonly #locksWithCallback = new Set<number>()
   readonly #queue = new LockQueue()
-  /** Maps wrappers to their locks, so that the `lock` option of writes accepts them too. */
+  /**
+   * Maps each lock wrapper that `lead` passes to a task to the real lock, so that writes can be fenced with
+   * it.
+   */
   readonly #aliases = new WeakMap<object, Held>()
-  /** Aborted to finish the wait in `stepDown`. */
+  /**
+   * Aborted when the last callback under a lock has finished, which lets `stepDown` return before its
+   * timeout.
+   */
   #stepDownWait: AbortController | undefined
   #heartbeat: NodeJS.Timeout | undefined
   #ended: Error | undefined
@@ -235,19 +241,19 @@ export class Locks {
         const message = `lock takes the function before the options, got ${show(work)} in its place`
         throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
       }
-      return this.#observed(space, key, checkWait(work, 'lock'), false)
+      return this.#acquireWithMetrics(space, key, checkWait(work, 'lock'), false)
     }
-    const held = await this.#observed(space, key, checkWait(options, 'lock'), true)
+    const held = await this.#acquireWithMetrics(space, key, checkWait(options, 'lock'), true)
     try {
       // A callback that listens for `abort` would miss a loss that happened before it started.
       held.signal.throwIfAborted()
       const result = await work(held)
       // Check `valid` too: a leaving member aborts the signal while the lock is still held.
-      if (held.signal.aborted && !held.valid) throw lost(key, held.signal.reason)
+      if (held.signal.aborted && !held.valid) throw lockLostError(key, held.signal.reason)
       return result
     } catch (error) {
-      if (!held.signal.aborted || isLost(error)) throw error
-      throw lost(key, error)
+      if (!held.signal.aborted || isLockLostError(error)) throw error
+      throw lockLostError(key, error)
     } finally {
       await held.release()
     }
@@ -255,13 +261,13 @@ export class Locks {
 
   /** @internal Waits for the lock under which `state.update` changes a key, until `signal` is aborted. */
   async lockStateKey(key: string, signal: AbortSignal): Promise<KeyLock> {
-    // The state key goes into the space, which has no length limit, because it can be too long for a lock
-    // name.
+    // A state key can be too long for a lock name, so it goes into the lock's namespace, which has no length
+    // limit.
     const held = await this.acquire(UPDATE_SPACE + key, 'update', { timeoutMs: DELAY_MAX_MS, signal }, true)
     const request = this.requestOf(held) as number
     const advanced = async (): Promise<void> => {
       const lease = this.#held.get(request)
-      if (lease === undefined) throw this.#ended ?? keyLockLost()
+      if (lease === undefined) throw this.#ended ?? keyLockLostError()
       lease.step = deferred()
       await lease.step.promise
     }
@@ -273,13 +279,16 @@ export class Locks {
     return Lease.requestOf(this.#aliases.get(lock as object) ?? lock, this)
   }
 
-  /** Lets `alias` fence writes as `lock` does, and returns it. */
+  /**
+   * Registers `alias` as a wrapper of `lock`, so that the `lock` option of writes accepts it. Returns
+   * `alias`.
+   */
   alias(lock: Held, alias: Held): Held {
     this.#aliases.set(alias, lock)
     return alias
   }
 
-  #observed(
+  #acquireWithMetrics(
     space: string,
     key: string,
     wait: Parameters<Locks['acquire']>[2],
@@ -291,12 +300,13 @@ export class Locks {
 
   /** Whether any callback is running under a lock. */
   get haveWork(): boolean {
-    return this.#working.size > 0
+    return this.#locksWithCallback.size > 0
   }
 
   /**
-   * Prepares to leave: rejects all lock requests, and aborts the signals of held locks. Resolves when their
-   * callbacks have settled, so that these do not overlap with the next holders, or after `timeoutMs`.
+   * Prepares this member to leave: rejects all lock requests, and aborts the signals of held locks. Then
+   * waits up to `timeoutMs` for the callbacks that run under locks, so that they do not overlap with the next
+   * holders.
    */
   async stepDown(why: Error, timeoutMs: number): Promise<void> {
     this.#ended ??= why
@@ -308,9 +318,9 @@ export class Locks {
     for (const [request, held] of [...this.#held]) {
       const text = `the lock '${held.key}' is being released because this member is leaving`
       const reason = new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
-      if (held.hasWork) held.warn(reason)
+      if (held.hasWork) held.abortSignal(reason)
       else {
-        held.lose(reason)
+        held.markLost(reason)
         this.release(request)
       }
     }
@@ -337,10 +347,10 @@ export class Locks {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = wait
     throwIfAborted(signal)
     if (this.#ended !== undefined) throw stoppedError(this.#ended)
-    // The length prefix keeps keys of different spaces from colliding.
+    // Prefix the length of the namespace, so that lock names of different namespaces cannot collide.
     const full = `${space.length}\0${space}${key}`
-    if (this.#queue.size + this.#pending.size + this.#held.size >= REQUESTS_MAX) {
-      const message = `too many held locks and lock requests: at most ${REQUESTS_MAX}`
+    if (this.#queue.size + this.#pending.size + this.#held.size >= LOCK_REQUESTS_MAX) {
+      const message = `too many held locks and lock requests: at most ${LOCK_REQUESTS_MAX}`
       throw new HearsayError('ERR_HEARSAY_BUSY', message)
     }
     const deadline = performance.now() + (timeoutMs === 0 ? TRY_LOCK_TIMEOUT_MS : timeoutMs)
@@ -354,8 +364,8 @@ export class Locks {
           deadline,
           signal,
         })
-        // Check again: the member may have been isolated when it sent the request, and have reconnected
-        // since.
+        // Check `isSynced` again after the grant. This member may have been partitioned when it sent the
+        // request, and still lack the writes of earlier holders.
         if (this.#ended === undefined && this.#host.isSynced()) return held
         await held.release()
         // A listener stopped this member right after the grant.
@@ -366,9 +376,9 @@ export class Locks {
     }
   }
 
-  /** Sends one lock request and waits for the grant. `full` is the key prefixed with its space. */
+  /** Sends one lock request and waits for the grant. `full` is the lock's name with its namespace prefix. */
   async #request(
-    wanted: Pick<Pending, 'space' | 'key' | 'hasWork'>,
+    wanted: Pick<PendingLockRequest, 'space' | 'key' | 'hasWork'>,
     full: string,
     { timeoutMs, deadline, signal }: { timeoutMs: number; deadline: number; signal: AbortSignal | undefined },
   ): Promise<Lease> {
@@ -411,7 +421,7 @@ export class Locks {
   /** Lists up to `max` held locks, oldest first. `more` counts the rest. */
   list(max: number): { held: HeldLock[]; more: number } {
     const all = [...this.#held.values()].filter((lease) => !lease.isInternal)
-    const held = all.slice(0, max).map((lease) => lease.shown)
+    const held = all.slice(0, max).map((lease) => lease.description)
     return { held, more: all.length - held.length }
   }
 
@@ -423,7 +433,7 @@ export class Locks {
   /** Releases a lock, or cancels the request for it. */
   release(request: number): void {
     this.#pending.delete(request)
-    this.#forget(request)
+    this.#removeHeldLock(request)
     // This fails only if the member has stopped, which has released all its locks.
     attempt(() => this.#host.native().unlock(request))
   }
@@ -432,7 +442,7 @@ export class Locks {
   deliver(event: NativeEvent): void {
     if (event.type === 'lockLost') {
       const held = this.#held.get(event.request)
-      this.#forget(event.request)
+      this.#removeHeldLock(event.request)
       held?.expire()
     } else if (event.type === 'updateAdvanced') {
       const held = this.#held.get(event.request)
@@ -444,13 +454,13 @@ export class Locks {
       const why = isOwn
         ? `${event.message}, which is this member; release it first, because locks are not reentrant`
         : event.message
-      pending?.reject(refused(pending.key, event.code, why))
+      pending?.reject(lockRefusedError(pending.key, event.code, why))
     } else if (event.type === 'lockGranted') {
       const pending = this.#pending.get(event.request)
       if (pending === undefined) return
       const held = new Lease(this, pending, event.request, event.token)
       this.#held.set(event.request, held)
-      if (held.hasWork) this.#working.add(event.request)
+      if (held.hasWork) this.#locksWithCallback.add(event.request)
       this.#startHeartbeat()
       pending.resolve(held)
     }
@@ -467,14 +477,14 @@ export class Locks {
     this.#pending.clear()
     this.#stepDownWait?.abort()
     for (const [request, held] of [...this.#held]) {
-      this.#forget(request)
-      held.lose(lost(held.key, why))
+      this.#removeHeldLock(request)
+      held.markLost(lockLostError(held.key, why))
     }
   }
 
-  #forget(request: number): void {
+  #removeHeldLock(request: number): void {
     this.#held.delete(request)
-    this.#working.delete(request)
+    this.#locksWithCallback.delete(request)
     if (!this.haveWork) this.#stepDownWait?.abort()
     if (this.#held.size > 0) return
     clearInterval(this.#heartbeat)
@@ -482,8 +492,8 @@ export class Locks {
   }
 
   /**
-   * Starts the heartbeat that shows the addon that the event loop is running. Without it, the addon releases
-   * the locks after `locks.blockedMaxMs`.
+   * Starts a heartbeat that shows the addon that the event loop is running. If the heartbeat stops for
+   * `locks.blockedMaxMs`, the addon releases this member's locks.
    */
   #startHeartbeat(): void {
     if (this.#heartbeat !== undefined) return
@@ -505,16 +515,16 @@ export function checkKey(key: unknown, of: 'lock' | 'claim' | 'task' = 'lock'): 
   )
 }
 
-function lost(key: string, cause?: unknown): HearsayError {
-  if (isLost(cause)) return cause
+function lockLostError(key: string, cause?: unknown): HearsayError {
+  if (isLockLostError(cause)) return cause
   return new HearsayError('ERR_HEARSAY_LOCK_LOST', `the lock '${key}' was lost`, { cause })
 }
 
-function isLost(error: unknown): error is HearsayError {
+function isLockLostError(error: unknown): error is HearsayError {
   return codeOf(error) === 'ERR_HEARSAY_LOCK_LOST'
 }
 
-function refused(key: string, code: string, message: string): HearsayError {
+function lockRefusedError(key: string, code: string, message: string): HearsayError {
   const text =
     code === 'ERR_HEARSAY_NO_QUORUM'
       ? `no lock '${key}': ${message}`

@@ -8,14 +8,14 @@ export function addProbe(cluster: object, probe: Probe): void {
   if (native !== undefined) healthProbes.push(probe)
 }
 
-/** The current findings of a member's probes. */
+/** Runs the health checks that integrations have added with `addProbe`, and returns their warnings. */
 export function probeFindings(cluster: object): Finding[] {
   const found = internalsOf(cluster).healthProbes.flatMap((probe) => probe() ?? [])
   return found.map((finding) => ({ ...finding, own: false, member: '', address: '' }))
 }
 
-/** The unprotected HTTP handlers of a cluster. */
-export function unprotectedOf(cluster: object): UnprotectedHandlers {
+/** Returns the cluster's registry of HTTP handlers that authenticate no caller. */
+export function unprotectedHandlersOf(cluster: object): UnprotectedHandlers {
   const internals = internalsOf(cluster)
   internals.unprotectedHandlers ??= new UnprotectedHandlers()
   return internals.unprotectedHandlers
@@ -23,7 +23,7 @@ export function unprotectedOf(cluster: object): UnprotectedHandlers {
 
 /** Reports an unprotected HTTP handler in `health()` until the returned function is called. */
 export function reportUnprotected(cluster: object, unset: string | undefined): () => void {
-  const known = unprotectedOf(cluster)
+  const known = unprotectedHandlersOf(cluster)
   const handler = { unset }
   known.all.add(handler)
   known.onChange()

@@ -10,16 +10,16 @@ import type { Problem, ProblemCode } from '../health/health.js'
 import { type ClusterEvent, type ClusterEvents, EVENTS, type Lagged, toClusterEvent } from './events.js'
 
 /** Maximum events queued for one iterator. */
-const EVENTS_MAX = 1_024
+const QUEUED_EVENTS_MAX = 1_024
 
 /**
- * An unresponsive seed is reported on stderr only after this time. When a whole service starts, the first
- * members are alone for a few seconds. A lone member becomes ready after the same time.
+ * An unresponsive seed is reported on stderr only after this delay, because the first members of a service
+ * are normally alone for a few seconds. A member that stays alone becomes ready after the same time.
  */
 const SEED_WARNING_DELAY_MS = 10_000
 
 /** Warnings that are also printed to stderr, because they would go unnoticed without a logger. */
-const PRINTED: ReadonlySet<ProblemCode> = new Set([
+const STDERR_WARNINGS: ReadonlySet<ProblemCode> = new Set([
   'no-keys',
   'http-unprotected',
   'memory-low',
@@ -29,7 +29,7 @@ const PRINTED: ReadonlySet<ProblemCode> = new Set([
   'work-failing',
 ])
 
-/** A public event. Member events stay packed, and are decoded only if they have a consumer. */
+/** An event for the application. Member events stay encoded, and are decoded only if they have a consumer. */
 export type Published = ClusterEvent | MemberEvent
 
 /** Delivers public events to a cluster's listeners, `events()` iterators and logger. */
@@ -38,15 +38,16 @@ export class Announcer {
   readonly #log: Log
   readonly #streams = new Set<Stream<ClusterEvent, ClusterEvent>>()
   /**
-   * Buffers events until the caller of `Cluster.start` has had a turn to add listeners; undefined afterwards.
+   * The events that wait until the caller of `Cluster.start` has had a chance to add listeners; undefined
+   * afterwards.
    */
   #buffered: Published[] | undefined = []
-  /** Items that slow readers have missed since the last `lagged` event, by source. */
-  readonly #lag = { events: 0, watch: 0, broadcasts: 0 }
+  /** How many events, state changes and broadcasts slow readers have missed since the last `lagged` event. */
+  readonly #missedCounts = { events: 0, watch: 0, broadcasts: 0 }
   /** Codes of errors that were printed to stderr. */
-  readonly #printed = new Set<string>()
+  readonly #printedErrorCodes = new Set<string>()
   /** Timers that print a warning about an unresponsive or unresolvable seed, by problem code. */
-  readonly #seedAlarms = new Map<string, Timer>()
+  readonly #seedWarningTimers = new Map<string, Timer>()
 
   constructor(emitter: EventEmitter<ClusterEvents>, log: Log) {
     this.#emitter = emitter
@@ -56,7 +57,7 @@ export class Announcer {
   /** Returns an iterator over future events, including those still buffered from the start. */
   stream({ signal, timeoutMs }: LoopOptions): Stream<ClusterEvent, ClusterEvent> {
     const stream: Stream<ClusterEvent, ClusterEvent> = new Stream({
-      max: EVENTS_MAX,
+      max: QUEUED_EVENTS_MAX,
       signal,
       timeoutMs,
       map: (event) => event,
@@ -73,10 +74,10 @@ export class Announcer {
    * after all listeners have run.
    */
   publish(batch: Published[], thrown: unknown[] = []): void {
-    if (this.#lag.events + this.#lag.watch + this.#lag.broadcasts > 0) {
+    if (this.#missedCounts.events + this.#missedCounts.watch + this.#missedCounts.broadcasts > 0) {
       for (const source of ['events', 'watch', 'broadcasts'] as const) {
-        if (this.#lag[source] > 0) batch.push({ type: 'lagged', source, dropped: this.#lag[source] })
-        this.#lag[source] = 0
+        if (this.#missedCounts[source] > 0) batch.push({ type: 'lagged', source, dropped: this.#missedCounts[source] })
+        this.#missedCounts[source] = 0
       }
     }
     if (this.#buffered === undefined) for (const published of batch) this.#publishOne(published, thrown)
@@ -97,22 +98,22 @@ export class Announcer {
   }
 
   /**
-   * Counts items that a slow reader has missed. The `lagged` event follows with the next batch, or in the
-   * next event loop turn at the latest.
+   * Counts events or state changes that a slow iterator has missed. A `lagged` event reports them with the
+   * next events, or in the next turn of the event loop at the latest.
    */
   lagged(source: 'events' | 'watch', count: number): void {
-    if (this.#lag.events + this.#lag.watch === 0) setImmediate(() => this.publish([]))
-    this.#lag[source] += count
+    if (this.#missedCounts.events + this.#missedCounts.watch === 0) setImmediate(() => this.publish([]))
+    this.#missedCounts[source] += count
   }
 
-  /** Counts items that the addon has dropped. The `lagged` event follows with the current batch. */
+  /** Counts items that the addon has dropped. The next call of `publish` reports them in a `lagged` event. */
   dropped(source: Lagged['source'], count: number): void {
-    this.#lag[source] += count
+    this.#missedCounts[source] += count
   }
 
   /** Finishes the iterators and cancels pending warnings. */
   end(): void {
-    for (const alarm of this.#seedAlarms.values()) alarm.cancel()
+    for (const alarm of this.#seedWarningTimers.values()) alarm.cancel()
     for (const stream of [...this.#streams]) stream.end()
   }
 
@@ -121,8 +122,8 @@ export class Announcer {
     const event = published instanceof MemberEvent ? toClusterEvent(published) : published
     if (event === undefined) return
     for (const stream of this.#streams) {
-      // A lagging iterator yields its own `lagged` at the gap. Queueing this one too would evict another
-      // event, and so cause the next `lagged`.
+      // Skip an iterator that has overflowed, because it yields its own `lagged` event. Queueing this event
+      // too would evict another one, and so cause yet another `lagged`.
       if (!(event.type === 'lagged' && event.source === 'events' && stream.hasGap)) stream.push(event)
     }
     try {
@@ -140,11 +141,11 @@ export class Announcer {
     return this.#emitter.emit !== EventEmitter.prototype.emit
   }
 
-  #alarm({ code, message, remedy }: Problem): void {
+  #printProblem({ code, message, remedy }: Problem): void {
     const alarm = (): void => this.#log.alarm(message, remedy)
     if (code === 'seed-silent' || code === 'seed-unresolved') {
-      this.#seedAlarms.get(code)?.cancel()
-      this.#seedAlarms.set(code, after(SEED_WARNING_DELAY_MS, alarm).unref())
+      this.#seedWarningTimers.get(code)?.cancel()
+      this.#seedWarningTimers.set(code, after(SEED_WARNING_DELAY_MS, alarm).unref())
     } else alarm()
   }
 
@@ -166,21 +167,21 @@ export class Announcer {
       emitter.emit('error', event.error)
     } else {
       this.#log.write('error', { error: event.error }, event.error.message)
-      this.#print(event.error)
+      this.#printError(event.error)
       // Notify `errorMonitor` listeners directly, because emitting `error` without a listener would throw.
       ;(emitter as EventEmitter).emit(errorMonitor, event.error)
     }
   }
 
   /**
-   * Prints an error to stderr if there is no logger. Only the first of each code is printed, because every
-   * inbound message can cause one.
+   * Prints an error to stderr if there is no logger. Only the first error with each code is printed, because
+   * every inbound message can cause one.
    */
-  #print(error: Error): void {
+  #printError(error: Error): void {
     const code = error instanceof HearsayError ? error.code : ''
     // Storage failures are already printed as health problems.
-    if (code === 'ERR_HEARSAY_STORAGE' || this.#printed.has(code)) return
-    this.#printed.add(code)
+    if (code === 'ERR_HEARSAY_STORAGE' || this.#printedErrorCodes.has(code)) return
+    this.#printedErrorCodes.add(code)
     this.#log.alarm(
       error.message,
       'Further errors of this kind are not printed: listen for the event `error`.',
@@ -191,11 +192,11 @@ export class Announcer {
     const { message: description, ...fields } = problem
     if (type === 'problem') {
       this.#log.write('warn', { description, ...fields }, 'problem detected')
-      if (fields.severity === 'error' || PRINTED.has(fields.code)) this.#alarm(problem)
+      if (fields.severity === 'error' || STDERR_WARNINGS.has(fields.code)) this.#printProblem(problem)
     } else {
       const { severity, remedy, evidence, ...subject } = fields
       this.#log.write('info', { ...subject, description }, 'problem resolved')
-      this.#seedAlarms.get(problem.code)?.cancel()
+      this.#seedWarningTimers.get(problem.code)?.cancel()
     }
   }
 }

@@ -1,17 +1,17 @@
-// The wire format of a responder's error (`O6`). It is the message in UTF-8, or this for callers that support
-// it: `0xFF | length u16 | JSON [name, code] | message`.
+// Encodes the error that a responder threw, for the caller (`O6`). The plain format is the message in UTF-8.
+// Callers that support it get the detailed format: `0xFF | length u16 | JSON [name, code] | message`.
 
 import { attempt, HearsayError, messageOf } from '../common/errors.js'
 
-/** Marks the detailed format. This byte never occurs in UTF-8. */
-const MARK = 0xff
-/** Messages are truncated to this many characters. */
-const MESSAGE_MAX = 4_096
-/** Names and codes are truncated to this many characters. */
-const NAME_MAX = 128
+/** First byte of an encoded error that includes its name and code. This byte never occurs in UTF-8 text. */
+const DETAILED_ERROR_MARKER = 0xff
+/** Error messages are truncated to this many characters. */
+const MESSAGE_LENGTH_MAX = 4_096
+/** The `name` and `code` of an error are truncated to this many characters. */
+const NAME_LENGTH_MAX = 128
 
 const asName = (value: unknown): string | undefined =>
-  typeof value === 'string' ? value.slice(0, NAME_MAX) : undefined
+  typeof value === 'string' ? value.slice(0, NAME_LENGTH_MAX) : undefined
 const asCode = (value: unknown): string | number | undefined =>
   typeof value === 'number' && Number.isFinite(value) ? value : asName(value)
 
@@ -19,11 +19,11 @@ const asCode = (value: unknown): string | number | undefined =>
  * Encodes what a responder threw: `plain` has only the message, `detailed` also name and code. Never throws.
  */
 export function encodeFailure(error: unknown): { plain: Buffer; detailed: Buffer } {
-  const plain = Buffer.from(messageOf(error).slice(0, MESSAGE_MAX))
+  const plain = Buffer.from(messageOf(error).slice(0, MESSAGE_LENGTH_MAX))
   // Anything can be thrown, and getters can throw too.
   const field = (key: string): unknown => attempt(() => (error as Record<string, unknown>)[key])
   const fields = Buffer.from(JSON.stringify([asName(field('name')), asCode(field('code'))]))
-  const head = Buffer.of(MARK, fields.length & 0xff, fields.length >> 8)
+  const head = Buffer.of(DETAILED_ERROR_MARKER, fields.length & 0xff, fields.length >> 8)
   return { plain, detailed: Buffer.concat([head, fields, plain]) }
 }
 
@@ -32,7 +32,7 @@ export function encodeFailure(error: unknown): { plain: Buffer; detailed: Buffer
  * they arrived intact.
  */
 export function responderError(bytes: Buffer): HearsayError {
-  const isDetailed = bytes.length >= 3 && bytes[0] === MARK
+  const isDetailed = bytes.length >= 3 && bytes[0] === DETAILED_ERROR_MARKER
   const start = isDetailed ? 3 + bytes.readUInt16LE(1) : 0
   const message = bytes.toString('utf8', start)
   const fields: unknown = isDetailed && attempt(() => JSON.parse(bytes.toString('utf8', 3, start)))

@@ -55,7 +55,9 @@ export interface PublisherHost {
 export class Publisher {
   readonly #host: PublisherHost
   readonly #transport: MessageTransport
-  /** Whether a broadcast was backlogged since the last `drained` event. */
+  /**
+   * Whether a broadcast has signalled backpressure since the addon last reported that its send queue drained.
+   */
   #backlogged = false
   #nextDrainId = 0
 
@@ -79,10 +81,10 @@ export class Publisher {
       )
       return { members: count, of }
     }
-    return { backlogged, reached, drained: this.#drained }
+    return { backlogged, reached, drained: this.#waitUntilDrained }
   }
 
-  readonly #drained = async (options?: WaitOptions): Promise<void> => {
+  readonly #waitUntilDrained = async (options?: WaitOptions): Promise<void> => {
     const { timeoutMs, signal } = checkWait(options, 'drained')
     throwIfAborted(signal)
     this.#host.native()
@@ -120,7 +122,7 @@ export class Publisher {
     }
   }
 
-  /** Called when the addon reports that the backlog has drained. */
+  /** Called when the addon reports that its queue of unsent broadcasts has drained. */
   handleDrained(): void {
     this.#backlogged = false
   }

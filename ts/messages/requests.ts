@@ -18,10 +18,11 @@ export interface Reply {
 }
 
 /**
- * How long a reported load stays valid, or the latency of the answered request if that is longer. Without
- * expiry, a member that was busy once would get no requests while others have capacity.
+ * How long the load that a member reported in an answer stays valid. The request's latency is used instead if
+ * that is longer. Without expiry, a member that was busy once would get no requests while others have
+ * capacity.
  */
-const LOAD_TTL_MS = 1_000
+const REPORTED_LOAD_TTL_MS = 1_000
 
 /** What {@link Requests} needs from its cluster. */
 export interface RequestsHost {
@@ -32,8 +33,8 @@ export interface RequestsHost {
   /** Sends the queued request or answer, no later than the end of this event loop turn. */
   flushBatched(): void
   /**
-   * Runs the responder of a topic. Never rejects. `ticket` is undefined for a request from this member to
-   * itself.
+   * Runs the responder of a topic. Never rejects. `ticket` is the addon's handle for the request, and
+   * undefined for a request from this member to itself.
    */
   respond(message: Incoming, ticket?: number): Promise<Reply>
   /** Logs and counts an answer that the addon rejected, and returns an error reply to send instead. */
@@ -42,9 +43,9 @@ export interface RequestsHost {
 
 /** A request from this member that has no outcome yet. */
 interface PendingRequest {
-  peer: Peer
+  peer: PeerLoad
   timeoutMs: number
-  /** By `performance.now()`. */
+  /** When the request was sent, by `performance.now()`. */
   sentAt: number
   resolve(reply: Reply): void
   reject(error: Error): void
@@ -52,15 +53,20 @@ interface PendingRequest {
   removeAbortListener: (() => void) | undefined
 }
 
-/** A member that this one has sent requests to. */
-interface Peer {
+/** The load-balancing statistics of a member that has been sent requests. */
+interface PeerLoad {
   name: string
-  /** Number of pending requests from this member to it. */
+  /** Number of requests to the peer that have no outcome yet. */
   inFlight: number
-  /** The load that its last answer reported, and when that report expires. */
+  /**
+   * How many requests were running or queued at the peer, as its last answer reported. The report is ignored
+   * after `loadExpiresAt`.
+   */
   load: number
   loadExpiresAt: number
-  /** Whether the member has died or left. Its entry is then deleted with its last pending request. */
+  /**
+   * Whether the peer has died or left. This record is then deleted once no request to the peer is pending.
+   */
   isGone: boolean
 }
 
@@ -70,9 +76,9 @@ interface Peer {
  */
 export class Requests {
   readonly #host: RequestsHost
-  /** By request id. */
+  /** The outbound requests that have no outcome yet, by request id. */
   readonly #pending = new Map<number, PendingRequest>()
-  readonly #peers = new Map<string, Peer>()
+  readonly #peers = new Map<string, PeerLoad>()
 
   constructor(host: RequestsHost) {
     this.#host = host
@@ -114,7 +120,7 @@ export class Requests {
       }
       this.#pending.set(id, pending)
       if (signal !== undefined) {
-        const abort = (): void => this.#fail(id, new AbortError(signal.reason, true))
+        const abort = (): void => this.#failRequest(id, new AbortError(signal.reason, true))
         onAbort(signal, abort)
         pending.removeAbortListener = () => offAbort(signal, abort)
       }
@@ -125,7 +131,7 @@ export class Requests {
       void this.#host.respond({ from: member, topic, bytes: Buffer.from(bytes), context }).then((reply) => {
         // Copied, because the responder may reuse the buffer of its answer.
         const copy = { ...reply, bytes: Buffer.from(reply.bytes) }
-        const pending = this.#remove(id)
+        const pending = this.#takePending(id)
         if (pending === undefined) return
         this.#cancelInAddon(id)
         recordLoad(pending, reply.load ?? 0)
@@ -135,7 +141,7 @@ export class Requests {
   }
 
   /** Removes a request from the table and returns it, if it is still pending. */
-  #remove(id: number): PendingRequest | undefined {
+  #takePending(id: number): PendingRequest | undefined {
     const pending = this.#pending.get(id)
     if (pending === undefined) return undefined
     this.#pending.delete(id)
@@ -148,8 +154,8 @@ export class Requests {
   }
 
   /** Rejects a request if it is still pending, and cancels it in the addon. */
-  #fail(id: number, error: Error): void {
-    const pending = this.#remove(id)
+  #failRequest(id: number, error: Error): void {
+    const pending = this.#takePending(id)
     if (pending === undefined) return
     this.#cancelInAddon(id)
     pending.reject(error)
@@ -169,7 +175,8 @@ export class Requests {
   /** Settles the promise of an outbound request. */
   handleAnswer({ id, status, load, bytes }: AnswerMessage): void {
     if (status === LocalStatus.silent) {
-      // Before retransmitting, read the answers that arrived while this thread was busy.
+      // Some requests are due for retransmission. Delay that by one turn of the event loop, to first read the
+      // answers that arrived while this thread was busy.
       setImmediate(() => attempt(() => this.#host.native().repeatRequests()))
       return
     }
@@ -186,12 +193,12 @@ export class Requests {
               `left or died before it ${mayHaveRun ? 'answered' : 'received the request'}`,
             ] as const)
       const error = new HearsayError(code, `${peer.name} ${reason}`, { mayHaveRun })
-      // An answer that has already arrived takes precedence over the error.
-      setImmediate(() => this.#fail(id, error))
+      // Reject only in the next turn of the event loop, so that an answer that has already arrived wins.
+      setImmediate(() => this.#failRequest(id, error))
       return
     }
     recordLoad(pending, load)
-    this.#remove(id)?.resolve({ status, bytes, load })
+    this.#takePending(id)?.resolve({ status, bytes, load })
   }
 
   /** Runs the responder for an inbound request, and sends its reply. */
@@ -219,13 +226,13 @@ export class Requests {
     if (peer.isGone) this.#deleteIfIdle(peer)
   }
 
-  #deleteIfIdle({ name, inFlight }: Peer): void {
+  #deleteIfIdle({ name, inFlight }: PeerLoad): void {
     if (inFlight === 0) this.#peers.delete(name)
   }
 
   /** Rejects all pending requests with `ERR_HEARSAY_STOPPED`. */
   end(): void {
-    for (const id of [...this.#pending.keys()]) this.#remove(id)?.reject(stoppedError(undefined, true))
+    for (const id of [...this.#pending.keys()]) this.#takePending(id)?.reject(stoppedError(undefined, true))
     this.#peers.clear()
   }
 }
@@ -235,5 +242,5 @@ function recordLoad({ peer, sentAt }: PendingRequest, load: number): void {
   peer.load = load
   if (load === 0) return
   const now = performance.now()
-  peer.loadExpiresAt = now + Math.max(LOAD_TTL_MS, now - sentAt)
+  peer.loadExpiresAt = now + Math.max(REPORTED_LOAD_TTL_MS, now - sentAt)
 }

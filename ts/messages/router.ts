@@ -19,7 +19,7 @@ import { checkRespondOptions, Responders, type RespondersHost, type RespondOptio
 import { Subscriptions, type SubscriptionsHost } from './subscriptions.js'
 import {
   type Encoding,
-  encodeFor,
+  encodeTopicPayload,
   OPERATOR_SPACE,
   OPERATOR_TOPIC,
   resolveTopic,
@@ -28,8 +28,8 @@ import {
 import { MessageTransport } from './transport.js'
 
 /**
- * @internal What {@link MessageRouter} needs from its cluster. `undecodable` applies to
- * {@link OPERATOR_TOPIC} only.
+ * @internal What {@link MessageRouter} needs from its cluster. The inherited callback `undecodable` is called
+ * only for payloads on {@link OPERATOR_TOPIC}.
  */
 export interface RouterHost extends Encoding, PublisherHost, RespondersHost, SubscriptionsHost {
   telemetry: Telemetry
@@ -96,7 +96,7 @@ export class MessageRouter {
 
   broadcast(name: string, payload: unknown, space?: Space, context?: string): Sent {
     const topic = resolveTopic(name, space, this.#host)
-    const bytes = encodeFor(topic, payload)
+    const bytes = encodeTopicPayload(topic, payload)
     return this.#publisher.broadcast(topic.full, bytes, this.#subscriptions.has(topic.full), context)
   }
 
@@ -117,7 +117,7 @@ export class MessageRouter {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checkWait(options, 'send')
     checkName(member)
     const topic = resolveTopic(name, space, this.#host)
-    await this.#publisher.send(member, topic.full, encodeFor(topic, payload), timeoutMs, signal, context)
+    await this.#publisher.send(member, topic.full, encodeTopicPayload(topic, payload), timeoutMs, signal, context)
   }
 
   async request(
@@ -136,8 +136,8 @@ export class MessageRouter {
       let answer: unknown
       // An object from `members()` has tags too, but must not be mistaken for a tag selector.
       if (typeof member === 'object' && member !== null && !('name' in member)) {
-        const encoded = encodeFor(topic, payload)
-        // A retry needs the bytes later, and a custom codec may reuse its buffer.
+        const encoded = encodeTopicPayload(topic, payload)
+        // Copy the bytes of a custom codec, which may reuse its buffer before a retry sends them again.
         const bytes = topic.codec === 'json' ? encoded : Buffer.from(encoded)
         this.#host.native()
         const send: SendRequest = async (to, timeoutMs, signal) =>
@@ -147,7 +147,7 @@ export class MessageRouter {
         const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } =
           options === undefined ? {} : checkWait(options, 'request')
         checkName(member)
-        const bytes = encodeFor(topic, payload)
+        const bytes = encodeTopicPayload(topic, payload)
         let reply: Reply
         try {
           reply = await this.#requests.send(member, full, bytes, timeoutMs, signal, context)
@@ -163,7 +163,7 @@ export class MessageRouter {
     }
   }
 
-  /** Starts a query. For `finished`, see {@link Queries.start}. */
+  /** Starts a query. `finished` settles when the query ends, for tracing. */
   query(
     name: string,
     payload: unknown,
@@ -174,7 +174,7 @@ export class MessageRouter {
   ): Answers {
     const checked = checkQueryOptions(options)
     const topic = resolveTopic(name, space, this.#host)
-    return this.#queries.start(topic, encodeFor(topic, payload), checked, context, finished)
+    return this.#queries.start(topic, encodeTopicPayload(topic, payload), checked, context, finished)
   }
 
   respond(name: string, responder: Handler, options?: RespondOptions, space?: Space): () => void {
@@ -232,8 +232,8 @@ export class MessageRouter {
   }
 
   /**
-   * Takes a message out of its tracing envelope, if any. A malformed envelope keeps the envelope's topic,
-   * which has no handlers.
+   * Takes a message out of the envelope that carries its trace context, if it has one. A malformed envelope
+   * is returned unchanged, and reaches no handler because its topic is reserved.
    */
   #unwrap<M extends Incoming>(message: M): M {
     if (message.topic !== CONTEXT_TOPIC) return message

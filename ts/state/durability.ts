@@ -5,10 +5,10 @@ import { callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
 import { performance } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
-import { type Spread, spreadTimedOut } from './spread.js'
+import { type Spread, spreadTimeoutError } from './spread.js'
 
 /** The events that change the number of live members. */
-const SIZE_EVENTS: ReadonlySet<string> = new Set([
+const MEMBER_COUNT_EVENTS: ReadonlySet<string> = new Set([
   'memberJoined',
   'memberRevived',
   'memberDied',
@@ -28,10 +28,10 @@ export interface DurabilityHost {
 export class Durability {
   readonly #host: DurabilityHost
   /**
-   * One for each `spread` that waits for all live members. Aborting it restarts the wait with the current
-   * membership.
+   * One controller for each `state.spread` call that waits for all live members. Aborting it restarts that
+   * wait with the current membership.
    */
-  readonly #restarts = new Set<AbortController>()
+  readonly #spreadRestarts = new Set<AbortController>()
   #lastFlushId = 0
 
   constructor(host: DurabilityHost) {
@@ -49,7 +49,7 @@ export class Durability {
         : await this.#host.pending.waitForAcks((n) => n.spread(key, version, others, timeoutMs), signal)
     if (acknowledged.count < acknowledged.of) {
       if (this.#hasLeft()) throw stoppedError()
-      throw spreadTimedOut(shortKey, timeoutMs, acknowledged)
+      throw spreadTimeoutError(shortKey, timeoutMs, acknowledged)
     }
   }
 
@@ -63,12 +63,12 @@ export class Durability {
     await this.#host.pending.wait(`flush ${id}`, signal)
   }
 
-  /** Restarts the waits for all live members when the membership changes. */
+  /** When the membership changes, restarts the `state.spread` calls that wait for all live members. */
   handleEvent(event: NativeEvent): void {
-    if (SIZE_EVENTS.has(event.type)) for (const restart of [...this.#restarts]) restart.abort()
+    if (MEMBER_COUNT_EVENTS.has(event.type)) for (const restart of [...this.#spreadRestarts]) restart.abort()
   }
 
-  /** Waits for acknowledgements from all other members that are live when it resolves. */
+  /** Waits until all other live members have acknowledged a write, including members that join meanwhile. */
   async #spreadToAll(
     key: string,
     version: string | undefined,
@@ -78,7 +78,7 @@ export class Durability {
     const deadline = performance.now() + timeoutMs
     for (;;) {
       const { controller, unlink } = linkedTo(signal)
-      this.#restarts.add(controller)
+      this.#spreadRestarts.add(controller)
       try {
         const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
         return await this.#host.pending.waitForAcks(
@@ -86,10 +86,10 @@ export class Durability {
           controller.signal,
         )
       } catch (error) {
-        // Only a membership change is retried.
+        // Wait again if a membership change aborted the wait. Any other error goes to the caller.
         if (signal?.aborted || !controller.signal.aborted) throw error
       } finally {
-        this.#restarts.delete(controller)
+        this.#spreadRestarts.delete(controller)
         unlink()
       }
     }

@@ -24,14 +24,14 @@ export interface FenceOptions {
   lock?: Fence | undefined
 }
 
-/** @internal A {@link Fence} with the addon's request id of its lock. */
+/** @internal The validated `lock` option of a write: the lock's name and its request id in the addon. */
 export interface CheckedFence {
   key: string
   request: number
 }
 
 /** @internal Throws the error of a write whose lock is no longer held. */
-export function fencedOff(key: string, fence: CheckedFence): never {
+export function throwFenceLost(key: string, fence: CheckedFence): never {
   const text = `'${key}' was not written: the lock '${fence.key}' is no longer held`
   throw new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
 }

@@ -4,20 +4,23 @@ import type { NativeCluster, RoundStatus } from '../native.js'
 import type { CheckedFence } from './fence.js'
 
 /** Maximum members that an error message lists by name. */
-const NAMED_MAX = 10
-/** How often a suspended round checks whether it can resume. */
+const LISTED_MEMBERS_MAX = 10
+/** How often an atomic update that was suspended for lack of progress checks whether it can resume. */
 const SUSPENDED_POLL_MS = 50
 
-/** @internal The lock of a state key, which a round holds. */
+/** @internal The lock on a state key, which `state.update` holds while it reads and writes the key. */
 export interface KeyLock {
   /** The addon's request id of the lock. */
   readonly request: number
-  /** Resolves at this lock's next `updateAdvanced` event. Rejects if the lock is lost or released first. */
+  /**
+   * Resolves when the addon has completed the update's current stage (the event `updateAdvanced`). Rejects if
+   * the lock is lost or released first.
+   */
   advanced(): Promise<void>
   release(): Promise<void>
 }
 
-/** @internal What rounds need of their cluster. */
+/** @internal What {@link Rounds} and {@link Round} need of their cluster. */
 export interface RoundHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
@@ -28,15 +31,18 @@ export interface RoundHost {
   }
 }
 
-/** @internal What a round writes. */
+/** @internal The value and TTL that an atomic update writes. */
 export interface Outcome {
-  /** Undefined deletes the key. */
+  /** The encoded value, or undefined to delete the key. */
   bytes: Buffer | undefined
   /** The new TTL, or undefined for none; `kept` leaves the expiry time as it was. */
   ttlMs: number | undefined | 'kept'
 }
 
-/** @internal Begins the rounds of `state.update`. The protocol is in `crates/proto/src/updates`. */
+/**
+ * @internal Starts the rounds of `state.update`. A round is one read-modify-write of a key under its lock.
+ * The protocol is in `crates/proto/src/updates`.
+ */
 export class Rounds {
   readonly #host: RoundHost
 
@@ -44,40 +50,40 @@ export class Rounds {
     this.#host = host
   }
 
-  /** Resolves when this member has the lock of the key. */
+  /** Acquires the lock of a state key, and resolves with a round that can read and write the key. */
   async begin(key: string, signal: AbortSignal): Promise<Round> {
     return new Round(this.#host, key, await this.#host.locks.lockStateKey(key, signal))
   }
 
-  /** Throws `ERR_HEARSAY_LOCK_LOST` unless the caller's lock is held. */
+  /** Throws `ERR_HEARSAY_LOCK_LOST` if the caller passed a `lock` option and that lock is no longer held. */
   checkFence(fence: CheckedFence | undefined): void {
-    if (fence !== undefined && !this.#host.locks.holds(fence.request)) throw notHeld(fence)
+    if (fence !== undefined && !this.#host.locks.holds(fence.request)) throw lockNotHeldError(fence)
   }
 
   /**
-   * Describes what a call is waiting for, for its timeout error. `round` is undefined until this member holds
-   * the key's lock.
+   * Describes what a `state.update` call is waiting for, for its timeout error. `round` is undefined until
+   * this member holds the key's lock.
    */
-  obstacle(round: Round | undefined): { code: HearsayErrorCode; text: string } {
+  explainTimeout(round: Round | undefined): { code: HearsayErrorCode; text: string } {
     const voters = attempt(() => this.#host.native().missingQuorum())
     if (typeof voters === 'string') return { code: 'ERR_HEARSAY_NO_QUORUM', text: `no quorum: ${voters}` }
-    return { code: 'ERR_HEARSAY_TIMEOUT', text: describe(round?.status()) }
+    return { code: 'ERR_HEARSAY_TIMEOUT', text: describeObstacle(round?.status()) }
   }
 }
 
 /**
- * @internal One read and one write of a key under its lock. Its waits reject with `ERR_HEARSAY_LOCK_LOST`,
- * `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
+ * @internal One read-modify-write of a state key under its lock. Its async methods reject with
+ * `ERR_HEARSAY_LOCK_LOST`, `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
  *
- * The addon suspends a round that makes no progress, and releases its lock (`U9`). The round then waits
- * without the lock.
+ * If a round makes no progress, the addon suspends it and releases the lock (`U9`). The round reacquires the
+ * lock once it can continue.
  */
 export class Round {
   readonly #host: RoundHost
   readonly #key: string
   #lock: KeyLock
-  /** Cancels the wait for a new lock. */
-  #relocking: AbortController | undefined
+  /** Cancels the wait to reacquire the key's lock after this round was suspended. */
+  #relockController: AbortController | undefined
   #hasWritten = false
   #isConfirmed = false
 
@@ -87,38 +93,41 @@ export class Round {
     this.#lock = lock
   }
 
-  /** Whether {@link Round.commit} has written, so that its outcome may take effect even if it rejects. */
+  /**
+   * Whether {@link Round.commit} has written the value. The write may then take effect even if `commit`
+   * rejects.
+   */
   get hasWritten(): boolean {
     return this.#hasWritten
   }
 
   /**
-   * Resolves when this member has the newest value, and a stamp above that of every earlier round (`U5`,
-   * `U6`).
+   * Prepares to read the key. Resolves when this member has the newest value, and a version for its write
+   * that is higher than that of every earlier update of the key (`U5`, `U6`).
    */
   async prepare(): Promise<void> {
-    this.#call((native) => native.beginUpdate(this.#lock.request, this.#key))
-    if (!(await this.#advanced())) await this.#resume()
+    this.#callAddon((native) => native.beginUpdate(this.#lock.request, this.#key))
+    if (!(await this.#waitForStage())) await this.#resume()
   }
 
-  /** The encoded value. */
+  /** Returns the key's current encoded value, or undefined if it has none. */
   read(): Buffer | undefined {
-    const bytes = this.#call((native) => native.readUpdate(this.#lock.request, this.#key))
-    // The addon drops the round with its lock, and that must not look like a missing key.
-    if (!this.#host.locks.holds(this.#lock.request)) throw keyLockLost()
+    const bytes = this.#callAddon((native) => native.readUpdate(this.#lock.request, this.#key))
+    // If the lock was lost, the addon returns no value. Throw, so that this does not look like a missing key.
+    if (!this.#host.locks.holds(this.#lock.request)) throw keyLockLostError()
     return bytes ?? undefined
   }
 
   /**
-   * Writes while the lock of the key and `fence` are held (`U3`), and resolves when all live members have the
-   * write (`U4`).
+   * Writes the new value, provided that the key's lock and the caller's own lock (`fence`) are still held
+   * (`U3`). Resolves when all live members have the write (`U4`).
    */
   async commit(outcome: Outcome, fence: CheckedFence | undefined): Promise<void> {
     while (!this.#write(outcome, fence)) await this.#resume()
     this.#hasWritten = true
-    while (!(await this.#advanced())) {
-      // The value is written back like any value that a round has read (`U7`), which changes nothing and so
-      // needs no fence.
+    while (!(await this.#waitForStage())) {
+      // The key's lock was lost before all members confirmed the write. Reacquire it and write the same value
+      // again (`U7`). That changes nothing, so the caller's own lock need not be checked.
       do await this.#resume()
       while (!this.#write({ bytes: outcome.bytes, ttlMs: 'kept' }, undefined))
     }
@@ -133,14 +142,14 @@ export class Round {
   /** Releases the lock, which also cancels a wait. */
   end(): void {
     if (!this.#isConfirmed) attempt(() => this.#host.native().endUpdate(this.#lock.request, this.#key))
-    this.#relocking?.abort()
+    this.#relockController?.abort()
     void this.#lock.release()
   }
 
   /** Returns false, and writes nothing, if the lock of the key is not held. */
   #write({ bytes, ttlMs }: Outcome, fence: CheckedFence | undefined): boolean {
     const keepsTtl = ttlMs === 'kept'
-    const written = this.#call((native) =>
+    const written = this.#callAddon((native) =>
       native.writeUpdate(
         this.#lock.request,
         this.#key,
@@ -150,12 +159,15 @@ export class Round {
         fence?.request,
       ),
     )
-    if (written === 'fenced' && fence !== undefined) throw notHeld(fence)
+    if (written === 'fenced' && fence !== undefined) throw lockNotHeldError(fence)
     return written === 'written'
   }
 
-  /** Waits for the current stage. Resolves with false if the key's lock is lost first. */
-  async #advanced(): Promise<boolean> {
+  /**
+   * Waits until the addon completes the current read or write. Resolves with false if the key's lock is lost
+   * first.
+   */
+  async #waitForStage(): Promise<boolean> {
     try {
       await this.#lock.advanced()
       return true
@@ -166,38 +178,39 @@ export class Round {
   }
 
   /**
-   * Reacquires the lock, and resolves when the round is prepared again. Rejects unless the round was
-   * suspended and is still current (`U10`).
+   * Reacquires the key's lock, and resolves when this round can write again. Rejects if the addon did not
+   * suspend the round, or if the round is outdated (`U10`).
    */
   async #resume(): Promise<void> {
     do {
-      // Taking the lock before the silent members answer would stall the other callers again.
-      while (this.#isObstructed()) await sleep(SUSPENDED_POLL_MS)
-      this.#relocking = new AbortController()
+      // Wait without the lock until the unresponsive members answer. Holding it would stall other callers
+      // again.
+      while (this.#isStillStuck()) await sleep(SUSPENDED_POLL_MS)
+      this.#relockController = new AbortController()
       const before = this.#lock.request
-      this.#lock = await this.#host.locks.lockStateKey(this.#key, this.#relocking.signal)
-      this.#call((native) => native.resumeUpdate(before, this.#lock.request, this.#key))
-    } while (!(await this.#advanced()))
+      this.#lock = await this.#host.locks.lockStateKey(this.#key, this.#relockController.signal)
+      this.#callAddon((native) => native.resumeUpdate(before, this.#lock.request, this.#key))
+    } while (!(await this.#waitForStage()))
   }
 
-  /** Whether the suspended round must wait longer. Throws if it cannot resume. */
-  #isObstructed(): boolean {
-    const status = this.#call((native) => native.updateStatus(this.#lock.request, this.#key))
-    if (!status?.isSuspended) throw keyLockLost()
-    if (status.obstacle === 'noRoom') throw new HearsayError('ERR_HEARSAY_STORE_FULL', describe(status))
+  /** Whether this suspended update is still unable to make progress. Throws if it can never resume. */
+  #isStillStuck(): boolean {
+    const status = this.#callAddon((native) => native.updateStatus(this.#lock.request, this.#key))
+    if (!status?.isSuspended) throw keyLockLostError()
+    if (status.obstacle === 'noRoom') throw new HearsayError('ERR_HEARSAY_STORE_FULL', describeObstacle(status))
     return status.obstacle !== undefined
   }
 
-  #call<T>(act: (native: NativeCluster) => T): T {
+  #callAddon<T>(act: (native: NativeCluster) => T): T {
     return callAddon(this.#host.native(), act)
   }
 }
 
-/** Explains why a round is stuck, for an error message. */
-function describe(status: RoundStatus | undefined): string {
+/** Explains why an atomic update is stuck, for an error message. */
+function describeObstacle(status: RoundStatus | undefined): string {
   const { obstacle, members = [] } = status ?? {}
-  const more = members.length > NAMED_MAX ? ` and ${members.length - NAMED_MAX} more` : ''
-  const names = `${members.slice(0, NAMED_MAX).join(', ')}${more}`
+  const more = members.length > LISTED_MEMBERS_MAX ? ` and ${members.length - LISTED_MEMBERS_MAX} more` : ''
+  const names = `${members.slice(0, LISTED_MEMBERS_MAX).join(', ')}${more}`
   switch (obstacle) {
     case 'silent':
       return `no answer from ${names}`
@@ -212,11 +225,11 @@ function describe(status: RoundStatus | undefined): string {
   }
 }
 
-/** @internal The error of a round that has lost its lock. */
-export function keyLockLost(): HearsayError {
+/** @internal The error of an atomic update that has lost the lock of its key. */
+export function keyLockLostError(): HearsayError {
   return new HearsayError('ERR_HEARSAY_LOCK_LOST', 'this member lost the lock of the key')
 }
 
-function notHeld(fence: CheckedFence): HearsayError {
+function lockNotHeldError(fence: CheckedFence): HearsayError {
   return new HearsayError('ERR_HEARSAY_LOCK_LOST', `the lock '${fence.key}' is no longer held`)
 }

@@ -36,7 +36,7 @@ const spreadOptions = object({ ...waitShape, others: waitShape.members, version 
 
 /** The checked options of `state.spread`. */
 export interface Spread extends Omit<Wait, 'members'> {
-  /** Undefined: all live members. */
+  /** How many other members must acknowledge the write; undefined for all live members. */
   others: number | undefined
   version?: string
 }
@@ -48,7 +48,7 @@ export function checkSpread(options: unknown, call: string): Spread {
 }
 
 /** @internal The error of a `spread` that has timed out. */
-export function spreadTimedOut(
+export function spreadTimeoutError(
   key: string,
   timeoutMs: number,
   { count, of, missing }: Acknowledged,

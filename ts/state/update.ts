@@ -10,10 +10,10 @@ import type { Outcome, Round, Rounds } from './round.js'
 
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000
-/** Maximum pending calls of one member. */
-const CALLS_MAX = 65_536
+/** Maximum `state.update` calls that one member has pending. */
+const PENDING_CALLS_MAX = 65_536
 /** Maximum keys that one member updates concurrently. Calls for other keys are queued. */
-const KEYS_MAX = 256
+const CONCURRENT_KEYS_MAX = 256
 
 /** Options of `state.update`. */
 export interface UpdateOptions extends WaitOptions, FenceOptions {
@@ -52,41 +52,47 @@ export interface Update {
   fence: CheckedFence | undefined
 }
 
-interface Call extends Update {
-  /** The caller's async context, because one round runs the functions of many callers. */
+interface PendingUpdate extends Update {
+  /**
+   * The caller's async context. It is restored for the caller's function, which runs in a batch with others.
+   */
   context: AsyncResource
   timer: Timer
   abort(): void
   resolve(value: unknown): void
   reject(error: unknown): void
   /**
-   * What the caller's function did. It is reported only once the round is confirmed, because it may have seen
-   * an unconfirmed value.
+   * What the caller's function returned or threw. The caller gets it only after the write is confirmed,
+   * because the function may have seen a value that was not confirmed yet.
    */
   result?: { value: unknown } | { thrown: unknown }
 }
 
-/** The calls of this member for one key. */
-interface Queue {
+/** This member's pending `state.update` calls for one key. */
+interface PerKeyQueue {
   /** The pending calls, in order of arrival. */
-  calls: Set<Call>
+  calls: Set<PendingUpdate>
   /** Cancels the wait for the lock of the key. */
   locking?: AbortController | undefined
   round?: Round | undefined
-  /** Whether the current round has written, or is about to. */
+  /** Whether the batch of calls in progress has written its result, or is about to. */
   mayHaveWritten: boolean
 }
 
 /**
- * @internal Queues the calls of `state.update` by key, and runs all that wait for a key in one round (`U2`).
+ * @internal Queues the calls of `state.update` by key. The calls that wait for the same key run as one batch,
+ * with one lock acquisition, one read and one write (`U2`).
  */
 export class Updates {
   readonly #rounds: Rounds
-  readonly #queues = new Map<string, Queue>()
-  /** Queues that wait because {@link KEYS_MAX} others are being served, with their keys. */
-  readonly #parked = new Map<Queue, string>()
-  #serving = 0
-  #calls = 0
+  readonly #queues = new Map<string, PerKeyQueue>()
+  /**
+   * The queues that wait for their turn, with their keys. At most {@link CONCURRENT_KEYS_MAX} keys are
+   * updated at a time.
+   */
+  readonly #waitingQueues = new Map<PerKeyQueue, string>()
+  #activeKeyCount = 0
+  #pendingCallCount = 0
 
   constructor(rounds: Rounds) {
     this.#rounds = rounds
@@ -96,48 +102,51 @@ export class Updates {
   run(key: string, update: Update): Promise<unknown> {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = update
     throwIfAborted(signal)
-    if (this.#calls >= CALLS_MAX) {
-      const text = `'${update.shortKey}' was not updated: ${CALLS_MAX} updates of this member are pending`
+    if (this.#pendingCallCount >= PENDING_CALLS_MAX) {
+      const text = `'${update.shortKey}' was not updated: ${PENDING_CALLS_MAX} updates of this member are pending`
       throw new HearsayError('ERR_HEARSAY_BUSY', text)
     }
-    const queue = this.#queues.get(key) ?? this.#open(key)
+    const queue = this.#queues.get(key) ?? this.#createQueue(key)
     return new Promise((resolve, reject) => {
-      const fail = (error: Error): void => this.#settle(key, queue, call, { thrown: error })
-      const call: Call = {
+      const fail = (error: Error): void => this.#settleCall(key, queue, call, { thrown: error })
+      const call: PendingUpdate = {
         ...update,
         context: new AsyncResource('hearsay.update'),
-        timer: after(timeoutMs, () => fail(this.#timedOut(queue, call, timeoutMs))),
+        timer: after(timeoutMs, () => fail(this.#timeoutError(queue, call, timeoutMs))),
         abort: () => fail(new AbortError(signal?.reason, mayHaveRun(queue, call))),
         resolve,
         reject,
       }
       queue.calls.add(call)
-      this.#calls++
+      this.#pendingCallCount++
       beginWait()
       onAbort(signal, call.abort)
-      this.#advance()
+      this.#startWaitingQueues()
     })
   }
 
-  #open(key: string): Queue {
-    const queue: Queue = { calls: new Set(), mayHaveWritten: false }
+  #createQueue(key: string): PerKeyQueue {
+    const queue: PerKeyQueue = { calls: new Set(), mayHaveWritten: false }
     this.#queues.set(key, queue)
-    this.#parked.set(queue, key)
+    this.#waitingQueues.set(queue, key)
     return queue
   }
 
-  #advance(): void {
-    for (const [queue, key] of this.#parked) {
-      if (this.#serving >= KEYS_MAX) return
-      this.#parked.delete(queue)
-      void this.#serve(key, queue)
+  #startWaitingQueues(): void {
+    for (const [queue, key] of this.#waitingQueues) {
+      if (this.#activeKeyCount >= CONCURRENT_KEYS_MAX) return
+      this.#waitingQueues.delete(queue)
+      void this.#runBatch(key, queue)
     }
   }
 
-  /** Runs one round. The queue then goes behind the parked ones, so that busy keys do not starve others. */
-  async #serve(key: string, queue: Queue): Promise<void> {
-    this.#serving++
-    let batch: Call[] | undefined
+  /**
+   * Runs one batch of a key's calls. Remaining calls then wait behind those of other keys, so that a busy key
+   * does not starve the rest.
+   */
+  async #runBatch(key: string, queue: PerKeyQueue): Promise<void> {
+    this.#activeKeyCount++
+    let batch: PendingUpdate[] | undefined
     try {
       queue.locking = new AbortController()
       const round = await this.#rounds.begin(key, queue.locking.signal)
@@ -147,26 +156,28 @@ export class Updates {
       await round.prepare()
       const bytes = round.read()
       batch = nextBatch(queue)
-      await this.#commit(round, queue, batch, bytes)
-      for (const call of batch) if (call.result !== undefined) this.#settle(key, queue, call, call.result)
+      await this.#applyAndCommit(round, queue, batch, bytes)
+      for (const call of batch) if (call.result !== undefined) this.#settleCall(key, queue, call, call.result)
     } catch (error) {
-      // No function has run yet, so the next round can take all calls.
+      // If the lock was lost before any caller's function ran, keep all calls queued for another attempt.
       const isRetried = batch === undefined && codeOf(error) === 'ERR_HEARSAY_LOCK_LOST'
       for (const call of isRetried ? [] : (batch ?? [...queue.calls])) {
-        this.#settle(key, queue, call, { thrown: failure(call, error, mayHaveRun(queue, call)) })
+        this.#settleCall(key, queue, call, { thrown: updateFailedError(call, error, mayHaveRun(queue, call)) })
       }
     } finally {
       queue.round?.end()
       queue.round = undefined
       queue.mayHaveWritten = false
-      if (queue.calls.size > 0) this.#parked.set(queue, key)
-      this.#serving--
-      this.#advance()
+      if (queue.calls.size > 0) this.#waitingQueues.set(queue, key)
+      this.#activeKeyCount--
+      this.#startWaitingQueues()
     }
   }
 
-  /** Runs the functions of a batch in order, writes the last result, and waits for its confirmation. */
-  async #commit(round: Round, queue: Queue, batch: Call[], read: Buffer | undefined): Promise<void> {
+  /**
+   * Runs the callers' functions in order, writes the final value, and waits until all live members have it.
+   */
+  async #applyAndCommit(round: Round, queue: PerKeyQueue, batch: PendingUpdate[], read: Buffer | undefined): Promise<void> {
     const [first] = batch
     if (first === undefined) return
     this.#rounds.checkFence(first.fence)
@@ -176,7 +187,7 @@ export class Updates {
       if (!queue.calls.has(call)) continue
       try {
         const { value, bytes } = call.context.runInAsyncScope(call.apply, undefined, outcome.bytes)
-        // The function has aborted its own call.
+        // Discard the result if the caller's function aborted its own `update` call.
         if (!queue.calls.has(call)) continue
         if (outcome.bytes === undefined || !call.keepTtl) outcome.ttlMs = call.ttlMs
         outcome.bytes = bytes
@@ -192,9 +203,9 @@ export class Updates {
     }
   }
 
-  #settle(key: string, queue: Queue, call: Call, result: NonNullable<Call['result']>): void {
+  #settleCall(key: string, queue: PerKeyQueue, call: PendingUpdate, result: NonNullable<PendingUpdate['result']>): void {
     if (!queue.calls.delete(call)) return
-    this.#calls--
+    this.#pendingCallCount--
     endWait()
     call.timer.cancel()
     offAbort(call.signal, call.abort)
@@ -202,23 +213,24 @@ export class Updates {
     else call.reject(result.thrown)
     if (queue.calls.size > 0) return
     this.#queues.delete(key)
-    this.#parked.delete(queue)
+    this.#waitingQueues.delete(queue)
     queue.locking?.abort()
     queue.round?.end()
   }
 
-  #timedOut(queue: Queue, call: Call, timeoutMs: number): HearsayError {
-    const { code, text } = this.#rounds.obstacle(queue.round)
+  #timeoutError(queue: PerKeyQueue, call: PendingUpdate, timeoutMs: number): HearsayError {
+    const { code, text } = this.#rounds.explainTimeout(queue.round)
     const cause = new HearsayError(code, `timed out after ${timeoutMs} ms: ${text}`)
-    return failure(call, cause, mayHaveRun(queue, call))
+    return updateFailedError(call, cause, mayHaveRun(queue, call))
   }
 }
 
 /**
- * Returns the leading calls of a queue that have the same fence, because a batch is committed as one write.
+ * Returns the calls at the front of a queue that have the same `lock` option. A batch is committed as one
+ * write, which only one lock can fence.
  */
-function nextBatch(queue: Queue): Call[] {
-  const batch: Call[] = []
+function nextBatch(queue: PerKeyQueue): PendingUpdate[] {
+  const batch: PendingUpdate[] = []
   for (const call of queue.calls) {
     if (batch.length > 0 && call.fence?.request !== batch[0]?.fence?.request) break
     batch.push(call)
@@ -226,11 +238,11 @@ function nextBatch(queue: Queue): Call[] {
   return batch
 }
 
-function mayHaveRun(queue: Queue, call: Call): boolean {
+function mayHaveRun(queue: PerKeyQueue, call: PendingUpdate): boolean {
   return queue.mayHaveWritten && call.result !== undefined && 'value' in call.result
 }
 
-function failure(call: Call, error: unknown, mayHaveRun: boolean): HearsayError {
+function updateFailedError(call: PendingUpdate, error: unknown, mayHaveRun: boolean): HearsayError {
   const code = error instanceof HearsayError ? error.code : 'ERR_HEARSAY_INTERNAL'
   const state = mayHaveRun
     ? 'The change may still take effect; do not repeat it unless it is idempotent'

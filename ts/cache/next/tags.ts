@@ -10,17 +10,22 @@ import { leaveNow } from '../../operation/leave-now.js'
 import type { State } from '../../state/state.js'
 
 /** Prefix of the state keys that hold tags. */
-const PREFIX = 'tags/'
+const TAG_KEY_PREFIX = 'tags/'
 /** Longer tags are hashed, because a state key is limited to 512 bytes. */
-const NAME_BYTES_MAX = 400
-/** How long a tag is remembered for instances that start later. */
+const TAG_BYTES_MAX = 400
+/** How long a tag's revalidation stays in the shared state, for Next.js instances that start later. */
 const TAG_TTL_MS = 30 * 86_400_000
 /** Delay before restarting a cluster that failed to start or has stopped. */
 const RESTART_DELAY_MS = 5_000
-/** How long pages wait for a handler that applies revalidations from other instances. */
+/**
+ * Maximum time that page requests wait while the cache handler applies other instances' earlier
+ * revalidations.
+ */
 const APPLY_TIMEOUT_MS = 1_000
-/** Maximum tags that are buffered until the cluster starts. Beyond it, the oldest are dropped. */
-const WAITING_MAX = 10_000
+/**
+ * Maximum revalidated tags that are buffered until the cluster starts. Beyond that, the oldest are dropped.
+ */
+const BUFFERED_TAGS_MAX = 10_000
 
 /**
  * The durations that Next.js passes with a tag. With durations, its entries become stale; without them, they
@@ -41,8 +46,8 @@ export type Revalidate = (
   at: number | undefined,
 ) => Promise<void>
 
-interface Revalidated {
-  /** The process that wrote this. It has already applied its own revalidations. */
+interface Revalidation {
+  /** The id of the process that revalidated the tag, so that it can skip its own records. */
   readonly by: string
   readonly tag: string
   readonly durations?: Durations
@@ -53,13 +58,13 @@ interface Revalidated {
 const spaceOf = (cluster: Cluster): Namespace => cluster.namespace('next', { codec: 'json' })
 const stateOf = (cluster: Cluster): State => spaceOf(cluster).state
 
-function keyOf(tag: string): string {
-  const long = Buffer.byteLength(tag) > NAME_BYTES_MAX || !tag.isWellFormed()
-  return PREFIX + (long ? `#${createHash('sha256').update(tag).digest('hex')}` : tag)
+function stateKeyOfTag(tag: string): string {
+  const long = Buffer.byteLength(tag) > TAG_BYTES_MAX || !tag.isWellFormed()
+  return TAG_KEY_PREFIX + (long ? `#${createHash('sha256').update(tag).digest('hex')}` : tag)
 }
 
 /** Validates a record from another member. Returns undefined if it is malformed. */
-function read(value: unknown): Revalidated | undefined {
+function parseRevalidation(value: unknown): Revalidation | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const { by, tag, durations, at } = value as Record<string, unknown>
   if (typeof tag !== 'string' || typeof by !== 'string') return undefined
@@ -69,43 +74,45 @@ function read(value: unknown): Revalidated | undefined {
   return { ...revalidated, durations: typeof expire === 'number' && expire >= 0 ? { expire } : {} }
 }
 
-const isRevalidated = (value: unknown): value is Revalidated => read(value) !== undefined
+const isRevalidation = (value: unknown): value is Revalidation => parseRevalidation(value) !== undefined
 
 /**
- * The cache tags that were revalidated on any member. They are kept in the shared state, because an instance
- * that starts later needs them too: its pages date from the build.
+ * Shares revalidated Next.js cache tags between members. The revalidations are kept in the shared state,
+ * because an instance that starts later needs them too: its pages date from the build.
  */
 export class SharedTags {
   /**
    * Resolves when the revalidations of other members have been read, or when it is clear that tags are not
    * shared.
    */
-  readonly #known: Promise<void>
-  /** Resolves `#known`. */
+  readonly #initialTagsRead: Promise<void>
+  /**
+   * Lets page requests stop waiting for the revalidations of other members, by resolving `#initialTagsRead`.
+   */
   readonly settle: () => void
   /** Resolves when the revalidations that were read initially have been applied. */
-  #applied: Promise<unknown> = Promise.resolve()
+  #initialTagsApplied: Promise<unknown> = Promise.resolve()
   #apply: Revalidate | undefined
   /** The cluster that currently shares the tags. */
   cluster: Cluster | undefined
   #leaving = false
-  /** Whether this process runs its own member for the tags. */
+  /** Whether this object has started a cluster member itself, instead of using the application's. */
   ownsMember = false
   /** Whether the Next.js cache handler publishes local revalidations. */
   isPublishing = false
-  readonly #by = randomUUID()
-  readonly #waiting = new BoundedMap<string, Revalidated>(WAITING_MAX)
+  readonly #processId = randomUUID()
+  readonly #bufferedTags = new BoundedMap<string, Revalidation>(BUFFERED_TAGS_MAX)
 
   constructor() {
     const { promise, resolve } = deferred<void>()
-    this.#known = promise
+    this.#initialTagsRead = promise
     this.settle = resolve
   }
 
   /** Resolves once the revalidations of other members have been applied, or if tags are not shared. */
   async joined(): Promise<void> {
-    await this.#known
-    await this.#applied
+    await this.#initialTagsRead
+    await this.#initialTagsApplied
   }
 
   /** Whether {@link applyBy} has been called. */
@@ -116,7 +123,7 @@ export class SharedTags {
   /** Sets the function that applies the revalidations of other members, including those already received. */
   applyBy(apply: Revalidate): void {
     this.#apply = apply
-    if (this.cluster !== undefined) this.#receiveAll(this.cluster)
+    if (this.cluster !== undefined) this.#applyStoredRevalidations(this.cluster)
   }
 
   /**
@@ -139,23 +146,23 @@ export class SharedTags {
       }
       if (!this.#leaving) after(RESTART_DELAY_MS, run).unref()
     }
-    for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => this.#leave(signal))
+    for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => this.#leaveOnSignal(signal))
     void run()
   }
 
   /** Shares tags over a cluster until its member stops. */
   async follow(cluster: Cluster): Promise<void> {
     const inbound = new Inbound(spaceOf(cluster))
-    const changes = stateOf(cluster).watch(PREFIX)
+    const changes = stateOf(cluster).watch(TAG_KEY_PREFIX)
     this.cluster = cluster
     try {
-      this.#receiveAll(cluster)
+      this.#applyStoredRevalidations(cluster)
       this.settle()
-      const waiting = [...this.#waiting.values()]
-      this.#waiting.clear()
-      for (const revalidated of waiting) write(cluster, revalidated)
+      const waiting = [...this.#bufferedTags.values()]
+      this.#bufferedTags.clear()
+      for (const revalidated of waiting) writeRevalidation(cluster, revalidated)
       for await (const { type, value } of changes)
-        if (type === 'set' && inbound.accepts(value, isRevalidated)) void this.#receive(value, true)
+        if (type === 'set' && inbound.accepts(value, isRevalidation)) void this.#applyRevalidation(value, true)
     } finally {
       void changes.return?.()
       if (this.cluster === cluster) this.cluster = undefined
@@ -164,7 +171,7 @@ export class SharedTags {
 
   /** Publishes revalidated tags. Resolves when all live members have them, or after half a second. */
   async publish(tags: readonly string[], durations: Durations | undefined): Promise<void> {
-    const [by, at] = [this.#by, epochMs()]
+    const [by, at] = [this.#processId, epochMs()]
     const revalidations = tags.map((tag) => ({
       by,
       tag,
@@ -173,22 +180,22 @@ export class SharedTags {
     }))
     const cluster = this.cluster
     if (cluster === undefined) {
-      for (const revalidated of revalidations) this.#waiting.set(revalidated.tag, revalidated)
+      for (const revalidated of revalidations) this.#bufferedTags.set(revalidated.tag, revalidated)
       return
     }
     const spreading = revalidations.map((revalidated) => {
-      const { key, version } = write(cluster, revalidated)
+      const { key, version } = writeRevalidation(cluster, revalidated)
       return spreadToAll(cluster, stateOf(cluster), key, version)
     })
     await Promise.all(spreading)
   }
 
   /**
-   * Handles a termination signal. If Next.js or another listener handles it too, requests are still being
-   * served, so the member leaves when the process exits. Otherwise it leaves immediately and raises the
-   * signal again.
+   * Leaves the cluster on a termination signal. If Next.js or another listener also handles the signal,
+   * requests are still being served, so the member leaves only when the process exits. Otherwise the member
+   * leaves immediately and raises the signal again.
    */
-  async #leave(signal: NodeJS.Signals): Promise<void> {
+  async #leaveOnSignal(signal: NodeJS.Signals): Promise<void> {
     this.#leaving = true
     if (process.listenerCount(signal) > 0) {
       process.once('exit', () => this.cluster && leaveNow(this.cluster))
@@ -198,18 +205,19 @@ export class SharedTags {
     process.kill(process.pid, signal)
   }
 
-  #receiveAll(cluster: Cluster): void {
-    const all = new Inbound(spaceOf(cluster)).entries(PREFIX, isRevalidated)
-    const applied = Promise.all(all.map(([, value]) => this.#receive(value, false)))
-    this.#applied = Promise.race([applied, sleep(APPLY_TIMEOUT_MS, { ref: false })])
+  #applyStoredRevalidations(cluster: Cluster): void {
+    const all = new Inbound(spaceOf(cluster)).entries(TAG_KEY_PREFIX, isRevalidation)
+    const applied = Promise.all(all.map(([, value]) => this.#applyRevalidation(value, false)))
+    this.#initialTagsApplied = Promise.race([applied, sleep(APPLY_TIMEOUT_MS, { ref: false })])
   }
 
   /**
-   * `isNew`: the tag was just revalidated. It is then dated by the local clock, like the pages cached here.
+   * Applies another member's revalidation to this process's cache. One that has just happened (`isNew`) gets
+   * the local time, because the pages cached here are timestamped by the local clock too.
    */
-  async #receive(value: unknown, isNew: boolean): Promise<void> {
-    const revalidated = read(value)
-    if (revalidated === undefined || revalidated.by === this.#by) return
+  async #applyRevalidation(value: unknown, isNew: boolean): Promise<void> {
+    const revalidated = parseRevalidation(value)
+    if (revalidated === undefined || revalidated.by === this.#processId) return
     const { tag, durations, at } = revalidated
     try {
       await this.#apply?.(tag, durations, isNew ? undefined : at)
@@ -220,8 +228,8 @@ export class SharedTags {
   }
 }
 
-function write(cluster: Cluster, revalidated: Revalidated): { key: string; version: string } {
-  const key = keyOf(revalidated.tag)
+function writeRevalidation(cluster: Cluster, revalidated: Revalidation): { key: string; version: string } {
+  const key = stateKeyOfTag(revalidated.tag)
   const { version } = stateOf(cluster).set(key, revalidated, { ttlMs: TAG_TTL_MS })
   return { key, version }
 }
