@@ -17,13 +17,13 @@ export type AnyCluster = Pick<Cluster, 'member' | 'members' | 'namespace' | 'rin
  */
 export type ClusterSource<C = AnyCluster> = C | (() => C | Promise<C>)
 
-/** Maximum wait of {@link spreadToAll}. */
+/** How long {@link spreadToAll} waits for the other members to acknowledge a write. */
 const SPREAD_TIMEOUT_MS = 500
 
 /**
- * @internal Waits until all alive members have a version of a key, by default the newest local one, because
- * the client's next request may go to any of them. Never rejects: after the timeout, replication continues in
- * the background.
+ * @internal Waits until a write to `key` has replicated to all alive members, because the client's next
+ * request may go to any of them. `version` defaults to the newest local write. Never rejects: after the
+ * timeout, replication continues in the background.
  */
 export async function spreadToAll(
   cluster: Pick<AnyCluster, 'members'>,
@@ -50,14 +50,15 @@ export async function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void>
 }
 
 /**
- * Maximum wait of {@link untilSynced}. After it, a member that is still incomplete, for example because its
- * store is too small, serves what it has.
+ * How long integrations wait for a joining member to receive the state. After this timeout they serve
+ * requests from an incomplete replica, for example if the member's store is too small for the state.
  */
 const SYNC_TIMEOUT_MS = 30_000
 
 /**
  * @internal Returns a promise that resolves when a joining member has received the state, or undefined if
- * there is nothing to wait for. Until then, values that have not arrived would look deleted.
+ * there is nothing to wait for. Integrations wait because a value that has not arrived yet would look
+ * deleted.
  */
 export function untilSynced(cluster: AnyCluster): Promise<void> | undefined {
   const internals = internalsOf(cluster)
@@ -67,7 +68,8 @@ export function untilSynced(cluster: AnyCluster): Promise<void> | undefined {
   try {
     const { size } = full
     if (internals.native?.isReady()) {
-      // Do not cache the result for a lone member, which may still join others.
+      // Remember that the wait is over only if there are other members. A lone member may still join a
+      // cluster.
       if (size > 1) internals.syncWait = null
       return undefined
     }

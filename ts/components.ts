@@ -38,10 +38,10 @@ import { Watchers } from './state/watchers.js'
  */
 export type Phase = 'starting' | 'running' | 'leaving' | 'stopping' | 'stopped'
 
-/** What the components need of the member's lifecycle. */
+/** The part of `Lifecycle` that a member's components use to check its phase and to call the addon. */
 export interface ComponentHost {
   readonly phase: Phase
-  /** The addon's handle, whatever the phase. */
+  /** The member's handle in the native addon. Unlike {@link running}, this does not check the phase. */
   readonly native: NativeCluster
   /** Why the member stopped; undefined while it runs. */
   readonly stopReason: Error | undefined
@@ -51,7 +51,9 @@ export interface ComponentHost {
   running(): NativeCluster
   /** Calls the addon, and converts its errors to `HearsayError`s. Throws as {@link running}. */
   call<T>(call: (native: NativeCluster) => T): T
-  /** Calls the addon. Returns `fallback` where {@link call} would throw. */
+  /**
+   * Calls the addon. Returns `fallback` if the member is neither running nor leaving, or if the call throws.
+   */
   callOr<T, F = T>(fallback: F, call: (native: NativeCluster) => T): T | F
 }
 

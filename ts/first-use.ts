@@ -8,11 +8,14 @@ import { getOrMake } from './common/maps.js'
 import { perProcess } from './common/per-process.js'
 import { after, type Timer } from './common/timers.js'
 
-/** Maximum calls per integration that wait for the start. Further calls reject with `ERR_HEARSAY_BUSY`. */
+/**
+ * Maximum calls per integration that wait for the cluster to start. Further calls reject with
+ * `ERR_HEARSAY_BUSY`.
+ */
 const WAITING_MAX = 10_000
 /**
- * Delay before a failed start is retried. Subscribers need this, because they make no calls that would
- * trigger a retry.
+ * Delay before retrying a cluster start that failed. Subscribers depend on this timer, because they make no
+ * further calls that would trigger a retry.
  */
 const RETRY_DELAY_MS = 5_000
 
@@ -22,14 +25,17 @@ const RETRY_DELAY_MS = 5_000
  */
 export const isBuild = (): boolean => process.env.NEXT_PHASE === 'phase-production-build'
 
-/** Starts a cluster through a function. All integrations that were given that function share one starter. */
+/**
+ * Starts a cluster on demand by calling the application's function. Integrations that were given the same
+ * function share one starter, so the cluster starts only once.
+ */
 export interface Starter<C> {
   start(): Promise<C>
-  /** Calls `listener` once, as soon as the cluster is running. Does not start it. */
+  /** Calls `listener` once, as soon as the cluster is running. Does not start the cluster. */
   whenStarted(listener: (cluster: C) => void): void
   /**
-   * Calls `listener` for each later start, until the returned function is called. Only for a cluster that can
-   * be replaced.
+   * Calls `listener` whenever a new member starts, until the returned function is called. Only `lazyCluster`
+   * provides this method, because it can replace a member that has left.
    */
   follow?(listener: (cluster: C) => void): () => void
 }
@@ -61,15 +67,16 @@ function starterOf<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promi
 interface Listener<T> {
   attach(opened: T): () => void
   detach?: (() => void) | undefined
-  /** Whether this listener triggers the start of the cluster. */
+  /** Whether adding this listener starts the cluster, instead of waiting for another caller to start it. */
   starts: boolean
 }
 
 /**
- * Holds the part of an integration that needs a running cluster.
+ * Defers the creation of an integration's resource, such as a namespace or a cache, until the cluster runs.
  *
- * Given a cluster, it opens the part immediately. Given a function, it opens it at the first call that needs
- * it, or when the cluster starts for another reason, because other servers then expect this one to answer.
+ * Given a running cluster, it opens the resource immediately. Given a function that starts a cluster, it
+ * opens the resource at the first call that needs it. It also opens the resource when other code starts the
+ * cluster, because the other members then expect this member to answer their requests.
  */
 export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = AnyCluster> {
   readonly #open: (cluster: C) => T
@@ -83,26 +90,26 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
 
   /** Throws `ERR_HEARSAY_ARGUMENT` if `source` is neither a cluster nor a function. */
   constructor(source: ClusterSource<C>, open: (cluster: C) => T) {
-    // Bind to the constructor's context. The start runs in that of whichever request comes first, whose trace
-    // and storage must not leak into the part.
+    // Run `open` in the async context of this constructor. It would otherwise inherit the trace and the
+    // `AsyncLocalStorage` values of whichever HTTP request starts the cluster.
     this.#open = bound(open)
     if (typeof source !== 'function') {
       this.#adopt(checkedCluster(source))
       return
     }
     this.#starter = getOrMake(starters, source, () => starterOf(source)) as Starter<C>
-    // If opening fails here, the first call retries and gets the error.
+    // Ignore a failure to open the resource here: the first call of `use` retries, and gets the error.
     this.#starter.whenStarted((cluster) => attempt(() => this.#adopt(cluster)))
   }
 
-  /** The opened part, or undefined before the start. */
+  /** The integration's resource, or undefined if the cluster has not started yet. */
   get opened(): T | undefined {
     return this.#current?.opened
   }
 
   /**
-   * The opened part if a call can use it immediately, and otherwise undefined. `lazyCluster` can replace a
-   * member that has stopped.
+   * The integration's resource, if a call can use it immediately. Undefined while earlier calls are queued,
+   * and while the cluster has yet to start or to restart.
    */
   get running(): T | undefined {
     return this.#isOpen && this.#waiting.length === 0 ? this.opened : undefined
@@ -130,8 +137,8 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
   }
 
   /**
-   * As {@link use}, for a caller that cannot wait. If `work` runs immediately, its error is thrown; a later
-   * failure becomes a process warning.
+   * Runs `work` like {@link use}, for a caller that cannot await the result. If the cluster is running,
+   * errors are thrown. If `work` has to wait for the cluster to start, errors become process warnings.
    */
   send(work: (opened: T) => void): void {
     const { running } = this
@@ -148,8 +155,8 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
     const isOpen = this.#isOpen
     if (isOpen) listener.detach = attach(this.opened as T)
     this.#listeners.add(listener)
-    // Follow restarts: listeners make no calls, so they would otherwise stay attached to a member that has
-    // left.
+    // Move the listeners to each new member that starts. They make no calls of their own, so they would
+    // otherwise stay attached to a member that has left.
     this.#unfollow ??= this.#starter?.follow?.((cluster) => attempt(() => this.#adopt(cluster)))
     if (!isOpen && starts) void this.#start()
     return () => {

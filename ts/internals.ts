@@ -44,12 +44,16 @@ export interface ClusterInternals {
 
   /** The first call of `shutdown`. */
   shutdown?: Promise<void>
-  /** The integrations' wait for the initial state transfer; null once it is over. */
+  /**
+   * The promise that integrations await until this member has received the state; null once they need not
+   * wait.
+   */
   syncWait?: Promise<void> | null
 }
 
 /**
- * An open cache, as its cluster sees it. This interface keeps the cache's code out of the main entry point.
+ * The methods that a cluster calls on each of its open caches. Depending on this interface instead of the
+ * cache class keeps the cache's code out of the main entry point.
  */
 export interface Attached {
   readonly name: string
@@ -59,8 +63,8 @@ export interface Attached {
    */
   handOver(timeoutMs: number): Promise<void>
   /**
-   * As `handOver`, while the process exits and promises no longer settle. It sends the values without waiting
-   * for replies.
+   * Transfers this member's values to other members without waiting for replies. It replaces `handOver` while
+   * the process exits, when promises no longer settle.
    */
   handOverNow?(timeoutMs: number): void
   /** Called when the member has stopped. */
@@ -74,7 +78,7 @@ export type HandOver = (timeoutMs: number) => Promise<void>
 export interface WriteBuffer {
   /** Writes everything that is buffered. Throws as `state.set`, and keeps what it could not write. */
   flush(): void
-  /** Makes the next reads use the local replica, which can be ahead of the module's watcher. */
+  /** Discards cached reads, so that the next reads see the newest values in this member's replica. */
   dropCache(): void
 }
 
@@ -83,7 +87,7 @@ export type Probe = () => Pick<Finding, 'code' | 'detail' | 'facts'> | undefined
 
 const records = perProcess('cluster internals', () => new WeakMap<object, ClusterInternals>())
 
-/** Returns the record of a cluster, and creates it at the first call. */
+/** Returns the internals of a cluster, and creates them at the first call. */
 export function internalsOf(cluster: object): ClusterInternals {
   return getOrMake(records, cluster, () => ({
     caches: new Map(),
@@ -94,7 +98,10 @@ export function internalsOf(cluster: object): ClusterInternals {
   }))
 }
 
-/** Returns the record without creating one. Use it for an argument that may not be a cluster. */
+/**
+ * Returns the internals of a cluster, or undefined if it has none. Use it for an argument that may not be a
+ * cluster.
+ */
 export function findInternals(cluster: object): ClusterInternals | undefined {
   return records.get(cluster)
 }

@@ -30,8 +30,8 @@ interface Start {
   /** Undefined for a cluster that the application started itself. */
   options: ClusterOptions | undefined
   /**
-   * A standalone member that only integrations without a configured cluster use. A configured member replaces
-   * it.
+   * True for a standalone member that was started because an integration needed one and no cluster was
+   * configured. It is replaced as soon as the application configures a member.
    */
   isProvisional: boolean
   cluster?: Cluster
@@ -41,7 +41,10 @@ interface Slot {
   /** The options of the latest call of `lazyCluster`. */
   options?: ClusterOptions
   start?: Start | undefined
-  /** Settles when the previous member has left. Until then it holds the port and the name. */
+  /**
+   * Settles when the previous member has left. A new member must wait, because it may need the same port and
+   * name.
+   */
   leaving?: Promise<unknown>
   listeners: ((cluster: Cluster) => void)[]
   followers: Set<(cluster: Cluster) => void>
@@ -64,8 +67,8 @@ function announcedMember(): Cluster | undefined {
 }
 
 /**
- * @internal This process's member once a pending start has finished; undefined if none runs. Does not start
- * it.
+ * @internal Resolves with this process's member, after waiting for a start that is in progress. Never starts
+ * a member, and resolves with undefined if none is running.
  */
 export async function currentMember(): Promise<Cluster | undefined> {
   await slot.start?.started.catch(() => {})
@@ -83,7 +86,9 @@ function followMember(listener: (cluster: Cluster) => void): () => void {
   return () => slot.followers.delete(listener)
 }
 
-/** @internal Calls `listener` once, as soon as this process's member runs. Does not start it. */
+/**
+ * @internal Calls `listener` once, as soon as this process's member is running. Does not start the member.
+ */
 export function whenMemberStarted(listener: (cluster: Cluster) => void): void {
   const cluster = announcedMember()
   if (cluster === undefined) slot.listeners.push(listener)
@@ -125,8 +130,8 @@ async function leave(): Promise<void> {
 }
 
 /**
- * @internal This process's member. Without any configuration it is standalone, until a configured one
- * replaces it.
+ * @internal Returns this process's member, and starts it if necessary. Without any configuration it starts a
+ * standalone member, which is replaced once the application configures one.
  */
 export function processMember(): Promise<Cluster> {
   if (isBuild()) {
@@ -138,7 +143,9 @@ export function processMember(): Promise<Cluster> {
   return slot.start.started
 }
 
-/** @internal As {@link processMember}, but replaces a member that has stopped. */
+/**
+ * @internal Returns this process's member like {@link processMember}, but starts a new one if it has stopped.
+ */
 export function runningMember(): Promise<Cluster> {
   if (slot.start?.cluster !== undefined && !isRunning(slot.start.cluster)) slot.start = undefined
   return processMember()
@@ -160,7 +167,7 @@ export function adoptMember(cluster: Cluster): void {
 function warnIfIgnored(options: ClusterOptions): void {
   const running = slot.start?.isProvisional ? undefined : slot.start?.options
   if (running === undefined) return
-  // A hot reload creates new functions, so these cannot be compared.
+  // Skip options that are functions: each hot reload creates new ones, so they would always differ.
   const differing = IDENTITY.filter(
     (name) => typeof options[name] !== 'function' && !isDeepStrictEqual(options[name], running[name]),
   ).join(', ')
@@ -197,7 +204,7 @@ export function lazyCluster<S extends SchemaShape = NoSchema>(options?: ClusterO
   const start = (): Promise<Cluster> => {
     const started = processMember()
     if (slot.start?.isProvisional) {
-      // The caller may keep this member, so it must not be replaced.
+      // The application may keep a reference to this member, so a later configuration must not replace it.
       slot.start.isProvisional = false
       announce()
     }

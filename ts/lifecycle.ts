@@ -50,19 +50,24 @@ export class Lifecycle implements ComponentHost {
   #phase: Phase = 'starting'
   #stopReason: Error | undefined
   #storageFailure = ''
-  /** The step that `start` is waiting for. A stop rejects it. */
+  /**
+   * Settles when the current step of `start` completes: first the driver's start, then the join. Rejected if
+   * the member stops.
+   */
   #starting: Deferred<void> | undefined
-  /** The join through the option `seeds`; undefined if that is empty or a function. */
+  /**
+   * The initial join through the `seeds` option. Undefined if `seeds` is empty or is a discovery function.
+   */
   #firstJoin: Promise<void> | undefined
   /**
-   * The first phase of `leave`, which all its calls share. Settles when caches and rate limits have been
-   * handed over to other members, and functions that hold locks have returned.
+   * Settles when caches and rate limits have been handed over to other members, and the functions that hold
+   * locks have returned. Concurrent calls of `leave` all wait for this one promise.
    */
   #handingOver: Promise<unknown> | undefined
   #self: Member | undefined
   #lastMetrics: Metrics | undefined
 
-  /** Starts the addon's driver thread. Call {@link start} next. */
+  /** Starts the driver, which is the addon's thread that runs the protocol. Call {@link start} next. */
   constructor(cluster: ClusterFacade & Operated, options: CheckedOptions) {
     this.#cluster = cluster
     this.#options = options
@@ -97,7 +102,7 @@ export class Lifecycle implements ComponentHost {
   }
 
   /**
-   * Whether the addon accepts calls. It still does while the member leaves, so that responders can finish.
+   * Whether the addon accepts calls. This includes the `leaving` phase, so that request handlers can finish.
    */
   get #isActive(): boolean {
     return this.#phase === 'running' || this.#phase === 'leaving'
@@ -121,22 +126,30 @@ export class Lifecycle implements ComponentHost {
     return attempt(() => call(this.native)) ?? fallback
   }
 
-  /** This member; after it has stopped, as it was last seen. */
+  /**
+   * Returns this member's name, address and tags. After the member has stopped, returns the last known
+   * values.
+   */
   self(): Member {
-    // The driver may have exited before its `stopped` event has arrived.
+    // The call can fail if the addon's thread has exited and its `stopped` event is still queued.
     this.#self = readMember(this.callOr(null, (native) => native.me())) ?? this.#self
     if (this.#self === undefined) throw stoppedError(this.#stopReason)
     return this.#self
   }
 
-  /** The current metrics; after the member has stopped, the last ones. */
+  /**
+   * Returns the current metrics. After the member has stopped, returns the metrics that were saved at that
+   * time.
+   */
   metrics(): Metrics {
     if (this.#isActive) return this.components.metrics()
     if (this.#lastMetrics === undefined) throw stoppedError(this.#stopReason)
     return { ...structuredClone(this.#lastMetrics), ...this.components.lockObserver.metrics() }
   }
 
-  /** Waits for the driver to start, then for the first join. */
+  /**
+   * Waits until the addon's driver thread has started, and then for the first attempt to join the cluster.
+   */
   async start(): Promise<void> {
     const { signal, seeds, bind, joinTimeoutMs } = this.#options
     const { health, joining, log, waiters } = this.components
@@ -168,7 +181,8 @@ export class Lifecycle implements ComponentHost {
   }
 
   /**
-   * Leaves gracefully, and resolves when the member has stopped. `timeoutMs` limits each of the two phases.
+   * Leaves the cluster gracefully, and resolves when the member has stopped. `timeoutMs` applies twice: to
+   * handing over caches and locks, and then to the addon's own leave.
    */
   async leave(timeoutMs: number): Promise<void> {
     const { claiming, joining, locks, waiters } = this.components
@@ -208,7 +222,7 @@ export class Lifecycle implements ComponentHost {
     this.#rejectPending(reason)
   }
 
-  /** Registers hearsay's own responders: for claims, and for operators who use the command line. */
+  /** Registers hearsay's own request handlers, which serve `cluster.claim` and the command line. */
   #serve(): void {
     const { claiming, log, router } = this.components
     claiming.serve()
@@ -226,8 +240,8 @@ export class Lifecycle implements ComponentHost {
   }
 
   /**
-   * Delivers what arrived during `start`, after its caller has had a turn of the event loop to add listeners
-   * and subscribers.
+   * Delivers the events and messages that were buffered during `start`. It runs one event loop turn after
+   * `start` resolves, so that the application can add its listeners and subscribers first.
    */
   readonly #deliverBuffered = (): void => {
     const { announcer, router } = this.components
@@ -275,7 +289,7 @@ export class Lifecycle implements ComponentHost {
       announcer.publish(batch, thrown)
     }
     if (failure !== undefined) {
-      // During `start`, the caller gets the failure as a rejection instead.
+      // Report only failures after `start` has finished. An earlier failure rejects `start` instead.
       if (this.#phase === 'running' && this.#starting === undefined) {
         log.alarm(`the member has stopped: ${failure.message}`, 'Its calls throw ERR_HEARSAY_STOPPED.')
       }
@@ -325,10 +339,11 @@ export class Lifecycle implements ComponentHost {
     if (this.#phase === 'starting') {
       this.#phase = 'running'
       const { bind, seeds } = this.#options
-      // Record the port here rather than in `start`: a name conflict can follow in the same batch.
+      // Record the bound port here rather than in `start`, because a name conflict later in this batch of
+      // events can stop the member before `start` resumes.
       this.#portSharing.started(bind, this.native.localAddress())
-      // The join's timeout starts here, because opening the store and resolving names may take longer than
-      // it.
+      // Start the join timeout only now, because opening the storage and resolving host names could use it
+      // up.
       if (Array.isArray(seeds) && seeds.length > 0) this.#firstJoin = this.components.joining.wait()
     }
     this.#starting?.resolve()
@@ -345,7 +360,7 @@ export class Lifecycle implements ComponentHost {
       this.#self = readMember(this.native.me()) ?? this.#self
       this.#lastMetrics = { ...this.components.metrics(), healthy: 0 }
     } catch {
-      // The driver has already exited, so keep the earlier values.
+      // The addon's thread has already exited, so keep the values that were saved earlier.
     }
   }
 

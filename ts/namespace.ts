@@ -28,8 +28,8 @@ const NAME_BYTES_MAX = 64
 /** Prefix of the namespaces that hearsay itself uses. */
 const RESERVED = 'hearsay/'
 /**
- * The namespace in which leaders announce themselves. It opens lazily, and is exempt from the limit because
- * that must not fail.
+ * Name of the internal namespace in which leaders announce themselves. It is opened on first use, which must
+ * not fail, so it is exempt from {@link NAMESPACES_MAX}.
  */
 const LEADERS = 'leaders'
 /** Maximum namespaces of one cluster. */
@@ -156,7 +156,10 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
   }
 }
 
-/** @internal `claim`, `lock` and `lead` of a cluster; `space` is the name of the namespace. */
+/**
+ * @internal The cluster methods to which a namespace delegates `claim`, `lock` and `lead`. `space` is the
+ * namespace's name.
+ */
 export interface Coordination extends Pick<Claiming, 'claim'>, Pick<Locks, 'lock'> {
   lead(space: string, name: string, work: (held: Held) => unknown, options?: LeadOptions): Leading
   members: LeadersHost
@@ -165,7 +168,7 @@ export interface Coordination extends Pick<Claiming, 'claim'>, Pick<Locks, 'lock
 /** @internal The part of {@link StateHost} that the application's state and all namespaces share. */
 export type StatesHost = Omit<StateHost, 'space'>
 
-/** @internal The state of the application, and its namespaces. */
+/** @internal Owns `cluster.state` and all namespaces that have been opened on one cluster. */
 export class Namespaces {
   readonly #host: StatesHost
   readonly #router: MessageRouter
@@ -173,9 +176,9 @@ export class Namespaces {
   readonly #opened = new Map<string, { codec: Codec; namespace: Namespace }>()
   /** The namespaces that were opened with `shortTombstones`. */
   readonly #shortened = new Set<string>()
-  /** The state of the application. */
+  /** The state outside any namespace, which the application sees as `cluster.state`. */
   readonly root: State
-  /** Tracks the leaders of the application's tasks and of those in all namespaces. */
+  /** Tracks the current leader of each task, both inside and outside namespaces. */
   readonly leaders: Leaders
 
   constructor(host: StatesHost, router: MessageRouter, cluster: Coordination) {
@@ -210,7 +213,7 @@ export class Namespaces {
     return namespace
   }
 
-  /** A namespace that hearsay itself uses. */
+  /** Opens one of hearsay's internal namespaces, whose names start with `hearsay/`. */
   reserved(name: string): Namespace {
     return this.#open(RESERVED + name, 'json')
   }
@@ -256,9 +259,11 @@ function checkName(name: unknown): asserts name is string {
 }
 
 /**
- * Returns the codec that stores the values of a namespace whose codec is `own`. The bytes of `own` are
- * wrapped as a value of the cluster's codec, which is base64 for JSON, because versions without namespaces
- * decoded all values with that codec.
+ * Returns the codec that stores a namespace's values in the shared state.
+ *
+ * A value is encoded with the namespace's codec `own`, and the resulting bytes are encoded again with the
+ * cluster's codec (as base64 for JSON). Releases without namespaces need this, because they decode every
+ * value with the cluster's codec.
  */
 function storageCodec(own: Codec, cluster: Codec): Codec {
   if (own === cluster || cluster === 'bytes') return own

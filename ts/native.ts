@@ -1,5 +1,5 @@
 import { closeSync, openSync, readFileSync, readSync } from 'node:fs'
-// Imported as a whole, because webpack replaces a `createRequire` that is imported by name.
+// Import the whole module, because webpack replaces a `createRequire` that is imported by name.
 import Module from 'node:module'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -56,8 +56,8 @@ function load(): typeof Binding {
 }
 
 /**
- * Whether this file is still in the package, one directory below its root. A bundler copies the code
- * elsewhere.
+ * Whether this file runs from the installed package, one directory below its `package.json`. False if a
+ * bundler has copied the code elsewhere.
  */
 function isPackaged(): boolean {
   const manifest = attempt(() => {
@@ -69,8 +69,8 @@ function isPackaged(): boolean {
 }
 
 /**
- * For bundled code: finds a file in `dist` of the installed package. It searches from the bundle, the main
- * script and the working directory.
+ * Returns the path of `dist/index.cjs` in the installed package, so that bundled code can load the addon
+ * relative to it. The package is resolved from the bundle, then the main script, then the working directory.
  */
 function unbundled(): string {
   // Prefer `__filename`, which is the bundle's path. Bundlers replace `import.meta.url` with the source
@@ -89,8 +89,9 @@ function unbundled(): string {
 }
 
 /**
- * Loads the musl addon if this Node.js needs it and it is installed. The generated loader detects the
- * system's C library instead, which is wrong for a musl build of Node.js on a glibc system.
+ * Loads the musl build of the addon if Node.js is linked against musl and that build is installed. The loader
+ * that napi-rs generates checks the system's C library instead, so it picks the wrong build for a musl
+ * Node.js on a glibc system.
  */
 function loadMusl(require: NodeJS.Require, libc: Libc | null): typeof Binding | undefined {
   if (libc !== 'musl' || process.env.NAPI_RS_NATIVE_LIBRARY_PATH) return undefined

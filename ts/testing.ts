@@ -69,7 +69,10 @@ export function faults<S extends SchemaShape>(cluster: Cluster<S>): Faults {
   }
 }
 
-/** The `bind` option of a restarted member: port 0 is replaced by its previous port. */
+/**
+ * Returns the `bind` option for a restarted member, with port 0 replaced by the port of its previous
+ * `address`.
+ */
 function withPortOf(address: string, bind = '127.0.0.1:0'): string {
   return bind.replace(/:0$/, address.slice(address.lastIndexOf(':')))
 }
@@ -128,7 +131,8 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
       this.#startedWith.push(start.value.all)
     }
     for (const start of settled) if (start.status === 'rejected') throw start.reason
-    // Each member joins through a running one, so no unknown member can have locks.
+    // Before it bootstraps the lock voters, a member normally waits in case unknown members hold locks. Skip
+    // that wait, because each test member joins through a running one.
     this.#inject(this.clusters.slice(from), (native) => native.skipBootstrapWait())
     return this.clusters.slice(from)
   }
@@ -262,7 +266,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', `no member has the index ${show(index)}`)
   }
 
-  /** Injects a fault into those of the members that are running. */
+  /** Injects a fault into each of `members` that is still running. */
   #inject(members: readonly Cluster<S>[], fault: (native: NativeCluster) => void): void {
     for (const member of members) {
       try {
@@ -275,8 +279,9 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   }
 
   /**
-   * Flushes each write buffer once, because flushing at every poll could keep the replicas different. Returns
-   * a description of a failure, if any.
+   * Writes the running members' buffered counter additions to the state, and returns a description of any
+   * failure. Buffers in `flushed` are skipped, because new writes at every poll could keep the replicas from
+   * converging.
    */
   #flush(flushed: Set<WriteBuffer>): string | undefined {
     for (const cluster of this.running) {

@@ -2,12 +2,12 @@ import { performance } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import { type NativeEvent, readEvents } from './packed.js'
 
-/** Maximum events per event loop turn. The rest wait for the next turn. */
+/** Maximum addon events that are handled in one event loop turn. The rest wait for the next turn. */
 const TURN_EVENTS_MAX = 256
 
 /**
- * The addon copies events into this buffer. They are read before anything else runs, so all clusters of a
- * thread share it.
+ * The buffer into which the addon copies its queued events. All clusters of a thread can share it, because
+ * the events are decoded before any other code runs.
  */
 let buffer = Buffer.allocUnsafeSlow(64 << 10)
 

@@ -3,7 +3,10 @@ import { attempt, HearsayError } from '../common/errors.js'
 import { findInternals } from '../internals.js'
 import type { NativeCluster } from '../native.js'
 
-/** The addon's handle of a cluster; undefined once it has stopped, and for any other value. */
+/**
+ * Returns a cluster's handle in the addon. Undefined if the cluster has stopped, or if the argument is not a
+ * cluster.
+ */
 const findNative = (cluster: object): NativeCluster | undefined => findInternals(cluster)?.native
 
 /** Whether this cluster has started and has not stopped. */
@@ -12,22 +15,24 @@ export function isRunning(cluster: object): boolean {
 }
 
 /**
- * A cluster's live members in the addon's packed form, where equal bytes mean equal lists. Undefined if it
- * has stopped.
+ * Returns a cluster's live members in the addon's binary encoding, so that callers can detect a change by
+ * comparing bytes. Undefined if the cluster has stopped.
  */
 export function packedMembers(cluster: object): Buffer | undefined {
   return attempt(() => findNative(cluster)?.members())
 }
 
 /**
- * Runs synchronous writes that no quota may reject, such as the record of a logout. They still count towards
- * the quota.
+ * Runs synchronous writes that must succeed even if a namespace has reached its quota, such as recording a
+ * logout. The written entries still count towards the quota.
  */
 export function beyondQuota<T>(cluster: object, write: () => T): T {
   return withoutQuotas(findNative(cluster), write)
 }
 
-/** As {@link beyondQuota}, for a caller that has the addon's handle. */
+/**
+ * Runs synchronous writes without enforcing namespace quotas, given the addon's handle instead of a cluster.
+ */
 export function withoutQuotas<T>(native: NativeCluster | undefined, write: () => T): T {
   attempt(() => native?.waiveQuotas(true))
   try {
@@ -38,8 +43,8 @@ export function withoutQuotas<T>(native: NativeCluster | undefined, write: () =>
 }
 
 /**
- * As {@link beyondQuota}, for an asynchronous write of one key. `fullKey` includes the prefix of its
- * namespace.
+ * Exempts one key from its namespace's quota until the asynchronous `write` has settled. `fullKey` includes
+ * the namespace's key prefix.
  */
 export async function keyBeyondQuota<T>(
   cluster: object,
@@ -56,8 +61,8 @@ export async function keyBeyondQuota<T>(
 }
 
 /**
- * Shortens the tombstones of this member's TTL values in a namespace, whether expired or deleted: they last
- * about as long as the TTL instead of a day (`S10`). Does nothing if the cluster has stopped.
+ * Makes this member forget a namespace's expired or deleted TTL values sooner: their tombstones last about as
+ * long as the TTL, instead of a day (`S10`). Does nothing if the cluster has stopped.
  */
 export function shortenTombstones(cluster: object, namespace: string): void {
   attempt(() => findNative(cluster)?.shortenTombstones(namespace))

@@ -31,7 +31,7 @@ export function readHealth(buffer: Buffer): { live: boolean; joined: boolean; fi
 
 /** Appends the events in the first `length` bytes of the buffer to `events`. */
 export function readEvents(buffer: Buffer, length: number, events: NativeEvent[]): void {
-  // Member events are decoded later, when the buffer has been overwritten, so they need a copy.
+  // Member events are decoded lazily, after the addon has reused the buffer, so they must read from a copy.
   let copy: Buffer | undefined
   let at = 0
   while (at < length) {
@@ -50,7 +50,9 @@ export function readEvents(buffer: Buffer, length: number, events: NativeEvent[]
   }
 }
 
-/** Yields a reader for each record of a packed page, positioned after the record's length and kind. */
+/**
+ * Yields a reader for each record in a buffer from the addon, positioned after the record's length and kind.
+ */
 function* records(buffer: Buffer): Generator<Reader, void> {
   let at = 0
   while (at < buffer.length) {
@@ -59,22 +61,22 @@ function* records(buffer: Buffer): Generator<Reader, void> {
   }
 }
 
-/** The members in a packed page. */
+/** Decodes a list of members from the addon's binary encoding. */
 export function readMembers(buffer: Buffer): Member[] {
   return Array.from(records(buffer), (reader) => reader.member())
 }
 
-/** Decodes a page with a single member; undefined if the addon returned none. */
+/** Decodes one member from the addon's binary encoding; undefined if the addon returned none. */
 export function readMember(buffer: Buffer | null): Member | undefined {
   return buffer === null ? undefined : new Reader(buffer, 5).member()
 }
 
-/** The keys in a packed page that has no values. */
+/** Decodes the keys that the addon returns for a state scan without values. */
 export function readKeys(buffer: Buffer): string[] {
   return Array.from(records(buffer), (reader) => reader.text())
 }
 
-/** Keys and encoded values in a packed page. */
+/** Decodes the keys that the addon returns for a state scan, each with its still encoded value. */
 export function readEntries(buffer: Buffer): [string, Buffer][] {
   return Array.from(records(buffer), (reader) => [reader.text(), reader.bytes()])
 }

@@ -44,7 +44,7 @@ export class PendingCalls {
   readonly #native: () => NativeCluster
   readonly #calls = new Map<CallKey, PendingCall>()
 
-  /** `native` returns the running member, or throws `ERR_HEARSAY_STOPPED`. */
+  /** `native` returns the member's handle in the addon, or throws `ERR_HEARSAY_STOPPED`. */
   constructor(native: () => NativeCluster) {
     this.#native = native
   }
@@ -74,8 +74,8 @@ export class PendingCalls {
   }
 
   /**
-   * Waits for the acknowledgements of a broadcast or a write. `start` makes the addon collect them, and
-   * returns the id of that wait.
+   * Waits until other members have acknowledged a broadcast or a write. `start` tells the addon to collect
+   * the acknowledgements, and returns the id under which the addon will report them.
    */
   async waitForAcks(
     start: (native: NativeCluster) => number,

@@ -9,7 +9,7 @@ export interface Platform {
   readonly os: string
   /** The value of `process.arch`. */
   readonly arch: string
-  /** Null if it is unknown, or the system is not Linux. */
+  /** The C library of this Node.js. Null if it is unknown, or if the system is not Linux. */
   readonly libc: Libc | null
   /** Version of the running glibc; null without glibc. */
   readonly glibc: string | null
@@ -34,9 +34,9 @@ export const BINARIES: readonly string[] = [
 ]
 
 /**
- * Detects the C library from the dynamic loader that is named in `head`, the executable's first bytes. If the
- * process was started through the loader explicitly, `path` is the loader itself. Null if neither identifies
- * it.
+ * Detects the C library from the name of the dynamic loader, and returns null if none is found. The name is
+ * normally in `head`, the executable's first bytes. It is in `path` if Node.js was started through the loader
+ * explicitly.
  */
 export function libcOfExecutable(path: string, head: string): Libc | null {
   if (path.includes('ld-musl-') || head.includes('/ld-musl-')) return 'musl'
@@ -51,8 +51,8 @@ export function libcOfReport(report: LibcReport): Libc | null {
 }
 
 /**
- * Suffix of the package with the binary for a platform, such as `linux-x64-musl`. There may be no such
- * package.
+ * Returns the suffix of the npm package for a platform, such as `linux-x64-musl`, whether or not that package
+ * exists.
  */
 export function suffixOf({ os, arch, libc }: Platform): string {
   if (os === 'linux') return `${os}-${arch}-${libc === 'musl' ? 'musl' : 'gnu'}`
@@ -60,8 +60,8 @@ export function suffixOf({ os, arch, libc }: Platform): string {
 }
 
 /**
- * The npm package with the binary for this suffix. It has a scope, because npm's spam filter rejects new
- * unscoped names of this form.
+ * Returns the name of the npm package with the binary for a platform suffix. The name is scoped, because
+ * npm's spam filter rejects new unscoped names of this form.
  */
 export const packageOf = (suffix: string): string => `@hearsay-gossip/hearsay-${suffix}`
 

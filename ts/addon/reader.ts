@@ -43,7 +43,7 @@ export interface RawAnswer {
 /** A health problem that the addon has detected. Missing text fields are empty. */
 export interface Finding {
   code: string
-  /** Whether the problem makes this member unhealthy. */
+  /** Whether the problem is this member's own, and therefore makes it unhealthy. */
   own: boolean
   member: string
   address: string
@@ -56,8 +56,8 @@ const LOG_LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn']
 const CHANGES: readonly RawChange['type'][] = ['set', 'delete', 'expire']
 
 /**
- * The little-endian u32 at this offset. `readUInt32LE` validates its argument, which is slow until V8 has
- * optimised the caller.
+ * Reads the little-endian u32 at offset `at`. It avoids `readUInt32LE`, whose argument validation is slow
+ * until V8 has optimised the caller.
  */
 export function readCount(buffer: Buffer, at: number): number {
   const low = (buffer[at] ?? 0) | ((buffer[at + 1] ?? 0) << 8) | ((buffer[at + 2] ?? 0) << 16)
@@ -90,7 +90,7 @@ export class Reader {
     return value
   }
 
-  /** Returns a copy, because the addon writes the next events into the same buffer. */
+  /** Reads a byte string. Returns a copy, because the addon writes the next events into the same buffer. */
   bytes(): Buffer {
     const end = this.count() + this.at
     const bytes = Buffer.allocUnsafe(end - this.at)
@@ -101,7 +101,7 @@ export class Reader {
 
   text(): string {
     const end = this.count() + this.at
-    // The default encoding is UTF-8, and needs no lookup by name.
+    // Passing no encoding selects UTF-8, and saves Node.js from looking up the encoding by name.
     const text = this.#buffer.toString(undefined, this.at, end)
     this.at = end
     return text

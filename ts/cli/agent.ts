@@ -20,7 +20,8 @@ function logger(args: Args, colour: boolean, output: Context['output']): Logger 
     const { cluster, self, err, ...others } = args as Record<string, unknown>
     const fields = withMessages(err === undefined ? others : { ...others, error: err })
     const line = { at: Date.now(), level, message, fields }
-    // These fields let log collectors tell agents apart. A few of the agent's own lines have neither.
+    // Keep the cluster and member names, so that log collectors can tell agents apart. Lines that the agent
+    // logs itself have neither.
     const by = self === undefined ? {} : { cluster, self }
     output({ ...line, fields: { ...by, ...fields } }, logLine(line, colour))
   }
@@ -36,7 +37,8 @@ function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
     advertise: args.text('advertise'),
     seeds: args.texts('join'),
     tags: Object.fromEntries(args.pairs('tag')),
-    // Omit `keys` instead of passing undefined, which health would report as an unset variable.
+    // Omit `keys` instead of passing undefined, which `health()` would report as a probably unset environment
+    // variable.
     ...(keys === undefined ? {} : { keys }),
     profile: args.text('profile') as ClusterOptions['profile'],
     ...(args.flag('manual-bootstrap') ? { locks: { bootstrap: 'manual' } } : {}),
@@ -45,18 +47,18 @@ function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
 }
 
 /**
- * Handles an agent's signals, including those that arrive during its start. The first SIGINT or SIGTERM
- * leaves gracefully, and the second stops immediately.
+ * Handles an agent's process signals, including those that arrive while it starts. The first SIGINT or
+ * SIGTERM leaves the cluster gracefully, and the second stops the member immediately.
  *
- * SIGHUP reloads the keys file. Without one, it means that the terminal was closed, so an agent that prints
- * to a terminal leaves.
+ * SIGHUP reloads the keys file. If there is no keys file and the agent prints to a terminal, SIGHUP means
+ * that the terminal was closed, so the agent leaves.
  */
 class SignalHandler {
   readonly #log: Logger
   #cluster: Cluster | undefined
   #signals = 0
   #keys: KeysFollower | undefined
-  /** Whether a SIGHUP arrived during the start. */
+  /** Whether a SIGHUP arrived before the member had started, so that the keys file must still be reloaded. */
   #isReloadDue = false
 
   constructor(log: Logger, keysFile: string | undefined) {
@@ -82,7 +84,7 @@ class SignalHandler {
     return this.#signals > 0
   }
 
-  /** Called when the member has started. Acts on the signals that arrived before. */
+  /** Sets the member once it has started, and acts on any signals that arrived during its start. */
   take(cluster: Cluster, keys: KeysFollower | undefined): void {
     this.#cluster = cluster
     this.#keys = keys
@@ -102,7 +104,7 @@ async function untilStopped(cluster: Cluster, signals: SignalHandler, log: Logge
   for await (const event of cluster.events()) {
     if (event.type === 'nameConflict')
       throw new Error(`another live member already has the name ${event.member.name}`)
-    // Only an internal error stops the member. It survives others, such as storage errors.
+    // Only an internal error stops the member. It keeps running after other errors, such as storage errors.
     if (event.type !== 'error' || !(event.error instanceof HearsayError)) continue
     if (event.error.code === 'ERR_HEARSAY_INTERNAL') failure = event.error
   }
@@ -155,13 +157,14 @@ const agent: Command = {
     const url = httpAddress(args)
     const http = addressOf(url.replace(/^http:\/\//, '').replace(/\/$/, ''), 'http')
     const [token, readToken] = [tokenIn('HEARSAY_TOKEN'), tokenIn('HEARSAY_READ_TOKEN')]
-    // Omit both if they are unset, because health would report an undefined token as a mistake.
+    // Omit both tokens if neither is set, because `health()` would report an undefined token as a mistake.
     const tokens = (token ?? readToken) === undefined ? undefined : { token, readToken }
     if (token !== undefined && token === readToken)
       throw new UsageError('HEARSAY_READ_TOKEN must differ from HEARSAY_TOKEN')
     if (tokens === undefined && !isLoopbackHost(http.host))
       throw new UsageError(`other machines can reach ${http.host}: set HEARSAY_TOKEN to protect the HTTP API`)
-    // The page's URL must be the first line of output, so buffer the startup log until then.
+    // The live web page's URL must be the first line of output, so buffer log lines until it has been
+    // printed.
     const held: Parameters<typeof output>[] = []
     let isStarting = true
     const log = logger(args, colour, (...line) => {

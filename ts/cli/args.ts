@@ -38,7 +38,7 @@ export class Args {
     return this.#values[name] === true
   }
 
-  /** A number in `min..max`, or `fallback` if the option is missing. */
+  /** Parses the option `name` as a number in `min..max`. Returns `fallback` if the option is missing. */
   number(name: string, fallback: number, min: number, max: number): number {
     const text = this.text(name)
     if (text === undefined) return fallback
@@ -47,7 +47,7 @@ export class Args {
     throw new UsageError(`--${name} must be a number in ${min}..${max}, got '${text}'`)
   }
 
-  /** A whole number in `min..max`, or `fallback` if the option is missing. */
+  /** Parses the option `name` as an integer in `min..max`. Returns `fallback` if the option is missing. */
   whole(name: string, fallback: number, min: number, max: number): number {
     const value = this.number(name, fallback, min, max)
     if (Number.isInteger(value)) return value
@@ -101,6 +101,6 @@ export function durationOf(text: string, option: string, min: number, max: numbe
   throw new UsageError(`--${option} must be a duration in ${timeText(min)}..${timeText(max)}, got '${text}'`)
 }
 
-/** An address in the form HOST:PORT. */
+/** Formats an address as HOST:PORT, with brackets around an IPv6 host. */
 export const hostPort = ({ host, port }: Address): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`

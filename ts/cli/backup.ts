@@ -11,7 +11,10 @@ import { type JsonRecord, lineError, readRecords } from './records.js'
 import { show } from './text.js'
 import { DRY_RUN, upload } from './upload.js'
 
-/** The entries of a backup. Throws at the end unless the footer's count and checksum match. */
+/**
+ * Yields the entries of a backup file. Throws at the end if the footer is missing, or its key count or
+ * checksum is wrong.
+ */
 async function* readBackup(
   chunks: ReturnType<Source>,
   onHeader?: (header: BackupHeader) => void,

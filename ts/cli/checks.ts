@@ -34,7 +34,7 @@ const codeOf = (error: unknown): string => (error as { code?: string }).code ?? 
 
 type RunningMember = Pick<Member, 'name' | 'address'> & { readonly metrics: Metrics }
 
-/** Fetches the info of the running member at `--http`; undefined if none answers. */
+/** Fetches the name, address and metrics of the member at `--http`; undefined if no member answers. */
 async function memberAt(client: Client): Promise<RunningMember | undefined> {
   try {
     return await client.request<RunningMember>('v1/info', { signal: AbortSignal.timeout(2_000) })
@@ -109,8 +109,8 @@ async function checkAddress(bind: Address): Promise<Finding> {
 }
 
 /**
- * Warns if the host name resolves to loopback, as on Debian and Ubuntu. As a seed, it would then resolve
- * differently on other machines.
+ * Warns if this machine's host name resolves to loopback, as on Debian and Ubuntu. Such a name is a bad seed,
+ * because it resolves differently here than on other machines.
  */
 async function checkHostName(): Promise<Finding> {
   try {
@@ -174,7 +174,7 @@ async function checkBuffers(): Promise<Finding> {
     } catch {
       // Some systems reject an excessive size. The granted size is read below.
     }
-    // Linux doubles the size for its own bookkeeping, and reports that.
+    // Linux reports twice the granted size, because it includes its own bookkeeping.
     const granted = udp.getRecvBufferSize() / (process.platform === 'linux' ? 2 : 1)
     const found = `${Math.round(granted / 1_024)} of ${BUFFER_BYTES / 1_024} KiB granted`
     if (granted >= BUFFER_BYTES) return ok(found)
@@ -213,10 +213,10 @@ async function checkClock(client: Client): Promise<Finding> {
   return warn(`${now}, and no time service was found`, `${advice}; for a container, run it on the host`)
 }
 
-/** A check with its name. */
+/** One check of `hearsay doctor`: the name to print, and the function that runs it. */
 export type Check = readonly [name: string, run: () => Finding | Promise<Finding>]
 
-/** The checks for a member with this bind address and these seeds. */
+/** Lists the checks that `hearsay doctor` runs for a member with this bind address and these seeds. */
 export const checksOf = (bind: Address, seeds: readonly Address[], client: Client): Check[] => [
   ['port', () => checkPort(bind, client)],
   ['address', () => checkAddress(bind)],

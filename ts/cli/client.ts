@@ -27,14 +27,22 @@ export class ErrorAnswer extends Error {
   }
 }
 
-/** While a request is pending: how often the member is probed, and how many probes may go unanswered. */
+/**
+ * While a request is pending, the client probes `/healthz` at this interval, and gives up after this many
+ * unanswered probes.
+ */
 const ALIVE = { everyMs: 2_000, times: 5 } as const
-/** The same limits for a stream, on which the member sends a keep-alive every 15 s. */
+/**
+ * A streamed response is abandoned after this many intervals without data. The member sends a keep-alive
+ * every 15 s.
+ */
 const STREAM = { everyMs: 15_000, times: 3 } as const
 
 /**
- * Aborts `silent` after `times` ticks without a call of `heard`. It counts ticks, not time, because after a
- * pause such as Ctrl-Z this process runs its timers before it reads what has arrived.
+ * Detects an unresponsive member: aborts `silent` after `times` timer ticks without a call of `heard`.
+ *
+ * It counts ticks instead of elapsed time. After a pause such as Ctrl-Z, this process runs its timers before
+ * it reads the data that has arrived, so elapsed time would blame the member wrongly.
  */
 function watchSilence(
   { everyMs, times }: { readonly everyMs: number; readonly times: number },
@@ -60,8 +68,8 @@ export class Client {
   readonly #signal: () => AbortSignal
 
   /**
-   * `address` is the value of `--http`: HOST:PORT or a URL. `signal` aborts all requests that have none of
-   * their own.
+   * `address` is the value of `--http`: HOST:PORT or a URL. `signal` returns the abort signal for requests
+   * that do not pass their own.
    */
   constructor(address: string, token: string | undefined, signal: () => AbortSignal) {
     this.#signal = signal
@@ -88,9 +96,9 @@ export class Client {
   }
 
   /**
-   * Resolves when the response headers arrive. There is no timeout while the member answers health probes. If
-   * it does not, `silent` is aborted, because the system accepts connections even for a stopped or blocked
-   * process.
+   * Sends a request, and resolves when the response headers arrive. Instead of a timeout, it aborts `silent`
+   * when the member stops answering health probes. An open connection proves nothing, because the operating
+   * system accepts connections even for a paused or blocked process.
    */
   async #fetch(
     path: string,
@@ -155,8 +163,9 @@ export class Client {
    * explains why there was no response.
    */
   async request<T>(path: string, options: RequestOptions = {}): Promise<T> {
-    // After a blocked event loop, a member closes an idle connection even if the next request has arrived on
-    // it. Streams must not send this header, because `fetch` then takes a broken connection for their end.
+    // Disable keep-alive: after its event loop was blocked, a member may close an idle connection on which
+    // the next request has already arrived. Streams must keep it enabled, because `fetch` would otherwise
+    // mistake a broken connection for the end of the response.
     const response = await this.#fetch(path, options, new AbortController(), { connection: 'close' })
     return (await response.json()) as T
   }
@@ -179,7 +188,8 @@ export class Client {
     } catch (error) {
       if (silent.signal.aborted) throw this.#unresponsiveError()
       if (!(error instanceof TypeError)) throw error
-      // A member also closes the stream of a client that is far behind.
+      // The connection broke. Either the member exited, or it disconnected this client for reading too
+      // slowly.
       const why = 'its process exited, or the output of this command was read too slowly'
       throw new Error(`the connection to the member at ${this.#base.href} was lost: ${why}`)
     } finally {

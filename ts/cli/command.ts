@@ -12,7 +12,7 @@ export interface OptionSpec {
   readonly help: string
 }
 
-/** What a command gets when it runs. */
+/** The parsed arguments, the HTTP client and the output functions that a command runs with. */
 export interface Context {
   readonly args: Args
   /** The positional arguments after the command's name. */

@@ -52,7 +52,7 @@ const forceLeave: Command = {
   },
 }
 
-/** How long the member tries to bootstrap. */
+/** How long `hearsay bootstrap-locks` lets the member try to form the first group of lock voters. */
 const BOOTSTRAP_TIMEOUT_MS = 10_000
 
 const bootstrapLocks: Command = {

@@ -7,10 +7,10 @@ import { UsageError } from './args.js'
 
 const CHUNK_BYTES = 1 << 16
 
-/** Returns the content from its start, each time it is called. */
+/** An input file that can be read several times. Each call returns its content from the beginning. */
 export type Source = () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>
 
-/** A pipe can be read only once, so its content is kept in memory. */
+/** Reads a whole stream into memory, so that the content of a pipe can be read more than once. */
 async function buffered(stream: AsyncIterable<Uint8Array>): Promise<Source> {
   const chunks: Uint8Array[] = []
   for await (const chunk of stream) chunks.push(chunk)
@@ -48,17 +48,17 @@ export async function withSource<T>(path: string, work: (source: Source) => Prom
 /** Appends to the output, and resolves when there is room for more. */
 export type Sink = (data: string | Uint8Array) => Promise<void>
 
-/** Writes to stdout with backpressure. Errors are handled by the stream's listener. */
+/** Writes to stdout with backpressure. Write errors are left to the `error` listener in `main.ts`. */
 export const stdout: Sink = (data) => new Promise((resolve) => process.stdout.write(data, () => resolve()))
 
 /**
- * Lets `work` write a file with mode 600. The file appears, or replaces an old one, only if `work` succeeds
- * and all is on disk.
+ * Lets `work` write an output file atomically, with mode 600. The file is created or replaced only after
+ * `work` has succeeded and the data is on disk.
  */
 export async function withSink<T>(path: string, work: (sink: Sink) => Promise<T>): Promise<T> {
   if (path === '-') return await work(stdout)
   const existing = await stat(path).catch(() => undefined)
-  // Devices and named pipes must not be replaced.
+  // Write directly to a device or a named pipe, because renaming a temporary file would replace it.
   const isReplaced = existing === undefined || existing.isFile()
   const target = existing?.isFile() ? await realpath(path) : path
   const temporary = isReplaced ? `${target}.${randomBytes(4).toString('hex')}.partial` : target

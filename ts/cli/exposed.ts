@@ -1,4 +1,4 @@
-// The commands that show what a member has opened with `expose: true`.
+// The commands that list the namespaces and counters that a member has opened with `expose: true`.
 import { plain } from '../common/plain.js'
 import { pathTo } from './client.js'
 import type { Command, Context } from './command.js'

@@ -1,6 +1,6 @@
 import type { Command } from './command.js'
 
-/** The commands in the groups and in the order of the help. `load` imports the code of a group. */
+/** The groups of commands, in the order in which the help lists them. `load` imports a group's commands. */
 export const GROUPS: readonly (readonly [title: string, load: () => Promise<readonly Command[]>])[] = [
   ['Run a member', async () => (await import('./agent.js')).agentCommands],
   ['Inspect the cluster', async () => (await import('./members.js')).memberCommands],

@@ -15,8 +15,8 @@ export const isBrokenJson = (text: string): boolean => /^\s*(?:\{.*\}|\[.*\]|[{[
 const isJson = (text: string): boolean => attempt(() => JSON.parse(text)) !== undefined
 
 /**
- * Whether text is JSON in single quotes. cmd.exe keeps those, while the program's argument parser removes the
- * double quotes.
+ * Whether text is JSON inside single quotes. On Windows, cmd.exe passes the single quotes on to the program,
+ * and the double quotes inside them get removed.
  */
 function isQuotedJson(text: string): boolean {
   const [, inner] = /^\s*'(.*)'\s*$/s.exec(text) ?? []
@@ -45,7 +45,10 @@ export function readInput(): string {
   return text.replace(/\r?\n$/, '')
 }
 
-/** Warns if a value that is stored as text was probably meant as something else. */
+/**
+ * Warns if a value that will be stored as text looks like a mistake, such as empty input or wrongly quoted
+ * JSON.
+ */
 export function checkText(text: string, isStdin: boolean): void {
   const silence = 'Pass --string if that is intended.'
   if (isStdin && text.trim() === '')

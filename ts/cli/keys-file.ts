@@ -48,8 +48,8 @@ export function isOpen(path: string): boolean {
 }
 
 /**
- * Errors that prevent replacing a file that may still be writable: it is a mount point, or another user owns
- * it or its directory.
+ * Error codes after which the keys file is overwritten in place, because it cannot be replaced by a rename.
+ * This happens if the file is a mount point, or if another user owns the file or its directory.
  */
 const IN_PLACE = ['EBUSY', 'EACCES', 'EPERM', 'EROFS']
 

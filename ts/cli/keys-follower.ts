@@ -9,7 +9,10 @@ import { isOpen, readKeys, writeKeys } from './keys-file.js'
 
 /** Delay before a failed write of the keys file is retried. */
 const SAVE_RETRY_DELAY_MS = 5_000
-/** A file that has been empty for less than this may be in the middle of `command > file`. */
+/**
+ * How long the keys file must have been empty before it is overwritten. A newly emptied file may be in the
+ * middle of a shell redirection such as `command > file`.
+ */
 const EMPTY_SETTLE_MS = 5_000
 
 const EDITED =
@@ -19,16 +22,17 @@ const bytesOf = (keys: readonly (string | Uint8Array)[]): Buffer[] =>
   keys.map((key) => (typeof key === 'string' ? Buffer.from(key, 'base64') : Buffer.from(key)))
 
 /**
- * Keeps an agent's keys file and its keyring equal. Any member can change the keyring, including one with a
- * leaked key, so an operator's edit of the file takes precedence: it is never overwritten before it was
- * loaded.
+ * Keeps an agent's keys file in sync with the encryption keys that its member uses.
+ *
+ * An operator's edit of the file is never overwritten before it has been loaded. The edit takes precedence
+ * because any member can change the keys in use, including an attacker with a leaked key.
  */
 export class KeysFollower {
   readonly #cluster: Cluster
   readonly #keyring: Keyring
   readonly #path: string
   readonly #log: Logger
-  /** The file's keys when it last matched the keyring. */
+  /** The keys that the file held when it was last in sync. If it holds other keys, someone has edited it. */
   #known: Buffer[]
   #retry: NodeJS.Timeout | undefined
 
@@ -70,8 +74,8 @@ export class KeysFollower {
   }
 
   /**
-   * Writes the keyring to the file. While that fails, `hearsay keys` reports that this member would restart
-   * with other keys.
+   * Writes the member's current keys to the keys file, and retries after a failure. Until it succeeds,
+   * `hearsay keys` reports that this member would restart with other keys.
    */
   #save(): void {
     clearTimeout(this.#retry)

@@ -23,7 +23,10 @@ function idOf(text: string): string {
   throw new UsageError(`an id has 16 hex digits, as hearsay keys list prints them, got '${text}'`)
 }
 
-/** Applies a key change on all members, and prints the result. `done` is printed if all have applied it. */
+/**
+ * Applies a key change on all members, and prints the result. The message `done` is printed only if every
+ * member has applied the change.
+ */
 async function changeKeys(context: Context, body: object, done: string): Promise<void> {
   const { client } = context
   const round = await client.request<KeyRound>('v1/keys', { method: 'POST', body })
@@ -70,7 +73,7 @@ const install: Command = {
   },
 }
 
-/** Builds the command for the second or third round of a key rotation. */
+/** Builds the command `keys use` or `keys remove`, which are the second and third steps of a key rotation. */
 const round = (change: 'use' | 'remove', summary: string, done: string): Command => ({
   name: `keys ${change}`,
   usage: 'ID',

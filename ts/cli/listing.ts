@@ -3,7 +3,7 @@ import { plainJson } from '../common/plain.js'
 import { type Args, Failed, UsageError } from './args.js'
 import type { Context } from './command.js'
 
-/** The option of all `kv` commands. */
+/** The `--namespace` option, which all `kv` commands take. */
 export const NAMESPACE = {
   namespace: { value: 'NAME', help: 'use a namespace that the member has opened with { expose: true }' },
 } as const
@@ -41,8 +41,8 @@ interface Page {
 }
 
 /**
- * The keys that begin with a prefix, one page at a time. Without `hasValues`, the entries have only their
- * keys.
+ * Fetches the keys that begin with a prefix, one page at a time. Their values are included only if
+ * `hasValues` is set.
  */
 export async function* pages(
   { client, args }: Context,
@@ -54,7 +54,7 @@ export async function* pages(
     const query: [string, string][] = [
       ['prefix', prefix],
       ['limit', hasValues ? '1000' : '10000'],
-      // Otherwise the member counts all keys with the prefix for each page.
+      // The total is not needed, so stop the member from counting all matching keys for each page.
       ['countMax', '1'],
     ]
     if (hasValues) query.push(['values', 'true'])

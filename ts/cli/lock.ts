@@ -21,15 +21,16 @@ const KILL_DELAY_MS = 5_000
 const WAIT_MAX_S = 2_147_483
 /** The timeout for joining the cluster is `--wait`, clamped to this range of seconds. */
 const JOIN_TIMEOUT_S = [5, 30] as const
-/** How many members known to the agent are used as seeds. */
+/** Maximum seeds that `hearsay lock` takes from the member list of the agent at `--http`. */
 const SEEDS_MAX = 8
 
 /** Timeout of one request that checks whether the agent can be granted locks. */
 const POLL_TIMEOUT_S = 10
 
 /**
- * Waits up to `wait` seconds, and at least one request, until the agent itself can acquire locks. While it
- * waits for its seeds or is partitioned, a member that it cannot see may hold the lock.
+ * Waits up to `wait` seconds until the agent at `--http` can acquire locks, checking at least once. Joining
+ * earlier is unsafe: while the agent has not reached its seeds or is partitioned, a member that it cannot see
+ * may hold the lock.
  */
 async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, wait: number): Promise<void> {
   const end = Date.now() + wait * 1_000
@@ -41,7 +42,7 @@ async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, w
       })
       return
     } catch (error) {
-      // Older releases do not have this route.
+      // Older releases do not have this route, so continue without the check.
       if (error instanceof ErrorAnswer && error.status === 404) return
       const lacksQuorum = error instanceof ErrorAnswer && error.code === 'ERR_HEARSAY_NO_QUORUM'
       if (!lacksQuorum || signal.aborted || Date.now() >= end) throw error
@@ -52,8 +53,8 @@ async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, w
 }
 
 /**
- * The seeds given by `--join`, or else members that the agent at `--http` knows, once it can be granted
- * locks.
+ * Returns the seeds from `--join`. Without that option, it waits until the agent at `--http` can acquire
+ * locks, and returns the addresses of members that the agent knows.
  */
 async function seedsOf(context: Context, wait: number): Promise<string[]> {
   const { args, client } = context
@@ -78,8 +79,8 @@ function bindFor(seeds: readonly string[]): string {
  * lost.
  */
 async function follow(child: ChildProcess, held: Held): Promise<number> {
-  // At a terminal the command receives Ctrl-C directly, and many programs skip their cleanup on a second
-  // SIGINT.
+  // Do not forward SIGINT at a terminal. The command already receives Ctrl-C directly, and many programs skip
+  // their cleanup on a second SIGINT.
   const forward = (signal: NodeJS.Signals): void => {
     if (signal !== 'SIGINT' || !process.stdin.isTTY) child.kill(signal)
   }
@@ -155,7 +156,8 @@ const lock: Command = {
       cluster: args.text('cluster'),
       bind: args.text('bind') ?? bindFor(seeds),
       seeds,
-      // Omit `keys` instead of passing undefined, which health would report as an unset variable.
+      // Omit `keys` instead of passing undefined, which `health()` would report as a probably unset
+      // environment variable.
       ...(keysFile === undefined ? {} : { keys: readKeys(keysFile) }),
       tags: { role: 'lock' },
     })
@@ -177,7 +179,8 @@ const lock: Command = {
         throw new Failed(`${file} could not be started: ${messageOf(error)}`)
       })
       const code = await Promise.race([follow(child, held), failed])
-      // The machine may have been suspended, so that the command finished before the loss was detected.
+      // Check the lock again: if the machine was suspended, the command may have finished before the loss was
+      // detected.
       if (held.signal.aborted && code === 0) {
         throw new Failed(`the lock '${plain(key)}' was lost before the command finished`)
       }
@@ -186,7 +189,8 @@ const lock: Command = {
     } catch (error) {
       if (!isWaiting || !ended.signal.aborted) throw error
     } finally {
-      // Leave even after SIGTERM, as from `timeout`. The other members would otherwise declare this one dead.
+      // Leave gracefully even after a SIGTERM, such as from `timeout`, so that the other members do not
+      // declare this one dead.
       await cluster.leave()
     }
   },

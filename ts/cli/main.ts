@@ -117,7 +117,9 @@ function interrupt(): AbortSignal {
   return controller.signal
 }
 
-/** Splits off common options that come before the command, which similar tools allow too. */
+/**
+ * Splits off `--http` and `--json` if they come before the command's name, as in `hearsay --json members`.
+ */
 function splitLeading(argv: readonly string[]): [options: readonly string[], rest: readonly string[]] {
   const [, name = '', hasValue] = /^--(http|json)(?:$|(=))/.exec(argv[0] ?? '') ?? []
   if (name === '') return [[], argv]
@@ -133,7 +135,7 @@ const isHelp = (word: string | undefined): boolean => word === '--help' || word 
 async function run(args: readonly string[]): Promise<void> {
   const [leading, all] = splitLeading(args)
   const print = (text: string): void => void process.stdout.write(text)
-  // `help kv set` is `kv set --help`.
+  // Treat `help kv set` as `kv set --help`.
   const argv = all[0] === 'help' && all.length > 1 ? [...all.slice(1), '--help'] : all
   if (argv.length === 0 || argv[0] === 'help' || isHelp(argv[0])) {
     print(await help())
@@ -194,7 +196,7 @@ function fail(error: unknown): void {
   const usage = error instanceof UsageError || codeOf(error) === 'ERR_HEARSAY_OPTION'
   process.exitCode = usage ? 2 : 1
   if (message !== '' && json) process.stderr.write(`${plainJson({ error: { ...code, message } })}\n`)
-  // A member's error can quote a value, so escape its line breaks too.
+  // Escape line breaks too in an error from a member, because it can quote an untrusted value.
   else if (message !== '')
     process.stderr.write(`hearsay: ${(error instanceof ErrorAnswer ? plain : plainLines)(message)}\n`)
   if (usage && !json) {

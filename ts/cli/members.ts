@@ -92,7 +92,7 @@ function render(members: readonly Shown[], { args, colour }: Context): string {
   return table(headings, rows, colour)
 }
 
-/** What to do about dead members; empty if there are none. */
+/** Returns advice on what to do about dead members that have not been replaced; empty if there are none. */
 function adviceFor(members: readonly Shown[]): string {
   const dead = members.filter(({ liveness, replaced }) => liveness === 'dead' && !replaced)
   const [first] = dead.sort((a, b) => (b.goneAt ?? 0) - (a.goneAt ?? 0))
@@ -120,7 +120,8 @@ const members: Command = {
 }
 
 /**
- * Screen lines that hold no member: the headings, the overflow count, a blank line, the time and the cursor.
+ * Terminal lines that `watch members` needs besides the member rows: the headings, the count of omitted
+ * members, a blank line, the time and the cursor.
  */
 const FRAME_LINES = 5
 
@@ -267,7 +268,7 @@ const monitor: Command = {
     if (least < 0) throw new UsageError(`--log-level must be one of ${LEVELS.join(', ')}`)
     const stream = context.client.stream('v1/events', { query: [['log', '']] })
     for await (const { type, data } of stream) {
-      // Events are not printed, because each has a line in the log.
+      // Print only log lines. Cluster events would be duplicates, because each is also logged.
       if (type !== 'log' || LEVELS.indexOf(String(data.level)) < least) continue
       context.output(data, logLine(data as unknown as Parameters<typeof logLine>[0], context.colour))
     }

@@ -1,4 +1,4 @@
-/** Time between updates, at a terminal and in a log. */
+/** Time between progress updates, depending on whether stderr is a terminal or a log file. */
 const INTERVAL_MS = { terminal: 200, log: 5_000 } as const
 
 /** A count of keys as text, such as `1,200 keys`. */
@@ -14,7 +14,7 @@ export class Progress {
   #shownAt = performance.now()
   #isShown = false
 
-  /** With `json`, programs parse stderr, so only a terminal gets progress. */
+  /** With `--json`, progress is shown only on a terminal, because a program may be parsing stderr. */
   constructor(json: boolean) {
     this.#isSilent = json && !this.#isTerminal
   }
@@ -27,7 +27,7 @@ export class Progress {
     process.stderr.write(this.#isTerminal ? `\r${text}\x1b[K` : `${text}\n`)
   }
 
-  /** Erases the line at a terminal. */
+  /** Erases the progress line, if one is shown on a terminal. */
   clear(): void {
     if (this.#isShown) process.stderr.write('\r\x1b[K')
     this.#isShown = false

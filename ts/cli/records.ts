@@ -1,22 +1,27 @@
-// Splits a file into JSON objects without holding it in memory. Besides JSON lines it reads what editors and
-// `jq` make of them: indented objects, an array, comment lines, any line ends, and UTF-16.
+// Splits a file into JSON objects without holding the whole file in memory. Besides JSON Lines, it accepts
+// the formats that editors and `jq` produce: indented objects, an array, comment lines, any line endings, and
+// UTF-16.
 import { messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import { Failed } from './args.js'
 import type { Source } from './data-file.js'
 
-/** Longest object in characters. It fits the largest value that a member can accept, as base64. */
+/**
+ * Maximum characters of one JSON object. This is enough for the largest value that a member can accept, in
+ * base64.
+ */
 const RECORD_LENGTH_MAX = 24 << 20
 /** Lines between objects that carry no data: comments and Markdown fences. */
 const IGNORED = /^(?:#|\/\/|\/\*.*\*\/\s*$|```|~~~)/
 /**
- * The characters that matter inside a string. Skipping to them is much faster than visiting each character.
+ * Matches the characters that the parser must handle inside a JSON string. Searching for them is much faster
+ * than visiting each character.
  */
 const STRING_STOP = /["\\\r\n]/g
 
 /** One top-level object of a file. */
 export interface JsonRecord {
-  /** The line on which it starts, from 1. */
+  /** The line number on which the object starts, counted from 1. */
   readonly line: number
   readonly text: string
   readonly fields: Readonly<Record<string, unknown>>
@@ -28,13 +33,16 @@ export const lineError = (line: number, message: string): Failed => new Failed(`
 class Splitter {
   line = 1
   #previous = ''
-  /** The parser's state. `text` is a line that is not JSON. */
+  /**
+   * Where the parser is: between objects (`gap`), in an object, a string or an escape, or in a line that is
+   * not JSON (`text`).
+   */
   #mode: 'gap' | 'object' | 'string' | 'escape' | 'text' = 'gap'
   #depth = 0
-  /** The line of the open top-level array. */
+  /** The line on which the top-level array was opened; undefined outside such an array. */
   #arrayLine: number | undefined
   #startLine = 0
-  /** The start of the current object or text, from earlier chunks. */
+  /** The part of the current object or non-JSON line that arrived in earlier chunks. */
   #pending = '';
 
   *push(chunk: string): Generator<JsonRecord> {
@@ -90,7 +98,8 @@ class Splitter {
     if (char === '{') [this.#mode, this.#depth] = ['object', 1]
     else if (char === '[' && this.#arrayLine === undefined) this.#arrayLine = this.line
     else if (char === ']' && this.#arrayLine !== undefined) this.#arrayLine = undefined
-    // `trim` also removes the byte order marks of concatenated files.
+    // Skip commas and white space. `trim` also removes byte order marks, which occur mid-file if files were
+    // concatenated.
     else if (char !== ',' && char.trim() !== '') this.#mode = 'text'
   }
 
@@ -117,8 +126,8 @@ class Splitter {
 }
 
 /**
- * The encoding by the first four bytes. JSON starts with ASCII, so UTF-16 is recognisable without a byte
- * order mark.
+ * Detects a file's text encoding from its first four bytes. JSON starts with ASCII, so UTF-16 is recognisable
+ * even without a byte order mark.
  */
 function encodingOf(start: Buffer): string {
   const hex = start.toString('hex', 0, 4)
@@ -129,7 +138,7 @@ function encodingOf(start: Buffer): string {
   return /^(?:feff|00)/.test(hex) ? 'utf-16be' : 'utf-8'
 }
 
-/** The objects of a file. Throws `Failed` with the line of the first error. */
+/** Yields the JSON objects of a file. Throws `Failed` with the line number of the first error. */
 export async function* readRecords(chunks: ReturnType<Source>): AsyncGenerator<JsonRecord, void> {
   const splitter = new Splitter()
   let decoder: InstanceType<typeof TextDecoder> | undefined
@@ -140,7 +149,8 @@ export async function* readRecords(chunks: ReturnType<Source>): AsyncGenerator<J
     try {
       text = decoder.decode(bytes, { stream })
     } catch {
-      // Replacement characters at the start may be the rest of a valid character of the previous chunk.
+      // Find the line of the first invalid character. Skip up to three replacement characters at the start,
+      // which may be the rest of a valid character from the previous chunk.
       const [valid = ''] =
         /^\ufffd{0,3}[^\ufffd]*/.exec(new TextDecoder(decoder.encoding).decode(bytes)) ?? []
       const line = splitter.line + (valid.match(/\r\n?|\n/g)?.length ?? 0)

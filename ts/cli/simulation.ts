@@ -7,7 +7,7 @@ import { readText } from './text-file.js'
 
 const KINDS: readonly SimulationKind[] = ['rumor', 'broadcast', 'query', 'crash', 'join', 'partition']
 
-/** For each scenario, the figure to show as a bar chart, and the chart's title. */
+/** For each scenario, the measurement to show as a bar chart, and the chart's title. */
 const CHARTS: Readonly<Record<SimulationKind, readonly [figure: string, title: string]>> = {
   rumor: ['allMs', 'a write has reached all members after'],
   broadcast: ['allMs', 'a broadcast has reached all members after'],
@@ -20,14 +20,17 @@ const CHARTS: Readonly<Record<SimulationKind, readonly [figure: string, title: s
 const isTimes = (value: unknown): value is SimulatedTimes =>
   typeof value === 'object' && value !== null && 'median' in value
 
-/** The name of a figure in words: `first death` for `firstDeathMs`. */
+/** Converts a measurement's name to words, such as `firstDeathMs` to `first death`. */
 const wordsOf = (name: string): string =>
   name.replace(/Ms$/, '').replace(/[A-Z]/g, (c) => ` ${c.toLowerCase()}`)
 
 const round = (value: number): string =>
   Number.isInteger(value) ? String(value) : value.toFixed(value < 10 ? 2 : 0)
 
-/** Flattens the figures to rows of title and value. `prefix` is the title of the enclosing figure. */
+/**
+ * Flattens a simulation's nested measurements to rows of title and value. `prefix` is the title of the
+ * enclosing object.
+ */
 function figureRows(figures: object, prefix = ''): [string, string][] {
   return Object.entries(figures).flatMap(([name, value]): [string, string][] => {
     const title = prefix + wordsOf(name)

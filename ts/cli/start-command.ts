@@ -70,7 +70,8 @@ function startBatchFile(file: string, args: readonly string[], env: NodeJS.Proce
 /** Starts a command on this process's terminal. No shell interprets its arguments. */
 export function startCommand(name: string, args: readonly string[], env: NodeJS.ProcessEnv): ChildProcess {
   try {
-    // Search with `process.env`, because copies of it are case-sensitive.
+    // Search with `process.env` instead of `env`: on Windows only `process.env` matches names such as `Path`
+    // case-insensitively.
     const batch = process.platform === 'win32' ? findBatchFile(name, process.env, process.cwd()) : undefined
     return batch === undefined
       ? spawn(name, args, { stdio: 'inherit', env })

@@ -9,8 +9,9 @@ import { type Entry, NAMESPACE, pages, statePath, valueText } from './listing.js
 import { paint, show } from './text.js'
 
 /**
- * Parses a value argument as JSON, or else takes it as text. `-` reads it from stdin. A number stays text if
- * it would print differently, such as the commit `12345e6`, the version `1.10` or an id of 17 digits.
+ * Parses a value argument as JSON, falling back to plain text. `-` reads the value from stdin. Text that
+ * would change if parsed as a number stays text, such as the commit `12345e6`, the version `1.10` or an id of
+ * 17 digits.
  */
 export function readValue(text: string, args: Context['args']): unknown {
   const read = text === '-' ? readInput() : text
@@ -38,7 +39,7 @@ export function readValue(text: string, args: Context['args']): unknown {
 /** Maximum TTL of a key. */
 const TTL_MAX_MS = 31_536_000_000_000
 
-/** The option of all commands that take a value. */
+/** The `--string` option, for all commands that take a value. */
 export const VALUE = {
   string: { help: 'take the value as text, even if it is JSON or a number' },
 } as const
@@ -54,7 +55,7 @@ const get: Command = {
     const entry = await client.request<Entry>(pathTo(statePath(args, 'state/'), key))
     const { value } = entry
     if (!args.flag('raw') || typeof value !== 'string') return output(entry, `${valueText(entry)}\n`)
-    // A script needs the exact text, but a terminal must get control characters escaped.
+    // Print the exact text for scripts, but escape control characters on a terminal.
     output(entry, `${process.stdout.isTTY ? plainLines(value) : value}\n`)
   },
 }

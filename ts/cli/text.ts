@@ -1,7 +1,7 @@
 import { stripVTControlCharacters } from 'node:util'
 import { plain } from '../common/plain.js'
 
-/** ANSI codes by tone. */
+/** The ANSI colour or style code for each {@link Tone}. */
 const COLOURS = { good: 32, warn: 33, bad: 31, soft: 2, strong: 1 } as const
 
 /** The meaning of a piece of text, such as a warning, which determines its colour. */
@@ -17,7 +17,7 @@ export function paint(text: string, tone: Tone | undefined, colour: boolean): st
   return tone === undefined || !colour ? text : `\x1b[${COLOURS[tone]}m${text}\x1b[0m`
 }
 
-/** Any value as one line of text that is safe for a terminal. */
+/** Formats any value as one line of text that is safe to print to a terminal. */
 export function show(value: unknown): string {
   return plain(typeof value === 'string' ? value : (JSON.stringify(value) ?? String(value)))
 }
@@ -41,7 +41,7 @@ function widthOf(text: string): number {
   return width
 }
 
-/** A table with a line of headings. */
+/** Formats rows as a table with aligned columns, below a line of headings. */
 export function table(
   headings: readonly string[],
   rows: readonly (readonly Cell[])[],
@@ -61,7 +61,7 @@ export function table(
   return line(headings, true) + rows.map((row) => line(row, false)).join('')
 }
 
-/** A bar chart: one line for each value, with its name, a bar and the value. */
+/** Formats a bar chart, with one line for each value: its name, a bar and the number. */
 export function bars(
   values: readonly (readonly [name: string, value: number | null])[],
   unit: string,

@@ -58,19 +58,20 @@ const exportKeys: Command = {
 
 const FIELDS: readonly string[] = ['key', 'value', 'base64', 'expiresAt', 'ttlMs']
 /**
- * An ISO 8601 time. The zone is required, because the time would otherwise depend on the importing machine.
+ * Matches an ISO 8601 time with a time zone. Without a zone, the time would depend on the importing machine's
+ * settings.
  */
 const ISO_TIME = /^(\d{4}-\d\d-\d\d)[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)? ?(?:Z|[+-]\d\d:?\d\d)$/i
 
 /** Parses a time to milliseconds since the Unix epoch; NaN if it is invalid. */
 function timeOf(text: unknown): number {
   const day = typeof text === 'string' ? ISO_TIME.exec(text)?.[1] : undefined
-  // `Date` reads 30 February as a day in March.
+  // Reject dates that do not exist, because `Date` would read 30 February as a day in March.
   const exists = day !== undefined && attempt(() => new Date(day).toISOString().startsWith(day))
   return exists ? Date.parse(String(text)) : Number.NaN
 }
 
-/** Checks what the member cannot, and converts the expiry time to a TTL. */
+/** Validates one line of an import file, and converts its expiry time to the TTL that the HTTP API takes. */
 function importedEntry({ line, text, fields }: JsonRecord): Upload {
   if (fields.format === BACKUP_FORMAT) throw lineError(line, 'this file is a backup: use hearsay restore')
   const unknown = Object.keys(fields).find((name) => !FIELDS.includes(name))

@@ -10,11 +10,12 @@ import { keyCount, withProgress } from './progress.js'
 /** Maximum entries in one request. */
 const BATCH_MAX = 1_000
 /**
- * Maximum bytes of a request with several entries. A member accepts 64 KiB with any `limits.valueBytesMax`.
+ * Maximum bytes of a request with several entries. It stays below the 64 KiB that every member accepts,
+ * however low its `limits.valueBytesMax` is.
  */
 const BATCH_BYTES = 60_000
 
-/** The option of the commands that call {@link upload}. */
+/** The `--dry-run` option of `kv import` and `restore`. */
 export const DRY_RUN = { 'dry-run': { help: 'validate the file, and write nothing' } } as const
 
 /** An entry in the format of the HTTP API, and its line in the file. */

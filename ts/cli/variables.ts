@@ -2,13 +2,19 @@
 import { variable } from '../options/environment.js'
 import { type Args, UsageError } from './args.js'
 
-/** Where the member serves HTTP: `--http`, else `HEARSAY_HTTP`, else the default. */
+/**
+ * Returns the address of the member's HTTP API: from `--http`, else from `HEARSAY_HTTP`, else the default.
+ */
 export const httpAddress = (args: Args): string =>
   args.text('http') ?? variable('HEARSAY_HTTP') ?? '127.0.0.1:7947'
 
-/** The token in a variable; undefined if it is unset. Errors name the variable and never show the token. */
+/**
+ * Reads a token from an environment variable; undefined if it is unset. Errors name the variable and never
+ * show the token.
+ */
 export function tokenIn(name: 'HEARSAY_TOKEN' | 'HEARSAY_READ_TOKEN'): string | undefined {
-  // White space alone must not count as unset: an agent would then serve without a token.
+  // Reject a token of only white space instead of treating it as unset, because the agent would then serve
+  // without authentication.
   if (!process.env[name]) return undefined
   const token = variable(name) ?? ''
   if (/^[\x21-\x7e]{1,1024}$/.test(token)) return token
@@ -16,8 +22,8 @@ export function tokenIn(name: 'HEARSAY_TOKEN' | 'HEARSAY_READ_TOKEN'): string | 
 }
 
 /**
- * Variables that configure members of integrations or of the examples, with the flag that the command line
- * takes instead.
+ * Environment variables that the integrations or the examples read, but the command line ignores. Each maps
+ * to the flag to use instead.
  */
 const FLAGS: Readonly<Record<string, string>> = {
   HEARSAY_KEYS: 'keys-file',

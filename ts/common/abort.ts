@@ -30,8 +30,8 @@ export function offAbort(signal: AbortSignal | undefined, callback: () => void):
 }
 
 /**
- * Returns a controller that is also aborted by `signal`, until `unlink` is called. `AbortSignal.any` would
- * leak memory for each controller while the signal lives.
+ * Returns a controller that is also aborted when `signal` is, until `unlink` is called. It avoids
+ * `AbortSignal.any`, which leaks memory on each call for as long as `signal` is reachable.
  */
 export function linkedTo(signal: AbortSignal | undefined): {
   controller: AbortController

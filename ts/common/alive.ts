@@ -1,7 +1,7 @@
 import { DELAY_MAX_MS, setInterval } from './timers.js'
 
-// An `unref`ed cluster lets the process exit. Pending calls still keep it alive, because Node.js would
-// otherwise exit silently in the middle of an `await`.
+// Keeps the process alive while a call is pending, even after `cluster.unref()`. Node.js would otherwise exit
+// silently in the middle of an `await`.
 
 let waiting = 0
 let timer: NodeJS.Timeout | undefined
@@ -13,7 +13,7 @@ export function beginWait(): void {
   else timer.ref()
 }
 
-/** Undoes one {@link beginWait}. */
+/** Ends a wait that {@link beginWait} began. The process may exit once no waits are left. */
 export function endWait(): void {
   if (--waiting === 0) timer?.unref()
 }

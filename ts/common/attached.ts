@@ -2,7 +2,8 @@ import { EventEmitter } from 'node:events'
 import { type Attached, type HandOver, internalsOf } from '../internals.js'
 
 /**
- * @internal Adds a cache to a cluster until the returned function is called. Names are unique in a cluster.
+ * @internal Registers a cache with its cluster, and returns a function that unregisters it. Cache names are
+ * unique in a cluster.
  */
 export function attach(cluster: object, part: Attached): () => void {
   const parts = internalsOf(cluster).caches
@@ -20,7 +21,7 @@ export function attach(cluster: object, part: Attached): () => void {
 function expectListeners(cluster: object, more: number): void {
   if (!(cluster instanceof EventEmitter)) return
   const limit = cluster.getMaxListeners()
-  // 0 means unlimited.
+  // A limit of 0 means unlimited, so leave it unchanged.
   if (limit > 0) cluster.setMaxListeners(limit + more)
 }
 
@@ -33,7 +34,8 @@ export function beforeLeaving(cluster: object, handOver: HandOver): void {
 }
 
 /**
- * @internal The callbacks that `leave` awaits: those of the caches, then those from {@link beforeLeaving}.
+ * @internal Returns the callbacks that `leave` awaits: first each cache's hand-over, then the callbacks that
+ * were registered with {@link beforeLeaving}.
  */
 export const handOversOf = (cluster: object): HandOver[] => [
   ...attachedTo(cluster).map((part) => part.handOver.bind(part)),

@@ -15,12 +15,11 @@ interface Link<K, V> {
 }
 
 /**
- * A map that evicts its least recently written entries beyond a maximum weight, in constant time for each
- * entry.
+ * A map that evicts its least recently written entries when their total weight exceeds a maximum.
  *
- * A plain `Map` cannot do this: V8 leaves a hole for each deleted entry, and a new iterator walks over all
- * holes at the front. An iterator that is kept instead retains every table that the map has outgrown. So a
- * linked list holds the order.
+ * A linked list holds the order, so that each eviction takes constant time. The order of a plain `Map` is too
+ * slow: V8 leaves a hole for each deleted entry, and a new iterator must skip all holes at the front. Reusing
+ * one iterator would leak, because it retains every hash table that the map has outgrown.
  */
 export class BoundedMap<K, V> {
   /** The maximum total weight. A change takes effect at the next `set`. */
@@ -49,7 +48,7 @@ export class BoundedMap<K, V> {
     return this.#links.has(key)
   }
 
-  /** Reading does not change the order of eviction. */
+  /** Returns the value of a key. Unlike in an LRU cache, reading does not postpone the entry's eviction. */
   get(key: K): V | undefined {
     return this.#links.get(key)?.value
   }
@@ -105,19 +104,19 @@ export class BoundedMap<K, V> {
   }
 
   /**
-   * Iterates as a `Map` does: in order of insertion, which overwriting does not change. Use `oldest` to find
-   * the next entry to evict.
+   * Iterates over the keys in order of first insertion, as a `Map` does. This is not the order of eviction,
+   * because overwriting a key does not move it here.
    */
   keys(): IterableIterator<K> {
     return this.#links.keys()
   }
 
-  /** In the order of `keys`. */
+  /** Iterates over the values, in the order in which their keys were first inserted. */
   *values(): IterableIterator<V> {
     for (const { value } of this.#links.values()) yield value
   }
 
-  /** In the order of `keys`. */
+  /** Iterates over the entries, in the order in which their keys were first inserted. */
   *[Symbol.iterator](): IterableIterator<[K, V]> {
     for (const { key, value } of this.#links.values()) yield [key, value]
   }

@@ -14,7 +14,7 @@ export interface CacheMetrics {
   loadErrors: number
   /** Total duration of all calls of `load`, in milliseconds. */
   loadMs: number
-  /** Times that a member waited here for another member's load. */
+  /** Times that a member waited on this one for a value that another member was loading. */
   waits: number
   /** Calls of `set`, `delete`, `deleteTag` and `clear`. */
   deletes: number

@@ -2,8 +2,8 @@
 export type Carrier = Record<string, string>
 
 /**
- * Maximum bytes of an encoded carrier, enough for the 8,192 of W3C Baggage. `crates/messages/src/context.rs`
- * has the same limit.
+ * Maximum size of an encoded trace context. It leaves room for the 8,192 bytes that W3C Baggage allows, and
+ * matches the limit in `crates/messages/src/context.rs`.
  */
 const BYTES_MAX = 16_384
 const KEY = /^[\w.-]+$/
@@ -13,13 +13,15 @@ const ENCODED = /^(?:[\w.-]+:[\t -~]*\n)+$/
 const BAGGAGE = /^(?:baggage$|ot-baggage-|uberctx-)/i
 
 /**
- * Encodes a carrier as lines of `key:value`, skipping pairs that could not be HTTP headers. Over 16 KiB it
- * calls `oversized` and drops the baggage. Returns undefined if nothing is left, or if the rest is still too
- * long.
+ * Encodes a trace context as lines of `key:value`, skipping pairs that are not valid HTTP headers.
+ *
+ * If the result exceeds 16 KiB, it calls `oversized` and omits the baggage. It returns undefined if there are
+ * no pairs to send, or if they are too long even without the baggage.
  */
 export function encodeCarrier(carrier: Readonly<Carrier>, oversized: () => void): string | undefined {
   const rest = lines(carrier, false)
-  // Put the baggage last, because the context is truncated for older members and for large payloads (`O1`).
+  // Put the baggage last, so that the trace IDs survive when the context is truncated for an older member or
+  // a large payload (`O1`).
   const whole = rest + lines(carrier, true)
   if (whole.length <= BYTES_MAX) return whole || undefined
   oversized()
@@ -36,10 +38,10 @@ function lines(carrier: Readonly<Record<string, unknown>>, isBaggage: boolean): 
   return text
 }
 
-/** Whether text from the network is an encoded carrier. */
+/** Whether text from the network is a well-formed trace context, as {@link encodeCarrier} writes it. */
 export const isCarrier = (text: string): boolean => text.length <= BYTES_MAX && ENCODED.test(text)
 
-/** Decodes text that {@link isCarrier} accepts. */
+/** Decodes a trace context. The text must have passed {@link isCarrier}. */
 export function decodeCarrier(text: string): Carrier {
   const carrier: Carrier = {}
   for (let at = 0; at < text.length; ) {

@@ -1,7 +1,7 @@
 import { inspect } from 'node:util'
 import { HearsayError, messageOf } from './errors.js'
 
-// Validators for single values, from which those for options and arguments are composed.
+// Validators for single values. The validators for options and arguments are composed from these.
 
 /**
  * Validates a value and returns it, possibly converted. The error for an invalid value names its `path`, such
@@ -28,7 +28,7 @@ export function wrong(path: string, must: string, value: unknown, shown: string 
   return new HearsayError('ERR_HEARSAY_OPTION', `${path} must be ${must}, got ${shown}`)
 }
 
-/** As {@link wrong}, for an argument of a call. */
+/** Builds the error for an invalid argument: "`name` must be `must`, got `value`". */
 export function wrongArgument(name: string, must: string, value: unknown): HearsayError {
   return new HearsayError('ERR_HEARSAY_ARGUMENT', wrong(name, must, value).message)
 }
@@ -87,15 +87,15 @@ export function only<T>(must: string, accepts: (value: unknown) => boolean): Che
 export const number = (must: string, accepts: (value: number) => boolean): Check<number> =>
   only(must, (value) => typeof value === 'number' && accepts(value))
 
-/** A finite number greater than `min`. */
+/** Builds a validator for finite numbers greater than `min`. */
 export const above = (min: number): Check<number> =>
   number(`> ${min}`, (value) => Number.isFinite(value) && value > min)
 
-/** A finite number of at least `min`. */
+/** Builds a validator for finite numbers of at least `min`. */
 export const atLeast = (min: number): Check<number> =>
   number(`>= ${min}`, (value) => Number.isFinite(value) && value >= min)
 
-/** An integer in `min..max`, inclusive. */
+/** Builds a validator for integers from `min` to `max`, inclusive. */
 export const integer =
   (min: number, max: number = Number.MAX_SAFE_INTEGER): Check<number> =>
   (value, path) => {
@@ -105,27 +105,27 @@ export const integer =
     throw wrong(path, hasMax ? `an integer in ${min}..${max}` : `an integer >= ${min}`, value)
   }
 
-/** A duration in milliseconds that is a whole number of seconds, in `min..max`. */
+/** Builds a validator for durations from `min` to `max` milliseconds that are whole seconds. */
 export const wholeSeconds = (min: number, max: number): Check<number> =>
   number(`whole seconds in ${min}..${max}`, (value) => value % 1_000 === 0 && value >= min && value <= max)
 
-/** One of these strings. */
+/** Builds a validator that accepts only the given strings. */
 export const oneOf = <T extends string>(...names: T[]): Check<T> =>
   only(names.map((name) => `'${name}'`).join(' or '), (value) => names.includes(value as T))
 
-/** True or false. */
+/** Validates that a value is `true` or `false`. */
 export const boolean: Check<boolean> = only('true or false', (value) => typeof value === 'boolean')
 
-/** Any string. */
+/** Validates that a value is a string, which may be empty. */
 export const string: Check<string> = only('a string', (value) => typeof value === 'string')
 
-/** A string that is not empty. */
+/** Validates that a value is a non-empty string. */
 export const text: Check<string> = only(
   'a string that is not empty',
   (value) => typeof value === 'string' && value !== '',
 )
 
-/** A function. */
+/** Validates that a value is a function. */
 export const callable: Check<(...args: never[]) => unknown> = only(
   'a function',
   (value) => typeof value === 'function',
@@ -154,7 +154,10 @@ export function nearest(name: string, known: readonly string[]): string {
   )
 }
 
-/** If no known option resembles an unknown one, the error lists them all, unless there are more than this. */
+/**
+ * Maximum valid options that the error for an unknown option lists. With more, it suggests only the closest
+ * name.
+ */
 const LISTED_MAX = 10
 
 /** Suggests a replacement for an unknown option. `prefix` is the path before the known names. */
@@ -173,9 +176,10 @@ type Shape = Readonly<Record<string, Check<unknown>>>
 type Checked<T extends Shape> = { [K in keyof T]?: ReturnType<T[K]> }
 
 /**
- * Builds a validator for an object of optional fields. The error for an unknown field gives its hint in
- * `meant`, or else a similar name or a list of all. Fields in `ignored` are accepted with one warning, and
- * never suggested.
+ * Builds a validator for an options object whose fields are all optional.
+ *
+ * An unknown field throws an error that suggests valid names. `meant` maps common mistakes to the suggestion
+ * for each. Fields in `ignored` have no effect: they are accepted with one warning, and are never suggested.
  */
 export function object<T extends Shape>(
   shape: T,

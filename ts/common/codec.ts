@@ -3,7 +3,7 @@ import { type Check, show, wrong } from './check.js'
 import { HearsayError, isError, messageOf } from './errors.js'
 import { perProcess } from './per-process.js'
 
-/** Checks a codec. */
+/** Validates a `codec` option: `'json'`, `'bytes'`, or an object with `encode` and `decode`. */
 export const codec: Check<Codec> = (value, path) => {
   if (value === 'json' || value === 'bytes') return value
   if (typeof value === 'object' && value !== null && 'encode' in value && 'decode' in value) {
@@ -23,7 +23,7 @@ export interface ValueCodec {
 /** The encoding of values and payloads: JSON (the default), raw `Uint8Array` bytes, or a custom codec. */
 export type Codec = 'json' | 'bytes' | ValueCodec
 
-/** Whether a class has getters. `Object.prototype` does not count, although `__proto__` is one. */
+/** Whether a class defines getters. Returns false for `Object.prototype`, despite its `__proto__` getter. */
 function hasGetters(prototype: object): boolean {
   if (Object.getPrototypeOf(prototype) === null) return false
   return Object.values(Object.getOwnPropertyDescriptors(prototype)).some(({ get }) => get !== undefined)
@@ -62,7 +62,7 @@ function typeJsonLoses(value: object): string | undefined {
   return name === '' || name === 'Object' ? Object.prototype.toString.call(value).slice(8, -1) : name
 }
 
-/** Joins the path of a property and the path within it. */
+/** Appends a nested path to a property path, as in `user.name` or `users[0]`. */
 const join = (at: string, rest: string): string =>
   rest === '' || rest.startsWith('[') ? at + rest : `${at}.${rest}`
 
@@ -96,7 +96,7 @@ function findLoss(value: unknown): { what: string; path: string } | undefined {
   }
   for (const name in value) {
     const property = (value as Record<string, unknown>)[name]
-    // An omitted property also reads as `undefined`, so nothing is lost.
+    // Allow an `undefined` property: JSON omits it, and the decoded object still reads it as `undefined`.
     const found = property === undefined ? undefined : findLoss(property)
     if (found !== undefined && Object.hasOwn(value, name)) {
       return { what: found.what, path: join(name, found.path) }
@@ -110,7 +110,7 @@ function findBigint(value: unknown, error: unknown): ReturnType<typeof findLoss>
   try {
     return /BigInt/.test(messageOf(error)) ? findLoss(value) : undefined
   } catch {
-    // The value also contains a cycle.
+    // The search overflowed the stack, because the value also contains a cycle.
     return undefined
   }
 }
@@ -151,15 +151,15 @@ export function encode(codec: Codec, what: string, value: unknown): string | Uin
   throw new HearsayError('ERR_HEARSAY_CODEC', `${what} must be a Uint8Array, got ${show(bytes)}`)
 }
 
-/** As {@link encode}, but always as bytes. */
+/** Encodes a value like {@link encode}, but returns JSON as UTF-8 bytes instead of a string. */
 export function encodeBytes(codec: Codec, what: string, value: unknown): Uint8Array {
   const encoded = encode(codec, what, value)
   return typeof encoded === 'string' ? Buffer.from(encoded) : encoded
 }
 
 /**
- * As {@link encodeBytes}, for an optional payload. A missing one arrives as `null` with the codec `json`, and
- * as an empty array with `bytes`. A custom codec receives `undefined`.
+ * Encodes a message payload, which the sender may omit. An omitted payload arrives as `null` with the codec
+ * `json`, and as an empty array with `bytes`. A custom codec is passed `undefined` to encode.
  */
 export function encodePayload(codec: Codec, what: string, payload: unknown): Uint8Array {
   if (payload === undefined && codec === 'json') return Buffer.from('null')
@@ -167,9 +167,9 @@ export function encodePayload(codec: Codec, what: string, payload: unknown): Uin
 }
 
 /**
- * A zero-copy variant of the codec `bytes`, for internal consumers that read a payload immediately. The
- * payload may share its `ArrayBuffer` with other messages. It is one object per process, because namespaces
- * compare codecs by identity.
+ * A zero-copy variant of the codec `bytes`, for internal code that reads a payload immediately. The decoded
+ * bytes may share their `ArrayBuffer` with other messages. All bundled copies of hearsay share this one
+ * object, because namespaces compare codecs with `===`.
  */
 export const VIEWS: Codec = perProcess<ValueCodec>('views codec', () => ({
   encode: (bytes) => bytes as Uint8Array,

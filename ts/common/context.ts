@@ -5,9 +5,9 @@ import { outsideTrace } from './untraced.js'
 type Listener = (...args: unknown[]) => unknown
 
 /**
- * Wraps a callback so that it runs in the `AsyncLocalStorage` context in which `bound` is called. Without
- * this, callbacks for events of the addon would run in the context in which the cluster was started, which
- * may be that of an unrelated HTTP request.
+ * Wraps a callback so that it always runs in the current `AsyncLocalStorage` context. Callbacks for addon
+ * events would otherwise run in the context in which the cluster was started, which may belong to an
+ * unrelated HTTP request.
  */
 export function bound<F extends (...args: never[]) => unknown>(callback: F): F {
   const scope = new AsyncResource('hearsay')
@@ -19,8 +19,8 @@ export function bound<F extends (...args: never[]) => unknown>(callback: F): F {
 }
 
 /**
- * Maps the wrappers that `once` creates to their bound forms, because Node.js removes such a listener by its
- * wrapper.
+ * Maps each wrapper that `emitter.once` creates to the context-bound listener that was registered in its
+ * place. Node.js passes the wrapper to `removeListener`, which must then remove the bound listener.
  */
 const boundWrappers = new WeakMap<Listener, Listener>()
 
@@ -34,7 +34,7 @@ export function bindListeners(prototype: EventEmitter, check: (name: unknown) =>
   const binding = (add: typeof on) =>
     function (this: EventEmitter, name: string | symbol, listener: Listener & { listener?: Listener }) {
       check(name)
-      // Let Node.js throw its own error.
+      // Pass an invalid listener through, so that Node.js throws its usual error.
       if (typeof listener !== 'function') return add.call(this, name, listener)
       const inContext = bound(function (this: unknown, ...args: unknown[]) {
         return outsideTrace(() => listener.apply(this, args))

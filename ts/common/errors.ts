@@ -129,19 +129,20 @@ export class AbortError extends Error {
     this.#mayHaveRun = mayHaveRun
   }
 
-  /** As {@link HearsayError.mayHaveRun}. */
+  /** Whether the aborted call may have taken effect anyway. See {@link HearsayError.mayHaveRun}. */
   get mayHaveRun(): boolean {
     return this.#mayHaveRun
   }
 }
 
-// A member throws the errors of the copy that started it, and every bundle must recognize them.
+// A process can contain several bundled copies of hearsay. Make `instanceof` recognize the errors of all
+// copies.
 brandAcrossCopies(HearsayError, 'HearsayError')
 brandAcrossCopies(AbortError, 'AbortError')
 
 /**
- * Whether this is an error from any realm. Test runners that give each file a `vm` context have different
- * globals from the addon, whose errors then fail `instanceof Error`.
+ * Whether a value is an `Error`, even one from another `vm` context. Some test runners give each file its own
+ * context, in which the addon's errors fail `instanceof Error`.
  */
 export function isError(value: unknown): value is Error {
   return types.isNativeError(value) || value instanceof Error
@@ -152,7 +153,7 @@ export function messageOf(thrown: unknown): string {
   try {
     return String(isError(thrown) ? thrown.message : thrown)
   } catch {
-    // For example an object without a prototype.
+    // `String` throws for some values, such as an object without a prototype.
     return 'a value that cannot be converted to a string was thrown'
   }
 }
@@ -183,8 +184,8 @@ export function callAddon<N, T>(native: N, act: (native: N) => T): T {
 }
 
 /**
- * Returns the result of `call`, or undefined if it throws. Calls on a cluster or its addon throw once it has
- * stopped.
+ * Returns the result of `call`, or undefined if it throws. Typically used for calls on a cluster that may
+ * have stopped.
  */
 export function attempt<T>(call: () => T): T | undefined {
   try {
@@ -222,8 +223,9 @@ export function throwIfAborted(signal: AbortSignal | undefined): void {
 }
 
 /**
- * Copies an error with the current stack. An error created in a timer or event has no user frames; recreated
- * after an `await`, it has the whole async call chain.
+ * Copies a hearsay error, and gives the copy the current stack trace. An error that was created in a timer or
+ * an event handler has no frames of the application. A copy made after an `await` shows the whole async call
+ * chain.
  */
 export function retraced(error: unknown): unknown {
   let same: Error

@@ -1,16 +1,22 @@
 import { performance } from './timers.js'
 
-/** Upper bounds of the buckets in seconds: from a request on one host to the default timeout of `lock`. */
+/**
+ * Upper bounds of the histogram buckets, in seconds. They range from a request within one host to the default
+ * timeout of `lock`.
+ */
 export const BUCKETS: readonly number[] = [
   0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30,
 ]
-/** Maximum names with their own series. Further ones share the empty name. */
+/**
+ * Maximum topics or namespaces with their own series in a histogram. Further ones are counted under the empty
+ * name.
+ */
 const NAMES_MAX = 32
 
 /** Whether a call resolved or rejected. */
 export type Outcome = 'ok' | 'error'
 
-/** The durations of the calls with one name and outcome. */
+/** One series of a latency histogram: the calls that have the same name (topic or namespace) and outcome. */
 export interface Series {
   readonly name: string
   readonly outcome: Outcome
@@ -22,13 +28,22 @@ export interface Series {
 
 /** A latency histogram with a bounded number of series. */
 export class Latencies {
-  /** Also receives each duration, because OpenTelemetry histograms cannot import bucket counts. */
+  /**
+   * Called with each recorded duration. The OpenTelemetry integration needs this, because its histograms
+   * cannot import bucket counts.
+   */
   listener: ((seconds: number, series: Series) => void) | undefined
-  /** The empty name exists from the start, so that alerts see the first calls. */
+  /**
+   * The series with the empty name. They exist before any call, so that Prometheus alerts see their first
+   * increase.
+   */
   readonly #unnamed = pair('')
   readonly #named = new Map<string, Record<Outcome, Series>>([['', this.#unnamed]])
 
-  /** Records a call that began at `since`, by `performance.now()`. */
+  /**
+   * Records the duration of a call that has just finished. `since` is its start time, from
+   * `performance.now()`.
+   */
   record(name: string, outcome: Outcome, since: number): void {
     const seconds = (performance.now() - since) / 1_000
     const series = (this.#named.get(name) ?? this.#add(name))[outcome]
@@ -39,7 +54,7 @@ export class Latencies {
     this.listener?.(seconds, series)
   }
 
-  /** All series. */
+  /** Returns the `ok` series and the `error` series of every name. */
   all(): Series[] {
     return [...this.#named.values()].flatMap(({ ok, error }) => [ok, error])
   }

@@ -53,15 +53,15 @@ export class Log {
   }
 
   /**
-   * Calls `setWanted` with whether the log has any consumer: immediately, and whenever a follower is added or
-   * removed.
+   * Reports to `setWanted` whether anything reads this log, so that the addon can skip producing log lines.
+   * It reports immediately, and again whenever a follower is added or removed.
    */
   onWanted(setWanted: (wanted: boolean) => void): void {
     this.#setWanted = setWanted
     this.#updateWanted()
   }
 
-  /** Whether lines of this level have any consumer. */
+  /** Whether the user's logger, an HTTP client or `NODE_DEBUG` would receive a line of this level. */
   isWanted(level: LogLevel): boolean {
     return this.#followers.size > 0 || debug.enabled || this.#logger[level] !== undefined
   }
@@ -90,8 +90,8 @@ export class Log {
       follower({ at: epochMs(), level, message, fields: withMessages(fields) })
     }
     try {
-      // Escape the message: an error can quote another member's payload, and pretty printers print it
-      // verbatim.
+      // Escape control characters, because the message can quote another member's payload, and log formatters
+      // print it verbatim.
       this.#logger[level]?.(this.#forLogger(fields), plain(message))
     } catch (error) {
       throwLater(error)
@@ -99,8 +99,9 @@ export class Log {
   }
 
   /**
-   * Adapts the fields to pino's conventions, which serialize an error only under `err` and reserve `name` for
-   * the logger. `error` and `name` remain as non-enumerable properties, for loggers written for hearsay.
+   * Adapts log fields to pino, which serializes an error only under `err` and reserves `name` for the
+   * logger's name. `error` and `name` stay available as non-enumerable properties, for custom loggers that
+   * read them.
    */
   #forLogger(fields: { error?: unknown }): object {
     const { error, ...others } = fields

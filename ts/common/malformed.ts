@@ -1,18 +1,22 @@
 import { perProcess } from './per-process.js'
 
 /**
- * The number of inbound payloads that failed validation, by namespace. Only namespaces that hearsay itself
- * reads have an entry.
+ * The number of payloads from other members that failed validation, by namespace. Only namespaces that
+ * hearsay or its integrations read have an entry.
  */
 const counts = perProcess('malformed counts', () => new WeakMap<object, number>())
 
-/** @internal Starts the count of a namespace at 0, so that alerts see its first increase. */
+/**
+ * @internal Starts counting a namespace's malformed payloads at 0, so that Prometheus alerts see the first
+ * increase.
+ */
 export function expectMalformed(space: object): void {
   if (!counts.has(space)) counts.set(space, 0)
 }
 
 /**
- * @internal Counts a dropped payload. Returns false for a namespace of the application, which has no count.
+ * @internal Counts a malformed payload in a namespace. Returns false, and counts nothing, if the namespace
+ * belongs to the application.
  */
 export function countMalformed(space: object): boolean {
   const count = counts.get(space)
@@ -20,5 +24,8 @@ export function countMalformed(space: object): boolean {
   return count !== undefined
 }
 
-/** @internal A namespace's count; undefined for a namespace of the application. */
+/**
+ * @internal Returns the number of malformed payloads in a namespace; undefined if the namespace belongs to
+ * the application.
+ */
 export const malformedIn = (space: object): number | undefined => counts.get(space)

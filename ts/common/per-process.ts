@@ -3,8 +3,9 @@ import { version } from './version.js'
 const symbolOf = (name: string): symbol => Symbol.for(`hearsay ${version()} ${name}`)
 
 /**
- * Returns one value for all copies of this version of hearsay in a thread. A framework can put a copy into
- * each of its bundles, and load them again after a hot reload.
+ * Returns a singleton that all loaded copies of this hearsay version share within a thread. A module variable
+ * is not enough, because a framework can put a copy of hearsay into each of its bundles, and load them again
+ * after a hot reload.
  */
 export function perProcess<T extends object>(name: string, make: () => T): T {
   const globals = globalThis as Record<symbol, T | undefined>
@@ -14,8 +15,8 @@ export function perProcess<T extends object>(name: string, make: () => T): T {
 }
 
 /**
- * Makes `instanceof` also accept the instances of this class from other copies of this version. Subclasses
- * keep the ordinary check.
+ * Makes `instanceof type` also accept instances that were created by another bundled copy of this hearsay
+ * version. Subclasses keep the ordinary check.
  */
 export function brandAcrossCopies(type: { readonly prototype: object }, name: string): void {
   const brand = symbolOf(`class ${name}`)

@@ -10,12 +10,12 @@ export function plain(text: string): string {
   return text.replace(CONTROLS, (char) => escaped(char.codePointAt(0) ?? 0))
 }
 
-/** As {@link plain}, for a text whose line breaks are intended. */
+/** Makes untrusted multi-line text safe for a terminal: escapes control characters, but keeps line breaks. */
 export const plainLines = (text: string): string => text.split(/\r?\n/).map(plain).join('\n')
 
 /**
- * One line of JSON that is safe for a terminal and parses to the same value. `JSON.stringify` alone leaves C1
- * and bidi controls in.
+ * Serializes a value as one line of JSON that is safe to print to a terminal. It also escapes the C1 and text
+ * direction control characters, which `JSON.stringify` leaves as they are.
  */
 export function plainJson(value: unknown): string {
   const units = (char: string): string =>

@@ -59,8 +59,8 @@ export type KeyOf<S extends SchemaShape> = Extract<keyof StateOf<S>, string>
 export type ValueOf<S extends SchemaShape, K extends string> = Under<StateOf<S>, K>
 
 /**
- * Whether a key of this type can start with a prefix. Anything can follow a placeholder, as in
- * `flags/${string}`.
+ * Whether a key of type `K` can start with the prefix `P`. A placeholder, as in `flags/${string}`, matches
+ * any remaining part of the prefix.
  */
 type CanBegin<K extends string, P extends string> = P extends `${infer A}${infer PRest}`
   ? K extends `${infer B}${infer KRest}`

@@ -4,7 +4,10 @@ export class Semaphore {
   readonly #queueMax: number
   #running = 0
   readonly #queue = new Set<(isAcquired: boolean) => void>()
-  /** Points at the head of the queue. A new iterator would have to skip all deleted entries. */
+  /**
+   * A long-lived iterator that yields the oldest queued task. A new iterator for each `release` would be
+   * slow, because it must skip all deleted entries of the set.
+   */
   readonly #next = this.#queue.values()
 
   /** By default `concurrency` is unlimited and `queueMax` equals `concurrency`. */

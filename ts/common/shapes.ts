@@ -1,24 +1,24 @@
 /**
- * A type guard for data from another member. It never throws. Extra fields and elements pass, so that later
- * versions can add some.
+ * A type guard for data from another member. It never throws. It accepts extra fields and array elements, so
+ * that later releases can add some.
  */
 export type Shape<T> = (value: unknown) => value is T
 
-/** For payloads that are ignored, or that belong to the application. */
+/** Accepts any value. Use it for payloads that are ignored, or that only the application interprets. */
 export const isAnything = (_value: unknown): _value is unknown => true
 export const isString = (value: unknown): value is string => typeof value === 'string'
 export const isBoolean = (value: unknown): value is boolean => typeof value === 'boolean'
-/** A finite number. */
+/** Whether a value is a finite number. */
 export const isNumber = (value: unknown): value is number => Number.isFinite(value)
-/** A safe integer that is not negative. */
+/** Whether a value is a non-negative safe integer. */
 export const isCount = (value: unknown): value is number => Number.isSafeInteger(value) && Number(value) >= 0
 export const isBuffer = (value: unknown): value is Buffer => Buffer.isBuffer(value)
 export const isList = (value: unknown): value is unknown[] => Array.isArray(value)
-/** An object that is not an array. */
+/** Whether a value is an object other than null or an array. */
 export const isRecord = (value: unknown): value is Record<string, unknown> =>
   typeof value === 'object' && value !== null && !Array.isArray(value)
 
-/** One of these values. */
+/** Builds a type guard that accepts only the given values. */
 export const oneOf =
   <const T>(...allowed: T[]): Shape<T> =>
   (value): value is T =>
@@ -39,14 +39,15 @@ export const listOf =
   (value): value is T[] =>
     Array.isArray(value) && value.every((item) => shape(item))
 
-/** An array that begins with elements of these shapes. */
+/** Builds a type guard for an array whose first elements pass the given guards, in order. */
 export const tupleOf =
   <T extends unknown[]>(...shapes: { [I in keyof T]: Shape<T[I]> }): Shape<T> =>
   (value): value is T =>
     Array.isArray(value) && shapes.every((shape, index) => shape(value[index]))
 
 /**
- * An object whose fields have these shapes. `T` may have further fields, which the receiver must not rely on.
+ * Builds a type guard for an object whose fields pass the given guards. Fields of `T` without a guard are not
+ * validated, so the receiver must not rely on them.
  */
 export function recordOf<T extends object>(shapes: { [K in keyof T]?: Shape<T[K] | undefined> }): Shape<T> {
   const fields = Object.entries(shapes) as [string, Shape<unknown>][]

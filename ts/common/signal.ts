@@ -1,7 +1,9 @@
 /**
- * Returns the controller's signal, patched so that each read of `aborted` first calls `refresh`, which may
- * abort it. After a process pause, timers can run before any event arrives, and their code would otherwise
- * still see a lost lock as held.
+ * Returns the controller's signal, patched to call `refresh` before each read of `aborted`.
+ *
+ * A lock uses `refresh` to check its lease, and to abort the signal if the lease has expired. After a process
+ * pause, the application's timers can run before the event that reports the lost lock, and would otherwise
+ * see the lock as still held.
  */
 export function refreshingSignal(controller: AbortController, refresh: () => void): AbortSignal {
   const { signal } = controller

@@ -10,8 +10,8 @@ export interface StreamOptions<In, Out> {
   /** Converts an item just before it is read. Returning undefined skips the item. */
   map(item: In): Out | undefined
   /**
-   * If set, a full stream keeps the newest item of each key, so it exceeds `max` by at most one item per key.
-   * Otherwise it drops its oldest item.
+   * Returns an item's key, for coalescing. If set, a stream that has `max` items queued keeps only the newest
+   * further item of each key. Without it, such a stream drops its oldest item.
    */
   keyOf?: (item: In) => string
   /** Called with the number of items that were dropped. */
@@ -26,7 +26,10 @@ export interface StreamOptions<In, Out> {
   signal?: AbortSignal | undefined
   /** Finishes the stream after this many milliseconds. The timer does not keep the process alive. */
   timeoutMs?: number | undefined
-  /** Returns `mayHaveRun` for the `AbortError`. Default false. */
+  /**
+   * Returns whether the operation may have taken effect, for the `mayHaveRun` of an `AbortError`. Default:
+   * false.
+   */
   mayHaveRun?: () => boolean
 }
 
@@ -45,14 +48,20 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
   #items: In[] = []
   /** Index of the first unread item. */
   #head = 0
-  /** The newest item of each key, once the stream is full. */
+  /**
+   * The items that arrived after the queue reached `max`: only the newest of each key. Used with the option
+   * `keyOf`.
+   */
   readonly #newest = new BoundedMap<string, In>(Number.POSITIVE_INFINITY)
   readonly #readers: PendingRead<Out>[] = []
   #closed = false
   #limit: Timer | undefined
-  /** Items dropped since the last gap marker; always 0 without the option `gap`. */
+  /**
+   * The number of dropped items that have not been reported to the reader yet. Always 0 without the option
+   * `gap`.
+   */
   #missed = 0
-  /** What the next call of `next` throws. */
+  /** The error that the next call of `next` throws, after the signal was aborted. */
   #failure: { error: unknown } | undefined
 
   constructor(options: StreamOptions<In, Out>) {
@@ -66,7 +75,7 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
     if (timeoutMs !== undefined) this.#limit = after(timeoutMs, () => this.end()).unref()
   }
 
-  /** Whether the reader has a gap marker pending. */
+  /** Whether items were dropped, and the reader has not yet received the marker that reports them. */
   get hasGap(): boolean {
     return this.#missed > 0
   }
@@ -96,7 +105,7 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
       this.#shift()
       if (gap !== undefined) this.#missed++
       onDropped(1)
-      // The callback may have closed the stream.
+      // `onDropped` may have closed the stream.
       if (this.#closed) return
     }
     this.#items.push(item)

@@ -15,7 +15,7 @@ export interface Host {
 
 const TABLE = {
   next: { entry: 'next', versions: ['16.0.0', '17.0.0'] },
-  // NestJS 10.0 depends on this version.
+  // The minimum is the Socket.IO version that NestJS 10.0 depends on.
   'socket.io': { entry: 'socket.io', versions: ['4.6.2', '5.0.0'] },
   'socket.io-adapter': { entry: 'socket.io', versions: ['2.5.4', '3.0.0'] },
   '@nestjs/core': { entry: 'nestjs', versions: ['10.0.0', '13.0.0'] },
@@ -36,8 +36,8 @@ const TABLE = {
 } as const
 
 /**
- * The supported versions of all hosts. The run-time check, the table in docs/toolchains.md and
- * `test:package -- hosts` follow it.
+ * The supported versions of each library that hearsay integrates with. The run-time check, the table in
+ * docs/toolchains.md and `test:package -- hosts` are all based on this list.
  */
 export const HOSTS: Readonly<Record<keyof typeof TABLE, Host>> = TABLE
 
@@ -67,21 +67,21 @@ export function versionFrom(file: string, library: string): string | undefined {
 /** Libraries whose versions have been checked. */
 const checked = new Set<string>()
 
-/** The part of a version that is compared: the first three numbers. */
+/** Returns the `major.minor.patch` of a version, without any pre-release or build suffix. */
 const numbers = (version: string): string => version.split(/[.+-]/, 3).join('.')
 
 const isBelow = (version: string, other: string): boolean =>
   numbers(version).localeCompare(numbers(other), 'en', { numeric: true }) < 0
 
 /**
- * Checks the installed version of an integration's library. The peer dependency allows any version, so that
- * the rest of hearsay always installs. Throws `ERR_HEARSAY_VERSION` if it is too old, and warns if it is
- * newer than those known to work.
+ * Checks the installed version of an integration's library. Throws `ERR_HEARSAY_VERSION` if the version is
+ * too old, and warns if it is newer than the supported range. The check happens at run time, because a strict
+ * peer dependency could prevent hearsay from installing.
  */
 export function checkVersion(library: keyof typeof HOSTS): void {
   if (checked.has(library)) return
   const { entry, versions } = HOSTS[library]
-  // The application may resolve a different copy than hearsay does. One supported copy is enough.
+  // The application and hearsay may resolve different copies of the library. One supported copy is enough.
   const origins = [import.meta.url, join(process.cwd(), 'package.json')]
   const found = origins.map((file) => versionFrom(file, library)).filter((version) => version !== undefined)
   const warning = judge(entry, library, versions, found)
@@ -91,8 +91,9 @@ export function checkVersion(library: keyof typeof HOSTS): void {
 }
 
 /**
- * Returns the warning for the versions found; undefined if one is supported or there are none. Throws
- * `ERR_HEARSAY_VERSION` if all are too old.
+ * Compares the installed versions of a library with its supported range. Returns undefined if one is
+ * supported or none is installed. Throws `ERR_HEARSAY_VERSION` if all are too old, and otherwise returns a
+ * warning.
  */
 export function judge(
   entry: string,

@@ -4,7 +4,10 @@ import { Tracing } from './tracing.js'
 /** @internal The traces and latency histograms of one cluster's public calls. */
 export class Telemetry {
   readonly tracing: Tracing = new Tracing()
-  /** Duration of `request`, by topic, or by namespace for a request in one. */
+  /**
+   * Durations of `request` calls, labelled by topic. Requests in a namespace are labelled by the namespace
+   * instead.
+   */
   readonly requests: Latencies = new Latencies()
   /** Time that `lock` waited, by namespace. */
   readonly lockWaits: Latencies = new Latencies()
@@ -15,7 +18,9 @@ export class Telemetry {
     this.#name = name
   }
 
-  /** Traces a call that sends no application message. `space` is the name of its namespace, or empty. */
+  /**
+   * Runs `act` as a traced `lock` or `update` call. `space` is the name of the call's namespace, or empty.
+   */
   trace<T>(operation: 'lock' | 'update', space: string, act: () => T): T {
     if (!this.tracing.tracesCalls) return act()
     const [self, namespace] = [this.#name(), space || undefined]

@@ -1,5 +1,6 @@
-// Timers and clocks captured when the library was loaded. Test runners replace the globals with fake timers,
-// which would stall a member until the others declare it dead. All code except the command line uses these.
+// The real timers and clocks, captured when the library is loaded. Test runners replace the globals with fake
+// timers, which would stall a member until the others declare it dead. All code except the command line must
+// import its timers from this file.
 
 import type { performance as nodePerformance } from 'node:perf_hooks'
 import { setTimeout as wait } from 'node:timers/promises'
@@ -8,8 +9,8 @@ import { outsideTrace } from './untraced.js'
 type SetTimer = (act: (_: undefined) => void, ms: number) => NodeJS.Timeout
 
 /**
- * A timer's callback is background work, and has no trace. Code that awaits a timer continues in its own
- * trace.
+ * Wraps `setTimeout` or `setInterval` so that callbacks run outside any trace. They are background work, and
+ * do not belong to the request that set the timer. Code that awaits a timer still continues in its own trace.
  */
 const untraced =
   (set: SetTimer): SetTimer =>
@@ -33,8 +34,8 @@ interface Clock {
   eventLoopUtilization?: typeof nodePerformance.eventLoopUtilization
 }
 
-// The explicit type matters in programs that also load the DOM types, whose `performance` would be inferred
-// instead.
+// Declare the type explicitly. In a program that also loads the DOM types, TypeScript would infer the
+// browser's `Performance` type.
 const clock: Clock = globalThis.performance
 
 /** The {@link Clock} as captured when the library was loaded. */

@@ -29,9 +29,14 @@ export interface TraceEvent extends Operation {
   error?: unknown
 }
 
-/** @internal The tracing of one operation by a {@link Tracer}. */
+/**
+ * @internal The trace context, and possibly the span, that a {@link Tracer} provides for one call or handler.
+ */
 export interface Scope {
-  /** The context that a call sends with its message. It must not change once returned. */
+  /**
+   * The trace context that a call sends with its message. It must not be modified, because its encoding is
+   * cached.
+   */
   readonly carrier?: Readonly<Carrier> | undefined
   /** Runs the operation in its trace context. */
   run<T>(act: () => T): T
@@ -39,15 +44,23 @@ export interface Scope {
   end?(failure: { error: unknown } | undefined): void
 }
 
-/** @internal What `hearsay/opentelemetry` installs. No method throws. */
+/**
+ * @internal The hooks that `hearsay/opentelemetry` installs to trace calls and handlers. They never throw.
+ */
 export interface Tracer {
-  /** Undefined if the call is not traced. */
+  /** Starts tracing an outgoing call. Returns undefined if the call is not traced. */
   call(operation: Operation): Scope | undefined
-  /** `context` is a valid encoded carrier, or undefined if the message came without one. */
+  /**
+   * Starts tracing a handler. `context` is the sender's validated trace context, or undefined if the message
+   * had none.
+   */
   handle(operation: Operation, context: string | undefined): Scope
 }
 
-/** Prefix of the namespaces that hearsay uses itself. Their traffic is not the user's, and is not traced. */
+/**
+ * Prefix of hearsay's internal namespaces. Their messages are not traced, because the application did not
+ * send them.
+ */
 const INTERNAL = 'hearsay/'
 
 /** @internal Whether a namespace is one that hearsay uses itself. */
@@ -59,7 +72,10 @@ const handlers = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:ha
 
 type Channels = TracingChannel<unknown, TraceEvent>
 
-/** `TracingChannel.hasSubscribers`, which other runtimes lack. */
+/**
+ * Whether any of the five tracing channels has a subscriber. Runtimes other than Node.js lack
+ * `TracingChannel.hasSubscribers`.
+ */
 const hasSubscribers = ({ start, end, asyncStart, asyncEnd, error }: Channels): boolean =>
   start.hasSubscribers ||
   end.hasSubscribers ||
@@ -72,27 +88,36 @@ const hasSubscribers = ({ start, end, asyncStart, asyncEnd, error }: Channels): 
  */
 export class Tracing {
   tracer: Tracer | undefined
-  /** Inbound contexts that were malformed, and outbound ones that exceeded the size limit. */
+  /** How many received trace contexts were malformed, and how many outgoing ones exceeded the size limit. */
   readonly counts: { malformed: number; oversized: number } = { malformed: 0, oversized: 0 }
   /**
-   * Caches of the last outbound carrier, its encoding, and the last valid inbound context. Messages of one
-   * trace come in bursts.
+   * The last outgoing trace context with its encoding, and the last valid incoming one. Caching them avoids
+   * repeated encoding and validation, because the messages of one trace come in bursts.
    */
   #carrier: Readonly<Carrier> | undefined
   #encoded: string | undefined
   #valid: string | undefined
 
-  /** Whether calls must go through {@link call}. */
+  /**
+   * Whether a tracer or a channel subscriber wants outgoing calls traced. If false, callers can skip
+   * {@link call}.
+   */
   get tracesCalls(): boolean {
     return this.tracer !== undefined || hasSubscribers(calls)
   }
 
-  /** Whether handlers must go through {@link handle}. */
+  /**
+   * Whether a tracer or a channel subscriber wants handlers traced. If false, callers can skip
+   * {@link handle}.
+   */
   get tracesHandlers(): boolean {
     return this.tracer !== undefined || hasSubscribers(handlers)
   }
 
-  /** Traces a call, until its promise settles if `act` returns one. `act` receives the context to send. */
+  /**
+   * Runs `act` as a traced outgoing call, and passes it the encoded trace context to send. If `act` returns a
+   * promise, the call ends when the promise settles.
+   */
   call<T>(operation: Operation, act: (context: string | undefined) => T): T {
     if (isInternal(operation.namespace)) return act(undefined)
     const scope = this.tracer?.call(operation)
@@ -158,8 +183,9 @@ function within<T>(scope: Scope, act: () => T): T {
 }
 
 /**
- * Publishes the events of `traceSync`, and those of `tracePromise` if `act` returns a promise. A handler may
- * do either.
+ * Runs `act` and publishes its start, end and result on the tracing channels. It behaves like Node's
+ * `tracePromise` if `act` returns a promise, and otherwise like `traceSync`, because a handler may be
+ * synchronous or asynchronous.
  */
 function publish<T>(channels: Channels, event: TraceEvent, act: () => T): T {
   const failed = (error: unknown): void => {

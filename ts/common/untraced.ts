@@ -1,6 +1,6 @@
-// Timers, listeners and loops inherit the `AsyncLocalStorage` context of the request that happened to start
-// them. Without this file, their later calls would add spans to that request's trace for as long as the
-// process runs (`O7`).
+// Detaches background work from the current trace. Timers, listeners and loops inherit the
+// `AsyncLocalStorage` context of the request that happened to start them. They would otherwise add spans to
+// that request's trace for as long as the process runs (`O7`).
 import { perProcess } from './per-process.js'
 
 /** Runs a function outside any trace, and leaves other `AsyncLocalStorage` stores as they are. */
@@ -9,8 +9,8 @@ type LeaveTrace = <T>(act: () => T) => T
 const tracer = perProcess<{ leave?: LeaveTrace }>('leave trace', () => ({}))
 
 /**
- * Installs the tracer's function for leaving a trace. Like the tracer's context, it applies to the whole
- * process.
+ * Installs the function that {@link outsideTrace} uses to leave the current trace. It applies to all clusters
+ * in the process, because the tracer's context is process-wide too.
  */
 export function setLeaveTrace(leave: LeaveTrace): void {
   tracer.leave = leave

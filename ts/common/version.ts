@@ -1,7 +1,8 @@
 import { createRequire } from 'node:module'
 
 /**
- * Replaced by the build. It is undefined when the sources run directly, and `package.json` is read instead.
+ * The package version, which the build substitutes. When the sources run directly it is undefined, and the
+ * version is read from `package.json`.
  */
 declare const HEARSAY_VERSION: string | undefined
 

@@ -8,13 +8,13 @@ export interface WaitOptions {
   signal?: AbortSignal | undefined
 }
 
-/** Checks an `AbortSignal`. */
+/** Validates that a value is an `AbortSignal`. */
 export const signal: Check<AbortSignal> = only('an AbortSignal', (value) => value instanceof AbortSignal)
 
 /** Validates a timeout in milliseconds. */
 export const timeoutMs: Check<number> = integer(0, 2_147_483_647)
 
-/** @internal The options of the calls that wait for a number of members. */
+/** @internal Validators for the options of `ready` and `waitFor`, which wait for a number of members. */
 export const waitShape = { timeoutMs, signal, members: integer(1, 65_535) }
 
 const waitForMembers = object(waitShape)
@@ -38,8 +38,8 @@ export interface Wait {
 }
 
 /**
- * Validates the options of a call that waits. `members` only causes a warning, because programs may pass one
- * object to several calls. Any other unknown option throws.
+ * Validates the `timeoutMs` and `signal` options of a call. Unknown options throw, except that `members` only
+ * causes a warning, because programs may reuse the options of `ready` for other calls.
  */
 export function checkWait(options: unknown, call: string): Wait {
   return wait(options ?? {}, call)

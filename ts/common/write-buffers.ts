@@ -1,9 +1,12 @@
 import { internalsOf, type WriteBuffer } from '../internals.js'
 
-/** @internal Registers a buffer for the life of a cluster. */
+/**
+ * @internal Registers a buffer of pending state writes, so that backups, tests and an exiting process can
+ * flush it.
+ */
 export function addWriteBuffer(cluster: object, buffer: WriteBuffer): void {
   internalsOf(cluster).writeBuffers.push(buffer)
 }
 
-/** @internal The buffers of a cluster. */
+/** @internal Returns the write buffers that were registered with {@link addWriteBuffer}. */
 export const writeBuffersOf = (cluster: object): readonly WriteBuffer[] => internalsOf(cluster).writeBuffers

@@ -3,8 +3,8 @@ import { type Server, Socket } from 'node:net'
 import { setImmediate } from '../common/timers.js'
 
 /**
- * Lists a server's open sockets, including WebSockets, which `closeAllConnections` misses. It relies on an
- * undocumented list in Node.js, and returns none if that is unavailable.
+ * Lists a server's open sockets, including the WebSockets that `closeAllConnections` misses. It relies on the
+ * undocumented `process._getActiveHandles`, and returns an empty list if that function is missing.
  */
 function socketsOf(server: Server): Socket[] {
   const { _getActiveHandles: list } = process as { _getActiveHandles?: () => unknown[] }
@@ -14,8 +14,8 @@ function socketsOf(server: Server): Socket[] {
 }
 
 /**
- * Whether a server has no HTTP connections left, as opposed to upgraded ones. Always false if this version of
- * Node.js does not expose them.
+ * Whether all of a server's plain HTTP connections have closed. Upgraded connections, such as WebSockets, do
+ * not count. Always false if this version of Node.js does not expose the server's connections.
  */
 export function hasNoHttpConnections(server: Server): boolean {
   const name = Object.getOwnPropertySymbols(server).find((at) => at.description === 'http.server.connections')
@@ -35,6 +35,6 @@ export async function destroyConnections(server: Server): Promise<void> {
     await end
   })
   await Promise.all(closed)
-  // Wrappers of a socket, such as TLS and WebSocket, close a few event loop turns after it.
+  // Wait for the TLS and WebSocket wrappers too, which close a few event loop turns after their socket.
   for (let turn = 0; turn < 10; turn++) await new Promise((resolve) => setImmediate(resolve))
 }

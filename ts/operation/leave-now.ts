@@ -3,12 +3,15 @@ import { attachedTo } from '../common/attached.js'
 import { attempt } from '../common/errors.js'
 import { writeBuffersOf } from '../common/write-buffers.js'
 
-/** How long an exiting process waits for its member to leave, and before that for caches to hand over. */
+/**
+ * How long an exiting process waits for each of two steps: handing cached values to other members, and
+ * leaving.
+ */
 const LEAVE_TIMEOUT_MS = 500
 
 /**
- * @internal Leaves synchronously while the process exits, when promises no longer settle. The member's native
- * thread does the work.
+ * @internal Leaves the cluster synchronously, for the process's `exit` event, in which promises no longer
+ * settle. This thread blocks while the addon's thread does the work.
  */
 export function leaveNow(cluster: object): void {
   const nothing = new Int32Array(new SharedArrayBuffer(4))

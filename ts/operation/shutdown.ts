@@ -51,8 +51,9 @@ const check = object({ server: servers, delayMs: integer(0, 600_000), timeoutMs:
 const GOING_AWAY = 1001
 
 /**
- * How long servers may take to close their WebSockets. Some wait for the HTTP server, which those sockets
- * keep open.
+ * How long WebSocket servers get to close their connections gracefully before the sockets are destroyed.
+ * Without a limit the shutdown could stall: some of them wait for the HTTP server, which waits for their
+ * sockets.
  */
 const WEBSOCKET_CLOSE_TIMEOUT_MS = 1_000
 
@@ -80,8 +81,8 @@ function endKeepAlive(server: ClosableServer): void {
 }
 
 /**
- * The connections of a `WebSocketServer` of `ws`, which its `close` leaves open. On other servers `clients`
- * may be anything.
+ * Returns the connections of a `WebSocketServer` from `ws`, whose `close` leaves them open. Each is checked,
+ * because other servers may use the property `clients` for something else.
  */
 function webSocketsOf({ clients }: ClosableServer): { close(code: number): void; terminate(): void }[] {
   const list: unknown[] = clients instanceof Set ? [...clients] : []
@@ -92,9 +93,11 @@ function webSocketsOf({ clients }: ClosableServer): { close(code: number): void;
 }
 
 /**
- * Closes a server. Resolves after its last response, or after force-closing the connections that remain at
- * `timeoutMs`. WebSockets are destroyed after the last response, but not before `gracefulClose` settles, so
- * that other servers can close them gracefully.
+ * Closes a server, and resolves after its last response. Connections that remain after `timeoutMs` are
+ * destroyed.
+ *
+ * WebSockets are destroyed once the last HTTP response has been sent and `gracefulClose` has settled. That
+ * promise gives servers such as Socket.IO time to close them gracefully.
  */
 async function close(
   server: ClosableServer,
@@ -111,7 +114,8 @@ async function close(
   }
   await new Promise<void>((resolve) => {
     const closeIdle = (): void => {
-      // A request that started before `endKeepAlive` leaves its connection open.
+      // Requests that started before keep-alive was disabled leave their connections open, so close those
+      // when idle.
       server.closeIdleConnections?.()
       if (!mayCut || !(server instanceof NetServer && hasNoHttpConnections(server))) return
       mayCut = false
@@ -138,13 +142,16 @@ async function close(
       done()
     }
   })
-  // The server reports a closed connection before the WebSocket's listeners run. Wait for those, because they
-  // may still use the cluster.
+  // The server reports that it has closed before the `close` listeners of its WebSockets have run. Wait for
+  // those listeners, because they may still use the cluster.
   cut()
   await Promise.all(cuts)
 }
 
-/** See `Cluster.shutdown`. Further calls return the promise of the first one. */
+/**
+ * Implements `Cluster.shutdown`: drains the servers, then leaves the cluster. Repeated calls return the first
+ * call's promise.
+ */
 export function shutDown(cluster: Operated, options: ShutdownOptions): Promise<void> {
   const { server = [], delayMs = 5_000, timeoutMs = 10_000 } = check(options, '')
   const end = async (): Promise<void> => {

@@ -4,18 +4,20 @@
 import type { PhiModel } from '../options/options.js'
 
 /**
- * The lookup table: its range in standard deviations from the mean, its cells per deviation, and the Taylor
- * terms per cell.
+ * Dimensions of the lookup table for phi. It covers `FROM` to `TO` standard deviations from the mean, with
+ * `CELLS` cells per standard deviation. Each cell holds `TERMS` coefficients of a Taylor series.
  */
 const [FROM, TO, CELLS, TERMS] = [-9, 39, 8, 9] as const
-/** Taylor terms used to step the hazard from one cell to the next. */
+/**
+ * Number of Taylor terms used to extrapolate the hazard rate from one cell of the lookup table to the next.
+ */
 const STEP_TERMS = 18
-/** Lower bound for the mean and deviation when phi divides by them. */
+/** Lower bound for the mean and the standard deviation, so that computing phi never divides by zero. */
 const MIN_DIVISOR_MS = 1e-3
 
 /**
- * Indexes into `fit`, whose values are in milliseconds: the last heartbeat, the mean plus the acceptable
- * pause, and the clamped deviation.
+ * Indexes into a detector's `fit` array. It holds, in milliseconds: the time of the last heartbeat, the mean
+ * interval plus the acceptable pause, and the standard deviation after applying its minimum.
  */
 export const LAST = 0
 const [MEAN, DEVIATION] = [1, 2] as const
@@ -25,16 +27,19 @@ let isFilled = false
 
 const density = (y: number): number => Math.exp(-0.5 * y * y) / Math.sqrt(2 * Math.PI)
 
-/** The hazard (density / tail) far above the mean, by Laplace's continued fraction. */
+/**
+ * Approximates the normal distribution's hazard rate (density / tail probability) far above the mean, with
+ * Laplace's continued fraction.
+ */
 const farHazard = (y: number): number => y + 1 / (y + 2 / (y + 3 / (y + 4 / (y + 5 / y))))
 
-/** phi at `y`, given the hazard `h` there. */
+/** Computes phi at `y` standard deviations above the mean, from the hazard rate `h` at that point. */
 const phiAt = (y: number, h: number): number =>
   0.5 * Math.LOG10E * y * y + Math.log10(Math.sqrt(2 * Math.PI) * h)
 
 /**
- * Fills the cell around `y` with the Taylor series of phi, and returns the series of the hazard `h`. All
- * terms follow from the first, because phi' = h log10 e and h' = h^2 - y h.
+ * Stores the Taylor series of phi around `y` in the lookup table, and returns the Taylor series of the hazard
+ * rate `h`. The higher terms follow from the derivatives phi' = h log10 e and h' = h^2 - y h.
  */
 function fillCell(y: number, phi: number, h: number): Float64Array {
   const hazard = Float64Array.of(h, ...new Float64Array(STEP_TERMS - 1))
@@ -51,8 +56,8 @@ function fillCell(y: number, phi: number, h: number): Float64Array {
 }
 
 /**
- * Fills the table from the top down, the direction in which errors of the hazard shrink. The error is below
- * 1e-14.
+ * Fills the lookup table for phi. It works from the largest deviation down, because rounding errors in the
+ * hazard rate shrink in that direction. The resulting error is below 1e-14.
  */
 function fillTable(): void {
   let h = farHazard(TO - 0.5 / CELLS)
@@ -67,12 +72,12 @@ function fillTable(): void {
 }
 
 /**
- * -log10 of the probability that a normal variable is more than `y` deviations above its mean. It is 0 below
- * -9.
+ * Returns phi for the normal model: -log10 of the probability that a value is more than `y` standard
+ * deviations above the mean. Returns 0 for `y` below -9.
  */
 export function normalTail(y: number): number {
   if (y >= TO) return Math.min(phiAt(y, farHazard(y)), Number.MAX_VALUE)
-  // The negation also catches NaN.
+  // Written as a negation, so that NaN also returns 0.
   if (!(y >= FROM)) return 0
   if (!isFilled) fillTable()
   const at = (y - FROM) * CELLS

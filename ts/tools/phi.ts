@@ -34,13 +34,13 @@ export interface PhiOptions {
 }
 
 /**
- * Heartbeats are passed to the addon in batches of this size, because one call costs as much as recording a
- * dozen.
+ * Heartbeats are passed to the addon in batches of this size, because one native call costs as much as
+ * recording a dozen heartbeats.
  */
 const WAITING_MAX = 32
 /**
- * Memory shared with the addon, which reads heartbeats from it, and writes the new mean and deviation into
- * it.
+ * Scratch array for calls to the addon, which reads a batch of heartbeat times from it, and writes back the
+ * new mean and standard deviation.
  */
 const exchanged = new Float64Array(WAITING_MAX)
 
@@ -63,7 +63,10 @@ export class PhiAccrualDetector {
   readonly #native: NativePhi
   readonly #model: PhiModel
   readonly #threshold: number
-  /** Last heartbeat, mean and deviation, in the order in which {@link phiOf} reads them. */
+  /**
+   * The time of the last heartbeat, and the mean and standard deviation of the intervals. {@link phiOf}
+   * computes phi from these.
+   */
   readonly #fit = Float64Array.of(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY, 1)
   /** The first `#count` elements are heartbeats that the addon has not recorded yet. */
   readonly #waiting: number[] = []
@@ -169,7 +172,10 @@ export class PhiAccrualDetector {
     return this.#native.samples
   }
 
-  /** Throws the addon's error for an invalid time. */
+  /**
+   * Throws the error for an invalid `nowMs`. It lets the addon reject the time, to get the addon's error
+   * message.
+   */
   #rejectTime(nowMs: number): never {
     if (typeof nowMs !== 'number') throw wrongArgument('nowMs', 'a number of milliseconds', nowMs)
     this.#record()

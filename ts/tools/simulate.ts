@@ -146,9 +146,9 @@ export interface SimulationFigures {
     fullViewsMs: number | null
     /** Time from the first start until all replicas were equal; `null` if they never were. */
     equalRootsMs: number | null
-    /** Bytes that the seed had sent by then. */
+    /** Bytes that the seed had sent when the replicas became equal. */
     seedBytes: number
-    /** Mean bytes that a member had sent by then. */
+    /** Mean bytes that a member had sent when the replicas became equal. */
     bytesPerMember: number
     /** Idle traffic after the join. */
     idle: SimulatedLoad
@@ -162,7 +162,7 @@ export interface SimulationFigures {
     fullViewsMs: number | null
     /** Time from healing until all replicas were equal; `null` if they never were. */
     equalRootsMs: number | null
-    /** Bytes that the busiest member sent during that time. */
+    /** Bytes that the busiest member sent from healing until the replicas were equal. */
     busiestMemberBytes: number
     /** The most bytes that any member sent in one second, including IP and UDP headers. */
     busiestSecondBytes: number
@@ -213,7 +213,7 @@ export async function simulate<K extends SimulationKind>(
     if (typeof figures === 'string') return JSON.parse(figures) as Simulation<K>
     throw new HearsayError('ERR_HEARSAY_INTERNAL', 'the simulation has failed')
   } finally {
-    // This reference also keeps a running simulation from being garbage collected.
+    // Using `native` here also keeps it from being garbage collected while the simulation runs.
     native.stop()
   }
 }

@@ -60,10 +60,15 @@ function hostOf(request: IncomingMessage): string {
 export const isUnprotected = ({ token, readToken, authorize }: AccessOptions): boolean =>
   token === undefined && readToken === undefined && authorize === undefined
 
-/** Whether a request can change something. Queries count, because they run responders. */
+/**
+ * Whether a request may have side effects, which is any method except GET and HEAD. Cluster queries are
+ * POSTs, because they run the application's responders.
+ */
 export const isChange = ({ method }: IncomingMessage): boolean => method !== 'GET' && method !== 'HEAD'
 
-/** Decides whether a request is served. */
+/**
+ * Authenticates HTTP requests, and rejects changes that use the read-only token or come from another site.
+ */
 export class Access {
   readonly #options: AccessOptions
   readonly #audit: Audit
@@ -109,7 +114,8 @@ export class Access {
       result = await authorize?.(request)
     } catch (error) {
       this.#audit.authorizeFailed(error)
-      // Hide the error: the caller is not authenticated, and it may describe the application's database.
+      // Hide the original error from the unauthenticated caller, because it may reveal details of the
+      // application's database.
       throw new Error('the request could not be authorized')
     }
     if (typeof result !== 'boolean') this.#audit.authorizeReturned(result)

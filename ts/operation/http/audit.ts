@@ -6,7 +6,9 @@ import { describeError } from './reply.js'
 
 /** Minimum interval between repeats of a log line that unauthenticated callers can trigger. */
 const THROTTLE_INTERVAL_MS = 60_000
-/** Request text in a log line is truncated to this many characters, which fits every state key. */
+/**
+ * Maximum characters of caller-supplied text in a log line. The longest state key fits without truncation.
+ */
 const TEXT_MAX = 512
 
 const requestFields = (request: IncomingMessage): object => {
@@ -20,8 +22,8 @@ const requestFields = (request: IncomingMessage): object => {
 }
 
 /**
- * Writes the log lines of one HTTP handler. They never contain a value, a payload, a token or an encryption
- * key.
+ * Writes the audit log of one HTTP handler. The lines never contain a state value, a payload, a token or an
+ * encryption key.
  */
 export class Audit {
   readonly #log: Log | undefined
@@ -33,8 +35,9 @@ export class Audit {
   }
 
   /**
-   * Runs a change and logs it. The line is written first, so that it also exists if the change stops the
-   * member or never finishes. `target` is the state key, topic or member name in the path.
+   * Logs a request that changes something, then runs it. Logging comes first, so that there is a record even
+   * if the request stops the member or never finishes. `target` is the state key, topic or member name in the
+   * path.
    */
   async change(
     request: IncomingMessage,
@@ -79,7 +82,7 @@ export class Audit {
     )
   }
 
-  /** Logs that a number in a request was rounded. */
+  /** Logs that a number in a request's JSON body lost precision when it was parsed. */
   rounded(target: string): void {
     this.#writeRarely('a number in an HTTP request was rounded', { target: target.slice(0, TEXT_MAX) })
   }

@@ -5,19 +5,19 @@ export const BACKUP_FORMAT = 'hearsay-backup'
 export interface BackupHeader {
   readonly format: typeof BACKUP_FORMAT
   readonly version: 1
-  /** The member whose replica was copied. */
+  /** Name of the member whose replica was backed up. */
   readonly member: string
-  /** ISO 8601. */
+  /** When the backup was taken, in ISO 8601 format. */
   readonly takenAt: string
-  /** Health problems that may have kept writes from reaching that member. */
+  /** Reasons why the backup may lack some writes, such as a network partition at the time. */
   readonly warnings: readonly string[]
 }
 
 export interface BackupEntry {
   readonly namespace?: string
   readonly key: string
-  /** The value as it is stored, whatever its codec. */
+  /** The value's stored bytes in base64, without decoding by any codec. */
   readonly base64: string
-  /** Milliseconds since the Unix epoch. */
+  /** When the entry expires, in milliseconds since the Unix epoch. */
   readonly expiresAt?: number
 }

@@ -1,4 +1,5 @@
-// Backup and restore of the whole state, including hidden namespaces. The file format is in docs/backup.md.
+// Backup and restore of the whole state, including namespaces that the HTTP API does not otherwise expose.
+// The file format is in docs/backup.md.
 import { createHash } from 'node:crypto'
 import type { ServerResponse } from 'node:http'
 import { beyondQuota } from '../../addon/natives.js'
@@ -16,7 +17,10 @@ import { type Write, writeBatch } from './batch.js'
 import type { Call } from './call.js'
 import { describeError, HEADERS, HttpError } from './reply.js'
 
-/** A client that reads nothing for this long is disconnected, because its snapshot holds memory. */
+/**
+ * A client that stops reading a backup for this long is disconnected, to free the memory of its state
+ * snapshot.
+ */
 const STALL_TIMEOUT_MS = 60_000
 /** Health problems that can keep other members' writes from reaching this one. */
 const INCOMPLETE_PROBLEMS: ReadonlySet<string> = new Set([
@@ -49,7 +53,7 @@ function flushBuffers(cluster: object): string[] {
   })
 }
 
-/** Reads one entry of a packed snapshot page. */
+/** Decodes one entry of a state snapshot from the addon, and splits the namespace off its key. */
 function readEntry(reader: Reader): BackupEntry {
   const [full, bytes, expiresAt] = [reader.text(), reader.bytes(), reader.number()]
   const end = full.startsWith(SPACES) ? full.indexOf('\0') : -1
@@ -66,7 +70,7 @@ function send(response: ServerResponse, lines: string): Promise<void> {
   return new Promise((resolve) => {
     if (response.destroyed || response.write(lines)) return void setImmediate(resolve)
     const timer = after(STALL_TIMEOUT_MS, () => response.destroy())
-    // Compression middleware keeps `drain` listeners, so this may be called again.
+    // This callback may run more than once, because compression middleware does not remove `drain` listeners.
     const done = (): void => {
       timer.cancel()
       response.off('drain', done).off('close', done)
@@ -145,13 +149,14 @@ function restoredWrite(entry: unknown): Write {
 }
 
 /**
- * Writes the entries of a backup as new versions. `stored` in the result lets the caller check whether the
- * cluster is empty.
+ * Writes a batch of entries from a backup as new writes. The result includes `stored`, the number of keys in
+ * the state, so that the command line can check whether the cluster is empty.
  */
 export async function restore(call: Call): Promise<object> {
   const { cluster, state } = call
   checkSynced(hostOf(state).native())
-  // Bypass quotas: the original cluster accepted these entries, and replicated entries are exempt too.
+  // Bypass namespace quotas, as replication does, because the original cluster already accepted these
+  // entries.
   const counts = await writeBatch(call, restoredWrite, (write) => beyondQuota(cluster, write))
   return { ...counts, stored: cluster.metrics().store.keys }
 }

@@ -9,19 +9,25 @@ import { bodyValue } from './values.js'
 
 /** Maximum entries in one request, because writing them blocks the event loop. */
 const ENTRIES_MAX = 1_000
-/** How long a response waits for replication that has fallen behind. */
+/**
+ * Backpressure: how long the response to a batch is delayed, at most, while replication catches up with its
+ * writes.
+ */
 const BACKPRESSURE_MS = 5_000
 
-/** One validated entry. */
+/** A validated entry of an import or a restore, ready to be written to the state. */
 export interface Write {
   /** The key, including its namespace prefix. */
   readonly key: string
   readonly bytes: Uint8Array
-  /** Zero or less if the entry has expired. */
+  /** The remaining TTL in milliseconds. Zero or less if the entry has already expired. */
   readonly ttlMs: number | undefined
 }
 
-/** Runs a step, and adds the entry's index to its error, so that the command line can report the line. */
+/**
+ * Runs `step` for one entry of a batch, and prefixes any error with the entry's index. The command line maps
+ * that index to a line of its input file.
+ */
 function forEntry<T>(index: number, step: () => T): T {
   try {
     return step()
@@ -33,8 +39,8 @@ function forEntry<T>(index: number, step: () => T): T {
 }
 
 /**
- * Validates all entries of a request, and writes them unless it is a dry run. `within` runs the synchronous
- * writes.
+ * Validates all entries in a request's body with `read`, then writes them unless the request is a dry run.
+ * `within` wraps the writes, which lets a restore bypass quotas.
  */
 export async function writeBatch(
   { state, body: { entries, dryRun = false } }: Call,
@@ -79,13 +85,17 @@ export async function writeBatch(
 const anything = (value: unknown): unknown => value
 const imported = object({ key: text, value: anything, base64: anything, ttlMs: integer(1, TTL_MAX_MS) })
 
-/** Writes values through the codec, as `state.set` does. */
+/**
+ * Handles `POST /v1/import`: writes a batch of values, encoding each with the state's codec as `state.set`
+ * does.
+ */
 export function importKeys(call: Call): Promise<object> {
   const { space, codec } = hostOf(call.state)
   return writeBatch(call, (entry) => {
     const { key: given, ttlMs, ...value } = argument(imported, entry, 'entry')
     const key = argument(text, given, 'key')
-    // `has` throws for a key with the reserved namespace prefix.
+    // Call `has` only to validate the key: it throws if the key starts with the prefix reserved for
+    // namespaces.
     call.state.has(key)
     return { key: space + key, bytes: encodeBytes(codec, `the value of '${key}'`, bodyValue(value)), ttlMs }
   })

@@ -1,24 +1,30 @@
-// Parsing JSON takes up to forty times the memory of its text, so a body that cannot hold a valid value is
-// rejected unparsed.
+// Rejects oversized request bodies before they are parsed, because parsing JSON takes up to forty times the
+// memory of its text.
 import { HearsayError } from '../../common/errors.js'
 
-/** Allowance for the other fields of a body, and for bodies without a value. */
+/** Bytes that a request body may have in addition to its value, for example for the key and the TTL. */
 const OTHER_BYTES = 64 << 10
 /** Worst-case expansion of one byte in JSON, such as `\u003c` for `<`. */
 const ESCAPE_BYTES = 6
 
 const [QUOTE, BACKSLASH, COMMA, BRACKET, BRACE] = Buffer.from('"\\,[{')
 
-/** Maximum bytes of a body that are kept in memory. */
+/**
+ * Returns the size of the largest request body that could hold a valid value, with every byte escaped in
+ * JSON.
+ */
 export const bodyBytesMax = (valueBytesMax: number): number => ESCAPE_BYTES * valueBytesMax + OTHER_BYTES
 
-/** The error for a body whose value must exceed the limit. */
+/** Builds the error for a request body that is too large for its value to fit `limits.valueBytesMax`. */
 export function bodyTooLarge(bytes: number, valueBytesMax: number): HearsayError {
   const text = `the body of ${bytes} bytes is too large for limits.valueBytesMax (${valueBytesMax}); nothing was changed`
   return new HearsayError('ERR_HEARSAY_VALUE', text)
 }
 
-/** Whether a JSON text has more elements than a value may have bytes, and so must be too large. */
+/**
+ * Whether a JSON body has too many array elements and object fields to fit `valueBytesMax`. Each takes at
+ * least one byte, so counting them detects an oversized value without parsing it.
+ */
 export function hasTooManyElements(json: Uint8Array, valueBytesMax: number): boolean {
   let left = valueBytesMax + OTHER_BYTES
   if (json.length <= left) return false

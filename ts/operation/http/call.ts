@@ -4,10 +4,10 @@ import type { Operated } from '../operated.js'
 import type { Feed } from './feed.js'
 import type { MountedRequest } from './reply.js'
 
-/** One request to a route. */
+/** The parsed HTTP request that a route's handler receives, with the cluster that it operates on. */
 export interface Call {
   readonly cluster: Operated
-  /** The state of the namespace in the path, or else `cluster.state`. */
+  /** The state of the namespace that the URL names, or `cluster.state` if it names none. */
   readonly state: State
   readonly feed: Feed
   readonly request: MountedRequest

@@ -13,17 +13,23 @@ import { showError } from './values.js'
 const CLIENTS_MAX = 100
 /** Number of recent log lines that are replayed to new clients. */
 const LINES_MAX = 200
-/** Time between two samples of this member. */
+/** How often this member's metrics and phi values are sent to the event stream's clients. */
 const SAMPLE_INTERVAL_MS = 1_000
-/** Interval between queries for all members' reports. It grows with the number of members. */
+/**
+ * Minimum interval between queries for every member's view of the cluster. Large clusters use a longer
+ * interval.
+ */
 const REPORT_INTERVAL_MS = 2_000
 const REPORT_INTERVAL_PER_MEMBER_MS = 20
 
 /** What a client of `/v1/events` wants in addition to events. */
 export interface FeedOptions {
-  /** Sends this member's figures and phi values every second, and all members' reports every few seconds. */
+  /**
+   * Whether to send this member's metrics and phi values every second, and every member's view of the cluster
+   * every few seconds.
+   */
   samples: boolean
-  /** Sends log lines: the latest {@link LINES_MAX}, then each new one. */
+  /** Whether to send log lines: first the latest {@link LINES_MAX}, then each new one. */
   log: boolean
 }
 
@@ -35,13 +41,16 @@ function showEvent(event: ClusterEvent): object {
   return 'error' in event ? { ...event, error: showError(event.error) } : event
 }
 
-/** Streams a snapshot, followed by cluster events, to each client of `/v1/events`. */
+/**
+ * Serves `/v1/events`: sends each client the current members and health, followed by cluster events as they
+ * occur.
+ */
 export class Feed {
   readonly #cluster: Operated
   readonly #clients = new Set<Client>()
   #sampling: NodeJS.Timeout | undefined
   readonly #lines: LogLine[] = []
-  /** Whether reports are being collected, and when the last round started. */
+  /** Whether a query for all members' reports is running, and when the latest such query started. */
   #isCollecting = false
   #collectedAt = 0
 
@@ -58,7 +67,8 @@ export class Feed {
     })
     for await (const event of events) {
       this.#send(event.type, showEvent(event))
-      // Other members' views may have changed too, so query them with the next sample.
+      // After a membership change, query the other members' views at the next sample instead of waiting for
+      // the interval.
       if (event.type.startsWith('member')) this.#collectedAt = Number.NEGATIVE_INFINITY
     }
     endLog?.()
@@ -70,7 +80,7 @@ export class Feed {
     )
   }
 
-  /** Throws if there are too many clients already. */
+  /** Throws a 503 error if the event stream already has its maximum number of clients. */
   admit(): void {
     if (this.#clients.size < CLIENTS_MAX) return
     throw new HttpError(503, `the event stream already has the maximum of ${CLIENTS_MAX} clients`, {
@@ -101,7 +111,9 @@ export class Feed {
     for (const client of this.#clients) if (to(client)) client.stream.send(event, data)
   }
 
-  /** Starts or stops sampling, which runs only while a client wants it. */
+  /**
+   * Starts or stops the timer that samples this member's metrics. It runs only while a client wants samples.
+   */
   #updateSampling(): void {
     if (![...this.#clients].some((client) => client.samples)) {
       clearInterval(this.#sampling)
@@ -142,7 +154,10 @@ export class Feed {
     if (!this.#isCollecting && performance.now() - this.#collectedAt >= due) void this.#collectReports()
   }
 
-  /** Queries all members for their view, and forwards the answers as they arrive. */
+  /**
+   * Queries all members for their view of the cluster, and forwards each answer to the clients that want
+   * samples.
+   */
   async #collectReports(): Promise<void> {
     this.#isCollecting = true
     this.#collectedAt = performance.now()
@@ -153,7 +168,7 @@ export class Feed {
       }
       this.#send('reported', { at }, ({ samples }) => samples)
     } catch {
-      // The member has stopped, or too many queries are running. A later sample retries.
+      // The member has stopped, or too many queries are running. The sampling timer will query again.
     } finally {
       this.#isCollecting = false
     }

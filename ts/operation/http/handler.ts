@@ -60,8 +60,8 @@ function decodePart(text: string, what: string): string {
 }
 
 /**
- * Extracts the namespace from a path. It is not a query parameter, because an older member might ignore that
- * and write to `cluster.state`.
+ * Splits `/v1/namespaces/NAME/...` into the namespace and the remaining route. The namespace is part of the
+ * path because an older member might ignore a query parameter, and write to `cluster.state` instead.
  */
 function splitNamespace(path: string): { namespace?: string; path: string } {
   const [, name, rest] = /^\/v1\/namespaces\/([^/]+)(\/.*)$/.exec(path) ?? []

@@ -9,9 +9,14 @@ import type { Operated } from '../operated.js'
 
 /** How long a scan runs before it yields to the event loop. */
 const TIME_SLICE_MS = 5
-/** Minimum count that is cached. Smaller counts cost no more than reading a page. */
+/**
+ * A key count is cached only if it is at least this large. Recounting fewer keys is as cheap as listing one
+ * page.
+ */
 const CACHED_FROM = 10_000
-/** How long the later pages of a listing reuse a count, even if the state has changed. */
+/**
+ * How long the later pages of a key listing reuse the first page's key count, even if the state has changed.
+ */
 const COUNT_TTL_MS = 60_000
 /** Maximum prefixes per cluster whose count is cached. */
 const CACHED_MAX = 64
@@ -31,7 +36,8 @@ async function* scan(
   { space, prefix }: KeyRange,
   after: string | null,
 ): AsyncGenerator<string[]> {
-  // Keys of namespaces contain secrets such as session IDs.
+  // Refuse to list the internal keys of namespaces through `cluster.state`: they contain secrets such as
+  // session IDs.
   if (space === '' && prefix.startsWith(SPACES)) {
     throw new HearsayError(
       'ERR_HEARSAY_KEY',
@@ -44,7 +50,8 @@ async function* scan(
   for (;;) {
     const found = readKeys(native.scan(space + prefix, last, false))
     const next = Buffer.from(found.at(-1) ?? '')
-    // A key that is not valid UTF-8 decodes to different text. Stop if that would move the cursor backwards.
+    // A key that is not valid UTF-8 changes when it is decoded and encoded again. Stop if the cursor then
+    // fails to advance, because the scan would loop forever.
     if (found.length === 0 || (last !== undefined && Buffer.compare(next, last) <= 0)) return
     yield space === '' ? found : found.map((key) => key.slice(space.length))
     last = next
@@ -75,15 +82,15 @@ export async function keysAfter(
 interface Counted {
   readonly size: number
   readonly at: number
-  /** Identifies the state that was counted. */
+  /** A fingerprint of the state at the time of counting. If it still matches, the count is current. */
   readonly state: string
 }
 
 const counts = new WeakMap<object, Map<string, Counted>>()
 
 /**
- * Counts the keys of a range, up to `max`. A page that `continues` a listing may reuse an earlier page's
- * count.
+ * Counts the keys of a range, up to `max`. `continues` is true for the later pages of a listing, which may
+ * reuse a cached count even if the state has changed.
  */
 export async function countKeys(
   cluster: Operated,
@@ -92,10 +99,12 @@ export async function countKeys(
   continues: boolean,
 ): Promise<number> {
   const cached = getOrMake(counts, cluster, () => new Map<string, Counted>())
-  // Include the size, because a dead member's ephemeral keys disappear before the root changes.
+  // The Merkle root alone is not a sufficient fingerprint: a dead member's ephemeral keys disappear before
+  // the root changes.
   const state = `${cluster.root()} ${cluster.state.size}`
   const at = performance.now()
-  // The length distinguishes a namespace from a prefix that imitates it.
+  // Include the length of the namespace prefix, so that a key prefix that looks like a namespace gets a
+  // different cache entry.
   const id = `${range.space.length} ${range.space}${range.prefix}`
   const known = cached.get(id)
   if (known !== undefined && at - known.at < COUNT_TTL_MS && (continues || known.state === state)) {

@@ -2,18 +2,24 @@ import type { Member } from '../../common/member.js'
 import type { Health } from '../../health/health.js'
 import type { Operated } from '../operated.js'
 
-/** `health()` names at most this many dead members. */
+/** Maximum dead members that `health()` reports by name. A list of this length may be incomplete. */
 const DEAD_NAMED_MAX = 64
 
 /** A member as `/v1/members` shows it. */
 export interface ShownMember extends Member {
-  /** Null if it is not measured, and for dead members. */
+  /**
+   * The failure detector's suspicion level. Null for a dead member, and for one whose heartbeats are not
+   * monitored.
+   */
   readonly phi: number | null
   /** Set for a dead member that another member has replaced. */
   readonly replaced?: true
 }
 
-/** Adds `phi` and `replaced` to each member. */
+/**
+ * Lists the members with their suspicion level (`phi`) and whether a new process has replaced them. A dead
+ * member counts as replaced if `health()` no longer reports it as a problem.
+ */
 export function showMembers(cluster: Operated, members: readonly Member[], known?: Health): ShownMember[] {
   const health = members.some(({ liveness }) => liveness === 'dead') ? (known ?? cluster.health()) : undefined
   const problems = health?.problems ?? []

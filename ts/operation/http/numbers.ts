@@ -1,13 +1,17 @@
-/** Matches a text that may contain a number which a double cannot hold. */
+/**
+ * A quick test for JSON that may contain a number too large for a double: 16 digits, or a three-digit
+ * exponent.
+ */
 const LONG_NUMBER = /\d{16}|\d[eE]\+?\d{3}/
 
 /**
- * The first number in a valid JSON text that JavaScript would change: an integer past 2^53, or one that
- * becomes infinite.
+ * Returns the first number in a valid JSON text that `JSON.parse` would change, because it is an integer
+ * beyond 2^53 or overflows to infinity.
  */
 export function inexactNumber(json: string): string | undefined {
   if (!LONG_NUMBER.test(json)) return undefined
-  // Tokenize instead of matching whole strings, which would overflow the stack on megabytes of text.
+  // Track quotes token by token. A pattern that matches whole strings would overflow the stack on megabytes
+  // of text.
   let isInString = false
   for (const [token] of json.matchAll(/\\.|"|-?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?/g)) {
     if (token === '"') isInString = !isInString
@@ -19,7 +23,7 @@ export function inexactNumber(json: string): string | undefined {
 function isInexact(digits: string): boolean {
   const value = Number(digits)
   if (!Number.isFinite(value)) return true
-  // A large number that JavaScript has printed itself survives the round trip.
+  // Accept a large number that prints as the same digits again, because it survives the round trip.
   if (String(value) === digits) return false
   if (Number.isSafeInteger(value) || !/^-?\d+$/.test(digits)) return false
   return BigInt(value) !== BigInt(digits)

@@ -38,15 +38,15 @@ export function isCrossOrigin({ headers }: IncomingMessage): boolean {
   const { origin, host, 'sec-fetch-site': site } = headers
   if (site === 'same-origin') return false
   if (site !== undefined && site !== 'none') return true
-  // Browsers omit Sec-Fetch-Site over plain HTTP. A page cannot set X-Forwarded-Host on a cross-origin
-  // request without a preflight.
+  // Fall back to comparing `Origin` with the host, because browsers omit Sec-Fetch-Site over plain HTTP.
+  // X-Forwarded-Host can be trusted here, because another site's page cannot set it without a CORS preflight.
   const forwarded = headers['x-forwarded-host']?.toString().split(',')[0]?.trim()
   return origin !== undefined && !isOriginOf(origin, host) && !isOriginOf(origin, forwarded ?? host)
 }
 
 /**
- * Whether a browser sent a POST with a body that is not declared as JSON. Forms can send those, and no
- * preflight precedes them.
+ * Whether a browser sent a POST whose body is not declared as JSON. Any site can send such a request with an
+ * HTML form, without a CORS preflight.
  */
 export function isFormPost({ method, headers }: IncomingMessage): boolean {
   if (method !== 'POST' || (headers.origin === undefined && headers['sec-fetch-site'] === undefined))

@@ -12,8 +12,8 @@ interface Page {
 let page: Page | undefined
 
 /**
- * Reads the page, and builds a Content Security Policy that allows only its own styles and script, by their
- * hashes.
+ * Reads the live web page's HTML file, and builds a Content Security Policy that allows only the page's own
+ * inline styles and script.
  */
 function load(): Page {
   let html: Buffer
@@ -48,7 +48,10 @@ function load(): Page {
   return { html, policy: policy.join('; ') }
 }
 
-/** Sends the page. It uses relative paths, so a URL without a trailing slash is redirected. */
+/**
+ * Sends the live web page. A URL without a trailing slash is redirected first, because the page uses
+ * relative paths.
+ */
 export function sendPage(url: string, response: ServerResponse): void {
   const path = url.replace(/[?#].*$/s, '')
   if (!path.endsWith('/')) {

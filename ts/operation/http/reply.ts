@@ -100,7 +100,10 @@ export interface MountedRequest extends IncomingMessage {
 export interface JsonBody {
   /** Empty if the request has no body. */
   readonly body: Record<string, unknown>
-  /** The first number that parsing has rounded. Unknown if the application parsed the body. */
+  /**
+   * The first number in the body that lost precision in `JSON.parse`. Undefined if none did, or if the
+   * application parsed the body.
+   */
   readonly rounded?: string | undefined
 }
 
@@ -159,8 +162,8 @@ async function readBytes(request: IncomingMessage, valueBytesMax: number): Promi
     if (length > BODY_BYTES_MAX) {
       throw new HttpError(413, `the body is over ${BODY_BYTES_MAX} bytes`, { connection: 'close' })
     }
-    // Read and discard the excess, because a client that is still sending would get a reset instead of the
-    // response.
+    // Keep reading an oversized body, but discard the excess. A client that is still sending would otherwise
+    // get a connection reset instead of the error response.
     if (length <= bodyBytesMax(valueBytesMax)) chunks.push(chunk)
   }
   if (length > bodyBytesMax(valueBytesMax)) throw bodyTooLarge(length, valueBytesMax)
@@ -169,7 +172,7 @@ async function readBytes(request: IncomingMessage, valueBytesMax: number): Promi
 
 /** Sends server-sent events to one client. The connection is closed if the client reads too slowly. */
 export class EventStream {
-  /** Maximum bytes buffered for one client. */
+  /** Maximum unsent bytes for one client. A client that falls further behind is disconnected. */
   static readonly behindMax: number = 4 << 20
   readonly #response: ServerResponse
   readonly #keepAlive: NodeJS.Timeout
@@ -180,10 +183,10 @@ export class EventStream {
     this.#response = response
     response.writeHead(200, {
       ...HEADERS,
-      // Otherwise middleware such as `compression` holds events back until its buffer is full.
+      // Without `no-transform`, middleware such as `compression` delays events until its buffer is full.
       'cache-control': 'no-store, no-transform',
       'content-type': 'text/event-stream; charset=utf-8',
-      // Otherwise proxies such as nginx hold events back.
+      // Without this header, proxies such as nginx buffer the events.
       'x-accel-buffering': 'no',
     })
     response.flushHeaders()

@@ -39,11 +39,14 @@ interface Route {
   readonly query?: readonly string[] | 'any'
   /** The allowed fields of the body. Default: none. */
   readonly body?: readonly string[]
-  /** The route reaches hidden namespaces, so it needs the option `allowBackup`. */
+  /**
+   * Set if the route can read or write every namespace, exposed or not, and therefore needs the option
+   * `allowBackup`.
+   */
   readonly isBackup?: true
   /**
-   * Fields for the log line of a change, beside its path. The body is not validated yet, and may contain
-   * secrets.
+   * Returns extra fields for the request's audit log line. Select them with care: the body has not been
+   * validated yet, and may contain secrets.
    */
   logged?(call: Call): object
   /** Returns the JSON response, or undefined if it has written the response itself. */
@@ -131,9 +134,10 @@ function ring({ cluster, query, rest }: Call): object {
 }
 
 /**
- * Responds once this member can acquire locks, which it tests with a private lock. A process that joined
- * through it earlier might see no other member, and the two could grant locks independently of a cluster that
- * this one has not found yet.
+ * Responds once this member can acquire locks, which it tests by acquiring an internal lock.
+ *
+ * `hearsay lock` waits for this before it joins through this member. If this member had not found its cluster
+ * yet, the two processes could form a cluster of their own, and grant a lock that is already held.
  */
 async function locksReady({ cluster, query, rest }: Call): Promise<object> {
   const held = await internalsOf(cluster).locks?.acquire('\0ready', rest, { timeoutMs: timeoutOf(query) })
@@ -156,8 +160,8 @@ async function changeKeyring({ cluster, body }: Call): Promise<object> {
 }
 
 /**
- * The log fields of a key change. An `id` in another format is omitted, because it may be a key that was
- * pasted by mistake.
+ * Returns the audit log fields for a change of encryption keys. A malformed `id` is omitted, because it may
+ * be a secret key that was pasted by mistake.
  */
 function loggedKeyChange({ body: { change, key, id, force } }: Call): object {
   const [installed] = attempt(() => keys([key], 'key')) ?? []
@@ -170,8 +174,8 @@ function loggedKeyChange({ body: { change, key, id, force } }: Call): object {
 }
 
 /**
- * Messages on the operator topic change encryption keys. They would bypass the guards of `/v1/keys`, its log
- * line and `authorize`.
+ * Rejects hearsay's internal operator topic, whose messages can change encryption keys. Sending them directly
+ * would bypass the safety checks, audit log and `authorize` rules of `/v1/keys`.
  */
 function checkTopic(topic: string): void {
   if (topic === OPERATOR_TOPIC)
@@ -185,7 +189,7 @@ async function broadcast({ cluster, body, query, rest }: Call): Promise<object> 
   return { topic: rest, backlogged: sent.backlogged, reached: await sent.reached({ timeoutMs }) }
 }
 
-/** Requests one member's answer, and yields it in the same form as `query`. */
+/** Sends a request to one member, and yields its answer or error in the format of `cluster.query`. */
 async function* requestOne(
   cluster: Operated,
   from: string,
@@ -206,7 +210,7 @@ async function streamAnswers({ cluster, body, response, query, rest }: Call): Pr
   checkTopic(rest)
   const [timeoutMs, tags, payload] = [timeoutOf(query), tagsOf(query), bodyValue(body)]
   const member = query.get('member')
-  // Start the query before the stream, so that its errors get a proper HTTP status.
+  // Start the query before sending the response headers, so that an error still gets a proper HTTP status.
   const all = member === null ? cluster.query(rest, payload, { timeoutMs, filter: { tags } }) : undefined
   const stream = new EventStream(response)
   const { signal } = stream
@@ -307,7 +311,8 @@ export const routes: readonly Route[] = [
   { method: 'GET', at: '/v1/namespaces', answer: exposedNames('namespaces') },
   { method: 'GET', at: '/v1/counters', answer: exposedNames('counters') },
   { method: 'GET', at: '/v1/counters/', query: ['prefix'], answer: counterSums },
-  // A POST, so that it is logged and neither the read token nor another site's page can request it.
+  // Backup is a POST so that it is written to the audit log, and so that neither the read-only token nor
+  // another site's page can request it.
   { method: 'POST', at: '/v1/backup', isBackup: true, answer: backup },
   { method: 'POST', at: '/v1/restore', isBackup: true, ...BATCH, answer: restore },
   {

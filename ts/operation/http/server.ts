@@ -75,7 +75,7 @@ function checked(unchecked: ListenOptions): ListenOptions {
   throw new HearsayError('ERR_HEARSAY_OPTION', 'readToken must differ from token')
 }
 
-/** Shorter tokens get a warning: nothing limits how fast a caller can guess. */
+/** Tokens shorter than this cause a warning, because nothing limits how fast a caller can guess. */
 const TOKEN_LENGTH_ADVISED = 16
 
 function warnOfShortTokens(cluster: Operated, options: HandlerOptions): void {
@@ -86,21 +86,25 @@ function warnOfShortTokens(cluster: Operated, options: HandlerOptions): void {
   }
 }
 
-/** The authentication option that was passed as undefined, typically because of an unset variable. */
+/**
+ * Returns the name of an authentication option that was passed although none has a value. The usual cause is
+ * an unset environment variable.
+ */
 const unsetOption = (unchecked: HandlerOptions): string | undefined =>
   ['token', 'readToken', 'authorize'].find((name) => name in unchecked)
 
-/** See `Cluster.requestHandler`. */
+/** Implements `Cluster.requestHandler`: builds a handler for the application's own HTTP server. */
 export function handler(cluster: Operated, unchecked: HandlerOptions = {}): RequestHandler {
   const options = checked(unchecked)
   const http = new HttpHandler(cluster, options)
   warnOfShortTokens(cluster, options)
-  // The application's server is often behind a proxy on the same machine, whose requests look local.
+  // Report a handler without authentication as a health problem. The application's server is often behind a
+  // proxy on the same machine, which makes remote requests look local.
   if (isUnprotected(options)) reportUnprotected(cluster, unsetOption(unchecked))
   return http.handle
 }
 
-/** See `Cluster.listen`. */
+/** Implements `Cluster.listen`: starts an HTTP server that closes when the member stops. */
 export async function listen(cluster: Operated, unchecked: ListenOptions = {}): Promise<Listening> {
   const options = checked(unchecked)
   const { port = 7_947, host = '127.0.0.1' } = options

@@ -11,12 +11,15 @@ import { bodyValue, flagOf, numberOf, showError, showValue } from './values.js'
 
 /** Maximum keys in one response. */
 const PAGE_MAX = 10_000
-/** A page with values is complete once its JSON reaches this length. */
+/** A listing with values ends its page once the JSON has this many characters. */
 const PAGE_LENGTH = 1 << 20
-/** Maximum of `countMax`, the parameter that caps the count of keys with a prefix. */
+/** Upper limit of the query parameter `countMax`, with which a caller caps the counting of matching keys. */
 const COUNT_MAX = 1_000_000
 
-/** The same error for a hidden name and an unknown one, so that callers cannot probe for names. */
+/**
+ * Builds the 404 for a namespace or counter set that is not exposed. Hidden and unknown names get the same
+ * error, so that callers cannot probe for names.
+ */
 const notExposed = (what: string, name: string): HttpError =>
   new HttpError(404, `this member exposes no ${what} ${JSON.stringify(name)}: open it with { expose: true }`)
 
@@ -43,13 +46,17 @@ export function counterSums({ cluster, query, rest }: Call): object {
 function entryOf(state: State, key: string): { key: string; value?: unknown } | undefined {
   const { native, space } = hostOf(state)
   const [value, ttlMs] = [state.get(key), native().ttlMs(space + key)]
-  // The key can change between the two reads. Only a custom codec can decode a value to `undefined`.
+  // Check both results, because the key can be written or deleted between the two reads. With JSON,
+  // `undefined` means that there is no value, but a custom codec can decode a value to `undefined`.
   if (ttlMs === null || (value === undefined && hostOf(state).codec === 'json')) return undefined
   const life = ttlMs < 0 ? { ephemeral: true } : Number.isFinite(ttlMs) ? { ttlMs } : {}
   return { key, ...showValue(value), ...life }
 }
 
-/** As {@link entryOf}, but a value that cannot be shown does not fail the whole page. */
+/**
+ * Returns a key's entry for a listing. A value that cannot be decoded or represented in JSON is flagged in
+ * its entry, so that it does not fail the whole page.
+ */
 function listedEntry(state: State, key: string): object | undefined {
   try {
     const entry = entryOf(state, key)
@@ -74,7 +81,8 @@ export async function stateKeys({ cluster, state, query }: Call): Promise<object
   const isAll = range.space === '' && prefix === ''
   const size = isAll ? state.size : await countKeys(cluster, range, countMax, after !== null)
   const found = await keysAfter(cluster, range, after, limit + 1)
-  // `stored` also counts the keys of libraries and claims, which `size` leaves out.
+  // `stored` counts all keys, including those of namespaces and `cluster.claim`. `size` counts only the
+  // listed range.
   const counts = { size, stored: cluster.metrics().store.keys }
   if (!hasValues) return { keys: found.slice(0, limit), more: found.length > limit, ...counts }
   const [keys, entries]: [string[], object[]] = [[], []]
@@ -104,8 +112,8 @@ export function setKey({ state, body, rest }: Call): object {
 export const deleteKey = ({ state, rest }: Call): object => ({ key: rest, deleted: state.delete(rest) })
 
 /**
- * A separate route, not an option of {@link setKey}, because older releases would ignore the option and
- * overwrite the value.
+ * Writes a key's default value, like `state.setDefault`. This is a separate route because older releases
+ * would ignore an option of {@link setKey}, and overwrite the value.
  */
 export const setDefault = ({ state, body, rest }: Call): object => ({
   key: rest,
@@ -113,7 +121,8 @@ export const setDefault = ({ state, body, rest }: Call): object => ({
 })
 
 export async function watchKeys({ state, response, rest }: Call): Promise<void> {
-  // Start watching before the stream, so that an invalid prefix gets a proper HTTP status.
+  // Start watching before sending the response headers, so that an invalid prefix still gets a proper HTTP
+  // status.
   const changes = state.watch(rest)
   const stream = new EventStream(response)
   stream.signal.addEventListener('abort', () => void changes.return?.())

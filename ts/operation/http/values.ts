@@ -22,13 +22,14 @@ export function bodyValue(body: Readonly<Record<string, unknown>>): unknown {
 }
 
 /**
- * Whether text is base64, with or without padding. One pattern with a repeated group would overflow the stack
- * on megabytes of text.
+ * Whether text is base64, with or without padding. The length is checked separately, because a pattern that
+ * matches groups of four would overflow the stack on megabytes of text.
  */
 function isBase64(text: string): boolean {
   const padding = text.endsWith('==') ? 2 : Number(text.endsWith('='))
   const digits = text.slice(0, text.length - padding)
-  // One leftover character cannot encode a byte, and a complete group must not be padded.
+  // Base64 comes in groups of four characters. The last group needs at least two, and has no padding if it is
+  // complete.
   const rest = digits.length % 4
   return (rest >= 2 || (rest === 0 && padding === 0)) && !/[^A-Za-z0-9+/]/.test(digits)
 }
@@ -81,7 +82,7 @@ export function tagsOf(query: URLSearchParams): Record<string, string> {
     const at = pair.indexOf('=')
     if (at < 1) throw new HttpError(400, `tag must be KEY=VALUE, got ${JSON.stringify(pair)}`)
     const [name, value] = [pair.slice(0, at), pair.slice(at + 1)]
-    // Reject conflicting values, because one would silently be ignored.
+    // Reject two different values for one tag, because one of them would silently be ignored.
     if (tags.has(name) && tags.get(name) !== value) {
       const text = `a member has one value for each tag, got ${JSON.stringify(tags.get(name))} and ${JSON.stringify(value)} for ${JSON.stringify(name)}`
       throw new HttpError(400, text)

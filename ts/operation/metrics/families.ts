@@ -24,8 +24,8 @@ export interface Family {
 export type Aggregator = 'sum' | 'first' | 'min' | 'max' | 'average'
 
 /**
- * Parts of {@link Metrics} that have their own families. The counters of all other parts go into
- * `hearsay_events_total`.
+ * The sections of {@link Metrics} that are exported as dedicated Prometheus metrics. The counters of all
+ * other sections go into `hearsay_events_total`.
  */
 const OWN_FAMILIES: ReadonlySet<string> = new Set([
   'members',
@@ -45,7 +45,7 @@ const OWN_FAMILIES: ReadonlySet<string> = new Set([
   'messagesReceived',
 ])
 
-/** Clearer label values for parts whose names in {@link Metrics} are vague. */
+/** Values of the Prometheus label `part`, for the sections of {@link Metrics} whose own names are vague. */
 const PART_LABELS: Readonly<Record<string, string>> = { talk: 'messaging', messages: 'message_streams' }
 
 const snake = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
@@ -87,7 +87,8 @@ function otherCounters(metrics: Metrics): Sample[] {
 }
 
 /**
- * Builds one sample for each cache and each entry of `numbers`. The entry's key becomes the value of `label`.
+ * Builds the samples of a cache metric: one for each cache and each field that `numbers` names. The keys of
+ * `numbers` become the values of the Prometheus label `label`.
  */
 function ofCaches(
   { caches }: Metrics,
@@ -110,8 +111,8 @@ export function families(metrics: Metrics, version: string): Family[] {
   const { members, traffic, detector, rumors, socket, messages, store, clock, events, js } = metrics
   const { hot = 0, backlogAgeMs = 0 } = rumors
   const { receiveBufferBytes = 0, sendBufferBytes = 0 } = socket
-  // Each worker process is a member, so gauges that all of them share, such as the cluster size, must not be
-  // summed.
+  // `aggregator` tells prom-client how to combine a gauge across worker processes. Each worker is a member,
+  // so cluster-wide values such as the number of members must not be summed.
   const gauge = (name: string, aggregator: Aggregator, help: string, values: Values): Family => {
     return { name: `hearsay_${name}`, help, type: 'gauge', aggregator, samples: samplesOf(values) }
   }

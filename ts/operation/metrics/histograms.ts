@@ -3,7 +3,8 @@ import type { Telemetry } from '../../common/telemetry.js'
 import type { Family, Sample } from './families.js'
 
 /**
- * Describes a latency histogram. `of` names its field in `Telemetry`, and `label` distinguishes its series.
+ * Describes how a latency histogram is exported. `of` is the field of `Telemetry` that holds the data, and
+ * `label` is the Prometheus label for the topic or namespace.
  */
 interface Histogram {
   readonly of: 'requests' | 'lockWaits'

@@ -42,8 +42,8 @@ interface RegisteredMetric {
 const sources = perProcess('metric sources', () => new WeakMap<MetricRegistry, Source[]>())
 
 /**
- * A member's families. A member that stopped without saving its last values has none, so that the
- * application's other metrics still work.
+ * Reads a member's metric families. Returns none if the member has stopped without saving its final metrics,
+ * because throwing would fail the scrape of the application's other metrics too.
  */
 function familiesOf(source: Source): readonly Family[] {
   try {

@@ -9,11 +9,14 @@ import type { Metrics } from './metrics.js'
 
 /** The metrics that are counted in JavaScript instead of the addon. */
 export interface Counted extends Pick<Metrics, 'failures' | 'malformed' | 'locks' | 'leaders'> {
-  /** This member's broadcasts that were delivered to its own subscribers, which bypasses the addon. */
+  /**
+   * How many of this member's broadcasts were delivered to its own subscribers. The addon does not see these
+   * deliveries.
+   */
   ownDelivered: number
 }
 
-/** The metrics of a running member. */
+/** Builds `cluster.metrics()` by merging the addon's counters with those that are kept in JavaScript. */
 export function snapshot(
   cluster: { health(): Health },
   addon: NativeCluster,

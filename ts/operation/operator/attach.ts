@@ -4,8 +4,9 @@ import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { Operated } from '../operated.js'
 
 /**
- * Registers the handlers for operator requests, whose code is loaded on first use. `failed` receives errors
- * that cannot be sent in an answer.
+ * Registers the handlers that answer the command line and the live web page on this member: status reports,
+ * lock lists and key changes. Their code is loaded on first use. `failed` receives errors that cannot be sent
+ * in an answer.
  */
 export function serveOperators(
   cluster: Operated,

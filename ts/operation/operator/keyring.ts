@@ -7,9 +7,12 @@ const DEFAULT_RETENTION_MS = 60_000
 export class Keyring {
   keys: readonly Uint8Array[]
   readonly #apply: (keys: readonly Uint8Array[]) => void
-  /** Called after each replacement. */
+  /** Called with the new keys whenever they have been replaced. */
   onChange: ((keys: readonly Uint8Array[]) => void) | undefined
-  /** Why these keys could not be saved to the member's configuration, so that a restart would revert them. */
+  /**
+   * The reason why the current keys could not be saved to the agent's keys file. While it is set, a restart
+   * would revert the keys.
+   */
   unsaved: string | undefined
   #needsProofUntil = 0
 
@@ -26,8 +29,8 @@ export class Keyring {
   }
 
   /**
-   * Replaces all keys at the application's request. If that removes a key, which may have leaked, installs
-   * need a proof for a while.
+   * Replaces all keys, for `cluster.rotateKeys`. A removed key may have leaked, so after a removal, messages
+   * that install a key must prove knowledge of a current key for a while: see {@link needsProof}.
    */
   rotate(keys: readonly Uint8Array[], retentionMs: number = DEFAULT_RETENTION_MS): void {
     const removes = this.keys.some((known) => keys.every((key) => Buffer.compare(key, known) !== 0))
@@ -36,8 +39,9 @@ export class Keyring {
   }
 
   /**
-   * Whether a message sent under a removed key can still be delivered (`H4`). A broadcast can arrive during
-   * the whole retention period, and then wait for the event loop.
+   * Whether a message that installs a key must prove that its sender knows a current key (`H4`). This is true
+   * while messages that were encrypted with a removed key can still be delivered: a broadcast can arrive up
+   * to `broadcastRetentionMs` late, and then wait for the event loop.
    */
   get needsProof(): boolean {
     return performance.now() < this.#needsProofUntil

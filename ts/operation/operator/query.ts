@@ -12,14 +12,14 @@ export type OperatorAnswer<T> = { readonly from: string } & (
   | { readonly problem: string }
 )
 
-/** The problem of a member that a query skips, because its version has no responder for operator requests. */
+/** Reported for a member that was not queried, because its release cannot answer operator requests. */
 const TOO_OLD = 'does not answer operators: its version is older'
 const NOT_QUERIED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
 const MALFORMED = 'sent an answer that this version does not understand'
 
 /**
- * Queries every live member, including this one. Yields answers as they arrive, and finally the members that
- * did not answer.
+ * Sends an operator request to every live member, including this one. Yields the answers as they arrive, and
+ * finally a problem for each member that did not answer.
  */
 export async function* queryAll<R extends Request>(
   cluster: Operated,
@@ -40,7 +40,8 @@ export async function* queryAll<R extends Request>(
       continue
     }
     if (codeOf(error) === 'ERR_HEARSAY_CODEC') countMalformed(cluster)
-    // Strip the member's name from the message, because every display already puts it first.
+    // Strip the member's name from the message, because the command line and the live web page already show
+    // it in front.
     const { message } = error
     yield { from, problem: message.startsWith(`${from} `) ? message.slice(from.length + 1) : message }
   }
@@ -62,8 +63,9 @@ export function lostMembers(cluster: Operated): string[] {
 }
 
 /**
- * Lists the locks that are held in the cluster, sorted by key. `more` counts those omitted. `silent` lists
- * the members whose locks are unknown, because they are dead or did not answer.
+ * Lists the locks that are held in the cluster, sorted by key. `more` counts the locks that members omitted
+ * from overlong answers. `silent` lists the members whose locks are unknown, because they are dead or did not
+ * answer.
  */
 export async function queryLocks(
   cluster: Operated,

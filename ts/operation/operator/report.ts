@@ -14,7 +14,10 @@ const NAMES_MAX = 64
 /** Maximum locks in a report. It is small, because reports are requested every few seconds. */
 const LOCKS_MAX = 16
 
-/** The locks that a member holds, oldest first. `more` counts those omitted. */
+/**
+ * The locks that a member holds, oldest first. `more` is the number of further locks that did not fit the
+ * list.
+ */
 export interface HeldLocks {
   readonly held: HeldLock[]
   readonly more: number
@@ -24,11 +27,11 @@ export interface HeldLocks {
 export interface Report {
   readonly version: string
   readonly node: string
-  /** The number of live members in its view. */
+  /** The number of live members that the reporting member knows. */
   readonly size: number
-  /** Merkle root of its replica. */
+  /** Merkle root of the reporting member's replica. Equal roots mean equal replicas. */
   readonly root: string
-  /** Names of the members that are alive in its view; undefined in large clusters. */
+  /** Names of the members that the reporting member considers alive. Omitted in large clusters. */
   readonly sees?: string[]
   readonly suspects: string[]
   readonly dead: string[]
@@ -40,7 +43,7 @@ export function heldLocks(cluster: Operated, max: number): HeldLocks {
   return internalsOf(cluster).locks?.list(max) ?? { held: [], more: 0 }
 }
 
-/** The report of this member. */
+/** Builds this member's status report: its version, its view of the other members, and its locks. */
 export function report(cluster: Operated): Report {
   const members = cluster.members({ liveness: ['alive', 'suspect', 'dead'] })
   const named = (liveness: string): string[] =>

@@ -7,14 +7,14 @@ import { lostMembers, queryAll } from './query.js'
 import { installKey } from './serve.js'
 import type { Request } from './shapes.js'
 
-/** How long a member has to answer. */
+/** How long each member has to answer a query about its encryption keys, or to acknowledge a new key. */
 const QUERY_TIMEOUT_MS = 5_000
 /** Maximum members to which a new key is sent concurrently. */
 const SENDS_MAX = 64
 
-/** A key, and how many members use it. */
+/** An encryption key, and how many members have it and encrypt with it. */
 export interface KeyInUse {
-  /** The key's id, see `keyId`. */
+  /** The key's fingerprint, as `keyId` computes it. */
   readonly id: string
   /** How many members have the key. */
   readonly members: number
@@ -22,7 +22,7 @@ export interface KeyInUse {
   readonly sealing: number
 }
 
-/** The keys that the members have, after the requested change, if any. */
+/** The result of listing or changing the encryption keys on all members. */
 export interface KeyRound {
   /** Whether every live member has answered and has made the change. */
   readonly complete: boolean
@@ -30,7 +30,8 @@ export interface KeyRound {
   readonly of: number
   readonly keys: readonly KeyInUse[]
   /**
-   * The members that did not answer or did not make the change, or would lose it when they restart, and why.
+   * The members on which the change is not confirmed, each with the reason: it did not answer, did not apply
+   * the change, or would lose the change in a restart.
    */
   readonly missing: readonly { readonly name: string; readonly reason: string }[]
   /** Dead members, if any. They could not be reached, so they will have their old keys if they return. */
@@ -43,8 +44,8 @@ export type KeyChange =
   | { readonly change: 'use' | 'remove'; readonly id: string; readonly force?: boolean | undefined }
 
 /**
- * Queries all members for their keys, after applying the request's change, if any. A member for which
- * `hasChanged` is false is listed in `missing` with `reason`.
+ * Sends a request about encryption keys to all members, and summarizes the keys that they have afterwards. A
+ * member whose keys fail `hasChanged` is listed in `missing`, with `reason`.
  */
 async function queryKeys(
   cluster: Operated,
@@ -62,7 +63,7 @@ async function queryKeys(
     else if (!hasChanged(keys)) missing.push({ name, reason })
     else if (unsaved !== undefined)
       missing.push({ name, reason: `would restart with other keys: ${unsaved}` })
-    // A member can list a key twice.
+    // Remove duplicates, because a member can have the same key twice in its list.
     for (const id of new Set(keys)) {
       const use = uses.get(id) ?? { members: 0, sealing: 0 }
       uses.set(id, { members: use.members + 1, sealing: use.sealing + (id === keys[0] ? 1 : 0) })
@@ -84,9 +85,11 @@ export function listKeys(cluster: Operated): Promise<KeyRound> {
 }
 
 /**
- * Applies a key change on all members. A rotation takes three rounds: install the new key, use it, and remove
- * the old one. Throws `ERR_HEARSAY_KEYS` if the change would lock out a member that missed the previous
- * round, unless `force` is set.
+ * Applies one step of an encryption key rotation on all members. The steps are: install the new key, encrypt
+ * with it, and remove the old key.
+ *
+ * Throws `ERR_HEARSAY_KEYS` if the step would lock out a member that missed the previous step, unless `force`
+ * is set.
  */
 export async function changeKeys(cluster: Operated, request: KeyChange): Promise<KeyRound> {
   if (keyringOf(cluster).keys.length === 0) {
@@ -125,8 +128,9 @@ function check({ keys, of, missing }: KeyRound, change: 'use' | 'remove', id: st
 }
 
 /**
- * Sends a new decryption key to all members, then queries their keys. It uses a direct message for each
- * member, because only those always travel over a stream, with forward secrecy (`H4`).
+ * Sends a new decryption key to all members, then queries which of them have it. The key goes in a direct
+ * message to each member, because only direct messages always travel over TCP connections with forward
+ * secrecy (`H4`).
  */
 async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
   installKey(cluster, key)

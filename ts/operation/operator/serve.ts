@@ -11,7 +11,10 @@ import { type Answers, isRequest } from './shapes.js'
 /** Maximum locks in one member's answer. */
 const LOCKS_MAX = 1_000
 
-/** Answers an operator request. An unsupported one is counted as malformed and rejected. */
+/**
+ * Answers another member's request for this member's status report, locks or encryption keys. An unsupported
+ * request is counted as malformed and rejected.
+ */
 export function answer(cluster: Operated, request: unknown): Answers[keyof Answers] {
   if (!isRequest(request)) {
     countMalformed(cluster)
@@ -33,7 +36,7 @@ export function answer(cluster: Operated, request: unknown): Answers[keyof Answe
 function changeKeys(cluster: Operated, change: 'use' | 'remove', id: string): void {
   const keyring = keyringOf(cluster)
   const chosen = keyring.keys.find((key) => keyId(key) === id)
-  // Filter by id, because the list can contain a key twice.
+  // Filter by fingerprint, so that a key that is in the list twice is removed both times.
   const others = keyring.keys.filter((key) => keyId(key) !== id)
   const isUsed = chosen === keyring.keys[0]
   if (change === 'use') {
@@ -55,8 +58,9 @@ export function receive(cluster: Operated, payload: unknown): void {
 }
 
 /**
- * Older members send no proof, so it is required only while the message could be from the holder of a removed
- * key.
+ * Whether to accept a message that installs an encryption key. Shortly after a key was removed, the sender
+ * must prove that it knows a current key. At other times no proof is required, because older releases send
+ * none.
  */
 function mayInstall(cluster: Operated, key: Uint8Array, proof: unknown): boolean {
   const keyring = keyringOf(cluster)
@@ -68,7 +72,7 @@ function mayInstall(cluster: Operated, key: Uint8Array, proof: unknown): boolean
   })
 }
 
-/** Adds a key to decrypt with. */
+/** Adds a key that this member accepts for decryption. The key that it encrypts with stays the same. */
 export function installKey(cluster: Operated, key: Uint8Array): void {
   const keyring = keyringOf(cluster)
   if (keyring.keys.some((known) => keyId(known) === keyId(key))) return

@@ -1,5 +1,5 @@
-// The messages of the operator topic, and their validators. Unknown fields pass, so that later versions can
-// add some.
+// The requests and answers that members exchange for the command line and the live web page, with their
+// validators. Unknown fields are accepted, so that later releases can add some.
 import {
   isBoolean,
   isCount,
@@ -20,10 +20,10 @@ export type Request =
   | { ask: 'locks' }
   | { ask: 'keys'; change?: 'use' | 'remove'; id?: string }
 
-/** The keys of one member by their ids, see `keyId`. The first one encrypts. */
+/** The fingerprints of one member's encryption keys. The member encrypts with the first key. */
 export interface KeysAnswer {
   keys: string[]
-  /** See `Keyring.unsaved`. */
+  /** The reason why the member could not save these keys. If it is set, a restart would revert them. */
   unsaved?: string
 }
 
