@@ -18,7 +18,7 @@ export type AnyCluster = Pick<Cluster, 'member' | 'members' | 'namespace' | 'rin
 export type ClusterSource<C = AnyCluster> = C | (() => C | Promise<C>)
 
 /** How long {@link spreadToAll} waits for the other members to acknowledge a write. */
-const SPREAD_TIMEOUT_MS = 500
+const REPLICATION_TIMEOUT_MS = 500
 
 /**
  * @internal Waits until a write to `key` has replicated to all alive members, because the client's next
@@ -32,7 +32,7 @@ export async function spreadToAll(
   version?: string,
 ): Promise<void> {
   const others = cluster.members({ liveness: 'alive' }).length - 1
-  if (others > 0) await state.spread(key, { version, others, timeoutMs: SPREAD_TIMEOUT_MS }).catch(() => {})
+  if (others > 0) await state.spread(key, { version, others, timeoutMs: REPLICATION_TIMEOUT_MS }).catch(() => {})
 }
 
 /**
@@ -53,7 +53,7 @@ export async function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void>
  * How long integrations wait for a joining member to receive the state. After this timeout they serve
  * requests from an incomplete replica, for example if the member's store is too small for the state.
  */
-const SYNC_TIMEOUT_MS = 30_000
+const INITIAL_SYNC_TIMEOUT_MS = 30_000
 
 /**
  * @internal Returns a promise that resolves when a joining member has received the state, or undefined if
@@ -78,7 +78,7 @@ export function untilSynced(cluster: AnyCluster): Promise<void> | undefined {
     return undefined
   }
   internals.syncWait = full
-    .ready({ timeoutMs: SYNC_TIMEOUT_MS })
+    .ready({ timeoutMs: INITIAL_SYNC_TIMEOUT_MS })
     .catch((error) => {
       if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') return
       process.emitWarning(

@@ -12,12 +12,12 @@ import { after, type Timer } from './common/timers.js'
  * Maximum calls per integration that wait for the cluster to start. Further calls reject with
  * `ERR_HEARSAY_BUSY`.
  */
-const WAITING_MAX = 10_000
+const WAITING_CALLS_MAX = 10_000
 /**
  * Delay before retrying a cluster start that failed. Subscribers depend on this timer, because they make no
  * further calls that would trigger a retry.
  */
-const RETRY_DELAY_MS = 5_000
+const START_RETRY_DELAY_MS = 5_000
 
 /**
  * Whether this process belongs to `next build`, which loads the application's modules and renders its static
@@ -29,7 +29,7 @@ export const isBuild = (): boolean => process.env.NEXT_PHASE === 'phase-producti
  * Starts a cluster on demand by calling the application's function. Integrations that were given the same
  * function share one starter, so the cluster starts only once.
  */
-export interface Starter<C> {
+export interface ClusterStarter<C> {
   start(): Promise<C>
   /** Calls `listener` once, as soon as the cluster is running. Does not start the cluster. */
   whenStarted(listener: (cluster: C) => void): void
@@ -40,10 +40,10 @@ export interface Starter<C> {
   follow?(listener: (cluster: C) => void): () => void
 }
 
-export const starters: WeakMap<object, Starter<unknown>> = perProcess('starters', () => new WeakMap())
+export const starters: WeakMap<object, ClusterStarter<unknown>> = perProcess('starters', () => new WeakMap())
 
 /** Builds a starter that calls an application's function once, and again only after a failure. */
-function starterOf<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promise<C>): Starter<C> {
+function createStarter<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promise<C>): ClusterStarter<C> {
   const listeners: ((cluster: C) => void)[] = []
   let starting: Promise<C> | undefined
   let started: C | undefined
@@ -64,7 +64,7 @@ function starterOf<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promi
   }
 }
 
-interface Listener<T> {
+interface ResourceListener<T> {
   attach(opened: T): () => void
   detach?: (() => void) | undefined
   /** Whether adding this listener starts the cluster, instead of waiting for another caller to start it. */
@@ -79,27 +79,27 @@ interface Listener<T> {
  * cluster, because the other members then expect this member to answer their requests.
  */
 export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = AnyCluster> {
-  readonly #open: (cluster: C) => T
-  readonly #starter: Starter<C> | undefined
-  readonly #waiting: { run(opened: T): void; reject(error: unknown): void }[] = []
-  readonly #listeners = new Set<Listener<T>>()
+  readonly #openResource: (cluster: C) => T
+  readonly #starter: ClusterStarter<C> | undefined
+  readonly #waitingCalls: { run(opened: T): void; reject(error: unknown): void }[] = []
+  readonly #listeners = new Set<ResourceListener<T>>()
   #current: { cluster: C; opened: T } | undefined
   #isStarting = false
-  #retry: Timer | undefined
-  #unfollow: (() => void) | undefined
+  #retryTimer: Timer | undefined
+  #stopFollowingRestarts: (() => void) | undefined
 
   /** Throws `ERR_HEARSAY_ARGUMENT` if `source` is neither a cluster nor a function. */
   constructor(source: ClusterSource<C>, open: (cluster: C) => T) {
     // Run `open` in the async context of this constructor. It would otherwise inherit the trace and the
     // `AsyncLocalStorage` values of whichever HTTP request starts the cluster.
-    this.#open = bound(open)
+    this.#openResource = bound(open)
     if (typeof source !== 'function') {
-      this.#adopt(checkedCluster(source))
+      this.#openOnCluster(checkedCluster(source))
       return
     }
-    this.#starter = getOrMake(starters, source, () => starterOf(source)) as Starter<C>
+    this.#starter = getOrMake(starters, source, () => createStarter(source)) as ClusterStarter<C>
     // Ignore a failure to open the resource here: the first call of `use` retries, and gets the error.
-    this.#starter.whenStarted((cluster) => attempt(() => this.#adopt(cluster)))
+    this.#starter.whenStarted((cluster) => attempt(() => this.#openOnCluster(cluster)))
   }
 
   /** The integration's resource, or undefined if the cluster has not started yet. */
@@ -112,7 +112,7 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
    * and while the cluster has yet to start or to restart.
    */
   get running(): T | undefined {
-    return this.#isOpen && this.#waiting.length === 0 ? this.opened : undefined
+    return this.#isOpen && this.#waitingCalls.length === 0 ? this.opened : undefined
   }
 
   get #isOpen(): boolean {
@@ -127,12 +127,12 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
     return new Promise((resolve, reject) => {
       const { running } = this
       if (running !== undefined) return resolve(work(running))
-      if (this.#waiting.length >= WAITING_MAX) {
-        const text = `the call was rejected, because ${WAITING_MAX} calls are already waiting for the cluster to start`
+      if (this.#waitingCalls.length >= WAITING_CALLS_MAX) {
+        const text = `the call was rejected, because ${WAITING_CALLS_MAX} calls are already waiting for the cluster to start`
         throw new HearsayError('ERR_HEARSAY_BUSY', text)
       }
-      this.#waiting.push({ run: bound((opened: T) => resolve(work(opened))), reject })
-      void this.#start()
+      this.#waitingCalls.push({ run: bound((opened: T) => resolve(work(opened))), reject })
+      void this.#startAndRunWaitingCalls()
     })
   }
 
@@ -143,7 +143,7 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
   send(work: (opened: T) => void): void {
     const { running } = this
     if (running !== undefined) work(running)
-    else this.use(work).catch((error) => warn('a message was not sent to other servers', error))
+    else this.use(work).catch((error) => warnOfFailure('a message was not sent to other servers', error))
   }
 
   /**
@@ -151,30 +151,30 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
    * function detaches or cancels.
    */
   listen(attach: (opened: T) => () => void, starts = true): () => void {
-    const listener: Listener<T> = { attach: this.#starter === undefined ? attach : bound(attach), starts }
+    const listener: ResourceListener<T> = { attach: this.#starter === undefined ? attach : bound(attach), starts }
     const isOpen = this.#isOpen
     if (isOpen) listener.detach = attach(this.opened as T)
     this.#listeners.add(listener)
     // Move the listeners to each new member that starts. They make no calls of their own, so they would
     // otherwise stay attached to a member that has left.
-    this.#unfollow ??= this.#starter?.follow?.((cluster) => attempt(() => this.#adopt(cluster)))
-    if (!isOpen && starts) void this.#start()
+    this.#stopFollowingRestarts ??= this.#starter?.follow?.((cluster) => attempt(() => this.#openOnCluster(cluster)))
+    if (!isOpen && starts) void this.#startAndRunWaitingCalls()
     return () => {
       if (this.#listeners.delete(listener)) listener.detach?.()
       if (this.#listeners.size > 0) return
-      this.#unfollow?.()
-      this.#unfollow = undefined
+      this.#stopFollowingRestarts?.()
+      this.#stopFollowingRestarts = undefined
     }
   }
 
-  async #start(): Promise<void> {
+  async #startAndRunWaitingCalls(): Promise<void> {
     if (this.#isStarting || this.#starter === undefined) return
     this.#isStarting = true
-    this.#retry?.cancel()
+    this.#retryTimer?.cancel()
     try {
-      const opened = this.#adopt(await this.#starter.start())
+      const opened = this.#openOnCluster(await this.#starter.start())
       // Calls that are made during this loop are appended to the queue, and run in order.
-      for (const { run, reject } of this.#waiting) {
+      for (const { run, reject } of this.#waitingCalls) {
         try {
           run(opened)
         } catch (error) {
@@ -182,19 +182,19 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
         }
       }
     } catch (error) {
-      for (const { reject } of this.#waiting) reject(error)
+      for (const { reject } of this.#waitingCalls) reject(error)
       if (!isBuild() && [...this.#listeners].some(({ starts }) => starts)) {
-        warn('subscribers get no messages until the cluster starts', error)
-        this.#retry = after(RETRY_DELAY_MS, () => void this.#start()).unref()
+        warnOfFailure('subscribers get no messages until the cluster starts', error)
+        this.#retryTimer = after(START_RETRY_DELAY_MS, () => void this.#startAndRunWaitingCalls()).unref()
       }
     }
-    this.#waiting.length = 0
+    this.#waitingCalls.length = 0
     this.#isStarting = false
   }
 
-  #adopt(cluster: C): T {
+  #openOnCluster(cluster: C): T {
     if (this.#current?.cluster === cluster) return this.#current.opened
-    const opened = this.#open(cluster)
+    const opened = this.#openResource(cluster)
     this.#current = { cluster, opened }
     for (const listener of [...this.#listeners]) {
       attempt(() => listener.detach?.())
@@ -202,13 +202,13 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
       try {
         listener.detach = listener.attach(opened)
       } catch (error) {
-        warn('a subscription failed', error)
+        warnOfFailure('a subscription failed', error)
       }
     }
     return opened
   }
 }
 
-function warn(what: string, error: unknown): void {
+function warnOfFailure(what: string, error: unknown): void {
   warnOnce(what, () => `${what}: ${messageOf(error)}`)
 }

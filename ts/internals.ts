@@ -85,11 +85,11 @@ export interface WriteBuffer {
 /** Returns the current problem of an integration, if it has one. */
 export type Probe = () => Pick<Finding, 'code' | 'detail' | 'facts'> | undefined
 
-const records = perProcess('cluster internals', () => new WeakMap<object, ClusterInternals>())
+const internalsByCluster = perProcess('cluster internals', () => new WeakMap<object, ClusterInternals>())
 
 /** Returns the internals of a cluster, and creates them at the first call. */
 export function internalsOf(cluster: object): ClusterInternals {
-  return getOrMake(records, cluster, () => ({
+  return getOrMake(internalsByCluster, cluster, () => ({
     caches: new Map(),
     handOvers: [],
     writeBuffers: [],
@@ -103,7 +103,7 @@ export function internalsOf(cluster: object): ClusterInternals {
  * cluster.
  */
 export function findInternals(cluster: object): ClusterInternals | undefined {
-  return records.get(cluster)
+  return internalsByCluster.get(cluster)
 }
 
 /** Returns a cluster's encryption keys. Throws `ERR_HEARSAY_ARGUMENT` for anything but a cluster. */

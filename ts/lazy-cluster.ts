@@ -25,7 +25,7 @@ export interface LazyCluster<S extends SchemaShape = NoSchema> {
   leave(): Promise<void>
 }
 
-interface Start {
+interface MemberStart {
   started: Promise<Cluster>
   /** Undefined for a cluster that the application started itself. */
   options: ClusterOptions | undefined
@@ -37,10 +37,10 @@ interface Start {
   cluster?: Cluster
 }
 
-interface Slot {
+interface ProcessMemberSlot {
   /** The options of the latest call of `lazyCluster`. */
   options?: ClusterOptions
-  start?: Start | undefined
+  start?: MemberStart | undefined
   /**
    * Settles when the previous member has left. A new member must wait, because it may need the same port and
    * name.
@@ -50,10 +50,10 @@ interface Slot {
   followers: Set<(cluster: Cluster) => void>
 }
 
-const slot = perProcess<Slot>('member', () => ({ listeners: [], followers: new Set() }))
+const slot = perProcess<ProcessMemberSlot>('member', () => ({ listeners: [], followers: new Set() }))
 
 /** The options that decide which cluster a member joins. */
-const IDENTITY = ['bind', 'advertise', 'seeds', 'keys', 'cluster', 'name'] as const
+const CLUSTER_IDENTITY_OPTIONS = ['bind', 'advertise', 'seeds', 'keys', 'cluster', 'name'] as const
 
 /**
  * @internal The options of this process's member, from `lazyCluster` or the environment; undefined if there
@@ -75,13 +75,13 @@ export async function currentMember(): Promise<Cluster | undefined> {
   return announcedMember()
 }
 
-function announce(): void {
+function notifyStartListeners(): void {
   const cluster = announcedMember()
   if (cluster === undefined) return
   for (const listener of [...slot.listeners.splice(0), ...slot.followers]) listener(cluster)
 }
 
-function followMember(listener: (cluster: Cluster) => void): () => void {
+function onEveryMemberStart(listener: (cluster: Cluster) => void): () => void {
   slot.followers.add(listener)
   return () => slot.followers.delete(listener)
 }
@@ -95,7 +95,7 @@ export function whenMemberStarted(listener: (cluster: Cluster) => void): void {
   else listener(cluster)
 }
 
-function begin(configured: ClusterOptions | undefined): Start {
+function startMember(configured: ClusterOptions | undefined): MemberStart {
   const options = configured ?? { bind: '127.0.0.1:0' }
   const isOwn = options === slot.options
   const run = async (): Promise<Cluster> => {
@@ -107,10 +107,10 @@ function begin(configured: ClusterOptions | undefined): Start {
       throw isOwn ? error : nameVariable(error)
     }
     if (!process.listeners('exit').includes(leaveAtExit)) process.once('exit', leaveAtExit)
-    announce()
+    notifyStartListeners()
     return start.cluster
   }
-  const start: Start = { started: run(), options, isProvisional: configured === undefined }
+  const start: MemberStart = { started: run(), options, isProvisional: configured === undefined }
   return start
 }
 
@@ -139,7 +139,7 @@ export function processMember(): Promise<Cluster> {
     return Promise.reject(new HearsayError('ERR_HEARSAY_STOPPED', text))
   }
   if (slot.start?.isProvisional && slot.options !== undefined) leave().catch(() => {})
-  slot.start ??= begin(configuredOptions())
+  slot.start ??= startMember(configuredOptions())
   return slot.start.started
 }
 
@@ -161,14 +161,14 @@ export function adoptMember(cluster: Cluster): void {
   if (start?.isProvisional) leave().catch(() => {})
   else if (start !== undefined && (start.cluster === undefined || isRunning(start.cluster))) return
   slot.start = { started: Promise.resolve(cluster), options: undefined, isProvisional: false, cluster }
-  announce()
+  notifyStartListeners()
 }
 
-function warnIfIgnored(options: ClusterOptions): void {
+function warnIfOptionsIgnored(options: ClusterOptions): void {
   const running = slot.start?.isProvisional ? undefined : slot.start?.options
   if (running === undefined) return
   // Skip options that are functions: each hot reload creates new ones, so they would always differ.
-  const differing = IDENTITY.filter(
+  const differing = CLUSTER_IDENTITY_OPTIONS.filter(
     (name) => typeof options[name] !== 'function' && !isDeepStrictEqual(options[name], running[name]),
   ).join(', ')
   if (differing === '') return
@@ -198,7 +198,7 @@ function warnIfIgnored(options: ClusterOptions): void {
  */
 export function lazyCluster<S extends SchemaShape = NoSchema>(options?: ClusterOptions): LazyCluster<S> {
   if (options !== undefined) {
-    warnIfIgnored(options)
+    warnIfOptionsIgnored(options)
     slot.options = options
   }
   const start = (): Promise<Cluster> => {
@@ -206,11 +206,11 @@ export function lazyCluster<S extends SchemaShape = NoSchema>(options?: ClusterO
     if (slot.start?.isProvisional) {
       // The application may keep a reference to this member, so a later configuration must not replace it.
       slot.start.isProvisional = false
-      announce()
+      notifyStartListeners()
     }
     return started
   }
   const lazy = Object.assign(start, { leave })
-  starters.set(lazy, { start, whenStarted: whenMemberStarted, follow: followMember })
+  starters.set(lazy, { start, whenStarted: whenMemberStarted, follow: onEveryMemberStart })
   return lazy as unknown as LazyCluster<S>
 }

@@ -26,7 +26,7 @@ import { PortSharing } from './members/port-sharing.js'
 import { READS_STREAMS } from './messages/transport.js'
 import { binding, type NativeCluster } from './native.js'
 import type { Metrics } from './operation/metrics/metrics.js'
-import type { Operated } from './operation/operated.js'
+import type { OperatedCluster } from './operation/operated.js'
 import { serveOperators } from './operation/operator/attach.js'
 import {
   type CheckedOptions,
@@ -42,7 +42,7 @@ export class Lifecycle implements ComponentHost {
   readonly native: NativeCluster
   readonly components: Components
 
-  readonly #cluster: ClusterFacade & Operated
+  readonly #cluster: ClusterFacade & OperatedCluster
   readonly #options: CheckedOptions
   readonly #lifetime: Lifetime
   readonly #portSharing = new PortSharing()
@@ -54,7 +54,7 @@ export class Lifecycle implements ComponentHost {
    * Settles when the current step of `start` completes: first the driver's start, then the join. Rejected if
    * the member stops.
    */
-  #starting: Deferred<void> | undefined
+  #pendingStartStep: Deferred<void> | undefined
   /**
    * The initial join through the `seeds` option. Undefined if `seeds` is empty or is a discovery function.
    */
@@ -68,14 +68,14 @@ export class Lifecycle implements ComponentHost {
   #lastMetrics: Metrics | undefined
 
   /** Starts the driver, which is the addon's thread that runs the protocol. Call {@link start} next. */
-  constructor(cluster: ClusterFacade & Operated, options: CheckedOptions) {
+  constructor(cluster: ClusterFacade & OperatedCluster, options: CheckedOptions) {
     this.#cluster = cluster
     this.#options = options
     const native = { ...nativeOptions(options), readsStreams: READS_STREAMS }
     this.native = callAddon(binding(), (addon) =>
       addon.NativeCluster.start(native, () => outsideTrace(this.#drainEvents)),
     )
-    this.#lifetime = new Lifetime(Boolean(options.storage), () => this.#finish(stoppedError()))
+    this.#lifetime = new Lifetime(Boolean(options.storage), () => this.#releaseAfterStop(stoppedError()))
     this.components = new Components(cluster, options, this)
   }
 
@@ -154,17 +154,17 @@ export class Lifecycle implements ComponentHost {
     const { signal, seeds, bind, joinTimeoutMs } = this.#options
     const { health, joining, log, waiters } = this.components
     const started = deferred<void>()
-    this.#starting = started
-    onAbort(signal, this.#abort)
+    this.#pendingStartStep = started
+    onAbort(signal, this.#stopOnAbort)
     try {
       await started.promise
       this.#throwIfStopped()
       await this.#portSharing.settle(waiters, joinTimeoutMs)
       this.#throwIfStopped()
-      this.#serve()
+      this.#registerInternalResponders()
       log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
       const joined = deferred<void>()
-      this.#starting = joined
+      this.#pendingStartStep = joined
       if (openAddress(this.#options, this.native, false)) log.write('warn', { bind }, UNENCRYPTED_WARNING)
       warnOfMistakes(this.#options, log)
       warnOfReadableStore(this.#options.storage?.path, log)
@@ -174,7 +174,7 @@ export class Lifecycle implements ComponentHost {
       await joined.promise
       this.#throwIfStopped()
     } finally {
-      this.#starting = undefined
+      this.#pendingStartStep = undefined
     }
     if (typeof seeds === 'function') joining.follow(seeds)
     setImmediate(this.#deliverBuffered)
@@ -196,7 +196,7 @@ export class Lifecycle implements ComponentHost {
     }
     if (this.#phase === 'running') {
       this.#phase = 'leaving'
-      this.#saveLastValues()
+      this.#saveSelfAndMetrics()
       this.#lifetime.expectStop(timeoutMs)
       claiming.leave()
       locks.end(stoppedError())
@@ -214,7 +214,7 @@ export class Lifecycle implements ComponentHost {
   /** Stops the driver without notifying other members, and rejects all pending calls. */
   stop(reason: Error): void {
     if (this.#isStopping) return
-    if (this.#phase === 'running') this.#saveLastValues()
+    if (this.#phase === 'running') this.#saveSelfAndMetrics()
     this.#phase = 'stopping'
     this.components.locks.end(stoppedError(reason))
     this.#lifetime.expectStop(0)
@@ -223,7 +223,7 @@ export class Lifecycle implements ComponentHost {
   }
 
   /** Registers hearsay's own request handlers, which serve `cluster.claim` and the command line. */
-  #serve(): void {
+  #registerInternalResponders(): void {
     const { claiming, log, router } = this.components
     claiming.serve()
     serveOperators(this.#cluster, router, (error) =>
@@ -235,7 +235,7 @@ export class Lifecycle implements ComponentHost {
     if (this.#phase !== 'running') throw this.#stopReason ?? stoppedError()
   }
 
-  readonly #abort = (): void => {
+  readonly #stopOnAbort = (): void => {
     this.stop(new AbortError(this.#options.signal?.reason))
   }
 
@@ -275,7 +275,7 @@ export class Lifecycle implements ComponentHost {
         watchers.deliver(event.change)
         continue
       }
-      this.#dispatch(event)
+      this.#dispatchEvent(event)
       failure = fatalErrorOf(event, this.#portSharing) ?? failure
       if (isMuted) continue
       router.handleEvent(event, thrown)
@@ -290,17 +290,17 @@ export class Lifecycle implements ComponentHost {
     }
     if (failure !== undefined) {
       // Report only failures after `start` has finished. An earlier failure rejects `start` instead.
-      if (this.#phase === 'running' && this.#starting === undefined) {
+      if (this.#phase === 'running' && this.#pendingStartStep === undefined) {
         log.alarm(`the member has stopped: ${failure.message}`, 'Its calls throw ERR_HEARSAY_STOPPED.')
       }
       this.stop(failure)
     }
-    if (events.some((event) => event.type === 'stopped')) this.#finish(stoppedError())
+    if (events.some((event) => event.type === 'stopped')) this.#releaseAfterStop(stoppedError())
     waiters.check()
   }
 
   /** Passes an event to the component that it concerns. */
-  #dispatch(event: NativeEvent) {
+  #dispatchEvent(event: NativeEvent) {
     const { announcer, health, joining, locks, log, router } = this.components
     switch (event.type) {
       case 'lagged':
@@ -310,7 +310,7 @@ export class Lifecycle implements ComponentHost {
       case 'started':
         return this.#handleStarted()
       case 'startFailed':
-        return this.#finish(startFailure(event, this.#options))
+        return this.#releaseAfterStop(startFailure(event, this.#options))
       case 'joinEnded':
         return joining.ended()
       case 'memberDied':
@@ -331,7 +331,7 @@ export class Lifecycle implements ComponentHost {
       case 'problems':
         return health.update()
       default:
-        return logEvent(log, event, (address) => this.#isForeign(address))
+        return logEvent(log, event, (address) => this.#isUnknownAddress(address))
     }
   }
 
@@ -346,16 +346,16 @@ export class Lifecycle implements ComponentHost {
       // up.
       if (Array.isArray(seeds) && seeds.length > 0) this.#firstJoin = this.components.joining.wait()
     }
-    this.#starting?.resolve()
+    this.#pendingStartStep?.resolve()
   }
 
   /** Whether this member is running and no live member has this address. */
-  #isForeign(address: string): boolean {
+  #isUnknownAddress(address: string): boolean {
     return this.#phase === 'running' && !this.#cluster.members().some((member) => member.address === address)
   }
 
   /** Saves `self` and the metrics, which stay readable after the member has stopped. */
-  #saveLastValues(): void {
+  #saveSelfAndMetrics(): void {
     try {
       this.#self = readMember(this.native.me()) ?? this.#self
       this.#lastMetrics = { ...this.components.metrics(), healthy: 0 }
@@ -367,13 +367,13 @@ export class Lifecycle implements ComponentHost {
   /** Rejects `start` and all other pending calls. The first reason becomes the cause of all later errors. */
   #rejectPending(reason: Error): void {
     this.#stopReason ??= reason
-    offAbort(this.#options.signal, this.#abort)
-    this.#starting?.reject(reason)
+    offAbort(this.#options.signal, this.#stopOnAbort)
+    this.#pendingStartStep?.reject(reason)
     this.components.close()
   }
 
   /** Frees the timers and the addon's handle, once the driver has exited. */
-  #finish(reason: Error): void {
+  #releaseAfterStop(reason: Error): void {
     if (this.#phase === 'stopped') return
     this.#phase = 'stopped'
     this.#portSharing.stopped()

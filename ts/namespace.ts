@@ -26,12 +26,12 @@ const namespaceOptions = object({ codec, expose: boolean, quota, shortTombstones
 /** Maximum bytes of a namespace's name. */
 const NAME_BYTES_MAX = 64
 /** Prefix of the namespaces that hearsay itself uses. */
-const RESERVED = 'hearsay/'
+const RESERVED_PREFIX = 'hearsay/'
 /**
  * Name of the internal namespace in which leaders announce themselves. It is opened on first use, which must
  * not fail, so it is exempt from {@link NAMESPACES_MAX}.
  */
-const LEADERS = 'leaders'
+const LEADERS_NAMESPACE = 'leaders'
 /** Maximum namespaces of one cluster. */
 const NAMESPACES_MAX = 1_024
 
@@ -166,45 +166,45 @@ export interface Coordination extends Pick<Claiming, 'claim'>, Pick<Locks, 'lock
 }
 
 /** @internal The part of {@link StateHost} that the application's state and all namespaces share. */
-export type StatesHost = Omit<StateHost, 'space'>
+export type SharedStateHost = Omit<StateHost, 'space'>
 
 /** @internal Owns `cluster.state` and all namespaces that have been opened on one cluster. */
 export class Namespaces {
-  readonly #host: StatesHost
+  readonly #host: SharedStateHost
   readonly #router: MessageRouter
   readonly #cluster: Coordination
   readonly #opened = new Map<string, { codec: Codec; namespace: Namespace }>()
   /** The namespaces that were opened with `shortTombstones`. */
-  readonly #shortened = new Set<string>()
+  readonly #withShortTombstones = new Set<string>()
   /** The state outside any namespace, which the application sees as `cluster.state`. */
   readonly root: State
   /** Tracks the current leader of each task, both inside and outside namespaces. */
   readonly leaders: Leaders
 
-  constructor(host: StatesHost, router: MessageRouter, cluster: Coordination) {
+  constructor(host: SharedStateHost, router: MessageRouter, cluster: Coordination) {
     this.#host = host
     this.#router = router
     this.#cluster = cluster
-    this.root = this.#state('', host.codec)
-    this.leaders = new Leaders(cluster.members, () => this.reserved(LEADERS))
+    this.root = this.#createState('', host.codec)
+    this.leaders = new Leaders(cluster.members, () => this.reserved(LEADERS_NAMESPACE))
   }
 
   /** Returns the namespace with this name, and creates it at the first call. */
   open(name: string, options?: NamespaceOptions): Namespace {
-    checkName(name)
-    if (name.startsWith(RESERVED)) {
-      const message = `namespaces that begin with '${RESERVED}' are reserved for hearsay`
+    checkNamespaceName(name)
+    if (name.startsWith(RESERVED_PREFIX)) {
+      const message = `namespaces that begin with '${RESERVED_PREFIX}' are reserved for hearsay`
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', message)
     }
     const { codec, expose, quota, shortTombstones } = namespaceOptions(options ?? {}, 'namespace')
-    if (shortTombstones === false && this.#shortened.has(name)) {
+    if (shortTombstones === false && this.#withShortTombstones.has(name)) {
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has short tombstones`)
     }
-    const namespace = this.#open(name, codec)
+    const namespace = this.#getOrCreate(name, codec)
     setExposed(exposedBy(this.root).namespaces, name, namespace.state, expose)
-    if (shortTombstones === true && !this.#shortened.has(name)) {
+    if (shortTombstones === true && !this.#withShortTombstones.has(name)) {
       callAddon(this.#host.native(), (native) => native.shortenTombstones(name))
-      this.#shortened.add(name)
+      this.#withShortTombstones.add(name)
     }
     if (quota !== undefined) {
       const { entriesMax = Number.POSITIVE_INFINITY, bytesMax = Number.POSITIVE_INFINITY } = quota
@@ -215,23 +215,23 @@ export class Namespaces {
 
   /** Opens one of hearsay's internal namespaces, whose names start with `hearsay/`. */
   reserved(name: string): Namespace {
-    return this.#open(RESERVED + name, 'json')
+    return this.#getOrCreate(RESERVED_PREFIX + name, 'json')
   }
 
-  #open(name: string, codec: Codec | undefined): Namespace {
+  #getOrCreate(name: string, codec: Codec | undefined): Namespace {
     const opened = this.#opened.get(name)
     if (opened !== undefined) {
       if (codec === undefined || codec === opened.codec) return opened.namespace
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has a different codec`)
     }
-    if (this.#opened.size >= NAMESPACES_MAX && name !== RESERVED + LEADERS) {
+    if (this.#opened.size >= NAMESPACES_MAX && name !== RESERVED_PREFIX + LEADERS_NAMESPACE) {
       const message = `a cluster can have at most ${NAMESPACES_MAX} namespaces, including those of caches and integrations`
       const remedy = 'for tenants or users, use key prefixes instead'
       throw new HearsayError('ERR_HEARSAY_BUSY', `${message}: ${remedy}`)
     }
     const undecodable = (): boolean => countMalformed(namespace)
     const space = { name, prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec, undecodable }
-    const state = this.#state(`${SPACES}${name}\0`, storageCodec(space.codec, this.#host.codec), undecodable)
+    const state = this.#createState(`${SPACES}${name}\0`, storageCodec(space.codec, this.#host.codec), undecodable)
     const namespace = new Namespace(name, space, state, this.#router, this.#cluster, this.leaders)
     this.#opened.set(name, { codec: space.codec, namespace })
     return namespace
@@ -243,7 +243,7 @@ export class Namespaces {
     return Object.fromEntries(counts.filter(([, count]) => count !== undefined))
   }
 
-  #state(space: string, codec: Codec, undecodable?: () => boolean): State {
+  #createState(space: string, codec: Codec, undecodable?: () => boolean): State {
     const failed = (error: HearsayError): void => {
       if (!undecodable?.()) this.#host.failed(error)
     }
@@ -251,7 +251,7 @@ export class Namespaces {
   }
 }
 
-function checkName(name: unknown): asserts name is string {
+function checkNamespaceName(name: unknown): asserts name is string {
   const bytes = typeof name === 'string' && name.isWellFormed() ? Buffer.byteLength(name) : 0
   if (bytes > 0 && bytes <= NAME_BYTES_MAX && !String(name).includes('\0')) return
   const must = `a namespace name must be 1..${NAME_BYTES_MAX} bytes of UTF-8 without U+0000`
@@ -277,7 +277,7 @@ function storageCodec(own: Codec, cluster: Codec): Codec {
       },
     }
   }
-  if (!keepsBytes(cluster)) return own
+  if (!roundTripsBytes(cluster)) return own
   return {
     encode: (value) => cluster.encode(encodeBytes(own, what, value)),
     decode: (bytes) => decode(own, what, Buffer.from(cluster.decode(bytes) as Uint8Array)),
@@ -285,7 +285,7 @@ function storageCodec(own: Codec, cluster: Codec): Codec {
 }
 
 /** Whether bytes survive a round trip through a custom codec. */
-function keepsBytes(codec: Exclude<Codec, string>): boolean {
+function roundTripsBytes(codec: Exclude<Codec, string>): boolean {
   const bytes = Uint8Array.of(0, 255, 34)
   const back = attempt(() => codec.decode(codec.encode(bytes)))
   return types.isUint8Array(back) && Buffer.from(back).equals(bytes)

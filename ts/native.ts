@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type * as Binding from '../native/hearsay.cjs'
 import {
-  explain,
+  explainLoadFailure,
   explainBundled,
   type Libc,
   type LibcReport,
@@ -31,23 +31,23 @@ export type {
   StartOptions,
 } from '../native/hearsay.cjs'
 
-let loaded: typeof Binding | undefined
+let loadedAddon: typeof Binding | undefined
 
 /** The native addon, loaded at the first call. */
 export function binding(): typeof Binding {
-  loaded ??= load()
-  return loaded
+  loadedAddon ??= loadAddon()
+  return loadedAddon
 }
 
-function load(): typeof Binding {
+function loadAddon(): typeof Binding {
   const libc = process.platform === 'linux' ? executableLibc() : null
   let addon: typeof Binding
   try {
-    const require = Module.createRequire(isPackaged() ? import.meta.url : unbundled())
+    const require = Module.createRequire(isPackaged() ? import.meta.url : findInstalledEntryFile())
     addon = loadMusl(require, libc) ?? (require('../native/hearsay.cjs') as typeof Binding)
   } catch (cause) {
     if (cause instanceof HearsayError) throw cause
-    throw new HearsayError('ERR_HEARSAY_ADDON', explain(platform(libc), cause), { cause })
+    throw new HearsayError('ERR_HEARSAY_ADDON', explainLoadFailure(currentPlatform(libc), cause), { cause })
   }
   const found = addon.nativeVersion()
   if (found === version()) return addon
@@ -72,7 +72,7 @@ function isPackaged(): boolean {
  * Returns the path of `dist/index.cjs` in the installed package, so that bundled code can load the addon
  * relative to it. The package is resolved from the bundle, then the main script, then the working directory.
  */
-function unbundled(): string {
+function findInstalledEntryFile(): string {
   // Prefer `__filename`, which is the bundle's path. Bundlers replace `import.meta.url` with the source
   // file's path.
   const bundle = typeof __filename === 'undefined' ? import.meta.url : __filename
@@ -122,10 +122,10 @@ function executableLibc(): Libc | null {
     // The executable is unreadable, so fall back to the diagnostic report.
   }
   const libc = libcOfExecutable(process.execPath, head.toString('latin1', 0, length))
-  return libc ?? libcOfReport(report())
+  return libc ?? libcOfReport(diagnosticReport())
 }
 
-function report(): LibcReport {
+function diagnosticReport(): LibcReport {
   // Without `excludeNetwork`, the report does a reverse DNS lookup for each socket, which can be slow.
   const report = process.report as typeof process.report & { excludeNetwork?: boolean }
   const before = report.excludeNetwork
@@ -137,7 +137,7 @@ function report(): LibcReport {
   }
 }
 
-function platform(libc: Libc | null): Platform {
-  const glibc = libc === 'glibc' ? (report().header?.glibcVersionRuntime ?? null) : null
+function currentPlatform(libc: Libc | null): Platform {
+  const glibc = libc === 'glibc' ? (diagnosticReport().header?.glibcVersionRuntime ?? null) : null
   return { os: process.platform, arch: process.arch, libc, glibc }
 }

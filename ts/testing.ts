@@ -19,7 +19,7 @@ import type { ClusterOptions } from './options/options.js'
 /** Maximum members of one test cluster. */
 const MEMBERS_MAX = 1_000
 /** Maximum members that start concurrently. */
-const START_MAX = 16
+const CONCURRENT_STARTS_MAX = 16
 /** How often `converged` compares the members. */
 const POLL_INTERVAL_MS = 25
 
@@ -35,7 +35,7 @@ export interface Faults {
   heal(): void
 }
 
-function inject(cluster: object, fault: (native: NativeCluster) => void): void {
+function injectFault(cluster: object, fault: (native: NativeCluster) => void): void {
   callAddon(nativeOf(cluster), fault)
 }
 
@@ -56,16 +56,16 @@ function checkRange(value: unknown, name: string, max: number): number {
  */
 export function faults<S extends SchemaShape>(cluster: Cluster<S>): Faults {
   return {
-    cut: (addresses) => inject(cluster, (native) => native.faultCut([...addresses])),
+    cut: (addresses) => injectFault(cluster, (native) => native.faultCut([...addresses])),
     loss: (probability) => {
       const p = checkRange(probability, 'loss', 1)
-      inject(cluster, (native) => native.faultLoss(p, p))
+      injectFault(cluster, (native) => native.faultLoss(p, p))
     },
     delay: (ms) => {
       const each = checkRange(ms, 'delay', 60_000)
-      inject(cluster, (native) => native.faultDelay(each, each))
+      injectFault(cluster, (native) => native.faultDelay(each, each))
     },
-    heal: () => inject(cluster, (native) => native.faultHeal()),
+    heal: () => injectFault(cluster, (native) => native.faultHeal()),
   }
 }
 
@@ -73,7 +73,7 @@ export function faults<S extends SchemaShape>(cluster: Cluster<S>): Faults {
  * Returns the `bind` option for a restarted member, with port 0 replaced by the port of its previous
  * `address`.
  */
-function withPortOf(address: string, bind = '127.0.0.1:0'): string {
+function bindWithPreviousPort(address: string, bind = '127.0.0.1:0'): string {
   return bind.replace(/:0$/, address.slice(address.lastIndexOf(':')))
 }
 
@@ -102,18 +102,18 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
    * cluster.
    */
   async add(options?: ClusterOptions): Promise<Cluster<S>> {
-    const [cluster] = await this.#launch(1, options)
+    const [cluster] = await this.#addMembers(1, options)
     return cluster as Cluster<S>
   }
 
   /** @internal Starts `count` members: the first one alone, then the others in batches. */
   async begin(count: number): Promise<void> {
-    await this.#launch(1)
-    while (this.clusters.length < count) await this.#launch(Math.min(START_MAX, count - this.clusters.length))
+    await this.#addMembers(1)
+    while (this.clusters.length < count) await this.#addMembers(Math.min(CONCURRENT_STARTS_MAX, count - this.clusters.length))
     await Promise.all(this.clusters.map((cluster) => cluster.waitFor({ members: count, timeoutMs: 60_000 })))
   }
 
-  async #launch(count: number, options?: ClusterOptions): Promise<Cluster<S>[]> {
+  async #addMembers(count: number, options?: ClusterOptions): Promise<Cluster<S>[]> {
     const from = this.clusters.length
     const starts = Array.from({ length: count }, async (_, i) => {
       const all: ClusterOptions = {
@@ -122,7 +122,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
         ...this.#options(from + i),
         ...options,
       }
-      return { all, cluster: await this.#start(all) }
+      return { all, cluster: await this.#startMember(all) }
     })
     const settled = await Promise.allSettled(starts)
     for (const start of settled) {
@@ -133,11 +133,11 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     for (const start of settled) if (start.status === 'rejected') throw start.reason
     // Before it bootstraps the lock voters, a member normally waits in case unknown members hold locks. Skip
     // that wait, because each test member joins through a running one.
-    this.#inject(this.clusters.slice(from), (native) => native.skipBootstrapWait())
+    this.#injectIntoRunning(this.clusters.slice(from), (native) => native.skipBootstrapWait())
     return this.clusters.slice(from)
   }
 
-  #start(options: ClusterOptions): Promise<Cluster<S>> {
+  #startMember(options: ClusterOptions): Promise<Cluster<S>> {
     const seed = this.running[0]?.self.address
     return Cluster.start<S>({ ...(seed === undefined ? {} : { seeds: [seed] }), ...options })
   }
@@ -161,12 +161,12 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
    * ```
    */
   async restart(index: number, options?: ClusterOptions): Promise<Cluster<S>> {
-    const { address } = this.#at(index).self
+    const { address } = this.#memberAt(index).self
     const all = { ...this.#startedWith[index], ...options }
     await this.kill(index)
-    const cluster = await this.#start({ ...all, bind: withPortOf(address, all.bind) }).catch((error) => {
+    const cluster = await this.#startMember({ ...all, bind: bindWithPreviousPort(address, all.bind) }).catch((error) => {
       if (codeOf(error) !== 'ERR_HEARSAY_BIND') throw error
-      return this.#start(all)
+      return this.#startMember(all)
     })
     this.clusters[index] = cluster
     this.#startedWith[index] = all
@@ -186,34 +186,34 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
 
   /** Blocks all traffic between one member and all others. */
   isolate(index: number): void {
-    this.#inject([this.#at(index)], (native) => native.faultIsolate())
+    this.#injectIntoRunning([this.#memberAt(index)], (native) => native.faultIsolate())
   }
 
   /** Blocks all traffic between members of different groups. Members in no group still reach all others. */
   partition(...groups: readonly (readonly number[])[]): void {
-    const named = groups.map((group) => group.map((index) => this.#at(index)))
+    const named = groups.map((group) => group.map((index) => this.#memberAt(index)))
     for (const group of named) {
       const others = named.filter((other) => other !== group).flat()
       const addresses = others.map((other) => other.self.address)
-      this.#inject(group, (native) => native.faultCut(addresses))
+      this.#injectIntoRunning(group, (native) => native.faultCut(addresses))
     }
   }
 
   /** Drops each datagram between running members with this probability, from 0 to 1. */
   loss(probability: number): void {
     const p = checkRange(probability, 'loss', 1)
-    this.#inject(this.clusters, (native) => native.faultLoss(p, 0))
+    this.#injectIntoRunning(this.clusters, (native) => native.faultLoss(p, 0))
   }
 
   /** Delays all traffic between running members by `ms` milliseconds, from 0 to 60,000. */
   delay(ms: number): void {
     const each = checkRange(ms, 'delay', 60_000)
-    this.#inject(this.clusters, (native) => native.faultDelay(each, 0))
+    this.#injectIntoRunning(this.clusters, (native) => native.faultDelay(each, 0))
   }
 
   /** Removes all faults. */
   heal(): void {
-    this.#inject(this.clusters, (native) => native.faultHeal())
+    this.#injectIntoRunning(this.clusters, (native) => native.faultHeal())
   }
 
   /**
@@ -230,7 +230,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     const flushed = new Set<WriteBuffer>()
     for (;;) {
       throwIfAborted(signal)
-      const differs = this.#flush(flushed) ?? this.#differs()
+      const differs = this.#flushWriteBuffers(flushed) ?? this.#describeDifference()
       if (differs === undefined) {
         for (const buffer of flushed) buffer.dropCache()
         return
@@ -244,7 +244,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
 
   /** Stops a member without notifying the others, as in a crash. */
   async kill(index: number): Promise<void> {
-    const cluster = this.#at(index)
+    const cluster = this.#memberAt(index)
     this.#stopped.add(index)
     await cluster.stop()
   }
@@ -260,17 +260,17 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     await this.stopAll()
   }
 
-  #at(index: number): Cluster<S> {
+  #memberAt(index: number): Cluster<S> {
     const cluster = this.clusters[index]
     if (cluster !== undefined) return cluster
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', `no member has the index ${show(index)}`)
   }
 
   /** Injects a fault into each of `members` that is still running. */
-  #inject(members: readonly Cluster<S>[], fault: (native: NativeCluster) => void): void {
+  #injectIntoRunning(members: readonly Cluster<S>[], fault: (native: NativeCluster) => void): void {
     for (const member of members) {
       try {
-        if (isRunning(member)) inject(member, fault)
+        if (isRunning(member)) injectFault(member, fault)
       } catch (error) {
         // The member is stopping, so the fault is irrelevant.
         if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
@@ -283,7 +283,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
    * failure. Buffers in `flushed` are skipped, because new writes at every poll could keep the replicas from
    * converging.
    */
-  #flush(flushed: Set<WriteBuffer>): string | undefined {
+  #flushWriteBuffers(flushed: Set<WriteBuffer>): string | undefined {
     for (const cluster of this.running) {
       try {
         for (const buffer of writeBuffersOf(cluster)) {
@@ -297,7 +297,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     return undefined
   }
 
-  #differs(): string | undefined {
+  #describeDifference(): string | undefined {
     const running = this.running
     const expected = running.map((cluster) => cluster.self.name).sort()
     for (const cluster of running) {

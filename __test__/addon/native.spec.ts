@@ -6,15 +6,15 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
 import {
-  BINARIES,
-  causes,
-  explain,
+  PREBUILT_PLATFORMS,
+  causeMessages,
+  explainLoadFailure,
   libcOfExecutable,
   libcOfReport,
   type Platform,
   packageOf,
   platformName,
-  suffixOf,
+  packageSuffixOf,
 } from '../../ts/addon/platform.js'
 import { installed } from '../support/installed.js'
 
@@ -35,17 +35,17 @@ test('the C library is detected from the executable, or else from the process re
 
 test('every target in package.json has a suffix, a scoped package and an entry in the loader', (t) => {
   const { napi } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
-  t.is(napi.targets.length, BINARIES.length)
+  t.is(napi.targets.length, PREBUILT_PLATFORMS.length)
   const loader = readFileSync(join(root, 'native/hearsay.cjs'), 'utf8')
-  for (const suffix of BINARIES) {
+  for (const suffix of PREBUILT_PLATFORMS) {
     t.is(packageOf(suffix), `${napi.packageName}-${suffix}`)
     t.regex(packageOf(suffix), /^@[\w-]+\//, "npm's spam filter rejects such names without a scope")
     t.true(loader.includes(`require('${packageOf(suffix)}')`), suffix)
   }
-  t.is(suffixOf(glibc), 'linux-x64-gnu')
-  t.is(suffixOf(musl), 'linux-arm64-musl')
-  t.is(suffixOf({ ...musl, os: 'darwin', libc: null }), 'darwin-arm64')
-  t.is(suffixOf({ ...glibc, os: 'win32', libc: null }), 'win32-x64-msvc')
+  t.is(packageSuffixOf(glibc), 'linux-x64-gnu')
+  t.is(packageSuffixOf(musl), 'linux-arm64-musl')
+  t.is(packageSuffixOf({ ...musl, os: 'darwin', libc: null }), 'darwin-arm64')
+  t.is(packageSuffixOf({ ...glibc, os: 'win32', libc: null }), 'win32-x64-msvc')
   t.is(platformName(glibc), 'linux-x64 (glibc 2.36)')
   t.is(platformName(musl), 'linux-arm64 (musl)')
 })
@@ -56,21 +56,21 @@ test('a load error names the platform, the package and the chain of causes', (t)
       cause: new Error("Cannot find module './hearsay.linux-x64-gnu.node'"),
     }),
   })
-  t.deepEqual(causes(chain), [
+  t.deepEqual(causeMessages(chain), [
     "Cannot find module './hearsay.linux-x64-gnu.node'",
     "Cannot find module '@hearsay-gossip/hearsay-linux-x64-gnu'",
     'Cannot find native binding.',
   ])
   const absent = new Error("Cannot find module '@hearsay-gossip/hearsay-linux-x64-gnu'")
   t.regex(
-    explain(glibc, absent),
+    explainLoadFailure(glibc, absent),
     /linux-x64 \(glibc 2\.36\): the package @hearsay-gossip\/hearsay-linux-x64-gnu is not installed/,
   )
   const old = new Error("libc.so.6: version `GLIBC_2.28' not found")
-  t.regex(explain(glibc, old), /hearsay-linux-x64-gnu is installed but does not load \(tried: .*GLIBC_2\.28/)
+  t.regex(explainLoadFailure(glibc, old), /hearsay-linux-x64-gnu is installed but does not load \(tried: .*GLIBC_2\.28/)
   const disabled = new Error('Cannot load native addon because loading addons is disabled.')
-  t.regex(explain(glibc, disabled), /with --permission add --allow-addons/)
-  t.regex(explain({ ...glibc, arch: 's390x' }, absent), /no binary for this platform, only for linux-x64-gnu/)
+  t.regex(explainLoadFailure(glibc, disabled), /with --permission add --allow-addons/)
+  t.regex(explainLoadFailure({ ...glibc, arch: 's390x' }, absent), /no binary for this platform, only for linux-x64-gnu/)
 })
 
 async function failure(cwd: string): Promise<{ code: string; message: string; depth: number }> {
@@ -96,7 +96,7 @@ test('start() names the missing package if no binary is installed', async (t) =>
 
 test('start() distinguishes a binary that fails to load from a missing one', async (t) => {
   const { folder, hearsay } = installed(t)
-  for (const suffix of BINARIES)
+  for (const suffix of PREBUILT_PLATFORMS)
     writeFileSync(join(hearsay, `native/hearsay.${suffix}.node`), 'not a library')
   const { code, message } = await failure(folder)
   t.is(code, 'ERR_HEARSAY_ADDON')

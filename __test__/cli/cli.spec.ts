@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { Args } from '../../ts/cli/args.js'
-import { GROUPS } from '../../ts/cli/groups.js'
+import { COMMAND_GROUPS } from '../../ts/cli/groups.js'
 import { readValue } from '../../ts/cli/state.js'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
@@ -69,7 +69,7 @@ test('--help lists every command, and each command has its own help', async (t) 
 
 test('the help texts use the terms of the documentation and mention only existing options', async (t) => {
   const manual = readFileSync(new URL('../../docs/cli.md', import.meta.url), 'utf8')
-  for (const [, load] of GROUPS) {
+  for (const [, load] of COMMAND_GROUPS) {
     for (const { name, summary, details = '', options = {}, usage = '' } of await load()) {
       const text = [summary, details, ...Object.values(options).map(({ help }) => help)].join('\n')
       t.notRegex(text, /\bseals?\b|\bface\b|\bsteer/, name)

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { Args } from '../../ts/cli/args.js'
-import { GROUPS } from '../../ts/cli/groups.js'
+import { COMMAND_GROUPS } from '../../ts/cli/groups.js'
 import { readKeys } from '../../ts/cli/keys-file.js'
 import { readValue } from '../../ts/cli/state.js'
 import { Cluster } from '../../ts/index.js'
@@ -175,7 +175,7 @@ test('JSON wrapped in single quotes, as cmd.exe passes it, causes a warning', as
 })
 
 test('help states the unit of every duration', async (t) => {
-  const commands = (await Promise.all(GROUPS.map(([, load]) => load()))).flat()
+  const commands = (await Promise.all(COMMAND_GROUPS.map(([, load]) => load()))).flat()
   const timed = commands.filter(({ options = {} }) => /"(TIME|MS)"/.test(JSON.stringify(options)))
   t.deepEqual(
     timed.map(({ name }) => name),

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { createPubSub } from 'graphql-yoga'
 import { createResumableStreamContext } from 'resumable-stream/generic'
-import { versionFrom } from '../../ts/common/supported.js'
+import { installedVersion } from '../../ts/common/supported.js'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
@@ -256,7 +256,7 @@ test('resumable-stream resumes a stream on another server', async (t) => {
 })
 
 // Readers detect a crashed writer from 2.2.13.
-const withCrashDetection = /^2\.2\.1[0-2]$/.test(versionFrom(import.meta.url, 'resumable-stream') ?? '')
+const withCrashDetection = /^2\.2\.1[0-2]$/.test(installedVersion(import.meta.url, 'resumable-stream') ?? '')
   ? test.skip
   : test
 

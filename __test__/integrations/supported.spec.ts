@@ -3,13 +3,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { explainBundled } from '../../ts/addon/platform.js'
-import { HOSTS, judge, versionFrom } from '../../ts/common/supported.js'
+import { HOSTS, checkVersionRange, installedVersion } from '../../ts/common/supported.js'
 import { HOST_TESTS } from '../package/host-tests.mjs'
 
 const range = ['4.4.0', '6.0.0'] as const
 
-test('judge() throws for a version that is too old, and warns for one that is too new', (t) => {
-  const verdict = (...found: string[]) => judge('cron', 'a-cron', range, found)
+test('checkVersionRange() throws for a version that is too old, and warns for one that is too new', (t) => {
+  const verdict = (...found: string[]) => checkVersionRange('cron', 'a-cron', range, found)
   for (const good of ['4.4.0', '4.10.1', '5.0.0-rc.1', '5.99.0+build']) t.is(verdict(good), undefined, good)
   for (const old of ['4.3.9', '3.99.99', '0.1.0']) {
     t.throws(() => verdict(old), {
@@ -22,7 +22,7 @@ test('judge() throws for a version that is too old, and warns for one that is to
   t.is(verdict('3.0.0', '4.4.0'), undefined, 'the application has another one')
 })
 
-test('versionFrom() finds the version of a library that does not export its package.json', (t) => {
+test('installedVersion() finds the version of a library that does not export its package.json', (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-supported-'))
   t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   const library = join(directory, 'node_modules', '@some', 'library')
@@ -33,9 +33,9 @@ test('versionFrom() finds the version of a library that does not export its pack
   )
   writeFileSync(join(library, 'dist', 'package.json'), '{"type":"commonjs"}')
   writeFileSync(join(library, 'dist', 'a.js'), '')
-  t.is(versionFrom(join(directory, 'program.js'), '@some/library'), '1.2.3')
-  t.is(versionFrom(join(directory, 'program.js'), '@some/other'), undefined)
-  t.is(versionFrom('', '@some/library'), undefined)
+  t.is(installedVersion(join(directory, 'program.js'), '@some/library'), '1.2.3')
+  t.is(installedVersion(join(directory, 'program.js'), '@some/other'), undefined)
+  t.is(installedVersion('', '@some/library'), undefined)
 })
 
 test('the manual lists the versions that the run-time check accepts, and each library has tests', (t) => {

@@ -9,7 +9,7 @@ import { AggregatorRegistry, Registry } from 'prom-client'
 import { Cluster, HearsayError } from '../../ts/index.js'
 import type { Family } from '../../ts/operation/metrics/families.js'
 import { register } from '../../ts/operation/metrics/registry.js'
-import { exposition } from '../../ts/operation/metrics/text.js'
+import { formatPrometheusText } from '../../ts/operation/metrics/text.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { freePort } from '../support/ports.mjs'
@@ -104,7 +104,7 @@ test('requests have a latency histogram with a bounded number of topics, also in
 
 test('label values and help texts are escaped', (t) => {
   const samples = [{ labels: { l: 'a"b\\c\nd' }, value: 1 }]
-  const text = exposition([{ name: 'm', help: 'x\ny\\z', type: 'gauge', samples }])
+  const text = formatPrometheusText([{ name: 'm', help: 'x\ny\\z', type: 'gauge', samples }])
   t.is(text, '# HELP m x\\ny\\\\z\n# TYPE m gauge\nm{l="a\\"b\\\\c\\nd"} 1\n')
 })
 

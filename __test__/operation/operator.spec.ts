@@ -4,9 +4,9 @@ import { HearsayError } from '../../ts/common/errors.js'
 import { malformedIn } from '../../ts/common/malformed.js'
 import { Cluster } from '../../ts/index.js'
 import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
-import type { Operated } from '../../ts/operation/operated.js'
+import type { OperatedCluster } from '../../ts/operation/operated.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
-import { queryAll, queryLocks } from '../../ts/operation/operator/query.js'
+import { queryAllMembers, queryLocks } from '../../ts/operation/operator/query.js'
 import { report } from '../../ts/operation/operator/report.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -61,7 +61,7 @@ test('a malformed answer to an operator is counted, and its member is listed as 
       async *query() {
         yield { from: a.self.name, value }
       },
-    }) as unknown as Operated
+    }) as unknown as OperatedCluster
   const problem = 'sent an answer that this version does not understand'
   const values = [
     null,
@@ -78,7 +78,7 @@ test('a malformed answer to an operator is counted, and its member is listed as 
     const cluster = answering(value)
     t.like(await listKeys(cluster), { complete: false, of: 1, missing: [{ reason: problem }] })
     t.like(await queryLocks(cluster, 1_000), { more: 0, silent: [{ problem }] })
-    for await (const answer of queryAll(cluster, { ask: 'report' }, 1_000)) t.like(answer, { problem })
+    for await (const answer of queryAllMembers(cluster, { ask: 'report' }, 1_000)) t.like(answer, { problem })
   }
   t.is(malformedIn(a), values.length * 3)
   t.is(
@@ -87,7 +87,7 @@ test('a malformed answer to an operator is counted, and its member is listed as 
   )
 })
 
-test('queryAll reports the problem of each member without repeating its name', async (t) => {
+test('queryAllMembers reports the problem of each member without repeating its name', async (t) => {
   const error = (message: string) => new HearsayError('ERR_HEARSAY_NO_ANSWER', message)
   const cluster = {
     members: () => [{ name: 'a' }, { name: 'b' }, { name: 'c' }],
@@ -97,7 +97,7 @@ test('queryAll reports the problem of each member without repeating its name', a
     },
   }
   const answers: unknown[] = []
-  for await (const answer of queryAll(cluster as never, { ask: 'locks' }, 5)) answers.push(answer)
+  for await (const answer of queryAllMembers(cluster as never, { ask: 'locks' }, 5)) answers.push(answer)
   t.deepEqual(answers, [
     { from: 'a', problem: 'left or died before it answered' },
     { from: 'b', problem: 'no answer from b within 5 ms' },

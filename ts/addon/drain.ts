@@ -3,7 +3,7 @@ import type { NativeCluster } from '../native.js'
 import { type NativeEvent, readEvents } from './packed.js'
 
 /** Maximum addon events that are handled in one event loop turn. The rest wait for the next turn. */
-const TURN_EVENTS_MAX = 256
+const EVENTS_PER_TURN_MAX = 256
 
 /**
  * The buffer into which the addon copies its queued events. All clusters of a thread can share it, because
@@ -31,7 +31,7 @@ export function drain(native: NativeCluster): { events: NativeEvent[]; more: boo
     } else {
       readEvents(buffer, length, events)
     }
-    if (events.length >= TURN_EVENTS_MAX || (until !== undefined && performance.now() > until))
+    if (events.length >= EVENTS_PER_TURN_MAX || (until !== undefined && performance.now() > until))
       return { events, more: true }
   }
 }

@@ -53,7 +53,7 @@ export function readEvents(buffer: Buffer, length: number, events: NativeEvent[]
 /**
  * Yields a reader for each record in a buffer from the addon, positioned after the record's length and kind.
  */
-function* records(buffer: Buffer): Generator<Reader, void> {
+function* recordReaders(buffer: Buffer): Generator<Reader, void> {
   let at = 0
   while (at < buffer.length) {
     yield new Reader(buffer, at + 5)
@@ -63,7 +63,7 @@ function* records(buffer: Buffer): Generator<Reader, void> {
 
 /** Decodes a list of members from the addon's binary encoding. */
 export function readMembers(buffer: Buffer): Member[] {
-  return Array.from(records(buffer), (reader) => reader.member())
+  return Array.from(recordReaders(buffer), (reader) => reader.member())
 }
 
 /** Decodes one member from the addon's binary encoding; undefined if the addon returned none. */
@@ -73,10 +73,10 @@ export function readMember(buffer: Buffer | null): Member | undefined {
 
 /** Decodes the keys that the addon returns for a state scan without values. */
 export function readKeys(buffer: Buffer): string[] {
-  return Array.from(records(buffer), (reader) => reader.text())
+  return Array.from(recordReaders(buffer), (reader) => reader.text())
 }
 
 /** Decodes the keys that the addon returns for a state scan, each with its still encoded value. */
 export function readEntries(buffer: Buffer): [string, Buffer][] {
-  return Array.from(records(buffer), (reader) => [reader.text(), reader.bytes()])
+  return Array.from(recordReaders(buffer), (reader) => [reader.text(), reader.bytes()])
 }

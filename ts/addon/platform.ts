@@ -22,7 +22,7 @@ export interface LibcReport {
 }
 
 /** The platforms with a prebuilt binary. Each has its own package: see {@link packageOf}. */
-export const BINARIES: readonly string[] = [
+export const PREBUILT_PLATFORMS: readonly string[] = [
   'linux-x64-gnu',
   'linux-arm64-gnu',
   'linux-x64-musl',
@@ -54,7 +54,7 @@ export function libcOfReport(report: LibcReport): Libc | null {
  * Returns the suffix of the npm package for a platform, such as `linux-x64-musl`, whether or not that package
  * exists.
  */
-export function suffixOf({ os, arch, libc }: Platform): string {
+export function packageSuffixOf({ os, arch, libc }: Platform): string {
   if (os === 'linux') return `${os}-${arch}-${libc === 'musl' ? 'musl' : 'gnu'}`
   return os === 'win32' ? `${os}-${arch}-msvc` : `${os}-${arch}`
 }
@@ -75,7 +75,7 @@ export function platformName({ os, arch, libc, glibc }: Platform): string {
  * The distinct first lines of an error's message and of its causes, root cause first. Messages about
  * WebAssembly are omitted.
  */
-export function causes(error: unknown): string[] {
+export function causeMessages(error: unknown): string[] {
   const found: string[] = []
   for (let at = error; isError(at) && found.length < 16; at = at.cause) {
     const line = at.message.split('\n', 1)[0]?.trim() ?? ''
@@ -85,13 +85,13 @@ export function causes(error: unknown): string[] {
 }
 
 /** Explains why the addon could not be loaded, and how to fix that. */
-export function explain(platform: Platform, error: unknown): string {
-  const suffix = suffixOf(platform)
-  const why = causes(error)
+export function explainLoadFailure(platform: Platform, error: unknown): string {
+  const suffix = packageSuffixOf(platform)
+  const why = causeMessages(error)
   const begin = `the native addon cannot be loaded on ${platformName(platform)}: `
   const tried = why.length === 0 ? '' : ` (tried: ${why.join('; ')})`
-  if (!BINARIES.includes(suffix)) {
-    return `${begin}there is no binary for this platform, only for ${BINARIES.join(', ')}${tried}`
+  if (!PREBUILT_PLATFORMS.includes(suffix)) {
+    return `${begin}there is no binary for this platform, only for ${PREBUILT_PLATFORMS.join(', ')}${tried}`
   }
   if (why.some((line) => /loading addons is disabled/.test(line))) {
     return `${begin}Node.js forbids addons; with --permission add --allow-addons, which also lets hearsay use sockets and files without --allow-net or --allow-fs-write${tried}`

@@ -51,9 +51,9 @@ export interface Finding {
   facts: Record<string, number>
 }
 
-const LIVENESS: readonly Liveness[] = ['alive', 'alive', 'suspect', 'dead', 'left']
+const LIVENESS_BY_CODE: readonly Liveness[] = ['alive', 'alive', 'suspect', 'dead', 'left']
 const LOG_LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn']
-const CHANGES: readonly RawChange['type'][] = ['set', 'delete', 'expire']
+const CHANGE_TYPES: readonly RawChange['type'][] = ['set', 'delete', 'expire']
 
 /**
  * Reads the little-endian u32 at offset `at`. It avoids `readUInt32LE`, whose argument validation is slow
@@ -113,16 +113,16 @@ export class Reader {
     const generation = this.number()
     const incarnation = this.number()
     const address = this.text()
-    const liveness = LIVENESS[this.byte()] ?? 'alive'
+    const liveness = LIVENESS_BY_CODE[this.byte()] ?? 'alive'
     // Use `Object.fromEntries`, because an assignment would not add a tag named `__proto__`.
-    const tags = Object.fromEntries(this.#many(() => [this.text(), this.text()] as const))
+    const tags = Object.fromEntries(this.#readList(() => [this.text(), this.text()] as const))
     const zone = Object.hasOwn(tags, 'zone') ? (tags.zone ?? null) : null
     return { id, name, generation, incarnation, address, tags, liveness, zone }
   }
 
   change(): RawChange {
     const number = this.number()
-    const type = CHANGES[this.byte()] ?? 'set'
+    const type = CHANGE_TYPES[this.byte()] ?? 'set'
     const key = this.text()
     const bytes = this.bytes()
     const version = this.text()
@@ -152,17 +152,17 @@ export class Reader {
   }
 
   names(): string[] {
-    return this.#many(() => this.text())
+    return this.#readList(() => this.text())
   }
 
-  #many<T>(read: () => T): T[] {
+  #readList<T>(read: () => T): T[] {
     return Array.from({ length: this.count() }, read)
   }
 
   finding(): Finding {
     const [code, own, member] = [this.text(), this.flag(), this.text()]
     const [address, detail] = [this.text(), this.text()]
-    const facts = Object.fromEntries(this.#many(() => [this.text(), this.number()] as const))
+    const facts = Object.fromEntries(this.#readList(() => [this.text(), this.number()] as const))
     return { code, own, member, address, detail, facts }
   }
 

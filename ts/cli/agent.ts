@@ -1,34 +1,34 @@
 import { Cluster } from '../cluster.js'
 import { HearsayError } from '../common/errors.js'
-import { LEVELS, type Logger, withMessages } from '../common/log.js'
+import { LEVELS, type Logger, withErrorsAsMessages } from '../common/log.js'
 import { isLoopbackHost } from '../operation/http/access.js'
 import type { ClusterOptions } from '../options/options.js'
-import { type Args, addressOf, UsageError } from './args.js'
+import { type Args, parseAddress, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
 import { readKeys } from './keys-file.js'
 import { KeysFollower } from './keys-follower.js'
-import { logLine } from './members.js'
+import { formatLogLine } from './members.js'
 import { paint } from './text.js'
-import { httpAddress, ignoredVariables, tokenIn } from './variables.js'
+import { httpAddress, ignoredVariables, readTokenVariable } from './variables.js'
 
 /** A logger that prints lines at or above `--log-level`. */
-function logger(args: Args, colour: boolean, output: Context['output']): Logger {
+function createLogger(args: Args, colour: boolean, output: Context['output']): Logger {
   const name = args.text('log-level') ?? 'info'
   const least = LEVELS.indexOf(name)
   if (least < 0) throw new UsageError(`--log-level must be one of ${LEVELS.join(', ')}, got '${name}'`)
   const write = (level: string) => (args: object, message: string) => {
     const { cluster, self, err, ...others } = args as Record<string, unknown>
-    const fields = withMessages(err === undefined ? others : { ...others, error: err })
+    const fields = withErrorsAsMessages(err === undefined ? others : { ...others, error: err })
     const line = { at: Date.now(), level, message, fields }
     // Keep the cluster and member names, so that log collectors can tell agents apart. Lines that the agent
     // logs itself have neither.
     const by = self === undefined ? {} : { cluster, self }
-    output({ ...line, fields: { ...by, ...fields } }, logLine(line, colour))
+    output({ ...line, fields: { ...by, ...fields } }, formatLogLine(line, colour))
   }
   return Object.fromEntries(LEVELS.slice(least).map((level) => [level, write(level)]))
 }
 
-function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
+function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): ClusterOptions {
   const storage = args.text('storage')
   return {
     name: args.text('name'),
@@ -56,44 +56,44 @@ function optionsOf(args: Args, keys: string[] | undefined): ClusterOptions {
 class SignalHandler {
   readonly #log: Logger
   #cluster: Cluster | undefined
-  #signals = 0
-  #keys: KeysFollower | undefined
+  #terminationSignalCount = 0
+  #keysFollower: KeysFollower | undefined
   /** Whether a SIGHUP arrived before the member had started, so that the keys file must still be reloaded. */
   #isReloadDue = false
 
   constructor(log: Logger, keysFile: string | undefined) {
     this.#log = log
-    for (const name of ['SIGINT', 'SIGTERM'] as const) process.on(name, () => this.#end(name))
+    for (const name of ['SIGINT', 'SIGTERM'] as const) process.on(name, () => this.#handleTermination(name))
     process.on('SIGHUP', () => {
       if (keysFile === undefined) {
-        if (process.stdout.isTTY) this.#end('SIGHUP')
+        if (process.stdout.isTTY) this.#handleTermination('SIGHUP')
         else log.info?.({ signal: 'SIGHUP' }, 'there is no --keys-file to reload')
-      } else if (this.#keys !== undefined) this.#keys.reload()
+      } else if (this.#keysFollower !== undefined) this.#keysFollower.reload()
       else this.#isReloadDue = true
     })
   }
 
-  #end(signal: NodeJS.Signals): void {
-    this.#log.info?.({ signal }, this.#signals === 0 ? 'leaving' : 'stopping immediately')
-    this.#signals++
-    this.#act()
+  #handleTermination(signal: NodeJS.Signals): void {
+    this.#log.info?.({ signal }, this.#terminationSignalCount === 0 ? 'leaving' : 'stopping immediately')
+    this.#terminationSignalCount++
+    this.#leaveOrStop()
   }
 
   /** Whether a termination signal has arrived. */
   get began(): boolean {
-    return this.#signals > 0
+    return this.#terminationSignalCount > 0
   }
 
   /** Sets the member once it has started, and acts on any signals that arrived during its start. */
   take(cluster: Cluster, keys: KeysFollower | undefined): void {
     this.#cluster = cluster
-    this.#keys = keys
-    if (this.began) this.#act()
+    this.#keysFollower = keys
+    if (this.began) this.#leaveOrStop()
     else if (this.#isReloadDue) keys?.reload()
   }
 
-  #act(): void {
-    if (this.#signals > 1) void (this.#cluster?.stop() ?? process.exit(1))
+  #leaveOrStop(): void {
+    if (this.#terminationSignalCount > 1) void (this.#cluster?.stop() ?? process.exit(1))
     else void this.#cluster?.leave()
   }
 }
@@ -113,7 +113,7 @@ async function untilStopped(cluster: Cluster, signals: SignalHandler, log: Logge
 }
 
 /** Rethrows an error of `listen`. If the port is taken, adds how to choose another. */
-function explain(error: unknown): never {
+function rethrowListenError(error: unknown): never {
   const taken = error instanceof HearsayError && /EADDRINUSE/.test(error.message)
   if (!taken) throw error
   const message = `${error.message}; choose another port with --http HOST:PORT, or use port 0 for a free one`
@@ -155,8 +155,8 @@ const agent: Command = {
   },
   async run({ args, colour, output }) {
     const url = httpAddress(args)
-    const http = addressOf(url.replace(/^http:\/\//, '').replace(/\/$/, ''), 'http')
-    const [token, readToken] = [tokenIn('HEARSAY_TOKEN'), tokenIn('HEARSAY_READ_TOKEN')]
+    const http = parseAddress(url.replace(/^http:\/\//, '').replace(/\/$/, ''), 'http')
+    const [token, readToken] = [readTokenVariable('HEARSAY_TOKEN'), readTokenVariable('HEARSAY_READ_TOKEN')]
     // Omit both tokens if neither is set, because `health()` would report an undefined token as a mistake.
     const tokens = (token ?? readToken) === undefined ? undefined : { token, readToken }
     if (token !== undefined && token === readToken)
@@ -167,7 +167,7 @@ const agent: Command = {
     // printed.
     const held: Parameters<typeof output>[] = []
     let isStarting = true
-    const log = logger(args, colour, (...line) => {
+    const log = createLogger(args, colour, (...line) => {
       if (isStarting) held.push(line)
       else output(...line)
     })
@@ -179,7 +179,7 @@ const agent: Command = {
     for (const ignored of ignoredVariables(args))
       log.warn?.(ignored, 'the agent does not read this variable: use the flag')
     const keys = keysFile === undefined ? undefined : readKeys(keysFile)
-    const cluster = await Cluster.start({ ...optionsOf(args, keys), logger: log })
+    const cluster = await Cluster.start({ ...clusterOptionsFromArgs(args, keys), logger: log })
     try {
       signals.take(
         cluster,
@@ -187,7 +187,7 @@ const agent: Command = {
       )
       const allowBackup = args.flag('allow-backup')
       const listening = await cluster.listen({ ...http, ...tokens, allowBackup }).catch((error) => {
-        return signals.began ? undefined : explain(error)
+        return signals.began ? undefined : rethrowListenError(error)
       })
       if (listening === undefined) return
       const { url } = listening

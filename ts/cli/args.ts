@@ -14,7 +14,7 @@ export function didYouMean(name: string, known: readonly string[], before = ''):
 }
 
 /** The command ran but did not succeed, for example because the member is unhealthy. The exit code is 1. */
-export class Failed extends Error {}
+export class CommandFailed extends Error {}
 
 /** The parsed command-line options, by name. */
 export class Args {
@@ -71,7 +71,7 @@ export interface Address {
 }
 
 /** Reads the value of an option of the form HOST:PORT. */
-export function addressOf(text: string, option: string): Address {
+export function parseAddress(text: string, option: string): Address {
   const [, host, port] = /^(.+):(\d{1,5})$/.exec(text) ?? []
   if (host !== undefined && Number(port) <= 65_535) {
     return { host: host.replace(/^\[(.*)\]$/, '$1'), port: Number(port) }
@@ -80,11 +80,11 @@ export function addressOf(text: string, option: string): Address {
 }
 
 /** The duration units, in milliseconds. */
-const UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1e3, m: 6e4, h: 3.6e6, d: 8.64e7 }
+const MS_PER_UNIT: Readonly<Record<string, number>> = { ms: 1, s: 1e3, m: 6e4, h: 3.6e6, d: 8.64e7 }
 
 /** Formats a duration in the largest unit that needs no fraction, such as `10m`. */
-function timeText(ms: number): string {
-  const [unit, size] = Object.entries(UNITS).findLast(([, size]) => ms > 0 && ms % size === 0) ?? ['ms', 1]
+function formatDuration(ms: number): string {
+  const [unit, size] = Object.entries(MS_PER_UNIT).findLast(([, size]) => ms > 0 && ms % size === 0) ?? ['ms', 1]
   return `${ms / size}${unit}`
 }
 
@@ -92,15 +92,15 @@ function timeText(ms: number): string {
  * Parses a duration such as `500ms`, `30s`, `5m`, `12h` or `7d` to milliseconds in `min..max`. A number
  * without a unit means seconds.
  */
-export function durationOf(text: string, option: string, min: number, max: number): number {
+export function parseDuration(text: string, option: string, min: number, max: number): number {
   const [, number, unit = 's'] = /^(\d+(?:\.\d+)?)(ms|s|m|h|d)?$/.exec(text) ?? []
   if (number === undefined)
     throw new UsageError(`--${option} must be a duration such as 500ms, 30s, 5m, 12h or 7d, got '${text}'`)
-  const ms = Math.round(Number(number) * (UNITS[unit] ?? 1))
+  const ms = Math.round(Number(number) * (MS_PER_UNIT[unit] ?? 1))
   if (ms >= min && ms <= max) return ms
-  throw new UsageError(`--${option} must be a duration in ${timeText(min)}..${timeText(max)}, got '${text}'`)
+  throw new UsageError(`--${option} must be a duration in ${formatDuration(min)}..${formatDuration(max)}, got '${text}'`)
 }
 
 /** Formats an address as HOST:PORT, with brackets around an IPv6 host. */
-export const hostPort = ({ host, port }: Address): string =>
+export const formatAddress = ({ host, port }: Address): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`

@@ -8,7 +8,7 @@ import { attempt } from '../common/errors.js'
 import type { Member } from '../common/member.js'
 import { isLoopbackHost } from '../operation/http/access.js'
 import type { Metrics } from '../operation/metrics/metrics.js'
-import { type Address, hostPort } from './args.js'
+import { type Address, formatAddress } from './args.js'
 import type { Client } from './client.js'
 
 /** The result of one check of `doctor`. */
@@ -24,9 +24,9 @@ const warn = (found: string, advice: string): Finding => ({ state: 'warn', found
 export const fail = (found: string, advice: string): Finding => ({ state: 'fail', found, advice })
 
 /** The default maximum datagram plus IPv6 and UDP headers, in bytes. Every IPv6 path carries this size. */
-const DATAGRAM_BYTES = 1_232 + 48
+const REQUIRED_MTU = 1_232 + 48
 /** Size of the receive buffer that a member requests from the system. */
-const BUFFER_BYTES = 4 << 20
+const RECEIVE_BUFFER_BYTES = 4 << 20
 /** How long a seed has to accept a connection. */
 const CONNECT_TIMEOUT_MS = 2_000
 
@@ -35,7 +35,7 @@ const codeOf = (error: unknown): string => (error as { code?: string }).code ?? 
 type RunningMember = Pick<Member, 'name' | 'address'> & { readonly metrics: Metrics }
 
 /** Fetches the name, address and metrics of the member at `--http`; undefined if no member answers. */
-async function memberAt(client: Client): Promise<RunningMember | undefined> {
+async function fetchRunningMember(client: Client): Promise<RunningMember | undefined> {
   try {
     return await client.request<RunningMember>('v1/info', { signal: AbortSignal.timeout(2_000) })
   } catch {
@@ -48,7 +48,7 @@ async function checkPort({ host, port }: Address, client: Client): Promise<Findi
   const family = host.includes(':') ? 'udp6' : 'udp4'
   const udp = createSocket(family)
   const tcp = createServer()
-  const address = hostPort({ host, port })
+  const address = formatAddress({ host, port })
   const advice = (code: string): string =>
     code === 'EADDRINUSE'
       ? `the port is in use: choose another, or find the process with: ss -lnptu 'sport = :${port}'`
@@ -61,7 +61,7 @@ async function checkPort({ host, port }: Address, client: Client): Promise<Findi
     return ok(`UDP and TCP are free at ${address}`)
   } catch (error) {
     const code = codeOf(error)
-    const running = code === 'EADDRINUSE' ? await memberAt(client) : undefined
+    const running = code === 'EADDRINUSE' ? await fetchRunningMember(client) : undefined
     if (running?.address.endsWith(`:${port}`))
       return ok(`the running member ${running.name} is bound to ${address}`)
     return fail(`cannot bind ${address}: ${code}`, advice(code))
@@ -75,7 +75,7 @@ async function checkPort({ host, port }: Address, client: Client): Promise<Findi
  * The local address that this machine uses to reach a host. Connecting a UDP socket reveals it without
  * sending anything.
  */
-async function outward({ host, port }: Address, family: number): Promise<string> {
+async function localAddressTowards({ host, port }: Address, family: number): Promise<string> {
   const udp = createSocket(family === 6 ? 'udp6' : 'udp4')
   try {
     udp.connect(port, host)
@@ -131,7 +131,7 @@ async function checkSeed(seed: Address): Promise<Finding> {
   } catch (error) {
     return fail(`does not resolve: ${codeOf(error)}`, 'check the name and the DNS server')
   }
-  const from = await outward({ ...seed, host: resolved.address }, resolved.family).catch(() => 'nowhere')
+  const from = await localAddressTowards({ ...seed, host: resolved.address }, resolved.family).catch(() => 'nowhere')
   const route = `${resolved.address}, reached from ${from}`
   const socket = connect({ host: resolved.address, port: seed.port })
   const limit = AbortSignal.timeout(CONNECT_TIMEOUT_MS)
@@ -159,8 +159,8 @@ function checkMtu(bind: Address): Finding {
   if (sizes.length === 0)
     return ok('the MTU is unknown on this system; tunnels may allow less than 1,500 bytes')
   const found = `MTU ${sizes.map(([name, mtu]) => `${name} ${mtu}`).join(', ')}`
-  if (sizes.every(([, mtu]) => mtu >= DATAGRAM_BYTES)) return ok(found)
-  const advice = `large datagrams are fragmented, which some networks drop: raise the MTU to ${DATAGRAM_BYTES}`
+  if (sizes.every(([, mtu]) => mtu >= REQUIRED_MTU)) return ok(found)
+  const advice = `large datagrams are fragmented, which some networks drop: raise the MTU to ${REQUIRED_MTU}`
   return warn(found, advice)
 }
 
@@ -170,26 +170,26 @@ async function checkBuffers(): Promise<Finding> {
   try {
     await once(udp.bind(0, '127.0.0.1'), 'listening')
     try {
-      udp.setRecvBufferSize(BUFFER_BYTES)
+      udp.setRecvBufferSize(RECEIVE_BUFFER_BYTES)
     } catch {
       // Some systems reject an excessive size. The granted size is read below.
     }
     // Linux reports twice the granted size, because it includes its own bookkeeping.
     const granted = udp.getRecvBufferSize() / (process.platform === 'linux' ? 2 : 1)
-    const found = `${Math.round(granted / 1_024)} of ${BUFFER_BYTES / 1_024} KiB granted`
-    if (granted >= BUFFER_BYTES) return ok(found)
+    const found = `${Math.round(granted / 1_024)} of ${RECEIVE_BUFFER_BYTES / 1_024} KiB granted`
+    if (granted >= RECEIVE_BUFFER_BYTES) return ok(found)
     const advice =
       process.platform === 'linux'
-        ? `for hundreds of members or long pauses: sysctl -w net.core.rmem_max=${BUFFER_BYTES}`
+        ? `for hundreds of members or long pauses: sysctl -w net.core.rmem_max=${RECEIVE_BUFFER_BYTES}`
         : 'for hundreds of members or long pauses, raise the maximum UDP buffer size of the system'
-    return { state: granted >= BUFFER_BYTES / 32 ? 'ok' : 'warn', found, advice }
+    return { state: granted >= RECEIVE_BUFFER_BYTES / 32 ? 'ok' : 'warn', found, advice }
   } finally {
     udp.close()
   }
 }
 
 /** Files that indicate a running time synchronization service. */
-const CLOCK_SIGNS = [
+const TIME_SERVICE_FILES = [
   '/run/systemd/timesync/synchronized',
   '/run/chrony',
   '/var/lib/chrony/drift',
@@ -200,13 +200,13 @@ const CLOCK_SIGNS = [
 /** Checks the clock offset of the running member if it has peers, and otherwise looks for a time service. */
 async function checkClock(client: Client): Promise<Finding> {
   const advice = 'run chrony, systemd-timesyncd or ntpd: last-writer-wins depends on synchronized clocks'
-  const running = await memberAt(client)
+  const running = await fetchRunningMember(client)
   if (running !== undefined && running.metrics.members.alive > 1) {
     const off = running.metrics.clock.offMs
     const found = `the clock of the member at ${client.url} differs from the others by ${off} ms`
     return Math.abs(off) < 1_000 ? ok(found) : fail(found, advice)
   }
-  const sign = CLOCK_SIGNS.find((path) => existsSync(path))
+  const sign = TIME_SERVICE_FILES.find((path) => existsSync(path))
   if (sign !== undefined) return ok(`a time service is running (${sign})`)
   const now = new Date().toISOString()
   if (process.platform !== 'linux') return ok(now)
@@ -217,12 +217,12 @@ async function checkClock(client: Client): Promise<Finding> {
 export type Check = readonly [name: string, run: () => Finding | Promise<Finding>]
 
 /** Lists the checks that `hearsay doctor` runs for a member with this bind address and these seeds. */
-export const checksOf = (bind: Address, seeds: readonly Address[], client: Client): Check[] => [
+export const listChecks = (bind: Address, seeds: readonly Address[], client: Client): Check[] => [
   ['port', () => checkPort(bind, client)],
   ['address', () => checkAddress(bind)],
   ['host name', checkHostName],
   ['packet size', () => checkMtu(bind)],
   ['UDP buffers', checkBuffers],
   ['clock', () => checkClock(client)],
-  ...seeds.map((seed): Check => [`seed ${hostPort(seed)}`, () => checkSeed(seed)]),
+  ...seeds.map((seed): Check => [`seed ${formatAddress(seed)}`, () => checkSeed(seed)]),
 ]

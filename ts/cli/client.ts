@@ -16,7 +16,7 @@ export interface RequestOptions {
 }
 
 /** An error response from a member. */
-export class ErrorAnswer extends Error {
+export class ErrorResponse extends Error {
   readonly status: number
   readonly code: string
 
@@ -31,12 +31,12 @@ export class ErrorAnswer extends Error {
  * While a request is pending, the client probes `/healthz` at this interval, and gives up after this many
  * unanswered probes.
  */
-const ALIVE = { everyMs: 2_000, times: 5 } as const
+const REQUEST_SILENCE_LIMIT = { everyMs: 2_000, times: 5 } as const
 /**
  * A streamed response is abandoned after this many intervals without data. The member sends a keep-alive
  * every 15 s.
  */
-const STREAM = { everyMs: 15_000, times: 3 } as const
+const STREAM_SILENCE_LIMIT = { everyMs: 15_000, times: 3 } as const
 
 /**
  * Detects an unresponsive member: aborts `silent` after `times` timer ticks without a call of `heard`.
@@ -114,7 +114,7 @@ export class Client {
     let response: Response
     const signal = options.signal ?? this.#signal()
     const answered = new AbortController()
-    const watch = watchSilence(ALIVE, silent, (heard) => {
+    const watch = watchSilence(REQUEST_SILENCE_LIMIT, silent, (heard) => {
       fetch(new URL('healthz', this.#base), { signal: answered.signal }).then(heard, () => {})
     })
     try {
@@ -155,11 +155,11 @@ export class Client {
         : message === 'no such path'
           ? `: /${path.split('?')[0]}; the member runs an older release, or the path in --http is wrong`
           : ''
-    throw new ErrorAnswer(response.status, error?.code ?? `HTTP_${response.status}`, message + hint)
+    throw new ErrorResponse(response.status, error?.code ?? `HTTP_${response.status}`, message + hint)
   }
 
   /**
-   * Resolves with the JSON of the response. Rejects with an {@link ErrorAnswer}, or with an error that
+   * Resolves with the JSON of the response. Rejects with an {@link ErrorResponse}, or with an error that
    * explains why there was no response.
    */
   async request<T>(path: string, options: RequestOptions = {}): Promise<T> {
@@ -172,14 +172,14 @@ export class Client {
 
   /** Yields the server-sent events of a response as they arrive. Finishes when the member leaves. */
   stream(path: string, options: RequestOptions = {}): AsyncGenerator<StreamedEvent, void, undefined> {
-    return eventsIn(this.download(path, options))
+    return parseServerSentEvents(this.download(path, options))
   }
 
   /** Returns the bytes of a response as they arrive. */
   async *download(path: string, options: RequestOptions): AsyncGenerator<Uint8Array, void, undefined> {
     const silent = new AbortController()
     const { body } = await this.#fetch(path, options, silent)
-    const watch = watchSilence(STREAM, silent)
+    const watch = watchSilence(STREAM_SILENCE_LIMIT, silent)
     try {
       for await (const chunk of body ?? []) {
         watch.heard()
@@ -199,7 +199,7 @@ export class Client {
 }
 
 /** Parses server-sent events from a response body. */
-async function* eventsIn(body: AsyncIterable<Uint8Array>): AsyncGenerator<StreamedEvent, void, undefined> {
+async function* parseServerSentEvents(body: AsyncIterable<Uint8Array>): AsyncGenerator<StreamedEvent, void, undefined> {
   const decoder = new TextDecoder()
   let text = ''
   for await (const chunk of body) {
@@ -218,7 +218,7 @@ async function* eventsIn(body: AsyncIterable<Uint8Array>): AsyncGenerator<Stream
  * Builds a path whose last segment is arbitrary text, such as a key. `.` and `..` go into the query instead,
  * because URLs drop such segments.
  */
-export function pathTo(prefix: string, text: string): string {
+export function pathWithSegment(prefix: string, text: string): string {
   const encoded = encodeURIComponent(text)
   return text === '.' || text === '..' ? `${prefix}?name=${encoded}` : prefix + encoded
 }

@@ -52,7 +52,7 @@ export interface Command {
 }
 
 /** Options of every command. */
-export const COMMON: Readonly<Record<string, OptionSpec>> = {
+export const COMMON_OPTIONS: Readonly<Record<string, OptionSpec>> = {
   http: { value: 'URL', help: 'HTTP address of a running member; default HEARSAY_HTTP or 127.0.0.1:7947' },
   json: { help: 'print JSON' },
   help: { short: 'h', help: 'show this help' },
@@ -61,7 +61,7 @@ export const COMMON: Readonly<Record<string, OptionSpec>> = {
 /** Parses a command's arguments. Throws a `UsageError`. */
 export function parse(command: Command, argv: readonly string[]): { given: Args; words: string[] } {
   const { name: commandName, usage = '', arguments: [min, max] = [0, 0] } = command
-  const specs = { ...COMMON, ...command.options }
+  const specs = { ...COMMON_OPTIONS, ...command.options }
   const options = Object.fromEntries(
     Object.entries(specs).map(([name, { value, help: _, ...rest }]) => {
       return [name, { type: value === undefined ? ('boolean' as const) : ('string' as const), ...rest }]

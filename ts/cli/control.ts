@@ -1,10 +1,10 @@
 import { plain } from '../common/plain.js'
-import { Failed, UsageError } from './args.js'
-import { pathTo } from './client.js'
+import { CommandFailed, UsageError } from './args.js'
+import { pathWithSegment } from './client.js'
 import type { Command } from './command.js'
 
 /** The answer of `/v1/join`. */
-interface Joined {
+interface JoinResponse {
   members: number
   failed: { seed: string; message: string }[]
 }
@@ -18,12 +18,12 @@ const join: Command = {
     const seeds = words.map((seed) => seed.trim())
     const wrong = seeds.find((seed) => !/^.+:\d{1,5}$/.test(seed))
     if (wrong !== undefined) throw new UsageError(`a seed must be HOST:PORT, got '${wrong}'`)
-    const joined = await client.request<Joined>('v1/join', { method: 'POST', body: { seeds } })
+    const joined = await client.request<JoinResponse>('v1/join', { method: 'POST', body: { seeds } })
     const { members, failed } = joined
     if (json) printJson(joined)
     const silent = failed.map(({ seed }) => plain(seed)).join(', ')
     if (members === 1 || failed.length === seeds.length)
-      throw new Failed(`${silent || 'the seeds'} did not answer; the member keeps retrying`)
+      throw new CommandFailed(`${silent || 'the seeds'} did not answer; the member keeps retrying`)
     if (json) return
     if (silent !== '') print(`${silent} did not answer; the member keeps retrying\n`)
     print(`${members} members\n`)
@@ -47,7 +47,7 @@ const forceLeave: Command = {
     'Its status becomes left, and members stop trying to reach it. If it is in fact running, it rejoins automatically.',
   arguments: [1, 1],
   async run({ client, words: [name = ''], output }) {
-    const answer = await client.request(pathTo('v1/force-leave/', name), { method: 'POST' })
+    const answer = await client.request(pathWithSegment('v1/force-leave/', name), { method: 'POST' })
     output(answer, `${plain(name)} is marked as left\n`)
   },
 }

@@ -8,25 +8,25 @@ import { UsageError } from './args.js'
 const CHUNK_BYTES = 1 << 16
 
 /** An input file that can be read several times. Each call returns its content from the beginning. */
-export type Source = () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>
+export type InputFile = () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>
 
 /** Reads a whole stream into memory, so that the content of a pipe can be read more than once. */
-async function buffered(stream: AsyncIterable<Uint8Array>): Promise<Source> {
+async function bufferInMemory(stream: AsyncIterable<Uint8Array>): Promise<InputFile> {
   const chunks: Uint8Array[] = []
   for await (const chunk of stream) chunks.push(chunk)
   return () => chunks
 }
 
 /** Opens a file for `work`, which may read it several times. */
-export async function withSource<T>(path: string, work: (source: Source) => Promise<T>): Promise<T> {
-  if (path === '-') return await work(await buffered(process.stdin))
+export async function withInputFile<T>(path: string, work: (source: InputFile) => Promise<T>): Promise<T> {
+  if (path === '-') return await work(await bufferInMemory(process.stdin))
   const file = await open(path).catch((error) => {
     throw new UsageError(`cannot read ${plain(path)}: ${messageOf(error)}`)
   })
   try {
     const stats = await file.stat()
     if (stats.isDirectory()) throw new UsageError(`cannot read ${plain(path)}: it is a directory`)
-    if (!stats.isFile()) return await work(await buffered(file.createReadStream({ autoClose: false })))
+    if (!stats.isFile()) return await work(await bufferInMemory(file.createReadStream({ autoClose: false })))
     return await work(async function* () {
       for (let position = 0; ; ) {
         const { buffer, bytesRead } = await file.read(
@@ -55,7 +55,7 @@ export const stdout: Sink = (data) => new Promise((resolve) => process.stdout.wr
  * Lets `work` write an output file atomically, with mode 600. The file is created or replaced only after
  * `work` has succeeded and the data is on disk.
  */
-export async function withSink<T>(path: string, work: (sink: Sink) => Promise<T>): Promise<T> {
+export async function withOutputFile<T>(path: string, work: (sink: Sink) => Promise<T>): Promise<T> {
   if (path === '-') return await work(stdout)
   const existing = await stat(path).catch(() => undefined)
   // Write directly to a device or a named pipe, because renaming a temporary file would replace it.

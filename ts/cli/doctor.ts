@@ -2,8 +2,8 @@ import { messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import { version } from '../common/version.js'
 import { binding } from '../native.js'
-import { addressOf, Failed } from './args.js'
-import { type Check, checksOf, type Finding, fail, ok } from './checks.js'
+import { parseAddress, CommandFailed } from './args.js'
+import { type Check, listChecks, type Finding, fail, ok } from './checks.js'
 import type { Command } from './command.js'
 import { paint } from './text.js'
 
@@ -17,7 +17,7 @@ function checkBinary(): Finding {
   }
 }
 
-const MARKS = { ok: ['ok  ', 'good'], warn: ['warn', 'warn'], fail: ['FAIL', 'bad'] } as const
+const FINDING_LABELS = { ok: ['ok  ', 'good'], warn: ['warn', 'warn'], fail: ['FAIL', 'bad'] } as const
 
 const doctor: Command = {
   name: 'doctor',
@@ -30,22 +30,22 @@ const doctor: Command = {
     join: { multiple: true, value: 'HOST:PORT', help: 'a seed that must be reachable; may be repeated' },
   },
   async run({ args, client, json, colour, print, printJson }) {
-    const bind = addressOf(args.text('bind') ?? '127.0.0.1:7946', 'bind')
-    const seeds = args.texts('join').map((seed) => addressOf(seed, 'join'))
-    const checks: Check[] = [['native binary', checkBinary], ...checksOf(bind, seeds, client)]
+    const bind = parseAddress(args.text('bind') ?? '127.0.0.1:7946', 'bind')
+    const seeds = args.texts('join').map((seed) => parseAddress(seed, 'join'))
+    const checks: Check[] = [['native binary', checkBinary], ...listChecks(bind, seeds, client)]
     const findings: (Finding & { check: string })[] = []
     for (const [check, run] of checks) {
       const finding = await run()
       findings.push({ check, ...finding })
       if (json) continue
       const { state, found, advice } = finding
-      const [mark, tone] = MARKS[state]
+      const [mark, tone] = FINDING_LABELS[state]
       print(`${paint(mark, tone, colour)}  ${check}: ${plain(found)}\n`)
       if (advice !== undefined) print(`      ${paint(plain(advice), 'soft', colour)}\n`)
     }
     if (json) printJson(findings)
     const failed = findings.filter(({ state }) => state === 'fail').length
-    if (failed > 0) throw new Failed(json ? '' : `${failed} of ${findings.length} checks failed`)
+    if (failed > 0) throw new CommandFailed(json ? '' : `${failed} of ${findings.length} checks failed`)
   },
 }
 

@@ -1,6 +1,6 @@
 // The commands that list the namespaces and counters that a member has opened with `expose: true`.
 import { plain } from '../common/plain.js'
-import { pathTo } from './client.js'
+import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 
 async function printNames({ client, json, output }: Context, kind: 'namespaces' | 'counters'): Promise<void> {
@@ -25,7 +25,7 @@ const counters: Command = {
     const [name, prefix = ''] = context.words
     if (name === undefined) return await printNames(context, 'counters')
     const { entries } = await context.client.request<{ entries: { key: string; value: number }[] }>(
-      pathTo('v1/counters/', name),
+      pathWithSegment('v1/counters/', name),
       { query: [['prefix', prefix]] },
     )
     context.output(entries, entries.map(({ key, value }) => `${plain(key)}\t${value}\n`).join(''))

@@ -1,7 +1,7 @@
 import type { Command } from './command.js'
 
 /** The groups of commands, in the order in which the help lists them. `load` imports a group's commands. */
-export const GROUPS: readonly (readonly [title: string, load: () => Promise<readonly Command[]>])[] = [
+export const COMMAND_GROUPS: readonly (readonly [title: string, load: () => Promise<readonly Command[]>])[] = [
   ['Run a member', async () => (await import('./agent.js')).agentCommands],
   ['Inspect the cluster', async () => (await import('./members.js')).memberCommands],
   ['Shared state', async () => (await import('./state.js')).stateCommands],

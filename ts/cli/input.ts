@@ -24,7 +24,7 @@ function isQuotedJson(text: string): boolean {
 }
 
 /** Whether text that does not parse contains JSON after a comment or title, or in a Markdown fence. */
-function wrapsJson(text: string): boolean {
+function containsWrappedJson(text: string): boolean {
   const lines = text.split(/\r\n?|\n/).filter((line) => !/^\s*(?:\/\/|#|```|~~~)/.test(line))
   if (isJson(lines.join('\n'))) return true
   const first = lines.findIndex((line) => /^\s*(?:\/\*.*\*\/\s*)?[{[]/.test(line))
@@ -36,7 +36,7 @@ function wrapsJson(text: string): boolean {
 }
 
 /** Reads stdin without its final newline. Rejects invalid text, which would be corrupted when stored. */
-export function readInput(): string {
+export function readStdin(): string {
   const text = readExactText(0)
   if (text === undefined)
     throw new UsageError(
@@ -49,7 +49,7 @@ export function readInput(): string {
  * Warns if a value that will be stored as text looks like a mistake, such as empty input or wrongly quoted
  * JSON.
  */
-export function checkText(text: string, isStdin: boolean): void {
+export function warnOfSuspiciousText(text: string, isStdin: boolean): void {
   const silence = 'Pass --string if that is intended.'
   if (isStdin && text.trim() === '')
     warn(`stdin is empty, so the value is the text ${JSON.stringify(text)}. ${silence}`)
@@ -61,7 +61,7 @@ export function checkText(text: string, isStdin: boolean): void {
     warn(
       `the value is taken as text, because it is inside single quotes. cmd.exe does not remove them: write "{\\"on\\":true}" there. ${silence}`,
     )
-  else if (wrapsJson(text))
+  else if (containsWrappedJson(text))
     warn(
       `the value is taken as text, because its JSON has a comment, a fence or other text around it. ${silence}`,
     )

@@ -43,7 +43,7 @@ export function readKeys(path: string): string[] {
 }
 
 /** Whether other users of the machine may read the file. */
-export function isOpen(path: string): boolean {
+export function isReadableByOthers(path: string): boolean {
   return process.platform !== 'win32' && (statSync(path).mode & 0o077) !== 0
 }
 
@@ -51,7 +51,7 @@ export function isOpen(path: string): boolean {
  * Error codes after which the keys file is overwritten in place, because it cannot be replaced by a rename.
  * This happens if the file is a mount point, or if another user owns the file or its directory.
  */
-const IN_PLACE = ['EBUSY', 'EACCES', 'EPERM', 'EROFS']
+const WRITE_IN_PLACE_ERRORS = ['EBUSY', 'EACCES', 'EPERM', 'EROFS']
 
 /**
  * Writes the keys file, preserving symbolic links, its owner and its mode. The write is atomic, unless the
@@ -73,7 +73,7 @@ export function writeKeys(path: string, keys: readonly Uint8Array[], check: () =
   } catch (error) {
     // The temporary file contains the keys too, so remove it.
     attempt(() => rmSync(temporary, { force: true }))
-    if (!IN_PLACE.includes((error as NodeJS.ErrnoException).code ?? '')) throw error
+    if (!WRITE_IN_PLACE_ERRORS.includes((error as NodeJS.ErrnoException).code ?? '')) throw error
     check()
     writeInPlace(file, text)
   }

@@ -1,25 +1,25 @@
 import { randomBytes } from 'node:crypto'
 import { plain } from '../common/plain.js'
 import { keyId } from '../operation/operator/key-id.js'
-import type { KeyRound } from '../operation/operator/rotation.js'
-import { Failed, UsageError } from './args.js'
+import type { ClusterKeysResult } from '../operation/operator/rotation.js'
+import { CommandFailed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
 import { paint, table } from './text.js'
 import { readText } from './text-file.js'
 
-const KEY = /^[A-Za-z0-9+/_-]{43}=?$/
+const KEY_PATTERN = /^[A-Za-z0-9+/_-]{43}=?$/
 
 /** Parses a key argument. `-` reads it from stdin, which hides it from the process list. */
-function keyOf(text: string): Buffer {
+function parseKey(text: string): Buffer {
   const read = (text === '-' ? readText(0) : text).trim()
-  if (!KEY.test(read)) throw new UsageError('a key is 32 bytes in base64, as hearsay keygen prints them')
+  if (!KEY_PATTERN.test(read)) throw new UsageError('a key is 32 bytes in base64, as hearsay keygen prints them')
   return Buffer.from(read, 'base64')
 }
 
 /** Parses an argument that is a key id or a key, and returns the id. */
-function idOf(text: string): string {
+function parseKeyId(text: string): string {
   if (/^[0-9a-f]{16}$/i.test(text)) return text.toLowerCase()
-  if (text === '-' || KEY.test(text)) return keyId(keyOf(text))
+  if (text === '-' || KEY_PATTERN.test(text)) return keyId(parseKey(text))
   throw new UsageError(`an id has 16 hex digits, as hearsay keys list prints them, got '${text}'`)
 }
 
@@ -29,11 +29,11 @@ function idOf(text: string): string {
  */
 async function changeKeys(context: Context, body: object, done: string): Promise<void> {
   const { client } = context
-  const round = await client.request<KeyRound>('v1/keys', { method: 'POST', body })
-  printRound(context, round, done)
+  const round = await client.request<ClusterKeysResult>('v1/keys', { method: 'POST', body })
+  printKeysResult(context, round, done)
 }
 
-function printRound({ json, colour, print, printJson }: Context, round: KeyRound, done: string): void {
+function printKeysResult({ json, colour, print, printJson }: Context, round: ClusterKeysResult, done: string): void {
   if (json) printJson(round)
   else if (round.keys.length === 0 && round.complete) print('no keys: the traffic is not encrypted\n')
   else {
@@ -50,14 +50,14 @@ function printRound({ json, colour, print, printJson }: Context, round: KeyRound
     if (round.complete && done !== '') print(`${done}\n`)
   }
   if (!round.complete)
-    throw new Failed(json ? '' : `${round.missing.length} of ${round.of} members did not complete this round`)
+    throw new CommandFailed(json ? '' : `${round.missing.length} of ${round.of} members did not complete this round`)
 }
 
 const list: Command = {
   name: 'keys list',
   summary: 'lists the encryption keys of the cluster by id, and how many members have each',
   async run(context) {
-    printRound(context, await context.client.request<KeyRound>('v1/keys'), '')
+    printKeysResult(context, await context.client.request<ClusterKeysResult>('v1/keys'), '')
   },
 }
 
@@ -67,7 +67,7 @@ const install: Command = {
   summary: 'adds a decryption key to every member (rotation round 1); - reads the key from stdin',
   arguments: [1, 1],
   async run(context) {
-    const key = keyOf(context.words[0] ?? '')
+    const key = parseKey(context.words[0] ?? '')
     const body = { change: 'install', key: key.toString('base64') }
     await changeKeys(context, body, `every member has ${keyId(key)}; next: hearsay keys use ${keyId(key)}`)
   },
@@ -81,7 +81,7 @@ const round = (change: 'use' | 'remove', summary: string, done: string): Command
   options: { force: { help: 'proceed even if this locks out members that missed the previous round' } },
   arguments: [1, 1],
   async run(context) {
-    const body = { change, id: idOf(context.words[0] ?? ''), force: context.args.flag('force') }
+    const body = { change, id: parseKeyId(context.words[0] ?? ''), force: context.args.flag('force') }
     await changeKeys(context, body, done)
   },
 })

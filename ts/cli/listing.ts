@@ -1,10 +1,10 @@
 // Helpers of the `kv` commands: the namespace option, and paging.
 import { plainJson } from '../common/plain.js'
-import { type Args, Failed, UsageError } from './args.js'
+import { type Args, CommandFailed, UsageError } from './args.js'
 import type { Context } from './command.js'
 
 /** The `--namespace` option, which all `kv` commands take. */
-export const NAMESPACE = {
+export const NAMESPACE_OPTION = {
   namespace: { value: 'NAME', help: 'use a namespace that the member has opened with { expose: true }' },
 } as const
 
@@ -31,7 +31,7 @@ export interface Entry {
 }
 
 /** Formats a value as JSON, or as base64 if it is binary. */
-export const valueText = ({ value, base64 }: Pick<Entry, 'value' | 'base64'>): string =>
+export const formatValue = ({ value, base64 }: Pick<Entry, 'value' | 'base64'>): string =>
   base64 === undefined ? plainJson(value) : base64
 
 interface Page {
@@ -44,7 +44,7 @@ interface Page {
  * Fetches the keys that begin with a prefix, one page at a time. Their values are included only if
  * `hasValues` is set.
  */
-export async function* pages(
+export async function* fetchEntryPages(
   { client, args }: Context,
   prefix: string,
   hasValues: boolean,
@@ -61,7 +61,7 @@ export async function* pages(
     if (after !== undefined) query.push(['after', after])
     const page = await client.request<Page>(statePath(args, 'state'), { query })
     const entries = hasValues ? page.entries : page.keys.map((key) => ({ key }))
-    if (entries === undefined) throw new Failed('the member runs an older release, which cannot list values')
+    if (entries === undefined) throw new CommandFailed('the member runs an older release, which cannot list values')
     yield entries
     after = page.keys.at(-1)
     more = page.more

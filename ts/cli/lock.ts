@@ -7,8 +7,8 @@ import { plain } from '../common/plain.js'
 import type { Held } from '../coordination/lock.js'
 import type { Voter } from '../coordination/voters.js'
 import type { queryLocks } from '../operation/operator/query.js'
-import { type Args, durationOf, Failed } from './args.js'
-import { ErrorAnswer, pathTo } from './client.js'
+import { type Args, parseDuration, CommandFailed } from './args.js'
+import { ErrorResponse, pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { readKeys } from './keys-file.js'
 import { startCommand } from './start-command.js'
@@ -20,7 +20,7 @@ const KILL_DELAY_MS = 5_000
 /** Maximum wait for the lock, in seconds. */
 const WAIT_MAX_S = 2_147_483
 /** The timeout for joining the cluster is `--wait`, clamped to this range of seconds. */
-const JOIN_TIMEOUT_S = [5, 30] as const
+const JOIN_TIMEOUT_RANGE_S = [5, 30] as const
 /** Maximum seeds that `hearsay lock` takes from the member list of the agent at `--http`. */
 const SEEDS_MAX = 8
 
@@ -32,19 +32,19 @@ const POLL_TIMEOUT_S = 10
  * earlier is unsafe: while the agent has not reached its seeds or is partitioned, a member that it cannot see
  * may hold the lock.
  */
-async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, wait: number): Promise<void> {
+async function waitUntilAgentCanLock({ client, signal, words: [key = ''] }: Context, wait: number): Promise<void> {
   const end = Date.now() + wait * 1_000
   for (let isReported = false; ; ) {
     const timeoutMs = Math.min(Math.max(end - Date.now(), 1), POLL_TIMEOUT_S * 1_000)
     try {
-      await client.request(pathTo('v1/locks/ready/', key), {
+      await client.request(pathWithSegment('v1/locks/ready/', key), {
         query: [['timeoutMs', String(Math.ceil(timeoutMs))]],
       })
       return
     } catch (error) {
       // Older releases do not have this route, so continue without the check.
-      if (error instanceof ErrorAnswer && error.status === 404) return
-      const lacksQuorum = error instanceof ErrorAnswer && error.code === 'ERR_HEARSAY_NO_QUORUM'
+      if (error instanceof ErrorResponse && error.status === 404) return
+      const lacksQuorum = error instanceof ErrorResponse && error.code === 'ERR_HEARSAY_NO_QUORUM'
       if (!lacksQuorum || signal.aborted || Date.now() >= end) throw error
       if (!isReported) process.stderr.write(`hearsay: still waiting: ${plain(error.message)}\n`)
       isReported = true
@@ -56,11 +56,11 @@ async function untilAgentLocks({ client, signal, words: [key = ''] }: Context, w
  * Returns the seeds from `--join`. Without that option, it waits until the agent at `--http` can acquire
  * locks, and returns the addresses of members that the agent knows.
  */
-async function seedsOf(context: Context, wait: number): Promise<string[]> {
+async function findSeeds(context: Context, wait: number): Promise<string[]> {
   const { args, client } = context
   const seeds = args.texts('join').map((seed) => seed.trim())
   if (seeds.length > 0) return seeds
-  await untilAgentLocks(context, wait)
+  await waitUntilAgentCanLock(context, wait)
   const { members } = await client.request<{ members: { address: string }[] }>('v1/members')
   return members.slice(0, SEEDS_MAX).map(({ address }) => address)
 }
@@ -68,7 +68,7 @@ async function seedsOf(context: Context, wait: number): Promise<string[]> {
 /**
  * Chooses a bind address for these seeds: loopback if all are on loopback, and IPv6 if any of them needs it.
  */
-function bindFor(seeds: readonly string[]): string {
+function chooseBindAddress(seeds: readonly string[]): string {
   if (seeds.every((seed) => seed.startsWith('[::1]:'))) return '[::1]:0'
   if (seeds.every((seed) => /^(?:127\.|localhost:)/.test(seed))) return '127.0.0.1:0'
   return seeds.some((seed) => seed.startsWith('[')) ? '[::]:0' : '0.0.0.0:0'
@@ -78,7 +78,7 @@ function bindFor(seeds: readonly string[]): string {
  * Waits for the command and returns its exit code. Forwards signals to it, and terminates it if the lock is
  * lost.
  */
-async function follow(child: ChildProcess, held: Held): Promise<number> {
+async function superviseCommand(child: ChildProcess, held: Held): Promise<number> {
   // Do not forward SIGINT at a terminal. The command already receives Ctrl-C directly, and many programs skip
   // their cleanup on a second SIGINT.
   const forward = (signal: NodeJS.Signals): void => {
@@ -104,11 +104,11 @@ async function follow(child: ChildProcess, held: Held): Promise<number> {
 }
 
 /** The value of `--wait` in seconds. */
-function waitOf(args: Args): number {
+function parseWaitSeconds(args: Args): number {
   const text = args.text('wait') ?? ''
   const hasUnit = Number.isNaN(Number(text))
   return hasUnit
-    ? durationOf(text, 'wait', 0, WAIT_MAX_S * 1_000) / 1_000
+    ? parseDuration(text, 'wait', 0, WAIT_MAX_S * 1_000) / 1_000
     : args.number('wait', WAIT_MAX_S, 0, WAIT_MAX_S)
 }
 
@@ -140,10 +140,10 @@ const lock: Command = {
   async run(context) {
     const { args, words } = context
     const [key = '', file = '', ...commandArgs] = words
-    const wait = waitOf(args)
-    const seeds = await seedsOf(context, wait)
+    const wait = parseWaitSeconds(args)
+    const seeds = await findSeeds(context, wait)
     const keysFile = args.text('keys-file')
-    const joinS = Math.min(Math.max(wait, JOIN_TIMEOUT_S[0]), JOIN_TIMEOUT_S[1])
+    const joinS = Math.min(Math.max(wait, JOIN_TIMEOUT_RANGE_S[0]), JOIN_TIMEOUT_RANGE_S[1])
     let isWaiting = true
     const ended = new AbortController()
     for (const name of ['SIGTERM', 'SIGHUP'] as const)
@@ -154,7 +154,7 @@ const lock: Command = {
     const signal = AbortSignal.any([context.signal, ended.signal])
     const cluster = await Cluster.start({
       cluster: args.text('cluster'),
-      bind: args.text('bind') ?? bindFor(seeds),
+      bind: args.text('bind') ?? chooseBindAddress(seeds),
       seeds,
       // Omit `keys` instead of passing undefined, which `health()` would report as a probably unset
       // environment variable.
@@ -169,20 +169,20 @@ const lock: Command = {
         )
         const unread = ignored.map(({ variable }) => `; ${variable} is not read`).join('')
         const needs = `pass the same --keys-file and --cluster as the other members${unread}`
-        throw new Failed(`no member at ${seeds.join(', ')} accepted this member within ${joinS} s; ${needs}`)
+        throw new CommandFailed(`no member at ${seeds.join(', ')} accepted this member within ${joinS} s; ${needs}`)
       })
       const held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })
       isWaiting = false
       const env = { ...process.env, HEARSAY_LOCK_TOKEN: String(held.token) }
       const child = startCommand(file, commandArgs, env)
       const failed = once(child, 'error').then(([error]) => {
-        throw new Failed(`${file} could not be started: ${messageOf(error)}`)
+        throw new CommandFailed(`${file} could not be started: ${messageOf(error)}`)
       })
-      const code = await Promise.race([follow(child, held), failed])
+      const code = await Promise.race([superviseCommand(child, held), failed])
       // Check the lock again: if the machine was suspended, the command may have finished before the loss was
       // detected.
       if (held.signal.aborted && code === 0) {
-        throw new Failed(`the lock '${plain(key)}' was lost before the command finished`)
+        throw new CommandFailed(`the lock '${plain(key)}' was lost before the command finished`)
       }
       process.exitCode = code
       await held.release()
@@ -199,7 +199,7 @@ const lock: Command = {
 /** The answer to `GET /v1/locks`. Members of older releases list no voters. */
 type LocksAnswer = Awaited<ReturnType<typeof queryLocks>> & { voters?: Voter[] }
 
-function votersTable(voters: readonly Voter[], colour: boolean): string {
+function formatVoters(voters: readonly Voter[], colour: boolean): string {
   const rows = voters.map(({ id, name, address, zone, host, coordinator, status }) =>
     [name ?? id, coordinator ? 'coordinator' : 'voter', status, address ?? '', host ?? '', zone ?? ''].map(
       (text) => plain(text),
@@ -228,7 +228,7 @@ const locks: Command = {
     if (more > 0) print(`and ${more} more\n`)
     for (const { name, problem } of silent)
       print(`${paint(`${plain(name)}: ${plain(problem)}`, 'warn', colour)}\n`)
-    if (voters !== undefined && voters.length > 0) print(`\n${votersTable(voters, colour)}`)
+    if (voters !== undefined && voters.length > 0) print(`\n${formatVoters(voters, colour)}`)
   },
 }
 

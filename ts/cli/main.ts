@@ -3,14 +3,14 @@ import { codeOf, isError, messageOf } from '../common/errors.js'
 import { plain, plainJson, plainLines } from '../common/plain.js'
 import { variable } from '../options/environment.js'
 import { didYouMean, UsageError } from './args.js'
-import { Client, ErrorAnswer } from './client.js'
-import { COMMON, type Command, type Context, type OptionSpec, parse } from './command.js'
-import { GROUPS } from './groups.js'
+import { Client, ErrorResponse } from './client.js'
+import { COMMON_OPTIONS, type Command, type Context, type OptionSpec, parse } from './command.js'
+import { COMMAND_GROUPS } from './groups.js'
 import { hasColour, paint } from './text.js'
 import { httpAddress } from './variables.js'
 
 /** Maps the command names of similar tools to hearsay's, for hints in errors. */
-const FOREIGN_NAMES: Readonly<Record<string, string>> = {
+const COMMAND_SYNONYMS: Readonly<Record<string, string>> = {
   status: 'members',
   list: 'members',
   ls: 'members',
@@ -47,7 +47,7 @@ const colour = hasColour(process.stdout)
 /** Name of the command once it is known, so that errors can point to its help. */
 let commandName: string | undefined
 
-function optionLines(options: Readonly<Record<string, OptionSpec>>): string {
+function formatOptionHelp(options: Readonly<Record<string, OptionSpec>>): string {
   const lines = Object.entries(options).map(([name, { short, value, help }]) => {
     const text = `${short === undefined ? '' : `-${short}, `}--${name}${value === undefined ? '' : ` ${value}`}`
     return [text, help] as const
@@ -58,30 +58,30 @@ function optionLines(options: Readonly<Record<string, OptionSpec>>): string {
 
 async function help(): Promise<string> {
   let text = 'hearsay: run, watch and control a cluster\n\nUsage: hearsay COMMAND [OPTIONS]\n'
-  for (const [title, load] of GROUPS) {
+  for (const [title, load] of COMMAND_GROUPS) {
     text += `\n${paint(title, 'strong', colour)}\n`
     for (const { name, summary } of await load()) text += `  ${name.padEnd(14)}  ${summary}\n`
   }
   const hint = 'hearsay COMMAND --help shows the arguments and options of one command.'
-  return `${text}\n${paint('Every command', 'strong', colour)}\n${optionLines(COMMON)}\n${hint}\n`
+  return `${text}\n${paint('Every command', 'strong', colour)}\n${formatOptionHelp(COMMON_OPTIONS)}\n${hint}\n`
 }
 
-function helpOf({ name, usage = '', summary, details, options, local }: Command): string {
+function commandHelp({ name, usage = '', summary, details, options, local }: Command): string {
   const ownOptions =
-    options === undefined ? '' : `\n${paint('Options', 'strong', colour)}\n${optionLines(options)}`
-  const { http, ...rest } = COMMON
+    options === undefined ? '' : `\n${paint('Options', 'strong', colour)}\n${formatOptionHelp(options)}`
+  const { http, ...rest } = COMMON_OPTIONS
   const common = local || options?.http !== undefined || http === undefined ? rest : { http, ...rest }
-  const commonOptions = `\n${paint('Every command', 'strong', colour)}\n${optionLines(common)}`
+  const commonOptions = `\n${paint('Every command', 'strong', colour)}\n${formatOptionHelp(common)}`
   const text = `${summary[0]?.toUpperCase()}${summary.slice(1)}.\n${details === undefined ? '' : `${details}\n`}`
   const hasTime = Object.values(options ?? {}).some(({ value }) => value === 'TIME')
   return `Usage: hearsay ${name} ${usage}\n\n${text}${ownOptions}${hasTime ? TIME_HELP : ''}${commonOptions}`
 }
 
 const allCommands = async (): Promise<Command[]> =>
-  (await Promise.all(GROUPS.map(([, load]) => load()))).flat()
+  (await Promise.all(COMMAND_GROUPS.map(([, load]) => load()))).flat()
 
 /** The help of all commands whose name begins with a word, such as `keys`. */
-async function familyHelp(word: string): Promise<string | undefined> {
+async function subcommandsHelp(word: string): Promise<string | undefined> {
   const family = (await allCommands()).filter(({ name }) => name.startsWith(`${word} `))
   const lines = family.map(
     ({ name, usage = '', summary }) => `  ${`hearsay ${name} ${usage}`.trimEnd()}\n      ${summary}\n`,
@@ -90,7 +90,7 @@ async function familyHelp(word: string): Promise<string | undefined> {
 }
 
 /** Finds the command that the arguments start with. `rest` has the arguments after its name. */
-async function find(argv: readonly string[]): Promise<{ command: Command; rest: readonly string[] }> {
+async function findCommand(argv: readonly string[]): Promise<{ command: Command; rest: readonly string[] }> {
   const commands = await allCommands()
   const [first = '', second] = argv
   const two = argv.slice(0, 2).join(' ')
@@ -101,7 +101,7 @@ async function find(argv: readonly string[]): Promise<{ command: Command; rest: 
   if (family.length > 0 && (second === undefined || second.startsWith('-')))
     throw new UsageError(`hearsay ${first} needs one of: ${family.join(', ')}`)
   const typed = family.length > 0 ? two : first
-  const known = Object.hasOwn(FOREIGN_NAMES, typed) ? FOREIGN_NAMES[typed] : undefined
+  const known = Object.hasOwn(COMMAND_SYNONYMS, typed) ? COMMAND_SYNONYMS[typed] : undefined
   const firstWords = [...new Set(names.flatMap((name) => [name, name.split(' ')[0] ?? '']))]
   const hint =
     known === undefined
@@ -111,7 +111,7 @@ async function find(argv: readonly string[]): Promise<{ command: Command; rest: 
 }
 
 /** Returns a signal that the first Ctrl-C aborts. Until this is called, Ctrl-C terminates the process. */
-function interrupt(): AbortSignal {
+function abortOnCtrlC(): AbortSignal {
   const controller = new AbortController()
   process.once('SIGINT', () => controller.abort())
   return controller.signal
@@ -120,20 +120,20 @@ function interrupt(): AbortSignal {
 /**
  * Splits off `--http` and `--json` if they come before the command's name, as in `hearsay --json members`.
  */
-function splitLeading(argv: readonly string[]): [options: readonly string[], rest: readonly string[]] {
+function splitLeadingOptions(argv: readonly string[]): [options: readonly string[], rest: readonly string[]] {
   const [, name = '', hasValue] = /^--(http|json)(?:$|(=))/.exec(argv[0] ?? '') ?? []
   if (name === '') return [[], argv]
-  const count = COMMON[name]?.value === undefined || hasValue ? 1 : 2
-  const [more, rest] = splitLeading(argv.slice(count))
+  const count = COMMON_OPTIONS[name]?.value === undefined || hasValue ? 1 : 2
+  const [more, rest] = splitLeadingOptions(argv.slice(count))
   return [[...argv.slice(0, count), ...more], rest]
 }
 
-const VERSION: readonly string[] = ['--version', '-v', '-V']
+const VERSION_FLAGS: readonly string[] = ['--version', '-v', '-V']
 
 const isHelp = (word: string | undefined): boolean => word === '--help' || word === '-h'
 
 async function run(args: readonly string[]): Promise<void> {
-  const [leading, all] = splitLeading(args)
+  const [leading, all] = splitLeadingOptions(args)
   const print = (text: string): void => void process.stdout.write(text)
   // Treat `help kv set` as `kv set --help`.
   const argv = all[0] === 'help' && all.length > 1 ? [...all.slice(1), '--help'] : all
@@ -142,12 +142,12 @@ async function run(args: readonly string[]): Promise<void> {
     if (argv.length === 0) process.exitCode = 2
     return
   }
-  const family = isHelp(argv[1]) ? await familyHelp(argv[0] ?? '') : undefined
+  const family = isHelp(argv[1]) ? await subcommandsHelp(argv[0] ?? '') : undefined
   if (family !== undefined) return print(family)
-  const { command, rest } = await find(VERSION.includes(argv[0] ?? '') ? ['version', ...argv.slice(1)] : argv)
+  const { command, rest } = await findCommand(VERSION_FLAGS.includes(argv[0] ?? '') ? ['version', ...argv.slice(1)] : argv)
   commandName = command.name
   const { given: options, words } = parse(command, [...leading, ...rest])
-  if (options.flag('help')) return print(helpOf(command))
+  if (options.flag('help')) return print(commandHelp(command))
   let signal: AbortSignal | undefined
   const context: Context = {
     args: options,
@@ -163,7 +163,7 @@ async function run(args: readonly string[]): Promise<void> {
     printJson: (value) => print(`${plainJson(value)}\n`),
     output: (value, text) => (context.json ? context.printJson(value) : print(text)),
     get signal() {
-      signal ??= interrupt()
+      signal ??= abortOnCtrlC()
       return signal
     },
   }
@@ -188,7 +188,7 @@ process.stdout.on('error', (error: NodeJS.ErrnoException) => {
 // A failure of stderr cannot be reported anywhere.
 process.stderr.on('error', () => {})
 
-function fail(error: unknown): void {
+function exitWithError(error: unknown): void {
   const json = process.argv.includes('--json')
   const message = messageOf(error)
   const code = isError(error) && 'code' in error ? { code: String(error.code) } : {}
@@ -198,7 +198,7 @@ function fail(error: unknown): void {
   if (message !== '' && json) process.stderr.write(`${plainJson({ error: { ...code, message } })}\n`)
   // Escape line breaks too in an error from a member, because it can quote an untrusted value.
   else if (message !== '')
-    process.stderr.write(`hearsay: ${(error instanceof ErrorAnswer ? plain : plainLines)(message)}\n`)
+    process.stderr.write(`hearsay: ${(error instanceof ErrorResponse ? plain : plainLines)(message)}\n`)
   if (usage && !json) {
     const hint =
       commandName === undefined
@@ -210,4 +210,4 @@ function fail(error: unknown): void {
   process.stdout.write('', () => process.exit())
 }
 
-run(process.argv.slice(2)).catch(fail)
+run(process.argv.slice(2)).catch(exitWithError)

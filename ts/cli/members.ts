@@ -2,12 +2,12 @@ import { LEVELS } from '../common/log.js'
 import type { Member } from '../common/member.js'
 import { plain, shellWord, utc } from '../common/plain.js'
 import type { Health } from '../health/health.js'
-import type { ShownMember as Shown } from '../operation/http/members.js'
-import { Failed, UsageError } from './args.js'
+import type { DescribedMember as Shown } from '../operation/http/members.js'
+import { CommandFailed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
 import { bytes, type Cell, paint, show, type Tone, table } from './text.js'
 
-const TONES: Readonly<Record<Member['liveness'], Tone>> = {
+const LIVENESS_TONES: Readonly<Record<Member['liveness'], Tone>> = {
   alive: 'good',
   suspect: 'warn',
   dead: 'bad',
@@ -22,7 +22,7 @@ const COLUMNS_HELP = [
   'PHI measures how overdue a heartbeat is: below 8 is normal, and 8 or more triggers a probe. Each member monitors only a few peers, and shows - for the rest.',
 ].join('\n')
 
-const FILTERS = {
+const MEMBER_LIST_OPTIONS = {
   status: {
     multiple: true,
     value: 'STATE',
@@ -37,7 +37,7 @@ const FILTERS = {
 } as const
 
 /** Returns a predicate for members that match `--tag`. */
-function matcher({ args }: Context): (member: Shown) => boolean {
+function createTagFilter({ args }: Context): (member: Shown) => boolean {
   const tags = args.pairs('tag').map(([key, pattern]) => {
     try {
       return [key, new RegExp(`^(?:${pattern})$`, 'u')] as const
@@ -59,13 +59,13 @@ async function selectMembers(context: Context): Promise<Shown[]> {
     throw new UsageError(`--status must be one of ${STATUSES.join(', ')}, got '${wrong}'`)
   const expanded = args.includes('all') ? ['alive', 'suspect', 'dead', 'left'] : args
   const wanted = expanded.length === 0 ? ['alive', 'suspect', 'dead'] : expanded
-  const matches = matcher(context)
+  const matches = createTagFilter(context)
   const query = wanted.map((status) => ['status', status] as const)
   const { members } = await context.client.request<{ members: Shown[] }>('v1/members', { query })
   return members.filter(matches)
 }
 
-function render(members: readonly Shown[], { args, colour }: Context): string {
+function renderMemberTable(members: readonly Shown[], { args, colour }: Context): string {
   const detailed = args.flag('detailed')
   // Older releases do not report `goneAt`.
   const dated = members.some(({ goneAt }) => goneAt !== undefined)
@@ -81,7 +81,7 @@ function render(members: readonly Shown[], { args, colour }: Context): string {
   const rows = members.map((member): Cell[] => [
     plain(member.name),
     member.address,
-    member.replaced ? ['dead (replaced)', 'soft'] : [member.liveness, TONES[member.liveness]],
+    member.replaced ? ['dead (replaced)', 'soft'] : [member.liveness, LIVENESS_TONES[member.liveness]],
     member.phi === null ? '-' : member.phi.toFixed(1),
     ...(dated ? [member.goneAt === undefined ? '' : utc(member.goneAt)] : []),
     ...(detailed ? [member.id, String(member.generation), String(member.incarnation)] : []),
@@ -93,7 +93,7 @@ function render(members: readonly Shown[], { args, colour }: Context): string {
 }
 
 /** Returns advice on what to do about dead members that have not been replaced; empty if there are none. */
-function adviceFor(members: readonly Shown[]): string {
+function deadMemberAdvice(members: readonly Shown[]): string {
   const dead = members.filter(({ liveness, replaced }) => liveness === 'dead' && !replaced)
   const [first] = dead.sort((a, b) => (b.goneAt ?? 0) - (a.goneAt ?? 0))
   if (first === undefined) return ''
@@ -109,13 +109,13 @@ const members: Command = {
   name: 'members',
   usage: '[--status STATE] [--tag KEY=REGEX] [--detailed]',
   summary: 'lists the members, as seen by the queried member',
-  options: FILTERS,
+  options: MEMBER_LIST_OPTIONS,
   details: COLUMNS_HELP,
   async run(context) {
     const found = await selectMembers(context)
-    context.output(found, render(found, context))
+    context.output(found, renderMemberTable(found, context))
     // Use stderr, because stdout may be piped to another program.
-    if (!context.json) process.stderr.write(adviceFor(found))
+    if (!context.json) process.stderr.write(deadMemberAdvice(found))
   },
 }
 
@@ -123,20 +123,20 @@ const members: Command = {
  * Terminal lines that `watch members` needs besides the member rows: the headings, the count of omitted
  * members, a blank line, the time and the cursor.
  */
-const FRAME_LINES = 5
+const NON_MEMBER_LINES = 5
 
 /**
  * Renders as many members as fit the terminal. If some must be omitted, those that are not alive come first.
  */
-function screen(found: readonly Shown[], context: Context): string {
-  const room = Math.max((process.stdout.rows || Number.POSITIVE_INFINITY) - FRAME_LINES, 1)
+function renderScreen(found: readonly Shown[], context: Context): string {
+  const room = Math.max((process.stdout.rows || Number.POSITIVE_INFINITY) - NON_MEMBER_LINES, 1)
   const isGone = ({ liveness, replaced }: Shown): boolean => liveness !== 'alive' && !replaced
   const first = [...found.filter(isGone), ...found.filter((member) => !isGone(member))].slice(0, room)
   const shown = found.length > room ? first : found
   const more = found.length > room ? `and ${found.length - room} more\n` : ''
   const status = paint(`${utc(Date.now())}, Ctrl-C ends`, 'soft', context.colour)
   // Disable line wrap for the table, so that a member with many tags still takes one line.
-  return `\x1b[?7l${render(shown, context)}\x1b[?7h${more}\n${status}\n`
+  return `\x1b[?7l${renderMemberTable(shown, context)}\x1b[?7h${more}\n${status}\n`
 }
 
 const watch: Command = {
@@ -145,22 +145,22 @@ const watch: Command = {
   summary: 'lists the members and each change, until Ctrl-C',
   details:
     'On a terminal, the table is redrawn on each change, with dead members first if it does not fit. Otherwise, and with --json, each change prints one line.',
-  options: FILTERS,
+  options: MEMBER_LIST_OPTIONS,
   async run(context) {
     const redraws = process.stdout.isTTY === true && !context.json
-    const matches = matcher(context)
+    const matches = createTagFilter(context)
     for await (const { type, data } of context.client.stream('v1/events')) {
       if (!/^(snapshot|member)/.test(type)) continue
       if (redraws) {
-        context.print(`\x1b[H\x1b[2J${screen(await selectMembers(context), context)}`)
+        context.print(`\x1b[H\x1b[2J${renderScreen(await selectMembers(context), context)}`)
       } else if (type === 'snapshot') {
         if (context.json) context.printJson({ type, members: (data.members as Shown[]).filter(matches) })
-        else context.print(render(await selectMembers(context), context))
+        else context.print(renderMemberTable(await selectMembers(context), context))
       } else if (matches(data.member as Shown)) {
         context.output(data, `${new Date().toISOString()} ${type} ${plain((data.member as Shown).name)}\n`)
       }
     }
-    throw new Failed('the member has stopped')
+    throw new CommandFailed('the member has stopped')
   },
 }
 
@@ -176,12 +176,12 @@ const health: Command = {
       text += `  ${paint(plain(remedy), 'soft', colour)}\n`
     }
     output(found, text)
-    if (!found.healthy) throw new Failed('')
+    if (!found.healthy) throw new CommandFailed('')
   },
 }
 
 /** The answer of `/v1/info`. */
-interface Info extends Member {
+interface InfoResponse extends Member {
   readonly version: string
   readonly node: string
   readonly pid: number
@@ -195,7 +195,7 @@ const info: Command = {
   name: 'info',
   summary: 'shows statistics of the member',
   async run(context) {
-    const found = await context.client.request<Info>('v1/info')
+    const found = await context.client.request<InfoResponse>('v1/info')
     if (context.json) return context.printJson(found)
     const { metrics } = found
     const { members: seen = {}, traffic = {}, store = {}, clock = {}, detector = {} } = metrics
@@ -241,7 +241,7 @@ const LEVEL_TONES: Readonly<Record<string, Tone>> = {
 }
 
 /** Formats a log line for a terminal. */
-export function logLine(
+export function formatLogLine(
   { at, level, message, fields }: { at: number; level: string; message: string; fields: object },
   colour: boolean,
 ): string {
@@ -270,9 +270,9 @@ const monitor: Command = {
     for await (const { type, data } of stream) {
       // Print only log lines. Cluster events would be duplicates, because each is also logged.
       if (type !== 'log' || LEVELS.indexOf(String(data.level)) < least) continue
-      context.output(data, logLine(data as unknown as Parameters<typeof logLine>[0], context.colour))
+      context.output(data, formatLogLine(data as unknown as Parameters<typeof formatLogLine>[0], context.colour))
     }
-    throw new Failed('the member has stopped')
+    throw new CommandFailed('the member has stopped')
   },
 }
 

@@ -1,21 +1,21 @@
 import { plain } from '../common/plain.js'
 import type { Reached } from '../messages/publisher.js'
-import { durationOf, Failed } from './args.js'
-import { pathTo } from './client.js'
+import { parseDuration, CommandFailed } from './args.js'
+import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
-import { readValue, VALUE } from './state.js'
+import { readValue, STRING_OPTION } from './state.js'
 import { paint, show, table } from './text.js'
 
-const TIMEOUT = { timeout: { value: 'TIME', help: 'how long to wait; default 5s' } } as const
+const TIMEOUT_OPTION = { timeout: { value: 'TIME', help: 'how long to wait; default 5s' } } as const
 
 /** The maximum timeout that a member accepts. */
 const TIMEOUT_MAX_MS = 600_000
 
-const timeoutOf = (args: Context['args']): number =>
-  durationOf(args.text('timeout') ?? '5s', 'timeout', 1, TIMEOUT_MAX_MS)
+const parseTimeout = (args: Context['args']): number =>
+  parseDuration(args.text('timeout') ?? '5s', 'timeout', 1, TIMEOUT_MAX_MS)
 
 /** Converts `--tag` to query parameters. */
-const tagQuery = (args: Context['args']): [string, string][] =>
+const tagQueryParameters = (args: Context['args']): [string, string][] =>
   args.pairs('tag').map(([key, value]) => ['tag', `${key}=${value}`])
 
 const event: Command = {
@@ -23,16 +23,16 @@ const event: Command = {
   usage: 'TOPIC [PAYLOAD]',
   summary: 'sends a broadcast to all members; exit code 1 if some do not acknowledge it in time',
   details: 'The payload is JSON, or else text; - reads stdin; default null.',
-  options: { ...TIMEOUT, ...VALUE },
+  options: { ...TIMEOUT_OPTION, ...STRING_OPTION },
   arguments: [1, 2],
   async run({ client, words: [topic = '', payload = 'null'], args, output }) {
-    const timeoutMs = timeoutOf(args)
+    const timeoutMs = parseTimeout(args)
     const body = { value: readValue(payload, args) }
     const options = { method: 'POST', body, query: [['timeoutMs', String(timeoutMs)]] } as const
-    const sent = await client.request<{ reached: Reached }>(pathTo('v1/broadcast/', topic), options)
+    const sent = await client.request<{ reached: Reached }>(pathWithSegment('v1/broadcast/', topic), options)
     const { members, of } = sent.reached
     output(sent, `${members} of ${of} members received it\n`)
-    if (members < of) throw new Failed('')
+    if (members < of) throw new CommandFailed('')
   },
 }
 
@@ -44,17 +44,17 @@ const query: Command = {
   options: {
     tag: { multiple: true, value: 'KEY=VALUE', help: 'query only members with this tag; may be repeated' },
     member: { value: 'NAME', help: 'query only this member' },
-    ...TIMEOUT,
-    ...VALUE,
+    ...TIMEOUT_OPTION,
+    ...STRING_OPTION,
   },
   arguments: [1, 2],
   async run({ client, words: [topic = '', payload = 'null'], args, colour, output }) {
-    const timeoutMs = timeoutOf(args)
+    const timeoutMs = parseTimeout(args)
     const member = args.text('member')
-    const query: [string, string][] = [['timeoutMs', String(timeoutMs)], ...tagQuery(args)]
+    const query: [string, string][] = [['timeoutMs', String(timeoutMs)], ...tagQueryParameters(args)]
     if (member !== undefined) query.push(['member', member])
     const body = { value: readValue(payload, args) }
-    const answers = client.stream(pathTo('v1/query/', topic), { method: 'POST', body, query })
+    const answers = client.stream(pathWithSegment('v1/query/', topic), { method: 'POST', body, query })
     let [answered, failed] = [0, 0]
     let isComplete = false
     for await (const { type, data } of answers) {
@@ -68,9 +68,9 @@ const query: Command = {
         : show(data.value ?? data.base64 ?? null)
       output(data, `${paint(`${show(data.from)}:`, 'strong', colour)} ${text}\n`)
     }
-    if (!isComplete) throw new Failed('the queried member has stopped, so answers may be missing')
-    if (answered + failed === 0) throw new Failed(`no member responds to '${plain(topic)}'`)
-    if (failed > 0) throw new Failed(`${failed} of ${answered + failed} members did not answer`)
+    if (!isComplete) throw new CommandFailed('the queried member has stopped, so answers may be missing')
+    if (answered + failed === 0) throw new CommandFailed(`no member responds to '${plain(topic)}'`)
+    if (failed > 0) throw new CommandFailed(`${failed} of ${answered + failed} members did not answer`)
   },
 }
 
@@ -96,13 +96,13 @@ const ring: Command = {
     const query: [string, string][] = [
       ['owners', String(args.whole('owners', 3, 1, 1_000))],
       ['virtualNodes', String(args.whole('virtual-nodes', 100, 1, 65_536))],
-      ...tagQuery(args),
+      ...tagQueryParameters(args),
     ]
     if (weight !== undefined) query.push(['weightTag', weight])
     if (args.flag('zone-aware')) query.push(['zoneAware', ''])
-    const found = await client.request<{ owners: string[] }>(pathTo('v1/ring/', key), { query })
+    const found = await client.request<{ owners: string[] }>(pathWithSegment('v1/ring/', key), { query })
     if (json) return printJson(found)
-    if (found.owners.length === 0) throw new Failed('no member is in this ring')
+    if (found.owners.length === 0) throw new CommandFailed('no member is in this ring')
     const rows = found.owners.map((name, at) => [String(at + 1), plain(name)])
     print(table(['', 'OWNER'], rows, colour))
   },

@@ -1,8 +1,8 @@
 /** Time between progress updates, depending on whether stderr is a terminal or a log file. */
-const INTERVAL_MS = { terminal: 200, log: 5_000 } as const
+const UPDATE_INTERVAL_MS = { terminal: 200, log: 5_000 } as const
 
 /** A count of keys as text, such as `1,200 keys`. */
-export const keyCount = (count: number): string =>
+export const formatKeyCount = (count: number): string =>
   `${count.toLocaleString('en-US')} key${count === 1 ? '' : 's'}`
 
 /**
@@ -21,7 +21,7 @@ export class Progress {
 
   show(text: string): void {
     const now = performance.now()
-    if (this.#isSilent || now - this.#shownAt < INTERVAL_MS[this.#isTerminal ? 'terminal' : 'log']) return
+    if (this.#isSilent || now - this.#shownAt < UPDATE_INTERVAL_MS[this.#isTerminal ? 'terminal' : 'log']) return
     this.#shownAt = now
     this.#isShown = this.#isTerminal
     process.stderr.write(this.#isTerminal ? `\r${text}\x1b[K` : `${text}\n`)

@@ -3,8 +3,8 @@
 // UTF-16.
 import { messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
-import { Failed } from './args.js'
-import type { Source } from './data-file.js'
+import { CommandFailed } from './args.js'
+import type { InputFile } from './data-file.js'
 
 /**
  * Maximum characters of one JSON object. This is enough for the largest value that a member can accept, in
@@ -12,7 +12,7 @@ import type { Source } from './data-file.js'
  */
 const RECORD_LENGTH_MAX = 24 << 20
 /** Lines between objects that carry no data: comments and Markdown fences. */
-const IGNORED = /^(?:#|\/\/|\/\*.*\*\/\s*$|```|~~~)/
+const IGNORED_LINE = /^(?:#|\/\/|\/\*.*\*\/\s*$|```|~~~)/
 /**
  * Matches the characters that the parser must handle inside a JSON string. Searching for them is much faster
  * than visiting each character.
@@ -28,11 +28,11 @@ export interface JsonRecord {
 }
 
 /** The error for a line of the input. */
-export const lineError = (line: number, message: string): Failed => new Failed(`line ${line}: ${message}`)
+export const lineError = (line: number, message: string): CommandFailed => new CommandFailed(`line ${line}: ${message}`)
 
-class Splitter {
+class JsonObjectSplitter {
   line = 1
-  #previous = ''
+  #previousChar = ''
   /**
    * Where the parser is: between objects (`gap`), in an object, a string or an escape, or in a line that is
    * not JSON (`text`).
@@ -43,7 +43,7 @@ class Splitter {
   #arrayLine: number | undefined
   #startLine = 0
   /** The part of the current object or non-JSON line that arrived in earlier chunks. */
-  #pending = '';
+  #pendingText = '';
 
   *push(chunk: string): Generator<JsonRecord> {
     let from = 0
@@ -68,32 +68,32 @@ class Splitter {
           if (char === '"') this.#mode = 'string'
           else if (char === '{') this.#depth++
           else if (char === '}' && --this.#depth === 0)
-            yield this.#record(this.#take(chunk.slice(from, at + 1)))
+            yield this.#parseRecord(this.#takePendingText(chunk.slice(from, at + 1)))
           break
         case 'text':
-          if (isBreak) this.#skip(this.#take(chunk.slice(from, at)))
+          if (isBreak) this.#skipIgnoredLine(this.#takePendingText(chunk.slice(from, at)))
           break
         case 'gap':
           from = at
-          if (!isBreak) this.#begin(char)
+          if (!isBreak) this.#handleCharBetweenObjects(char)
       }
-      if (isBreak && !(char === '\n' && this.#previous === '\r')) this.line++
-      this.#previous = char
+      if (isBreak && !(char === '\n' && this.#previousChar === '\r')) this.line++
+      this.#previousChar = char
     }
-    if (this.#mode !== 'gap') this.#pending += chunk.slice(from)
-    if (this.#pending.length > RECORD_LENGTH_MAX)
+    if (this.#mode !== 'gap') this.#pendingText += chunk.slice(from)
+    if (this.#pendingText.length > RECORD_LENGTH_MAX)
       throw lineError(this.#startLine, 'the object is longer than 24 MiB, or has no closing brace')
   }
 
   end(): void {
-    if (this.#mode === 'text') this.#skip(this.#take(''))
+    if (this.#mode === 'text') this.#skipIgnoredLine(this.#takePendingText(''))
     if (this.#mode !== 'gap')
       throw lineError(this.#startLine, 'the object has no closing brace; is the file truncated?')
     if (this.#arrayLine !== undefined)
       throw lineError(this.#arrayLine, 'the array has no closing bracket; is the file truncated?')
   }
 
-  #begin(char: string): void {
+  #handleCharBetweenObjects(char: string): void {
     this.#startLine = this.line
     if (char === '{') [this.#mode, this.#depth] = ['object', 1]
     else if (char === '[' && this.#arrayLine === undefined) this.#arrayLine = this.line
@@ -103,19 +103,19 @@ class Splitter {
     else if (char !== ',' && char.trim() !== '') this.#mode = 'text'
   }
 
-  #take(end: string): string {
-    const text = this.#pending + end
-    this.#pending = ''
+  #takePendingText(end: string): string {
+    const text = this.#pendingText + end
+    this.#pendingText = ''
     this.#mode = 'gap'
     return text
   }
 
-  #skip(text: string): void {
-    if (IGNORED.test(text)) return
+  #skipIgnoredLine(text: string): void {
+    if (IGNORED_LINE.test(text)) return
     throw lineError(this.#startLine, `expected a JSON object, got: ${plain(text.slice(0, 60))}`)
   }
 
-  #record(text: string): JsonRecord {
+  #parseRecord(text: string): JsonRecord {
     try {
       return { line: this.#startLine, text, fields: JSON.parse(text) }
     } catch (error) {
@@ -129,22 +129,22 @@ class Splitter {
  * Detects a file's text encoding from its first four bytes. JSON starts with ASCII, so UTF-16 is recognisable
  * even without a byte order mark.
  */
-function encodingOf(start: Buffer): string {
+function detectEncoding(start: Buffer): string {
   const hex = start.toString('hex', 0, 4)
   if (hex.startsWith('1f8b'))
-    throw new Failed('the file is compressed: pipe it through gunzip, and pass - as the file')
-  if (/^(?:0000|....0000)/.test(hex)) throw new Failed('the file is UTF-32 or binary: save it as UTF-8')
+    throw new CommandFailed('the file is compressed: pipe it through gunzip, and pass - as the file')
+  if (/^(?:0000|....0000)/.test(hex)) throw new CommandFailed('the file is UTF-32 or binary: save it as UTF-8')
   if (/^(?:fffe|..00)/.test(hex)) return 'utf-16le'
   return /^(?:feff|00)/.test(hex) ? 'utf-16be' : 'utf-8'
 }
 
-/** Yields the JSON objects of a file. Throws `Failed` with the line number of the first error. */
-export async function* readRecords(chunks: ReturnType<Source>): AsyncGenerator<JsonRecord, void> {
-  const splitter = new Splitter()
+/** Yields the JSON objects of a file. Throws `CommandFailed` with the line number of the first error. */
+export async function* readRecords(chunks: ReturnType<InputFile>): AsyncGenerator<JsonRecord, void> {
+  const splitter = new JsonObjectSplitter()
   let decoder: InstanceType<typeof TextDecoder> | undefined
   let start = Buffer.alloc(0)
   function* split(bytes: Uint8Array, stream: boolean): Generator<JsonRecord> {
-    decoder ??= new TextDecoder(encodingOf(start), { fatal: true })
+    decoder ??= new TextDecoder(detectEncoding(start), { fatal: true })
     let text: string
     try {
       text = decoder.decode(bytes, { stream })

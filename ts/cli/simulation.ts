@@ -1,11 +1,11 @@
 import type { ClusterOptions } from '../options/options.js'
 import { type SimulatedTimes, type Simulation, type SimulationKind, simulate } from '../tools/simulate.js'
-import { Failed, UsageError } from './args.js'
+import { CommandFailed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
-import { bars, paint, table } from './text.js'
+import { formatBarChart, paint, table } from './text.js'
 import { readText } from './text-file.js'
 
-const KINDS: readonly SimulationKind[] = ['rumor', 'broadcast', 'query', 'crash', 'join', 'partition']
+const SCENARIO_KINDS: readonly SimulationKind[] = ['rumor', 'broadcast', 'query', 'crash', 'join', 'partition']
 
 /** For each scenario, the measurement to show as a bar chart, and the chart's title. */
 const CHARTS: Readonly<Record<SimulationKind, readonly [figure: string, title: string]>> = {
@@ -17,14 +17,14 @@ const CHARTS: Readonly<Record<SimulationKind, readonly [figure: string, title: s
   partition: ['equalRootsMs', 'after a partition all replicas are equal after'],
 }
 
-const isTimes = (value: unknown): value is SimulatedTimes =>
+const isSimulatedTimes = (value: unknown): value is SimulatedTimes =>
   typeof value === 'object' && value !== null && 'median' in value
 
 /** Converts a measurement's name to words, such as `firstDeathMs` to `first death`. */
-const wordsOf = (name: string): string =>
+const camelCaseToWords = (name: string): string =>
   name.replace(/Ms$/, '').replace(/[A-Z]/g, (c) => ` ${c.toLowerCase()}`)
 
-const round = (value: number): string =>
+const formatNumber = (value: number): string =>
   Number.isInteger(value) ? String(value) : value.toFixed(value < 10 ? 2 : 0)
 
 /**
@@ -33,19 +33,19 @@ const round = (value: number): string =>
  */
 function figureRows(figures: object, prefix = ''): [string, string][] {
   return Object.entries(figures).flatMap(([name, value]): [string, string][] => {
-    const title = prefix + wordsOf(name)
-    if (isTimes(value)) {
+    const title = prefix + camelCaseToWords(name)
+    if (isSimulatedTimes(value)) {
       const { median, p99, max } = value
-      const text = median === null ? 'none' : `${round(median)} / ${round(p99 ?? 0)} / ${round(max ?? 0)} ms`
+      const text = median === null ? 'none' : `${formatNumber(median)} / ${formatNumber(p99 ?? 0)} / ${formatNumber(max ?? 0)} ms`
       return [[`${title}, median / p99 / longest`, text]]
     }
     if (typeof value === 'object' && value !== null) return figureRows(value, `${title}: `)
     if (value === null) return [[title, 'not within the time limit']]
-    return [[title, `${round(value as number)}${name.endsWith('Ms') ? ' ms' : ''}`]]
+    return [[title, `${formatNumber(value as number)}${name.endsWith('Ms') ? ' ms' : ''}`]]
   })
 }
 
-function settings(path: string | undefined): ClusterOptions | undefined {
+function readConfigFile(path: string | undefined): ClusterOptions | undefined {
   if (path === undefined) return undefined
   try {
     return JSON.parse(readText(path)) as ClusterOptions
@@ -55,7 +55,7 @@ function settings(path: string | undefined): ClusterOptions | undefined {
 }
 
 /** Shows the elapsed time on a terminal, until the returned function is called. */
-function progress(text: string): () => void {
+function showElapsedTime(text: string): () => void {
   if (process.stderr.isTTY !== true) return () => {}
   const began = performance.now()
   const write = (): void => {
@@ -81,9 +81,9 @@ function printFigures({ print, colour }: Context, kind: SimulationKind, runs: re
   const [figure, title] = CHARTS[kind]
   const points = runs.map((run): [string, number | null] => {
     const value = (run.figures as unknown as Record<string, unknown>)[figure]
-    return [`${run.members} members`, isTimes(value) ? value.median : (value as number | null)]
+    return [`${run.members} members`, isSimulatedTimes(value) ? value.median : (value as number | null)]
   })
-  print(`\n${paint(title, 'strong', colour)}\n${bars(points, 'ms')}`)
+  print(`\n${paint(title, 'strong', colour)}\n${formatBarChart(points, 'ms')}`)
 }
 
 const command: Command = {
@@ -91,7 +91,7 @@ const command: Command = {
   usage: '[SCENARIO] [--members N,N...]',
   summary: 'simulates a cluster with your options, and shows detection and replication times',
   local: true,
-  details: `Scenarios: ${KINDS.join(', ')}; default crash. No network is used. Simulating 1,000 members takes several seconds.`,
+  details: `Scenarios: ${SCENARIO_KINDS.join(', ')}; default crash. No network is used. Simulating 1,000 members takes several seconds.`,
   options: {
     members: { value: 'N,N', help: 'cluster sizes, 2..2000; default 10,100' },
     loss: { value: 'SHARE', help: 'packet loss rate, 0..0.95; default 0' },
@@ -106,8 +106,8 @@ const command: Command = {
   async run(context) {
     const { args, words, json, printJson, signal } = context
     const kind = (words[0] ?? 'crash') as SimulationKind
-    if (!KINDS.includes(kind))
-      throw new UsageError(`the scenario must be one of ${KINDS.join(', ')}, got '${kind}'`)
+    if (!SCENARIO_KINDS.includes(kind))
+      throw new UsageError(`the scenario must be one of ${SCENARIO_KINDS.join(', ')}, got '${kind}'`)
     const sizes = (args.text('members') ?? '10,100').split(',').map(Number)
     if (sizes.some((size) => !Number.isInteger(size) || size < 2 || size > 2_000)) {
       throw new UsageError('--members must be whole numbers in 2..2000, separated by commas')
@@ -117,11 +117,11 @@ const command: Command = {
       loss: args.number('loss', 0, 0, 0.95),
       seed: args.whole('seed', 1, 0, Number.MAX_SAFE_INTEGER),
       ...(delay === undefined ? {} : { delayMs: args.number('delay', 0, 0, 10_000) }),
-      config: settings(args.text('config')),
+      config: readConfigFile(args.text('config')),
     }
     const runs: Simulation[] = []
     for (const members of sizes) {
-      const done = progress(`simulating ${members} members`)
+      const done = showElapsedTime(`simulating ${members} members`)
       try {
         runs.push(await simulate({ members, scenario: { kind }, signal, ...options }))
       } finally {
@@ -133,7 +133,7 @@ const command: Command = {
     const failures = runs.flatMap((run) =>
       run.failures.map((failure) => `${run.members} members: ${failure}`),
     )
-    if (failures.length > 0) throw new Failed(failures.join('\n'))
+    if (failures.length > 0) throw new CommandFailed(failures.join('\n'))
   },
 }
 

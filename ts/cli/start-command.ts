@@ -4,10 +4,10 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { statSync } from 'node:fs'
 import { win32 } from 'node:path'
 import { attempt, messageOf } from '../common/errors.js'
-import { Failed } from './args.js'
+import { CommandFailed } from './args.js'
 
-const RUNNABLE = /\.(?:com|exe|bat|cmd)$/i
-const BATCH = /\.(?:bat|cmd)$/i
+const RUNNABLE_EXTENSION = /\.(?:com|exe|bat|cmd)$/i
+const BATCH_EXTENSION = /\.(?:bat|cmd)$/i
 
 const isFile = (path: string): boolean => attempt(() => statSync(path).isFile()) === true
 
@@ -18,22 +18,22 @@ export function findBatchFile(
   cwd: string,
   exists: (path: string) => boolean = isFile,
 ): string | undefined {
-  const extensions = (env.PATHEXT ?? '.COM;.EXE;.BAT;.CMD').split(';').filter((one) => RUNNABLE.test(one))
-  const names = RUNNABLE.test(name) ? [name] : extensions.map((extension) => name + extension)
+  const extensions = (env.PATHEXT ?? '.COM;.EXE;.BAT;.CMD').split(';').filter((one) => RUNNABLE_EXTENSION.test(one))
+  const names = RUNNABLE_EXTENSION.test(name) ? [name] : extensions.map((extension) => name + extension)
   const here = env.NoDefaultCurrentDirectoryInExePath === undefined ? [cwd] : []
   const onPath = (env.PATH ?? '').split(';').map((directory) => directory.replaceAll('"', ''))
   const directories = /[\\/:]/.test(name) ? [cwd] : [...here, ...onPath.filter((one) => one !== '')]
   const found = directories
     .flatMap((directory) => names.map((one) => win32.resolve(cwd, directory, one)))
     .find((path) => exists(path))
-  return found !== undefined && BATCH.test(found) ? found : undefined
+  return found !== undefined && BATCH_EXTENSION.test(found) ? found : undefined
 }
 
 /**
  * Quotes an argument for cmd.exe, and for the program to which a batch file passes it. Quotes are doubled.
  * `%` has no escape, so each is followed by an empty substring of `%cd%`, which prevents variable expansion.
  */
-function quoted(word: string): string {
+function quoteForCmd(word: string): string {
   if (/[\r\n]/.test(word)) throw new Error('a batch file cannot receive an argument with a line break')
   // Leave plain words unquoted, because scripts compare them literally, as in `if %1==build`.
   if (/^[\w#$*+./:?@\\-]*[\w#$*+./:?@-]$/.test(word)) return word
@@ -49,7 +49,7 @@ function quoted(word: string): string {
  */
 export function batchArguments(file: string, args: readonly string[]): string[] {
   const script = `"${file.replaceAll('%', '%%cd:~,%')}"`
-  return ['/d', '/e:on', '/v:off', '/s', '/c', `"${[script, ...args.map(quoted)].join(' ')}"`]
+  return ['/d', '/e:on', '/v:off', '/s', '/c', `"${[script, ...args.map(quoteForCmd)].join(' ')}"`]
 }
 
 function startBatchFile(file: string, args: readonly string[], env: NodeJS.ProcessEnv): ChildProcess {
@@ -77,6 +77,6 @@ export function startCommand(name: string, args: readonly string[], env: NodeJS.
       ? spawn(name, args, { stdio: 'inherit', env })
       : startBatchFile(batch, args, env)
   } catch (error) {
-    throw new Failed(`${name} could not be started: ${messageOf(error)}`)
+    throw new CommandFailed(`${name} could not be started: ${messageOf(error)}`)
   }
 }

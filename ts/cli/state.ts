@@ -1,11 +1,11 @@
 import { plain, plainJson, plainLines } from '../common/plain.js'
-import { inexactNumber } from '../operation/http/numbers.js'
-import { durationOf, Failed, UsageError } from './args.js'
-import { pathTo } from './client.js'
+import { findInexactNumber } from '../operation/http/numbers.js'
+import { parseDuration, CommandFailed, UsageError } from './args.js'
+import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { stdout } from './data-file.js'
-import { checkText, isBrokenJson, readInput } from './input.js'
-import { type Entry, NAMESPACE, pages, statePath, valueText } from './listing.js'
+import { warnOfSuspiciousText, isBrokenJson, readStdin } from './input.js'
+import { type Entry, NAMESPACE_OPTION, fetchEntryPages, statePath, formatValue } from './listing.js'
 import { paint, show } from './text.js'
 
 /**
@@ -14,14 +14,14 @@ import { paint, show } from './text.js'
  * 17 digits.
  */
 export function readValue(text: string, args: Context['args']): unknown {
-  const read = text === '-' ? readInput() : text
+  const read = text === '-' ? readStdin() : text
   if (args.flag('string')) return read
   let value: unknown
   try {
     value = JSON.parse(read)
   } catch {
     if (!isBrokenJson(read)) {
-      checkText(read, text === '-')
+      warnOfSuspiciousText(read, text === '-')
       return read
     }
     throw new UsageError(
@@ -29,7 +29,7 @@ export function readValue(text: string, args: Context['args']): unknown {
     )
   }
   if (typeof value === 'number') return String(value) === read.trim() ? value : read
-  const inexact = typeof value === 'object' ? inexactNumber(read) : undefined
+  const inexact = typeof value === 'object' ? findInexactNumber(read) : undefined
   if (inexact === undefined) return value
   throw new UsageError(
     `the number ${inexact} would be stored as ${Number(inexact)}: write it as a string, "${inexact}"`,
@@ -40,7 +40,7 @@ export function readValue(text: string, args: Context['args']): unknown {
 const TTL_MAX_MS = 31_536_000_000_000
 
 /** The `--string` option, for all commands that take a value. */
-export const VALUE = {
+export const STRING_OPTION = {
   string: { help: 'take the value as text, even if it is JSON or a number' },
 } as const
 
@@ -49,12 +49,12 @@ const get: Command = {
   usage: 'KEY',
   summary: 'prints the value of a key as JSON; exit code 1 if it has none',
   details: 'With --json, a key that expires also has ttlMs: its remaining TTL in milliseconds.',
-  options: { raw: { help: 'print a string without quotes, for scripts' }, ...NAMESPACE },
+  options: { raw: { help: 'print a string without quotes, for scripts' }, ...NAMESPACE_OPTION },
   arguments: [1, 1],
   async run({ client, words: [key = ''], args, output }) {
-    const entry = await client.request<Entry>(pathTo(statePath(args, 'state/'), key))
+    const entry = await client.request<Entry>(pathWithSegment(statePath(args, 'state/'), key))
     const { value } = entry
-    if (!args.flag('raw') || typeof value !== 'string') return output(entry, `${valueText(entry)}\n`)
+    if (!args.flag('raw') || typeof value !== 'string') return output(entry, `${formatValue(entry)}\n`)
     // Print the exact text for scripts, but escape control characters on a terminal.
     output(entry, `${process.stdout.isTTY ? plainLines(value) : value}\n`)
   },
@@ -71,8 +71,8 @@ const put: Command = {
   options: {
     ttl: { value: 'TIME', help: 'time to live, such as 30s or 12h; default: none' },
     ephemeral: { help: 'delete the value when the member at --http leaves, dies or restarts' },
-    ...VALUE,
-    ...NAMESPACE,
+    ...STRING_OPTION,
+    ...NAMESPACE_OPTION,
   },
   arguments: [2, 2],
   async run({ client, words: [key = '', text = ''], args, output }) {
@@ -81,11 +81,11 @@ const put: Command = {
     if (ephemeral && ttl !== undefined) throw new UsageError('--ephemeral and --ttl cannot be given together')
     const body = {
       value: readValue(text, args),
-      ...(ttl === undefined ? {} : { ttlMs: durationOf(ttl, 'ttl', 1, TTL_MAX_MS) }),
+      ...(ttl === undefined ? {} : { ttlMs: parseDuration(ttl, 'ttl', 1, TTL_MAX_MS) }),
       ...(ephemeral ? { ephemeral } : {}),
     }
     output(
-      await client.request(pathTo(statePath(args, 'state/'), key), { method: 'PUT', body }),
+      await client.request(pathWithSegment(statePath(args, 'state/'), key), { method: 'PUT', body }),
       `set ${plain(key)}\n`,
     )
   },
@@ -96,11 +96,11 @@ const setDefault: Command = {
   usage: 'KEY VALUE',
   summary: 'writes a default value, which any other write overrides, even an earlier one',
   details: 'The value is parsed as in hearsay kv set.',
-  options: { ...VALUE, ...NAMESPACE },
+  options: { ...STRING_OPTION, ...NAMESPACE_OPTION },
   arguments: [2, 2],
   async run({ client, words: [key = '', text = ''], args, output }) {
     const body = { value: readValue(text, args) }
-    const path = pathTo(statePath(args, 'default/'), key)
+    const path = pathWithSegment(statePath(args, 'default/'), key)
     const answer = await client.request<{ written: boolean }>(path, { method: 'PUT', body })
     output(answer, answer.written ? `set ${plain(key)}\n` : `${plain(key)} keeps its value\n`)
   },
@@ -110,21 +110,21 @@ const remove: Command = {
   name: 'kv delete',
   usage: 'KEY',
   summary: 'deletes a key; exit code 1 if it did not exist',
-  options: NAMESPACE,
+  options: NAMESPACE_OPTION,
   arguments: [1, 1],
   async run({ client, words: [key = ''], args, json, print, printJson }) {
-    const done = await client.request<{ deleted: boolean }>(pathTo(statePath(args, 'state/'), key), {
+    const done = await client.request<{ deleted: boolean }>(pathWithSegment(statePath(args, 'state/'), key), {
       method: 'DELETE',
     })
     if (json) printJson(done)
     else if (done.deleted) print(`deleted ${plain(key)}\n`)
-    if (!done.deleted) throw new Failed(json ? '' : `${plain(key)} did not exist`)
+    if (!done.deleted) throw new CommandFailed(json ? '' : `${plain(key)} did not exist`)
   },
 }
 
-function listedLine(entry: Entry, hasValues: boolean): string {
+function formatListEntry(entry: Entry, hasValues: boolean): string {
   if (!hasValues) return `${plain(entry.key)}\n`
-  const value = entry.error === undefined ? valueText(entry) : `(${plain(entry.error.message)})`
+  const value = entry.error === undefined ? formatValue(entry) : `(${plain(entry.error.message)})`
   return `${plain(entry.key)}\t${value}\n`
 }
 
@@ -132,17 +132,17 @@ const list: Command = {
   name: 'kv list',
   usage: '[PREFIX] [--values]',
   summary: 'lists the keys that begin with a prefix',
-  options: { values: { help: 'print each value after its key, separated by a tab' }, ...NAMESPACE },
+  options: { values: { help: 'print each value after its key, separated by a tab' }, ...NAMESPACE_OPTION },
   arguments: [0, 1],
   async run(context) {
     const hasValues = context.args.flag('values')
     let isFirst = true
-    for await (const page of pages(context, context.words[0] ?? '', hasValues)) {
+    for await (const page of fetchEntryPages(context, context.words[0] ?? '', hasValues)) {
       if (page.length === 0) continue
       if (context.json) {
         const items = page.map((entry) => plainJson(hasValues ? entry : entry.key))
         await stdout(`${isFirst ? '[' : ','}${items.join(',')}`)
-      } else await stdout(page.map((entry) => listedLine(entry, hasValues)).join(''))
+      } else await stdout(page.map((entry) => formatListEntry(entry, hasValues)).join(''))
       isFirst = false
     }
     if (context.json) await stdout(isFirst ? '[]\n' : ']\n')
@@ -153,15 +153,15 @@ const watch: Command = {
   name: 'kv watch',
   usage: '[PREFIX]',
   summary: 'prints changes of keys that begin with a prefix, until Ctrl-C',
-  options: NAMESPACE,
+  options: NAMESPACE_OPTION,
   arguments: [0, 1],
   async run({ client, words: [prefix = ''], args, colour, output }) {
-    for await (const { type, data } of client.stream(pathTo(statePath(args, 'watch/'), prefix))) {
+    for await (const { type, data } of client.stream(pathWithSegment(statePath(args, 'watch/'), prefix))) {
       const [tone, value] =
-        type === 'set' ? (['good', ` ${valueText(data)}`] as const) : (['warn', ''] as const)
+        type === 'set' ? (['good', ` ${formatValue(data)}`] as const) : (['warn', ''] as const)
       output(data, `${paint(type.padEnd(6), tone, colour)} ${show(data.key)}${value}\n`)
     }
-    throw new Failed('the member has stopped')
+    throw new CommandFailed('the member has stopped')
   },
 }
 

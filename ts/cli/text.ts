@@ -28,7 +28,7 @@ export type Cell = string | readonly [text: string, tone: Tone]
 const textOf = (cell: Cell): string => (typeof cell === 'string' ? cell : cell[0])
 
 /** Approximates the terminal columns of a text. Wide characters count twice. */
-function widthOf(text: string): number {
+function terminalWidth(text: string): number {
   let width = 0
   for (const char of stripVTControlCharacters(text)) {
     width +=
@@ -48,12 +48,12 @@ export function table(
   colour: boolean,
 ): string {
   const widths = headings.map((heading, column) =>
-    Math.max(widthOf(heading), ...rows.map((row) => widthOf(textOf(row[column] ?? '')))),
+    Math.max(terminalWidth(heading), ...rows.map((row) => terminalWidth(textOf(row[column] ?? '')))),
   )
   const line = (cells: readonly Cell[], heading: boolean): string => {
     const parts = cells.map((cell, column) => {
       const text = textOf(cell)
-      const fill = column === headings.length - 1 ? '' : ' '.repeat((widths[column] ?? 0) - widthOf(text) + 2)
+      const fill = column === headings.length - 1 ? '' : ' '.repeat((widths[column] ?? 0) - terminalWidth(text) + 2)
       return paint(text, heading ? 'soft' : typeof cell === 'string' ? undefined : cell[1], colour) + fill
     })
     return `${parts.join('').trimEnd()}\n`
@@ -62,18 +62,18 @@ export function table(
 }
 
 /** Formats a bar chart, with one line for each value: its name, a bar and the number. */
-export function bars(
+export function formatBarChart(
   values: readonly (readonly [name: string, value: number | null])[],
   unit: string,
 ): string {
   const largest = Math.max(...values.map(([, value]) => value ?? 0), 1e-9)
-  const nameWidth = Math.max(...values.map(([text]) => widthOf(text)))
+  const nameWidth = Math.max(...values.map(([text]) => terminalWidth(text)))
   return values
     .map(([text, value]) => {
       const eighths = Math.round(((value ?? 0) / largest) * 40 * 8)
       const bar = '█'.repeat(eighths >> 3) + (['', '▏', '▎', '▍', '▌', '▋', '▊', '▉'][eighths & 7] ?? '')
       const label = value === null ? 'none' : `${value < 10 ? value.toFixed(1) : Math.round(value)} ${unit}`
-      return `${text}${' '.repeat(nameWidth - widthOf(text) + 2)}${bar} ${label}\n`
+      return `${text}${' '.repeat(nameWidth - terminalWidth(text) + 2)}${bar} ${label}\n`
     })
     .join('')
 }

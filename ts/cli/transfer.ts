@@ -2,21 +2,21 @@
 import { attempt } from '../common/errors.js'
 import { plain, plainJson } from '../common/plain.js'
 import { BACKUP_FORMAT } from '../operation/http/backup-format.js'
-import { inexactNumber } from '../operation/http/numbers.js'
-import { didYouMean, Failed } from './args.js'
+import { findInexactNumber } from '../operation/http/numbers.js'
+import { didYouMean, CommandFailed } from './args.js'
 import type { Command } from './command.js'
-import { withSink, withSource } from './data-file.js'
+import { withOutputFile, withInputFile } from './data-file.js'
 import { warn } from './input.js'
-import { type Entry, NAMESPACE, pages, statePath } from './listing.js'
-import { keyCount, withProgress } from './progress.js'
+import { type Entry, NAMESPACE_OPTION, fetchEntryPages, statePath } from './listing.js'
+import { formatKeyCount, withProgress } from './progress.js'
 import { type JsonRecord, lineError, readRecords } from './records.js'
 import { show } from './text.js'
-import { DRY_RUN, type Upload, upload } from './upload.js'
+import { DRY_RUN_OPTION, type UploadEntry, upload } from './upload.js'
 
-function exportedLine({ ttlMs, inexact, error, ...entry }: Entry, now: number): string {
+function formatExportLine({ ttlMs, inexact, error, ...entry }: Entry, now: number): string {
   if (inexact || error) {
     const reason = error?.message ?? `JSON cannot represent the value of '${entry.key}'`
-    throw new Failed(`${plain(reason)}. The export is incomplete; hearsay backup copies any value.`)
+    throw new CommandFailed(`${plain(reason)}. The export is incomplete; hearsay backup copies any value.`)
   }
   const expiry = ttlMs === undefined ? {} : { expiresAt: new Date(now + ttlMs).toISOString() }
   return `${plainJson({ ...entry, ...expiry })}\n`
@@ -27,7 +27,7 @@ const exportKeys: Command = {
   usage: '[PREFIX] [--output FILE]',
   summary: 'writes keys with their values and expiry times as JSON lines',
   details: 'Ephemeral values are skipped. For a point-in-time copy of all namespaces, use hearsay backup.',
-  options: { output: { short: 'o', value: 'FILE', help: 'file to write; default: stdout' }, ...NAMESPACE },
+  options: { output: { short: 'o', value: 'FILE', help: 'file to write; default: stdout' }, ...NAMESPACE_OPTION },
   arguments: [0, 1],
   async run(context) {
     const { client, args, words, json, output } = context
@@ -35,28 +35,28 @@ const exportKeys: Command = {
     if (!ready) warn('the member is not ready, so the export may lack keys; see hearsay health')
     const [path, prefix] = [args.text('output') ?? '-', words[0] ?? '']
     const counts = { keys: 0, ephemeral: 0 }
-    await withSink(path, (write) =>
+    await withOutputFile(path, (write) =>
       withProgress(json, async (progress) => {
-        for await (const page of pages(context, prefix, true)) {
+        for await (const page of fetchEntryPages(context, prefix, true)) {
           const [entries, now] = [page.filter(({ ephemeral }) => !ephemeral), Date.now()]
           if (path === '-' && process.stdout.isTTY) progress.clear()
-          await write(entries.map((entry) => exportedLine(entry, now)).join(''))
+          await write(entries.map((entry) => formatExportLine(entry, now)).join(''))
           counts.keys += entries.length
           counts.ephemeral += page.length - entries.length
-          progress.show(`exported ${keyCount(counts.keys)}`)
+          progress.show(`exported ${formatKeyCount(counts.keys)}`)
         }
       }),
     )
     const scope = prefix === '' ? '' : ` with the prefix '${plain(prefix)}'`
     const skipped =
-      counts.ephemeral === 0 ? '' : `; skipped ${keyCount(counts.ephemeral)} with ephemeral values`
-    const summary = `exported ${keyCount(counts.keys)}${scope}${skipped}\n`
+      counts.ephemeral === 0 ? '' : `; skipped ${formatKeyCount(counts.ephemeral)} with ephemeral values`
+    const summary = `exported ${formatKeyCount(counts.keys)}${scope}${skipped}\n`
     if (path !== '-') output(counts, summary)
     else if (!json) process.stderr.write(summary)
   },
 }
 
-const FIELDS: readonly string[] = ['key', 'value', 'base64', 'expiresAt', 'ttlMs']
+const IMPORT_FIELDS: readonly string[] = ['key', 'value', 'base64', 'expiresAt', 'ttlMs']
 /**
  * Matches an ISO 8601 time with a time zone. Without a zone, the time would depend on the importing machine's
  * settings.
@@ -64,7 +64,7 @@ const FIELDS: readonly string[] = ['key', 'value', 'base64', 'expiresAt', 'ttlMs
 const ISO_TIME = /^(\d{4}-\d\d-\d\d)[T ]\d\d:\d\d(?::\d\d(?:\.\d+)?)? ?(?:Z|[+-]\d\d:?\d\d)$/i
 
 /** Parses a time to milliseconds since the Unix epoch; NaN if it is invalid. */
-function timeOf(text: unknown): number {
+function parseIsoTime(text: unknown): number {
   const day = typeof text === 'string' ? ISO_TIME.exec(text)?.[1] : undefined
   // Reject dates that do not exist, because `Date` would read 30 February as a day in March.
   const exists = day !== undefined && attempt(() => new Date(day).toISOString().startsWith(day))
@@ -72,22 +72,22 @@ function timeOf(text: unknown): number {
 }
 
 /** Validates one line of an import file, and converts its expiry time to the TTL that the HTTP API takes. */
-function importedEntry({ line, text, fields }: JsonRecord): Upload {
+function parseImportRecord({ line, text, fields }: JsonRecord): UploadEntry {
   if (fields.format === BACKUP_FORMAT) throw lineError(line, 'this file is a backup: use hearsay restore')
-  const unknown = Object.keys(fields).find((name) => !FIELDS.includes(name))
+  const unknown = Object.keys(fields).find((name) => !IMPORT_FIELDS.includes(name))
   if (unknown !== undefined) {
-    const hint = didYouMean(unknown.slice(0, 64), FIELDS) || `; known: ${FIELDS.join(', ')}`
+    const hint = didYouMean(unknown.slice(0, 64), IMPORT_FIELDS) || `; known: ${IMPORT_FIELDS.join(', ')}`
     throw lineError(line, `unknown field '${plain(unknown.slice(0, 64))}'${hint}`)
   }
   const { expiresAt = null, ttlMs = null, ...entry } = fields
   if (typeof entry.key !== 'string' || 'value' in entry === 'base64' in entry)
     throw lineError(line, 'the object must have a string in "key", and either "value" or "base64"')
-  const inexact = inexactNumber(text)?.slice(0, 64)
+  const inexact = findInexactNumber(text)?.slice(0, 64)
   if (inexact !== undefined)
     throw lineError(line, `the number ${inexact} would be stored as ${Number(inexact)}: write it as a string`)
   if (expiresAt === null) return { line, entry: ttlMs === null ? entry : { ...entry, ttlMs } }
   if (ttlMs !== null) throw lineError(line, 'expiresAt and ttlMs cannot be given together')
-  const remainingMs = timeOf(expiresAt) - Date.now()
+  const remainingMs = parseIsoTime(expiresAt) - Date.now()
   if (Number.isNaN(remainingMs)) {
     const must = 'expiresAt must be a time with a zone, such as "2030-01-31T12:00:00Z"'
     throw lineError(line, `${must}, got ${show(expiresAt).slice(0, 64)}`)
@@ -103,13 +103,13 @@ const importKeys: Command = {
     'Each line is {"key":"a","value":1}, optionally with "expiresAt" (ISO 8601) or "ttlMs" (milliseconds). - reads stdin.',
     'Existing keys are overwritten, and expired lines are skipped.',
   ].join('\n'),
-  options: { ...DRY_RUN, ...NAMESPACE },
+  options: { ...DRY_RUN_OPTION, ...NAMESPACE_OPTION },
   arguments: [1, 1],
   async run(context) {
     const path = statePath(context.args, 'import')
-    await withSource(context.words[0] ?? '', (source) =>
+    await withInputFile(context.words[0] ?? '', (source) =>
       upload(context, path, 'imported', async function* () {
-        for await (const record of readRecords(source())) yield importedEntry(record)
+        for await (const record of readRecords(source())) yield parseImportRecord(record)
       }),
     )
   },

@@ -12,7 +12,7 @@ export const httpAddress = (args: Args): string =>
  * Reads a token from an environment variable; undefined if it is unset. Errors name the variable and never
  * show the token.
  */
-export function tokenIn(name: 'HEARSAY_TOKEN' | 'HEARSAY_READ_TOKEN'): string | undefined {
+export function readTokenVariable(name: 'HEARSAY_TOKEN' | 'HEARSAY_READ_TOKEN'): string | undefined {
   // Reject a token of only white space instead of treating it as unset, because the agent would then serve
   // without authentication.
   if (!process.env[name]) return undefined
@@ -25,7 +25,7 @@ export function tokenIn(name: 'HEARSAY_TOKEN' | 'HEARSAY_READ_TOKEN'): string | 
  * Environment variables that the integrations or the examples read, but the command line ignores. Each maps
  * to the flag to use instead.
  */
-const FLAGS: Readonly<Record<string, string>> = {
+const FLAG_BY_VARIABLE: Readonly<Record<string, string>> = {
   HEARSAY_KEYS: 'keys-file',
   HEARSAY_KEY: 'keys-file',
   HEARSAY_SEEDS: 'join',
@@ -37,7 +37,7 @@ const FLAGS: Readonly<Record<string, string>> = {
 
 /** The variables that are set but ignored, and whose equivalent flag was not passed. */
 export function ignoredVariables(args: Args): { variable: string; flag: string }[] {
-  return Object.entries(FLAGS)
+  return Object.entries(FLAG_BY_VARIABLE)
     .filter(
       ([name, flag]) => variable(name) !== undefined && !(flag === 'keys-file' && variable(name) === 'none'),
     )

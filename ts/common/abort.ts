@@ -1,5 +1,5 @@
 /** For each signal, its callbacks and the single listener that calls them. */
-const aborts = new WeakMap<AbortSignal, { callbacks: Set<() => void>; listener: () => void }>()
+const callbacksBySignal = new WeakMap<AbortSignal, { callbacks: Set<() => void>; listener: () => void }>()
 
 /**
  * Calls `callback` once when the signal is aborted, unless {@link offAbort} removes it first. All callbacks
@@ -7,7 +7,7 @@ const aborts = new WeakMap<AbortSignal, { callbacks: Set<() => void>; listener: 
  */
 export function onAbort(signal: AbortSignal | undefined, callback: () => void): void {
   if (signal === undefined) return
-  const entry = aborts.get(signal)
+  const entry = callbacksBySignal.get(signal)
   if (entry !== undefined) {
     entry.callbacks.add(callback)
     return
@@ -15,17 +15,17 @@ export function onAbort(signal: AbortSignal | undefined, callback: () => void): 
   const callbacks = new Set([callback])
   const listener = (): void => {
     for (const call of callbacks) call()
-    aborts.delete(signal)
+    callbacksBySignal.delete(signal)
   }
-  aborts.set(signal, { callbacks, listener })
+  callbacksBySignal.set(signal, { callbacks, listener })
   signal.addEventListener('abort', listener, { once: true })
 }
 
 /** Removes a callback that {@link onAbort} added. */
 export function offAbort(signal: AbortSignal | undefined, callback: () => void): void {
-  const entry = signal && aborts.get(signal)
+  const entry = signal && callbacksBySignal.get(signal)
   if (entry === undefined || !entry.callbacks.delete(callback) || entry.callbacks.size > 0) return
-  aborts.delete(signal as AbortSignal)
+  callbacksBySignal.delete(signal as AbortSignal)
   signal?.removeEventListener('abort', entry.listener)
 }
 

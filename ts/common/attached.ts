@@ -8,9 +8,9 @@ import { type Attached, type HandOver, internalsOf } from '../internals.js'
 export function attach(cluster: object, part: Attached): () => void {
   const parts = internalsOf(cluster).caches
   parts.set(part.name, part)
-  expectListeners(cluster, 1)
+  adjustListenerLimit(cluster, 1)
   return () => {
-    if (parts.delete(part.name)) expectListeners(cluster, -1)
+    if (parts.delete(part.name)) adjustListenerLimit(cluster, -1)
   }
 }
 
@@ -18,7 +18,7 @@ export function attach(cluster: object, part: Attached): () => void {
  * Adjusts the cluster's listener limit. Each cache adds listeners, which would otherwise trigger the leak
  * warning of Node.js.
  */
-function expectListeners(cluster: object, more: number): void {
+function adjustListenerLimit(cluster: object, more: number): void {
   if (!(cluster instanceof EventEmitter)) return
   const limit = cluster.getMaxListeners()
   // A limit of 0 means unlimited, so leave it unchanged.

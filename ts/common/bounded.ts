@@ -6,12 +6,12 @@ export interface BoundedOptions<K, V> {
   evicted?: (value: V, key: K) => void
 }
 
-interface Link<K, V> {
+interface ListNode<K, V> {
   readonly key: K
   value: V
   weight: number
-  older: Link<K, V> | undefined
-  newer: Link<K, V> | undefined
+  older: ListNode<K, V> | undefined
+  newer: ListNode<K, V> | undefined
 }
 
 /**
@@ -25,9 +25,9 @@ export class BoundedMap<K, V> {
   /** The maximum total weight. A change takes effect at the next `set`. */
   max: number
   readonly #options: BoundedOptions<K, V>
-  readonly #links = new Map<K, Link<K, V>>()
-  #oldest: Link<K, V> | undefined
-  #newest: Link<K, V> | undefined
+  readonly #nodes = new Map<K, ListNode<K, V>>()
+  #oldest: ListNode<K, V> | undefined
+  #newest: ListNode<K, V> | undefined
   #weight = 0
 
   constructor(max: number, options: BoundedOptions<K, V> = {}) {
@@ -36,7 +36,7 @@ export class BoundedMap<K, V> {
   }
 
   get size(): number {
-    return this.#links.size
+    return this.#nodes.size
   }
 
   /** The total weight of all entries. */
@@ -45,12 +45,12 @@ export class BoundedMap<K, V> {
   }
 
   has(key: K): boolean {
-    return this.#links.has(key)
+    return this.#nodes.has(key)
   }
 
   /** Returns the value of a key. Unlike in an LRU cache, reading does not postpone the entry's eviction. */
   get(key: K): V | undefined {
-    return this.#links.get(key)?.value
+    return this.#nodes.get(key)?.value
   }
 
   /** The entry that would be evicted next. */
@@ -64,10 +64,10 @@ export class BoundedMap<K, V> {
    */
   set(key: K, value: V): this {
     const weight = this.#options.weigh?.(value, key) ?? 1
-    let link = this.#links.get(key)
+    let link = this.#nodes.get(key)
     if (link === undefined) {
       link = { key, value, weight, older: undefined, newer: undefined }
-      this.#links.set(key, link)
+      this.#nodes.set(key, link)
     } else {
       this.#unlink(link)
       link.value = value
@@ -83,10 +83,10 @@ export class BoundedMap<K, V> {
   }
 
   delete(key: K): boolean {
-    const link = this.#links.get(key)
+    const link = this.#nodes.get(key)
     if (link === undefined) return false
     this.#unlink(link)
-    return this.#links.delete(key)
+    return this.#nodes.delete(key)
   }
 
   /** Deletes the oldest entries, up to the first one for which `isDue` returns false. */
@@ -97,7 +97,7 @@ export class BoundedMap<K, V> {
   }
 
   clear(): void {
-    this.#links.clear()
+    this.#nodes.clear()
     this.#oldest = undefined
     this.#newest = undefined
     this.#weight = 0
@@ -108,20 +108,20 @@ export class BoundedMap<K, V> {
    * because overwriting a key does not move it here.
    */
   keys(): IterableIterator<K> {
-    return this.#links.keys()
+    return this.#nodes.keys()
   }
 
   /** Iterates over the values, in the order in which their keys were first inserted. */
   *values(): IterableIterator<V> {
-    for (const { value } of this.#links.values()) yield value
+    for (const { value } of this.#nodes.values()) yield value
   }
 
   /** Iterates over the entries, in the order in which their keys were first inserted. */
   *[Symbol.iterator](): IterableIterator<[K, V]> {
-    for (const { key, value } of this.#links.values()) yield [key, value]
+    for (const { key, value } of this.#nodes.values()) yield [key, value]
   }
 
-  #append(link: Link<K, V>): void {
+  #append(link: ListNode<K, V>): void {
     link.older = this.#newest
     link.newer = undefined
     if (this.#newest === undefined) this.#oldest = link
@@ -130,7 +130,7 @@ export class BoundedMap<K, V> {
     this.#weight += link.weight
   }
 
-  #unlink({ older, newer, weight }: Link<K, V>): void {
+  #unlink({ older, newer, weight }: ListNode<K, V>): void {
     if (older === undefined) this.#oldest = newer
     else older.newer = newer
     if (newer === undefined) this.#newest = older

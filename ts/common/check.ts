@@ -57,12 +57,12 @@ export function checkName(name: unknown): asserts name is string {
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a member name must be a string, got ${show(name)}`)
 }
 
-const warnedOf = new Set<string>()
+const warnedSubjects = new Set<string>()
 
 /** Emits a process warning, once for each subject. */
 export function warnOnce(subject: string, text: () => string): void {
-  if (warnedOf.has(subject)) return
-  warnedOf.add(subject)
+  if (warnedSubjects.has(subject)) return
+  warnedSubjects.add(subject)
   process.emitWarning(text(), 'HearsayWarning')
 }
 
@@ -158,17 +158,17 @@ export function nearest(name: string, known: readonly string[]): string {
  * Maximum valid options that the error for an unknown option lists. With more, it suggests only the closest
  * name.
  */
-const LISTED_MAX = 10
+const LISTED_OPTIONS_MAX = 10
 
 /** Suggests a replacement for an unknown option. `prefix` is the path before the known names. */
-function instead(name: string, known: readonly string[], prefix: string): string {
+function suggestOptions(name: string, known: readonly string[], prefix: string): string {
   const best = nearest(name, known)
   const [typed, near] = [name.toLowerCase(), best.toLowerCase()]
   const resembles =
     typed.includes(near) ||
     near.includes(typed) ||
     distance(typed, near) * 2 <= Math.max(typed.length, near.length)
-  if (resembles || known.length > LISTED_MAX) return `did you mean ${prefix}${best}?`
+  if (resembles || known.length > LISTED_OPTIONS_MAX) return `did you mean ${prefix}${best}?`
   return `there ${known.length === 1 ? 'is' : 'are'} ${known.map((one) => prefix + one).join(', ')}`
 }
 
@@ -205,7 +205,7 @@ export function object<T extends Shape>(
         const prefix = path === '' ? '' : `${path}.`
         const advice = Object.hasOwn(meant, name)
           ? `did you mean ${prefix}${meant[name]}`
-          : instead(name, known, prefix)
+          : suggestOptions(name, known, prefix)
         const text = `unknown option ${fieldPath}; ${advice}`
         throw new HearsayError('ERR_HEARSAY_OPTION', text)
       }

@@ -49,7 +49,7 @@ const PRIVATE_FIELD = /\.#[\p{ID_Start}$_][\p{ID_Continue}$]*(?![\p{ID_Continue}
  * `Headers`, `Blob` and classes with private fields would become `{}`, and a typed array an object of
  * numbers.
  */
-function typeJsonLoses(value: object): string | undefined {
+function typeNameIfLostInJson(value: object): string | undefined {
   const prototype: object | null = Object.getPrototypeOf(value)
   if (prototype === null) return undefined
   const isKnown = isError(value) || types.isRegExp(value) || types.isMap(value) || types.isSet(value)
@@ -63,14 +63,14 @@ function typeJsonLoses(value: object): string | undefined {
 }
 
 /** Appends a nested path to a property path, as in `user.name` or `users[0]`. */
-const join = (at: string, rest: string): string =>
+const joinPropertyPath = (at: string, rest: string): string =>
   rest === '' || rest.startsWith('[') ? at + rest : `${at}.${rest}`
 
 /**
  * Finds the first part of a value that JSON would silently drop or replace, and returns its type and path.
  * Call it after `JSON.stringify` has succeeded, which rules out cycles.
  */
-function findLoss(value: unknown): { what: string; path: string } | undefined {
+function findJsonLoss(value: unknown): { what: string; path: string } | undefined {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return undefined
   if (typeof value === 'number') {
     return Number.isFinite(value) ? undefined : { what: String(value), path: '' }
@@ -85,46 +85,46 @@ function findLoss(value: unknown): { what: string; path: string } | undefined {
   }
   if (Array.isArray(value)) {
     for (let i = 0; i < value.length; i++) {
-      const found = findLoss(value[i])
-      if (found !== undefined) return { what: found.what, path: join(`[${i}]`, found.path) }
+      const found = findJsonLoss(value[i])
+      if (found !== undefined) return { what: found.what, path: joinPropertyPath(`[${i}]`, found.path) }
     }
     return undefined
   }
   if (Object.getPrototypeOf(value) !== Object.prototype) {
-    const what = typeJsonLoses(value)
+    const what = typeNameIfLostInJson(value)
     if (what !== undefined) return { what, path: '' }
   }
   for (const name in value) {
     const property = (value as Record<string, unknown>)[name]
     // Allow an `undefined` property: JSON omits it, and the decoded object still reads it as `undefined`.
-    const found = property === undefined ? undefined : findLoss(property)
+    const found = property === undefined ? undefined : findJsonLoss(property)
     if (found !== undefined && Object.hasOwn(value, name)) {
-      return { what: found.what, path: join(name, found.path) }
+      return { what: found.what, path: joinPropertyPath(name, found.path) }
     }
   }
   return undefined
 }
 
 /** Locates the bigint that made `JSON.stringify` throw; undefined if the error has another cause. */
-function findBigint(value: unknown, error: unknown): ReturnType<typeof findLoss> {
+function findBigint(value: unknown, error: unknown): ReturnType<typeof findJsonLoss> {
   try {
-    return /BigInt/.test(messageOf(error)) ? findLoss(value) : undefined
+    return /BigInt/.test(messageOf(error)) ? findJsonLoss(value) : undefined
   } catch {
     // The search overflowed the stack, because the value also contains a cycle.
     return undefined
   }
 }
 
-function refused(what: string, verb: 'encoded' | 'decoded', cause: unknown): HearsayError {
+function codecError(what: string, verb: 'encoded' | 'decoded', cause: unknown): HearsayError {
   return new HearsayError('ERR_HEARSAY_CODEC', `${what} cannot be ${verb}: ${messageOf(cause)}`, { cause })
 }
 
 function encodeJson(what: string, value: unknown): string {
   let cause: unknown
-  let loss: ReturnType<typeof findLoss>
+  let loss: ReturnType<typeof findJsonLoss>
   try {
     const text: string | undefined = JSON.stringify(value)
-    loss = findLoss(value)
+    loss = findJsonLoss(value)
     if (text !== undefined && loss === undefined) return text
   } catch (error) {
     cause = error
@@ -133,7 +133,7 @@ function encodeJson(what: string, value: unknown): string {
   if (loss !== undefined) {
     cause = new Error(`JSON cannot represent ${loss.what}${loss.path === '' ? '' : ` at ${loss.path}`}`)
   }
-  throw refused(what, 'encoded', cause ?? new Error('its toJSON returns nothing'))
+  throw codecError(what, 'encoded', cause ?? new Error('its toJSON returns nothing'))
 }
 
 /** Encodes a value or payload; `what` names it in an error. Throws `ERR_HEARSAY_CODEC`. */
@@ -144,7 +144,7 @@ export function encode(codec: Codec, what: string, value: unknown): string | Uin
     try {
       bytes = codec.encode(value)
     } catch (cause) {
-      throw refused(what, 'encoded', cause)
+      throw codecError(what, 'encoded', cause)
     }
   }
   if (types.isUint8Array(bytes)) return bytes
@@ -180,7 +180,7 @@ export const VIEWS: Codec = perProcess<ValueCodec>('views codec', () => ({
  * Returns the bytes in their own `ArrayBuffer`, copying if necessary, because short Node.js buffers share a
  * pool.
  */
-function unshared(bytes: Buffer): Uint8Array {
+function toOwnArrayBuffer(bytes: Buffer): Uint8Array {
   return bytes.byteLength === bytes.buffer.byteLength ? new Uint8Array(bytes.buffer) : new Uint8Array(bytes)
 }
 
@@ -190,9 +190,9 @@ export function decode(codec: Codec, what: string, encoded: string | Buffer): un
     if (codec === 'json') return JSON.parse(typeof encoded === 'string' ? encoded : encoded.toString('utf8'))
     const bytes = typeof encoded === 'string' ? Buffer.from(encoded) : encoded
     if (codec === VIEWS) return bytes
-    const own = unshared(bytes)
+    const own = toOwnArrayBuffer(bytes)
     return codec === 'bytes' ? own : codec.decode(own)
   } catch (cause) {
-    throw refused(what, 'decoded', cause)
+    throw codecError(what, 'decoded', cause)
   }
 }

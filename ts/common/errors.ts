@@ -76,7 +76,7 @@ const CODES = [
  */
 export type HearsayErrorCode = (typeof CODES)[number]
 
-const KNOWN: ReadonlySet<string> = new Set(CODES)
+const KNOWN_CODES: ReadonlySet<string> = new Set(CODES)
 
 /**
  * The class of all hearsay errors. Match on `code`, because messages can change.
@@ -169,7 +169,7 @@ export function fromNative(error: unknown): HearsayError {
   if (error instanceof HearsayError) return error
   const code = isError(error) && 'code' in error ? String(error.code) : ''
   const message = messageOf(error)
-  return KNOWN.has(code)
+  return KNOWN_CODES.has(code)
     ? new HearsayError(code as HearsayErrorCode, message)
     : new HearsayError('ERR_HEARSAY_INTERNAL', message, { cause: error })
 }

@@ -1,9 +1,9 @@
-type Plain = string | number | boolean | bigint | symbol | null | undefined
+type Primitive = string | number | boolean | bigint | symbol | null | undefined
 /**
  * Types that a JSON round trip preserves. Matching them first stops the compiler from recursing forever into
  * types such as `JsonValue`.
  */
-type Unchanged = Plain | readonly Unchanged[] | { readonly [name: string]: Unchanged }
+type Unchanged = Primitive | readonly Unchanged[] | { readonly [name: string]: Unchanged }
 
 /**
  * The type of a value after a JSON round trip: anything with `toJSON` becomes its result, so a `Date` becomes

@@ -11,7 +11,7 @@ export const BUCKETS: readonly number[] = [
  * Maximum topics or namespaces with their own series in a histogram. Further ones are counted under the empty
  * name.
  */
-const NAMES_MAX = 32
+const SERIES_NAMES_MAX = 32
 
 /** Whether a call resolved or rejected. */
 export type Outcome = 'ok' | 'error'
@@ -37,7 +37,7 @@ export class Latencies {
    * The series with the empty name. They exist before any call, so that Prometheus alerts see their first
    * increase.
    */
-  readonly #unnamed = pair('')
+  readonly #unnamed = createSeriesPair('')
   readonly #named = new Map<string, Record<Outcome, Series>>([['', this.#unnamed]])
 
   /**
@@ -46,7 +46,7 @@ export class Latencies {
    */
   record(name: string, outcome: Outcome, since: number): void {
     const seconds = (performance.now() - since) / 1_000
-    const series = (this.#named.get(name) ?? this.#add(name))[outcome]
+    const series = (this.#named.get(name) ?? this.#addSeriesPair(name))[outcome]
     let bucket = 0
     while (seconds > (BUCKETS[bucket] ?? Number.POSITIVE_INFINITY)) bucket++
     series.counts[bucket] = (series.counts[bucket] ?? 0) + 1
@@ -59,15 +59,15 @@ export class Latencies {
     return [...this.#named.values()].flatMap(({ ok, error }) => [ok, error])
   }
 
-  #add(name: string): Record<Outcome, Series> {
-    if (this.#named.size > NAMES_MAX) return this.#unnamed
-    const added = pair(name)
+  #addSeriesPair(name: string): Record<Outcome, Series> {
+    if (this.#named.size > SERIES_NAMES_MAX) return this.#unnamed
+    const added = createSeriesPair(name)
     this.#named.set(name, added)
     return added
   }
 }
 
-function pair(name: string): Record<Outcome, Series> {
+function createSeriesPair(name: string): Record<Outcome, Series> {
   const series = (outcome: Outcome): Series => {
     return { name, outcome, counts: new Array<number>(BUCKETS.length + 1).fill(0), sum: 0 }
   }

@@ -32,7 +32,7 @@ export interface LogLine {
 /** `NODE_DEBUG=hearsay` prints the log to stderr. */
 const debug = debuglog('hearsay')
 
-type Follower = (line: LogLine) => void
+type LogFollower = (line: LogLine) => void
 
 /**
  * Writes one cluster's log to the user's logger, to HTTP clients that follow it, and to stderr if
@@ -43,7 +43,7 @@ export class Log {
   readonly #hasLogger: boolean
   /** The names of the cluster and of this member, which every line includes. */
   readonly #identity: { cluster: string; self: string }
-  readonly #followers = new Set<Follower>()
+  readonly #followers = new Set<LogFollower>()
   #setWanted: (wanted: boolean) => void = () => {}
 
   constructor(logger: Logger | undefined, common: { name: string; cluster: string }) {
@@ -58,7 +58,7 @@ export class Log {
    */
   onWanted(setWanted: (wanted: boolean) => void): void {
     this.#setWanted = setWanted
-    this.#updateWanted()
+    this.#reportWhetherWanted()
   }
 
   /** Whether the user's logger, an HTTP client or `NODE_DEBUG` would receive a line of this level. */
@@ -66,16 +66,16 @@ export class Log {
     return this.#followers.size > 0 || debug.enabled || this.#logger[level] !== undefined
   }
 
-  #updateWanted(): void {
+  #reportWhetherWanted(): void {
     this.#setWanted(LEVELS.some((level) => this.isWanted(level as LogLevel)))
   }
 
   /** Calls `follower` with each future line, until the returned function is called. */
-  follow(follower: Follower): () => void {
+  follow(follower: LogFollower): () => void {
     this.#followers.add(follower)
-    this.#updateWanted()
+    this.#reportWhetherWanted()
     return () => {
-      if (this.#followers.delete(follower)) this.#updateWanted()
+      if (this.#followers.delete(follower)) this.#reportWhetherWanted()
     }
   }
 
@@ -85,14 +85,14 @@ export class Log {
    */
   write(level: LogLevel, fields: object, message: string): void {
     if (debug.enabled)
-      debug('%s', plain(format('%s %s %j', level, message, withMessages({ ...this.#identity, ...fields }))))
+      debug('%s', plain(format('%s %s %j', level, message, withErrorsAsMessages({ ...this.#identity, ...fields }))))
     for (const follower of this.#followers) {
-      follower({ at: epochMs(), level, message, fields: withMessages(fields) })
+      follower({ at: epochMs(), level, message, fields: withErrorsAsMessages(fields) })
     }
     try {
       // Escape control characters, because the message can quote another member's payload, and log formatters
       // print it verbatim.
-      this.#logger[level]?.(this.#forLogger(fields), plain(message))
+      this.#logger[level]?.(this.#toPinoFields(fields), plain(message))
     } catch (error) {
       throwLater(error)
     }
@@ -103,7 +103,7 @@ export class Log {
    * logger's name. `error` and `name` stay available as non-enumerable properties, for custom loggers that
    * read them.
    */
-  #forLogger(fields: { error?: unknown }): object {
+  #toPinoFields(fields: { error?: unknown }): object {
     const { error, ...others } = fields
     const line = { ...this.#identity, ...others, ...('error' in fields ? { err: error } : {}) }
     Object.defineProperty(line, 'name', { value: this.#identity.self })
@@ -115,7 +115,7 @@ export class Log {
     if (this.#hasLogger || debug.enabled) return
     const line = `hearsay: ${this.#identity.self}: ${message}. ${remedy}`
     // Names come from other members, so replace control characters that could forge a log line.
-    print(`${plain(line.replaceAll(/\p{Cc}/gu, ' '))}\n`)
+    printToStderr(`${plain(line.replaceAll(/\p{Cc}/gu, ' '))}\n`)
   }
 
   /** Warns of an unsafe setting: in the log, or on stderr if there is no logger. */
@@ -126,21 +126,21 @@ export class Log {
 }
 
 const ignore = (): void => {}
-let printing = 0
+let pendingStderrWrites = 0
 
 /** Writes to stderr and ignores write errors. A closed pipe would otherwise crash the process. */
-function print(text: string): void {
+function printToStderr(text: string): void {
   const { stderr } = process
-  if (printing++ === 0) stderr.on('error', ignore)
+  if (pendingStderrWrites++ === 0) stderr.on('error', ignore)
   stderr.write(text, () => {
     setImmediate(() => {
-      if (--printing === 0) stderr.off('error', ignore)
+      if (--pendingStderrWrites === 0) stderr.off('error', ignore)
     })
   })
 }
 
 /** Replaces errors in the fields by their messages, because JSON serializes an error as `{}`. */
-export function withMessages(fields: object): object {
+export function withErrorsAsMessages(fields: object): object {
   const shown = Object.entries(fields).map(([name, value]) => {
     return [name, value instanceof Error ? value.message : value]
   })

@@ -63,12 +63,12 @@ export const tags: Check<Record<string, string>> = (value, path) => {
   return Object.fromEntries(defined) as Record<string, string>
 }
 
-const ALL = ['alive', 'suspect', 'dead', 'left'] as const
+const LIVENESS_VALUES = ['alive', 'suspect', 'dead', 'left'] as const
 
 const liveness: Check<readonly Liveness[]> = (value, path) => {
-  if (value === 'all') return ALL
-  if (Array.isArray(value)) return value.map((item, i) => oneOf(...ALL)(item, `${path}[${i}]`))
-  return [oneOf<Liveness | 'all'>('all', ...ALL)(value, path) as Liveness]
+  if (value === 'all') return LIVENESS_VALUES
+  if (Array.isArray(value)) return value.map((item, i) => oneOf(...LIVENESS_VALUES)(item, `${path}[${i}]`))
+  return [oneOf<Liveness | 'all'>('all', ...LIVENESS_VALUES)(value, path) as Liveness]
 }
 
 const memberFilter = object({ liveness, tags })

@@ -1,13 +1,13 @@
 // Formats untrusted text and times for terminals and shells.
 
 /** Characters that can control a terminal, or change how the text around them is shown. */
-const CONTROLS = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu
+const CONTROL_CHARACTERS = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu
 
-const escaped = (code: number): string => `\\u${code.toString(16).padStart(4, '0')}`
+const unicodeEscape = (code: number): string => `\\u${code.toString(16).padStart(4, '0')}`
 
 /** Makes untrusted text safe for a terminal, by escaping control characters. */
 export function plain(text: string): string {
-  return text.replace(CONTROLS, (char) => escaped(char.codePointAt(0) ?? 0))
+  return text.replace(CONTROL_CHARACTERS, (char) => unicodeEscape(char.codePointAt(0) ?? 0))
 }
 
 /** Makes untrusted multi-line text safe for a terminal: escapes control characters, but keeps line breaks. */
@@ -21,9 +21,9 @@ export function plainJson(value: unknown): string {
   const units = (char: string): string =>
     char
       .split('')
-      .map((unit) => escaped(unit.charCodeAt(0)))
+      .map((unit) => unicodeEscape(unit.charCodeAt(0)))
       .join('')
-  return (JSON.stringify(value) ?? 'null').replace(CONTROLS, units)
+  return (JSON.stringify(value) ?? 'null').replace(CONTROL_CHARACTERS, units)
 }
 
 /** Formats a wall-clock time in UTC, to the second. */

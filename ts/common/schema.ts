@@ -62,12 +62,12 @@ export type ValueOf<S extends SchemaShape, K extends string> = Under<StateOf<S>,
  * Whether a key of type `K` can start with the prefix `P`. A placeholder, as in `flags/${string}`, matches
  * any remaining part of the prefix.
  */
-type CanBegin<K extends string, P extends string> = P extends `${infer A}${infer PRest}`
+type CanStartWith<K extends string, P extends string> = P extends `${infer A}${infer PRest}`
   ? K extends `${infer B}${infer KRest}`
     ? Record<never, never> extends Record<A | B, 1>
       ? true
       : A extends B
-        ? CanBegin<KRest, PRest>
+        ? CanStartWith<KRest, PRest>
         : false
     : string extends K
       ? true
@@ -75,7 +75,7 @@ type CanBegin<K extends string, P extends string> = P extends `${infer A}${infer
   : true
 
 type Matching<K extends string, P extends string> = K extends unknown
-  ? CanBegin<K, P> extends false
+  ? CanStartWith<K, P> extends false
     ? never
     : K
   : never

@@ -8,7 +8,7 @@ export class Semaphore {
    * A long-lived iterator that yields the oldest queued task. A new iterator for each `release` would be
    * slow, because it must skip all deleted entries of the set.
    */
-  readonly #next = this.#queue.values()
+  readonly #queueIterator = this.#queue.values()
 
   /** By default `concurrency` is unlimited and `queueMax` equals `concurrency`. */
   constructor({
@@ -39,7 +39,7 @@ export class Semaphore {
 
   /** Returns a permit. The first queued task gets it. */
   release(): void {
-    const next = this.#queue.size === 0 ? undefined : this.#next.next().value
+    const next = this.#queue.size === 0 ? undefined : this.#queueIterator.next().value
     if (next === undefined) {
       this.#running--
     } else {

@@ -52,15 +52,15 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
    * The items that arrived after the queue reached `max`: only the newest of each key. Used with the option
    * `keyOf`.
    */
-  readonly #newest = new BoundedMap<string, In>(Number.POSITIVE_INFINITY)
-  readonly #readers: PendingRead<Out>[] = []
+  readonly #newestByKey = new BoundedMap<string, In>(Number.POSITIVE_INFINITY)
+  readonly #pendingReads: PendingRead<Out>[] = []
   #closed = false
-  #limit: Timer | undefined
+  #timeoutTimer: Timer | undefined
   /**
    * The number of dropped items that have not been reported to the reader yet. Always 0 without the option
    * `gap`.
    */
-  #missed = 0
+  #unreportedDrops = 0
   /** The error that the next call of `next` throws, after the signal was aborted. */
   #failure: { error: unknown } | undefined
 
@@ -72,12 +72,12 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
       return
     }
     onAbort(signal, this.#abort)
-    if (timeoutMs !== undefined) this.#limit = after(timeoutMs, () => this.end()).unref()
+    if (timeoutMs !== undefined) this.#timeoutTimer = after(timeoutMs, () => this.end()).unref()
   }
 
   /** Whether items were dropped, and the reader has not yet received the marker that reports them. */
   get hasGap(): boolean {
-    return this.#missed > 0
+    return this.#unreportedDrops > 0
   }
 
   readonly #abort = (): void => {
@@ -89,21 +89,21 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
   /** Queues an item, or passes it to a waiting reader. */
   push(item: In): void {
     if (this.#closed) return
-    if (this.#readers.length > 0) {
+    if (this.#pendingReads.length > 0) {
       const value = this.#options.map(item)
-      if (value !== undefined) this.#readers.shift()?.resolve({ done: false, value })
+      if (value !== undefined) this.#pendingReads.shift()?.resolve({ done: false, value })
       return
     }
     const { max, keyOf, onDropped, gap } = this.#options
-    if (keyOf !== undefined && (this.#newest.size > 0 || this.#waiting() >= max)) {
+    if (keyOf !== undefined && (this.#newestByKey.size > 0 || this.#queueLength() >= max)) {
       const key = keyOf(item)
-      if (this.#newest.has(key)) onDropped(1)
-      this.#newest.set(key, item)
+      if (this.#newestByKey.has(key)) onDropped(1)
+      this.#newestByKey.set(key, item)
       return
     }
-    if (this.#waiting() >= max) {
-      this.#shift()
-      if (gap !== undefined) this.#missed++
+    if (this.#queueLength() >= max) {
+      this.#takeNextItem()
+      if (gap !== undefined) this.#unreportedDrops++
       onDropped(1)
       // `onDropped` may have closed the stream.
       if (this.#closed) return
@@ -115,10 +115,10 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
   end(): void {
     if (this.#closed) return
     this.#closed = true
-    this.#limit?.cancel()
+    this.#timeoutTimer?.cancel()
     offAbort(this.#options.signal, this.#abort)
     const failure = this.#failure
-    for (const reader of this.#readers.splice(0)) {
+    for (const reader of this.#pendingReads.splice(0)) {
       if (failure === undefined) {
         reader.resolve({ done: true, value: undefined })
       } else {
@@ -131,12 +131,12 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
 
   async next(): Promise<IteratorResult<Out, undefined>> {
     const { gap } = this.#options
-    if (gap !== undefined && this.#missed > 0) {
-      const count = this.#missed
-      this.#missed = 0
+    if (gap !== undefined && this.#unreportedDrops > 0) {
+      const count = this.#unreportedDrops
+      this.#unreportedDrops = 0
       return { done: false, value: gap(count) }
     }
-    for (let item = this.#shift(); item !== undefined; item = this.#shift()) {
+    for (let item = this.#takeNextItem(); item !== undefined; item = this.#takeNextItem()) {
       const value = this.#options.map(item)
       if (value !== undefined) return { done: false, value }
     }
@@ -146,7 +146,7 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
       throw error
     }
     if (this.#closed) return { done: true, value: undefined }
-    return new Promise((resolve, reject) => this.#readers.push({ resolve, reject }))
+    return new Promise((resolve, reject) => this.#pendingReads.push({ resolve, reject }))
   }
 
   async return(): Promise<IteratorResult<Out, undefined>> {
@@ -172,16 +172,16 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
   #clear(): void {
     this.#items = []
     this.#head = 0
-    this.#newest.clear()
-    this.#missed = 0
+    this.#newestByKey.clear()
+    this.#unreportedDrops = 0
   }
 
-  #waiting(): number {
+  #queueLength(): number {
     return this.#items.length - this.#head
   }
 
-  #shift(): In | undefined {
-    if (this.#waiting() > 0) {
+  #takeNextItem(): In | undefined {
+    if (this.#queueLength() > 0) {
       const item = this.#items[this.#head++]
       if (this.#head >= 256 && this.#head * 2 >= this.#items.length) {
         this.#items = this.#items.slice(this.#head)
@@ -189,8 +189,8 @@ export class Stream<In, Out> implements AsyncIterableIterator<Out> {
       }
       return item
     }
-    const oldest = this.#newest.oldest()
-    if (oldest !== undefined) this.#newest.delete(oldest[0])
+    const oldest = this.#newestByKey.oldest()
+    if (oldest !== undefined) this.#newestByKey.delete(oldest[0])
     return oldest?.[1]
   }
 }

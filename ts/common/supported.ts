@@ -4,16 +4,16 @@ import { dirname, join } from 'node:path'
 import { HearsayError } from './errors.js'
 
 /** A range of supported versions: `from` inclusive, `below` exclusive. */
-export type Supported = readonly [from: string, below: string]
+export type VersionRange = readonly [from: string, below: string]
 
 /** A library that one of hearsay's entry points integrates with. */
 export interface Host {
   /** The import path, without `hearsay/`. */
   readonly entry: string
-  readonly versions: Supported
+  readonly versions: VersionRange
 }
 
-const TABLE = {
+const LIBRARY_VERSIONS = {
   next: { entry: 'next', versions: ['16.0.0', '17.0.0'] },
   // The minimum is the Socket.IO version that NestJS 10.0 depends on.
   'socket.io': { entry: 'socket.io', versions: ['4.6.2', '5.0.0'] },
@@ -39,13 +39,13 @@ const TABLE = {
  * The supported versions of each library that hearsay integrates with. The run-time check, the table in
  * docs/toolchains.md and `test:package -- hosts` are all based on this list.
  */
-export const HOSTS: Readonly<Record<keyof typeof TABLE, Host>> = TABLE
+export const HOSTS: Readonly<Record<keyof typeof LIBRARY_VERSIONS, Host>> = LIBRARY_VERSIONS
 
 /**
  * The version of a library as `require` resolves it from `file`; undefined if it is not installed, or is
  * bundled.
  */
-export function versionFrom(file: string, library: string): string | undefined {
+export function installedVersion(file: string, library: string): string | undefined {
   try {
     // Search upwards from the entry file, because many libraries do not export their package.json.
     let directory = dirname(createRequire(file).resolve(library))
@@ -65,13 +65,13 @@ export function versionFrom(file: string, library: string): string | undefined {
 }
 
 /** Libraries whose versions have been checked. */
-const checked = new Set<string>()
+const checkedLibraries = new Set<string>()
 
 /** Returns the `major.minor.patch` of a version, without any pre-release or build suffix. */
-const numbers = (version: string): string => version.split(/[.+-]/, 3).join('.')
+const versionCore = (version: string): string => version.split(/[.+-]/, 3).join('.')
 
-const isBelow = (version: string, other: string): boolean =>
-  numbers(version).localeCompare(numbers(other), 'en', { numeric: true }) < 0
+const isOlderThan = (version: string, other: string): boolean =>
+  versionCore(version).localeCompare(versionCore(other), 'en', { numeric: true }) < 0
 
 /**
  * Checks the installed version of an integration's library. Throws `ERR_HEARSAY_VERSION` if the version is
@@ -79,13 +79,13 @@ const isBelow = (version: string, other: string): boolean =>
  * peer dependency could prevent hearsay from installing.
  */
 export function checkVersion(library: keyof typeof HOSTS): void {
-  if (checked.has(library)) return
+  if (checkedLibraries.has(library)) return
   const { entry, versions } = HOSTS[library]
   // The application and hearsay may resolve different copies of the library. One supported copy is enough.
   const origins = [import.meta.url, join(process.cwd(), 'package.json')]
-  const found = origins.map((file) => versionFrom(file, library)).filter((version) => version !== undefined)
-  const warning = judge(entry, library, versions, found)
-  checked.add(library)
+  const found = origins.map((file) => installedVersion(file, library)).filter((version) => version !== undefined)
+  const warning = checkVersionRange(entry, library, versions, found)
+  checkedLibraries.add(library)
   if (warning !== undefined)
     process.emitWarning(warning, { type: 'HearsayWarning', code: 'ERR_HEARSAY_VERSION' })
 }
@@ -95,14 +95,14 @@ export function checkVersion(library: keyof typeof HOSTS): void {
  * supported or none is installed. Throws `ERR_HEARSAY_VERSION` if all are too old, and otherwise returns a
  * warning.
  */
-export function judge(
+export function checkVersionRange(
   entry: string,
   library: string,
-  [from, below]: Supported,
+  [from, below]: VersionRange,
   found: readonly string[],
 ): string | undefined {
-  if (found.length === 0 || found.some((one) => !isBelow(one, from) && isBelow(one, below))) return undefined
+  if (found.length === 0 || found.some((one) => !isOlderThan(one, from) && isOlderThan(one, below))) return undefined
   const text = `hearsay/${entry} supports ${library} >=${from} <${below}, and found ${found[0]}`
-  if (found.every((one) => isBelow(one, from))) throw new HearsayError('ERR_HEARSAY_VERSION', text)
+  if (found.every((one) => isOlderThan(one, from))) throw new HearsayError('ERR_HEARSAY_VERSION', text)
   return text
 }

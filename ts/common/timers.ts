@@ -12,14 +12,14 @@ type SetTimer = (act: (_: undefined) => void, ms: number) => NodeJS.Timeout
  * Wraps `setTimeout` or `setInterval` so that callbacks run outside any trace. They are background work, and
  * do not belong to the request that set the timer. Code that awaits a timer still continues in its own trace.
  */
-const untraced =
+const withUntracedCallback =
   (set: SetTimer): SetTimer =>
   (act, ms) =>
     set(() => outsideTrace(() => act(undefined)), ms)
 
-export const setTimeout: SetTimer = /* @__PURE__ */ untraced(globalThis.setTimeout)
+export const setTimeout: SetTimer = /* @__PURE__ */ withUntracedCallback(globalThis.setTimeout)
 export const clearTimeout: typeof globalThis.clearTimeout = globalThis.clearTimeout
-export const setInterval: SetTimer = /* @__PURE__ */ untraced(globalThis.setInterval)
+export const setInterval: SetTimer = /* @__PURE__ */ withUntracedCallback(globalThis.setInterval)
 export const clearInterval: typeof globalThis.clearInterval = globalThis.clearInterval
 export const setImmediate: typeof globalThis.setImmediate = globalThis.setImmediate
 export const queueMicrotask: typeof globalThis.queueMicrotask = globalThis.queueMicrotask

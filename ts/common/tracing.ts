@@ -61,14 +61,14 @@ export interface Tracer {
  * Prefix of hearsay's internal namespaces. Their messages are not traced, because the application did not
  * send them.
  */
-const INTERNAL = 'hearsay/'
+const INTERNAL_NAMESPACE_PREFIX = 'hearsay/'
 
 /** @internal Whether a namespace is one that hearsay uses itself. */
-export const isInternal = (namespace: string | undefined): boolean => namespace?.startsWith(INTERNAL) === true
+export const isInternal = (namespace: string | undefined): boolean => namespace?.startsWith(INTERNAL_NAMESPACE_PREFIX) === true
 
 /** The tracing channels. Node.js 20 holds channels weakly, so these references keep them alive. */
-const calls = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:call')
-const handlers = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:handle')
+const callChannels = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:call')
+const handlerChannels = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:handle')
 
 type Channels = TracingChannel<unknown, TraceEvent>
 
@@ -94,16 +94,16 @@ export class Tracing {
    * The last outgoing trace context with its encoding, and the last valid incoming one. Caching them avoids
    * repeated encoding and validation, because the messages of one trace come in bursts.
    */
-  #carrier: Readonly<Carrier> | undefined
-  #encoded: string | undefined
-  #valid: string | undefined
+  #lastCarrier: Readonly<Carrier> | undefined
+  #lastEncodedCarrier: string | undefined
+  #lastValidContext: string | undefined
 
   /**
    * Whether a tracer or a channel subscriber wants outgoing calls traced. If false, callers can skip
    * {@link call}.
    */
   get tracesCalls(): boolean {
-    return this.tracer !== undefined || hasSubscribers(calls)
+    return this.tracer !== undefined || hasSubscribers(callChannels)
   }
 
   /**
@@ -111,7 +111,7 @@ export class Tracing {
    * {@link handle}.
    */
   get tracesHandlers(): boolean {
-    return this.tracer !== undefined || hasSubscribers(handlers)
+    return this.tracer !== undefined || hasSubscribers(handlerChannels)
   }
 
   /**
@@ -121,21 +121,21 @@ export class Tracing {
   call<T>(operation: Operation, act: (context: string | undefined) => T): T {
     if (isInternal(operation.namespace)) return act(undefined)
     const scope = this.tracer?.call(operation)
-    if (!hasSubscribers(calls)) {
+    if (!hasSubscribers(callChannels)) {
       if (scope === undefined) return act(undefined)
-      const context = this.#encode(scope.carrier)
-      return scope.end === undefined ? act(context) : within(scope, () => act(context))
+      const context = this.#encodeCached(scope.carrier)
+      return scope.end === undefined ? act(context) : runInScope(scope, () => act(context))
     }
     const event: TraceEvent = { ...operation, carrier: { ...scope?.carrier } }
-    const published = (): T => publish(calls, event, () => act(this.#encode(event.carrier)))
-    return scope === undefined ? published() : within(scope, published)
+    const published = (): T => runAndPublish(callChannels, event, () => act(this.#encodeCached(event.carrier)))
+    return scope === undefined ? published() : runInScope(scope, published)
   }
 
   /** Validates the context of an inbound message. Returns undefined if it is missing or malformed. */
   accept(context: string | undefined): string | undefined {
-    if (context === undefined || context === this.#valid) return context
+    if (context === undefined || context === this.#lastValidContext) return context
     if (isCarrier(context)) {
-      this.#valid = context
+      this.#lastValidContext = context
       return context
     }
     this.counts.malformed++
@@ -146,29 +146,29 @@ export class Tracing {
   handle<T>(operation: Operation, context: string | undefined, act: () => T): T {
     if (isInternal(operation.namespace)) return act()
     let run = act
-    if (hasSubscribers(handlers)) {
+    if (hasSubscribers(handlerChannels)) {
       const event: TraceEvent = { ...operation, carrier: decodeCarrier(context ?? '') }
-      run = () => publish(handlers, event, act)
+      run = () => runAndPublish(handlerChannels, event, act)
     }
-    return this.tracer === undefined ? run() : within(this.tracer.handle(operation, context), run)
+    return this.tracer === undefined ? run() : runInScope(this.tracer.handle(operation, context), run)
   }
 
-  #encode(carrier: Readonly<Carrier> | undefined): string | undefined {
+  #encodeCached(carrier: Readonly<Carrier> | undefined): string | undefined {
     if (carrier === undefined) return undefined
-    if (carrier !== this.#carrier) {
-      this.#carrier = carrier
-      this.#encoded = encodeCarrier(carrier, this.#oversized)
+    if (carrier !== this.#lastCarrier) {
+      this.#lastCarrier = carrier
+      this.#lastEncodedCarrier = encodeCarrier(carrier, this.#countOversized)
     }
-    return this.#encoded
+    return this.#lastEncodedCarrier
   }
 
-  readonly #oversized = (): void => {
+  readonly #countOversized = (): void => {
     this.counts.oversized++
   }
 }
 
 /** Runs `act` in a scope, and ends the scope when `act` has returned or its promise has settled. */
-function within<T>(scope: Scope, act: () => T): T {
+function runInScope<T>(scope: Scope, act: () => T): T {
   if (scope.end === undefined) return scope.run(act)
   let result: T
   try {
@@ -177,7 +177,7 @@ function within<T>(scope: Scope, act: () => T): T {
     scope.end({ error })
     throw error
   }
-  if (types.isPromise(result)) return settled(result, (failure) => scope.end?.(failure)) as T
+  if (types.isPromise(result)) return notifyWhenSettled(result, (failure) => scope.end?.(failure)) as T
   scope.end(undefined)
   return result
 }
@@ -187,7 +187,7 @@ function within<T>(scope: Scope, act: () => T): T {
  * `tracePromise` if `act` returns a promise, and otherwise like `traceSync`, because a handler may be
  * synchronous or asynchronous.
  */
-function publish<T>(channels: Channels, event: TraceEvent, act: () => T): T {
+function runAndPublish<T>(channels: Channels, event: TraceEvent, act: () => T): T {
   const failed = (error: unknown): void => {
     event.error = error
     channels.error.publish(event)
@@ -201,7 +201,7 @@ function publish<T>(channels: Channels, event: TraceEvent, act: () => T): T {
   const run = (): T => {
     try {
       const result = act()
-      if (types.isPromise(result)) return settled(result, finished) as T
+      if (types.isPromise(result)) return notifyWhenSettled(result, finished) as T
       event.result = result
       return result
     } catch (error) {
@@ -218,7 +218,7 @@ function publish<T>(channels: Channels, event: TraceEvent, act: () => T): T {
  * Calls `finished` when a promise settles. The returned promise settles the same way, so an unhandled
  * rejection stays unhandled.
  */
-async function settled(
+async function notifyWhenSettled(
   promise: Promise<unknown>,
   finished: (failure: { error: unknown } | undefined, value?: unknown) => void,
 ): Promise<unknown> {

@@ -17,8 +17,8 @@ export const timeoutMs: Check<number> = integer(0, 2_147_483_647)
 /** @internal Validators for the options of `ready` and `waitFor`, which wait for a number of members. */
 export const waitShape = { timeoutMs, signal, members: integer(1, 65_535) }
 
-const waitForMembers = object(waitShape)
-const wait = object({ timeoutMs, signal }, {}, { members: waitShape.members })
+const waitForMembersOptions = object(waitShape)
+const waitOptions = object({ timeoutMs, signal }, {}, { members: waitShape.members })
 
 /** Duration and cancellation of a loop over changes or events. */
 export interface LoopOptions {
@@ -42,10 +42,10 @@ export interface Wait {
  * causes a warning, because programs may reuse the options of `ready` for other calls.
  */
 export function checkWait(options: unknown, call: string): Wait {
-  return wait(options ?? {}, call)
+  return waitOptions(options ?? {}, call)
 }
 
 /** Checks the options of a call that waits for a number of members. */
 export function checkWaitForMembers(options: unknown, call: string): Wait & { members?: number } {
-  return waitForMembers(options ?? {}, call)
+  return waitForMembersOptions(options ?? {}, call)
 }

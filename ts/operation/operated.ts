@@ -11,7 +11,7 @@ import type { State } from '../state/state.js'
 import type { Metrics } from './metrics/metrics.js'
 
 /** The methods of `Cluster` that the HTTP API, operator requests and `shutdown` use. */
-export interface Operated extends Messaging, Pick<EventEmitter<ClusterEvents>, 'on' | 'off'> {
+export interface OperatedCluster extends Messaging, Pick<EventEmitter<ClusterEvents>, 'on' | 'off'> {
   readonly self: Member
   readonly size: number
   readonly state: State

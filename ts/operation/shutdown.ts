@@ -5,7 +5,7 @@ import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
 import { internalsOf } from '../internals.js'
 import { destroyConnections, hasNoHttpConnections } from './connections.js'
-import type { Operated } from './operated.js'
+import type { OperatedCluster } from './operated.js'
 
 /**
  * A server that `cluster.shutdown` can close: anything whose `close` takes a callback or returns a promise.
@@ -37,7 +37,7 @@ export interface ShutdownOptions {
   timeoutMs?: number | undefined
 }
 
-const servers: Check<ClosableServer[]> = (value, path) => {
+const checkServers: Check<ClosableServer[]> = (value, path) => {
   const list = Array.isArray(value) ? value : [value]
   const isServer = (item: unknown): boolean =>
     typeof item === 'object' && item !== null && 'close' in item && typeof item.close === 'function'
@@ -45,10 +45,10 @@ const servers: Check<ClosableServer[]> = (value, path) => {
   return list
 }
 
-const check = object({ server: servers, delayMs: integer(0, 600_000), timeoutMs: integer(0, 3_600_000) })
+const checkShutdownOptions = object({ server: checkServers, delayMs: integer(0, 600_000), timeoutMs: integer(0, 3_600_000) })
 
 /** The WebSocket close code for a server that is shutting down (RFC 6455, section 7.4.1). */
-const GOING_AWAY = 1001
+const WEBSOCKET_GOING_AWAY = 1001
 
 /**
  * How long WebSocket servers get to close their connections gracefully before the sockets are destroyed.
@@ -72,7 +72,7 @@ export function withShutdownReadiness(cluster: object, health: Health): Health {
  * Disables keep-alive, so that each connection closes after its next response and no request is in transit
  * when the server closes.
  */
-function endKeepAlive(server: ClosableServer): void {
+function disableKeepAlive(server: ClosableServer): void {
   if (!(server instanceof NetServer)) return
   // Prepend the listener, so that it runs before the application responds.
   server.prependListener('request', (_request: IncomingMessage, response: ServerResponse) => {
@@ -137,7 +137,7 @@ async function close(
     try {
       const closing = server.close(done)
       if (closing instanceof Promise) closing.then(done, done)
-      for (const client of webSocketsOf(server)) client.close(GOING_AWAY)
+      for (const client of webSocketsOf(server)) client.close(WEBSOCKET_GOING_AWAY)
     } catch {
       done()
     }
@@ -152,10 +152,10 @@ async function close(
  * Implements `Cluster.shutdown`: drains the servers, then leaves the cluster. Repeated calls return the first
  * call's promise.
  */
-export function shutDown(cluster: Operated, options: ShutdownOptions): Promise<void> {
-  const { server = [], delayMs = 5_000, timeoutMs = 10_000 } = check(options, '')
+export function shutDown(cluster: OperatedCluster, options: ShutdownOptions): Promise<void> {
+  const { server = [], delayMs = 5_000, timeoutMs = 10_000 } = checkShutdownOptions(options, '')
   const end = async (): Promise<void> => {
-    for (const closable of server) endKeepAlive(closable)
+    for (const closable of server) disableKeepAlive(closable)
     await sleep(delayMs)
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))

@@ -11,7 +11,7 @@ const [FROM, TO, CELLS, TERMS] = [-9, 39, 8, 9] as const
 /**
  * Number of Taylor terms used to extrapolate the hazard rate from one cell of the lookup table to the next.
  */
-const STEP_TERMS = 18
+const HAZARD_SERIES_TERMS = 18
 /** Lower bound for the mean and the standard deviation, so that computing phi never divides by zero. */
 const MIN_DIVISOR_MS = 1e-3
 
@@ -19,22 +19,22 @@ const MIN_DIVISOR_MS = 1e-3
  * Indexes into a detector's `fit` array. It holds, in milliseconds: the time of the last heartbeat, the mean
  * interval plus the acceptable pause, and the standard deviation after applying its minimum.
  */
-export const LAST = 0
+export const LAST_HEARTBEAT = 0
 const [MEAN, DEVIATION] = [1, 2] as const
 
 const table = new Float64Array((TO - FROM) * CELLS * TERMS)
-let isFilled = false
+let isTableFilled = false
 
-const density = (y: number): number => Math.exp(-0.5 * y * y) / Math.sqrt(2 * Math.PI)
+const normalDensity = (y: number): number => Math.exp(-0.5 * y * y) / Math.sqrt(2 * Math.PI)
 
 /**
  * Approximates the normal distribution's hazard rate (density / tail probability) far above the mean, with
  * Laplace's continued fraction.
  */
-const farHazard = (y: number): number => y + 1 / (y + 2 / (y + 3 / (y + 4 / (y + 5 / y))))
+const hazardFarAboveMean = (y: number): number => y + 1 / (y + 2 / (y + 3 / (y + 4 / (y + 5 / y))))
 
 /** Computes phi at `y` standard deviations above the mean, from the hazard rate `h` at that point. */
-const phiAt = (y: number, h: number): number =>
+const phiFromHazard = (y: number, h: number): number =>
   0.5 * Math.LOG10E * y * y + Math.log10(Math.sqrt(2 * Math.PI) * h)
 
 /**
@@ -42,11 +42,11 @@ const phiAt = (y: number, h: number): number =>
  * rate `h`. The higher terms follow from the derivatives phi' = h log10 e and h' = h^2 - y h.
  */
 function fillCell(y: number, phi: number, h: number): Float64Array {
-  const hazard = Float64Array.of(h, ...new Float64Array(STEP_TERMS - 1))
+  const hazard = Float64Array.of(h, ...new Float64Array(HAZARD_SERIES_TERMS - 1))
   const term = (k: number): number => hazard[k] ?? 0
   const cell = Math.floor((y - FROM) * CELLS) * TERMS
   table[cell] = phi
-  for (let k = 0; k < STEP_TERMS - 1; k++) {
+  for (let k = 0; k < HAZARD_SERIES_TERMS - 1; k++) {
     if (k < TERMS - 1) table[cell + k + 1] = (term(k) * Math.LOG10E) / (k + 1)
     let square = 0
     for (let i = 0; i <= k; i++) square += term(i) * term(k - i)
@@ -60,15 +60,15 @@ function fillCell(y: number, phi: number, h: number): Float64Array {
  * hazard rate shrink in that direction. The resulting error is below 1e-14.
  */
 function fillTable(): void {
-  let h = farHazard(TO - 0.5 / CELLS)
+  let h = hazardFarAboveMean(TO - 0.5 / CELLS)
   for (let y = TO - 0.5 / CELLS; y > 0; y -= 1 / CELLS) {
-    const hazard = fillCell(y, phiAt(y, h), h)
+    const hazard = fillCell(y, phiFromHazard(y, h), h)
     // By symmetry, the tail at -y is 1 minus the tail at y.
-    const tail = density(y) / h
-    if (-y > FROM) fillCell(-y, -Math.log1p(-tail) * Math.LOG10E, density(y) / (1 - tail))
+    const tail = normalDensity(y) / h
+    if (-y > FROM) fillCell(-y, -Math.log1p(-tail) * Math.LOG10E, normalDensity(y) / (1 - tail))
     h = hazard.reduceRight((sum, term) => term - sum / CELLS, 0)
   }
-  isFilled = true
+  isTableFilled = true
 }
 
 /**
@@ -76,10 +76,10 @@ function fillTable(): void {
  * deviations above the mean. Returns 0 for `y` below -9.
  */
 export function normalTail(y: number): number {
-  if (y >= TO) return Math.min(phiAt(y, farHazard(y)), Number.MAX_VALUE)
+  if (y >= TO) return Math.min(phiFromHazard(y, hazardFarAboveMean(y)), Number.MAX_VALUE)
   // Written as a negation, so that NaN also returns 0.
   if (!(y >= FROM)) return 0
-  if (!isFilled) fillTable()
+  if (!isTableFilled) fillTable()
   const at = (y - FROM) * CELLS
   const cell = at | 0
   const d = (at - cell - 0.5) / CELLS
@@ -106,7 +106,7 @@ export function logisticTail(y: number): number {
 
 /** A detector's phi at `nowMs`, which must not be before its last heartbeat. */
 export function phiOf(model: PhiModel, fit: Float64Array, nowMs: number): number {
-  const silence = nowMs - (fit[LAST] as number)
+  const silence = nowMs - (fit[LAST_HEARTBEAT] as number)
   const mean = fit[MEAN] as number
   if (model === 'exponential') {
     const phi = (silence * Math.LOG10E) / Math.max(mean, MIN_DIVISOR_MS)

@@ -3,7 +3,7 @@ import { callAddon, HearsayError } from '../common/errors.js'
 import { binding, type NativePhi, type PhiSettings } from '../native.js'
 import { model } from '../options/check.js'
 import type { PhiModel } from '../options/options.js'
-import { LAST, phiOf } from './phi-tail.js'
+import { LAST_HEARTBEAT, phiOf } from './phi-tail.js'
 
 const phiOptions = object({
   model,
@@ -37,12 +37,12 @@ export interface PhiOptions {
  * Heartbeats are passed to the addon in batches of this size, because one native call costs as much as
  * recording a dozen heartbeats.
  */
-const WAITING_MAX = 32
+const HEARTBEAT_BATCH_SIZE = 32
 /**
  * Scratch array for calls to the addon, which reads a batch of heartbeat times from it, and writes back the
  * new mean and standard deviation.
  */
-const exchanged = new Float64Array(WAITING_MAX)
+const exchangeBuffer = new Float64Array(HEARTBEAT_BATCH_SIZE)
 
 /**
  * A standalone phi accrual failure detector (Hayashibara et al. 2004) for any source of heartbeats.
@@ -68,9 +68,9 @@ export class PhiAccrualDetector {
    * computes phi from these.
    */
   readonly #fit = Float64Array.of(Number.NEGATIVE_INFINITY, Number.POSITIVE_INFINITY, 1)
-  /** The first `#count` elements are heartbeats that the addon has not recorded yet. */
-  readonly #waiting: number[] = []
-  #count = 0
+  /** The first `#batchedCount` elements are heartbeats that the addon has not recorded yet. */
+  readonly #batchedHeartbeats: number[] = []
+  #batchedCount = 0
 
   /**
    * Creates a detector with an empty window.
@@ -90,20 +90,20 @@ export class PhiAccrualDetector {
    * @throws `ERR_HEARSAY_TIME` if `nowMs` is not finite, or is before the last heartbeat.
    */
   heartbeat(nowMs: number): void {
-    const last = this.#count > 0 ? this.#waiting[this.#count - 1] : this.#fit[LAST]
-    if (!(nowMs >= (last as number) && Number.isFinite(nowMs))) this.#rejectTime(nowMs)
-    this.#waiting[this.#count++] = nowMs
-    if (this.#count === WAITING_MAX) this.#record()
+    const last = this.#batchedCount > 0 ? this.#batchedHeartbeats[this.#batchedCount - 1] : this.#fit[LAST_HEARTBEAT]
+    if (!(nowMs >= (last as number) && Number.isFinite(nowMs))) this.#throwInvalidTime(nowMs)
+    this.#batchedHeartbeats[this.#batchedCount++] = nowMs
+    if (this.#batchedCount === HEARTBEAT_BATCH_SIZE) this.#flushHeartbeats()
   }
 
   /** Passes the batched heartbeats to the addon, and reads back the new mean and deviation. */
-  #record(): void {
-    const count = this.#count
+  #flushHeartbeats(): void {
+    const count = this.#batchedCount
     if (count === 0) return
-    for (let i = 0; i < count; i++) exchanged[i] = this.#waiting[i] as number
-    this.#count = 0
-    this.#native.heartbeats(exchanged, count)
-    for (let i = 0; i < this.#fit.length; i++) this.#fit[i] = exchanged[i] as number
+    for (let i = 0; i < count; i++) exchangeBuffer[i] = this.#batchedHeartbeats[i] as number
+    this.#batchedCount = 0
+    this.#native.heartbeats(exchangeBuffer, count)
+    for (let i = 0; i < this.#fit.length; i++) this.#fit[i] = exchangeBuffer[i] as number
   }
 
   /**
@@ -113,9 +113,9 @@ export class PhiAccrualDetector {
    */
   phi(nowMs: number): number {
     const fit = this.#fit
-    if (this.#count > 0) this.#record()
-    if (nowMs >= (fit[LAST] as number) && Number.isFinite(nowMs)) return phiOf(this.#model, fit, nowMs)
-    return this.#rejectTime(nowMs)
+    if (this.#batchedCount > 0) this.#flushHeartbeats()
+    if (nowMs >= (fit[LAST_HEARTBEAT] as number) && Number.isFinite(nowMs)) return phiOf(this.#model, fit, nowMs)
+    return this.#throwInvalidTime(nowMs)
   }
 
   /**
@@ -156,19 +156,19 @@ export class PhiAccrualDetector {
    * empty.
    */
   get mean(): number {
-    this.#record()
+    this.#flushHeartbeats()
     return this.#native.mean
   }
 
   /** The population standard deviation of the window, in milliseconds. It can be below `minStdDevMs`. */
   get stdDev(): number {
-    this.#record()
+    this.#flushHeartbeats()
     return this.#native.stdDev
   }
 
   /** The number of intervals in the window. */
   get samples(): number {
-    this.#record()
+    this.#flushHeartbeats()
     return this.#native.samples
   }
 
@@ -176,9 +176,9 @@ export class PhiAccrualDetector {
    * Throws the error for an invalid `nowMs`. It lets the addon reject the time, to get the addon's error
    * message.
    */
-  #rejectTime(nowMs: number): never {
+  #throwInvalidTime(nowMs: number): never {
     if (typeof nowMs !== 'number') throw wrongArgument('nowMs', 'a number of milliseconds', nowMs)
-    this.#record()
+    this.#flushHeartbeats()
     callAddon(this.#native, (native) => native.phi(nowMs))
     throw new HearsayError('ERR_HEARSAY_INTERNAL', `the addon did not reject the time ${nowMs}`)
   }

@@ -11,15 +11,15 @@ const numberUpTo = (max: number): Check<number> =>
 const smallerShare = number('a number over 0, at most 0.5', (value) => value > 0 && value <= 0.5)
 
 const kind = oneOf('rumor', 'broadcast', 'query', 'crash', 'join', 'partition')
-const times = integer(1, 1_000)
+const repetitionCount = integer(1, 1_000)
 const bytes = integer(1, 1_048_576)
 
 /** The options of each kind of scenario. */
-const scenarios = {
-  rumor: object({ kind, writes: times, valueBytes: bytes }),
-  broadcast: object({ kind, broadcasts: times, payloadBytes: bytes }),
-  query: object({ kind, queries: times }),
-  crash: object({ kind, crashes: times }),
+const scenarioValidators = {
+  rumor: object({ kind, writes: repetitionCount, valueBytes: bytes }),
+  broadcast: object({ kind, broadcasts: repetitionCount, payloadBytes: bytes }),
+  query: object({ kind, queries: repetitionCount }),
+  crash: object({ kind, crashes: repetitionCount }),
   join: object({ kind, withinMs: integer(1, 600_000) }),
   partition: object({ kind, lastsMs: integer(1, 3_600_000), share: smallerShare, keys: integer(0, 10_000) }),
 }
@@ -30,7 +30,7 @@ type Scenario = Pick<SimulationSettings, 'kind' | 'count' | 'bytes' | 'lastsMs' 
 const scenario: Check<Scenario> = (value, path) => {
   if (typeof value !== 'object' || value === null) throw wrong(path, 'an object with a kind', value)
   const name = kind((value as { kind?: unknown }).kind, `${path}.kind`)
-  const checked = scenarios[name](value, path) as Record<string, number | undefined>
+  const checked = scenarioValidators[name](value, path) as Record<string, number | undefined>
   const { writes, broadcasts, queries, crashes, keys } = checked
   const defaultCount = { crash: 5, partition: 50 }[name as string] ?? 20
   return {
@@ -42,7 +42,7 @@ const scenario: Check<Scenario> = (value, path) => {
   }
 }
 
-const simulation = object({
+const simulationOptions = object({
   members: integer(2, 2_000),
   seed: integer(0),
   loss: numberUpTo(0.95),
@@ -63,7 +63,7 @@ export function checkSimulation(options: unknown): {
   settings: SimulationSettings
   signal: AbortSignal | undefined
 } {
-  const checked = simulation(options, '')
+  const checked = simulationOptions(options, '')
   if (checked.members === undefined) throw wrong('members', 'an integer in 2..2000', undefined)
   if (checked.scenario === undefined) throw wrong('scenario', 'an object with a kind', undefined)
   const { config = checkClusterOptions({}), members, scenario, signal, ...rest } = checked

@@ -3,11 +3,11 @@ import { join, posix } from 'node:path'
 import test from 'ava'
 import { parse as parseYaml } from 'yaml'
 import { parse } from '../../../ts/cli/command.js'
-import { GROUPS } from '../../../ts/cli/groups.js'
+import { COMMAND_GROUPS } from '../../../ts/cli/groups.js'
 import { filesIn, type Listing, listings, listingsIn, read, root } from './manual.js'
 
 const { scripts } = JSON.parse(read('package.json'))
-const commands = (await Promise.all(GROUPS.map(([, load]) => load()))).flat()
+const commands = (await Promise.all(COMMAND_GROUPS.map(([, load]) => load()))).flat()
 
 /** The simple commands of a shell listing as words, without comments, redirections and leading variables. */
 function commandsOf({ language, code }: Listing): string[][] {

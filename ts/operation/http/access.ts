@@ -1,8 +1,8 @@
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
-import type { Audit } from './audit.js'
-import { isCrossOrigin, isFormPost, namesOtherSite, proxyHeader } from './origin.js'
+import type { AuditLog } from './audit.js'
+import { isCrossOrigin, isFormPost, isFromOtherSite, findProxyHeader } from './origin.js'
 import { HttpError } from './reply.js'
 
 /**
@@ -41,7 +41,7 @@ export interface AccessOptions {
 /** The option that authorized a request, or `local` if none is configured. */
 export type Credential = 'token' | 'readToken' | 'authorize' | 'local'
 
-const digest = (text: string): Buffer => createHash('sha256').update(text).digest()
+const sha256 = (text: string): Buffer => createHash('sha256').update(text).digest()
 
 /** Whether only this machine can reach this host name or address. */
 export function isLoopbackHost(host: string): boolean {
@@ -64,28 +64,28 @@ export const isUnprotected = ({ token, readToken, authorize }: AccessOptions): b
  * Whether a request may have side effects, which is any method except GET and HEAD. Cluster queries are
  * POSTs, because they run the application's responders.
  */
-export const isChange = ({ method }: IncomingMessage): boolean => method !== 'GET' && method !== 'HEAD'
+export const isMutatingRequest = ({ method }: IncomingMessage): boolean => method !== 'GET' && method !== 'HEAD'
 
 /**
  * Authenticates HTTP requests, and rejects changes that use the read-only token or come from another site.
  */
 export class Access {
   readonly #options: AccessOptions
-  readonly #audit: Audit
+  readonly #audit: AuditLog
   readonly #token: Buffer | undefined
   readonly #readToken: Buffer | undefined
 
-  constructor(options: AccessOptions, audit: Audit) {
+  constructor(options: AccessOptions, audit: AuditLog) {
     this.#options = options
     this.#audit = audit
-    this.#token = options.token === undefined ? undefined : digest(options.token)
-    this.#readToken = options.readToken === undefined ? undefined : digest(options.readToken)
+    this.#token = options.token === undefined ? undefined : sha256(options.token)
+    this.#readToken = options.readToken === undefined ? undefined : sha256(options.readToken)
   }
 
   /** Resolves with the request's credential. Rejects with an {@link HttpError} if it is not allowed. */
   async check(request: IncomingMessage): Promise<Credential> {
     const credential = await this.#authenticate(request)
-    if (!isChange(request)) return credential
+    if (!isMutatingRequest(request)) return credential
     if (credential === 'readToken') throw new HttpError(403, 'this token is read-only')
     if (isCrossOrigin(request) && !this.#isAllowedOrigin(request)) {
       throw new HttpError(403, 'sent by a page of another site; list its origin in the option allowedOrigins')
@@ -95,11 +95,11 @@ export class Access {
   }
 
   async #authenticate(request: IncomingMessage): Promise<Credential> {
-    if (isUnprotected(this.#options)) return this.#checkLocal(request)
+    if (isUnprotected(this.#options)) return this.#requireLocalCaller(request)
     const presented = /^Bearer +(\S+) *$/i.exec(request.headers.authorization ?? '')?.[1]
     // Compare digests, which have equal lengths, so that the timing reveals nothing about the token.
     const matches = (wanted: Buffer | undefined): boolean =>
-      presented !== undefined && wanted !== undefined && timingSafeEqual(digest(presented), wanted)
+      presented !== undefined && wanted !== undefined && timingSafeEqual(sha256(presented), wanted)
     if (matches(this.#readToken)) return 'readToken'
     if (this.#options.authorize !== undefined) return await this.#authorize(request)
     if (matches(this.#token)) return 'token'
@@ -131,9 +131,9 @@ export class Access {
    * Admits only callers on this machine. It also rejects proxied requests, which may come from anywhere, and
    * requests that another site makes through a local browser, directly or by DNS rebinding.
    */
-  #checkLocal(request: IncomingMessage): Credential {
+  #requireLocalCaller(request: IncomingMessage): Credential {
     const { remoteAddress } = request.socket
-    const header = proxyHeader(request)
+    const header = findProxyHeader(request)
     if (remoteAddress === undefined || !isLoopbackHost(remoteAddress) || header !== undefined) {
       const why = header === undefined ? '' : ` (the header ${header} indicates a proxy)`
       throw new HttpError(403, `without a token only this machine is served; set the option token${why}`)
@@ -141,7 +141,7 @@ export class Access {
     if (!isLoopbackHost(hostOf(request))) {
       throw new HttpError(403, 'without a token the Host header must name this machine, as localhost')
     }
-    if (namesOtherSite(request) && !this.#isAllowedOrigin(request)) {
+    if (isFromOtherSite(request) && !this.#isAllowedOrigin(request)) {
       throw new HttpError(403, 'sent by a page of another site')
     }
     return 'local'

@@ -9,10 +9,10 @@ const THROTTLE_INTERVAL_MS = 60_000
 /**
  * Maximum characters of caller-supplied text in a log line. The longest state key fits without truncation.
  */
-const TEXT_MAX = 512
+const LOGGED_TEXT_LENGTH_MAX = 512
 
 const requestFields = (request: IncomingMessage): object => {
-  const forwardedFor = request.headers['x-forwarded-for']?.toString().slice(0, TEXT_MAX)
+  const forwardedFor = request.headers['x-forwarded-for']?.toString().slice(0, LOGGED_TEXT_LENGTH_MAX)
   const { method, socket } = request
   return {
     method,
@@ -25,10 +25,10 @@ const requestFields = (request: IncomingMessage): object => {
  * Writes the audit log of one HTTP handler. The lines never contain a state value, a payload, a token or an
  * encryption key.
  */
-export class Audit {
+export class AuditLog {
   readonly #log: Log | undefined
-  readonly #repeats = new Map<string, { nextAt: number; count: number }>()
-  #hasWarnedOfResult = false
+  readonly #throttleByMessage = new Map<string, { nextAt: number; count: number }>()
+  #hasWarnedOfNonBoolean = false
 
   constructor(cluster: object) {
     this.#log = internalsOf(cluster).log
@@ -48,7 +48,7 @@ export class Audit {
     const fields = {
       ...requestFields(request),
       ...facts,
-      ...(target === '' ? {} : { target: target.slice(0, TEXT_MAX) }),
+      ...(target === '' ? {} : { target: target.slice(0, LOGGED_TEXT_LENGTH_MAX) }),
     }
     this.#log?.write('info', fields, 'change requested over HTTP')
     try {
@@ -63,17 +63,17 @@ export class Audit {
   /** Logs that a caller was not allowed to make a change. */
   denied(request: IncomingMessage, error: unknown): void {
     const { status, message } = describeError(error)
-    this.#writeRarely('change over HTTP denied', { ...requestFields(request), status, reason: message })
+    this.#warnThrottled('change over HTTP denied', { ...requestFields(request), status, reason: message })
   }
 
   authorizeFailed(error: unknown): void {
-    this.#writeRarely('authorize threw an error', { error })
+    this.#warnThrottled('authorize threw an error', { error })
   }
 
   /** Warns once that `authorize` returned something other than a boolean. */
   authorizeReturned(result: unknown): void {
-    if (this.#hasWarnedOfResult) return
-    this.#hasWarnedOfResult = true
+    if (this.#hasWarnedOfNonBoolean) return
+    this.#hasWarnedOfNonBoolean = true
     const remedy = 'Return true or false: every truthy result admits the request, also { ok: false }.'
     this.#log?.advise(
       { type: typeof result, admitted: Boolean(result) },
@@ -84,14 +84,14 @@ export class Audit {
 
   /** Logs that a number in a request's JSON body lost precision when it was parsed. */
   rounded(target: string): void {
-    this.#writeRarely('a number in an HTTP request was rounded', { target: target.slice(0, TEXT_MAX) })
+    this.#warnThrottled('a number in an HTTP request was rounded', { target: target.slice(0, LOGGED_TEXT_LENGTH_MAX) })
   }
 
-  #writeRarely(message: string, fields: object): void {
+  #warnThrottled(message: string, fields: object): void {
     const now = performance.now()
-    const { nextAt, count } = this.#repeats.get(message) ?? { nextAt: now, count: 0 }
-    if (now < nextAt) return void this.#repeats.set(message, { nextAt, count: count + 1 })
-    this.#repeats.set(message, { nextAt: now + THROTTLE_INTERVAL_MS, count: 0 })
+    const { nextAt, count } = this.#throttleByMessage.get(message) ?? { nextAt: now, count: 0 }
+    if (now < nextAt) return void this.#throttleByMessage.set(message, { nextAt, count: count + 1 })
+    this.#throttleByMessage.set(message, { nextAt: now + THROTTLE_INTERVAL_MS, count: 0 })
     this.#log?.write('warn', { ...fields, sinceLastLine: count + 1 }, message)
   }
 }

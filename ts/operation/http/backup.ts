@@ -13,9 +13,9 @@ import type { NativeCluster } from '../../native.js'
 import { hostOf, TTL_MAX_MS } from '../../state/state.js'
 import { SPACES } from '../../state/watchers.js'
 import { BACKUP_FORMAT, type BackupEntry, type BackupHeader } from './backup-format.js'
-import { type Write, writeBatch } from './batch.js'
-import type { Call } from './call.js'
-import { describeError, HEADERS, HttpError } from './reply.js'
+import { type BatchWrite, writeBatch } from './batch.js'
+import type { RouteCall } from './call.js'
+import { describeError, COMMON_HEADERS, HttpError } from './reply.js'
 
 /**
  * A client that stops reading a backup for this long is disconnected, to free the memory of its state
@@ -23,7 +23,7 @@ import { describeError, HEADERS, HttpError } from './reply.js'
  */
 const STALL_TIMEOUT_MS = 60_000
 /** Health problems that can keep other members' writes from reaching this one. */
-const INCOMPLETE_PROBLEMS: ReadonlySet<string> = new Set([
+const PROBLEMS_THAT_BLOCK_REPLICATION: ReadonlySet<string> = new Set([
   'isolated',
   'member-dead',
   'state-differs',
@@ -66,7 +66,7 @@ function readEntry(reader: Reader): BackupEntry {
  * Writes to the response, and resolves when it has drained or the client has disconnected. Always yields to
  * the event loop.
  */
-function send(response: ServerResponse, lines: string): Promise<void> {
+function writeWithBackpressure(response: ServerResponse, lines: string): Promise<void> {
   return new Promise((resolve) => {
     if (response.destroyed || response.write(lines)) return void setImmediate(resolve)
     const timer = after(STALL_TIMEOUT_MS, () => response.destroy())
@@ -81,7 +81,7 @@ function send(response: ServerResponse, lines: string): Promise<void> {
 }
 
 /** Streams a point-in-time snapshot of this member's replica. */
-export async function backup({ cluster, state, response }: Call): Promise<void> {
+export async function backup({ cluster, state, response }: RouteCall): Promise<void> {
   const host = hostOf(state)
   checkSynced(host.native())
   const { problems } = cluster.health()
@@ -90,7 +90,7 @@ export async function backup({ cluster, state, response }: Call): Promise<void> 
       "this member's store is full and lacks keys, so a backup would be incomplete: use another member"
     throw new HearsayError('ERR_HEARSAY_STORE_FULL', message)
   }
-  const warnings = problems.filter(({ code }) => INCOMPLETE_PROBLEMS.has(code)).map(({ message }) => message)
+  const warnings = problems.filter(({ code }) => PROBLEMS_THAT_BLOCK_REPLICATION.has(code)).map(({ message }) => message)
   warnings.push(...flushBuffers(cluster))
   const header: BackupHeader = {
     format: BACKUP_FORMAT,
@@ -110,8 +110,8 @@ export async function backup({ cluster, state, response }: Call): Promise<void> 
   }
   try {
     const headers = { 'cache-control': 'no-store, no-transform', 'content-type': 'application/x-ndjson' }
-    response.writeHead(200, { ...HEADERS, ...headers })
-    await send(response, line(header))
+    response.writeHead(200, { ...COMMON_HEADERS, ...headers })
+    await writeWithBackpressure(response, line(header))
     let keys = 0
     for (let isLast = false; !isLast && !response.destroyed; ) {
       const page = callAddon(host.native(), (native) => native.readSnapshot(id))
@@ -123,7 +123,7 @@ export async function backup({ cluster, state, response }: Call): Promise<void> 
       isLast = reader.flag()
       const lines = Array.from({ length: reader.count() }, () => line(readEntry(reader)))
       keys += lines.length
-      await send(response, lines.join(''))
+      await writeWithBackpressure(response, lines.join(''))
     }
     response.end(`${plainJson({ keys, sha256: hash.digest('hex') })}\n`)
   } catch (error) {
@@ -134,10 +134,10 @@ export async function backup({ cluster, state, response }: Call): Promise<void> 
   }
 }
 
-const restored = object({ namespace: string, key: string, base64: string, expiresAt: integer(1) })
+const backupEntryShape = object({ namespace: string, key: string, base64: string, expiresAt: integer(1) })
 
-function restoredWrite(entry: unknown): Write {
-  const { namespace, key, base64, expiresAt } = argument(restored, entry, 'entry')
+function parseBackupEntry(entry: unknown): BatchWrite {
+  const { namespace, key, base64, expiresAt } = argument(backupEntryShape, entry, 'entry')
   checkKey(key)
   const bytes = Buffer.from(base64 ?? '', 'base64')
   if (bytes.toString('base64') !== base64) throw new HttpError(400, 'base64 must be a string of base64')
@@ -152,11 +152,11 @@ function restoredWrite(entry: unknown): Write {
  * Writes a batch of entries from a backup as new writes. The result includes `stored`, the number of keys in
  * the state, so that the command line can check whether the cluster is empty.
  */
-export async function restore(call: Call): Promise<object> {
+export async function restore(call: RouteCall): Promise<object> {
   const { cluster, state } = call
   checkSynced(hostOf(state).native())
   // Bypass namespace quotas, as replication does, because the original cluster already accepted these
   // entries.
-  const counts = await writeBatch(call, restoredWrite, (write) => beyondQuota(cluster, write))
+  const counts = await writeBatch(call, parseBackupEntry, (write) => beyondQuota(cluster, write))
   return { ...counts, stored: cluster.metrics().store.keys }
 }

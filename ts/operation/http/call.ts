@@ -1,15 +1,15 @@
 import type { ServerResponse } from 'node:http'
 import type { State } from '../../state/state.js'
-import type { Operated } from '../operated.js'
-import type { Feed } from './feed.js'
+import type { OperatedCluster } from '../operated.js'
+import type { EventFeed } from './feed.js'
 import type { MountedRequest } from './reply.js'
 
 /** The parsed HTTP request that a route's handler receives, with the cluster that it operates on. */
-export interface Call {
-  readonly cluster: Operated
+export interface RouteCall {
+  readonly cluster: OperatedCluster
   /** The state of the namespace that the URL names, or `cluster.state` if it names none. */
   readonly state: State
-  readonly feed: Feed
+  readonly feed: EventFeed
   readonly request: MountedRequest
   readonly response: ServerResponse
   readonly query: URLSearchParams

@@ -3,16 +3,16 @@ import type { LogLine } from '../../common/log.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
 import { internalsOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
-import type { Operated } from '../operated.js'
-import { queryAll } from '../operator/query.js'
-import { showMembers } from './members.js'
+import type { OperatedCluster } from '../operated.js'
+import { queryAllMembers } from '../operator/query.js'
+import { describeMembers } from './members.js'
 import { type EventStream, HttpError } from './reply.js'
-import { showError } from './values.js'
+import { errorToJson } from './values.js'
 
 /** Maximum concurrent clients of one member's event stream. */
 const CLIENTS_MAX = 100
 /** Number of recent log lines that are replayed to new clients. */
-const LINES_MAX = 200
+const REPLAYED_LOG_LINES_MAX = 200
 /** How often this member's metrics and phi values are sent to the event stream's clients. */
 const SAMPLE_INTERVAL_MS = 1_000
 /**
@@ -29,7 +29,7 @@ export interface FeedOptions {
    * every few seconds.
    */
   samples: boolean
-  /** Whether to send log lines: first the latest {@link LINES_MAX}, then each new one. */
+  /** Whether to send log lines: first the latest {@link REPLAYED_LOG_LINES_MAX}, then each new one. */
   log: boolean
 }
 
@@ -37,39 +37,39 @@ interface Client extends FeedOptions {
   readonly stream: EventStream
 }
 
-function showEvent(event: ClusterEvent): object {
-  return 'error' in event ? { ...event, error: showError(event.error) } : event
+function eventToJson(event: ClusterEvent): object {
+  return 'error' in event ? { ...event, error: errorToJson(event.error) } : event
 }
 
 /**
  * Serves `/v1/events`: sends each client the current members and health, followed by cluster events as they
  * occur.
  */
-export class Feed {
-  readonly #cluster: Operated
+export class EventFeed {
+  readonly #cluster: OperatedCluster
   readonly #clients = new Set<Client>()
-  #sampling: NodeJS.Timeout | undefined
-  readonly #lines: LogLine[] = []
+  #sampleTimer: NodeJS.Timeout | undefined
+  readonly #recentLogLines: LogLine[] = []
   /** Whether a query for all members' reports is running, and when the latest such query started. */
-  #isCollecting = false
-  #collectedAt = 0
+  #isCollectingReports = false
+  #reportsRequestedAt = 0
 
-  constructor(cluster: Operated) {
+  constructor(cluster: OperatedCluster) {
     this.#cluster = cluster
   }
 
   /** Forwards the cluster's events and log lines to the clients. Resolves when `events` has finished. */
   async run(events: AsyncIterable<ClusterEvent>): Promise<void> {
     const endLog = internalsOf(this.#cluster).log?.follow((line) => {
-      this.#lines.push(line)
-      if (this.#lines.length > LINES_MAX) this.#lines.shift()
-      this.#send('log', line, ({ log }) => log)
+      this.#recentLogLines.push(line)
+      if (this.#recentLogLines.length > REPLAYED_LOG_LINES_MAX) this.#recentLogLines.shift()
+      this.#sendToClients('log', line, ({ log }) => log)
     })
     for await (const event of events) {
-      this.#send(event.type, showEvent(event))
+      this.#sendToClients(event.type, eventToJson(event))
       // After a membership change, query the other members' views at the next sample instead of waiting for
       // the interval.
-      if (event.type.startsWith('member')) this.#collectedAt = Number.NEGATIVE_INFINITY
+      if (event.type.startsWith('member')) this.#reportsRequestedAt = Number.NEGATIVE_INFINITY
     }
     endLog?.()
     await Promise.all(
@@ -96,18 +96,18 @@ export class Feed {
       this.#updateSampling()
     })
     const cluster = this.#cluster
-    const members = showMembers(cluster, cluster.members({ liveness: 'all' }))
+    const members = describeMembers(cluster, cluster.members({ liveness: 'all' }))
     stream.send('snapshot', {
       self: cluster.self.name,
       members,
       root: cluster.root(),
       health: cluster.health(),
     })
-    if (options.log) for (const line of this.#lines) stream.send('log', line)
+    if (options.log) for (const line of this.#recentLogLines) stream.send('log', line)
     this.#updateSampling()
   }
 
-  #send(event: string, data: object, to: (client: Client) => boolean = () => true): void {
+  #sendToClients(event: string, data: object, to: (client: Client) => boolean = () => true): void {
     for (const client of this.#clients) if (to(client)) client.stream.send(event, data)
   }
 
@@ -116,22 +116,22 @@ export class Feed {
    */
   #updateSampling(): void {
     if (![...this.#clients].some((client) => client.samples)) {
-      clearInterval(this.#sampling)
-      this.#sampling = undefined
-    } else if (this.#sampling === undefined) {
-      this.#sampling = setInterval(() => this.#sample(), SAMPLE_INTERVAL_MS).unref()
-      this.#sample()
+      clearInterval(this.#sampleTimer)
+      this.#sampleTimer = undefined
+    } else if (this.#sampleTimer === undefined) {
+      this.#sampleTimer = setInterval(() => this.#sendSample(), SAMPLE_INTERVAL_MS).unref()
+      this.#sendSample()
     }
   }
 
-  #sample(): void {
+  #sendSample(): void {
     const cluster = this.#cluster
     const members = attempt(() => cluster.members({ liveness: ['alive', 'suspect', 'dead'] }))
     // The member has stopped, and `run` is about to close the streams.
     if (members === undefined) return
     const phi = new Map<string, number>()
     const health = cluster.health()
-    const shown = showMembers(cluster, members, health)
+    const shown = describeMembers(cluster, members, health)
     for (const { name, phi: value } of shown) {
       if (value !== null && name !== cluster.self.name) phi.set(name, value)
     }
@@ -149,9 +149,9 @@ export class Feed {
       caches,
       voters: cluster.voters(),
     }
-    this.#send('sample', sample, ({ samples }) => samples)
+    this.#sendToClients('sample', sample, ({ samples }) => samples)
     const due = Math.max(REPORT_INTERVAL_MS, members.length * REPORT_INTERVAL_PER_MEMBER_MS)
-    if (!this.#isCollecting && performance.now() - this.#collectedAt >= due) void this.#collectReports()
+    if (!this.#isCollectingReports && performance.now() - this.#reportsRequestedAt >= due) void this.#collectReports()
   }
 
   /**
@@ -159,18 +159,18 @@ export class Feed {
    * samples.
    */
   async #collectReports(): Promise<void> {
-    this.#isCollecting = true
-    this.#collectedAt = performance.now()
+    this.#isCollectingReports = true
+    this.#reportsRequestedAt = performance.now()
     try {
       const at = epochMs()
-      for await (const answer of queryAll(this.#cluster, { ask: 'report' }, REPORT_INTERVAL_MS)) {
-        this.#send('report', { at, ...answer }, ({ samples }) => samples)
+      for await (const answer of queryAllMembers(this.#cluster, { ask: 'report' }, REPORT_INTERVAL_MS)) {
+        this.#sendToClients('report', { at, ...answer }, ({ samples }) => samples)
       }
-      this.#send('reported', { at }, ({ samples }) => samples)
+      this.#sendToClients('reported', { at }, ({ samples }) => samples)
     } catch {
       // The member has stopped, or too many queries are running. The sampling timer will query again.
     } finally {
-      this.#isCollecting = false
+      this.#isCollectingReports = false
     }
   }
 }

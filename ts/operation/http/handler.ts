@@ -1,14 +1,14 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { ClusterEvent } from '../../members/events.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 import { valueBytesMaxOf } from '../value-limit.js'
-import { Access, type AccessOptions, type Credential, isChange } from './access.js'
-import { Audit } from './audit.js'
-import { Feed } from './feed.js'
+import { Access, type AccessOptions, type Credential, isMutatingRequest } from './access.js'
+import { AuditLog } from './audit.js'
+import { EventFeed } from './feed.js'
 import { HttpError, type JsonBody, type MountedRequest, readJson, sendError, sendJson } from './reply.js'
 import { routes, stateRoutes } from './routes.js'
 import { exposedState } from './state.js'
-import { checkNames } from './values.js'
+import { rejectUnknownNames } from './values.js'
 
 /** Options of `cluster.requestHandler`. */
 export interface HandlerOptions extends AccessOptions {
@@ -51,7 +51,7 @@ export type RequestHandler = (
 /** Paths that need no token, because they reveal no cluster data. */
 const PUBLIC_PATHS: ReadonlySet<string> = new Set(['', '/healthz', '/readyz'])
 
-function decodePart(text: string, what: string): string {
+function percentDecode(text: string, what: string): string {
   try {
     return decodeURIComponent(text)
   } catch {
@@ -65,32 +65,32 @@ function decodePart(text: string, what: string): string {
  */
 function splitNamespace(path: string): { namespace?: string; path: string } {
   const [, name, rest] = /^\/v1\/namespaces\/([^/]+)(\/.*)$/.exec(path) ?? []
-  return name === undefined ? { path } : { namespace: decodePart(name, 'path'), path: `/v1${rest}` }
+  return name === undefined ? { path } : { namespace: percentDecode(name, 'path'), path: `/v1${rest}` }
 }
 
 /** Serves one member's HTTP routes: the live page, probes, metrics and everything under `/v1/`. */
 export class HttpHandler {
-  readonly #cluster: Operated
+  readonly #cluster: OperatedCluster
   readonly #access: Access
-  readonly #audit: Audit
+  readonly #audit: AuditLog
   readonly #path: string
   /** Whether unknown query parameters are allowed, because a custom `authorize` may read them. */
   readonly #allowsUnknownParameters: boolean
   readonly #allowsBackup: boolean
-  readonly #feed: Feed
+  readonly #feed: EventFeed
   readonly #events: AsyncIterableIterator<ClusterEvent>
   /** Resolves when the member has stopped or {@link end} has been called. */
   readonly ended: Promise<void>
 
   /** Throws `ERR_HEARSAY_STOPPED` if the member has stopped. */
-  constructor(cluster: Operated, options: HandlerOptions) {
+  constructor(cluster: OperatedCluster, options: HandlerOptions) {
     this.#cluster = cluster
-    this.#audit = new Audit(cluster)
+    this.#audit = new AuditLog(cluster)
     this.#access = new Access(options, this.#audit)
     this.#path = (options.path ?? '').replace(/\/+$/, '')
     this.#allowsUnknownParameters = options.authorize !== undefined
     this.#allowsBackup = options.allowBackup === true
-    this.#feed = new Feed(cluster)
+    this.#feed = new EventFeed(cluster)
     this.#events = cluster.events()
     this.ended = this.#feed.run(this.#events)
   }
@@ -115,37 +115,37 @@ export class HttpHandler {
     const url = URL.canParse(text, 'http://localhost') ? new URL(text, 'http://localhost') : undefined
     if (url?.pathname === this.#path || url?.pathname.startsWith(`${this.#path}/`)) {
       const path = url.pathname.slice(this.#path.length).replace(/^\/$/, '')
-      this.#answer(request, response, path, url.searchParams).catch((error) => sendError(response, error))
+      this.#runRoute(request, response, path, url.searchParams).catch((error) => sendError(response, error))
     } else if (next !== undefined) next()
     else if (url === undefined) sendError(response, new HttpError(400, 'the path is malformed'))
     else sendError(response, new HttpError(404, 'no such path'))
   }
 
-  #checkQuery(request: IncomingMessage, query: URLSearchParams, known: readonly string[]): void {
+  #checkQueryParameters(request: IncomingMessage, query: URLSearchParams, known: readonly string[]): void {
     const text = /\?(.*)/.exec(request.url ?? '')?.[1] ?? ''
     // Treat a percent sign without hex digits as literal, as `URLSearchParams` does.
-    decodePart(text.replace(/%(?![\da-f]{2})/gi, '%25'), 'query string')
+    percentDecode(text.replace(/%(?![\da-f]{2})/gi, '%25'), 'query string')
     // Ignore cache-busting parameters such as `_=1`.
     const names = [...query.keys()].filter((name) => !name.startsWith('_'))
-    if (!this.#allowsUnknownParameters) checkNames(names, known, 'parameter')
+    if (!this.#allowsUnknownParameters) rejectUnknownNames(names, known, 'parameter')
   }
 
-  async #admit(request: IncomingMessage): Promise<Credential> {
+  async #checkAccess(request: IncomingMessage): Promise<Credential> {
     try {
       return await this.#access.check(request)
     } catch (error) {
-      if (isChange(request)) this.#audit.denied(request, error)
+      if (isMutatingRequest(request)) this.#audit.denied(request, error)
       throw error
     }
   }
 
-  async #answer(
+  async #runRoute(
     request: MountedRequest,
     response: ServerResponse,
     fullPath: string,
     query: URLSearchParams,
   ): Promise<void> {
-    const credential = PUBLIC_PATHS.has(fullPath) ? undefined : await this.#admit(request)
+    const credential = PUBLIC_PATHS.has(fullPath) ? undefined : await this.#checkAccess(request)
     const { namespace, path } = splitNamespace(fullPath)
     const matching = (namespace === undefined ? routes : stateRoutes).filter(
       ({ at }) => path === at || (at.endsWith('/') && path.startsWith(at)),
@@ -169,13 +169,13 @@ export class HttpHandler {
     const cluster = this.#cluster
     const state = namespace === undefined ? cluster.state : exposedState(cluster, namespace)
     const named = route.at.endsWith('/') ? ['name'] : []
-    if (route.query !== 'any') this.#checkQuery(request, query, [...(route.query ?? []), ...named])
-    const rest = decodePart(path.slice(route.at.length), 'path') || (query.get('name') ?? '')
+    if (route.query !== 'any') this.#checkQueryParameters(request, query, [...(route.query ?? []), ...named])
+    const rest = percentDecode(path.slice(route.at.length), 'path') || (query.get('name') ?? '')
     const { body, rounded }: JsonBody =
       method === 'GET' || method === 'DELETE'
         ? { body: {} }
         : await readJson(request, valueBytesMaxOf(this.#cluster))
-    checkNames(Object.keys(body), route.body ?? [], 'field')
+    rejectUnknownNames(Object.keys(body), route.body ?? [], 'field')
     const call = { cluster, state, feed: this.#feed, request, response, query, rest, body }
     if (rounded !== undefined) {
       this.#audit.rounded(rest)
@@ -188,7 +188,7 @@ export class HttpHandler {
       credential,
       ...route.logged?.(call),
     }
-    const answer = await (isChange(request) ? this.#audit.change(request, rest, facts, run) : run())
+    const answer = await (isMutatingRequest(request) ? this.#audit.change(request, rest, facts, run) : run())
     if (answer === undefined) return
     sendJson(response, 200, rounded === undefined ? answer : { ...answer, warning: roundingWarning(rounded) })
   }

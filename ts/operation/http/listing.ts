@@ -5,7 +5,7 @@ import { HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import { performance, setImmediate } from '../../common/timers.js'
 import { SPACES } from '../../state/watchers.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 
 /** How long a scan runs before it yields to the event loop. */
 const TIME_SLICE_MS = 5
@@ -13,13 +13,13 @@ const TIME_SLICE_MS = 5
  * A key count is cached only if it is at least this large. Recounting fewer keys is as cheap as listing one
  * page.
  */
-const CACHED_FROM = 10_000
+const CACHED_COUNT_MIN = 10_000
 /**
  * How long the later pages of a key listing reuse the first page's key count, even if the state has changed.
  */
 const COUNT_TTL_MS = 60_000
 /** Maximum prefixes per cluster whose count is cached. */
-const CACHED_MAX = 64
+const CACHED_PREFIXES_MAX = 64
 
 /**
  * The keys that start with `prefix` in one namespace. `space` is the namespace's key prefix, or empty for
@@ -31,8 +31,8 @@ export interface KeyRange {
 }
 
 /** Yields the keys of a range that sort after `after`, in ordered batches. */
-async function* scan(
-  cluster: Operated,
+async function* scanKeys(
+  cluster: OperatedCluster,
   { space, prefix }: KeyRange,
   after: string | null,
 ): AsyncGenerator<string[]> {
@@ -66,39 +66,39 @@ async function* scan(
  * prefix.
  */
 export async function keysAfter(
-  cluster: Operated,
+  cluster: OperatedCluster,
   range: KeyRange,
   after: string | null,
   count: number,
 ): Promise<string[]> {
   const keys: string[] = []
-  for await (const found of scan(cluster, range, after)) {
+  for await (const found of scanKeys(cluster, range, after)) {
     for (const key of found) keys.push(key)
     if (keys.length >= count) break
   }
   return keys.slice(0, count)
 }
 
-interface Counted {
+interface CachedKeyCount {
   readonly size: number
   readonly at: number
   /** A fingerprint of the state at the time of counting. If it still matches, the count is current. */
   readonly state: string
 }
 
-const counts = new WeakMap<object, Map<string, Counted>>()
+const countCacheByCluster = new WeakMap<object, Map<string, CachedKeyCount>>()
 
 /**
  * Counts the keys of a range, up to `max`. `continues` is true for the later pages of a listing, which may
  * reuse a cached count even if the state has changed.
  */
 export async function countKeys(
-  cluster: Operated,
+  cluster: OperatedCluster,
   range: KeyRange,
   max: number,
   continues: boolean,
 ): Promise<number> {
-  const cached = getOrMake(counts, cluster, () => new Map<string, Counted>())
+  const cached = getOrMake(countCacheByCluster, cluster, () => new Map<string, CachedKeyCount>())
   // The Merkle root alone is not a sufficient fingerprint: a dead member's ephemeral keys disappear before
   // the root changes.
   const state = `${cluster.root()} ${cluster.state.size}`
@@ -112,11 +112,11 @@ export async function countKeys(
   }
   cached.delete(id)
   let size = 0
-  for await (const found of scan(cluster, range, null)) {
+  for await (const found of scanKeys(cluster, range, null)) {
     size += found.length
     if (size >= max) return max
   }
-  if (size >= CACHED_FROM) cached.set(id, { size, at, state })
-  for (const oldest of cached.keys()) if (cached.size > CACHED_MAX) cached.delete(oldest)
+  if (size >= CACHED_COUNT_MIN) cached.set(id, { size, at, state })
+  for (const oldest of cached.keys()) if (cached.size > CACHED_PREFIXES_MAX) cached.delete(oldest)
   return size
 }

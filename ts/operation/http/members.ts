@@ -1,12 +1,12 @@
 import type { Member } from '../../common/member.js'
 import type { Health } from '../../health/health.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 
 /** Maximum dead members that `health()` reports by name. A list of this length may be incomplete. */
-const DEAD_NAMED_MAX = 64
+const REPORTED_DEAD_MEMBERS_MAX = 64
 
 /** A member as `/v1/members` shows it. */
-export interface ShownMember extends Member {
+export interface DescribedMember extends Member {
   /**
    * The failure detector's suspicion level. Null for a dead member, and for one whose heartbeats are not
    * monitored.
@@ -20,11 +20,11 @@ export interface ShownMember extends Member {
  * Lists the members with their suspicion level (`phi`) and whether a new process has replaced them. A dead
  * member counts as replaced if `health()` no longer reports it as a problem.
  */
-export function showMembers(cluster: Operated, members: readonly Member[], known?: Health): ShownMember[] {
+export function describeMembers(cluster: OperatedCluster, members: readonly Member[], known?: Health): DescribedMember[] {
   const health = members.some(({ liveness }) => liveness === 'dead') ? (known ?? cluster.health()) : undefined
   const problems = health?.problems ?? []
   const missing = new Set(problems.filter(({ code }) => code === 'member-dead').map(({ member }) => member))
-  const namesAll = missing.size < DEAD_NAMED_MAX && !problems.some(({ code }) => code === 'not-running')
+  const namesAll = missing.size < REPORTED_DEAD_MEMBERS_MAX && !problems.some(({ code }) => code === 'not-running')
   return members.map((member) => {
     const phi = cluster.phi(member.name)
     const isReplaced = member.liveness === 'dead' && namesAll && !missing.has(member.name)

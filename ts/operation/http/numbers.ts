@@ -8,7 +8,7 @@ const LONG_NUMBER = /\d{16}|\d[eE]\+?\d{3}/
  * Returns the first number in a valid JSON text that `JSON.parse` would change, because it is an integer
  * beyond 2^53 or overflows to infinity.
  */
-export function inexactNumber(json: string): string | undefined {
+export function findInexactNumber(json: string): string | undefined {
   if (!LONG_NUMBER.test(json)) return undefined
   // Track quotes token by token. A pattern that matches whole strings would overflow the stack on megabytes
   // of text.

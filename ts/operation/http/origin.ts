@@ -20,7 +20,7 @@ const PROXY_HEADER = new RegExp(
 )
 
 /** The name of a header that shows that a proxy forwarded the request; undefined if there is none. */
-export function proxyHeader(request: IncomingMessage): string | undefined {
+export function findProxyHeader(request: IncomingMessage): string | undefined {
   return Object.keys(request.headers).find((name) => PROXY_HEADER.test(name))
 }
 
@@ -28,7 +28,7 @@ const isOriginOf = (origin: string, host: string | undefined): boolean =>
   origin === `http://${host}` || origin === `https://${host}`
 
 /** Whether the request has an `Origin` other than its `Host`, or the browser marks it as cross-site. */
-export function namesOtherSite({ headers }: IncomingMessage): boolean {
+export function isFromOtherSite({ headers }: IncomingMessage): boolean {
   const { origin, host } = headers
   return headers['sec-fetch-site'] === 'cross-site' || (origin !== undefined && !isOriginOf(origin, host))
 }

@@ -15,7 +15,7 @@ let page: Page | undefined
  * Reads the live web page's HTML file, and builds a Content Security Policy that allows only the page's own
  * inline styles and script.
  */
-function load(): Page {
+function loadPage(): Page {
   let html: Buffer
   try {
     html = readFileSync(createRequire(import.meta.url).resolve('./page.html'))
@@ -58,7 +58,7 @@ export function sendPage(url: string, response: ServerResponse): void {
     sendText(response, 308, '', { location: `./${path.slice(path.lastIndexOf('/') + 1)}/` })
     return
   }
-  page ??= load()
+  page ??= loadPage()
   sendText(response, 200, page.html, {
     'content-type': 'text/html; charset=utf-8',
     'content-security-policy': page.policy,

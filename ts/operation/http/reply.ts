@@ -2,19 +2,19 @@ import { isAscii } from 'node:buffer'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { codeOf, messageOf } from '../../common/errors.js'
 import { clearInterval, setInterval, setTimeout } from '../../common/timers.js'
-import { bodyBytesMax, bodyTooLarge, hasTooManyElements } from './body-limit.js'
-import { inexactNumber } from './numbers.js'
+import { bodyBytesMax, bodyTooLargeError, hasTooManyElements } from './body-limit.js'
+import { findInexactNumber } from './numbers.js'
 
 /** Maximum bytes of a request body: enough for the largest `limits.valueBytesMax`, in JSON as base64. */
 const BODY_BYTES_MAX = 24 << 20
 
 /** Headers of every response. */
-export const HEADERS: Readonly<Record<string, string>> = {
+export const COMMON_HEADERS: Readonly<Record<string, string>> = {
   'cache-control': 'no-store',
   'x-content-type-options': 'nosniff',
 }
 
-const STATUS: Readonly<Record<string, number>> = {
+const STATUS_BY_ERROR_CODE: Readonly<Record<string, number>> = {
   ERR_HEARSAY_OPTION: 400,
   ERR_HEARSAY_ARGUMENT: 400,
   ERR_HEARSAY_KEY: 400,
@@ -52,7 +52,7 @@ export function sendText(
 ): void {
   const bytes = typeof body === 'string' ? Buffer.from(body) : body
   response.writeHead(status, {
-    ...HEADERS,
+    ...COMMON_HEADERS,
     'content-type': 'text/plain; charset=utf-8',
     ...headers,
     'content-length': bytes.length,
@@ -76,7 +76,7 @@ export function describeError(error: unknown): { status: number; code: string; m
   const message = messageOf(error)
   if (error instanceof HttpError) return { status: error.status, code: `HTTP_${error.status}`, message }
   const code = codeOf(error) || 'ERR_HEARSAY_INTERNAL'
-  return { status: STATUS[code] ?? 500, code, message }
+  return { status: STATUS_BY_ERROR_CODE[code] ?? 500, code, message }
 }
 
 /** Sends an error as `{ error: { code, message } }`, with the matching HTTP status. */
@@ -109,13 +109,13 @@ export interface JsonBody {
 
 /** Reads the body of a request. Throws an {@link HttpError} unless it is empty or a JSON object. */
 export async function readJson(request: MountedRequest, valueBytesMax: number): Promise<JsonBody> {
-  const received = request.readableDidRead ? request.body : await readBytes(request, valueBytesMax)
+  const received = request.readableDidRead ? request.body : await readBodyBytes(request, valueBytesMax)
   if (Buffer.isBuffer(received) && hasTooManyElements(received, valueBytesMax))
-    throw bodyTooLarge(received.length, valueBytesMax)
-  const text = Buffer.isBuffer(received) ? decoded(received, request) : received
-  const body = typeof text === 'string' ? parsed(text) : text
+    throw bodyTooLargeError(received.length, valueBytesMax)
+  const text = Buffer.isBuffer(received) ? decodeUtf8Body(received, request) : received
+  const body = typeof text === 'string' ? parseJsonBody(text) : text
   if (typeof body === 'object' && body !== null && !Array.isArray(body)) {
-    const rounded = typeof text === 'string' ? inexactNumber(text) : undefined
+    const rounded = typeof text === 'string' ? findInexactNumber(text) : undefined
     return { body: body as Record<string, unknown>, rounded }
   }
   const message =
@@ -125,7 +125,7 @@ export async function readJson(request: MountedRequest, valueBytesMax: number): 
   throw new HttpError(400, message)
 }
 
-function parsed(text: string): unknown {
+function parseJsonBody(text: string): unknown {
   if (text === '') return {}
   try {
     return JSON.parse(text)
@@ -140,7 +140,7 @@ const UTF8 = new TextDecoder('utf-8', { fatal: true })
  * Decodes a body as UTF-8, which JSON requires (RFC 8259, section 8.1). Another charset is rejected, unless
  * the body is pure ASCII.
  */
-function decoded(bytes: Buffer, request: IncomingMessage): string {
+function decodeUtf8Body(bytes: Buffer, request: IncomingMessage): string {
   const [, charset = 'utf-8'] = /;\s*charset="?([^";\s]+)/i.exec(request.headers['content-type'] ?? '') ?? []
   if (!/^utf-?8$/i.test(charset) && !isAscii(bytes)) {
     throw new HttpError(415, `the body must be UTF-8, not ${charset}`)
@@ -152,7 +152,7 @@ function decoded(bytes: Buffer, request: IncomingMessage): string {
   }
 }
 
-async function readBytes(request: IncomingMessage, valueBytesMax: number): Promise<Buffer> {
+async function readBodyBytes(request: IncomingMessage, valueBytesMax: number): Promise<Buffer> {
   const encoding = request.headers['content-encoding'] ?? 'identity'
   if (encoding !== 'identity') throw new HttpError(415, 'the body must not be compressed')
   const chunks: Buffer[] = []
@@ -166,7 +166,7 @@ async function readBytes(request: IncomingMessage, valueBytesMax: number): Promi
     // get a connection reset instead of the error response.
     if (length <= bodyBytesMax(valueBytesMax)) chunks.push(chunk)
   }
-  if (length > bodyBytesMax(valueBytesMax)) throw bodyTooLarge(length, valueBytesMax)
+  if (length > bodyBytesMax(valueBytesMax)) throw bodyTooLargeError(length, valueBytesMax)
   return Buffer.concat(chunks)
 }
 
@@ -182,7 +182,7 @@ export class EventStream {
   constructor(response: ServerResponse) {
     this.#response = response
     response.writeHead(200, {
-      ...HEADERS,
+      ...COMMON_HEADERS,
       // Without `no-transform`, middleware such as `compression` delays events until its buffer is full.
       'cache-control': 'no-store, no-transform',
       'content-type': 'text/event-stream; charset=utf-8',

@@ -8,28 +8,28 @@ import type { SeedFailed } from '../../members/events.js'
 import type { Answer } from '../../messages/replies.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import { keys } from '../../options/check.js'
-import { EXPOSITION_TYPE } from '../metrics/text.js'
-import type { Operated } from '../operated.js'
+import { PROMETHEUS_CONTENT_TYPE } from '../metrics/text.js'
+import type { OperatedCluster } from '../operated.js'
 import { isKeyId, keyId } from '../operator/key-id.js'
 import { queryLocks } from '../operator/query.js'
 import { changeKeys, listKeys } from '../operator/rotation.js'
 import { backup, restore } from './backup.js'
 import { importKeys } from './batch.js'
-import type { Call } from './call.js'
-import { showMembers } from './members.js'
+import type { RouteCall } from './call.js'
+import { describeMembers } from './members.js'
 import { sendPage } from './page.js'
 import { EventStream, HttpError, sendText } from './reply.js'
 import {
-  counterSums,
+  listCounterSums,
   deleteKey,
-  exposedNames,
+  listExposedNames,
   getKey,
   setDefault,
   setKey,
-  stateKeys,
+  listStateKeys,
   watchKeys,
 } from './state.js'
-import { bodyValue, checkNames, flagOf, numberOf, showError, showValue, tagsOf } from './values.js'
+import { valueFromBody, rejectUnknownNames, parseFlagParameter, parseIntegerParameter, errorToJson, valueToJson, parseTagParameters } from './values.js'
 
 interface Route {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'
@@ -48,17 +48,17 @@ interface Route {
    * Returns extra fields for the request's audit log line. Select them with care: the body has not been
    * validated yet, and may contain secrets.
    */
-  logged?(call: Call): object
+  logged?(call: RouteCall): object
   /** Returns the JSON response, or undefined if it has written the response itself. */
-  answer(call: Call): unknown
+  answer(call: RouteCall): unknown
 }
 
 /** Maximum `timeoutMs` of a request. */
 const TIMEOUT_MAX_MS = 600_000
 
-const timeoutOf = (query: URLSearchParams): number => numberOf(query, 'timeoutMs', 5_000, 1, TIMEOUT_MAX_MS)
+const parseTimeout = (query: URLSearchParams): number => parseIntegerParameter(query, 'timeoutMs', 5_000, 1, TIMEOUT_MAX_MS)
 
-function textOf(body: Readonly<Record<string, unknown>>, name: string): string {
+function requireStringField(body: Readonly<Record<string, unknown>>, name: string): string {
   const text = body[name]
   if (typeof text === 'string' && text !== '') return text
   throw new HttpError(400, `the body must have "${name}", a string`)
@@ -68,7 +68,7 @@ function textOf(body: Readonly<Record<string, unknown>>, name: string): string {
  * The liveness probe. It ignores unreachable members, because a partition must not restart every process of
  * the cluster.
  */
-function healthz({ cluster, response }: Call): void {
+function healthz({ cluster, response }: RouteCall): void {
   const { live } = cluster.health()
   sendText(response, live ? 200 : 503, live ? 'ok\n' : 'not working\n')
 }
@@ -76,22 +76,22 @@ function healthz({ cluster, response }: Call): void {
 /**
  * The readiness probe: this member has joined, has received the state, and sees at least `members` members.
  */
-function readyz({ cluster, response, query }: Call): void {
+function readyz({ cluster, response, query }: RouteCall): void {
   // Allow parameters that a platform adds, but reject a misspelt `members`, which would silently be ignored.
   const misspelt = [...query.keys()].filter((name) => distance(name, 'members') <= 2)
-  checkNames(misspelt, ['members'], 'parameter')
-  const members = numberOf(query, 'members', 1, 1, 65_535)
+  rejectUnknownNames(misspelt, ['members'], 'parameter')
+  const members = parseIntegerParameter(query, 'members', 1, 1, 65_535)
   const ready = cluster.health().ready && cluster.size >= members
   sendText(response, ready ? 200 : 503, ready ? 'ready\n' : 'not ready\n')
 }
 
-function events({ feed, response, query }: Call): void {
+function streamEvents({ feed, response, query }: RouteCall): void {
   feed.admit()
-  const options = { samples: flagOf(query, 'samples'), log: flagOf(query, 'log') }
+  const options = { samples: parseFlagParameter(query, 'samples'), log: parseFlagParameter(query, 'log') }
   feed.add(new EventStream(response), options)
 }
 
-function info({ cluster }: Call): object {
+function getMemberInfo({ cluster }: RouteCall): object {
   const { name, liveness: _, ...self } = cluster.self
   return {
     name,
@@ -106,24 +106,24 @@ function info({ cluster }: Call): object {
   }
 }
 
-function members({ cluster, query }: Call): object {
+function members({ cluster, query }: RouteCall): object {
   const liveness = query.getAll('status') as Liveness[]
   const filter = liveness.length === 0 ? {} : { liveness: liveness.length === 1 ? liveness[0] : liveness }
-  const wanted = Object.entries(tagsOf(query))
+  const wanted = Object.entries(parseTagParameters(query))
   const found = cluster
     .members(filter)
     .filter((member) => wanted.every(([name, value]) => member.tags[name] === value))
-  return { members: showMembers(cluster, found) }
+  return { members: describeMembers(cluster, found) }
 }
 
-function ring({ cluster, query, rest }: Call): object {
-  const count = numberOf(query, 'owners', 3, 1, 1_000)
-  const virtualNodes = numberOf(query, 'virtualNodes', 100, 1, 65_536)
+function getRingOwners({ cluster, query, rest }: RouteCall): object {
+  const count = parseIntegerParameter(query, 'owners', 3, 1, 1_000)
+  const virtualNodes = parseIntegerParameter(query, 'virtualNodes', 100, 1, 65_536)
   const weightTag = query.get('weightTag')
   const open = cluster.ring({
     virtualNodes,
-    zoneAware: flagOf(query, 'zoneAware'),
-    filter: { tags: tagsOf(query) },
+    zoneAware: parseFlagParameter(query, 'zoneAware'),
+    filter: { tags: parseTagParameters(query) },
     ...(weightTag === null ? {} : { weightTag }),
   })
   try {
@@ -139,14 +139,14 @@ function ring({ cluster, query, rest }: Call): object {
  * `hearsay lock` waits for this before it joins through this member. If this member had not found its cluster
  * yet, the two processes could form a cluster of their own, and grant a lock that is already held.
  */
-async function locksReady({ cluster, query, rest }: Call): Promise<object> {
-  const held = await internalsOf(cluster).locks?.acquire('\0ready', rest, { timeoutMs: timeoutOf(query) })
+async function waitUntilLocksReady({ cluster, query, rest }: RouteCall): Promise<object> {
+  const held = await internalsOf(cluster).locks?.acquire('\0ready', rest, { timeoutMs: parseTimeout(query) })
   await held?.release()
   return { ready: true }
 }
 
-async function changeKeyring({ cluster, body }: Call): Promise<object> {
-  const change = textOf(body, 'change')
+async function changeKeyring({ cluster, body }: RouteCall): Promise<object> {
+  const change = requireStringField(body, 'change')
   if (change === 'install') {
     const [key] = keys([body.key], 'key')
     return await changeKeys(cluster, { change, key: key as Uint8Array })
@@ -156,14 +156,14 @@ async function changeKeyring({ cluster, body }: Call): Promise<object> {
   }
   const { force = false } = body
   if (typeof force !== 'boolean') throw new HttpError(400, 'force must be true or false')
-  return await changeKeys(cluster, { change, id: textOf(body, 'id'), force })
+  return await changeKeys(cluster, { change, id: requireStringField(body, 'id'), force })
 }
 
 /**
  * Returns the audit log fields for a change of encryption keys. A malformed `id` is omitted, because it may
  * be a secret key that was pasted by mistake.
  */
-function loggedKeyChange({ body: { change, key, id, force } }: Call): object {
+function keyChangeLogFields({ body: { change, key, id, force } }: RouteCall): object {
   const [installed] = attempt(() => keys([key], 'key')) ?? []
   const named = change === 'install' ? installed && keyId(installed) : id
   return {
@@ -177,21 +177,21 @@ function loggedKeyChange({ body: { change, key, id, force } }: Call): object {
  * Rejects hearsay's internal operator topic, whose messages can change encryption keys. Sending them directly
  * would bypass the safety checks, audit log and `authorize` rules of `/v1/keys`.
  */
-function checkTopic(topic: string): void {
+function rejectOperatorTopic(topic: string): void {
   if (topic === OPERATOR_TOPIC)
     throw new HearsayError('ERR_HEARSAY_TOPIC', 'this topic is internal to hearsay')
 }
 
-async function broadcast({ cluster, body, query, rest }: Call): Promise<object> {
-  checkTopic(rest)
-  const timeoutMs = timeoutOf(query)
-  const sent = cluster.broadcast(rest, bodyValue(body))
+async function broadcast({ cluster, body, query, rest }: RouteCall): Promise<object> {
+  rejectOperatorTopic(rest)
+  const timeoutMs = parseTimeout(query)
+  const sent = cluster.broadcast(rest, valueFromBody(body))
   return { topic: rest, backlogged: sent.backlogged, reached: await sent.reached({ timeoutMs }) }
 }
 
 /** Sends a request to one member, and yields its answer or error in the format of `cluster.query`. */
-async function* requestOne(
-  cluster: Operated,
+async function* requestOneMember(
+  cluster: OperatedCluster,
   from: string,
   topic: string,
   payload: unknown,
@@ -206,27 +206,27 @@ async function* requestOne(
 }
 
 /** Queries members, and sends each answer as a server-sent event when it arrives. */
-async function streamAnswers({ cluster, body, response, query, rest }: Call): Promise<void> {
-  checkTopic(rest)
-  const [timeoutMs, tags, payload] = [timeoutOf(query), tagsOf(query), bodyValue(body)]
+async function streamAnswers({ cluster, body, response, query, rest }: RouteCall): Promise<void> {
+  rejectOperatorTopic(rest)
+  const [timeoutMs, tags, payload] = [parseTimeout(query), parseTagParameters(query), valueFromBody(body)]
   const member = query.get('member')
   // Start the query before sending the response headers, so that an error still gets a proper HTTP status.
   const all = member === null ? cluster.query(rest, payload, { timeoutMs, filter: { tags } }) : undefined
   const stream = new EventStream(response)
   const { signal } = stream
-  const answers = all ?? requestOne(cluster, member ?? '', rest, payload, { timeoutMs, signal })
+  const answers = all ?? requestOneMember(cluster, member ?? '', rest, payload, { timeoutMs, signal })
   signal.addEventListener('abort', () => void answers.return?.(undefined))
   for await (const { from, value, error } of answers) {
     stream.send(
       'answer',
-      error === undefined ? { from, ...showValue(value) } : { from, error: showError(error) },
+      error === undefined ? { from, ...valueToJson(value) } : { from, error: errorToJson(error) },
     )
   }
   stream.send('end', {})
   await stream.end()
 }
 
-async function join({ cluster, body: { seeds } }: Call): Promise<object> {
+async function join({ cluster, body: { seeds } }: RouteCall): Promise<object> {
   const failed = new Map<string, string>()
   const onSeedFailed = ({ seed, error }: SeedFailed): void => {
     if (Array.isArray(seeds) && seeds.some((given) => String(given).trim() === seed))
@@ -241,16 +241,16 @@ async function join({ cluster, body: { seeds } }: Call): Promise<object> {
   }
 }
 
-async function forceLeave({ cluster, rest }: Call): Promise<object> {
+async function forceLeave({ cluster, rest }: RouteCall): Promise<object> {
   await cluster.forceLeave(rest)
   return { name: rest, liveness: cluster.member(rest)?.liveness ?? null }
 }
 
-async function bootstrapLocks({ cluster, query }: Call): Promise<object> {
-  return { bootstrapped: await cluster.bootstrapLocks({ timeoutMs: timeoutOf(query) }) }
+async function bootstrapLocks({ cluster, query }: RouteCall): Promise<object> {
+  return { bootstrapped: await cluster.bootstrapLocks({ timeoutMs: parseTimeout(query) }) }
 }
 
-async function leave({ cluster, response }: Call): Promise<void> {
+async function leave({ cluster, response }: RouteCall): Promise<void> {
   const { name } = cluster.self
   // Respond first, because leaving closes the HTTP server.
   response.writeHead(202, { 'content-type': 'application/json; charset=utf-8', connection: 'close' })
@@ -258,12 +258,12 @@ async function leave({ cluster, response }: Call): Promise<void> {
 }
 
 /** The body fields that carry a value. */
-const VALUE = ['value', 'base64']
+const VALUE_FIELDS = ['value', 'base64']
 
 /** Shared settings of the routes that write many keys. */
-const BATCH = {
+const BATCH_ROUTE_SETTINGS = {
   body: ['entries', 'dryRun'],
-  logged: ({ body: { entries, dryRun } }: Call): object => ({
+  logged: ({ body: { entries, dryRun } }: RouteCall): object => ({
     entries: Array.isArray(entries) ? entries.length : 0,
     dryRun: dryRun === true,
   }),
@@ -275,13 +275,13 @@ export const stateRoutes: readonly Route[] = [
     method: 'GET',
     at: '/v1/state',
     query: ['prefix', 'after', 'limit', 'countMax', 'values'],
-    answer: stateKeys,
+    answer: listStateKeys,
   },
   { method: 'GET', at: '/v1/state/', answer: getKey },
-  { method: 'PUT', at: '/v1/state/', body: [...VALUE, 'ttlMs', 'ephemeral'], answer: setKey },
+  { method: 'PUT', at: '/v1/state/', body: [...VALUE_FIELDS, 'ttlMs', 'ephemeral'], answer: setKey },
   { method: 'DELETE', at: '/v1/state/', answer: deleteKey },
-  { method: 'PUT', at: '/v1/default/', body: VALUE, answer: setDefault },
-  { method: 'POST', at: '/v1/import', ...BATCH, answer: importKeys },
+  { method: 'PUT', at: '/v1/default/', body: VALUE_FIELDS, answer: setDefault },
+  { method: 'POST', at: '/v1/import', ...BATCH_ROUTE_SETTINGS, answer: importKeys },
   { method: 'GET', at: '/v1/watch', answer: watchKeys },
   { method: 'GET', at: '/v1/watch/', answer: watchKeys },
 ]
@@ -301,50 +301,50 @@ export const routes: readonly Route[] = [
     at: '/metrics',
     query: 'any',
     answer: ({ cluster, response }) =>
-      sendText(response, 200, cluster.prometheus(), { 'content-type': EXPOSITION_TYPE }),
+      sendText(response, 200, cluster.prometheus(), { 'content-type': PROMETHEUS_CONTENT_TYPE }),
   },
-  { method: 'GET', at: '/v1/events', query: ['samples', 'log'], answer: events },
-  { method: 'GET', at: '/v1/info', answer: info },
+  { method: 'GET', at: '/v1/events', query: ['samples', 'log'], answer: streamEvents },
+  { method: 'GET', at: '/v1/info', answer: getMemberInfo },
   { method: 'GET', at: '/v1/health', answer: ({ cluster }) => cluster.health() },
   { method: 'GET', at: '/v1/members', query: ['status', 'tag'], answer: members },
   ...stateRoutes,
-  { method: 'GET', at: '/v1/namespaces', answer: exposedNames('namespaces') },
-  { method: 'GET', at: '/v1/counters', answer: exposedNames('counters') },
-  { method: 'GET', at: '/v1/counters/', query: ['prefix'], answer: counterSums },
+  { method: 'GET', at: '/v1/namespaces', answer: listExposedNames('namespaces') },
+  { method: 'GET', at: '/v1/counters', answer: listExposedNames('counters') },
+  { method: 'GET', at: '/v1/counters/', query: ['prefix'], answer: listCounterSums },
   // Backup is a POST so that it is written to the audit log, and so that neither the read-only token nor
   // another site's page can request it.
   { method: 'POST', at: '/v1/backup', isBackup: true, answer: backup },
-  { method: 'POST', at: '/v1/restore', isBackup: true, ...BATCH, answer: restore },
+  { method: 'POST', at: '/v1/restore', isBackup: true, ...BATCH_ROUTE_SETTINGS, answer: restore },
   {
     method: 'GET',
     at: '/v1/ring/',
     query: ['owners', 'virtualNodes', 'weightTag', 'zoneAware', 'tag'],
-    answer: ring,
+    answer: getRingOwners,
   },
   {
     method: 'GET',
     at: '/v1/locks',
     query: ['timeoutMs'],
     answer: async ({ cluster, query }) => ({
-      ...(await queryLocks(cluster, timeoutOf(query))),
+      ...(await queryLocks(cluster, parseTimeout(query))),
       voters: cluster.voters(),
     }),
   },
-  { method: 'GET', at: '/v1/locks/ready/', query: ['timeoutMs'], answer: locksReady },
+  { method: 'GET', at: '/v1/locks/ready/', query: ['timeoutMs'], answer: waitUntilLocksReady },
   { method: 'GET', at: '/v1/keys', answer: ({ cluster }) => listKeys(cluster) },
   {
     method: 'POST',
     at: '/v1/keys',
     body: ['change', 'key', 'id', 'force'],
-    logged: loggedKeyChange,
+    logged: keyChangeLogFields,
     answer: changeKeyring,
   },
-  { method: 'POST', at: '/v1/broadcast/', query: ['timeoutMs'], body: VALUE, answer: broadcast },
+  { method: 'POST', at: '/v1/broadcast/', query: ['timeoutMs'], body: VALUE_FIELDS, answer: broadcast },
   {
     method: 'POST',
     at: '/v1/query/',
     query: ['timeoutMs', 'tag', 'member'],
-    body: VALUE,
+    body: VALUE_FIELDS,
     answer: streamAnswers,
   },
   { method: 'POST', at: '/v1/bootstrap-locks', query: ['timeoutMs'], answer: bootstrapLocks },

@@ -5,7 +5,7 @@ import { boolean, type Check, callable, integer, object, wrong } from '../../com
 import { HearsayError, messageOf } from '../../common/errors.js'
 import { reportUnprotected } from '../../health/probes.js'
 import { internalsOf } from '../../internals.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 import { isLoopbackHost, isUnprotected } from './access.js'
 import { type HandlerOptions, HttpHandler, type RequestHandler } from './handler.js'
 
@@ -33,16 +33,16 @@ export interface Listening {
 }
 
 /** Validates a string against a pattern. The error never shows the value, which may be a token. */
-const matching =
+const stringMatching =
   (pattern: RegExp, must: string): Check<string> =>
   (value, path) => {
     if (typeof value === 'string' && pattern.test(value)) return value
     throw new HearsayError('ERR_HEARSAY_OPTION', `${path} must be ${must}`)
   }
 
-const visible = matching(/^[\x21-\x7e]{1,1024}$/, '1..1024 visible ASCII characters without spaces')
+const visibleAscii = stringMatching(/^[\x21-\x7e]{1,1024}$/, '1..1024 visible ASCII characters without spaces')
 /** Validates a token, trimming the newline that files and secrets often end with. */
-const token: Check<string> = (value, path) => visible(typeof value === 'string' ? value.trim() : value, path)
+const token: Check<string> = (value, path) => visibleAscii(typeof value === 'string' ? value.trim() : value, path)
 
 /** Validates a list of origins, and normalizes them as browsers do. */
 const origins: Check<string[]> = (value, path) => {
@@ -58,10 +58,10 @@ const origins: Check<string[]> = (value, path) => {
   })
 }
 
-const shape = object({
+const listenOptionsShape = object({
   port: integer(0, 65_535),
-  host: matching(/./, 'an address'),
-  path: matching(/^\/[\w\-./~]*$/, "a path that begins with '/', of letters, digits and -._~"),
+  host: stringMatching(/./, 'an address'),
+  path: stringMatching(/^\/[\w\-./~]*$/, "a path that begins with '/', of letters, digits and -._~"),
   token,
   readToken: token,
   allowedOrigins: origins,
@@ -69,19 +69,19 @@ const shape = object({
   authorize: callable as Check<NonNullable<ListenOptions['authorize']>>,
 })
 
-function checked(unchecked: ListenOptions): ListenOptions {
-  const options = shape(unchecked, '')
+function checkListenOptions(unchecked: ListenOptions): ListenOptions {
+  const options = listenOptionsShape(unchecked, '')
   if (options.token === undefined || options.token !== options.readToken) return options
   throw new HearsayError('ERR_HEARSAY_OPTION', 'readToken must differ from token')
 }
 
 /** Tokens shorter than this cause a warning, because nothing limits how fast a caller can guess. */
-const TOKEN_LENGTH_ADVISED = 16
+const RECOMMENDED_TOKEN_LENGTH = 16
 
-function warnOfShortTokens(cluster: Operated, options: HandlerOptions): void {
+function warnOfShortTokens(cluster: OperatedCluster, options: HandlerOptions): void {
   for (const option of ['token', 'readToken'] as const) {
-    if ((options[option]?.length ?? TOKEN_LENGTH_ADVISED) >= TOKEN_LENGTH_ADVISED) continue
-    const message = `an HTTP token has fewer than ${TOKEN_LENGTH_ADVISED} characters`
+    if ((options[option]?.length ?? RECOMMENDED_TOKEN_LENGTH) >= RECOMMENDED_TOKEN_LENGTH) continue
+    const message = `an HTTP token has fewer than ${RECOMMENDED_TOKEN_LENGTH} characters`
     internalsOf(cluster).log?.advise({ option }, message, 'Generate one with: openssl rand -hex 16')
   }
 }
@@ -90,23 +90,23 @@ function warnOfShortTokens(cluster: Operated, options: HandlerOptions): void {
  * Returns the name of an authentication option that was passed although none has a value. The usual cause is
  * an unset environment variable.
  */
-const unsetOption = (unchecked: HandlerOptions): string | undefined =>
+const findUnsetAuthOption = (unchecked: HandlerOptions): string | undefined =>
   ['token', 'readToken', 'authorize'].find((name) => name in unchecked)
 
 /** Implements `Cluster.requestHandler`: builds a handler for the application's own HTTP server. */
-export function handler(cluster: Operated, unchecked: HandlerOptions = {}): RequestHandler {
-  const options = checked(unchecked)
+export function handler(cluster: OperatedCluster, unchecked: HandlerOptions = {}): RequestHandler {
+  const options = checkListenOptions(unchecked)
   const http = new HttpHandler(cluster, options)
   warnOfShortTokens(cluster, options)
   // Report a handler without authentication as a health problem. The application's server is often behind a
   // proxy on the same machine, which makes remote requests look local.
-  if (isUnprotected(options)) reportUnprotected(cluster, unsetOption(unchecked))
+  if (isUnprotected(options)) reportUnprotected(cluster, findUnsetAuthOption(unchecked))
   return http.handle
 }
 
 /** Implements `Cluster.listen`: starts an HTTP server that closes when the member stops. */
-export async function listen(cluster: Operated, unchecked: ListenOptions = {}): Promise<Listening> {
-  const options = checked(unchecked)
+export async function listen(cluster: OperatedCluster, unchecked: ListenOptions = {}): Promise<Listening> {
+  const options = checkListenOptions(unchecked)
   const { port = 7_947, host = '127.0.0.1' } = options
   if (!isLoopbackHost(host) && isUnprotected(options)) {
     throw new HearsayError('ERR_HEARSAY_OPTION', `token is needed: other machines can reach ${host}`)
@@ -127,7 +127,7 @@ export async function listen(cluster: Operated, unchecked: ListenOptions = {}): 
   // Only the cluster keeps the process alive; see `Cluster.unref`.
   server.unref()
   warnOfShortTokens(cluster, options)
-  const unset = isUnprotected(options) ? unsetOption(unchecked) : undefined
+  const unset = isUnprotected(options) ? findUnsetAuthOption(unchecked) : undefined
   const endReport = unset === undefined ? undefined : reportUnprotected(cluster, unset)
   const bound = server.address() as AddressInfo
   const name = bound.family === 'IPv6' ? `[${bound.address}]` : bound.address

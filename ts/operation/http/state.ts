@@ -3,63 +3,63 @@ import { isDeepStrictEqual } from 'node:util'
 import { attempt, HearsayError } from '../../common/errors.js'
 import { exposedBy } from '../../state/exposed.js'
 import { hostOf, type State, type WriteOptions } from '../../state/state.js'
-import type { Operated } from '../operated.js'
-import type { Call } from './call.js'
+import type { OperatedCluster } from '../operated.js'
+import type { RouteCall } from './call.js'
 import { countKeys, keysAfter } from './listing.js'
 import { EventStream, HttpError } from './reply.js'
-import { bodyValue, flagOf, numberOf, showError, showValue } from './values.js'
+import { valueFromBody, parseFlagParameter, parseIntegerParameter, errorToJson, valueToJson } from './values.js'
 
 /** Maximum keys in one response. */
-const PAGE_MAX = 10_000
+const PAGE_KEYS_MAX = 10_000
 /** A listing with values ends its page once the JSON has this many characters. */
-const PAGE_LENGTH = 1 << 20
+const PAGE_JSON_LENGTH = 1 << 20
 /** Upper limit of the query parameter `countMax`, with which a caller caps the counting of matching keys. */
-const COUNT_MAX = 1_000_000
+const KEY_COUNT_MAX = 1_000_000
 
 /**
  * Builds the 404 for a namespace or counter set that is not exposed. Hidden and unknown names get the same
  * error, so that callers cannot probe for names.
  */
-const notExposed = (what: string, name: string): HttpError =>
+const notExposedError = (what: string, name: string): HttpError =>
   new HttpError(404, `this member exposes no ${what} ${JSON.stringify(name)}: open it with { expose: true }`)
 
 /** The state of an exposed namespace. Throws an {@link HttpError} for any other name. */
-export function exposedState(cluster: Operated, name: string): State {
+export function exposedState(cluster: OperatedCluster, name: string): State {
   const state = exposedBy(cluster.state).namespaces.get(name)
-  if (state === undefined) throw notExposed('namespace', name)
+  if (state === undefined) throw notExposedError('namespace', name)
   return state
 }
 
 /** Lists the names of the exposed namespaces or counter sets. */
-export const exposedNames =
+export const listExposedNames =
   (kind: 'namespaces' | 'counters') =>
-  ({ cluster }: Call): object => ({ [kind]: [...exposedBy(cluster.state)[kind].keys()].sort() })
+  ({ cluster }: RouteCall): object => ({ [kind]: [...exposedBy(cluster.state)[kind].keys()].sort() })
 
-export function counterSums({ cluster, query, rest }: Call): object {
+export function listCounterSums({ cluster, query, rest }: RouteCall): object {
   const counters = exposedBy(cluster.state).counters.get(rest)
-  if (counters === undefined) throw notExposed('counter set', rest)
+  if (counters === undefined) throw notExposedError('counter set', rest)
   const entries = counters.entries({ prefix: query.get('prefix') ?? '' })
   return { name: rest, entries: entries.map(([key, value]) => ({ key, value })) }
 }
 
 /** A key with its value and TTL; undefined if it has no value. */
-function entryOf(state: State, key: string): { key: string; value?: unknown } | undefined {
+function readEntry(state: State, key: string): { key: string; value?: unknown } | undefined {
   const { native, space } = hostOf(state)
   const [value, ttlMs] = [state.get(key), native().ttlMs(space + key)]
   // Check both results, because the key can be written or deleted between the two reads. With JSON,
   // `undefined` means that there is no value, but a custom codec can decode a value to `undefined`.
   if (ttlMs === null || (value === undefined && hostOf(state).codec === 'json')) return undefined
   const life = ttlMs < 0 ? { ephemeral: true } : Number.isFinite(ttlMs) ? { ttlMs } : {}
-  return { key, ...showValue(value), ...life }
+  return { key, ...valueToJson(value), ...life }
 }
 
 /**
  * Returns a key's entry for a listing. A value that cannot be decoded or represented in JSON is flagged in
  * its entry, so that it does not fail the whole page.
  */
-function listedEntry(state: State, key: string): object | undefined {
+function readEntryForListing(state: State, key: string): object | undefined {
   try {
-    const entry = entryOf(state, key)
+    const entry = readEntry(state, key)
     if (entry === undefined || !('value' in entry) || hostOf(state).codec === 'json') return entry
     // A custom codec can return values that JSON changes, such as a `Map`.
     const copy: unknown = attempt(() => JSON.parse(JSON.stringify(entry.value)))
@@ -68,15 +68,15 @@ function listedEntry(state: State, key: string): object | undefined {
       : { ...entry, value: copy ?? null, inexact: true }
   } catch (error) {
     if (!(error instanceof HearsayError) || error.code !== 'ERR_HEARSAY_CODEC') throw error
-    return { key, error: showError(error) }
+    return { key, error: errorToJson(error) }
   }
 }
 
-export async function stateKeys({ cluster, state, query }: Call): Promise<object> {
-  const limit = numberOf(query, 'limit', 1_000, 1, PAGE_MAX)
+export async function listStateKeys({ cluster, state, query }: RouteCall): Promise<object> {
+  const limit = parseIntegerParameter(query, 'limit', 1_000, 1, PAGE_KEYS_MAX)
   const prefix = query.get('prefix') ?? ''
-  const countMax = numberOf(query, 'countMax', Number.MAX_SAFE_INTEGER, 1, COUNT_MAX)
-  const [after, hasValues] = [query.get('after'), flagOf(query, 'values')]
+  const countMax = parseIntegerParameter(query, 'countMax', Number.MAX_SAFE_INTEGER, 1, KEY_COUNT_MAX)
+  const [after, hasValues] = [query.get('after'), parseFlagParameter(query, 'values')]
   const range = { space: hostOf(state).space, prefix }
   const isAll = range.space === '' && prefix === ''
   const size = isAll ? state.size : await countKeys(cluster, range, countMax, after !== null)
@@ -88,9 +88,9 @@ export async function stateKeys({ cluster, state, query }: Call): Promise<object
   const [keys, entries]: [string[], object[]] = [[], []]
   let length = 0
   for (const key of found) {
-    if (keys.length === limit || length >= PAGE_LENGTH) break
+    if (keys.length === limit || length >= PAGE_JSON_LENGTH) break
     keys.push(key)
-    const entry = listedEntry(state, key)
+    const entry = readEntryForListing(state, key)
     if (entry === undefined) continue
     entries.push(entry)
     length += JSON.stringify(entry).length
@@ -98,29 +98,29 @@ export async function stateKeys({ cluster, state, query }: Call): Promise<object
   return { keys, entries, more: found.length > keys.length, ...counts }
 }
 
-export function getKey({ state, rest }: Call): object {
-  const entry = entryOf(state, rest)
+export function getKey({ state, rest }: RouteCall): object {
+  const entry = readEntry(state, rest)
   if (entry === undefined) throw new HttpError(404, 'the key has no value')
   return entry
 }
 
-export function setKey({ state, body, rest }: Call): object {
+export function setKey({ state, body, rest }: RouteCall): object {
   const options = { ttlMs: body.ttlMs, ephemeral: body.ephemeral } as WriteOptions
-  return { key: rest, ...state.set(rest, bodyValue(body), options) }
+  return { key: rest, ...state.set(rest, valueFromBody(body), options) }
 }
 
-export const deleteKey = ({ state, rest }: Call): object => ({ key: rest, deleted: state.delete(rest) })
+export const deleteKey = ({ state, rest }: RouteCall): object => ({ key: rest, deleted: state.delete(rest) })
 
 /**
  * Writes a key's default value, like `state.setDefault`. This is a separate route because older releases
  * would ignore an option of {@link setKey}, and overwrite the value.
  */
-export const setDefault = ({ state, body, rest }: Call): object => ({
+export const setDefault = ({ state, body, rest }: RouteCall): object => ({
   key: rest,
-  written: state.setDefault(rest, bodyValue(body)),
+  written: state.setDefault(rest, valueFromBody(body)),
 })
 
-export async function watchKeys({ state, response, rest }: Call): Promise<void> {
+export async function watchKeys({ state, response, rest }: RouteCall): Promise<void> {
   // Start watching before sending the response headers, so that an invalid prefix still gets a proper HTTP
   // status.
   const changes = state.watch(rest)
@@ -128,7 +128,7 @@ export async function watchKeys({ state, response, rest }: Call): Promise<void> 
   stream.signal.addEventListener('abort', () => void changes.return?.())
   try {
     for await (const { value, ...change } of changes) {
-      stream.send(change.type, { ...change, ...(change.type === 'set' ? showValue(value) : {}) })
+      stream.send(change.type, { ...change, ...(change.type === 'set' ? valueToJson(value) : {}) })
     }
   } catch (error) {
     if (!stream.signal.aborted) throw error

@@ -1,15 +1,15 @@
 import { HttpError } from './reply.js'
 
 /** A value in a JSON response. Binary values are sent as `base64`. */
-export type ShownValue = { readonly value: unknown } | { readonly base64: string }
+export type ResponseValue = { readonly value: unknown } | { readonly base64: string }
 
 /** Converts a value or payload for a JSON response. */
-export function showValue(value: unknown): ShownValue {
+export function valueToJson(value: unknown): ResponseValue {
   return value instanceof Uint8Array ? { base64: Buffer.from(value).toString('base64') } : { value }
 }
 
 /** The value of a request's body: `{ value }`, or `{ base64 }` for clusters whose codec takes bytes. */
-export function bodyValue(body: Readonly<Record<string, unknown>>): unknown {
+export function valueFromBody(body: Readonly<Record<string, unknown>>): unknown {
   if ('base64' in body === 'value' in body) {
     throw new HttpError(400, 'the body must be { "value": ... } or { "base64": "..." }')
   }
@@ -35,13 +35,13 @@ function isBase64(text: string): boolean {
 }
 
 /** Converts an error for a JSON response. */
-export function showError(error: Error): { code: string; message: string } {
+export function errorToJson(error: Error): { code: string; message: string } {
   const code = 'code' in error ? String(error.code) : error.name
   return { code, message: error.message }
 }
 
 /** Reads an integer from the query string; `fallback` if it is missing. */
-export function numberOf(
+export function parseIntegerParameter(
   query: URLSearchParams,
   name: string,
   fallback: number,
@@ -59,7 +59,7 @@ export function numberOf(
  * Reads a boolean from the query string. `name`, `name=true` and `name=1` are true; `name=false`, `name=0`
  * and its absence are false.
  */
-export function flagOf(query: URLSearchParams, name: string): boolean {
+export function parseFlagParameter(query: URLSearchParams, name: string): boolean {
   const text = query.get(name) ?? 'false'
   if (['', 'true', '1'].includes(text)) return true
   if (['false', '0'].includes(text)) return false
@@ -67,7 +67,7 @@ export function flagOf(query: URLSearchParams, name: string): boolean {
 }
 
 /** Throws for an unknown field or parameter, which may be a typo. */
-export function checkNames(names: Iterable<string>, known: readonly string[], what: string): void {
+export function rejectUnknownNames(names: Iterable<string>, known: readonly string[], what: string): void {
   for (const name of names) {
     if (known.includes(name)) continue
     const hint = known.length === 0 ? '' : `; known: ${known.join(', ')}`
@@ -76,7 +76,7 @@ export function checkNames(names: Iterable<string>, known: readonly string[], wh
 }
 
 /** Tags from the query string, in which each is written `tag=key=value`. */
-export function tagsOf(query: URLSearchParams): Record<string, string> {
+export function parseTagParameters(query: URLSearchParams): Record<string, string> {
   const tags = new Map<string, string>()
   for (const pair of query.getAll('tag')) {
     const at = pair.indexOf('=')

@@ -27,7 +27,7 @@ export type Aggregator = 'sum' | 'first' | 'min' | 'max' | 'average'
  * The sections of {@link Metrics} that are exported as dedicated Prometheus metrics. The counters of all
  * other sections go into `hearsay_events_total`.
  */
-const OWN_FAMILIES: ReadonlySet<string> = new Set([
+const SECTIONS_WITH_OWN_METRICS: ReadonlySet<string> = new Set([
   'members',
   'traffic',
   'dropped',
@@ -48,38 +48,38 @@ const OWN_FAMILIES: ReadonlySet<string> = new Set([
 /** Values of the Prometheus label `part`, for the sections of {@link Metrics} whose own names are vague. */
 const PART_LABELS: Readonly<Record<string, string>> = { talk: 'messaging', messages: 'message_streams' }
 
-const snake = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+const toSnakeCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
 
-function labelled(label: string, values: Readonly<Record<string, number>> | undefined): Sample[] {
-  return Object.entries(values ?? {}).map(([name, value]) => ({ labels: { [label]: snake(name) }, value }))
+function labelledSamples(label: string, values: Readonly<Record<string, number>> | undefined): Sample[] {
+  return Object.entries(values ?? {}).map(([name, value]) => ({ labels: { [label]: toSnakeCase(name) }, value }))
 }
 
 /** A metric's samples, or a plain number for a metric without labels. */
-type Values = Sample[] | number | undefined
+type SamplesOrNumber = Sample[] | number | undefined
 
-const samplesOf = (values: Values): Sample[] =>
+const samplesOf = (values: SamplesOrNumber): Sample[] =>
   Array.isArray(values) ? values : [{ labels: {}, value: values ?? 0 }]
 
-function directed(channel: string, sent: number, received: number): Sample[] {
+function sentAndReceivedSamples(channel: string, sent: number, received: number): Sample[] {
   return [
     { labels: { channel, direction: 'sent' }, value: sent },
     { labels: { channel, direction: 'received' }, value: received },
   ]
 }
 
-function kinds({ messagesSent = {}, messagesReceived = {} }: Metrics): Sample[] {
+function messageKindSamples({ messagesSent = {}, messagesReceived = {} }: Metrics): Sample[] {
   return Object.entries({ sent: messagesSent, received: messagesReceived }).flatMap(([direction, counts]) =>
-    Object.entries(counts).map(([kind, value]) => ({ labels: { kind: snake(kind), direction }, value })),
+    Object.entries(counts).map(([kind, value]) => ({ labels: { kind: toSnakeCase(kind), direction }, value })),
   )
 }
 
-function otherCounters(metrics: Metrics): Sample[] {
+function otherCounterSamples(metrics: Metrics): Sample[] {
   const samples: Sample[] = []
   for (const [part, values] of Object.entries(metrics) as [string, unknown][]) {
-    if (OWN_FAMILIES.has(part) || typeof values !== 'object' || values === null) continue
+    if (SECTIONS_WITH_OWN_METRICS.has(part) || typeof values !== 'object' || values === null) continue
     for (const [name, value] of Object.entries(values as Record<string, unknown>)) {
       if (typeof value !== 'number' || GAUGES.has(`${part}.${name}`)) continue
-      const labels = { part: PART_LABELS[part] ?? snake(part), event: snake(name) }
+      const labels = { part: PART_LABELS[part] ?? toSnakeCase(part), event: toSnakeCase(name) }
       samples.push({ labels, value })
     }
   }
@@ -90,7 +90,7 @@ function otherCounters(metrics: Metrics): Sample[] {
  * Builds the samples of a cache metric: one for each cache and each field that `numbers` names. The keys of
  * `numbers` become the values of the Prometheus label `label`.
  */
-function ofCaches(
+function cacheSamples(
   { caches }: Metrics,
   numbers: Readonly<Record<string, keyof CacheMetrics>>,
   label?: string,
@@ -113,10 +113,10 @@ export function families(metrics: Metrics, version: string): Family[] {
   const { receiveBufferBytes = 0, sendBufferBytes = 0 } = socket
   // `aggregator` tells prom-client how to combine a gauge across worker processes. Each worker is a member,
   // so cluster-wide values such as the number of members must not be summed.
-  const gauge = (name: string, aggregator: Aggregator, help: string, values: Values): Family => {
+  const gauge = (name: string, aggregator: Aggregator, help: string, values: SamplesOrNumber): Family => {
     return { name: `hearsay_${name}`, help, type: 'gauge', aggregator, samples: samplesOf(values) }
   }
-  const counter = (name: string, help: string, values: Values): Family => {
+  const counter = (name: string, help: string, values: SamplesOrNumber): Family => {
     return { name: `hearsay_${name}_total`, help, type: 'counter', samples: samplesOf(values) }
   }
   return [
@@ -129,20 +129,20 @@ export function families(metrics: Metrics, version: string): Family[] {
       '1 while this member is healthy, else 0. Warnings do not count.',
       metrics.healthy,
     ),
-    gauge('members', 'max', 'Members known to this member, including itself.', labelled('liveness', members)),
+    gauge('members', 'max', 'Members known to this member, including itself.', labelledSamples('liveness', members)),
     counter('bytes', 'Bytes of datagrams and streams, messages included, without IP, UDP and TCP headers.', [
-      ...directed('datagram', socket.datagramBytesSent, socket.datagramBytesReceived),
-      ...directed('stream', socket.frameBytesSent, socket.frameBytesReceived),
+      ...sentAndReceivedSamples('datagram', socket.datagramBytesSent, socket.datagramBytesReceived),
+      ...sentAndReceivedSamples('stream', socket.frameBytesSent, socket.frameBytesReceived),
     ]),
     counter('packets', 'Datagrams, and stream frames other than those of messages.', [
-      ...directed('datagram', socket.datagramsSent, socket.datagramsReceived),
-      ...directed('stream', traffic.framesSent, traffic.framesReceived),
+      ...sentAndReceivedSamples('datagram', socket.datagramsSent, socket.datagramsReceived),
+      ...sentAndReceivedSamples('stream', traffic.framesSent, traffic.framesReceived),
     ]),
-    counter('messages', 'Protocol messages; a datagram holds one or more.', kinds(metrics)),
+    counter('messages', 'Protocol messages; a datagram holds one or more.', messageKindSamples(metrics)),
     counter(
       'dropped',
       'Dropped packets and records, incoming and outgoing.',
-      labelled('cause', metrics.dropped),
+      labelledSamples('cause', metrics.dropped),
     ),
     counter('suspicions', 'Members that became suspect in the view of this member.', detector.suspicions),
     counter('refutations', 'Suspects that proved to be alive.', detector.refutations),
@@ -155,7 +155,7 @@ export function families(metrics: Metrics, version: string): Family[] {
       'queue_length',
       'sum',
       'Events queued for JavaScript, and updates that are being gossiped.',
-      labelled('queue', { events: events.waiting, rumors: hot }),
+      labelledSamples('queue', { events: events.waiting, rumors: hot }),
     ),
     gauge(
       'message_bytes_waiting',
@@ -184,7 +184,7 @@ export function families(metrics: Metrics, version: string): Family[] {
       'udp_buffer_bytes',
       'min',
       'UDP socket buffer sizes, as reported by the operating system.',
-      labelled('direction', { received: receiveBufferBytes, sent: sendBufferBytes }),
+      labelledSamples('direction', { received: receiveBufferBytes, sent: sendBufferBytes }),
     ),
     gauge(
       'clock_offset_seconds',
@@ -196,19 +196,19 @@ export function families(metrics: Metrics, version: string): Family[] {
     counter(
       'cache_gets',
       'Cache hits, served from local memory or by the owner of the key.',
-      ofCaches(metrics, { memory: 'memory', owner: 'owner' }, 'from'),
+      cacheSamples(metrics, { memory: 'memory', owner: 'owner' }, 'from'),
     ),
-    counter('cache_loads', 'Cache loads in this process.', ofCaches(metrics, { loads: 'loads' })),
+    counter('cache_loads', 'Cache loads in this process.', cacheSamples(metrics, { loads: 'loads' })),
     counter(
       'cache_load_errors',
       'Cache loads that failed or timed out.',
-      ofCaches(metrics, { errors: 'loadErrors' }),
+      cacheSamples(metrics, { errors: 'loadErrors' }),
     ),
     gauge(
       'cache_bytes',
       'sum',
       'Cache memory in this process, for owned values and for copies.',
-      ofCaches(metrics, { own: 'ownBytes', copies: 'copyBytes' }, 'part'),
+      cacheSamples(metrics, { own: 'ownBytes', copies: 'copyBytes' }, 'part'),
     ),
     counter(
       'failures',
@@ -241,6 +241,6 @@ export function families(metrics: Metrics, version: string): Family[] {
       'Locks that expired while this member held them, those of leaders included.',
       metrics.locks?.lost,
     ),
-    counter('events', 'Every other counter of cluster.metrics(), by part and name.', otherCounters(metrics)),
+    counter('events', 'Every other counter of cluster.metrics(), by part and name.', otherCounterSamples(metrics)),
   ]
 }

@@ -18,13 +18,13 @@ export interface RegisterOptions {
 }
 
 /** A member whose metrics are in a registry. */
-interface Source {
+interface RegisteredMember {
   readonly labels: Readonly<Record<string, string>>
   families(): readonly Family[]
 }
 
 /** A sample in prom-client's format. `metricName` is set for a histogram's series. */
-type Value = Omit<Sample, 'suffix'> & { metricName?: string }
+type PromClientSample = Omit<Sample, 'suffix'> & { metricName?: string }
 
 /**
  * The part of a metric that prom-client uses. `name` is mutable, because prom-client changes it for the
@@ -35,17 +35,17 @@ interface RegisteredMetric {
   readonly help: string
   readonly type: Family['type']
   readonly aggregator: Aggregator
-  get(): Promise<Omit<RegisteredMetric, 'get' | 'reset'> & { values: Value[] }>
+  get(): Promise<Omit<RegisteredMetric, 'get' | 'reset'> & { values: PromClientSample[] }>
   reset(): void
 }
 
-const sources = perProcess('metric sources', () => new WeakMap<MetricRegistry, Source[]>())
+const membersByRegistry = perProcess('metric sources', () => new WeakMap<MetricRegistry, RegisteredMember[]>())
 
 /**
  * Reads a member's metric families. Returns none if the member has stopped without saving its final metrics,
  * because throwing would fail the scrape of the application's other metrics too.
  */
-function familiesOf(source: Source): readonly Family[] {
+function familiesOf(source: RegisteredMember): readonly Family[] {
   try {
     return source.families()
   } catch (error) {
@@ -54,11 +54,11 @@ function familiesOf(source: Source): readonly Family[] {
   }
 }
 
-function metricOf(
-  members: readonly Source[],
+function toPromClientMetric(
+  members: readonly RegisteredMember[],
   { name, help, type, aggregator = 'sum' }: Family,
 ): RegisteredMetric {
-  const values = (): Value[] =>
+  const values = (): PromClientSample[] =>
     members.flatMap((source) => {
       const family = familiesOf(source).find((candidate) => candidate.name === name)
       return (family?.samples ?? []).map(({ labels, value, suffix }) => ({
@@ -93,13 +93,13 @@ export function register(
   }
   const labels = { ...options.labels }
   const key = JSON.stringify(Object.entries(labels).sort())
-  const members = sources.get(registry) ?? []
+  const members = membersByRegistry.get(registry) ?? []
   if (members.some((source) => JSON.stringify(Object.entries(source.labels).sort()) === key)) {
     const text = `another member's metrics are in this registry with the same labels ${JSON.stringify(labels)}; give each its own`
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
   }
   let snapshot: readonly Family[] | undefined
-  const source: Source = {
+  const source: RegisteredMember = {
     labels,
     // The registry collects each family separately, so cache one snapshot for the whole scrape.
     families: () => {
@@ -114,8 +114,8 @@ export function register(
   }
   const names = source.families().map((family) => family.name)
   if (members.length === 0) {
-    for (const family of source.families()) registry.registerMetric(metricOf(members, family) as never)
-    sources.set(registry, members)
+    for (const family of source.families()) registry.registerMetric(toPromClientMetric(members, family) as never)
+    membersByRegistry.set(registry, members)
   }
   members.push(source)
   return () => {
@@ -123,7 +123,7 @@ export function register(
     if (at < 0) return
     members.splice(at, 1)
     if (members.length > 0) return
-    sources.delete(registry)
+    membersByRegistry.delete(registry)
     for (const name of names) registry.removeSingleMetric(name)
   }
 }

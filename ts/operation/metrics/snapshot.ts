@@ -8,7 +8,7 @@ import type { NativeCluster } from '../../native.js'
 import type { Metrics } from './metrics.js'
 
 /** The metrics that are counted in JavaScript instead of the addon. */
-export interface Counted extends Pick<Metrics, 'failures' | 'malformed' | 'locks' | 'leaders'> {
+export interface JavaScriptMetrics extends Pick<Metrics, 'failures' | 'malformed' | 'locks' | 'leaders'> {
   /**
    * How many of this member's broadcasts were delivered to its own subscribers. The addon does not see these
    * deliveries.
@@ -21,7 +21,7 @@ export function snapshot(
   cluster: { health(): Health },
   addon: NativeCluster,
   telemetry: Telemetry,
-  { ownDelivered, malformed, ...counted }: Counted,
+  { ownDelivered, malformed, ...counted }: JavaScriptMetrics,
 ): Metrics {
   const [waiting = 0, dropped = 0] = addon.eventCounts()
   const native = addon.metrics() as unknown as Metrics

@@ -1,13 +1,13 @@
 import type { Family } from './families.js'
 
-/** Content type of {@link exposition}. */
-export const EXPOSITION_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
+/** Content type of {@link formatPrometheusText}. */
+export const PROMETHEUS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
 const escapeHelp = (text: string): string => text.replace(/\\/g, '\\\\').replace(/\n/g, '\\n')
 const escapeLabel = (text: string): string => escapeHelp(text).replace(/"/g, '\\"')
 
 /** Formats families in the Prometheus text format, omitting those without samples. */
-export function exposition(families: readonly Family[]): string {
+export function formatPrometheusText(families: readonly Family[]): string {
   let text = ''
   for (const { name, help, type, samples } of families) {
     if (samples.length === 0) continue

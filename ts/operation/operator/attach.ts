@@ -1,7 +1,7 @@
 import { expectMalformed } from '../../common/malformed.js'
 import type { MessageRouter } from '../../messages/router.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 
 /**
  * Registers the handlers that answer the command line and the live web page on this member: status reports,
@@ -9,7 +9,7 @@ import type { Operated } from '../operated.js'
  * in an answer.
  */
 export function serveOperators(
-  cluster: Operated,
+  cluster: OperatedCluster,
   router: MessageRouter,
   failed: (error: unknown) => void,
 ): void {

@@ -1,7 +1,7 @@
 import { performance } from '../../common/timers.js'
 
 /** Default of `broadcastRetentionMs`. */
-const DEFAULT_RETENTION_MS = 60_000
+const DEFAULT_BROADCAST_RETENTION_MS = 60_000
 
 /** A member's encryption keys: the first encrypts, and all decrypt. `apply` passes them to the addon. */
 export class Keyring {
@@ -32,7 +32,7 @@ export class Keyring {
    * Replaces all keys, for `cluster.rotateKeys`. A removed key may have leaked, so after a removal, messages
    * that install a key must prove knowledge of a current key for a while: see {@link needsProof}.
    */
-  rotate(keys: readonly Uint8Array[], retentionMs: number = DEFAULT_RETENTION_MS): void {
+  rotate(keys: readonly Uint8Array[], retentionMs: number = DEFAULT_BROADCAST_RETENTION_MS): void {
     const removes = this.keys.some((known) => keys.every((key) => Buffer.compare(key, known) !== 0))
     this.replace(keys)
     if (removes) this.#needsProofUntil = performance.now() + 2 * retentionMs

@@ -3,26 +3,26 @@ import { countMalformed } from '../../common/malformed.js'
 import { performance } from '../../common/timers.js'
 import type { HeldLock } from '../../coordination/lock.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
-import type { Operated } from '../operated.js'
-import { type Answers, isAnswer, type Request } from './shapes.js'
+import type { OperatedCluster } from '../operated.js'
+import { type Answers, isAnswer, type OperatorRequest } from './shapes.js'
 
-/** One member's answer to a {@link Request}, or the reason why there is none. */
+/** One member's answer to a {@link OperatorRequest}, or the reason why there is none. */
 export type OperatorAnswer<T> = { readonly from: string } & (
   | { readonly value: T; readonly afterMs: number }
   | { readonly problem: string }
 )
 
 /** Reported for a member that was not queried, because its release cannot answer operator requests. */
-const TOO_OLD = 'does not answer operators: its version is older'
-const NOT_QUERIED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
-const MALFORMED = 'sent an answer that this version does not understand'
+const PROBLEM_TOO_OLD = 'does not answer operators: its version is older'
+const PROBLEM_NOT_QUERIED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
+const PROBLEM_MALFORMED_ANSWER = 'sent an answer that this version does not understand'
 
 /**
  * Sends an operator request to every live member, including this one. Yields the answers as they arrive, and
  * finally a problem for each member that did not answer.
  */
-export async function* queryAll<R extends Request>(
-  cluster: Operated,
+export async function* queryAllMembers<R extends OperatorRequest>(
+  cluster: OperatedCluster,
   request: R,
   timeoutMs: number,
   signal?: AbortSignal,
@@ -35,7 +35,7 @@ export async function* queryAll<R extends Request>(
       if (isAnswer<R['ask']>(request.ask, value)) yield { from, value, afterMs: performance.now() - began }
       else {
         countMalformed(cluster)
-        yield { from, problem: MALFORMED }
+        yield { from, problem: PROBLEM_MALFORMED_ANSWER }
       }
       continue
     }
@@ -45,7 +45,7 @@ export async function* queryAll<R extends Request>(
     const { message } = error
     yield { from, problem: message.startsWith(`${from} `) ? message.slice(from.length + 1) : message }
   }
-  for (const from of missing) yield { from, problem: TOO_OLD }
+  for (const from of missing) yield { from, problem: PROBLEM_TOO_OLD }
 }
 
 /** A lock with the name of the member that holds it. */
@@ -57,7 +57,7 @@ export interface ClusterLock extends HeldLock {
  * The names of dead members that no other member has replaced. They may be running on the other side of a
  * partition.
  */
-export function lostMembers(cluster: Operated): string[] {
+export function unreplacedDeadMembers(cluster: OperatedCluster): string[] {
   const lost = cluster.health().problems.filter(({ code }) => code === 'member-dead')
   return lost.flatMap(({ member }) => member ?? []).sort()
 }
@@ -68,14 +68,14 @@ export function lostMembers(cluster: Operated): string[] {
  * answer.
  */
 export async function queryLocks(
-  cluster: Operated,
+  cluster: OperatedCluster,
   timeoutMs: number,
 ): Promise<{ locks: ClusterLock[]; more: number; silent: { name: string; problem: string }[] }> {
   const locks: ClusterLock[] = []
   const silent: { name: string; problem: string }[] = []
   let more = 0
-  for (const name of lostMembers(cluster)) silent.push({ name, problem: NOT_QUERIED })
-  for await (const answer of queryAll(cluster, { ask: 'locks' }, timeoutMs)) {
+  for (const name of unreplacedDeadMembers(cluster)) silent.push({ name, problem: PROBLEM_NOT_QUERIED })
+  for await (const answer of queryAllMembers(cluster, { ask: 'locks' }, timeoutMs)) {
     if ('value' in answer) {
       for (const lock of answer.value.held) locks.push({ ...lock, holder: answer.from })
       more += answer.value.more

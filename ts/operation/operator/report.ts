@@ -1,18 +1,18 @@
 import { version } from '../../common/version.js'
 import type { HeldLock } from '../../coordination/lock.js'
 import { internalsOf } from '../../internals.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 
 /**
  * A report lists the alive members only if there are at most this many. Suspect and dead members are always
  * listed.
  */
-const SEES_MAX = 64
+const LISTED_ALIVE_MEMBERS_MAX = 64
 /** Maximum names in the lists of suspect and dead members. */
-const NAMES_MAX = 64
+const LISTED_UNRESPONSIVE_MEMBERS_MAX = 64
 
 /** Maximum locks in a report. It is small, because reports are requested every few seconds. */
-const LOCKS_MAX = 16
+const REPORTED_LOCKS_MAX = 16
 
 /**
  * The locks that a member holds, oldest first. `more` is the number of further locks that did not fit the
@@ -39,12 +39,12 @@ export interface Report {
 }
 
 /** Lists up to `max` of the locks that this member holds. */
-export function heldLocks(cluster: Operated, max: number): HeldLocks {
+export function heldLocks(cluster: OperatedCluster, max: number): HeldLocks {
   return internalsOf(cluster).locks?.list(max) ?? { held: [], more: 0 }
 }
 
 /** Builds this member's status report: its version, its view of the other members, and its locks. */
-export function report(cluster: Operated): Report {
+export function report(cluster: OperatedCluster): Report {
   const members = cluster.members({ liveness: ['alive', 'suspect', 'dead'] })
   const named = (liveness: string): string[] =>
     members.filter((member) => member.liveness === liveness).map(({ name }) => name)
@@ -54,9 +54,9 @@ export function report(cluster: Operated): Report {
     node: process.version,
     size: cluster.size,
     root: cluster.root(),
-    ...(alive.length <= SEES_MAX ? { sees: alive } : {}),
-    suspects: named('suspect').slice(0, NAMES_MAX),
-    dead: named('dead').slice(0, NAMES_MAX),
-    locks: heldLocks(cluster, LOCKS_MAX),
+    ...(alive.length <= LISTED_ALIVE_MEMBERS_MAX ? { sees: alive } : {}),
+    suspects: named('suspect').slice(0, LISTED_UNRESPONSIVE_MEMBERS_MAX),
+    dead: named('dead').slice(0, LISTED_UNRESPONSIVE_MEMBERS_MAX),
+    locks: heldLocks(cluster, REPORTED_LOCKS_MAX),
   }
 }

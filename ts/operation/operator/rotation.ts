@@ -1,16 +1,16 @@
 import { HearsayError } from '../../common/errors.js'
 import { keyringOf } from '../../internals.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 import { installProof, keyId } from './key-id.js'
-import { lostMembers, queryAll } from './query.js'
+import { unreplacedDeadMembers, queryAllMembers } from './query.js'
 import { installKey } from './serve.js'
-import type { Request } from './shapes.js'
+import type { OperatorRequest } from './shapes.js'
 
 /** How long each member has to answer a query about its encryption keys, or to acknowledge a new key. */
 const QUERY_TIMEOUT_MS = 5_000
 /** Maximum members to which a new key is sent concurrently. */
-const SENDS_MAX = 64
+const CONCURRENT_SENDS_MAX = 64
 
 /** An encryption key, and how many members have it and encrypt with it. */
 export interface KeyInUse {
@@ -23,7 +23,7 @@ export interface KeyInUse {
 }
 
 /** The result of listing or changing the encryption keys on all members. */
-export interface KeyRound {
+export interface ClusterKeysResult {
   /** Whether every live member has answered and has made the change. */
   readonly complete: boolean
   /** The number of live members. */
@@ -48,15 +48,15 @@ export type KeyChange =
  * member whose keys fail `hasChanged` is listed in `missing`, with `reason`.
  */
 async function queryKeys(
-  cluster: Operated,
-  request: Extract<Request, { ask: 'keys' }>,
+  cluster: OperatedCluster,
+  request: Extract<OperatorRequest, { ask: 'keys' }>,
   hasChanged: (keys: readonly string[]) => boolean,
   reason: string,
-): Promise<KeyRound> {
+): Promise<ClusterKeysResult> {
   const uses = new Map<string, { members: number; sealing: number }>()
   const missing: { name: string; reason: string }[] = []
   let of = 0
-  for await (const { from: name, ...answer } of queryAll(cluster, request, QUERY_TIMEOUT_MS)) {
+  for await (const { from: name, ...answer } of queryAllMembers(cluster, request, QUERY_TIMEOUT_MS)) {
     of++
     const { keys, unsaved } = 'value' in answer ? answer.value : { keys: [] }
     if ('problem' in answer) missing.push({ name, reason: answer.problem })
@@ -69,7 +69,7 @@ async function queryKeys(
       uses.set(id, { members: use.members + 1, sealing: use.sealing + (id === keys[0] ? 1 : 0) })
     }
   }
-  const dead = lostMembers(cluster)
+  const dead = unreplacedDeadMembers(cluster)
   return {
     complete: missing.length === 0,
     of,
@@ -80,7 +80,7 @@ async function queryKeys(
 }
 
 /** Queries all members for their keys. */
-export function listKeys(cluster: Operated): Promise<KeyRound> {
+export function listKeys(cluster: OperatedCluster): Promise<ClusterKeysResult> {
   return queryKeys(cluster, { ask: 'keys' }, () => true, '')
 }
 
@@ -91,7 +91,7 @@ export function listKeys(cluster: Operated): Promise<KeyRound> {
  * Throws `ERR_HEARSAY_KEYS` if the step would lock out a member that missed the previous step, unless `force`
  * is set.
  */
-export async function changeKeys(cluster: Operated, request: KeyChange): Promise<KeyRound> {
+export async function changeKeys(cluster: OperatedCluster, request: KeyChange): Promise<ClusterKeysResult> {
   if (keyringOf(cluster).keys.length === 0) {
     throw new HearsayError('ERR_HEARSAY_KEYS', 'the cluster was started without keys')
   }
@@ -102,7 +102,7 @@ export async function changeKeys(cluster: Operated, request: KeyChange): Promise
     if (change === 'remove' && before.complete) return before
     throw new HearsayError('ERR_HEARSAY_KEYS', `no member has the key ${id}: install it first`)
   }
-  if (force !== true) check(before, change, id)
+  if (force !== true) checkChangeIsSafe(before, change, id)
   const round = { ask: 'keys', change, id } as const
   return change === 'use'
     ? queryKeys(cluster, round, (keys) => keys[0] === id, 'does not use the key')
@@ -110,7 +110,7 @@ export async function changeKeys(cluster: Operated, request: KeyChange): Promise
 }
 
 /** Throws if some members could not decrypt what others send after the change. */
-function check({ keys, of, missing }: KeyRound, change: 'use' | 'remove', id: string): void {
+function checkChangeIsSafe({ keys, of, missing }: ClusterKeysResult, change: 'use' | 'remove', id: string): void {
   const use = keys.find((key) => key.id === id)
   const silent = missing.map(({ name, reason }) => `${name} ${reason}`).join('; ')
   if (change === 'use' && (use?.members ?? 0) < of) {
@@ -132,7 +132,7 @@ function check({ keys, of, missing }: KeyRound, change: 'use' | 'remove', id: st
  * message to each member, because only direct messages always travel over TCP connections with forward
  * secrecy (`H4`).
  */
-async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
+async function install(cluster: OperatedCluster, key: Uint8Array): Promise<ClusterKeysResult> {
   installKey(cluster, key)
   const self = cluster.self.name
   const others = cluster
@@ -141,9 +141,9 @@ async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
     .filter((name) => name !== self)
   const [first = key] = keyringOf(cluster).keys
   const payload = { install: Buffer.from(key).toString('base64'), proof: installProof(first, key) }
-  for (let at = 0; at < others.length; at += SENDS_MAX) {
+  for (let at = 0; at < others.length; at += CONCURRENT_SENDS_MAX) {
     const sends = others
-      .slice(at, at + SENDS_MAX)
+      .slice(at, at + CONCURRENT_SENDS_MAX)
       .map((name) => cluster.send(name, OPERATOR_TOPIC, payload, { timeoutMs: QUERY_TIMEOUT_MS }))
     // Ignore failures: the query below finds the members that lack the key.
     await Promise.allSettled(sends)

@@ -3,19 +3,19 @@ import { attempt, HearsayError } from '../../common/errors.js'
 import { countMalformed } from '../../common/malformed.js'
 import { keyringOf } from '../../internals.js'
 import { keys } from '../../options/check.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 import { installProof, keyId } from './key-id.js'
 import { heldLocks, report } from './report.js'
 import { type Answers, isRequest } from './shapes.js'
 
 /** Maximum locks in one member's answer. */
-const LOCKS_MAX = 1_000
+const LISTED_LOCKS_MAX = 1_000
 
 /**
  * Answers another member's request for this member's status report, locks or encryption keys. An unsupported
  * request is counted as malformed and rejected.
  */
-export function answer(cluster: Operated, request: unknown): Answers[keyof Answers] {
+export function answer(cluster: OperatedCluster, request: unknown): Answers[keyof Answers] {
   if (!isRequest(request)) {
     countMalformed(cluster)
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this version does not support the request')
@@ -24,16 +24,16 @@ export function answer(cluster: Operated, request: unknown): Answers[keyof Answe
     case 'report':
       return report(cluster)
     case 'locks':
-      return heldLocks(cluster, LOCKS_MAX)
+      return heldLocks(cluster, LISTED_LOCKS_MAX)
     case 'keys': {
-      if (request.change !== undefined) changeKeys(cluster, request.change, request.id ?? '')
+      if (request.change !== undefined) changeLocalKeys(cluster, request.change, request.id ?? '')
       const { keys, unsaved } = keyringOf(cluster)
       return { keys: keys.map(keyId), ...(unsaved === undefined ? {} : { unsaved }) }
     }
   }
 }
 
-function changeKeys(cluster: Operated, change: 'use' | 'remove', id: string): void {
+function changeLocalKeys(cluster: OperatedCluster, change: 'use' | 'remove', id: string): void {
   const keyring = keyringOf(cluster)
   const chosen = keyring.keys.find((key) => keyId(key) === id)
   // Filter by fingerprint, so that a key that is in the list twice is removed both times.
@@ -50,11 +50,11 @@ function changeKeys(cluster: Operated, change: 'use' | 'remove', id: string): vo
 }
 
 /** Handles the direct message that installs a new key. */
-export function receive(cluster: Operated, payload: unknown): void {
+export function receive(cluster: OperatedCluster, payload: unknown): void {
   const { install, proof } = (payload ?? {}) as { install?: unknown; proof?: unknown }
   const [key] = attempt(() => keys([install], 'install')) ?? []
   if (key === undefined) countMalformed(cluster)
-  else if (mayInstall(cluster, key, proof)) installKey(cluster, key)
+  else if (mayInstallKey(cluster, key, proof)) installKey(cluster, key)
 }
 
 /**
@@ -62,7 +62,7 @@ export function receive(cluster: Operated, payload: unknown): void {
  * must prove that it knows a current key. At other times no proof is required, because older releases send
  * none.
  */
-function mayInstall(cluster: Operated, key: Uint8Array, proof: unknown): boolean {
+function mayInstallKey(cluster: OperatedCluster, key: Uint8Array, proof: unknown): boolean {
   const keyring = keyringOf(cluster)
   if (!keyring.needsProof) return true
   const presented = Buffer.from(typeof proof === 'string' ? proof : '')
@@ -73,7 +73,7 @@ function mayInstall(cluster: Operated, key: Uint8Array, proof: unknown): boolean
 }
 
 /** Adds a key that this member accepts for decryption. The key that it encrypts with stays the same. */
-export function installKey(cluster: Operated, key: Uint8Array): void {
+export function installKey(cluster: OperatedCluster, key: Uint8Array): void {
   const keyring = keyringOf(cluster)
   if (keyring.keys.some((known) => keyId(known) === keyId(key))) return
   keyring.replace([...keyring.keys, key])

@@ -15,7 +15,7 @@ import { isKeyId } from './key-id.js'
 import type { HeldLocks, Report } from './report.js'
 
 /** A query that a member sends to all others on behalf of the command line or the live page. */
-export type Request =
+export type OperatorRequest =
   | { ask: 'report' }
   | { ask: 'locks' }
   | { ask: 'keys'; change?: 'use' | 'remove'; id?: string }
@@ -27,7 +27,7 @@ export interface KeysAnswer {
   unsaved?: string
 }
 
-/** The answer to each kind of {@link Request}. */
+/** The answer to each kind of {@link OperatorRequest}. */
 export interface Answers {
   report: Report
   locks: HeldLocks
@@ -41,30 +41,30 @@ const isLock = recordOf<HeldLock>({
   token: isNumber,
   heldMs: isNumber,
 })
-const isLocks = recordOf<HeldLocks>({ held: listOf(isLock), more: isCount })
-const isNames = listOf(isString)
+const isHeldLocks = recordOf<HeldLocks>({ held: listOf(isLock), more: isCount })
+const isNameList = listOf(isString)
 
-const ANSWERS: { readonly [K in keyof Answers]: Shape<Answers[K]> } = {
+const ANSWER_VALIDATORS: { readonly [K in keyof Answers]: Shape<Answers[K]> } = {
   report: recordOf<Report>({
     version: isString,
     node: isString,
     size: isCount,
     root: isString,
-    sees: optional(isNames),
-    suspects: isNames,
-    dead: isNames,
-    locks: isLocks,
+    sees: optional(isNameList),
+    suspects: isNameList,
+    dead: isNameList,
+    locks: isHeldLocks,
   }),
-  locks: isLocks,
+  locks: isHeldLocks,
   keys: recordOf<KeysAnswer>({ keys: listOf(isKeyId), unsaved: optional(isString) }),
 }
 
 /** Whether a value is a well-formed answer to this kind of request. */
 export const isAnswer = <K extends keyof Answers>(ask: K, value: unknown): value is Answers[K] =>
-  ANSWERS[ask](value)
+  ANSWER_VALIDATORS[ask](value)
 
 /** Whether a value is a request that this version understands. */
-export function isRequest(value: unknown): value is Request {
+export function isRequest(value: unknown): value is OperatorRequest {
   const { ask, change, id } = (value ?? {}) as Record<string, unknown>
   if (ask !== 'keys') return ask === 'report' || ask === 'locks'
   return change === undefined || ((change === 'use' || change === 'remove') && typeof id === 'string')
