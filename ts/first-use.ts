@@ -8,13 +8,16 @@ import { getOrMake } from './common/maps.js'
 import { perProcess } from './common/per-process.js'
 import { after, type Timer } from './common/timers.js'
 
-/** Maximum calls per integration that wait for the start. Further calls reject with `ERR_HEARSAY_BUSY`. */
-const WAITING_MAX = 10_000
 /**
- * Delay before a failed start is retried. Subscribers need this, because they make no calls that would
- * trigger a retry.
+ * Maximum calls per integration that wait for the cluster to start. Further calls reject with
+ * `ERR_HEARSAY_BUSY`.
  */
-const RETRY_DELAY_MS = 5_000
+const WAITING_CALLS_MAX = 10_000
+/**
+ * Delay before retrying a cluster start that failed. Subscribers depend on this timer, because they make no
+ * further calls that would trigger a retry.
+ */
+const START_RETRY_DELAY_MS = 5_000
 
 /**
  * Whether this process belongs to `next build`, which loads the application's modules and renders its static
@@ -22,22 +25,25 @@ const RETRY_DELAY_MS = 5_000
  */
 export const isBuild = (): boolean => process.env.NEXT_PHASE === 'phase-production-build'
 
-/** Starts a cluster through a function. All integrations that were given that function share one starter. */
-export interface Starter<C> {
+/**
+ * Starts a cluster on demand by calling the application's function. Integrations that were given the same
+ * function share one starter, so the cluster starts only once.
+ */
+export interface ClusterStarter<C> {
   start(): Promise<C>
-  /** Calls `listener` once, as soon as the cluster is running. Does not start it. */
+  /** Calls `listener` once, as soon as the cluster is running. Does not start the cluster. */
   whenStarted(listener: (cluster: C) => void): void
   /**
-   * Calls `listener` for each later start, until the returned function is called. Only for a cluster that can
-   * be replaced.
+   * Calls `listener` whenever a new member starts, until the returned function is called. Only `lazyCluster`
+   * provides this method, because it can replace a member that has left.
    */
   follow?(listener: (cluster: C) => void): () => void
 }
 
-export const starters: WeakMap<object, Starter<unknown>> = perProcess('starters', () => new WeakMap())
+export const starters: WeakMap<object, ClusterStarter<unknown>> = perProcess('starters', () => new WeakMap())
 
 /** Builds a starter that calls an application's function once, and again only after a failure. */
-function starterOf<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promise<C>): Starter<C> {
+function createStarter<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promise<C>): ClusterStarter<C> {
   const listeners: ((cluster: C) => void)[] = []
   let starting: Promise<C> | undefined
   let started: C | undefined
@@ -58,54 +64,55 @@ function starterOf<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promi
   }
 }
 
-interface Listener<T> {
+interface ResourceListener<T> {
   attach(opened: T): () => void
   detach?: (() => void) | undefined
-  /** Whether this listener triggers the start of the cluster. */
+  /** Whether adding this listener starts the cluster, instead of waiting for another caller to start it. */
   starts: boolean
 }
 
 /**
- * Holds the part of an integration that needs a running cluster.
+ * Defers the creation of an integration's resource, such as a namespace or a cache, until the cluster runs.
  *
- * Given a cluster, it opens the part immediately. Given a function, it opens it at the first call that needs
- * it, or when the cluster starts for another reason, because other servers then expect this one to answer.
+ * Given a running cluster, it opens the resource immediately. Given a function that starts a cluster, it
+ * opens the resource at the first call that needs it. It also opens the resource when other code starts the
+ * cluster, because the other members then expect this member to answer their requests.
  */
 export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = AnyCluster> {
-  readonly #open: (cluster: C) => T
-  readonly #starter: Starter<C> | undefined
-  readonly #waiting: { run(opened: T): void; reject(error: unknown): void }[] = []
-  readonly #listeners = new Set<Listener<T>>()
+  readonly #openResource: (cluster: C) => T
+  readonly #starter: ClusterStarter<C> | undefined
+  readonly #waitingCalls: { run(opened: T): void; reject(error: unknown): void }[] = []
+  readonly #listeners = new Set<ResourceListener<T>>()
   #current: { cluster: C; opened: T } | undefined
   #isStarting = false
-  #retry: Timer | undefined
-  #unfollow: (() => void) | undefined
+  #retryTimer: Timer | undefined
+  #stopFollowingRestarts: (() => void) | undefined
 
   /** Throws `ERR_HEARSAY_ARGUMENT` if `source` is neither a cluster nor a function. */
   constructor(source: ClusterSource<C>, open: (cluster: C) => T) {
-    // Bind to the constructor's context. The start runs in that of whichever request comes first, whose trace
-    // and storage must not leak into the part.
-    this.#open = bound(open)
+    // Run `open` in the async context of this constructor. It would otherwise inherit the trace and the
+    // `AsyncLocalStorage` values of whichever HTTP request starts the cluster.
+    this.#openResource = bound(open)
     if (typeof source !== 'function') {
-      this.#adopt(checkedCluster(source))
+      this.#openOnCluster(checkedCluster(source))
       return
     }
-    this.#starter = getOrMake(starters, source, () => starterOf(source)) as Starter<C>
-    // If opening fails here, the first call retries and gets the error.
-    this.#starter.whenStarted((cluster) => attempt(() => this.#adopt(cluster)))
+    this.#starter = getOrMake(starters, source, () => createStarter(source)) as ClusterStarter<C>
+    // Ignore a failure to open the resource here: the first call of `use` retries, and gets the error.
+    this.#starter.whenStarted((cluster) => attempt(() => this.#openOnCluster(cluster)))
   }
 
-  /** The opened part, or undefined before the start. */
+  /** The integration's resource, or undefined if the cluster has not started yet. */
   get opened(): T | undefined {
     return this.#current?.opened
   }
 
   /**
-   * The opened part if a call can use it immediately, and otherwise undefined. `lazyCluster` can replace a
-   * member that has stopped.
+   * The integration's resource, if a call can use it immediately. Undefined while earlier calls are queued,
+   * and while the cluster has yet to start or to restart.
    */
   get running(): T | undefined {
-    return this.#isOpen && this.#waiting.length === 0 ? this.opened : undefined
+    return this.#isOpen && this.#waitingCalls.length === 0 ? this.opened : undefined
   }
 
   get #isOpen(): boolean {
@@ -120,23 +127,23 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
     return new Promise((resolve, reject) => {
       const { running } = this
       if (running !== undefined) return resolve(work(running))
-      if (this.#waiting.length >= WAITING_MAX) {
-        const text = `the call was rejected, because ${WAITING_MAX} calls are already waiting for the cluster to start`
+      if (this.#waitingCalls.length >= WAITING_CALLS_MAX) {
+        const text = `the call was rejected, because ${WAITING_CALLS_MAX} calls are already waiting for the cluster to start`
         throw new HearsayError('ERR_HEARSAY_BUSY', text)
       }
-      this.#waiting.push({ run: bound((opened: T) => resolve(work(opened))), reject })
-      void this.#start()
+      this.#waitingCalls.push({ run: bound((opened: T) => resolve(work(opened))), reject })
+      void this.#startAndRunWaitingCalls()
     })
   }
 
   /**
-   * As {@link use}, for a caller that cannot wait. If `work` runs immediately, its error is thrown; a later
-   * failure becomes a process warning.
+   * Runs `work` like {@link use}, for a caller that cannot await the result. If the cluster is running,
+   * errors are thrown. If `work` has to wait for the cluster to start, errors become process warnings.
    */
   send(work: (opened: T) => void): void {
     const { running } = this
     if (running !== undefined) work(running)
-    else this.use(work).catch((error) => warn('a message was not sent to other servers', error))
+    else this.use(work).catch((error) => warnOfFailure('a message was not sent to other servers', error))
   }
 
   /**
@@ -144,30 +151,30 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
    * function detaches or cancels.
    */
   listen(attach: (opened: T) => () => void, starts = true): () => void {
-    const listener: Listener<T> = { attach: this.#starter === undefined ? attach : bound(attach), starts }
+    const listener: ResourceListener<T> = { attach: this.#starter === undefined ? attach : bound(attach), starts }
     const isOpen = this.#isOpen
     if (isOpen) listener.detach = attach(this.opened as T)
     this.#listeners.add(listener)
-    // Follow restarts: listeners make no calls, so they would otherwise stay attached to a member that has
-    // left.
-    this.#unfollow ??= this.#starter?.follow?.((cluster) => attempt(() => this.#adopt(cluster)))
-    if (!isOpen && starts) void this.#start()
+    // Move the listeners to each new member that starts. They make no calls of their own, so they would
+    // otherwise stay attached to a member that has left.
+    this.#stopFollowingRestarts ??= this.#starter?.follow?.((cluster) => attempt(() => this.#openOnCluster(cluster)))
+    if (!isOpen && starts) void this.#startAndRunWaitingCalls()
     return () => {
       if (this.#listeners.delete(listener)) listener.detach?.()
       if (this.#listeners.size > 0) return
-      this.#unfollow?.()
-      this.#unfollow = undefined
+      this.#stopFollowingRestarts?.()
+      this.#stopFollowingRestarts = undefined
     }
   }
 
-  async #start(): Promise<void> {
+  async #startAndRunWaitingCalls(): Promise<void> {
     if (this.#isStarting || this.#starter === undefined) return
     this.#isStarting = true
-    this.#retry?.cancel()
+    this.#retryTimer?.cancel()
     try {
-      const opened = this.#adopt(await this.#starter.start())
+      const opened = this.#openOnCluster(await this.#starter.start())
       // Calls that are made during this loop are appended to the queue, and run in order.
-      for (const { run, reject } of this.#waiting) {
+      for (const { run, reject } of this.#waitingCalls) {
         try {
           run(opened)
         } catch (error) {
@@ -175,19 +182,19 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
         }
       }
     } catch (error) {
-      for (const { reject } of this.#waiting) reject(error)
+      for (const { reject } of this.#waitingCalls) reject(error)
       if (!isBuild() && [...this.#listeners].some(({ starts }) => starts)) {
-        warn('subscribers get no messages until the cluster starts', error)
-        this.#retry = after(RETRY_DELAY_MS, () => void this.#start()).unref()
+        warnOfFailure('subscribers get no messages until the cluster starts', error)
+        this.#retryTimer = after(START_RETRY_DELAY_MS, () => void this.#startAndRunWaitingCalls()).unref()
       }
     }
-    this.#waiting.length = 0
+    this.#waitingCalls.length = 0
     this.#isStarting = false
   }
 
-  #adopt(cluster: C): T {
+  #openOnCluster(cluster: C): T {
     if (this.#current?.cluster === cluster) return this.#current.opened
-    const opened = this.#open(cluster)
+    const opened = this.#openResource(cluster)
     this.#current = { cluster, opened }
     for (const listener of [...this.#listeners]) {
       attempt(() => listener.detach?.())
@@ -195,13 +202,13 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
       try {
         listener.detach = listener.attach(opened)
       } catch (error) {
-        warn('a subscription failed', error)
+        warnOfFailure('a subscription failed', error)
       }
     }
     return opened
   }
 }
 
-function warn(what: string, error: unknown): void {
+function warnOfFailure(what: string, error: unknown): void {
   warnOnce(what, () => `${what}: ${messageOf(error)}`)
 }

@@ -25,32 +25,35 @@ export interface LazyCluster<S extends SchemaShape = NoSchema> {
   leave(): Promise<void>
 }
 
-interface Start {
+interface MemberStart {
   started: Promise<Cluster>
   /** Undefined for a cluster that the application started itself. */
   options: ClusterOptions | undefined
   /**
-   * A standalone member that only integrations without a configured cluster use. A configured member replaces
-   * it.
+   * True for a standalone member that was started because an integration needed one and no cluster was
+   * configured. It is replaced as soon as the application configures a member.
    */
   isProvisional: boolean
   cluster?: Cluster
 }
 
-interface Slot {
+interface ProcessMemberSlot {
   /** The options of the latest call of `lazyCluster`. */
   options?: ClusterOptions
-  start?: Start | undefined
-  /** Settles when the previous member has left. Until then it holds the port and the name. */
+  start?: MemberStart | undefined
+  /**
+   * Settles when the previous member has left. A new member must wait, because it may need the same port and
+   * name.
+   */
   leaving?: Promise<unknown>
   listeners: ((cluster: Cluster) => void)[]
   followers: Set<(cluster: Cluster) => void>
 }
 
-const slot = perProcess<Slot>('member', () => ({ listeners: [], followers: new Set() }))
+const slot = perProcess<ProcessMemberSlot>('member', () => ({ listeners: [], followers: new Set() }))
 
 /** The options that decide which cluster a member joins. */
-const IDENTITY = ['bind', 'advertise', 'seeds', 'keys', 'cluster', 'name'] as const
+const CLUSTER_IDENTITY_OPTIONS = ['bind', 'advertise', 'seeds', 'keys', 'cluster', 'name'] as const
 
 /**
  * @internal The options of this process's member, from `lazyCluster` or the environment; undefined if there
@@ -64,33 +67,35 @@ function announcedMember(): Cluster | undefined {
 }
 
 /**
- * @internal This process's member once a pending start has finished; undefined if none runs. Does not start
- * it.
+ * @internal Resolves with this process's member, after waiting for a start that is in progress. Never starts
+ * a member, and resolves with undefined if none is running.
  */
 export async function currentMember(): Promise<Cluster | undefined> {
   await slot.start?.started.catch(() => {})
   return announcedMember()
 }
 
-function announce(): void {
+function notifyStartListeners(): void {
   const cluster = announcedMember()
   if (cluster === undefined) return
   for (const listener of [...slot.listeners.splice(0), ...slot.followers]) listener(cluster)
 }
 
-function followMember(listener: (cluster: Cluster) => void): () => void {
+function onEveryMemberStart(listener: (cluster: Cluster) => void): () => void {
   slot.followers.add(listener)
   return () => slot.followers.delete(listener)
 }
 
-/** @internal Calls `listener` once, as soon as this process's member runs. Does not start it. */
+/**
+ * @internal Calls `listener` once, as soon as this process's member is running. Does not start the member.
+ */
 export function whenMemberStarted(listener: (cluster: Cluster) => void): void {
   const cluster = announcedMember()
   if (cluster === undefined) slot.listeners.push(listener)
   else listener(cluster)
 }
 
-function begin(configured: ClusterOptions | undefined): Start {
+function startMember(configured: ClusterOptions | undefined): MemberStart {
   const options = configured ?? { bind: '127.0.0.1:0' }
   const isOwn = options === slot.options
   const run = async (): Promise<Cluster> => {
@@ -102,10 +107,10 @@ function begin(configured: ClusterOptions | undefined): Start {
       throw isOwn ? error : nameVariable(error)
     }
     if (!process.listeners('exit').includes(leaveAtExit)) process.once('exit', leaveAtExit)
-    announce()
+    notifyStartListeners()
     return start.cluster
   }
-  const start: Start = { started: run(), options, isProvisional: configured === undefined }
+  const start: MemberStart = { started: run(), options, isProvisional: configured === undefined }
   return start
 }
 
@@ -125,8 +130,8 @@ async function leave(): Promise<void> {
 }
 
 /**
- * @internal This process's member. Without any configuration it is standalone, until a configured one
- * replaces it.
+ * @internal Returns this process's member, and starts it if necessary. Without any configuration it starts a
+ * standalone member, which is replaced once the application configures one.
  */
 export function processMember(): Promise<Cluster> {
   if (isBuild()) {
@@ -134,11 +139,13 @@ export function processMember(): Promise<Cluster> {
     return Promise.reject(new HearsayError('ERR_HEARSAY_STOPPED', text))
   }
   if (slot.start?.isProvisional && slot.options !== undefined) leave().catch(() => {})
-  slot.start ??= begin(configuredOptions())
+  slot.start ??= startMember(configuredOptions())
   return slot.start.started
 }
 
-/** @internal As {@link processMember}, but replaces a member that has stopped. */
+/**
+ * @internal Returns this process's member like {@link processMember}, but starts a new one if it has stopped.
+ */
 export function runningMember(): Promise<Cluster> {
   if (slot.start?.cluster !== undefined && !isRunning(slot.start.cluster)) slot.start = undefined
   return processMember()
@@ -154,14 +161,14 @@ export function adoptMember(cluster: Cluster): void {
   if (start?.isProvisional) leave().catch(() => {})
   else if (start !== undefined && (start.cluster === undefined || isRunning(start.cluster))) return
   slot.start = { started: Promise.resolve(cluster), options: undefined, isProvisional: false, cluster }
-  announce()
+  notifyStartListeners()
 }
 
-function warnIfIgnored(options: ClusterOptions): void {
+function warnIfOptionsIgnored(options: ClusterOptions): void {
   const running = slot.start?.isProvisional ? undefined : slot.start?.options
   if (running === undefined) return
-  // A hot reload creates new functions, so these cannot be compared.
-  const differing = IDENTITY.filter(
+  // Skip options that are functions: each hot reload creates new ones, so they would always differ.
+  const differing = CLUSTER_IDENTITY_OPTIONS.filter(
     (name) => typeof options[name] !== 'function' && !isDeepStrictEqual(options[name], running[name]),
   ).join(', ')
   if (differing === '') return
@@ -191,19 +198,19 @@ function warnIfIgnored(options: ClusterOptions): void {
  */
 export function lazyCluster<S extends SchemaShape = NoSchema>(options?: ClusterOptions): LazyCluster<S> {
   if (options !== undefined) {
-    warnIfIgnored(options)
+    warnIfOptionsIgnored(options)
     slot.options = options
   }
   const start = (): Promise<Cluster> => {
     const started = processMember()
     if (slot.start?.isProvisional) {
-      // The caller may keep this member, so it must not be replaced.
+      // The application may keep a reference to this member, so a later configuration must not replace it.
       slot.start.isProvisional = false
-      announce()
+      notifyStartListeners()
     }
     return started
   }
   const lazy = Object.assign(start, { leave })
-  starters.set(lazy, { start, whenStarted: whenMemberStarted, follow: followMember })
+  starters.set(lazy, { start, whenStarted: whenMemberStarted, follow: onEveryMemberStart })
   return lazy as unknown as LazyCluster<S>
 }

@@ -26,7 +26,7 @@ import { PortSharing } from './members/port-sharing.js'
 import { READS_STREAMS } from './messages/transport.js'
 import { binding, type NativeCluster } from './native.js'
 import type { Metrics } from './operation/metrics/metrics.js'
-import type { Operated } from './operation/operated.js'
+import type { OperatedCluster } from './operation/operated.js'
 import { serveOperators } from './operation/operator/attach.js'
 import {
   type CheckedOptions,
@@ -42,7 +42,7 @@ export class Lifecycle implements ComponentHost {
   readonly native: NativeCluster
   readonly components: Components
 
-  readonly #cluster: ClusterFacade & Operated
+  readonly #cluster: ClusterFacade & OperatedCluster
   readonly #options: CheckedOptions
   readonly #lifetime: Lifetime
   readonly #portSharing = new PortSharing()
@@ -50,27 +50,32 @@ export class Lifecycle implements ComponentHost {
   #phase: Phase = 'starting'
   #stopReason: Error | undefined
   #storageFailure = ''
-  /** The step that `start` is waiting for. A stop rejects it. */
-  #starting: Deferred<void> | undefined
-  /** The join through the option `seeds`; undefined if that is empty or a function. */
+  /**
+   * Settles when the current step of `start` completes: first the driver's start, then the join. Rejected if
+   * the member stops.
+   */
+  #pendingStartStep: Deferred<void> | undefined
+  /**
+   * The initial join through the `seeds` option. Undefined if `seeds` is empty or is a discovery function.
+   */
   #firstJoin: Promise<void> | undefined
   /**
-   * The first phase of `leave`, which all its calls share. Settles when caches and rate limits have been
-   * handed over to other members, and functions that hold locks have returned.
+   * Settles when caches and rate limits have been handed over to other members, and the functions that hold
+   * locks have returned. Concurrent calls of `leave` all wait for this one promise.
    */
   #handingOver: Promise<unknown> | undefined
   #self: Member | undefined
   #lastMetrics: Metrics | undefined
 
-  /** Starts the addon's driver thread. Call {@link start} next. */
-  constructor(cluster: ClusterFacade & Operated, options: CheckedOptions) {
+  /** Starts the driver, which is the addon's thread that runs the protocol. Call {@link start} next. */
+  constructor(cluster: ClusterFacade & OperatedCluster, options: CheckedOptions) {
     this.#cluster = cluster
     this.#options = options
     const native = { ...nativeOptions(options), readsStreams: READS_STREAMS }
     this.native = callAddon(binding(), (addon) =>
       addon.NativeCluster.start(native, () => outsideTrace(this.#drainEvents)),
     )
-    this.#lifetime = new Lifetime(Boolean(options.storage), () => this.#finish(stoppedError()))
+    this.#lifetime = new Lifetime(Boolean(options.storage), () => this.#releaseAfterStop(stoppedError()))
     this.components = new Components(cluster, options, this)
   }
 
@@ -97,7 +102,7 @@ export class Lifecycle implements ComponentHost {
   }
 
   /**
-   * Whether the addon accepts calls. It still does while the member leaves, so that responders can finish.
+   * Whether the addon accepts calls. This includes the `leaving` phase, so that request handlers can finish.
    */
   get #isActive(): boolean {
     return this.#phase === 'running' || this.#phase === 'leaving'
@@ -121,37 +126,45 @@ export class Lifecycle implements ComponentHost {
     return attempt(() => call(this.native)) ?? fallback
   }
 
-  /** This member; after it has stopped, as it was last seen. */
+  /**
+   * Returns this member's name, address and tags. After the member has stopped, returns the last known
+   * values.
+   */
   self(): Member {
-    // The driver may have exited before its `stopped` event has arrived.
+    // The call can fail if the addon's thread has exited and its `stopped` event is still queued.
     this.#self = readMember(this.callOr(null, (native) => native.me())) ?? this.#self
     if (this.#self === undefined) throw stoppedError(this.#stopReason)
     return this.#self
   }
 
-  /** The current metrics; after the member has stopped, the last ones. */
+  /**
+   * Returns the current metrics. After the member has stopped, returns the metrics that were saved at that
+   * time.
+   */
   metrics(): Metrics {
     if (this.#isActive) return this.components.metrics()
     if (this.#lastMetrics === undefined) throw stoppedError(this.#stopReason)
     return { ...structuredClone(this.#lastMetrics), ...this.components.lockObserver.metrics() }
   }
 
-  /** Waits for the driver to start, then for the first join. */
+  /**
+   * Waits until the addon's driver thread has started, and then for the first attempt to join the cluster.
+   */
   async start(): Promise<void> {
     const { signal, seeds, bind, joinTimeoutMs } = this.#options
     const { health, joining, log, waiters } = this.components
     const started = deferred<void>()
-    this.#starting = started
-    onAbort(signal, this.#abort)
+    this.#pendingStartStep = started
+    onAbort(signal, this.#stopOnAbort)
     try {
       await started.promise
       this.#throwIfStopped()
       await this.#portSharing.settle(waiters, joinTimeoutMs)
       this.#throwIfStopped()
-      this.#serve()
+      this.#registerInternalResponders()
       log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
       const joined = deferred<void>()
-      this.#starting = joined
+      this.#pendingStartStep = joined
       if (openAddress(this.#options, this.native, false)) log.write('warn', { bind }, UNENCRYPTED_WARNING)
       warnOfMistakes(this.#options, log)
       warnOfReadableStore(this.#options.storage?.path, log)
@@ -161,14 +174,15 @@ export class Lifecycle implements ComponentHost {
       await joined.promise
       this.#throwIfStopped()
     } finally {
-      this.#starting = undefined
+      this.#pendingStartStep = undefined
     }
     if (typeof seeds === 'function') joining.follow(seeds)
     setImmediate(this.#deliverBuffered)
   }
 
   /**
-   * Leaves gracefully, and resolves when the member has stopped. `timeoutMs` limits each of the two phases.
+   * Leaves the cluster gracefully, and resolves when the member has stopped. `timeoutMs` applies twice: to
+   * handing over caches and locks, and then to the addon's own leave.
    */
   async leave(timeoutMs: number): Promise<void> {
     const { claiming, joining, locks, waiters } = this.components
@@ -182,7 +196,7 @@ export class Lifecycle implements ComponentHost {
     }
     if (this.#phase === 'running') {
       this.#phase = 'leaving'
-      this.#saveLastValues()
+      this.#saveSelfAndMetrics()
       this.#lifetime.expectStop(timeoutMs)
       claiming.leave()
       locks.end(stoppedError())
@@ -200,7 +214,7 @@ export class Lifecycle implements ComponentHost {
   /** Stops the driver without notifying other members, and rejects all pending calls. */
   stop(reason: Error): void {
     if (this.#isStopping) return
-    if (this.#phase === 'running') this.#saveLastValues()
+    if (this.#phase === 'running') this.#saveSelfAndMetrics()
     this.#phase = 'stopping'
     this.components.locks.end(stoppedError(reason))
     this.#lifetime.expectStop(0)
@@ -208,8 +222,8 @@ export class Lifecycle implements ComponentHost {
     this.#rejectPending(reason)
   }
 
-  /** Registers hearsay's own responders: for claims, and for operators who use the command line. */
-  #serve(): void {
+  /** Registers hearsay's own request handlers, which serve `cluster.claim` and the command line. */
+  #registerInternalResponders(): void {
     const { claiming, log, router } = this.components
     claiming.serve()
     serveOperators(this.#cluster, router, (error) =>
@@ -221,13 +235,13 @@ export class Lifecycle implements ComponentHost {
     if (this.#phase !== 'running') throw this.#stopReason ?? stoppedError()
   }
 
-  readonly #abort = (): void => {
+  readonly #stopOnAbort = (): void => {
     this.stop(new AbortError(this.#options.signal?.reason))
   }
 
   /**
-   * Delivers what arrived during `start`, after its caller has had a turn of the event loop to add listeners
-   * and subscribers.
+   * Delivers the events and messages that were buffered during `start`. It runs one event loop turn after
+   * `start` resolves, so that the application can add its listeners and subscribers first.
    */
   readonly #deliverBuffered = (): void => {
     const { announcer, router } = this.components
@@ -261,7 +275,7 @@ export class Lifecycle implements ComponentHost {
         watchers.deliver(event.change)
         continue
       }
-      this.#dispatch(event)
+      this.#dispatchEvent(event)
       failure = fatalErrorOf(event, this.#portSharing) ?? failure
       if (isMuted) continue
       router.handleEvent(event, thrown)
@@ -275,18 +289,18 @@ export class Lifecycle implements ComponentHost {
       announcer.publish(batch, thrown)
     }
     if (failure !== undefined) {
-      // During `start`, the caller gets the failure as a rejection instead.
-      if (this.#phase === 'running' && this.#starting === undefined) {
+      // Report only failures after `start` has finished. An earlier failure rejects `start` instead.
+      if (this.#phase === 'running' && this.#pendingStartStep === undefined) {
         log.alarm(`the member has stopped: ${failure.message}`, 'Its calls throw ERR_HEARSAY_STOPPED.')
       }
       this.stop(failure)
     }
-    if (events.some((event) => event.type === 'stopped')) this.#finish(stoppedError())
+    if (events.some((event) => event.type === 'stopped')) this.#releaseAfterStop(stoppedError())
     waiters.check()
   }
 
   /** Passes an event to the component that it concerns. */
-  #dispatch(event: NativeEvent) {
+  #dispatchEvent(event: NativeEvent) {
     const { announcer, health, joining, locks, log, router } = this.components
     switch (event.type) {
       case 'lagged':
@@ -296,7 +310,7 @@ export class Lifecycle implements ComponentHost {
       case 'started':
         return this.#handleStarted()
       case 'startFailed':
-        return this.#finish(startFailure(event, this.#options))
+        return this.#releaseAfterStop(startFailure(event, this.#options))
       case 'joinEnded':
         return joining.ended()
       case 'memberDied':
@@ -317,7 +331,7 @@ export class Lifecycle implements ComponentHost {
       case 'problems':
         return health.update()
       default:
-        return logEvent(log, event, (address) => this.#isForeign(address))
+        return logEvent(log, event, (address) => this.#isUnknownAddress(address))
     }
   }
 
@@ -325,40 +339,41 @@ export class Lifecycle implements ComponentHost {
     if (this.#phase === 'starting') {
       this.#phase = 'running'
       const { bind, seeds } = this.#options
-      // Record the port here rather than in `start`: a name conflict can follow in the same batch.
+      // Record the bound port here rather than in `start`, because a name conflict later in this batch of
+      // events can stop the member before `start` resumes.
       this.#portSharing.started(bind, this.native.localAddress())
-      // The join's timeout starts here, because opening the store and resolving names may take longer than
-      // it.
+      // Start the join timeout only now, because opening the storage and resolving host names could use it
+      // up.
       if (Array.isArray(seeds) && seeds.length > 0) this.#firstJoin = this.components.joining.wait()
     }
-    this.#starting?.resolve()
+    this.#pendingStartStep?.resolve()
   }
 
   /** Whether this member is running and no live member has this address. */
-  #isForeign(address: string): boolean {
+  #isUnknownAddress(address: string): boolean {
     return this.#phase === 'running' && !this.#cluster.members().some((member) => member.address === address)
   }
 
   /** Saves `self` and the metrics, which stay readable after the member has stopped. */
-  #saveLastValues(): void {
+  #saveSelfAndMetrics(): void {
     try {
       this.#self = readMember(this.native.me()) ?? this.#self
       this.#lastMetrics = { ...this.components.metrics(), healthy: 0 }
     } catch {
-      // The driver has already exited, so keep the earlier values.
+      // The addon's thread has already exited, so keep the values that were saved earlier.
     }
   }
 
   /** Rejects `start` and all other pending calls. The first reason becomes the cause of all later errors. */
   #rejectPending(reason: Error): void {
     this.#stopReason ??= reason
-    offAbort(this.#options.signal, this.#abort)
-    this.#starting?.reject(reason)
+    offAbort(this.#options.signal, this.#stopOnAbort)
+    this.#pendingStartStep?.reject(reason)
     this.components.close()
   }
 
   /** Frees the timers and the addon's handle, once the driver has exited. */
-  #finish(reason: Error): void {
+  #releaseAfterStop(reason: Error): void {
     if (this.#phase === 'stopped') return
     this.#phase = 'stopped'
     this.#portSharing.stopped()

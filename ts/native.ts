@@ -1,11 +1,11 @@
 import { closeSync, openSync, readFileSync, readSync } from 'node:fs'
-// Imported as a whole, because webpack replaces a `createRequire` that is imported by name.
+// Import the whole module, because webpack replaces a `createRequire` that is imported by name.
 import Module from 'node:module'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type * as Binding from '../native/hearsay.cjs'
 import {
-  explain,
+  explainLoadFailure,
   explainBundled,
   type Libc,
   type LibcReport,
@@ -31,23 +31,23 @@ export type {
   StartOptions,
 } from '../native/hearsay.cjs'
 
-let loaded: typeof Binding | undefined
+let loadedAddon: typeof Binding | undefined
 
 /** The native addon, loaded at the first call. */
 export function binding(): typeof Binding {
-  loaded ??= load()
-  return loaded
+  loadedAddon ??= loadAddon()
+  return loadedAddon
 }
 
-function load(): typeof Binding {
+function loadAddon(): typeof Binding {
   const libc = process.platform === 'linux' ? executableLibc() : null
   let addon: typeof Binding
   try {
-    const require = Module.createRequire(isPackaged() ? import.meta.url : unbundled())
+    const require = Module.createRequire(isPackaged() ? import.meta.url : findInstalledEntryFile())
     addon = loadMusl(require, libc) ?? (require('../native/hearsay.cjs') as typeof Binding)
   } catch (cause) {
     if (cause instanceof HearsayError) throw cause
-    throw new HearsayError('ERR_HEARSAY_ADDON', explain(platform(libc), cause), { cause })
+    throw new HearsayError('ERR_HEARSAY_ADDON', explainLoadFailure(currentPlatform(libc), cause), { cause })
   }
   const found = addon.nativeVersion()
   if (found === version()) return addon
@@ -56,8 +56,8 @@ function load(): typeof Binding {
 }
 
 /**
- * Whether this file is still in the package, one directory below its root. A bundler copies the code
- * elsewhere.
+ * Whether this file runs from the installed package, one directory below its `package.json`. False if a
+ * bundler has copied the code elsewhere.
  */
 function isPackaged(): boolean {
   const manifest = attempt(() => {
@@ -69,10 +69,10 @@ function isPackaged(): boolean {
 }
 
 /**
- * For bundled code: finds a file in `dist` of the installed package. It searches from the bundle, the main
- * script and the working directory.
+ * Returns the path of `dist/index.cjs` in the installed package, so that bundled code can load the addon
+ * relative to it. The package is resolved from the bundle, then the main script, then the working directory.
  */
-function unbundled(): string {
+function findInstalledEntryFile(): string {
   // Prefer `__filename`, which is the bundle's path. Bundlers replace `import.meta.url` with the source
   // file's path.
   const bundle = typeof __filename === 'undefined' ? import.meta.url : __filename
@@ -89,8 +89,9 @@ function unbundled(): string {
 }
 
 /**
- * Loads the musl addon if this Node.js needs it and it is installed. The generated loader detects the
- * system's C library instead, which is wrong for a musl build of Node.js on a glibc system.
+ * Loads the musl build of the addon if Node.js is linked against musl and that build is installed. The loader
+ * that napi-rs generates checks the system's C library instead, so it picks the wrong build for a musl
+ * Node.js on a glibc system.
  */
 function loadMusl(require: NodeJS.Require, libc: Libc | null): typeof Binding | undefined {
   if (libc !== 'musl' || process.env.NAPI_RS_NATIVE_LIBRARY_PATH) return undefined
@@ -121,10 +122,10 @@ function executableLibc(): Libc | null {
     // The executable is unreadable, so fall back to the diagnostic report.
   }
   const libc = libcOfExecutable(process.execPath, head.toString('latin1', 0, length))
-  return libc ?? libcOfReport(report())
+  return libc ?? libcOfReport(diagnosticReport())
 }
 
-function report(): LibcReport {
+function diagnosticReport(): LibcReport {
   // Without `excludeNetwork`, the report does a reverse DNS lookup for each socket, which can be slow.
   const report = process.report as typeof process.report & { excludeNetwork?: boolean }
   const before = report.excludeNetwork
@@ -136,7 +137,7 @@ function report(): LibcReport {
   }
 }
 
-function platform(libc: Libc | null): Platform {
-  const glibc = libc === 'glibc' ? (report().header?.glibcVersionRuntime ?? null) : null
+function currentPlatform(libc: Libc | null): Platform {
+  const glibc = libc === 'glibc' ? (diagnosticReport().header?.glibcVersionRuntime ?? null) : null
   return { os: process.platform, arch: process.arch, libc, glibc }
 }

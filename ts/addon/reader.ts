@@ -43,7 +43,7 @@ export interface RawAnswer {
 /** A health problem that the addon has detected. Missing text fields are empty. */
 export interface Finding {
   code: string
-  /** Whether the problem makes this member unhealthy. */
+  /** Whether the problem is this member's own, and therefore makes it unhealthy. */
   own: boolean
   member: string
   address: string
@@ -51,13 +51,13 @@ export interface Finding {
   facts: Record<string, number>
 }
 
-const LIVENESS: readonly Liveness[] = ['alive', 'alive', 'suspect', 'dead', 'left']
+const LIVENESS_BY_CODE: readonly Liveness[] = ['alive', 'alive', 'suspect', 'dead', 'left']
 const LOG_LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn']
-const CHANGES: readonly RawChange['type'][] = ['set', 'delete', 'expire']
+const CHANGE_TYPES: readonly RawChange['type'][] = ['set', 'delete', 'expire']
 
 /**
- * The little-endian u32 at this offset. `readUInt32LE` validates its argument, which is slow until V8 has
- * optimised the caller.
+ * Reads the little-endian u32 at offset `at`. It avoids `readUInt32LE`, whose argument validation is slow
+ * until V8 has optimised the caller.
  */
 export function readCount(buffer: Buffer, at: number): number {
   const low = (buffer[at] ?? 0) | ((buffer[at + 1] ?? 0) << 8) | ((buffer[at + 2] ?? 0) << 16)
@@ -90,7 +90,7 @@ export class Reader {
     return value
   }
 
-  /** Returns a copy, because the addon writes the next events into the same buffer. */
+  /** Reads a byte string. Returns a copy, because the addon writes the next events into the same buffer. */
   bytes(): Buffer {
     const end = this.count() + this.at
     const bytes = Buffer.allocUnsafe(end - this.at)
@@ -101,7 +101,7 @@ export class Reader {
 
   text(): string {
     const end = this.count() + this.at
-    // The default encoding is UTF-8, and needs no lookup by name.
+    // Passing no encoding selects UTF-8, and saves Node.js from looking up the encoding by name.
     const text = this.#buffer.toString(undefined, this.at, end)
     this.at = end
     return text
@@ -113,16 +113,16 @@ export class Reader {
     const generation = this.number()
     const incarnation = this.number()
     const address = this.text()
-    const liveness = LIVENESS[this.byte()] ?? 'alive'
+    const liveness = LIVENESS_BY_CODE[this.byte()] ?? 'alive'
     // Use `Object.fromEntries`, because an assignment would not add a tag named `__proto__`.
-    const tags = Object.fromEntries(this.#many(() => [this.text(), this.text()] as const))
+    const tags = Object.fromEntries(this.#readList(() => [this.text(), this.text()] as const))
     const zone = Object.hasOwn(tags, 'zone') ? (tags.zone ?? null) : null
     return { id, name, generation, incarnation, address, tags, liveness, zone }
   }
 
   change(): RawChange {
     const number = this.number()
-    const type = CHANGES[this.byte()] ?? 'set'
+    const type = CHANGE_TYPES[this.byte()] ?? 'set'
     const key = this.text()
     const bytes = this.bytes()
     const version = this.text()
@@ -152,17 +152,17 @@ export class Reader {
   }
 
   names(): string[] {
-    return this.#many(() => this.text())
+    return this.#readList(() => this.text())
   }
 
-  #many<T>(read: () => T): T[] {
+  #readList<T>(read: () => T): T[] {
     return Array.from({ length: this.count() }, read)
   }
 
   finding(): Finding {
     const [code, own, member] = [this.text(), this.flag(), this.text()]
     const [address, detail] = [this.text(), this.text()]
-    const facts = Object.fromEntries(this.#many(() => [this.text(), this.number()] as const))
+    const facts = Object.fromEntries(this.#readList(() => [this.text(), this.number()] as const))
     return { code, own, member, address, detail, facts }
   }
 

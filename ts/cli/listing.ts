@@ -1,10 +1,10 @@
 // Helpers of the `kv` commands: the namespace option, and paging.
 import { plainJson } from '../common/plain.js'
-import { type Args, Failed, UsageError } from './args.js'
+import { type Args, CommandFailed, UsageError } from './args.js'
 import type { Context } from './command.js'
 
-/** The option of all `kv` commands. */
-export const NAMESPACE = {
+/** The `--namespace` option, which all `kv` commands take. */
+export const NAMESPACE_OPTION = {
   namespace: { value: 'NAME', help: 'use a namespace that the member has opened with { expose: true }' },
 } as const
 
@@ -31,7 +31,7 @@ export interface Entry {
 }
 
 /** Formats a value as JSON, or as base64 if it is binary. */
-export const valueText = ({ value, base64 }: Pick<Entry, 'value' | 'base64'>): string =>
+export const formatValue = ({ value, base64 }: Pick<Entry, 'value' | 'base64'>): string =>
   base64 === undefined ? plainJson(value) : base64
 
 interface Page {
@@ -41,10 +41,10 @@ interface Page {
 }
 
 /**
- * The keys that begin with a prefix, one page at a time. Without `hasValues`, the entries have only their
- * keys.
+ * Fetches the keys that begin with a prefix, one page at a time. Their values are included only if
+ * `hasValues` is set.
  */
-export async function* pages(
+export async function* fetchEntryPages(
   { client, args }: Context,
   prefix: string,
   hasValues: boolean,
@@ -54,14 +54,14 @@ export async function* pages(
     const query: [string, string][] = [
       ['prefix', prefix],
       ['limit', hasValues ? '1000' : '10000'],
-      // Otherwise the member counts all keys with the prefix for each page.
+      // The total is not needed, so stop the member from counting all matching keys for each page.
       ['countMax', '1'],
     ]
     if (hasValues) query.push(['values', 'true'])
     if (after !== undefined) query.push(['after', after])
     const page = await client.request<Page>(statePath(args, 'state'), { query })
     const entries = hasValues ? page.entries : page.keys.map((key) => ({ key }))
-    if (entries === undefined) throw new Failed('the member runs an older release, which cannot list values')
+    if (entries === undefined) throw new CommandFailed('the member runs an older release, which cannot list values')
     yield entries
     after = page.keys.at(-1)
     more = page.more

@@ -1,8 +1,8 @@
-/** Time between updates, at a terminal and in a log. */
-const INTERVAL_MS = { terminal: 200, log: 5_000 } as const
+/** Time between progress updates, depending on whether stderr is a terminal or a log file. */
+const UPDATE_INTERVAL_MS = { terminal: 200, log: 5_000 } as const
 
 /** A count of keys as text, such as `1,200 keys`. */
-export const keyCount = (count: number): string =>
+export const formatKeyCount = (count: number): string =>
   `${count.toLocaleString('en-US')} key${count === 1 ? '' : 's'}`
 
 /**
@@ -14,20 +14,20 @@ export class Progress {
   #shownAt = performance.now()
   #isShown = false
 
-  /** With `json`, programs parse stderr, so only a terminal gets progress. */
+  /** With `--json`, progress is shown only on a terminal, because a program may be parsing stderr. */
   constructor(json: boolean) {
     this.#isSilent = json && !this.#isTerminal
   }
 
   show(text: string): void {
     const now = performance.now()
-    if (this.#isSilent || now - this.#shownAt < INTERVAL_MS[this.#isTerminal ? 'terminal' : 'log']) return
+    if (this.#isSilent || now - this.#shownAt < UPDATE_INTERVAL_MS[this.#isTerminal ? 'terminal' : 'log']) return
     this.#shownAt = now
     this.#isShown = this.#isTerminal
     process.stderr.write(this.#isTerminal ? `\r${text}\x1b[K` : `${text}\n`)
   }
 
-  /** Erases the line at a terminal. */
+  /** Erases the progress line, if one is shown on a terminal. */
   clear(): void {
     if (this.#isShown) process.stderr.write('\r\x1b[K')
     this.#isShown = false

@@ -1,41 +1,49 @@
-// Splits a file into JSON objects without holding it in memory. Besides JSON lines it reads what editors and
-// `jq` make of them: indented objects, an array, comment lines, any line ends, and UTF-16.
+// Splits a file into JSON objects without holding the whole file in memory. Besides JSON Lines, it accepts
+// the formats that editors and `jq` produce: indented objects, an array, comment lines, any line endings, and
+// UTF-16.
 import { messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
-import { Failed } from './args.js'
-import type { Source } from './data-file.js'
+import { CommandFailed } from './args.js'
+import type { InputFile } from './data-file.js'
 
-/** Longest object in characters. It fits the largest value that a member can accept, as base64. */
+/**
+ * Maximum characters of one JSON object. This is enough for the largest value that a member can accept, in
+ * base64.
+ */
 const RECORD_LENGTH_MAX = 24 << 20
 /** Lines between objects that carry no data: comments and Markdown fences. */
-const IGNORED = /^(?:#|\/\/|\/\*.*\*\/\s*$|```|~~~)/
+const IGNORED_LINE = /^(?:#|\/\/|\/\*.*\*\/\s*$|```|~~~)/
 /**
- * The characters that matter inside a string. Skipping to them is much faster than visiting each character.
+ * Matches the characters that the parser must handle inside a JSON string. Searching for them is much faster
+ * than visiting each character.
  */
 const STRING_STOP = /["\\\r\n]/g
 
 /** One top-level object of a file. */
 export interface JsonRecord {
-  /** The line on which it starts, from 1. */
+  /** The line number on which the object starts, counted from 1. */
   readonly line: number
   readonly text: string
   readonly fields: Readonly<Record<string, unknown>>
 }
 
 /** The error for a line of the input. */
-export const lineError = (line: number, message: string): Failed => new Failed(`line ${line}: ${message}`)
+export const lineError = (line: number, message: string): CommandFailed => new CommandFailed(`line ${line}: ${message}`)
 
-class Splitter {
+class JsonObjectSplitter {
   line = 1
-  #previous = ''
-  /** The parser's state. `text` is a line that is not JSON. */
+  #previousChar = ''
+  /**
+   * Where the parser is: between objects (`gap`), in an object, a string or an escape, or in a line that is
+   * not JSON (`text`).
+   */
   #mode: 'gap' | 'object' | 'string' | 'escape' | 'text' = 'gap'
   #depth = 0
-  /** The line of the open top-level array. */
+  /** The line on which the top-level array was opened; undefined outside such an array. */
   #arrayLine: number | undefined
   #startLine = 0
-  /** The start of the current object or text, from earlier chunks. */
-  #pending = '';
+  /** The part of the current object or non-JSON line that arrived in earlier chunks. */
+  #pendingText = '';
 
   *push(chunk: string): Generator<JsonRecord> {
     let from = 0
@@ -60,53 +68,54 @@ class Splitter {
           if (char === '"') this.#mode = 'string'
           else if (char === '{') this.#depth++
           else if (char === '}' && --this.#depth === 0)
-            yield this.#record(this.#take(chunk.slice(from, at + 1)))
+            yield this.#parseRecord(this.#takePendingText(chunk.slice(from, at + 1)))
           break
         case 'text':
-          if (isBreak) this.#skip(this.#take(chunk.slice(from, at)))
+          if (isBreak) this.#skipIgnoredLine(this.#takePendingText(chunk.slice(from, at)))
           break
         case 'gap':
           from = at
-          if (!isBreak) this.#begin(char)
+          if (!isBreak) this.#handleCharBetweenObjects(char)
       }
-      if (isBreak && !(char === '\n' && this.#previous === '\r')) this.line++
-      this.#previous = char
+      if (isBreak && !(char === '\n' && this.#previousChar === '\r')) this.line++
+      this.#previousChar = char
     }
-    if (this.#mode !== 'gap') this.#pending += chunk.slice(from)
-    if (this.#pending.length > RECORD_LENGTH_MAX)
+    if (this.#mode !== 'gap') this.#pendingText += chunk.slice(from)
+    if (this.#pendingText.length > RECORD_LENGTH_MAX)
       throw lineError(this.#startLine, 'the object is longer than 24 MiB, or has no closing brace')
   }
 
   end(): void {
-    if (this.#mode === 'text') this.#skip(this.#take(''))
+    if (this.#mode === 'text') this.#skipIgnoredLine(this.#takePendingText(''))
     if (this.#mode !== 'gap')
       throw lineError(this.#startLine, 'the object has no closing brace; is the file truncated?')
     if (this.#arrayLine !== undefined)
       throw lineError(this.#arrayLine, 'the array has no closing bracket; is the file truncated?')
   }
 
-  #begin(char: string): void {
+  #handleCharBetweenObjects(char: string): void {
     this.#startLine = this.line
     if (char === '{') [this.#mode, this.#depth] = ['object', 1]
     else if (char === '[' && this.#arrayLine === undefined) this.#arrayLine = this.line
     else if (char === ']' && this.#arrayLine !== undefined) this.#arrayLine = undefined
-    // `trim` also removes the byte order marks of concatenated files.
+    // Skip commas and white space. `trim` also removes byte order marks, which occur mid-file if files were
+    // concatenated.
     else if (char !== ',' && char.trim() !== '') this.#mode = 'text'
   }
 
-  #take(end: string): string {
-    const text = this.#pending + end
-    this.#pending = ''
+  #takePendingText(end: string): string {
+    const text = this.#pendingText + end
+    this.#pendingText = ''
     this.#mode = 'gap'
     return text
   }
 
-  #skip(text: string): void {
-    if (IGNORED.test(text)) return
+  #skipIgnoredLine(text: string): void {
+    if (IGNORED_LINE.test(text)) return
     throw lineError(this.#startLine, `expected a JSON object, got: ${plain(text.slice(0, 60))}`)
   }
 
-  #record(text: string): JsonRecord {
+  #parseRecord(text: string): JsonRecord {
     try {
       return { line: this.#startLine, text, fields: JSON.parse(text) }
     } catch (error) {
@@ -117,30 +126,31 @@ class Splitter {
 }
 
 /**
- * The encoding by the first four bytes. JSON starts with ASCII, so UTF-16 is recognisable without a byte
- * order mark.
+ * Detects a file's text encoding from its first four bytes. JSON starts with ASCII, so UTF-16 is recognisable
+ * even without a byte order mark.
  */
-function encodingOf(start: Buffer): string {
+function detectEncoding(start: Buffer): string {
   const hex = start.toString('hex', 0, 4)
   if (hex.startsWith('1f8b'))
-    throw new Failed('the file is compressed: pipe it through gunzip, and pass - as the file')
-  if (/^(?:0000|....0000)/.test(hex)) throw new Failed('the file is UTF-32 or binary: save it as UTF-8')
+    throw new CommandFailed('the file is compressed: pipe it through gunzip, and pass - as the file')
+  if (/^(?:0000|....0000)/.test(hex)) throw new CommandFailed('the file is UTF-32 or binary: save it as UTF-8')
   if (/^(?:fffe|..00)/.test(hex)) return 'utf-16le'
   return /^(?:feff|00)/.test(hex) ? 'utf-16be' : 'utf-8'
 }
 
-/** The objects of a file. Throws `Failed` with the line of the first error. */
-export async function* readRecords(chunks: ReturnType<Source>): AsyncGenerator<JsonRecord, void> {
-  const splitter = new Splitter()
+/** Yields the JSON objects of a file. Throws `CommandFailed` with the line number of the first error. */
+export async function* readRecords(chunks: ReturnType<InputFile>): AsyncGenerator<JsonRecord, void> {
+  const splitter = new JsonObjectSplitter()
   let decoder: InstanceType<typeof TextDecoder> | undefined
   let start = Buffer.alloc(0)
   function* split(bytes: Uint8Array, stream: boolean): Generator<JsonRecord> {
-    decoder ??= new TextDecoder(encodingOf(start), { fatal: true })
+    decoder ??= new TextDecoder(detectEncoding(start), { fatal: true })
     let text: string
     try {
       text = decoder.decode(bytes, { stream })
     } catch {
-      // Replacement characters at the start may be the rest of a valid character of the previous chunk.
+      // Find the line of the first invalid character. Skip up to three replacement characters at the start,
+      // which may be the rest of a valid character from the previous chunk.
       const [valid = ''] =
         /^\ufffd{0,3}[^\ufffd]*/.exec(new TextDecoder(decoder.encoding).decode(bytes)) ?? []
       const line = splitter.line + (valid.match(/\r\n?|\n/g)?.length ?? 0)

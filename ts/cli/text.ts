@@ -1,7 +1,7 @@
 import { stripVTControlCharacters } from 'node:util'
 import { plain } from '../common/plain.js'
 
-/** ANSI codes by tone. */
+/** The ANSI colour or style code for each {@link Tone}. */
 const COLOURS = { good: 32, warn: 33, bad: 31, soft: 2, strong: 1 } as const
 
 /** The meaning of a piece of text, such as a warning, which determines its colour. */
@@ -17,7 +17,7 @@ export function paint(text: string, tone: Tone | undefined, colour: boolean): st
   return tone === undefined || !colour ? text : `\x1b[${COLOURS[tone]}m${text}\x1b[0m`
 }
 
-/** Any value as one line of text that is safe for a terminal. */
+/** Formats any value as one line of text that is safe to print to a terminal. */
 export function show(value: unknown): string {
   return plain(typeof value === 'string' ? value : (JSON.stringify(value) ?? String(value)))
 }
@@ -28,7 +28,7 @@ export type Cell = string | readonly [text: string, tone: Tone]
 const textOf = (cell: Cell): string => (typeof cell === 'string' ? cell : cell[0])
 
 /** Approximates the terminal columns of a text. Wide characters count twice. */
-function widthOf(text: string): number {
+function terminalWidth(text: string): number {
   let width = 0
   for (const char of stripVTControlCharacters(text)) {
     width +=
@@ -41,19 +41,19 @@ function widthOf(text: string): number {
   return width
 }
 
-/** A table with a line of headings. */
+/** Formats rows as a table with aligned columns, below a line of headings. */
 export function table(
   headings: readonly string[],
   rows: readonly (readonly Cell[])[],
   colour: boolean,
 ): string {
   const widths = headings.map((heading, column) =>
-    Math.max(widthOf(heading), ...rows.map((row) => widthOf(textOf(row[column] ?? '')))),
+    Math.max(terminalWidth(heading), ...rows.map((row) => terminalWidth(textOf(row[column] ?? '')))),
   )
   const line = (cells: readonly Cell[], heading: boolean): string => {
     const parts = cells.map((cell, column) => {
       const text = textOf(cell)
-      const fill = column === headings.length - 1 ? '' : ' '.repeat((widths[column] ?? 0) - widthOf(text) + 2)
+      const fill = column === headings.length - 1 ? '' : ' '.repeat((widths[column] ?? 0) - terminalWidth(text) + 2)
       return paint(text, heading ? 'soft' : typeof cell === 'string' ? undefined : cell[1], colour) + fill
     })
     return `${parts.join('').trimEnd()}\n`
@@ -61,19 +61,19 @@ export function table(
   return line(headings, true) + rows.map((row) => line(row, false)).join('')
 }
 
-/** A bar chart: one line for each value, with its name, a bar and the value. */
-export function bars(
+/** Formats a bar chart, with one line for each value: its name, a bar and the number. */
+export function formatBarChart(
   values: readonly (readonly [name: string, value: number | null])[],
   unit: string,
 ): string {
   const largest = Math.max(...values.map(([, value]) => value ?? 0), 1e-9)
-  const nameWidth = Math.max(...values.map(([text]) => widthOf(text)))
+  const nameWidth = Math.max(...values.map(([text]) => terminalWidth(text)))
   return values
     .map(([text, value]) => {
       const eighths = Math.round(((value ?? 0) / largest) * 40 * 8)
       const bar = '█'.repeat(eighths >> 3) + (['', '▏', '▎', '▍', '▌', '▋', '▊', '▉'][eighths & 7] ?? '')
       const label = value === null ? 'none' : `${value < 10 ? value.toFixed(1) : Math.round(value)} ${unit}`
-      return `${text}${' '.repeat(nameWidth - widthOf(text) + 2)}${bar} ${label}\n`
+      return `${text}${' '.repeat(nameWidth - terminalWidth(text) + 2)}${bar} ${label}\n`
     })
     .join('')
 }

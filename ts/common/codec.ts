@@ -3,7 +3,7 @@ import { type Check, show, wrong } from './check.js'
 import { HearsayError, isError, messageOf } from './errors.js'
 import { perProcess } from './per-process.js'
 
-/** Checks a codec. */
+/** Validates a `codec` option: `'json'`, `'bytes'`, or an object with `encode` and `decode`. */
 export const codec: Check<Codec> = (value, path) => {
   if (value === 'json' || value === 'bytes') return value
   if (typeof value === 'object' && value !== null && 'encode' in value && 'decode' in value) {
@@ -23,7 +23,7 @@ export interface ValueCodec {
 /** The encoding of values and payloads: JSON (the default), raw `Uint8Array` bytes, or a custom codec. */
 export type Codec = 'json' | 'bytes' | ValueCodec
 
-/** Whether a class has getters. `Object.prototype` does not count, although `__proto__` is one. */
+/** Whether a class defines getters. Returns false for `Object.prototype`, despite its `__proto__` getter. */
 function hasGetters(prototype: object): boolean {
   if (Object.getPrototypeOf(prototype) === null) return false
   return Object.values(Object.getOwnPropertyDescriptors(prototype)).some(({ get }) => get !== undefined)
@@ -49,7 +49,7 @@ const PRIVATE_FIELD = /\.#[\p{ID_Start}$_][\p{ID_Continue}$]*(?![\p{ID_Continue}
  * `Headers`, `Blob` and classes with private fields would become `{}`, and a typed array an object of
  * numbers.
  */
-function typeJsonLoses(value: object): string | undefined {
+function typeNameIfLostInJson(value: object): string | undefined {
   const prototype: object | null = Object.getPrototypeOf(value)
   if (prototype === null) return undefined
   const isKnown = isError(value) || types.isRegExp(value) || types.isMap(value) || types.isSet(value)
@@ -62,15 +62,15 @@ function typeJsonLoses(value: object): string | undefined {
   return name === '' || name === 'Object' ? Object.prototype.toString.call(value).slice(8, -1) : name
 }
 
-/** Joins the path of a property and the path within it. */
-const join = (at: string, rest: string): string =>
+/** Appends a nested path to a property path, as in `user.name` or `users[0]`. */
+const joinPropertyPath = (at: string, rest: string): string =>
   rest === '' || rest.startsWith('[') ? at + rest : `${at}.${rest}`
 
 /**
  * Finds the first part of a value that JSON would silently drop or replace, and returns its type and path.
  * Call it after `JSON.stringify` has succeeded, which rules out cycles.
  */
-function findLoss(value: unknown): { what: string; path: string } | undefined {
+function findJsonLoss(value: unknown): { what: string; path: string } | undefined {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return undefined
   if (typeof value === 'number') {
     return Number.isFinite(value) ? undefined : { what: String(value), path: '' }
@@ -85,46 +85,46 @@ function findLoss(value: unknown): { what: string; path: string } | undefined {
   }
   if (Array.isArray(value)) {
     for (let i = 0; i < value.length; i++) {
-      const found = findLoss(value[i])
-      if (found !== undefined) return { what: found.what, path: join(`[${i}]`, found.path) }
+      const found = findJsonLoss(value[i])
+      if (found !== undefined) return { what: found.what, path: joinPropertyPath(`[${i}]`, found.path) }
     }
     return undefined
   }
   if (Object.getPrototypeOf(value) !== Object.prototype) {
-    const what = typeJsonLoses(value)
+    const what = typeNameIfLostInJson(value)
     if (what !== undefined) return { what, path: '' }
   }
   for (const name in value) {
     const property = (value as Record<string, unknown>)[name]
-    // An omitted property also reads as `undefined`, so nothing is lost.
-    const found = property === undefined ? undefined : findLoss(property)
+    // Allow an `undefined` property: JSON omits it, and the decoded object still reads it as `undefined`.
+    const found = property === undefined ? undefined : findJsonLoss(property)
     if (found !== undefined && Object.hasOwn(value, name)) {
-      return { what: found.what, path: join(name, found.path) }
+      return { what: found.what, path: joinPropertyPath(name, found.path) }
     }
   }
   return undefined
 }
 
 /** Locates the bigint that made `JSON.stringify` throw; undefined if the error has another cause. */
-function findBigint(value: unknown, error: unknown): ReturnType<typeof findLoss> {
+function findBigint(value: unknown, error: unknown): ReturnType<typeof findJsonLoss> {
   try {
-    return /BigInt/.test(messageOf(error)) ? findLoss(value) : undefined
+    return /BigInt/.test(messageOf(error)) ? findJsonLoss(value) : undefined
   } catch {
-    // The value also contains a cycle.
+    // The search overflowed the stack, because the value also contains a cycle.
     return undefined
   }
 }
 
-function refused(what: string, verb: 'encoded' | 'decoded', cause: unknown): HearsayError {
+function codecError(what: string, verb: 'encoded' | 'decoded', cause: unknown): HearsayError {
   return new HearsayError('ERR_HEARSAY_CODEC', `${what} cannot be ${verb}: ${messageOf(cause)}`, { cause })
 }
 
 function encodeJson(what: string, value: unknown): string {
   let cause: unknown
-  let loss: ReturnType<typeof findLoss>
+  let loss: ReturnType<typeof findJsonLoss>
   try {
     const text: string | undefined = JSON.stringify(value)
-    loss = findLoss(value)
+    loss = findJsonLoss(value)
     if (text !== undefined && loss === undefined) return text
   } catch (error) {
     cause = error
@@ -133,7 +133,7 @@ function encodeJson(what: string, value: unknown): string {
   if (loss !== undefined) {
     cause = new Error(`JSON cannot represent ${loss.what}${loss.path === '' ? '' : ` at ${loss.path}`}`)
   }
-  throw refused(what, 'encoded', cause ?? new Error('its toJSON returns nothing'))
+  throw codecError(what, 'encoded', cause ?? new Error('its toJSON returns nothing'))
 }
 
 /** Encodes a value or payload; `what` names it in an error. Throws `ERR_HEARSAY_CODEC`. */
@@ -144,22 +144,22 @@ export function encode(codec: Codec, what: string, value: unknown): string | Uin
     try {
       bytes = codec.encode(value)
     } catch (cause) {
-      throw refused(what, 'encoded', cause)
+      throw codecError(what, 'encoded', cause)
     }
   }
   if (types.isUint8Array(bytes)) return bytes
   throw new HearsayError('ERR_HEARSAY_CODEC', `${what} must be a Uint8Array, got ${show(bytes)}`)
 }
 
-/** As {@link encode}, but always as bytes. */
+/** Encodes a value like {@link encode}, but returns JSON as UTF-8 bytes instead of a string. */
 export function encodeBytes(codec: Codec, what: string, value: unknown): Uint8Array {
   const encoded = encode(codec, what, value)
   return typeof encoded === 'string' ? Buffer.from(encoded) : encoded
 }
 
 /**
- * As {@link encodeBytes}, for an optional payload. A missing one arrives as `null` with the codec `json`, and
- * as an empty array with `bytes`. A custom codec receives `undefined`.
+ * Encodes a message payload, which the sender may omit. An omitted payload arrives as `null` with the codec
+ * `json`, and as an empty array with `bytes`. A custom codec is passed `undefined` to encode.
  */
 export function encodePayload(codec: Codec, what: string, payload: unknown): Uint8Array {
   if (payload === undefined && codec === 'json') return Buffer.from('null')
@@ -167,9 +167,9 @@ export function encodePayload(codec: Codec, what: string, payload: unknown): Uin
 }
 
 /**
- * A zero-copy variant of the codec `bytes`, for internal consumers that read a payload immediately. The
- * payload may share its `ArrayBuffer` with other messages. It is one object per process, because namespaces
- * compare codecs by identity.
+ * A zero-copy variant of the codec `bytes`, for internal code that reads a payload immediately. The decoded
+ * bytes may share their `ArrayBuffer` with other messages. All bundled copies of hearsay share this one
+ * object, because namespaces compare codecs with `===`.
  */
 export const VIEWS: Codec = perProcess<ValueCodec>('views codec', () => ({
   encode: (bytes) => bytes as Uint8Array,
@@ -180,7 +180,7 @@ export const VIEWS: Codec = perProcess<ValueCodec>('views codec', () => ({
  * Returns the bytes in their own `ArrayBuffer`, copying if necessary, because short Node.js buffers share a
  * pool.
  */
-function unshared(bytes: Buffer): Uint8Array {
+function toOwnArrayBuffer(bytes: Buffer): Uint8Array {
   return bytes.byteLength === bytes.buffer.byteLength ? new Uint8Array(bytes.buffer) : new Uint8Array(bytes)
 }
 
@@ -190,9 +190,9 @@ export function decode(codec: Codec, what: string, encoded: string | Buffer): un
     if (codec === 'json') return JSON.parse(typeof encoded === 'string' ? encoded : encoded.toString('utf8'))
     const bytes = typeof encoded === 'string' ? Buffer.from(encoded) : encoded
     if (codec === VIEWS) return bytes
-    const own = unshared(bytes)
+    const own = toOwnArrayBuffer(bytes)
     return codec === 'bytes' ? own : codec.decode(own)
   } catch (cause) {
-    throw refused(what, 'decoded', cause)
+    throw codecError(what, 'decoded', cause)
   }
 }

@@ -1,29 +1,29 @@
 // Formats untrusted text and times for terminals and shells.
 
 /** Characters that can control a terminal, or change how the text around them is shown. */
-const CONTROLS = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu
+const CONTROL_CHARACTERS = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu
 
-const escaped = (code: number): string => `\\u${code.toString(16).padStart(4, '0')}`
+const unicodeEscape = (code: number): string => `\\u${code.toString(16).padStart(4, '0')}`
 
 /** Makes untrusted text safe for a terminal, by escaping control characters. */
 export function plain(text: string): string {
-  return text.replace(CONTROLS, (char) => escaped(char.codePointAt(0) ?? 0))
+  return text.replace(CONTROL_CHARACTERS, (char) => unicodeEscape(char.codePointAt(0) ?? 0))
 }
 
-/** As {@link plain}, for a text whose line breaks are intended. */
+/** Makes untrusted multi-line text safe for a terminal: escapes control characters, but keeps line breaks. */
 export const plainLines = (text: string): string => text.split(/\r?\n/).map(plain).join('\n')
 
 /**
- * One line of JSON that is safe for a terminal and parses to the same value. `JSON.stringify` alone leaves C1
- * and bidi controls in.
+ * Serializes a value as one line of JSON that is safe to print to a terminal. It also escapes the C1 and text
+ * direction control characters, which `JSON.stringify` leaves as they are.
  */
 export function plainJson(value: unknown): string {
   const units = (char: string): string =>
     char
       .split('')
-      .map((unit) => escaped(unit.charCodeAt(0)))
+      .map((unit) => unicodeEscape(unit.charCodeAt(0)))
       .join('')
-  return (JSON.stringify(value) ?? 'null').replace(CONTROLS, units)
+  return (JSON.stringify(value) ?? 'null').replace(CONTROL_CHARACTERS, units)
 }
 
 /** Formats a wall-clock time in UTC, to the second. */

@@ -4,8 +4,11 @@ export class Semaphore {
   readonly #queueMax: number
   #running = 0
   readonly #queue = new Set<(isAcquired: boolean) => void>()
-  /** Points at the head of the queue. A new iterator would have to skip all deleted entries. */
-  readonly #next = this.#queue.values()
+  /**
+   * A long-lived iterator that yields the oldest queued task. A new iterator for each `release` would be
+   * slow, because it must skip all deleted entries of the set.
+   */
+  readonly #queueIterator = this.#queue.values()
 
   /** By default `concurrency` is unlimited and `queueMax` equals `concurrency`. */
   constructor({
@@ -36,7 +39,7 @@ export class Semaphore {
 
   /** Returns a permit. The first queued task gets it. */
   release(): void {
-    const next = this.#queue.size === 0 ? undefined : this.#next.next().value
+    const next = this.#queue.size === 0 ? undefined : this.#queueIterator.next().value
     if (next === undefined) {
       this.#running--
     } else {

@@ -5,7 +5,7 @@ import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
 import { internalsOf } from '../internals.js'
 import { destroyConnections, hasNoHttpConnections } from './connections.js'
-import type { Operated } from './operated.js'
+import type { OperatedCluster } from './operated.js'
 
 /**
  * A server that `cluster.shutdown` can close: anything whose `close` takes a callback or returns a promise.
@@ -37,7 +37,7 @@ export interface ShutdownOptions {
   timeoutMs?: number | undefined
 }
 
-const servers: Check<ClosableServer[]> = (value, path) => {
+const checkServers: Check<ClosableServer[]> = (value, path) => {
   const list = Array.isArray(value) ? value : [value]
   const isServer = (item: unknown): boolean =>
     typeof item === 'object' && item !== null && 'close' in item && typeof item.close === 'function'
@@ -45,14 +45,15 @@ const servers: Check<ClosableServer[]> = (value, path) => {
   return list
 }
 
-const check = object({ server: servers, delayMs: integer(0, 600_000), timeoutMs: integer(0, 3_600_000) })
+const checkShutdownOptions = object({ server: checkServers, delayMs: integer(0, 600_000), timeoutMs: integer(0, 3_600_000) })
 
 /** The WebSocket close code for a server that is shutting down (RFC 6455, section 7.4.1). */
-const GOING_AWAY = 1001
+const WEBSOCKET_GOING_AWAY = 1001
 
 /**
- * How long servers may take to close their WebSockets. Some wait for the HTTP server, which those sockets
- * keep open.
+ * How long WebSocket servers get to close their connections gracefully before the sockets are destroyed.
+ * Without a limit the shutdown could stall: some of them wait for the HTTP server, which waits for their
+ * sockets.
  */
 const WEBSOCKET_CLOSE_TIMEOUT_MS = 1_000
 
@@ -71,7 +72,7 @@ export function withShutdownReadiness(cluster: object, health: Health): Health {
  * Disables keep-alive, so that each connection closes after its next response and no request is in transit
  * when the server closes.
  */
-function endKeepAlive(server: ClosableServer): void {
+function disableKeepAlive(server: ClosableServer): void {
   if (!(server instanceof NetServer)) return
   // Prepend the listener, so that it runs before the application responds.
   server.prependListener('request', (_request: IncomingMessage, response: ServerResponse) => {
@@ -80,8 +81,8 @@ function endKeepAlive(server: ClosableServer): void {
 }
 
 /**
- * The connections of a `WebSocketServer` of `ws`, which its `close` leaves open. On other servers `clients`
- * may be anything.
+ * Returns the connections of a `WebSocketServer` from `ws`, whose `close` leaves them open. Each is checked,
+ * because other servers may use the property `clients` for something else.
  */
 function webSocketsOf({ clients }: ClosableServer): { close(code: number): void; terminate(): void }[] {
   const list: unknown[] = clients instanceof Set ? [...clients] : []
@@ -92,9 +93,11 @@ function webSocketsOf({ clients }: ClosableServer): { close(code: number): void;
 }
 
 /**
- * Closes a server. Resolves after its last response, or after force-closing the connections that remain at
- * `timeoutMs`. WebSockets are destroyed after the last response, but not before `gracefulClose` settles, so
- * that other servers can close them gracefully.
+ * Closes a server, and resolves after its last response. Connections that remain after `timeoutMs` are
+ * destroyed.
+ *
+ * WebSockets are destroyed once the last HTTP response has been sent and `gracefulClose` has settled. That
+ * promise gives servers such as Socket.IO time to close them gracefully.
  */
 async function close(
   server: ClosableServer,
@@ -111,7 +114,8 @@ async function close(
   }
   await new Promise<void>((resolve) => {
     const closeIdle = (): void => {
-      // A request that started before `endKeepAlive` leaves its connection open.
+      // Requests that started before keep-alive was disabled leave their connections open, so close those
+      // when idle.
       server.closeIdleConnections?.()
       if (!mayCut || !(server instanceof NetServer && hasNoHttpConnections(server))) return
       mayCut = false
@@ -133,22 +137,25 @@ async function close(
     try {
       const closing = server.close(done)
       if (closing instanceof Promise) closing.then(done, done)
-      for (const client of webSocketsOf(server)) client.close(GOING_AWAY)
+      for (const client of webSocketsOf(server)) client.close(WEBSOCKET_GOING_AWAY)
     } catch {
       done()
     }
   })
-  // The server reports a closed connection before the WebSocket's listeners run. Wait for those, because they
-  // may still use the cluster.
+  // The server reports that it has closed before the `close` listeners of its WebSockets have run. Wait for
+  // those listeners, because they may still use the cluster.
   cut()
   await Promise.all(cuts)
 }
 
-/** See `Cluster.shutdown`. Further calls return the promise of the first one. */
-export function shutDown(cluster: Operated, options: ShutdownOptions): Promise<void> {
-  const { server = [], delayMs = 5_000, timeoutMs = 10_000 } = check(options, '')
+/**
+ * Implements `Cluster.shutdown`: drains the servers, then leaves the cluster. Repeated calls return the first
+ * call's promise.
+ */
+export function shutDown(cluster: OperatedCluster, options: ShutdownOptions): Promise<void> {
+  const { server = [], delayMs = 5_000, timeoutMs = 10_000 } = checkShutdownOptions(options, '')
   const end = async (): Promise<void> => {
-    for (const closable of server) endKeepAlive(closable)
+    for (const closable of server) disableKeepAlive(closable)
     await sleep(delayMs)
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))

@@ -5,16 +5,21 @@ import { HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import { performance, setImmediate } from '../../common/timers.js'
 import { SPACES } from '../../state/watchers.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 
 /** How long a scan runs before it yields to the event loop. */
 const TIME_SLICE_MS = 5
-/** Minimum count that is cached. Smaller counts cost no more than reading a page. */
-const CACHED_FROM = 10_000
-/** How long the later pages of a listing reuse a count, even if the state has changed. */
+/**
+ * A key count is cached only if it is at least this large. Recounting fewer keys is as cheap as listing one
+ * page.
+ */
+const CACHED_COUNT_MIN = 10_000
+/**
+ * How long the later pages of a key listing reuse the first page's key count, even if the state has changed.
+ */
 const COUNT_TTL_MS = 60_000
 /** Maximum prefixes per cluster whose count is cached. */
-const CACHED_MAX = 64
+const CACHED_PREFIXES_MAX = 64
 
 /**
  * The keys that start with `prefix` in one namespace. `space` is the namespace's key prefix, or empty for
@@ -26,12 +31,13 @@ export interface KeyRange {
 }
 
 /** Yields the keys of a range that sort after `after`, in ordered batches. */
-async function* scan(
-  cluster: Operated,
+async function* scanKeys(
+  cluster: OperatedCluster,
   { space, prefix }: KeyRange,
   after: string | null,
 ): AsyncGenerator<string[]> {
-  // Keys of namespaces contain secrets such as session IDs.
+  // Refuse to list the internal keys of namespaces through `cluster.state`: they contain secrets such as
+  // session IDs.
   if (space === '' && prefix.startsWith(SPACES)) {
     throw new HearsayError(
       'ERR_HEARSAY_KEY',
@@ -44,7 +50,8 @@ async function* scan(
   for (;;) {
     const found = readKeys(native.scan(space + prefix, last, false))
     const next = Buffer.from(found.at(-1) ?? '')
-    // A key that is not valid UTF-8 decodes to different text. Stop if that would move the cursor backwards.
+    // A key that is not valid UTF-8 changes when it is decoded and encoded again. Stop if the cursor then
+    // fails to advance, because the scan would loop forever.
     if (found.length === 0 || (last !== undefined && Buffer.compare(next, last) <= 0)) return
     yield space === '' ? found : found.map((key) => key.slice(space.length))
     last = next
@@ -59,43 +66,45 @@ async function* scan(
  * prefix.
  */
 export async function keysAfter(
-  cluster: Operated,
+  cluster: OperatedCluster,
   range: KeyRange,
   after: string | null,
   count: number,
 ): Promise<string[]> {
   const keys: string[] = []
-  for await (const found of scan(cluster, range, after)) {
+  for await (const found of scanKeys(cluster, range, after)) {
     for (const key of found) keys.push(key)
     if (keys.length >= count) break
   }
   return keys.slice(0, count)
 }
 
-interface Counted {
+interface CachedKeyCount {
   readonly size: number
   readonly at: number
-  /** Identifies the state that was counted. */
+  /** A fingerprint of the state at the time of counting. If it still matches, the count is current. */
   readonly state: string
 }
 
-const counts = new WeakMap<object, Map<string, Counted>>()
+const countCacheByCluster = new WeakMap<object, Map<string, CachedKeyCount>>()
 
 /**
- * Counts the keys of a range, up to `max`. A page that `continues` a listing may reuse an earlier page's
- * count.
+ * Counts the keys of a range, up to `max`. `continues` is true for the later pages of a listing, which may
+ * reuse a cached count even if the state has changed.
  */
 export async function countKeys(
-  cluster: Operated,
+  cluster: OperatedCluster,
   range: KeyRange,
   max: number,
   continues: boolean,
 ): Promise<number> {
-  const cached = getOrMake(counts, cluster, () => new Map<string, Counted>())
-  // Include the size, because a dead member's ephemeral keys disappear before the root changes.
+  const cached = getOrMake(countCacheByCluster, cluster, () => new Map<string, CachedKeyCount>())
+  // The Merkle root alone is not a sufficient fingerprint: a dead member's ephemeral keys disappear before
+  // the root changes.
   const state = `${cluster.root()} ${cluster.state.size}`
   const at = performance.now()
-  // The length distinguishes a namespace from a prefix that imitates it.
+  // Include the length of the namespace prefix, so that a key prefix that looks like a namespace gets a
+  // different cache entry.
   const id = `${range.space.length} ${range.space}${range.prefix}`
   const known = cached.get(id)
   if (known !== undefined && at - known.at < COUNT_TTL_MS && (continues || known.state === state)) {
@@ -103,11 +112,11 @@ export async function countKeys(
   }
   cached.delete(id)
   let size = 0
-  for await (const found of scan(cluster, range, null)) {
+  for await (const found of scanKeys(cluster, range, null)) {
     size += found.length
     if (size >= max) return max
   }
-  if (size >= CACHED_FROM) cached.set(id, { size, at, state })
-  for (const oldest of cached.keys()) if (cached.size > CACHED_MAX) cached.delete(oldest)
+  if (size >= CACHED_COUNT_MIN) cached.set(id, { size, at, state })
+  for (const oldest of cached.keys()) if (cached.size > CACHED_PREFIXES_MAX) cached.delete(oldest)
   return size
 }

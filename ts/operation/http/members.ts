@@ -1,24 +1,30 @@
 import type { Member } from '../../common/member.js'
 import type { Health } from '../../health/health.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 
-/** `health()` names at most this many dead members. */
-const DEAD_NAMED_MAX = 64
+/** Maximum dead members that `health()` reports by name. A list of this length may be incomplete. */
+const REPORTED_DEAD_MEMBERS_MAX = 64
 
 /** A member as `/v1/members` shows it. */
-export interface ShownMember extends Member {
-  /** Null if it is not measured, and for dead members. */
+export interface DescribedMember extends Member {
+  /**
+   * The failure detector's suspicion level. Null for a dead member, and for one whose heartbeats are not
+   * monitored.
+   */
   readonly phi: number | null
   /** Set for a dead member that another member has replaced. */
   readonly replaced?: true
 }
 
-/** Adds `phi` and `replaced` to each member. */
-export function showMembers(cluster: Operated, members: readonly Member[], known?: Health): ShownMember[] {
+/**
+ * Lists the members with their suspicion level (`phi`) and whether a new process has replaced them. A dead
+ * member counts as replaced if `health()` no longer reports it as a problem.
+ */
+export function describeMembers(cluster: OperatedCluster, members: readonly Member[], known?: Health): DescribedMember[] {
   const health = members.some(({ liveness }) => liveness === 'dead') ? (known ?? cluster.health()) : undefined
   const problems = health?.problems ?? []
   const missing = new Set(problems.filter(({ code }) => code === 'member-dead').map(({ member }) => member))
-  const namesAll = missing.size < DEAD_NAMED_MAX && !problems.some(({ code }) => code === 'not-running')
+  const namesAll = missing.size < REPORTED_DEAD_MEMBERS_MAX && !problems.some(({ code }) => code === 'not-running')
   return members.map((member) => {
     const phi = cluster.phi(member.name)
     const isReplaced = member.liveness === 'dead' && namesAll && !missing.has(member.name)

@@ -20,7 +20,7 @@ const PROXY_HEADER = new RegExp(
 )
 
 /** The name of a header that shows that a proxy forwarded the request; undefined if there is none. */
-export function proxyHeader(request: IncomingMessage): string | undefined {
+export function findProxyHeader(request: IncomingMessage): string | undefined {
   return Object.keys(request.headers).find((name) => PROXY_HEADER.test(name))
 }
 
@@ -28,7 +28,7 @@ const isOriginOf = (origin: string, host: string | undefined): boolean =>
   origin === `http://${host}` || origin === `https://${host}`
 
 /** Whether the request has an `Origin` other than its `Host`, or the browser marks it as cross-site. */
-export function namesOtherSite({ headers }: IncomingMessage): boolean {
+export function isFromOtherSite({ headers }: IncomingMessage): boolean {
   const { origin, host } = headers
   return headers['sec-fetch-site'] === 'cross-site' || (origin !== undefined && !isOriginOf(origin, host))
 }
@@ -38,15 +38,15 @@ export function isCrossOrigin({ headers }: IncomingMessage): boolean {
   const { origin, host, 'sec-fetch-site': site } = headers
   if (site === 'same-origin') return false
   if (site !== undefined && site !== 'none') return true
-  // Browsers omit Sec-Fetch-Site over plain HTTP. A page cannot set X-Forwarded-Host on a cross-origin
-  // request without a preflight.
+  // Fall back to comparing `Origin` with the host, because browsers omit Sec-Fetch-Site over plain HTTP.
+  // X-Forwarded-Host can be trusted here, because another site's page cannot set it without a CORS preflight.
   const forwarded = headers['x-forwarded-host']?.toString().split(',')[0]?.trim()
   return origin !== undefined && !isOriginOf(origin, host) && !isOriginOf(origin, forwarded ?? host)
 }
 
 /**
- * Whether a browser sent a POST with a body that is not declared as JSON. Forms can send those, and no
- * preflight precedes them.
+ * Whether a browser sent a POST whose body is not declared as JSON. Any site can send such a request with an
+ * HTML form, without a CORS preflight.
  */
 export function isFormPost({ method, headers }: IncomingMessage): boolean {
   if (method !== 'POST' || (headers.origin === undefined && headers['sec-fetch-site'] === undefined))

@@ -1,20 +1,20 @@
 import { HearsayError } from '../../common/errors.js'
 import { keyringOf } from '../../internals.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
-import type { Operated } from '../operated.js'
+import type { OperatedCluster } from '../operated.js'
 import { installProof, keyId } from './key-id.js'
-import { lostMembers, queryAll } from './query.js'
+import { unreplacedDeadMembers, queryAllMembers } from './query.js'
 import { installKey } from './serve.js'
-import type { Request } from './shapes.js'
+import type { OperatorRequest } from './shapes.js'
 
-/** How long a member has to answer. */
+/** How long each member has to answer a query about its encryption keys, or to acknowledge a new key. */
 const QUERY_TIMEOUT_MS = 5_000
 /** Maximum members to which a new key is sent concurrently. */
-const SENDS_MAX = 64
+const CONCURRENT_SENDS_MAX = 64
 
-/** A key, and how many members use it. */
+/** An encryption key, and how many members have it and encrypt with it. */
 export interface KeyInUse {
-  /** The key's id, see `keyId`. */
+  /** The key's fingerprint, as `keyId` computes it. */
   readonly id: string
   /** How many members have the key. */
   readonly members: number
@@ -22,15 +22,16 @@ export interface KeyInUse {
   readonly sealing: number
 }
 
-/** The keys that the members have, after the requested change, if any. */
-export interface KeyRound {
+/** The result of listing or changing the encryption keys on all members. */
+export interface ClusterKeysResult {
   /** Whether every live member has answered and has made the change. */
   readonly complete: boolean
   /** The number of live members. */
   readonly of: number
   readonly keys: readonly KeyInUse[]
   /**
-   * The members that did not answer or did not make the change, or would lose it when they restart, and why.
+   * The members on which the change is not confirmed, each with the reason: it did not answer, did not apply
+   * the change, or would lose the change in a restart.
    */
   readonly missing: readonly { readonly name: string; readonly reason: string }[]
   /** Dead members, if any. They could not be reached, so they will have their old keys if they return. */
@@ -43,32 +44,32 @@ export type KeyChange =
   | { readonly change: 'use' | 'remove'; readonly id: string; readonly force?: boolean | undefined }
 
 /**
- * Queries all members for their keys, after applying the request's change, if any. A member for which
- * `hasChanged` is false is listed in `missing` with `reason`.
+ * Sends a request about encryption keys to all members, and summarizes the keys that they have afterwards. A
+ * member whose keys fail `hasChanged` is listed in `missing`, with `reason`.
  */
 async function queryKeys(
-  cluster: Operated,
-  request: Extract<Request, { ask: 'keys' }>,
+  cluster: OperatedCluster,
+  request: Extract<OperatorRequest, { ask: 'keys' }>,
   hasChanged: (keys: readonly string[]) => boolean,
   reason: string,
-): Promise<KeyRound> {
+): Promise<ClusterKeysResult> {
   const uses = new Map<string, { members: number; sealing: number }>()
   const missing: { name: string; reason: string }[] = []
   let of = 0
-  for await (const { from: name, ...answer } of queryAll(cluster, request, QUERY_TIMEOUT_MS)) {
+  for await (const { from: name, ...answer } of queryAllMembers(cluster, request, QUERY_TIMEOUT_MS)) {
     of++
     const { keys, unsaved } = 'value' in answer ? answer.value : { keys: [] }
     if ('problem' in answer) missing.push({ name, reason: answer.problem })
     else if (!hasChanged(keys)) missing.push({ name, reason })
     else if (unsaved !== undefined)
       missing.push({ name, reason: `would restart with other keys: ${unsaved}` })
-    // A member can list a key twice.
+    // Remove duplicates, because a member can have the same key twice in its list.
     for (const id of new Set(keys)) {
       const use = uses.get(id) ?? { members: 0, sealing: 0 }
       uses.set(id, { members: use.members + 1, sealing: use.sealing + (id === keys[0] ? 1 : 0) })
     }
   }
-  const dead = lostMembers(cluster)
+  const dead = unreplacedDeadMembers(cluster)
   return {
     complete: missing.length === 0,
     of,
@@ -79,16 +80,18 @@ async function queryKeys(
 }
 
 /** Queries all members for their keys. */
-export function listKeys(cluster: Operated): Promise<KeyRound> {
+export function listKeys(cluster: OperatedCluster): Promise<ClusterKeysResult> {
   return queryKeys(cluster, { ask: 'keys' }, () => true, '')
 }
 
 /**
- * Applies a key change on all members. A rotation takes three rounds: install the new key, use it, and remove
- * the old one. Throws `ERR_HEARSAY_KEYS` if the change would lock out a member that missed the previous
- * round, unless `force` is set.
+ * Applies one step of an encryption key rotation on all members. The steps are: install the new key, encrypt
+ * with it, and remove the old key.
+ *
+ * Throws `ERR_HEARSAY_KEYS` if the step would lock out a member that missed the previous step, unless `force`
+ * is set.
  */
-export async function changeKeys(cluster: Operated, request: KeyChange): Promise<KeyRound> {
+export async function changeKeys(cluster: OperatedCluster, request: KeyChange): Promise<ClusterKeysResult> {
   if (keyringOf(cluster).keys.length === 0) {
     throw new HearsayError('ERR_HEARSAY_KEYS', 'the cluster was started without keys')
   }
@@ -99,7 +102,7 @@ export async function changeKeys(cluster: Operated, request: KeyChange): Promise
     if (change === 'remove' && before.complete) return before
     throw new HearsayError('ERR_HEARSAY_KEYS', `no member has the key ${id}: install it first`)
   }
-  if (force !== true) check(before, change, id)
+  if (force !== true) checkChangeIsSafe(before, change, id)
   const round = { ask: 'keys', change, id } as const
   return change === 'use'
     ? queryKeys(cluster, round, (keys) => keys[0] === id, 'does not use the key')
@@ -107,7 +110,7 @@ export async function changeKeys(cluster: Operated, request: KeyChange): Promise
 }
 
 /** Throws if some members could not decrypt what others send after the change. */
-function check({ keys, of, missing }: KeyRound, change: 'use' | 'remove', id: string): void {
+function checkChangeIsSafe({ keys, of, missing }: ClusterKeysResult, change: 'use' | 'remove', id: string): void {
   const use = keys.find((key) => key.id === id)
   const silent = missing.map(({ name, reason }) => `${name} ${reason}`).join('; ')
   if (change === 'use' && (use?.members ?? 0) < of) {
@@ -125,10 +128,11 @@ function check({ keys, of, missing }: KeyRound, change: 'use' | 'remove', id: st
 }
 
 /**
- * Sends a new decryption key to all members, then queries their keys. It uses a direct message for each
- * member, because only those always travel over a stream, with forward secrecy (`H4`).
+ * Sends a new decryption key to all members, then queries which of them have it. The key goes in a direct
+ * message to each member, because only direct messages always travel over TCP connections with forward
+ * secrecy (`H4`).
  */
-async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
+async function install(cluster: OperatedCluster, key: Uint8Array): Promise<ClusterKeysResult> {
   installKey(cluster, key)
   const self = cluster.self.name
   const others = cluster
@@ -137,9 +141,9 @@ async function install(cluster: Operated, key: Uint8Array): Promise<KeyRound> {
     .filter((name) => name !== self)
   const [first = key] = keyringOf(cluster).keys
   const payload = { install: Buffer.from(key).toString('base64'), proof: installProof(first, key) }
-  for (let at = 0; at < others.length; at += SENDS_MAX) {
+  for (let at = 0; at < others.length; at += CONCURRENT_SENDS_MAX) {
     const sends = others
-      .slice(at, at + SENDS_MAX)
+      .slice(at, at + CONCURRENT_SENDS_MAX)
       .map((name) => cluster.send(name, OPERATOR_TOPIC, payload, { timeoutMs: QUERY_TIMEOUT_MS }))
     // Ignore failures: the query below finds the members that lack the key.
     await Promise.allSettled(sends)
