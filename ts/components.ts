@@ -1,6 +1,6 @@
 import type { EventEmitter } from 'node:events'
 import { PendingCalls } from './addon/pending.js'
-import { attachedTo } from './common/attached.js'
+import { attachedCaches } from './common/attached.js'
 import { stoppedError } from './common/errors.js'
 import { Log } from './common/log.js'
 import { countMalformed } from './common/malformed.js'
@@ -221,7 +221,7 @@ export class Components {
     this.router.end()
     this.rings.end()
     this.health.end()
-    for (const cache of attachedTo(this.#cluster)) cache.close()
+    for (const cache of attachedCaches(this.#cluster)) cache.close()
   }
 
   /** Counts and logs an error thrown by a leader task or a responder. */

@@ -23,7 +23,7 @@ const START_RETRY_DELAY_MS = 5_000
  * Whether this process belongs to `next build`, which loads the application's modules and renders its static
  * pages.
  */
-export const isBuild = (): boolean => process.env.NEXT_PHASE === 'phase-production-build'
+export const isNextBuild = (): boolean => process.env.NEXT_PHASE === 'phase-production-build'
 
 /**
  * Starts a cluster on demand by calling the application's function. Integrations that were given the same
@@ -183,7 +183,7 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
       }
     } catch (error) {
       for (const { reject } of this.#waitingCalls) reject(error)
-      if (!isBuild() && [...this.#listeners].some(({ starts }) => starts)) {
+      if (!isNextBuild() && [...this.#listeners].some(({ starts }) => starts)) {
         warnOfFailure('subscribers get no messages until the cluster starts', error)
         this.#retryTimer = after(START_RETRY_DELAY_MS, () => void this.#startAndRunWaitingCalls()).unref()
       }

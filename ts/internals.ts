@@ -31,11 +31,11 @@ export interface ClusterInternals {
   // Registered by caches, counters, integrations and HTTP handlers.
 
   /** The open caches, by name. */
-  readonly caches: Map<string, Attached>
+  readonly caches: Map<string, AttachedCache>
   /** Callbacks that `leave` awaits before the member leaves. */
   readonly handOvers: HandOver[]
   readonly writeBuffers: WriteBuffer[]
-  readonly healthProbes: Probe[]
+  readonly healthProbes: HealthProbe[]
   /** Counters that integrations add to `metrics().dropped`, by cause. */
   readonly dropped: Record<string, number>
   unprotectedHandlers?: UnprotectedHandlers
@@ -55,7 +55,7 @@ export interface ClusterInternals {
  * The methods that a cluster calls on each of its open caches. Depending on this interface instead of the
  * cache class keeps the cache's code out of the main entry point.
  */
-export interface Attached {
+export interface AttachedCache {
   readonly name: string
   metrics(): CacheMetrics
   /**
@@ -83,7 +83,7 @@ export interface WriteBuffer {
 }
 
 /** Returns the current problem of an integration, if it has one. */
-export type Probe = () => Pick<Finding, 'code' | 'detail' | 'facts'> | undefined
+export type HealthProbe = () => Pick<Finding, 'code' | 'detail' | 'facts'> | undefined
 
 const internalsByCluster = perProcess('cluster internals', () => new WeakMap<object, ClusterInternals>())
 

@@ -5,7 +5,7 @@ import { warnOnce } from './common/check.js'
 import { HearsayError } from './common/errors.js'
 import { perProcess } from './common/per-process.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
-import { isBuild, starters } from './first-use.js'
+import { isNextBuild, starters } from './first-use.js'
 import { leaveNow } from './operation/leave-now.js'
 import { environmentOptions, nameVariable } from './options/environment.js'
 import type { ClusterOptions } from './options/options.js'
@@ -134,7 +134,7 @@ async function leave(): Promise<void> {
  * standalone member, which is replaced once the application configures one.
  */
 export function processMember(): Promise<Cluster> {
-  if (isBuild()) {
+  if (isNextBuild()) {
     const text = `no member starts during next build: render this page at request time, for example with await connection() from next/server`
     return Promise.reject(new HearsayError('ERR_HEARSAY_STOPPED', text))
   }

@@ -15,7 +15,7 @@ import {
   throwError,
   toArray,
 } from 'rxjs'
-import { Cluster } from '../../ts/index.js'
+import { Cluster, type HearsayError } from '../../ts/index.js'
 import { HearsayModule } from '../../ts/integrations/nestjs.js'
 import {
   HearsayClient,

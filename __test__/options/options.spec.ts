@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs'
 import test from 'ava'
-import { nearest } from '../../ts/common/check.js'
+import { closestName } from '../../ts/common/check.js'
 import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
-import { checkMembers, tags } from '../../ts/common/member.js'
+import { checkMemberFilter, tags } from '../../ts/common/member.js'
 import { checkWait } from '../../ts/common/wait.js'
 import { Cluster } from '../../ts/index.js'
 import { checkClusterOptions, isLoopback, nativeOptions, seedList } from '../../ts/options/check.js'
@@ -419,9 +419,9 @@ test('tags are copied', (t) => {
   t.is(checked.a, '1')
 })
 
-test('nearest() suggests the closest name', (t) => {
-  t.is(nearest('fanuot', ['mode', 'fanout', 'rumor']), 'fanout')
-  t.is(nearest('JOINTIMEOUT', ['joinTimeoutMs', 'profile']), 'joinTimeoutMs')
+test('closestName() suggests the closest name', (t) => {
+  t.is(closestName('fanuot', ['mode', 'fanout', 'rumor']), 'fanout')
+  t.is(closestName('JOINTIMEOUT', ['joinTimeoutMs', 'profile']), 'joinTimeoutMs')
 })
 
 test('PhiAccrualDetector validates its options', (t) => {
@@ -446,17 +446,17 @@ test('checkWait validates timeoutMs and suggests known options', (t) => {
   })
 })
 
-test('checkMembers validates the liveness filter', (t) => {
-  t.deepEqual([...checkMembers(undefined).liveness], ['alive', 'suspect'])
-  t.deepEqual([...checkMembers({ liveness: 'all' }).liveness], ['alive', 'suspect', 'dead', 'left'])
-  t.deepEqual([...checkMembers({ liveness: ['dead', 'left'] }).liveness], ['dead', 'left'])
-  t.throws(() => checkMembers({ liveness: 'faulty' }), { message: /^members\.liveness must be 'all' or/ })
+test('checkMemberFilter validates the liveness filter', (t) => {
+  t.deepEqual([...checkMemberFilter(undefined).liveness], ['alive', 'suspect'])
+  t.deepEqual([...checkMemberFilter({ liveness: 'all' }).liveness], ['alive', 'suspect', 'dead', 'left'])
+  t.deepEqual([...checkMemberFilter({ liveness: ['dead', 'left'] }).liveness], ['dead', 'left'])
+  t.throws(() => checkMemberFilter({ liveness: 'faulty' }), { message: /^members\.liveness must be 'all' or/ })
 })
 
 test('checkWait rejects misspelled options and omits undefined ones', (t) => {
   t.throws(() => checkWait({ timeOut: 2 }, 'send'), { code: O, message: /^unknown option send\.timeOut/ })
   t.deepEqual(checkWait({ timeoutMs: undefined, signal: undefined }, 'send'), {})
-  t.deepEqual(checkMembers({ tags: { role: 'db', zone: undefined } }).tags, { role: 'db' })
+  t.deepEqual(checkMemberFilter({ tags: { role: 'db', zone: undefined } }).tags, { role: 'db' })
 })
 
 test('the members option causes one warning where it has no effect, and is never suggested', async (t) => {

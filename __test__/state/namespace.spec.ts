@@ -1,6 +1,6 @@
 import { deserialize, serialize } from 'node:v8'
 import test from 'ava'
-import { beyondQuota } from '../../ts/addon/natives.js'
+import { writeIgnoringQuotas } from '../../ts/addon/natives.js'
 import { Cluster, type Codec, type StateChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -185,7 +185,7 @@ test('a quota limits only its own namespace, and health() reports it', async (t)
 
   b.namespace('drafts').state.set('merged', 1)
   await b.namespace('drafts').state.spread('merged', { others: 1, timeoutMs: 60_000 })
-  beyondQuota(a, () => state.set('mark', 1))
+  writeIgnoringQuotas(a, () => state.set('mark', 1))
   t.deepEqual(state.keys(), ['1', '2', 'mark', 'merged'])
   t.throws(() => state.set('3', 1), QUOTA)
   for (const key of ['1', 'mark', 'merged']) t.true(state.delete(key))

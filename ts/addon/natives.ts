@@ -26,7 +26,7 @@ export function packedMembers(cluster: object): Buffer | undefined {
  * Runs synchronous writes that must succeed even if a namespace has reached its quota, such as recording a
  * logout. The written entries still count towards the quota.
  */
-export function beyondQuota<T>(cluster: object, write: () => T): T {
+export function writeIgnoringQuotas<T>(cluster: object, write: () => T): T {
   return withoutQuotas(findNative(cluster), write)
 }
 
@@ -46,7 +46,7 @@ export function withoutQuotas<T>(native: NativeCluster | undefined, write: () =>
  * Exempts one key from its namespace's quota until the asynchronous `write` has settled. `fullKey` includes
  * the namespace's key prefix.
  */
-export async function keyBeyondQuota<T>(
+export async function writeKeyIgnoringQuota<T>(
   cluster: object,
   fullKey: string,
   write: () => Promise<T>,

@@ -4,7 +4,7 @@ import { show } from '../common/check.js'
 import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
 import { brandAcrossCopies } from '../common/per-process.js'
 import { isAnything } from '../common/shapes.js'
-import type { Attached } from '../internals.js'
+import type { AttachedCache } from '../internals.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { RESET_TOPIC } from './blocked.js'
@@ -60,7 +60,7 @@ const tooLargeError = (key: string, why: string): HearsayError =>
 /**
  * One member's share of a distributed cache. Implements the public calls and answers the requests of peers.
  */
-export class ClusterCache implements Cache<unknown>, Attached {
+export class ClusterCache implements Cache<unknown>, AttachedCache {
   readonly name: string
   /** The options as the caller passed them, without defaults. */
   readonly options: CacheOptions & { load?: Load<unknown> }

@@ -5,8 +5,8 @@
  */
 
 import { checkedCluster } from '../any-cluster.js'
-import { attachedTo } from '../common/attached.js'
-import { VIEWS } from '../common/codec.js'
+import { attachedCaches } from '../common/attached.js'
+import { ZERO_COPY_CODEC } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 import type { FromJson } from '../common/json.js'
 import { ClusterCache } from './cache.js'
@@ -78,8 +78,8 @@ export function cache<V = unknown>(
 ): Cache<V | undefined>
 export function cache(cluster: CacheCluster, name: string, options: Options = {}): Cache<unknown> {
   // Hash a long cache name, because its 32 characters can take 96 bytes and a namespace name has at most 64.
-  const space = checkedCluster(cluster).namespace(`cache/${nameOf(checkName(name), 58)}`, { codec: VIEWS })
-  const opened = attachedTo(cluster).find((part) => part.name === name)
+  const space = checkedCluster(cluster).namespace(`cache/${nameOf(checkName(name), 58)}`, { codec: ZERO_COPY_CODEC })
+  const opened = attachedCaches(cluster).find((part) => part.name === name)
   if (opened === undefined) return new ClusterCache(name, cluster, space, new Clock(), options)
   const text = `the cache '${name}' is already open in this process`
   if (!(opened instanceof ClusterCache)) throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)

@@ -1,4 +1,4 @@
-import { distance, nearest } from '../common/check.js'
+import { distance, closestName } from '../common/check.js'
 
 /** The command line is invalid. The exit code is 2, and the output points to the help. */
 export class UsageError extends Error {}
@@ -8,7 +8,7 @@ export class UsageError extends Error {}
  * otherwise an empty string.
  */
 export function didYouMean(name: string, known: readonly string[], before = ''): string {
-  const near = nearest(name, known)
+  const near = closestName(name, known)
   const typo = near !== '' && (distance(name, near) <= Math.max(1, near.length / 3) || near.startsWith(name))
   return typo ? `; did you mean '${before}${near}'?` : ''
 }

@@ -1,6 +1,6 @@
 import { LEVELS } from '../common/log.js'
 import type { Member } from '../common/member.js'
-import { plain, shellWord, utc } from '../common/plain.js'
+import { plain, quoteForShell, formatUtc } from '../common/plain.js'
 import type { Health } from '../health/health.js'
 import type { DescribedMember as Shown } from '../operation/http/members.js'
 import { CommandFailed, UsageError } from './args.js'
@@ -83,7 +83,7 @@ function renderMemberTable(members: readonly Shown[], { args, colour }: Context)
     member.address,
     member.replaced ? ['dead (replaced)', 'soft'] : [member.liveness, LIVENESS_TONES[member.liveness]],
     member.phi === null ? '-' : member.phi.toFixed(1),
-    ...(dated ? [member.goneAt === undefined ? '' : utc(member.goneAt)] : []),
+    ...(dated ? [member.goneAt === undefined ? '' : formatUtc(member.goneAt)] : []),
     ...(detailed ? [member.id, String(member.generation), String(member.incarnation)] : []),
     Object.entries(member.tags)
       .map(([key, value]) => plain(`${key}=${value}`))
@@ -97,11 +97,11 @@ function deadMemberAdvice(members: readonly Shown[]): string {
   const dead = members.filter(({ liveness, replaced }) => liveness === 'dead' && !replaced)
   const [first] = dead.sort((a, b) => (b.goneAt ?? 0) - (a.goneAt ?? 0))
   if (first === undefined) return ''
-  const since = first.goneAt === undefined ? '' : ` since ${utc(first.goneAt)}`
+  const since = first.goneAt === undefined ? '' : ` since ${formatUtc(first.goneAt)}`
   const others = dead.length === 1 ? '' : `, and ${dead.length - 1} more`
   return [
     `${plain(first.name)} has been dead${since}${others}: its process exited or is unreachable.`,
-    `Check its log and its machine, then restart it. If it will not come back: hearsay force-leave ${shellWord(first.name)}\n`,
+    `Check its log and its machine, then restart it. If it will not come back: hearsay force-leave ${quoteForShell(first.name)}\n`,
   ].join('\n')
 }
 
@@ -134,7 +134,7 @@ function renderScreen(found: readonly Shown[], context: Context): string {
   const first = [...found.filter(isGone), ...found.filter((member) => !isGone(member))].slice(0, room)
   const shown = found.length > room ? first : found
   const more = found.length > room ? `and ${found.length - room} more\n` : ''
-  const status = paint(`${utc(Date.now())}, Ctrl-C ends`, 'soft', context.colour)
+  const status = paint(`${formatUtc(Date.now())}, Ctrl-C ends`, 'soft', context.colour)
   // Disable line wrap for the table, so that a member with many tags still takes one line.
   return `\x1b[?7l${renderMemberTable(shown, context)}\x1b[?7h${more}\n${status}\n`
 }

@@ -33,7 +33,7 @@ export function offAbort(signal: AbortSignal | undefined, callback: () => void):
  * Returns a controller that is also aborted when `signal` is, until `unlink` is called. It avoids
  * `AbortSignal.any`, which leaks memory on each call for as long as `signal` is reachable.
  */
-export function linkedTo(signal: AbortSignal | undefined): {
+export function linkedAbortController(signal: AbortSignal | undefined): {
   controller: AbortController
   unlink: () => void
 } {

@@ -1,11 +1,11 @@
 import { EventEmitter } from 'node:events'
-import { type Attached, type HandOver, internalsOf } from '../internals.js'
+import { type AttachedCache, type HandOver, internalsOf } from '../internals.js'
 
 /**
  * @internal Registers a cache with its cluster, and returns a function that unregisters it. Cache names are
  * unique in a cluster.
  */
-export function attach(cluster: object, part: Attached): () => void {
+export function attach(cluster: object, part: AttachedCache): () => void {
   const parts = internalsOf(cluster).caches
   parts.set(part.name, part)
   adjustListenerLimit(cluster, 1)
@@ -26,7 +26,7 @@ function adjustListenerLimit(cluster: object, more: number): void {
 }
 
 /** @internal The caches of a cluster. */
-export const attachedTo = (cluster: object): Attached[] => [...internalsOf(cluster).caches.values()]
+export const attachedCaches = (cluster: object): AttachedCache[] => [...internalsOf(cluster).caches.values()]
 
 /** @internal Registers a callback that `leave` awaits before the member leaves. */
 export function beforeLeaving(cluster: object, handOver: HandOver): void {
@@ -38,6 +38,6 @@ export function beforeLeaving(cluster: object, handOver: HandOver): void {
  * were registered with {@link beforeLeaving}.
  */
 export const handOversOf = (cluster: object): HandOver[] => [
-  ...attachedTo(cluster).map((part) => part.handOver.bind(part)),
+  ...attachedCaches(cluster).map((part) => part.handOver.bind(part)),
   ...internalsOf(cluster).handOvers,
 ]

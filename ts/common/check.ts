@@ -70,7 +70,7 @@ export function warnOnce(subject: string, text: () => string): void {
  * Warns once if options are passed to a call that takes none. They are ignored, because an error would break
  * programs that already pass them.
  */
-export function noOptions(call: string, options: unknown): void {
+export function warnIfOptionsPassed(call: string, options: unknown): void {
   if (typeof options !== 'object' || options === null) return
   warnOnce(call, () => `${call} takes no options, and ignores ${show(options)}`)
 }
@@ -147,7 +147,7 @@ export function distance(a: string, b: string): number {
 }
 
 /** The known name that is most similar to the given one. */
-export function nearest(name: string, known: readonly string[]): string {
+export function closestName(name: string, known: readonly string[]): string {
   return known.reduce(
     (best, next) => (distance(name, next) < distance(name, best) ? next : best),
     known[0] ?? '',
@@ -162,7 +162,7 @@ const LISTED_OPTIONS_MAX = 10
 
 /** Suggests a replacement for an unknown option. `prefix` is the path before the known names. */
 function suggestOptions(name: string, known: readonly string[], prefix: string): string {
-  const best = nearest(name, known)
+  const best = closestName(name, known)
   const [typed, near] = [name.toLowerCase(), best.toLowerCase()]
   const resembles =
     typed.includes(near) ||

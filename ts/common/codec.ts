@@ -171,7 +171,7 @@ export function encodePayload(codec: Codec, what: string, payload: unknown): Uin
  * bytes may share their `ArrayBuffer` with other messages. All bundled copies of hearsay share this one
  * object, because namespaces compare codecs with `===`.
  */
-export const VIEWS: Codec = perProcess<ValueCodec>('views codec', () => ({
+export const ZERO_COPY_CODEC: Codec = perProcess<ValueCodec>('views codec', () => ({
   encode: (bytes) => bytes as Uint8Array,
   decode: (bytes) => bytes,
 }))
@@ -189,7 +189,7 @@ export function decode(codec: Codec, what: string, encoded: string | Buffer): un
   try {
     if (codec === 'json') return JSON.parse(typeof encoded === 'string' ? encoded : encoded.toString('utf8'))
     const bytes = typeof encoded === 'string' ? Buffer.from(encoded) : encoded
-    if (codec === VIEWS) return bytes
+    if (codec === ZERO_COPY_CODEC) return bytes
     const own = toOwnArrayBuffer(bytes)
     return codec === 'bytes' ? own : codec.decode(own)
   } catch (cause) {

@@ -227,14 +227,14 @@ export function throwIfAborted(signal: AbortSignal | undefined): void {
  * an event handler has no frames of the application. A copy made after an `await` shows the whole async call
  * chain.
  */
-export function retraced(error: unknown): unknown {
+export function copyWithCurrentStack(error: unknown): unknown {
   let same: Error
   if (error instanceof AbortError) same = new AbortError(error.cause, error.mayHaveRun)
   else if (error instanceof HearsayError) {
     const { code, message, cause, mayHaveRun } = error
     same = new HearsayError(code, message, cause === undefined ? { mayHaveRun } : { cause, mayHaveRun })
   } else return error
-  Error.captureStackTrace?.(same, retraced)
+  Error.captureStackTrace?.(same, copyWithCurrentStack)
   return same
 }
 
@@ -243,7 +243,7 @@ export async function traced<T>(promise: Promise<T>): Promise<T> {
   try {
     return await promise
   } catch (error) {
-    throw retraced(error)
+    throw copyWithCurrentStack(error)
   }
 }
 

@@ -4,7 +4,7 @@ import { performance } from './timers.js'
  * Upper bounds of the histogram buckets, in seconds. They range from a request within one host to the default
  * timeout of `lock`.
  */
-export const BUCKETS: readonly number[] = [
+export const BUCKET_BOUNDS_SECONDS: readonly number[] = [
   0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30,
 ]
 /**
@@ -20,7 +20,9 @@ export type Outcome = 'ok' | 'error'
 export interface Series {
   readonly name: string
   readonly outcome: Outcome
-  /** The non-cumulative count of each of {@link BUCKETS}, followed by the count of slower calls. */
+  /**
+   * The non-cumulative count of each of {@link BUCKET_BOUNDS_SECONDS}, followed by the count of slower calls.
+   */
   readonly counts: number[]
   /** Total duration in seconds. */
   sum: number
@@ -48,7 +50,7 @@ export class Latencies {
     const seconds = (performance.now() - since) / 1_000
     const series = (this.#named.get(name) ?? this.#addSeriesPair(name))[outcome]
     let bucket = 0
-    while (seconds > (BUCKETS[bucket] ?? Number.POSITIVE_INFINITY)) bucket++
+    while (seconds > (BUCKET_BOUNDS_SECONDS[bucket] ?? Number.POSITIVE_INFINITY)) bucket++
     series.counts[bucket] = (series.counts[bucket] ?? 0) + 1
     series.sum += seconds
     this.listener?.(seconds, series)
@@ -69,7 +71,7 @@ export class Latencies {
 
 function createSeriesPair(name: string): Record<Outcome, Series> {
   const series = (outcome: Outcome): Series => {
-    return { name, outcome, counts: new Array<number>(BUCKETS.length + 1).fill(0), sum: 0 }
+    return { name, outcome, counts: new Array<number>(BUCKET_BOUNDS_SECONDS.length + 1).fill(0), sum: 0 }
   }
   return { ok: series('ok'), error: series('error') }
 }

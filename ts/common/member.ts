@@ -74,7 +74,7 @@ const liveness: Check<readonly Liveness[]> = (value, path) => {
 const memberFilter = object({ liveness, tags })
 
 /** Validates the filter of `members()`. The default matches alive and suspect members with any tags. */
-export function checkMembers(filter: unknown): {
+export function checkMemberFilter(filter: unknown): {
   liveness: ReadonlySet<Liveness>
   tags?: Record<string, string>
 } {

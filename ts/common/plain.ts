@@ -27,10 +27,10 @@ export function plainJson(value: unknown): string {
 }
 
 /** Formats a wall-clock time in UTC, to the second. */
-export const utc = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19).replace('T', ' ')} UTC`
+export const formatUtc = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19).replace('T', ' ')} UTC`
 
 /** Quotes arbitrary text as one shell argument. */
-export function shellWord(text: string): string {
+export function quoteForShell(text: string): string {
   if (/^[\w.:@%+=,/][\w.:@%+=,/-]*$/.test(text)) return text
   return `${text.startsWith('-') ? '-- ' : ''}'${plain(text).replaceAll("'", "'\\''")}'`
 }

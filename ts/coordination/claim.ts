@@ -1,4 +1,4 @@
-import { linkedTo } from '../common/abort.js'
+import { linkedAbortController } from '../common/abort.js'
 import { Backoff } from '../common/backoff.js'
 import { BoundedMap } from '../common/bounded.js'
 import {
@@ -222,7 +222,7 @@ export class Claims {
     const deadline = host.now() + timeoutMs
     const call = `${host.name} ${this.#processId}.${this.#nextCallNumber++}`
     throwIfAborted(signal)
-    const { controller, unlink } = linkedTo(signal)
+    const { controller, unlink } = linkedAbortController(signal)
     const pending: PendingClaim = {
       key,
       minMembers,

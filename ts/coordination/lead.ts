@@ -1,4 +1,4 @@
-import { linkedTo, offAbort, onAbort } from '../common/abort.js'
+import { linkedAbortController, offAbort, onAbort } from '../common/abort.js'
 import { object, show } from '../common/check.js'
 import { codeOf, HearsayError } from '../common/errors.js'
 import { hasTags, type Member, tags } from '../common/member.js'
@@ -66,7 +66,7 @@ export function lead(
   if (typeof work !== 'function') {
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a leader needs a function, got ${show(work)}`)
   }
-  const { controller: stopping, unlink } = linkedTo(signal)
+  const { controller: stopping, unlink } = linkedAbortController(signal)
   /** The task's lock, while this member leads. */
   let leading: Held | undefined
 

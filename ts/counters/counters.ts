@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto'
-import { keyBeyondQuota } from '../addon/natives.js'
+import { writeKeyIgnoringQuota } from '../addon/natives.js'
 import type { Cluster } from '../cluster.js'
 import { beforeLeaving } from '../common/attached.js'
 import { argument, fitsUtf8, integer, object, only, show } from '../common/check.js'
@@ -66,7 +66,7 @@ export class ClusterCounters implements Counters {
     const run = randomBytes(8).toString('base64url')
     const { state, name: space } = this.#space
     const update: LedgerHost['update'] = (stateKey, change, options) =>
-      keyBeyondQuota(cluster, `${SPACES}${space}\0${stateKey}`, () => state.update(stateKey, change, options))
+      writeKeyIgnoringQuota(cluster, `${SPACES}${space}\0${stateKey}`, () => state.update(stateKey, change, options))
     this.#ledger = new Ledger({ state, update, inbound, now, run, ttlMs })
     this.#sums = new SumCache(this.#ledger, inbound)
     const refresh = (stateKey: string): void => attempt(() => this.#sums.refresh(stateKey))

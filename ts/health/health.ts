@@ -2,7 +2,7 @@ import { readHealth } from '../addon/packed.js'
 import type { Finding } from '../addon/reader.js'
 import { show } from '../common/check.js'
 import { attempt } from '../common/errors.js'
-import { shellWord, utc } from '../common/plain.js'
+import { quoteForShell, formatUtc } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
@@ -234,7 +234,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   'clock-off': ({ own, member, facts }) => {
     if (facts.refusedForMs === undefined) return clockOffText(own, member, facts.aheadMs)
     return [
-      `other members reject the writes of this member until ${utc(epochMs() + facts.refusedForMs)}, because its clock was ahead`,
+      `other members reject the writes of this member until ${formatUtc(epochMs() + facts.refusedForMs)}, because its clock was ahead`,
       'Wait until then, and all its writes will replicate. Or restart this member without its `storage`, which loses the rejected writes.',
     ]
   },
@@ -243,8 +243,8 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     'Compare both with a reference clock, and synchronize the wrong one with NTP.',
   ],
   'member-dead': ({ member, address, facts }) => [
-    `${member} at ${address} has been dead since ${utc(epochMs() - (facts.deadMs ?? 0))}: its process exited or is unreachable`,
-    `Check the log and the machine of ${member}, then restart it. If it will not come back: hearsay force-leave ${shellWord(member)}`,
+    `${member} at ${address} has been dead since ${formatUtc(epochMs() - (facts.deadMs ?? 0))}: its process exited or is unreachable`,
+    `Check the log and the machine of ${member}, then restart it. If it will not come back: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'work-failing': ({ detail, facts }) => [
     `${detail} (${facts.failures} times within five minutes)`,
@@ -276,19 +276,19 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   ],
   'state-incomplete': ({ member, address }) => [
     `this member has not received the whole state, and ${member} at ${address}, which may have more of it, is unreachable; \`ready()\`, locks and updates wait`,
-    `Bring ${member} back. If it has exited, continue without the keys that only it had: hearsay force-leave ${shellWord(member)}`,
+    `Bring ${member} back. If it has exited, continue without the keys that only it had: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'locks-not-bootstrapped': () => [
     "no lock can be granted: `locks.bootstrap` is 'manual', and this member knows no voters that are running",
     'If other members grant locks, repair the network between them and this member. Otherwise run once: hearsay bootstrap-locks',
   ],
   'lock-groups-merged': ({ facts }) => [
-    `two groups of voters granted locks independently until ${utc(epochMs() - (facts.agoMs ?? 0))}, so a lock may have had two holders, and confirmed updates may be lost`,
+    `two groups of voters granted locks independently until ${formatUtc(epochMs() - (facts.agoMs ?? 0))}, so a lock may have had two holders, and confirmed updates may be lost`,
     "Check the data that locks and `update` protect. To rule out a split brain, set `locks.bootstrap: 'manual'`.",
   ],
   'updates-waiting': ({ member, facts }) => [
     `all members have restarted, and updates have waited ${formatDuration(facts.waitedMs)} for ${member}, whose storage may have newer values`,
-    `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${shellWord(member)}`,
+    `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'update-value-missing': ({ facts }) => [
     `updates of ${facts.keys === 1 ? '1 key' : `${facts.keys} keys`} time out, because a member had no room for the newest value and no live member has it`,

@@ -1,9 +1,9 @@
 import type { Finding } from '../addon/reader.js'
-import { internalsOf, type Probe } from '../internals.js'
+import { internalsOf, type HealthProbe } from '../internals.js'
 import { UnprotectedHandlers } from './unprotected.js'
 
 /** Lets an integration add a warning to the health of a running cluster. */
-export function addProbe(cluster: object, probe: Probe): void {
+export function addProbe(cluster: object, probe: HealthProbe): void {
   const { native, healthProbes } = internalsOf(cluster)
   if (native !== undefined) healthProbes.push(probe)
 }

@@ -2,7 +2,7 @@ import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { attempt } from '../common/errors.js'
 import type { Log } from '../common/log.js'
-import { shellWord } from '../common/plain.js'
+import { quoteForShell } from '../common/plain.js'
 
 const OTHERS_READ_BIT = 0o004
 const OTHERS_EXECUTE_BIT = 0o001
@@ -21,5 +21,5 @@ export function warnOfReadableStore(path: string | undefined, log: Log): void {
   // Processes that share a path use numbered subdirectories.
   const numbered = (attempt(() => readdirSync(path)) ?? []).filter((name) => /^\d+$/.test(name))
   if (!isWorldReadable(path) && !numbered.some((name) => isWorldReadable(join(path, name)))) return
-  log.advise({ path }, 'other users of this machine can read the store', `Run: chmod 700 ${shellWord(path)}`)
+  log.advise({ path }, 'other users of this machine can read the store', `Run: chmod 700 ${quoteForShell(path)}`)
 }

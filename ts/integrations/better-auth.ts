@@ -4,7 +4,7 @@
  * @packageDocumentation
  */
 
-import { beyondQuota } from '../addon/natives.js'
+import { writeIgnoringQuotas } from '../addon/natives.js'
 import { type AnyCluster, type ClusterSource, spreadToAll, untilSynced } from '../any-cluster.js'
 import { integer, object, text, wrongArgument } from '../common/check.js'
 import { attempt } from '../common/errors.js'
@@ -196,7 +196,7 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
         cluster,
         state,
         VALUE_PREFIX + id,
-        key.startsWith(REVOCATION_PREFIX) ? beyondQuota(cluster, write) : write(),
+        key.startsWith(REVOCATION_PREFIX) ? writeIgnoringQuotas(cluster, write) : write(),
       )
     },
 

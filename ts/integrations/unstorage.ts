@@ -16,7 +16,7 @@ import type { Cache } from '../cache/types.js'
 import { fitsUtf8 } from '../common/check.js'
 import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
-import { FirstUse, isBuild } from '../first-use.js'
+import { FirstUse, isNextBuild } from '../first-use.js'
 import { processMember } from '../lazy-cluster.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Quota } from '../namespace.js'
@@ -117,7 +117,7 @@ export interface HearsayDriver {
 export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
   const { cache, cluster } = options
   const given = cache ?? cluster
-  if (isBuild() && (given === undefined || typeof given === 'function'))
+  if (isNextBuild() && (given === undefined || typeof given === 'function'))
     return { name: 'hearsay', ...inMemoryDriver() }
   return { name: 'hearsay', ...(cache === undefined ? stateDriver(options) : cacheDriver(cache, options)) }
 }

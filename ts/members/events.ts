@@ -1,6 +1,6 @@
 import { MemberEvent, type NativeEvent } from '../addon/packed.js'
 import type { PartitionHealed } from '../addon/reader.js'
-import { distance, nearest } from '../common/check.js'
+import { distance, closestName } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import type { LogLevel } from '../common/log.js'
 import type { Member } from '../common/member.js'
@@ -127,7 +127,7 @@ export type ClusterEvent = {
  */
 export function checkEventName(name: unknown): void {
   if (typeof name !== 'string' || Object.hasOwn(EVENTS, name)) return
-  const meant = nearest(name, Object.keys(EVENTS))
+  const meant = closestName(name, Object.keys(EVENTS))
   const letters = name.replace(/[^a-z]/gi, '').toLowerCase()
   if (letters === meant.toLowerCase() || (meant.length >= 8 && distance(name, meant) <= 2)) {
     const text = `there is no event '${name}'; did you mean '${meant}'?`

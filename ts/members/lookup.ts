@@ -1,12 +1,12 @@
 import { readMember, readMembers } from '../addon/packed.js'
 import { callAddon } from '../common/errors.js'
-import { type checkMembers, hasTags, type Member } from '../common/member.js'
+import { type checkMemberFilter, hasTags, type Member } from '../common/member.js'
 import { epochMs } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 
 /** The members that match a validated filter, sorted by name. */
 export function listMembers(
-  { liveness, tags }: ReturnType<typeof checkMembers>,
+  { liveness, tags }: ReturnType<typeof checkMemberFilter>,
   native: NativeCluster,
 ): Member[] {
   return readMembers(callAddon(native, (n) => n.members(liveness.has('dead'), liveness.has('left'))))

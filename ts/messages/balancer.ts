@@ -1,6 +1,6 @@
 import type { MemberEvent } from '../addon/packed.js'
 import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
-import { linkedTo, offAbort, onAbort } from '../common/abort.js'
+import { linkedAbortController, offAbort, onAbort } from '../common/abort.js'
 import { Backoff } from '../common/backoff.js'
 import { boolean, object, oneOf } from '../common/check.js'
 import { AbortError, attempt, fromNative, HearsayError } from '../common/errors.js'
@@ -233,7 +233,7 @@ export class LoadBalancer {
     send: SendRequest,
   ): Promise<unknown> {
     if (!idempotent) return send(member, timeoutMs, signal)
-    const { controller, unlink } = linkedTo(signal)
+    const { controller, unlink } = linkedAbortController(signal)
     const failOver = (): void => controller.abort(FAILOVER_REASON)
     const failovers = getOrMake(this.#failovers, member, () => new Set()).add(failOver)
     try {

@@ -1,7 +1,7 @@
 import { MemberEvent, type NativeEvent, readMembers } from '../addon/packed.js'
 import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { checkName } from '../common/check.js'
-import { callAddon, type Deferred, retraced, stoppedError, traced } from '../common/errors.js'
+import { callAddon, type Deferred, copyWithCurrentStack, stoppedError, traced } from '../common/errors.js'
 import type { Outcome } from '../common/latencies.js'
 import { Semaphore } from '../common/semaphore.js'
 import type { Telemetry } from '../common/telemetry.js'
@@ -152,7 +152,7 @@ export class MessageRouter {
         try {
           reply = await this.#requests.send(member, full, bytes, timeoutMs, signal, context)
         } catch (error) {
-          throw retraced(error)
+          throw copyWithCurrentStack(error)
         }
         answer = readReply(member, topic, reply)
       }

@@ -1,5 +1,5 @@
 import { nativeOf } from '../addon/natives.js'
-import { attachedTo } from '../common/attached.js'
+import { attachedCaches } from '../common/attached.js'
 import { attempt } from '../common/errors.js'
 import { writeBuffersOf } from '../common/write-buffers.js'
 
@@ -18,7 +18,7 @@ export function leaveNow(cluster: object): void {
   try {
     const native = nativeOf(cluster)
     for (const buffer of writeBuffersOf(cluster)) attempt(() => buffer.flush())
-    for (const part of attachedTo(cluster)) part.handOverNow?.(LEAVE_TIMEOUT_MS)
+    for (const part of attachedCaches(cluster)) part.handOverNow?.(LEAVE_TIMEOUT_MS)
     native.flushMessages()
     native.leave(LEAVE_TIMEOUT_MS)
     for (let waited = 0; waited < LEAVE_TIMEOUT_MS; waited += 5) {

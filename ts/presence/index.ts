@@ -7,7 +7,7 @@
 import { checkedCluster } from '../any-cluster.js'
 import { Clock } from '../cache/clock.js'
 import { integer, object } from '../common/check.js'
-import { VIEWS } from '../common/codec.js'
+import { ZERO_COPY_CODEC } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { perProcess } from '../common/per-process.js'
@@ -42,7 +42,7 @@ const openTrackers = perProcess(
 export function presence<M = unknown>(cluster: PresenceCluster, options: PresenceOptions = {}): Presence<M> {
   const { graceMs } = checkOptions(options, '')
   const held = getOrMake(openTrackers, checkedCluster(cluster), () => {
-    const space = cluster.namespace('presence', { codec: VIEWS })
+    const space = cluster.namespace('presence', { codec: ZERO_COPY_CODEC })
     const grace = graceMs ?? DEFAULT_GRACE_MS
     return { presence: new ClusterPresence(cluster, space, new Clock(), grace), graceMs: grace }
   })

@@ -1,6 +1,6 @@
 import { type NativeEvent, readMembers } from '../addon/packed.js'
 import { type Acknowledged, DEFAULT_TIMEOUT_MS, type PendingCalls } from '../addon/pending.js'
-import { linkedTo } from '../common/abort.js'
+import { linkedAbortController } from '../common/abort.js'
 import { callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
 import { performance } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
@@ -77,7 +77,7 @@ export class Durability {
   ): Promise<Acknowledged> {
     const deadline = performance.now() + timeoutMs
     for (;;) {
-      const { controller, unlink } = linkedTo(signal)
+      const { controller, unlink } = linkedAbortController(signal)
       this.#spreadRestarts.add(controller)
       try {
         const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))

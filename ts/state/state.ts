@@ -7,7 +7,7 @@ import {
   callable,
   checkKey,
   integer,
-  noOptions,
+  warnIfOptionsPassed,
   object,
   string,
   wrongArgument,
@@ -166,7 +166,7 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   setDefault<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>): boolean
   setDefault<K extends KeyOf<S>>(key: K, value: ValueOf<S, K>, options?: unknown): boolean {
-    noOptions('setDefault', options)
+    warnIfOptionsPassed('setDefault', options)
     const full = this.#fullKey(key)
     const encoded = this.#encode(key, value)
     return this.#callAddon((native) => native.setDefault(full, encoded))

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { encodePayload, VIEWS } from '../../../ts/common/codec.js'
+import { encodePayload, ZERO_COPY_CODEC } from '../../../ts/common/codec.js'
 import { attempt, HearsayError } from '../../../ts/common/errors.js'
 import { Cluster } from '../../../ts/index.js'
 import type { MessageRouter } from '../../../ts/messages/router.js'
@@ -75,7 +75,7 @@ async function feed(listened: Listened, bytes: Uint8Array): Promise<void> {
 function mutated({ space }: Listened, samples: unknown[], random: () => number): Uint8Array {
   const sample = samples[Math.floor(random() * samples.length)]
   const codec = space?.codec ?? 'json'
-  if (codec === VIEWS) return mutateBytes(Buffer.from((sample as Uint8Array | undefined) ?? []), random)
+  if (codec === ZERO_COPY_CODEC) return mutateBytes(Buffer.from((sample as Uint8Array | undefined) ?? []), random)
   return (
     attempt(() => encodePayload(codec, '', mutate(sample, random, codec === 'json'))) ?? Buffer.from('null')
   )
@@ -137,7 +137,7 @@ test.serial('valid traffic is never counted as malformed', (t) => {
 test.serial('every internal topic drops and counts a payload of an unknown shape', async (t) => {
   for (const listened of lasting()) {
     const isOpaque = OPAQUE.some((pattern) => pattern.test(nameOf(listened)))
-    const undecodable = isOpaque && listened.space?.codec === VIEWS ? [] : ['{"version']
+    const undecodable = isOpaque && listened.space?.codec === ZERO_COPY_CODEC ? [] : ['{"version']
     for (const text of [...undecodable, ...(isOpaque ? [] : ['{"version":2,"metadata":2}', 'null'])]) {
       const before = counted(spaceOf(listened))
       await feed(listened, Buffer.from(text))

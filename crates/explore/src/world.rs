@@ -278,7 +278,7 @@ impl World {
     /// Passes one input to the process on this machine, and handles its outputs.
     pub fn input(&mut self, at: usize, input: impl FnOnce(&mut Locks, Time)) {
         let Some(process) = &mut self.machines[at].process else { return };
-        process.locks.set_wall(self.wall_ms + self.now / MS);
+        process.locks.set_wall_clock(self.wall_ms + self.now / MS);
         input(&mut process.locks, self.now);
         self.machines[at].save();
         self.send(at);

@@ -12,7 +12,7 @@ use hearsay_proto::wire::{Sink, TOPIC_BYTES_MAX};
 pub const CONTEXT_TOPIC: &str = "\0hearsay/context\0";
 /// Maximum context length in bytes. A longer context is omitted from its message.
 pub const CONTEXT_BYTES_MAX: usize = 16_384;
-/// Maximum context length that members without the `READS_LONG_CONTEXT` capability accept.
+/// Maximum context length that members without the `READS_LONG_TRACE_CONTEXT` capability accept.
 const SHORT_CONTEXT_BYTES_MAX: usize = 1_024;
 
 /// Truncates a trace context at a line break, to a length that every release accepts. JavaScript puts the

@@ -10,7 +10,7 @@ use hearsay_proto::member::MemberId;
 
 /// Maximum number of calls that may wait concurrently for the delivery of a broadcast. Further calls are
 /// rejected.
-pub const WAITS_MAX: usize = 1_024;
+pub const DELIVERY_WAITS_MAX: usize = 1_024;
 /// Maximum members polled per 20 ms tick, which covers 1,000 members in half a second.
 const POLLS_PER_TICK_MAX: usize = 50;
 /// Backoff between polls of one member for its position in this member's log.

@@ -1,8 +1,8 @@
 //! Path MTU discovery, after RFC 8899.
 //!
 //! Every network carries packets of 1,280 bytes, the minimum MTU of IPv6, but may silently drop larger ones.
-//! A datagram larger than [`BASE_BYTES`] is therefore sent only to an address that has acknowledged a
-//! full-size probe. Other addresses get smaller datagrams, and records that do not fit go over a stream.
+//! A datagram larger than [`BASE_DATAGRAM_BYTES`] is therefore sent only to an address that has acknowledged
+//! a full-size probe. Other addresses get smaller datagrams, and records that do not fit go over a stream.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -15,11 +15,12 @@ use crate::tables::Timed;
 use crate::time::Mono;
 
 /// The datagram size that fits every path: 1,280 bytes minus the IPv6 and UDP headers.
-pub const BASE_BYTES: usize = 1_232;
+pub const BASE_DATAGRAM_BYTES: usize = 1_232;
 /// Maximum number of addresses whose MTU is tracked. Beyond this, the address with the earliest deadline is
 /// evicted.
 const PATHS_MAX: usize = 4_096;
-/// After this many unanswered full-size probes, datagrams to an address are limited to [`BASE_BYTES`].
+/// After this many unanswered full-size probes, datagrams to an address are limited to
+/// [`BASE_DATAGRAM_BYTES`].
 const MTU_PROBE_COUNT: u8 = 3;
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the discovered MTU of a path is valid. After that, the next large datagram triggers a new probe.
@@ -40,7 +41,7 @@ enum PathState {
 }
 
 /// Tracks the datagram size that each path supports. Inactive unless the configured size exceeds
-/// [`BASE_BYTES`].
+/// [`BASE_DATAGRAM_BYTES`].
 pub struct MtuDiscovery {
     /// The configured maximum size of an encrypted datagram.
     datagram_bytes_max: usize,
@@ -66,15 +67,15 @@ impl MtuDiscovery {
     /// The current maximum datagram size for `to`. This starts probing an unknown path, so call it only when
     /// a large datagram would be useful.
     pub fn bytes_max_to(&mut self, to: SocketAddr, rng: &mut Rng) -> usize {
-        if self.datagram_bytes_max <= BASE_BYTES {
+        if self.datagram_bytes_max <= BASE_DATAGRAM_BYTES {
             return self.datagram_bytes_max;
         }
         match self.paths.get(&to) {
             Some(PathState::FullSize) => self.datagram_bytes_max,
-            Some(_) => BASE_BYTES,
+            Some(_) => BASE_DATAGRAM_BYTES,
             None => {
                 self.probe(to, rng);
-                BASE_BYTES
+                BASE_DATAGRAM_BYTES
             }
         }
     }
@@ -98,7 +99,7 @@ impl MtuDiscovery {
     /// Records that the record `id` is being sent in response to a request from `by`. A repeated request
     /// means that the response was lost, so the path is probed again.
     pub fn record_answer(&mut self, to: SocketAddr, by: MemberId, id: RumorId, rng: &mut Rng) {
-        if self.datagram_bytes_max <= BASE_BYTES {
+        if self.datagram_bytes_max <= BASE_DATAGRAM_BYTES {
             return;
         }
         if let Some(at) = self.answered.iter().position(|&(m, i)| (m, i) == (by, id)) {
@@ -172,20 +173,20 @@ mod tests {
 
     #[test]
     fn no_path_is_probed_at_the_base_datagram_size() {
-        let (mut discovery, mut rng) = discovery(BASE_BYTES);
-        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
+        let (mut discovery, mut rng) = discovery(BASE_DATAGRAM_BYTES);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_DATAGRAM_BYTES);
         assert!(discovery.paths.is_empty() && discovery.deadline() == Mono::FAR);
     }
 
     #[test]
     fn acknowledged_probe_allows_large_datagrams_until_it_expires() {
         let (mut discovery, mut rng) = discovery(FULL);
-        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_DATAGRAM_BYTES);
         assert_eq!(probe(&mut discovery, true).0, 1);
         assert_eq!(discovery.bytes_max_to(to(), &mut rng), FULL);
         let later = discovery.deadline();
         assert_eq!(discovery.handle_timeout(later), None);
-        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES, "it is looked at again");
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_DATAGRAM_BYTES, "it is looked at again");
     }
 
     #[test]
@@ -195,7 +196,7 @@ mod tests {
         let (probes, over) = probe(&mut discovery, false);
         assert_eq!(probes, usize::from(MTU_PROBE_COUNT));
         assert!(over < Mono(0) + PROBE_INTERVAL * 4);
-        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_DATAGRAM_BYTES);
     }
 
     #[test]
@@ -209,7 +210,7 @@ mod tests {
         }
         assert_eq!(discovery.bytes_max_to(to(), &mut rng), FULL);
         discovery.record_answer(to(), MemberId(5), id(2 * RECENT_RESPONSES_MAX as u32 - 1), &mut rng);
-        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_BYTES);
+        assert_eq!(discovery.bytes_max_to(to(), &mut rng), BASE_DATAGRAM_BYTES);
     }
 
     #[test]

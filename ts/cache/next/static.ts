@@ -5,7 +5,7 @@ import { BoundedMap } from '../../common/bounded.js'
 import { HearsayError, messageOf } from '../../common/errors.js'
 import { checkVersion, HOSTS } from '../../common/supported.js'
 import { performance } from '../../common/timers.js'
-import { isBuild } from '../../first-use.js'
+import { isNextBuild } from '../../first-use.js'
 import {
   adoptMember,
   configuredOptions,
@@ -72,7 +72,7 @@ export function tagsOfProcess(): SharedTags {
   if (globals[SHARED_TAGS_KEY] !== undefined) return globals[SHARED_TAGS_KEY]
   checkVersion('next')
   const tags = globalTags()
-  if (!isBuild() && configuredOptions() !== undefined) tags.keep(runningMember)
+  if (!isNextBuild() && configuredOptions() !== undefined) tags.keep(runningMember)
   else {
     tags.settle()
     // A module that Next.js loads later may still configure a member.

@@ -3,7 +3,7 @@ import type { Cluster } from '../../cluster.js'
 import { attempt, codeOf } from '../../common/errors.js'
 import { isAnything, isNumber, optional, recordOf } from '../../common/shapes.js'
 import { epochMs, setImmediate } from '../../common/timers.js'
-import { isBuild } from '../../first-use.js'
+import { isNextBuild } from '../../first-use.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { leaveNow } from '../../operation/leave-now.js'
@@ -141,7 +141,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       if (opened === before) opened = undefined
       else if (opened !== undefined) return opened
     }
-    const opening = isBuild() ? Promise.resolve(undefined) : open().then(createHandlerState)
+    const opening = isNextBuild() ? Promise.resolve(undefined) : open().then(createHandlerState)
     opened = opening
     // After a failure, let the next request try again.
     opening.catch(() => {

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { beyondQuota } from '../../addon/natives.js'
+import { writeIgnoringQuotas } from '../../addon/natives.js'
 import { type AnyCluster, spreadToAll } from '../../any-cluster.js'
 import { isRecord, isString, recordOf } from '../../common/shapes.js'
 import { Inbound } from '../../messages/inbound.js'
@@ -101,7 +101,7 @@ export class ApiKeys {
    */
   #markDeleted(id: string): string {
     const deleted = String(parseJsonObject(this.#inbound.get(VALUE_PREFIX + id, isString))?.id ?? '')
-    beyondQuota(this.#cluster, () => this.#state.set(DELETED_PREFIX + id, deleted, { ttlMs: DELETED_TTL_MS }))
+    writeIgnoringQuotas(this.#cluster, () => this.#state.set(DELETED_PREFIX + id, deleted, { ttlMs: DELETED_TTL_MS }))
     return DELETED_PREFIX + id
   }
 

@@ -1,4 +1,4 @@
-import { beyondQuota, isRunning, shortenTombstones } from '../../addon/natives.js'
+import { writeIgnoringQuotas, isRunning, shortenTombstones } from '../../addon/natives.js'
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
@@ -253,7 +253,7 @@ export class Sessions {
       stored === undefined ? 0 : Math.max(0, expiryOf(stored.data, stored.at, this.ttlMs) - epochMs())
     state.delete(SESSION_PREFIX + sid)
     const ttlMs = Math.min(Math.ceil(remaining) + MARKER_GRACE_MS, TTL_MAX_MS)
-    beyondQuota(this.#cluster, () => state.set(DESTROYED_PREFIX + sid, 1, { ttlMs }))
+    writeIgnoringQuotas(this.#cluster, () => state.set(DESTROYED_PREFIX + sid, 1, { ttlMs }))
   }
 
   /**

@@ -6,7 +6,7 @@ import { Cluster } from '../../cluster.js'
 import { processMember, whenMemberStarted } from '../../lazy-cluster.js'
 
 export { fileSystemCache, getCluster, setCluster, sharedTags } from '../../cache/next/static.js'
-export { isBuild } from '../../first-use.js'
+export { isNextBuild } from '../../first-use.js'
 
 /** Resolves the path of `hearsay/next`, for the Next.js configuration. */
 export const handlerPath = (): string => createRequire(import.meta.url).resolve('hearsay/next')

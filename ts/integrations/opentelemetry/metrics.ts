@@ -2,7 +2,7 @@ import type { BatchObservableResult, Meter, Observable } from '@opentelemetry/ap
 import { isRunning } from '../../addon/natives.js'
 import type { Cluster } from '../../cluster.js'
 import { attempt } from '../../common/errors.js'
-import { BUCKETS } from '../../common/latencies.js'
+import { BUCKET_BOUNDS_SECONDS } from '../../common/latencies.js'
 import type { Telemetry } from '../../common/telemetry.js'
 import { version } from '../../common/version.js'
 import { type Family, families, type Sample } from '../../operation/metrics/families.js'
@@ -50,7 +50,7 @@ export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Met
   meter.addBatchObservableCallback(observe, all)
 
   for (const { of, name, help, label } of HISTOGRAMS) {
-    const advice = { explicitBucketBoundaries: [...BUCKETS] }
+    const advice = { explicitBucketBoundaries: [...BUCKET_BOUNDS_SECONDS] }
     const histogram = meter.createHistogram(toOtelName(name), { description: help, unit: 's', advice })
     telemetry[of].listener = (seconds, series) => {
       attempt(() => histogram.record(seconds, { [label]: series.name, outcome: series.outcome, ...member }))

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import type { AnyCluster } from '../../any-cluster.js'
-import { linkedTo } from '../../common/abort.js'
+import { linkedAbortController } from '../../common/abort.js'
 import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt, codeOf, HearsayError, stoppedError } from '../../common/errors.js'
@@ -223,7 +223,7 @@ export class EventLog {
   subscribe(name: string, lastEventId: string | undefined, signal: AbortSignal | undefined): Events {
     const topic = this.#getOrCreateTopic(name)
     this.#listen(topic)
-    const { controller, unlink } = linkedTo(signal)
+    const { controller, unlink } = linkedAbortController(signal)
     const options: Reader['options'] = {
       max: BUFFERED_EVENTS_MAX,
       map: ({ id, data }) => attempt(() => [id, this.#inbound.decode(() => values.decode(data))]),

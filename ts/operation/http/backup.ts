@@ -2,7 +2,7 @@
 // The file format is in docs/backup.md.
 import { createHash } from 'node:crypto'
 import type { ServerResponse } from 'node:http'
-import { beyondQuota } from '../../addon/natives.js'
+import { writeIgnoringQuotas } from '../../addon/natives.js'
 import { Reader } from '../../addon/reader.js'
 import { argument, checkKey, integer, object, string } from '../../common/check.js'
 import { attempt, callAddon, HearsayError, messageOf } from '../../common/errors.js'
@@ -157,6 +157,6 @@ export async function restore(call: RouteCall): Promise<object> {
   checkSynced(hostOf(state).native())
   // Bypass namespace quotas, as replication does, because the original cluster already accepted these
   // entries.
-  const counts = await writeBatch(call, parseBackupEntry, (write) => beyondQuota(cluster, write))
+  const counts = await writeBatch(call, parseBackupEntry, (write) => writeIgnoringQuotas(cluster, write))
   return { ...counts, stored: cluster.metrics().store.keys }
 }

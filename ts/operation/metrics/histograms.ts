@@ -1,4 +1,4 @@
-import { BUCKETS, type Series } from '../../common/latencies.js'
+import { BUCKET_BOUNDS_SECONDS, type Series } from '../../common/latencies.js'
 import type { Telemetry } from '../../common/telemetry.js'
 import type { Family, Sample } from './families.js'
 
@@ -34,7 +34,7 @@ function samplesOf(label: string, { name, outcome, counts, sum }: Series): Sampl
   let total = 0
   const buckets = counts.map((count, at): Sample => {
     total += count
-    return { suffix: '_bucket', labels: { ...labels, le: String(BUCKETS[at] ?? '+Inf') }, value: total }
+    return { suffix: '_bucket', labels: { ...labels, le: String(BUCKET_BOUNDS_SECONDS[at] ?? '+Inf') }, value: total }
   })
   return [...buckets, { suffix: '_sum', labels, value: sum }, { suffix: '_count', labels, value: total }]
 }

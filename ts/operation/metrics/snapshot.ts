@@ -1,4 +1,4 @@
-import { attachedTo } from '../../common/attached.js'
+import { attachedCaches } from '../../common/attached.js'
 import { droppedBy } from '../../common/dropped.js'
 import { malformedIn } from '../../common/malformed.js'
 import type { Telemetry } from '../../common/telemetry.js'
@@ -33,7 +33,7 @@ export function snapshot(
     events: { waiting, dropped },
     js: { blockedMs: blockedMs() },
     malformed: { ...malformed, 'hearsay/operator': malformedIn(cluster) ?? 0 },
-    caches: Object.fromEntries(attachedTo(cluster).map((part) => [part.name, part.metrics()])),
+    caches: Object.fromEntries(attachedCaches(cluster).map((part) => [part.name, part.metrics()])),
     tracing: { ...telemetry.tracing.counts },
     healthy: cluster.health().healthy ? 1 : 0,
   }

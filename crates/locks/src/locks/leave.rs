@@ -34,7 +34,7 @@ impl Locks {
     }
 
     /// Releases all locks on a best-effort basis because the process is exiting. No message is retried.
-    pub fn abandon(&mut self, now: Time) {
+    pub fn release_all_on_exit(&mut self, now: Time) {
         self.begin_input(now);
         self.release_all();
         self.run_until_idle();

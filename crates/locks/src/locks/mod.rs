@@ -109,7 +109,7 @@ impl Locks {
 
     /// Restarts the state machine under a new member ID. Peers consider the old ID exited, so the member
     /// loses its locks and its vote (`L14`). Waiting requests are rejected.
-    pub fn renew(&mut self, now: Time, id: MemberId) {
+    pub fn restart_with_new_id(&mut self, now: Time, id: MemberId) {
         self.begin_input(now);
         self.lose_own_locks();
         for request in self.client.waiting() {
@@ -144,7 +144,7 @@ impl Locks {
 
     /// Sets the wall clock, in Unix milliseconds. A new group derives its ID and its first fencing token from
     /// this clock (`L11`).
-    pub fn set_wall(&mut self, ms: u64) {
+    pub fn set_wall_clock(&mut self, ms: u64) {
         self.wall_ms = ms;
     }
 

@@ -152,7 +152,7 @@ fn pauses_do_not_count_towards_the_wait_for_responses() {
 /// A member that has just bootstrapped a group of two, and is waiting for a lock.
 fn initiator(now: Time) -> Locks {
     let mut initiator = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
-    initiator.set_wall(1_800_000_000_000);
+    initiator.set_wall_clock(1_800_000_000_000);
     initiator.handle_peer(now, OTHER, Presence::Alive);
     initiator.set_joined(Joined { ready: true, at: now, sees_all: true, ..Joined::default() }, 0);
     initiator.lock(now, 5, 60 * SECOND).unwrap();
@@ -194,7 +194,7 @@ const SURVIVOR: MemberId = MemberId(9);
 /// so it waits 5.25 s for old leases.
 fn initiator_with_an_unknown_seed(began: Time) -> Locks {
     let mut initiator = Locks::new(MemberId(1), LocksConfig::lan(), Rng::from_number(1));
-    initiator.set_wall(1_800_000_000_000);
+    initiator.set_wall_clock(1_800_000_000_000);
     initiator.handle_peer(began, OTHER, Presence::Alive);
     initiator.set_joined(Joined { ready: true, at: began - SECOND, ..Joined::default() }, 1);
     initiator.lock(began, 5, 600 * SECOND).unwrap();

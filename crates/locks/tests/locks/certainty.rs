@@ -31,7 +31,7 @@ fn renew(holders: Option<Holders>) -> Body {
 /// list.
 fn voter(term: &Term) -> Locks {
     let mut member = Locks::new(MemberId(9), LocksConfig::lan(), Rng::from_number(1));
-    member.set_wall(1_800_000_000_000);
+    member.set_wall_clock(1_800_000_000_000);
     member.set_joined(Joined { ready: true, at: START, ..Joined::default() }, 0);
     (1..=3).for_each(|id| member.handle_peer(START, MemberId(id), Presence::Alive));
     deliver(&mut member, START, term, Body::Term(term.clone()));

@@ -52,7 +52,7 @@ fn no_holder_is_added_without_the_second_of_two_voters_if_its_exit_is_only_presu
 
     // The coordinator crashes. The second voter learns of that, and trusts its own list of holders.
     net.paused = Some(0);
-    net.members[1].set_wall(1_800_000_000_000);
+    net.members[1].set_wall_clock(1_800_000_000_000);
     net.members[1].handle_peer(net.now, MemberId(1), Presence::Exited);
     net.members[1].lock(net.now, 5, 60 * SECOND).unwrap();
     net.run(2 * SECOND);

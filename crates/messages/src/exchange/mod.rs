@@ -31,7 +31,7 @@ use hearsay_proto::messenger_interface::{FromEngine, ToEngine, View};
 use hearsay_proto::metrics::MessagingMetrics;
 use hearsay_proto::output::{CallError, Event, Payload};
 use hearsay_proto::record::Record;
-use hearsay_proto::wire::{self, Decoded, Framing, Header, LEAVING_MAX, Message};
+use hearsay_proto::wire::{self, Decoded, Framing, Header, LEAVING_QUERIES_MAX, Message};
 
 use crate::settings::Settings;
 use common::{ANSWER, LEAVE_GRACE_DELAY, SETTLED, STILL_RUNNING, SharedState};
@@ -368,7 +368,7 @@ impl Exchange {
         if will_answer.is_empty() {
             return self.fail_pending_calls(now, id, Mono::FAR);
         }
-        if will_answer.len() < LEAVING_MAX {
+        if will_answer.len() < LEAVING_QUERIES_MAX {
             self.queries.handle_member_gone(&mut self.common, id, will_answer);
         }
         if self.queries.waits_for(id) {
@@ -422,7 +422,8 @@ impl Exchange {
         let Some(will_answer) = step.will_answer else { return };
         for (to, queries) in self.query_senders() {
             // An empty list means that no further answers will come.
-            let queries = queries.into_iter().take(if will_answer { LEAVING_MAX } else { 0 }).collect();
+            let queries =
+                queries.into_iter().take(if will_answer { LEAVING_QUERIES_MAX } else { 0 }).collect();
             self.common.push_action(Action::Send { to, message: Message::Leaving(queries), waits: None });
         }
     }

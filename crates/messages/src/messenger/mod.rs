@@ -23,7 +23,7 @@ use hearsay_proto::metrics::LogMetrics;
 use hearsay_proto::output::Event;
 
 use crate::chunk::Seal;
-use crate::delivery_acks::{DeliveryAcks, WAITS_MAX};
+use crate::delivery_acks::{DELIVERY_WAITS_MAX, DeliveryAcks};
 use crate::drain::Drain;
 use crate::exchange::{DeferredEvent, Exchange};
 use crate::frames::DatagramMessage;
@@ -309,7 +309,7 @@ impl Messenger {
     /// the wait; `None` if there are too many waits. [`Event::Confirmed`] reports the result, at the latest
     /// after `timeout`.
     pub fn wait_for_delivery(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
-        if self.delivery_acks.len() >= WAITS_MAX {
+        if self.delivery_acks.len() >= DELIVERY_WAITS_MAX {
             return None;
         }
         let wait = self.delivery_acks.wait(number, self.ring.others().collect(), now + timeout);

@@ -252,14 +252,14 @@ impl OwnAddress {
         self.next_round = self.next_round.min((now + delay).max(earliest));
     }
 
-    /// When [`OwnAddress::is_round_due`] or [`OwnAddress::end_round`] must next be called.
+    /// When [`OwnAddress::start_vote_if_due`] or [`OwnAddress::finish_vote`] must next be called.
     pub fn deadline(&self) -> Mono {
         self.round_ends_at.min(self.next_round)
     }
 
     /// Starts a vote on this member's address if one is due and this member has peers. If this returns true,
     /// the caller must send address queries to [`VOTERS`] peers.
-    pub fn is_round_due(&mut self, now: Mono, alone: bool) -> bool {
+    pub fn start_vote_if_due(&mut self, now: Mono, alone: bool) -> bool {
         if self.next_round > now {
             return false;
         }
@@ -276,7 +276,7 @@ impl OwnAddress {
     /// Finishes the vote on this member's address once it has timed out, and returns the new address if there
     /// is one. A new address needs a majority of the responding peers, and more votes than the current
     /// address.
-    pub fn end_round(&mut self, now: Mono, me: SocketAddr) -> Option<AddressChoice> {
+    pub fn finish_vote(&mut self, now: Mono, me: SocketAddr) -> Option<AddressChoice> {
         if self.round_ends_at > now {
             return None;
         }

@@ -59,16 +59,16 @@ impl Case {
     /// no response.
     fn round(&mut self, votes: &[&[&str]]) -> Option<SocketAddr> {
         self.now = self.now + ROUND_INTERVAL;
-        assert!(self.own.is_round_due(self.now, false));
+        assert!(self.own.start_vote_if_due(self.now, false));
         for vote in votes {
             let nonce = self.nonce(true);
             for to in *vote {
                 assert_eq!(self.own.handle_answer(self.now, nonce, address(to), self.me, false), None);
             }
         }
-        assert_eq!(self.own.end_round(self.now, self.me), None, "not before its end");
+        assert_eq!(self.own.finish_vote(self.now, self.me), None, "not before its end");
         self.now = self.own.deadline();
-        self.own.end_round(self.now, self.me).map(|choice| choice.address)
+        self.own.finish_vote(self.now, self.me).map(|choice| choice.address)
     }
 }
 

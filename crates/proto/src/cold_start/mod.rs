@@ -18,7 +18,7 @@ use crate::member::{HAS_STORAGE, MemberId};
 use crate::roster::Roster;
 use crate::time::{Mono, Now, Second};
 use crate::wire::{FORMER_IDS_MAX, SavedVoter, SavedVoters};
-pub use rows::is_row;
+pub use rows::is_cold_start_row;
 
 /// While atomic updates are blocked after a restart, a member reports its saved voter list to its peers at
 /// this interval.

@@ -23,7 +23,7 @@ pub(super) struct SavedRows {
 }
 
 /// Whether this stored row holds a saved voter or a former ID for [`ColdStart`], instead of a real peer.
-pub fn is_row(row: &SavedPeer) -> bool {
+pub fn is_cold_start_row(row: &SavedPeer) -> bool {
     row.name.starts_with([VOTER, FORMER_ID])
 }
 

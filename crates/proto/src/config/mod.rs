@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use hearsay_locks::types::LocksConfig;
 
-use crate::mtu::BASE_BYTES;
+use crate::mtu::BASE_DATAGRAM_BYTES;
 use crate::phi::Model;
 use crate::record::Hashes;
 use setting::{Above, ValidRange, choices, options};
@@ -448,7 +448,7 @@ impl Config {
 
     /// Maximum bytes of messages in a datagram that fits every network path.
     pub fn base_max_payload(&self) -> usize {
-        let bytes = self.limits.datagram_bytes_max.min(BASE_BYTES);
+        let bytes = self.limits.datagram_bytes_max.min(BASE_DATAGRAM_BYTES);
         bytes.saturating_sub(self.seal_bytes + crate::wire::HEADER_BYTES)
     }
 

@@ -52,7 +52,7 @@ fn size_options_are_capped_at_the_protocol_limits() {
     assert!(with("limits.keyBytesMax", &(KEY_BYTES_MAX + 1).to_string()).is_err());
     assert!(with("limits.valueBytesMax", &VALUE_BYTES_CEILING.to_string()).is_ok());
     assert!(with("limits.valueBytesMax", &(VALUE_BYTES_CEILING + 1).to_string()).is_err());
-    assert_eq!(Config::lan().limits.datagram_bytes_max, BASE_BYTES);
+    assert_eq!(Config::lan().limits.datagram_bytes_max, BASE_DATAGRAM_BYTES);
 }
 
 #[test]

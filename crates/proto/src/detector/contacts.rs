@@ -235,7 +235,7 @@ impl Detector {
     /// How long this member has been isolated, or `None` if that is less than the threshold (about 6 s with
     /// LAN defaults). A member is isolated if it receives nothing, or if no member answers its probes because
     /// it cannot send.
-    pub fn long_silence(&self, now: Now) -> Option<Duration> {
+    pub fn isolated_for(&self, now: Now) -> Option<Duration> {
         let unheard = self.is_deaf(now.mono).then(|| now.mono - self.last_received_at);
         let unanswered = self.unanswered_since(now.mono).map(|since| now.mono - since);
         unheard.or(unanswered.filter(|time| *time > self.isolation_threshold())).filter(|_| self.running)

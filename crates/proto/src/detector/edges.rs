@@ -346,12 +346,12 @@ impl Detector {
         edges.list.insert(edges.turn.min(edges.list.len()), edge);
         edges.turn = (edges.turn + 1) % edges.list.len();
         edges.next_beat = edges.next_beat.min(now + self.config.beat_period / edges.list.len() as u32);
-        self.first_beat(now, id);
+        self.send_first_beat(now, id);
     }
 
     /// Sends the first heartbeat to a new partner, which is probed unless it acknowledges in time. Called
     /// again if the partner dropped the heartbeat because it did not know this member (`J3`).
-    pub fn first_beat(&mut self, now: Mono, id: MemberId) {
+    pub fn send_first_beat(&mut self, now: Mono, id: MemberId) {
         let first_ack_deadline = now + self.probe_time(id);
         let deaf = self.is_deaf(now);
         let skip_deadline = self.config.lacks(DetectorRule::FirstBeat);

@@ -96,9 +96,9 @@ impl Gossip {
     }
 
     pub(super) fn address_timeout(&mut self, now: Now) {
-        let choice = self.own_address.end_round(now.mono, self.roster.me().address());
+        let choice = self.own_address.finish_vote(now.mono, self.roster.me().address());
         self.apply_address_choice(now, choice);
-        if self.own_address.is_round_due(now.mono, self.is_alone()) {
+        if self.own_address.start_vote_if_due(now.mono, self.is_alone()) {
             for id in self.roster.pick_live(&mut self.rng, VOTERS) {
                 let Some(to) = self.address_of(id) else { continue };
                 if let Some(query) = self.own_address.next_query(now.mono, to, true, &mut self.rng) {

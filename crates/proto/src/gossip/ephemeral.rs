@@ -118,7 +118,7 @@ impl Gossip {
     /// under a previous ID.
     pub(crate) fn renew_ephemerals(&mut self, now: Now) {
         self.ephemerals.next_batch = now.mono + RENEW_INTERVAL;
-        for entry in self.store.renew(now, RENEW_BATCH_MAX) {
+        for entry in self.store.renew_own_ephemerals(now, RENEW_BATCH_MAX) {
             self.acknowledge_entry(&entry);
             self.spread_own(now, entry);
         }

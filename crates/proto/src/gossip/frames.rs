@@ -45,14 +45,14 @@ impl Gossip {
         let mut messages = decoded.messages.into_iter();
         while let Some(message) = messages.next() {
             if matches!(message, Message::Want { repair: true, .. }) {
-                self.sync.handle_fetched();
+                self.sync.record_large_fetch_progress();
             }
             match self.transfer.handle_message(now, stream, sender, message, &self.roster) {
                 Delivered::Nothing => {}
                 Delivered::Record { hop, record, repair } => {
                     let source = if repair { Source::Repair(hop) } else { Source::Rumor(hop) };
                     if self.handle_record(now, sender, &record, source) && repair {
-                        self.sync.handle_streamed(sender, record.tree());
+                        self.sync.handle_streamed_record(sender, record.tree());
                     }
                 }
                 Delivered::Page(page) => self.handle_page(now, from, &page),

@@ -70,7 +70,7 @@ impl Gossip {
         let sender = decoded.header.sender;
         if sender == self.roster.my_id() {
             self.traffic.dropped_own += 1;
-            self.join.handle_own(now, from, &self.roster, &mut self.rng);
+            self.join.handle_own_datagram(now, from, &self.roster, &mut self.rng);
             return;
         }
         self.join.handle_sender_alive(now, sender);
@@ -357,7 +357,7 @@ impl Gossip {
         }
         let watched = self.detector.handle_beat(now, from, beat, &self.roster);
         let settled = beat.clock.second().minus(u32::from(beat.settle_secs));
-        let would_mislead = !sender.is_ready && self.is_too_new(now, settled);
+        let would_mislead = !sender.is_ready && self.is_snapshot_unreliable(now, settled);
         let mine = (!self.join.is_joining() && !self.leave.has_begun()).then(|| LocalRoots {
             members: self.roster.root(),
             live_count: self.roster.live_count(),
@@ -570,7 +570,7 @@ impl Gossip {
             }
             WelcomeVerdict::Readmitted => {
                 self.merge_member(now, member, Source::Rumor(0));
-                self.detector.first_beat(now.mono, member.id());
+                self.detector.send_first_beat(now.mono, member.id());
             }
         }
         if verdict != WelcomeVerdict::Ignored {
@@ -601,7 +601,7 @@ impl Gossip {
         // A full anti-entropy session also fetches records whose IDs are already known, because two different
         // records can have the same ID (`S8`). Collisions are unlikely, so these fetches do not count as a
         // repair in progress.
-        if large && repair && self.sync.is_full_with(from) {
+        if large && repair && self.sync.is_full_exchange_with(from) {
             for &id in &known {
                 self.transfer.handle_announced(now, from, id, false, &self.roster);
             }

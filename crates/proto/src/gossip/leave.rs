@@ -102,7 +102,7 @@ impl Gossip {
         let id = self.roster.hasher().member_rumor(&me.profile);
         let me = Record::Member(me);
         if self.relay.carries(&me) {
-            self.relay.put_me(now.mono, me, id);
+            self.relay.put_own_member(now.mono, me, id);
         }
         self.leave = self.announcing_phase(now, until);
     }

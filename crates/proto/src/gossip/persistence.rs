@@ -72,7 +72,9 @@ impl Gossip {
                 self.locking.previous_instance = Some(own.id);
             }
             Write::Member(row) if votes::is_vote(row) => self.restore_vote_row(row),
-            Write::Member(row) if cold_start::is_row(row) => self.cold_start.restore(now.mono, row),
+            Write::Member(row) if cold_start::is_cold_start_row(row) => {
+                self.cold_start.restore(now.mono, row)
+            }
             Write::Member(row) => match self.persistence.restore_cluster(row) {
                 Some(id) => self.join.restore_cluster(id),
                 None if self.persistence.restore(row) => {

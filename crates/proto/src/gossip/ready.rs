@@ -20,7 +20,7 @@ impl Gossip {
     pub(super) fn ready_timeout(&mut self, now: Now) {
         let has_met = self.has_met(now);
         self.send_hello_to_open_seeds(now);
-        self.join.set_awaits(!self.awaited_members(now).is_empty());
+        self.join.set_awaits_dead_source(!self.awaited_members(now).is_empty());
         for id in self.join.take_comparisons(now.mono, has_met, &self.roster, &mut self.rng) {
             self.detector.confirm(now, id);
         }
@@ -58,8 +58,8 @@ impl Gossip {
 
     /// Whether this member became ready so recently that its state snapshot for the second `settled` may be
     /// incomplete. A peer whose entries match that snapshot must not conclude that it has the complete state.
-    pub(super) fn is_too_new(&self, now: Now, settled: Second) -> bool {
-        self.join.is_too_new(now, settled) && !self.config.anti_entropy.lacks(RepairRule::Skipped)
+    pub(super) fn is_snapshot_unreliable(&self, now: Now, settled: Second) -> bool {
+        self.join.is_snapshot_unreliable(now, settled) && !self.config.anti_entropy.lacks(RepairRule::Skipped)
     }
 
     /// Records whether a peer had the complete state when it compared or sent its entries.

@@ -71,7 +71,9 @@ pub(super) fn find_for_repair(
         found.extend(index.find(roster, id));
     }
     if found.is_empty() {
-        found.extend(store.rewritten_in(id.bucket).into_iter().map(Record::Entry).map(Found::Successor));
+        found.extend(
+            store.often_rewritten_in_bucket(id.bucket).into_iter().map(Record::Entry).map(Found::Successor),
+        );
     }
     found
 }
@@ -183,7 +185,7 @@ impl Gossip {
             }
             Merged::Unchanged | Merged::Stale => (false, false),
             Merged::MyName => {
-                self.join.handle_my_name(now, &record, &self.roster);
+                self.join.handle_name_rival(now, &record, &self.roster);
                 (false, false)
             }
             Merged::Refused(_) => {
@@ -398,7 +400,8 @@ impl Gossip {
         self.extend_leave(now);
         self.notify_handover_of_entry(now, &entry, id);
         let record = Record::Entry(entry.clone());
-        if self.relay.carries(&record) || self.relay.batches_large(now.mono, &record, &self.roster) {
+        if self.relay.carries(&record) || self.relay.should_batch_large_entry(now.mono, &record, &self.roster)
+        {
             self.rumors.drop_entry(&entry.key);
             // Without peers, there is no need to queue the entry. A leaving member does not count itself as
             // live, so a count of 1 then means one peer.
@@ -409,7 +412,7 @@ impl Gossip {
             }
             let is_queued = self.relay.put_entry(now.mono, record, id);
             self.relay.make_full_batches(now.mono, &self.roster);
-            return !is_queued || self.relay.is_nearly_full();
+            return !is_queued || self.relay.is_batch_queue_nearly_full();
         }
         !self.rumors.put_entry(now, entry, id, 0, true, &mut self.rng)
             || self.transfer.is_backlogged(now.mono)
@@ -420,7 +423,7 @@ impl Gossip {
     pub(super) fn replicate_member_record(&mut self, now: Now, member: Member, id: RumorId, own: bool) {
         let record = Record::Member(member.clone());
         match self.relay.carries(&record) {
-            true if own => self.relay.put_me(now.mono, record, id),
+            true if own => self.relay.put_own_member(now.mono, record, id),
             true => self.relay.put_joining_member(now.mono, record, id),
             false => self.rumors.put_member(now, member, id, 0, own, &mut self.rng),
         }
@@ -447,7 +450,7 @@ impl Gossip {
     pub(super) fn knows_record(&self, id: RumorId, large: bool) -> bool {
         // Member records are never large, so a member record with the same ID would only be a collision.
         if large {
-            self.store.knows_large(id)
+            self.store.knows_large_entry(id)
         } else {
             self.store.knows(id) || self.roster.find_rumor(id).is_some()
         }

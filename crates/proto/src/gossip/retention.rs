@@ -19,8 +19,8 @@ pub(super) fn generate_member_id(rng: &mut Rng) -> MemberId {
 /// The member that wrote this version. An entry with a short tombstone (`S10`) stores only the writer's ring
 /// position, so its writer can be found only while that member is live.
 pub(super) fn writer_of(version: Version, roster: &Roster) -> MemberId {
-    let Some(place) = Retention::writer_place(version) else { return version.writer };
-    let found = roster.live_at(roster.live_below(place));
+    let Some(place) = Retention::writer_id_low_bits(version) else { return version.writer };
+    let found = roster.live_at(roster.live_count_below(place));
     found.filter(|id| ring_position(*id) == place).unwrap_or(version.writer)
 }
 

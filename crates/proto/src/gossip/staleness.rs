@@ -84,9 +84,9 @@ impl Gossip {
     /// Rejoins the cluster after an absence so long that this member may have missed deletes. Drops the old
     /// entries, takes a new generation, and downloads all entries from the peer `winner`.
     pub(super) fn rejoin(&mut self, now: Now, winner: MemberId) {
-        let until = self.staleness.old_until(now);
+        let until = self.staleness.newest_old_stamp(now);
         self.queue_ephemerals_for_rewrite();
-        let gone = self.store.drop_until(now, until);
+        let gone = self.store.drop_written_until(now, until);
         self.rumors.drop_entries_until(until);
         self.relay.drop_entries_until(until);
         let dropped = gone.len() as u64;
@@ -102,7 +102,7 @@ impl Gossip {
         let known = self.roster.me().profile.generation.0.saturating_add(1);
         let generation = Generation(known.max(now.wall.0).min(Generation::MAX.0));
         self.run_join_action(now, JoinAction::Renew { generation });
-        self.join.pull_again(now, &member, &self.roster);
+        self.join.rejoin_and_pull(now, &member, &self.roster);
     }
 
     /// Finishes a rejoin once the state has been downloaded again. Keys that were dropped and did not come

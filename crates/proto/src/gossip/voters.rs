@@ -11,7 +11,7 @@ use hearsay_locks::{Body, Domains, LockMessage, Placement};
 use super::Gossip;
 use super::retention::generate_member_id;
 use crate::config::Config;
-use crate::member::{CAN_RETIRE, HAS_LOCKS, ID_NAMES_HOST, MemberId, Profile};
+use crate::member::{CAN_RETIRE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, Profile};
 use crate::rng::Rng;
 use crate::time::{Mono, Now};
 use crate::updates::UpdateRule;
@@ -38,7 +38,7 @@ pub(super) fn generate_member_id_with_host(config: &Config, rng: &mut Rng) -> Me
 
 /// The capability bits that peers use when they choose lock voters.
 pub(super) fn capabilities(config: &Config) -> u64 {
-    CAN_RETIRE | if config.host_hash.is_some() { ID_NAMES_HOST } else { 0 }
+    CAN_RETIRE | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
 }
 
 /// Identifies the machine on which a member runs.
@@ -50,7 +50,7 @@ enum Host {
 
 impl Host {
     fn of(profile: &Profile) -> Host {
-        if profile.revision & ID_NAMES_HOST == 0 {
+        if profile.revision & ID_HAS_HOST_HASH == 0 {
             return Host::Address(profile.address.ip());
         }
         Host::Hash(profile.id.0 >> HOST_SHIFT & HOST_MASK)

@@ -10,7 +10,7 @@ use crate::roster::Roster;
 use crate::time::Mono;
 
 /// Minimum interval at which a member sends HELLO to the seed addresses that have no live member.
-pub const CALL_INTERVAL: Duration = Duration::from_millis(250);
+pub const SEED_CALL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The interval between HELLOs to a vacant seed address grows by this much per live member. The address
 /// therefore gets eight HELLOs a second from a cluster of any size.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(125);
@@ -22,13 +22,13 @@ fn seed_call_interval(roster: &Roster, is_coordinator: bool) -> Duration {
     // The lock coordinator always uses the minimum interval. The other members send at random times, which
     // can leave long gaps in a large cluster.
     let members = if is_coordinator { 0 } else { u32::try_from(roster.live_count()).unwrap_or(u32::MAX) };
-    CALL_INTERVAL.max(INTERVAL_PER_MEMBER * members)
+    SEED_CALL_INTERVAL_MIN.max(INTERVAL_PER_MEMBER * members)
 }
 
 impl Join {
     /// Resumes the periodic HELLOs to vacant seed addresses. Call this when the member at a seed address may
     /// have gone.
-    pub fn resume_calls(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub fn resume_seed_calls(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if self.seeds_called_at.is_none() {
             let phase = rng.up_to(seed_call_interval(roster, false));
             self.seeds_called_at = Some(Mono(now.0.saturating_sub(phase.as_nanos() as u64)));
@@ -37,13 +37,13 @@ impl Join {
 
     /// When [`Join::call_seeds`] is due. The interval depends on the current cluster size, so that the
     /// survivors of a mass exit contact the vacant seed addresses soon.
-    pub fn call_at(&self, roster: &Roster, is_coordinator: bool) -> Mono {
+    pub fn next_seed_call_at(&self, roster: &Roster, is_coordinator: bool) -> Mono {
         let seeds_called_at = self.seeds_called_at.filter(|_| self.has_joined_or_bootstrapped());
         seeds_called_at.map_or(Mono::FAR, |at| at + seed_call_interval(roster, is_coordinator))
     }
 
     /// Sends HELLO to the seed addresses without a live member, so that a process that restarts there finds
-    /// the cluster. If there are no such addresses, these HELLOs stop until [`Join::resume_calls`].
+    /// the cluster. If there are no such addresses, these HELLOs stop until [`Join::resume_seed_calls`].
     pub fn call_seeds(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let mut vacant = self.seeds.unclaimed_seed_addresses(roster, usize::MAX);
         vacant.retain(|at| !self.is_other_cluster_at(now, *at));
@@ -56,6 +56,7 @@ impl Join {
 
     /// Whether this member has seeds, but none of them is a live member or this member itself.
     pub fn has_lost_seeds(&self, roster: &Roster) -> bool {
-        !self.seeds.includes_me(roster.me().address()) && self.seeds.census(roster, false, &|_| false).0 == 0
+        !self.seeds.includes_me(roster.me().address())
+            && self.seeds.count_live_seeds(roster, false, &|_| false).0 == 0
     }
 }

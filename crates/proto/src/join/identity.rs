@@ -117,7 +117,7 @@ impl Join {
     }
 
     /// Builds the CLUSTER message that tells other members this cluster's IDs.
-    pub fn my_cluster(&self) -> Message {
+    pub fn cluster_ids_message(&self) -> Message {
         let ids = self.identity.ids.clone();
         Message::Cluster(Cluster { ids, ..Cluster::default() })
     }

@@ -86,7 +86,7 @@ impl Join {
 
     /// Rejoins under a new ID, and downloads the member list and the entries from `from`. Called after this
     /// member has dropped its old entries because it was absent for too long (`S7`).
-    pub fn pull_again(&mut self, now: Now, from: &Member, roster: &Roster) {
+    pub fn rejoin_and_pull(&mut self, now: Now, from: &Member, roster: &Roster) {
         self.pending.clear();
         self.partner_contacts = [Mono::FAR; PARTNER_CONTACT_COUNT];
         self.next_hello_at = Mono::FAR;
@@ -231,7 +231,7 @@ impl Join {
 
     fn finish_join(&mut self, now: Mono) {
         if self.phase == Phase::Joined {
-            return self.actions.push_back(JoinAction::PulledAgain);
+            return self.actions.push_back(JoinAction::RepeatedPullEnded);
         }
         self.phase = Phase::Joined;
         (self.readiness.joined_at, self.readiness.pull_at) = (now, now + PULL_RETRY_INTERVAL);

@@ -209,7 +209,7 @@ impl Join {
             self.actions
                 .push_back(JoinAction::SendTo { to: record.address(), message: name_taken_message(&me) });
         } else if !older && (asked || self.may_probe_unsolicited(now.mono)) {
-            self.handle_my_name(now, record, roster);
+            self.handle_name_rival(now, record, roster);
         }
     }
 
@@ -232,7 +232,7 @@ impl Join {
 
     /// Handles the record of a newer process that has this member's name. If that process is known to be
     /// gone, this member rejoins with a higher generation. Otherwise it probes that process (`J2`).
-    pub fn handle_my_name(&mut self, now: Now, record: &Member, roster: &Roster) {
+    pub fn handle_name_rival(&mut self, now: Now, record: &Member, roster: &Roster) {
         if self.phase == Phase::Stopped || record.id() == roster.my_id() {
             return;
         }

@@ -223,7 +223,7 @@ fn ring_indexes_in(roster: &Roster, span: Span) -> Range<usize> {
 impl Relay {
     /// Whether a local entry that is too large for a datagram should be sent in a batch. If not, the caller
     /// gossips it as a rumor (`R6`).
-    pub fn batches_large(&mut self, now: Mono, record: &Record, roster: &Roster) -> bool {
+    pub fn should_batch_large_entry(&mut self, now: Mono, record: &Record, roster: &Roster) -> bool {
         let bytes = record_message_bytes(record);
         if bytes > BATCH_BYTES_MAX {
             return false;
@@ -263,7 +263,7 @@ impl Relay {
 
     /// Whether the batch queue is so full that local writes will soon be dropped unsent. A fast writer
     /// reaches this point long before any batch has waited a second.
-    pub fn is_nearly_full(&self) -> bool {
+    pub fn is_batch_queue_nearly_full(&self) -> bool {
         let oldest = self.batches.unsent.values().next();
         oldest.is_some_and(|(_, total_bytes)| self.batches.total_bytes - total_bytes >= BACKLOG_BYTES)
     }

@@ -195,8 +195,8 @@ impl Relay {
         self.pace.arrivals.count(now, 1);
     }
 
-    /// Queues a local write for replication (`T4`). Either [`Relay::carries`] or [`Relay::batches_large`]
-    /// must be true for the record.
+    /// Queues a local write for replication (`T4`). Either [`Relay::carries`] or
+    /// [`Relay::should_batch_large_entry`] must be true for the record.
     ///
     /// Returns `false` if `limits.unflushed_max` writes are already queued. Anti-entropy then replicates the
     /// entry instead.
@@ -218,7 +218,7 @@ impl Relay {
     }
 
     /// Queues this member's own record for replication.
-    pub fn put_me(&mut self, now: Mono, record: Record, id: RumorId) {
+    pub fn put_own_member(&mut self, now: Mono, record: Record, id: RumorId) {
         self.queue_forward(Arc::new(RelayRecord::new(record, id, true, now)), None);
     }
 

@@ -92,8 +92,9 @@ impl ChosenRecords {
 impl Relay {
     /// Returns the first responsive member after this one on the ring, and the members skipped on the way.
     fn next_on_ring(&self, now: Mono, context: &RelayContext<'_>) -> (Option<MemberId>, Vec<MemberId>) {
-        let after =
-            ring_position(context.me).checked_add(1).map_or(0, |place| context.roster.live_below(place));
+        let after = ring_position(context.me)
+            .checked_add(1)
+            .map_or(0, |place| context.roster.live_count_below(place));
         let mut skipped = Vec::new();
         for step in 0..SUCCESSOR_CANDIDATES_MAX.min(context.roster.live_count()) {
             let Some(id) = context.roster.live_at(after + step).filter(|id| *id != context.me) else {

@@ -46,8 +46,8 @@ pub(super) fn ring_after(place: u32) -> Span {
 /// The live members whose ring positions lie in `span`, as (index of the first in ring order, count).
 pub(super) fn live_members(roster: &Roster, span: Span) -> (usize, usize) {
     let n = roster.live_count();
-    let first = roster.live_below(span.first);
-    let end = span.last.checked_add(1).map_or(n, |next| roster.live_below(next));
+    let first = roster.live_count_below(span.first);
+    let end = span.last.checked_add(1).map_or(n, |next| roster.live_count_below(next));
     let count = if span.first <= span.last { end.saturating_sub(first) } else { n - first + end };
     (first, count.min(n))
 }

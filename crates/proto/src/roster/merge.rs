@@ -140,7 +140,7 @@ impl Roster {
 
     /// Gives this member a new generation and ID, as if it had restarted. The old ID is remembered as
     /// replaced (`J2`, `S7`).
-    pub fn renew_me(&mut self, now: Mono, generation: Generation, id: MemberId) {
+    pub fn replace_own_instance(&mut self, now: Mono, generation: Generation, id: MemberId) {
         let Some(slot) = self.find_slot(self.me) else { return };
         let old = self.me;
         self.remove_from_counts(slot);

@@ -249,13 +249,13 @@ impl Roster {
 
     /// Number of live members whose ring position is below `place`. This is also the index of the first live
     /// member at or after `place`.
-    pub fn live_below(&self, place: u32) -> usize {
+    pub fn live_count_below(&self, place: u32) -> usize {
         self.ring.partition_point(|&(other, _)| other < place)
     }
 
     /// This member's successor on the ring, skipping suspects if possible. `None` if no other member is live.
     pub fn next_on_ring(&self) -> Option<MemberId> {
-        let after = ring_position(self.me).checked_add(1).map_or(0, |place| self.live_below(place));
+        let after = ring_position(self.me).checked_add(1).map_or(0, |place| self.live_count_below(place));
         let others = || {
             (after..after + self.live_count()).filter_map(|at| self.live_at(at)).filter(|&id| id != self.me)
         };

@@ -129,7 +129,7 @@ fn newer_instance_with_own_name_is_reported_but_not_merged() {
     let mut r = roster();
     assert_eq!(r.merge(NOW, &member("me", 9, 77, 0, Liveness::Alive)), Merged::MyName);
     assert_eq!(r.my_id(), MemberId(1));
-    r.renew_me(NOW.mono, Generation(10), MemberId(88));
+    r.replace_own_instance(NOW.mono, Generation(10), MemberId(88));
     assert_eq!(r.me().id(), MemberId(88));
     assert_eq!(r.live_count(), 1);
     r.audit().unwrap();

@@ -174,7 +174,7 @@ fn old_entries_need_a_recent_match_or_a_history_exchange() {
     assert!(a.may_exchange_old(at(u64::from(DAY / 8)), MemberId(2), &r));
     assert!(!a.may_exchange_old(at(u64::from(DAY / 8) + 1), MemberId(2), &r));
     r.merge(at(20), &member(3));
-    a.handle_new(MemberId(3));
+    a.handle_new_member(MemberId(3));
     assert!(!a.may_exchange_old(at(20), MemberId(3), &r));
     assert!(a.next_request(at(20), MemberId(3), &r).is_some());
     assert!(a.next_request(at(21), MemberId(3), &r).is_none(), "one at a time");
@@ -213,7 +213,7 @@ fn empty_joining_member_adopts_the_history_of_its_source() {
     let mut r = roster(1, &[]);
     for id in [2, 3] {
         r.merge(at(99_999), &member(id));
-        a.handle_new(MemberId(id));
+        a.handle_new_member(MemberId(id));
     }
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     assert!(
@@ -235,7 +235,7 @@ fn pulling_member_exchanges_history_only_with_its_source() {
     let mut r = roster(1, &[]);
     for id in [2, 3] {
         r.merge(at(LATE), &member(id));
-        a.handle_new(MemberId(id));
+        a.handle_new_member(MemberId(id));
     }
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     // Old entries have arrived, but the source's HISTORY has not. Member 3, from the other side of a
@@ -329,7 +329,7 @@ fn a_restarted_member_judges_its_absence_by_the_stored_table() {
         a.handle_accepted(Stamp::at(Wall(START * 1_000)));
         a.restore(stored, &roster(1, &[]));
         let r = roster(1, &[2]);
-        a.handle_new(MemberId(2));
+        a.handle_new_member(MemberId(2));
         // Member 11 is this member's previous instance.
         a.handle_history(at(LATE), MemberId(2), summary(2, 0, &[(2, LATE), (3, LATE), (11, LATE - 60)]), &r).0
     };
@@ -344,7 +344,7 @@ fn entries_become_old_at_half_the_grace_period() {
     let now = at(LATE);
     let edge = Stamp::at(Wall((START + LATE - u64::from(HALF)) * 1_000 + 999));
     assert!(a.is_old(now, edge) && !a.is_old(now, Stamp::at(Wall(edge.wall().0 + 1))));
-    assert!(edge <= a.old_until(now) && Stamp::at(Wall(edge.wall().0 + 1)) > a.old_until(now));
+    assert!(edge <= a.newest_old_stamp(now) && Stamp::at(Wall(edge.wall().0 + 1)) > a.newest_old_stamp(now));
 }
 
 #[test]
@@ -353,7 +353,7 @@ fn disabled_check_allows_old_entries_with_any_peer() {
     config.anti_entropy.stale_check = false;
     let mut a = Staleness::new(&config, at(0));
     let r = roster(1, &[2]);
-    a.handle_new(MemberId(2));
+    a.handle_new_member(MemberId(2));
     assert!(
         a.may_exchange_old(at(1_000_000), MemberId(2), &r)
             && a.next_request(at(1), MemberId(2), &r).is_none()

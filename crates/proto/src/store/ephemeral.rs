@@ -268,7 +268,8 @@ impl Store {
         self.row_of(key).is_some_and(|row| self.is_visible(&row))
     }
 
-    /// When [`Store::renew`] is next due: halfway through the TTL of this member's oldest ephemeral entry.
+    /// When [`Store::renew_own_ephemerals`] is next due: halfway through the TTL of this member's oldest
+    /// ephemeral entry.
     pub fn renewal_deadline(&self) -> Mono {
         let Some((end, _)) = self.ephemerals.own.first() else { return Mono::FAR };
         let due = end.saturating_sub(self.tombstone_lifetime_ms / 2);
@@ -279,7 +280,7 @@ impl Store {
     ///
     /// A renewed entry gets the smallest timestamp after its old one, so it cannot overwrite any write made
     /// since the value was set.
-    pub fn renew(&mut self, now: Now, max: usize) -> Vec<Arc<Entry>> {
+    pub fn renew_own_ephemerals(&mut self, now: Now, max: usize) -> Vec<Arc<Entry>> {
         self.advance_to(now);
         let due = now.wall.0.saturating_add(self.tombstone_lifetime_ms / 2);
         let key_hashes = self.ephemerals.own.iter().take_while(|(end, _)| *end <= due).take(max);

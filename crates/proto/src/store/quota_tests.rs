@@ -76,7 +76,7 @@ fn tombstones_count_toward_the_byte_quota_until_removed() {
 fn quota_survives_drop_until() {
     let mut s = store(1, usize::MAX);
     let stale = s.set(at(0), &key("a", "1"), bytes(1), None, ME).unwrap();
-    s.drop_until(at(1), stale.version.stamp);
+    s.drop_written_until(at(1), stale.version.stamp);
     s.set(at(1), &key("a", "2"), bytes(1), None, ME).unwrap();
     assert_eq!(s.set(at(1), &key("a", "3"), bytes(1), None, ME).err(), rejected("entriesMax", 1));
     s.audit().unwrap();

@@ -140,7 +140,7 @@ impl Store {
     }
 
     /// Whether the store has this version as an entry too large for a datagram, or has recently replaced it.
-    pub fn knows_large(&self, id: RumorId) -> bool {
+    pub fn knows_large_entry(&self, id: RumorId) -> bool {
         let mut held = self.pages.find_all(id).peekable();
         if held.peek().is_none() {
             return self.timeline.find(id).is_some();
@@ -182,7 +182,7 @@ impl Store {
 
     /// Whether any entry was written at or before the timestamp `stamp`. Values from `setDefault` are
     /// ignored, because their timestamps are not write times. May scan the whole store.
-    pub fn has_entry_until(&self, stamp: Stamp) -> bool {
+    pub fn has_entry_at_or_before(&self, stamp: Stamp) -> bool {
         let mut stamps = self.pages.range(0, u64::MAX).map(|row| row.version.stamp);
         stamps.any(|of| of <= stamp && !of.is_default())
     }

@@ -63,13 +63,13 @@ impl Retention {
 
     /// The low 32 bits of the writer's member ID, which are all that a version with a short tombstone
     /// retention keeps of the ID. `None` for an ordinary version.
-    pub fn writer_place(version: Version) -> Option<u32> {
+    pub fn writer_id_low_bits(version: Version) -> Option<u32> {
         Retention::is_marked(version.writer).then_some((version.writer.0 >> 32) as u32)
     }
 
     /// Whether the member `id` wrote this version.
     pub fn is_written_by(version: Version, id: MemberId) -> bool {
-        Retention::writer_place(version).map_or(version.writer == id, |place| place == id.0 as u32)
+        Retention::writer_id_low_bits(version).map_or(version.writer == id, |place| place == id.0 as u32)
     }
 
     /// Whether two versions belong to the same write, and differ at most in how long their tombstone is kept.

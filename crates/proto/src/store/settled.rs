@@ -63,9 +63,9 @@ impl Store {
     /// The entries in a Merkle bucket whose keys were recently written several times within one second. The
     /// change log misses some versions of these keys, so a version that [`Store::find_all`] cannot find
     /// probably belonged to one of them.
-    pub fn rewritten_in(&self, bucket: u16) -> Vec<Arc<Entry>> {
+    pub fn often_rewritten_in_bucket(&self, bucket: u16) -> Vec<Arc<Entry>> {
         self.timeline
-            .rewritten_in(bucket)
+            .often_rewritten_in_bucket(bucket)
             .into_iter()
             .filter_map(|key_hash| self.entry_at(key_hash))
             .collect()

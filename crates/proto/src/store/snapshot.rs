@@ -237,7 +237,7 @@ mod tests {
         let mut store = store();
         store.set(at(0), b"a", Arc::default(), None, ME).unwrap();
         let id = store.open_snapshot(at(1)).unwrap();
-        store.drop_until(at(2), Stamp::at(at(1).wall));
+        store.drop_written_until(at(2), Stamp::at(at(1).wall));
         assert!(store.read_snapshot(id).is_none());
     }
 }

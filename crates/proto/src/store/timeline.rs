@@ -309,7 +309,7 @@ impl Timeline {
 
     /// The hashes of the keys in a bucket that had several versions within one second. The log may have
     /// forgotten some of these versions.
-    pub fn rewritten_in(&self, bucket: u16) -> BTreeSet<u64> {
+    pub fn often_rewritten_in_bucket(&self, bucket: u16) -> BTreeSet<u64> {
         let rewritten = self.changes_in(bucket).filter(|(_, change)| change.replaced_tag != change.after.tag);
         rewritten.map(|(key_hash, _)| key_hash).collect()
     }

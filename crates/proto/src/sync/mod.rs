@@ -432,7 +432,7 @@ impl Sync {
     ) {
         self.record_peer_activity(now, from);
         let mut unknown = Vec::new();
-        let full = self.is_full_with(from);
+        let full = self.is_full_exchange_with(from);
         for &id in ids {
             if large {
                 self.fetches.arrived(now.mono, id);
@@ -461,7 +461,7 @@ impl Sync {
 
     /// Whether this member is running an anti-entropy session with `peer` that exchanges every record in the
     /// differing buckets (`S8`).
-    pub fn is_full_with(&self, peer: MemberId) -> bool {
+    pub fn is_full_exchange_with(&self, peer: MemberId) -> bool {
         self.session.as_ref().is_some_and(|s| s.plan.full && s.plan.peer == peer)
     }
 
@@ -521,7 +521,7 @@ impl Sync {
 
     /// Counts a new large record as repair progress, if anti-entropy found it and a stream delivered it. The
     /// session that found the record may already have ended.
-    pub fn handle_streamed(&mut self, from: MemberId, tree: Tree) {
+    pub fn handle_streamed_record(&mut self, from: MemberId, tree: Tree) {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from && s.plan.tree == tree) {
             session.transferred += 1;
         }
@@ -544,7 +544,7 @@ impl Sync {
 
     /// Records that a peer is still fetching large records that anti-entropy found, which counts as repair
     /// progress.
-    pub fn handle_fetched(&mut self) {
+    pub fn record_large_fetch_progress(&mut self) {
         self.schedule.differences.record_progress(Tree::Entries);
     }
 

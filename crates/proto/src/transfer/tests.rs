@@ -791,12 +791,12 @@ fn records_found_by_anti_entropy_are_queued_instead_of_dropped() {
     assert_eq!(a.transfer.metrics.dropped, 0);
     let mut requested = 0;
     for (n, &id) in ids.iter().enumerate() {
-        assert!(a.transfer.is_repaired_by(MemberId(2)), "{n} have come");
+        assert!(a.transfer.awaits_repair_records_from(MemberId(2)), "{n} have come");
         requested += usize::from(a.transfer.wants.contains_key(&id));
         a.transfer.handle_arrived(at(1), id, &a.roster);
     }
     assert!(requested >= max, "{requested}");
-    assert!(!a.transfer.is_repaired_by(MemberId(2)));
+    assert!(!a.transfer.awaits_repair_records_from(MemberId(2)));
     // Records from rumors are dropped instead, because they will be announced again.
     (0..=max).for_each(|n| a.announced(2, 2, ids[n]));
     assert_eq!(a.transfer.metrics.dropped, 1);
@@ -810,13 +810,16 @@ fn record_stays_outstanding_for_a_session_despite_other_announcers() {
         (0..=max as u64).map(|n| a.roster.hasher().entry_rumor(&entry(n, 10_000))).collect();
     a.announced(0, 3, ids[0]);
     a.transfer.handle_announced(at(0), MemberId(2), ids[0], true, &a.roster);
-    assert!(a.transfer.is_repaired_by(MemberId(2)), "a rumor announced it first");
+    assert!(a.transfer.awaits_repair_records_from(MemberId(2)), "a rumor announced it first");
     a.transfer.handle_arrived(at(1), ids[0], &a.roster);
     ids[..max].iter().for_each(|id| a.announced(1, 3, *id));
     for peer in [2, 3] {
         a.transfer.handle_announced(at(1), MemberId(peer), ids[max], true, &a.roster);
     }
-    assert!(a.transfer.is_repaired_by(MemberId(2)), "it waits, and another session announced it last");
+    assert!(
+        a.transfer.awaits_repair_records_from(MemberId(2)),
+        "it waits, and another session announced it last"
+    );
 }
 
 #[test]
@@ -833,6 +836,6 @@ fn records_are_abandoned_when_all_their_announcers_are_gone() {
     a.timeout(250);
     actions.extend(a.polled(250));
     assert!(actions.contains(&TransferAction::SourcesGone), "others may have them");
-    assert!(!a.transfer.is_repaired_by(MemberId(2)));
+    assert!(!a.transfer.awaits_repair_records_from(MemberId(2)));
     assert_eq!(a.transfer.deadline(), Mono::FAR, "nothing is left to do");
 }

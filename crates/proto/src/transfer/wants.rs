@@ -120,7 +120,7 @@ impl Transfer {
     }
 
     /// Whether records that the peer `id` announced during anti-entropy are still missing (`S5`).
-    pub fn is_repaired_by(&self, id: MemberId) -> bool {
+    pub fn awaits_repair_records_from(&self, id: MemberId) -> bool {
         self.wants.values().any(|want| want.repair && want.announcers.contains(&id))
             // A record in the overflow queue remembers only the last peer that announced it, so `id` may have
             // announced any of them.

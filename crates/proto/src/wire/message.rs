@@ -33,7 +33,7 @@ pub const CLAIMS_MAX: usize = 255;
 pub const WELCOME_PEERS_MAX: usize = 6;
 /// Maximum number of queries that a leaving member can list in its LEAVING message, to say that it will still
 /// answer them.
-pub const LEAVING_MAX: usize = 64;
+pub const LEAVING_QUERIES_MAX: usize = 64;
 /// Maximum number of keys whose replication one POLL_KEYS message can check. Chosen to fit the smallest
 /// datagram.
 pub const POLLED_KEYS_MAX: usize = 40;
@@ -511,8 +511,8 @@ messages! {
         /// Identifies the sender's cluster (`J9`). 20 B with one identity.
         30 "cluster" Cluster(cluster: Cluster),
         /// Reports that the sender has left, and lists the receiver's queries that it will still answer. A
-        /// list of [`LEAVING_MAX`] queries may be incomplete. 3 B, and 4 B for each query.
-        40 "leaving" Leaving(queries: Vec<u32> as Rest<LEAVING_MAX>),
+        /// list of [`LEAVING_QUERIES_MAX`] queries may be incomplete. 3 B, and 4 B for each query.
+        40 "leaving" Leaving(queries: Vec<u32> as Rest<LEAVING_QUERIES_MAX>),
         /// Checks over a stream that the receiver is running, when none of its datagrams arrive. Answered by
         /// CLOCK_REPORT.
         41 "inquiry" Inquiry {

@@ -92,7 +92,7 @@ impl Handle {
     pub fn published(&self, number: u64, timeout: Duration) -> Result<u64, Error> {
         self.messages.refresh_view();
         let wait = self.with_messenger(|messenger, now| messenger.wait_for_delivery(now, number, timeout))?;
-        let max = hearsay_messages::WAITS_MAX;
+        let max = hearsay_messages::DELIVERY_WAITS_MAX;
         Ok(wait.ok_or(CallError::TooMany { what: "calls waiting for acknowledgements", max })?)
     }
 

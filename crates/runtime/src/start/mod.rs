@@ -9,7 +9,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hearsay_proto::gossip::{Gossip, Identity};
 use hearsay_proto::member::{
-    HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_NOISE, IS_FORWARDED, READS_CONTEXT, READS_LONG_CONTEXT,
+    HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_NOISE, IS_FORWARDED, READS_LONG_TRACE_CONTEXT,
+    READS_TRACE_CONTEXT,
 };
 use tokio::net::TcpListener;
 
@@ -167,11 +168,11 @@ async fn start_on_runtime(
     gossip.add_capabilities(
         HAS_LOCKS
             | noise
-            | READS_CONTEXT
+            | READS_TRACE_CONTEXT
             | forwarded
             | if has_liveness_connections { HAS_LIVENESS_CONNECTIONS } else { 0 },
     );
-    gossip.add_capabilities(READS_LONG_CONTEXT);
+    gossip.add_capabilities(READS_LONG_TRACE_CONTEXT);
     getrandom::fill(&mut seed).map_err(|error| Error::System(std::io::Error::other(error)))?;
     let Sockets { udp, tcp, receive_buffer_bytes, send_buffer_bytes, .. } = sockets;
     let udp = test_parts.udp.unwrap_or(udp);

@@ -7,13 +7,14 @@ use std::time::Duration;
 use hearsay_locks::types::{LockRule, Term, Time};
 
 use crate::gossip::Gossip;
-use crate::join::CALL_INTERVAL;
+use crate::join::SEED_CALL_INTERVAL_MIN;
 use crate::member::MemberId;
 use crate::output::CallError;
 use crate::time::{Mono, Now};
 
 /// Before it bootstraps a group of voters, a new member waits for running members to contact it, for this
-/// multiple of [`CALL_INTERVAL`]. Some contact attempts may be lost, or arrive before the process listens.
+/// multiple of [`SEED_CALL_INTERVAL_MIN`]. Some contact attempts may be lost, or arrive before the process
+/// listens.
 const CALLS_AWAITED: u32 = 4;
 
 /// Why a member that needs a lock has no group of voters.
@@ -44,7 +45,7 @@ impl Gossip {
         let is_unnoticed = !detector.lines || self.roster.me().profile.is_forwarded();
         let heartbeat =
             if is_unnoticed { detector.beat_period.min(Duration::from_secs(2)) } else { Duration::ZERO };
-        let wait = CALL_INTERVAL * CALLS_AWAITED + self.config.rtt_initial * 2 + heartbeat;
+        let wait = SEED_CALL_INTERVAL_MIN * CALLS_AWAITED + self.config.rtt_initial * 2 + heartbeat;
         // A paused process cannot be contacted, so the wait starts again when it resumes.
         let resumed_at = self.locking.pause.map_or(0, |(resumed, _)| self.locking.clock_at(resumed));
         at < self.locking.joined_at.max(resumed_at) + wait.as_micros() as Time
@@ -54,7 +55,7 @@ impl Gossip {
     /// voters exists. Call it after each lock message that arrives while no group is known.
     pub(super) fn handle_first_term(&mut self, now: Now, from: MemberId) {
         let Some(bootstrapped_at_ms) = self.locks_term().map(Term::bootstrapped_at_ms) else { return };
-        self.resume_calls(now);
+        self.resume_seed_calls(now);
         // A joining member normally learns of the voters before it is ready. If it became ready first, and
         // the group is older than this process, it got its state only from other restarted seeds. It then
         // lacks the writes of lock holders.
@@ -65,9 +66,9 @@ impl Gossip {
 
     /// Resumes contacting the seeds that are not live members, so that a seed that restarts finds the
     /// existing group of voters. Call it when a member may be gone.
-    pub(in crate::gossip) fn resume_calls(&mut self, now: Now) {
+    pub(in crate::gossip) fn resume_seed_calls(&mut self, now: Now) {
         if self.locks_term().is_some() {
-            self.join.resume_calls(now.mono, &self.roster, &mut self.rng);
+            self.join.resume_seed_calls(now.mono, &self.roster, &mut self.rng);
         }
     }
 
@@ -75,7 +76,7 @@ impl Gossip {
         let is_calling = !self.leave.has_begun() && !self.config.locks.lacks(LockRule::CallSeeds);
         let term = self.locks_term().filter(|_| is_calling);
         term.map_or(Mono::FAR, |term| {
-            self.join.call_at(&self.roster, term.coordinator == self.roster.my_id())
+            self.join.next_seed_call_at(&self.roster, term.coordinator == self.roster.my_id())
         })
     }
 

@@ -104,7 +104,7 @@ impl Gossip {
     fn report_verdict(&mut self, now: Now, id: MemberId) {
         let (at, verdict) = (self.locking.time(now), self.exit_verdict(id));
         if verdict != Verdict::Running {
-            self.resume_calls(now);
+            self.resume_seed_calls(now);
         } else if self.locking.locks.counts_as_exited(id)
             && let Some(address) = self.address_of(id)
         {

@@ -91,7 +91,7 @@ impl Locking {
     }
 
     fn time(&mut self, now: Now) -> Time {
-        self.locks.set_wall(now.wall.0);
+        self.locks.set_wall_clock(now.wall.0);
         self.clock(now)
     }
 
@@ -392,7 +392,7 @@ impl Gossip {
     /// Gives up all locks, because this process continues under a new ID.
     pub(crate) fn reset_locks_for_new_id(&mut self, now: Now, id: MemberId) {
         let at = self.locking.time(now);
-        self.locking.locks.renew(at, id);
+        self.locking.locks.restart_with_new_id(at, id);
     }
 
     /// Releases all locks and the coordinator role before the leave is announced (`L16`). Returns false if
@@ -411,7 +411,7 @@ impl Gossip {
         let held = !self.has_stopped() && self.locking.locks.holds_any();
         if held {
             let at = self.locking.time(now);
-            self.locking.locks.abandon(at);
+            self.locking.locks.release_all_on_exit(at);
         }
         held
     }
@@ -475,7 +475,7 @@ impl Gossip {
             }
             Some(LockEvent::Left) => self.announce_leave(now),
             Some(LockEvent::Began(term)) => {
-                self.resume_calls(now);
+                self.resume_seed_calls(now);
                 self.emit(Event::LockTerm(Box::new(term)));
             }
             None => return false,

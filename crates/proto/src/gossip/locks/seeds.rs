@@ -17,7 +17,7 @@ impl Gossip {
     /// process may be running. A seed on this machine is left out if its ports were just found closed.
     pub(super) fn seed_census(&self) -> (usize, Vec<String>) {
         let is_vacant = |at| self.locking.seed_checks.is_vacant_for_locks(at) && self.trusts_refusal(at);
-        self.join.census(&self.roster, &is_vacant)
+        self.join.count_live_seeds(&self.roster, &is_vacant)
     }
 
     fn trusts_refusal(&self, seed: SocketAddr) -> bool {
@@ -76,7 +76,7 @@ impl Gossip {
         // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks
         // wait for those themselves before they bootstrap.
         Joined {
-            ready: (self.join.has_compared() || is_alone) && self.may_bootstrap(at),
+            ready: (self.join.is_synced_or_matched() || is_alone) && self.may_bootstrap(at),
             at: self.locking.joined_at,
             awaits_calls: self.awaits_calls(at),
             sees_all: self.locking.seed_checks.sees_all(),
@@ -98,7 +98,7 @@ impl Gossip {
         if is_join_waiting && self.locking.locks.term().is_none() {
             let checks = &mut self.locking.seed_checks;
             checks.set(self.join.addresses_to_find(&self.roster));
-            self.join.record_vacant(now.mono, &self.roster, &|at| checks.is_vacant_for_readiness(at));
+            self.join.check_seeds_vacant(now.mono, &self.roster, &|at| checks.is_vacant_for_readiness(at));
         }
         let is_lock_waiting = self.locking.locks.needs_seed_check();
         if !is_lock_waiting && !is_join_waiting {

@@ -570,7 +570,7 @@ fn own_ephemeral_values_are_restored_after_a_new_id_as_soon_as_they_fit() {
             g.set_ephemeral(now, key.as_bytes(), value(&"x".repeat(bytes))).unwrap();
         }
         g.queue_ephemerals_for_rewrite();
-        g.store.drop_until(now, Stamp(u64::MAX));
+        g.store.drop_written_until(now, Stamp(u64::MAX));
         g.set(now, b"other", value(&"x".repeat(1_004)), None).unwrap();
         assert_eq!(g.delete(now, b"deleted").unwrap(), None);
     });

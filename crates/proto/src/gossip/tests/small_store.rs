@@ -42,7 +42,7 @@ fn a_member_whose_store_was_too_small_is_ready_once_it_has_the_whole_state() {
     // Drop the older half of the keys, so that the state fits in the small store.
     let last = world.hosts[0].gossip.get(world.now_of(0), &key(KEYS / 2 - 1)).unwrap().version.stamp;
     for host in [0, b] {
-        world.command(host, |g, now| g.store.drop_until(now, last));
+        world.command(host, |g, now| g.store.drop_written_until(now, last));
     }
     world.run_until(secs(60), |w| w.hosts[b].gossip.is_ready());
     assert_eq!(held(&world, b), KEYS / 2);

@@ -173,7 +173,7 @@ impl Join {
 
     /// Whether this member has the full state. In a cluster where no member has it yet, matching the entries
     /// of one peer is enough.
-    pub fn has_compared(&self) -> bool {
+    pub fn is_synced_or_matched(&self) -> bool {
         let peers = &self.readiness.peers;
         self.is_ready() || self.awaits_match() && peers.has_matched && !peers.knows_of_synced_member()
     }
@@ -195,7 +195,7 @@ impl Join {
     /// Tracks for how long no process has been running at any seed, and lets this member accept traffic after
     /// [`OTHER_SEEDS_TIMEOUT`]. `is_vacant` returns whether both the UDP and TCP ports of an address are
     /// closed.
-    pub fn record_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
+    pub fn check_seeds_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
         let readiness = &mut self.readiness;
         if self.phase != Phase::Bootstrapped || self.awaits_seeds || readiness.ready || readiness.serves {
             return;
@@ -334,7 +334,7 @@ impl Join {
 
     /// Sets whether a dead member that may hold missing entries could still be running. If so, this member
     /// can become synced only through a peer that has the full state.
-    pub fn set_awaits(&mut self, awaits: bool) {
+    pub fn set_awaits_dead_source(&mut self, awaits: bool) {
         self.readiness.peers.awaits = awaits;
     }
 
@@ -347,7 +347,7 @@ impl Join {
 
     /// Whether this member's snapshot of second `settled` is unreliable. The member became synced by copying
     /// newer entries, so it may never have seen the versions that belong in that snapshot.
-    pub fn is_too_new(&self, now: Now, settled: Second) -> bool {
+    pub fn is_snapshot_unreliable(&self, now: Now, settled: Second) -> bool {
         // A `complete_from` later than this was recorded before the wall clock was set back, and is ignored.
         let latest = now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32);
         self.readiness.ready
@@ -382,7 +382,7 @@ impl Join {
         }
         let counts = match how {
             // Ignore the heartbeat of a synced peer, because its snapshot may be unreliable (see
-            // `is_too_new`). Only the peer's ACK reveals that.
+            // `is_snapshot_unreliable`). Only the peer's ACK reveals that.
             Matched::Beat => !(self.awaits_match() && self.is_peer_synced(with)),
             Matched::Ack => true,
             Matched::Session => self.readiness.peers.record_session(with),

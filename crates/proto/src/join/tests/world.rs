@@ -344,7 +344,7 @@ impl World {
         let p = &mut self.peers[n];
         let merged = p.roster.merge(now, record);
         match merged {
-            Merged::MyName => p.join.handle_my_name(now, record, &p.roster),
+            Merged::MyName => p.join.handle_name_rival(now, record, &p.roster),
             Merged::Replaced { old, .. } => p.join.handle_gone(now, old),
             _ => {}
         }
@@ -401,7 +401,7 @@ impl World {
         let now = self.now;
         let p = &mut self.peers[n];
         if sender == p.roster.my_id() {
-            p.join.handle_own(now, from, &p.roster, &mut p.rng);
+            p.join.handle_own_datagram(now, from, &p.roster, &mut p.rng);
             return;
         }
         p.join.handle_sender_alive(now, sender);
@@ -484,7 +484,7 @@ impl World {
                     }
                     JoinAction::Renew { generation } => {
                         let id = MemberId(p.rng.u64().max(1));
-                        p.roster.renew_me(now.mono, *generation, id);
+                        p.roster.replace_own_instance(now.mono, *generation, id);
                     }
                     _ => {}
                 }
