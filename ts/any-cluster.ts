@@ -32,7 +32,8 @@ export async function spreadToAll(
   version?: string,
 ): Promise<void> {
   const others = cluster.members({ liveness: 'alive' }).length - 1
-  if (others > 0) await state.spread(key, { version, others, timeoutMs: REPLICATION_TIMEOUT_MS }).catch(() => {})
+  if (others > 0)
+    await state.spread(key, { version, others, timeoutMs: REPLICATION_TIMEOUT_MS }).catch(() => {})
 }
 
 /**

@@ -43,7 +43,9 @@ export interface ClusterStarter<C> {
 export const starters: WeakMap<object, ClusterStarter<unknown>> = perProcess('starters', () => new WeakMap())
 
 /** Builds a starter that calls an application's function once, and again only after a failure. */
-function createStarter<C extends Pick<Cluster, 'namespace'>>(source: () => C | Promise<C>): ClusterStarter<C> {
+function createStarter<C extends Pick<Cluster, 'namespace'>>(
+  source: () => C | Promise<C>,
+): ClusterStarter<C> {
   const listeners: ((cluster: C) => void)[] = []
   let starting: Promise<C> | undefined
   let started: C | undefined
@@ -151,13 +153,18 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
    * function detaches or cancels.
    */
   listen(attach: (opened: T) => () => void, starts = true): () => void {
-    const listener: ResourceListener<T> = { attach: this.#starter === undefined ? attach : bound(attach), starts }
+    const listener: ResourceListener<T> = {
+      attach: this.#starter === undefined ? attach : bound(attach),
+      starts,
+    }
     const isOpen = this.#isOpen
     if (isOpen) listener.detach = attach(this.opened as T)
     this.#listeners.add(listener)
     // Move the listeners to each new member that starts. They make no calls of their own, so they would
     // otherwise stay attached to a member that has left.
-    this.#stopFollowingRestarts ??= this.#starter?.follow?.((cluster) => attempt(() => this.#openOnCluster(cluster)))
+    this.#stopFollowingRestarts ??= this.#starter?.follow?.((cluster) =>
+      attempt(() => this.#openOnCluster(cluster)),
+    )
     if (!isOpen && starts) void this.#startAndRunWaitingCalls()
     return () => {
       if (this.#listeners.delete(listener)) listener.detach?.()

@@ -231,7 +231,11 @@ export class Namespaces {
     }
     const undecodable = (): boolean => countMalformed(namespace)
     const space = { name, prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec, undecodable }
-    const state = this.#createState(`${SPACES}${name}\0`, storageCodec(space.codec, this.#host.codec), undecodable)
+    const state = this.#createState(
+      `${SPACES}${name}\0`,
+      storageCodec(space.codec, this.#host.codec),
+      undecodable,
+    )
     const namespace = new Namespace(name, space, state, this.#router, this.#cluster, this.leaders)
     this.#opened.set(name, { codec: space.codec, namespace })
     return namespace

@@ -5,8 +5,8 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type * as Binding from '../native/hearsay.cjs'
 import {
-  explainLoadFailure,
   explainBundled,
+  explainLoadFailure,
   type Libc,
   type LibcReport,
   libcOfExecutable,

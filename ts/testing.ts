@@ -109,7 +109,8 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
   /** @internal Starts `count` members: the first one alone, then the others in batches. */
   async begin(count: number): Promise<void> {
     await this.#addMembers(1)
-    while (this.clusters.length < count) await this.#addMembers(Math.min(CONCURRENT_STARTS_MAX, count - this.clusters.length))
+    while (this.clusters.length < count)
+      await this.#addMembers(Math.min(CONCURRENT_STARTS_MAX, count - this.clusters.length))
     await Promise.all(this.clusters.map((cluster) => cluster.waitFor({ members: count, timeoutMs: 60_000 })))
   }
 
@@ -164,10 +165,12 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     const { address } = this.#memberAt(index).self
     const all = { ...this.#startedWith[index], ...options }
     await this.kill(index)
-    const cluster = await this.#startMember({ ...all, bind: bindWithPreviousPort(address, all.bind) }).catch((error) => {
-      if (codeOf(error) !== 'ERR_HEARSAY_BIND') throw error
-      return this.#startMember(all)
-    })
+    const cluster = await this.#startMember({ ...all, bind: bindWithPreviousPort(address, all.bind) }).catch(
+      (error) => {
+        if (codeOf(error) !== 'ERR_HEARSAY_BIND') throw error
+        return this.#startMember(all)
+      },
+    )
     this.clusters[index] = cluster
     this.#startedWith[index] = all
     this.#stopped.delete(index)

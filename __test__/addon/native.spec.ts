@@ -6,15 +6,15 @@ import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
 import {
-  PREBUILT_PLATFORMS,
   causeMessages,
   explainLoadFailure,
   libcOfExecutable,
   libcOfReport,
   type Platform,
+  PREBUILT_PLATFORMS,
   packageOf,
-  platformName,
   packageSuffixOf,
+  platformName,
 } from '../../ts/addon/platform.js'
 import { installed } from '../support/installed.js'
 
@@ -67,10 +67,16 @@ test('a load error names the platform, the package and the chain of causes', (t)
     /linux-x64 \(glibc 2\.36\): the package @hearsay-gossip\/hearsay-linux-x64-gnu is not installed/,
   )
   const old = new Error("libc.so.6: version `GLIBC_2.28' not found")
-  t.regex(explainLoadFailure(glibc, old), /hearsay-linux-x64-gnu is installed but does not load \(tried: .*GLIBC_2\.28/)
+  t.regex(
+    explainLoadFailure(glibc, old),
+    /hearsay-linux-x64-gnu is installed but does not load \(tried: .*GLIBC_2\.28/,
+  )
   const disabled = new Error('Cannot load native addon because loading addons is disabled.')
   t.regex(explainLoadFailure(glibc, disabled), /with --permission add --allow-addons/)
-  t.regex(explainLoadFailure({ ...glibc, arch: 's390x' }, absent), /no binary for this platform, only for linux-x64-gnu/)
+  t.regex(
+    explainLoadFailure({ ...glibc, arch: 's390x' }, absent),
+    /no binary for this platform, only for linux-x64-gnu/,
+  )
 })
 
 async function failure(cwd: string): Promise<{ code: string; message: string; depth: number }> {

@@ -164,7 +164,9 @@ test('many calls share one signal without a listener leak warning', async (t) =>
   const control = new AbortController()
   const { signal } = control
   b.respond('double', (n) => 2 * Number(n))
-  await Promise.all(Array.from({ length: 20 }, () => a.request(b.self.name, 'double', 1, { signal, timeoutMs: 60_000 })))
+  await Promise.all(
+    Array.from({ length: 20 }, () => a.request(b.self.name, 'double', 1, { signal, timeoutMs: 60_000 })),
+  )
   const waits = Array.from({ length: 20 }, () => a.waitFor({ members: 9, signal }))
   const loops = Array.from({ length: 20 }, () => a.events({ signal }).next())
   t.is(getEventListeners(signal, 'abort').length, 1)

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { explainBundled } from '../../ts/addon/platform.js'
-import { HOSTS, checkVersionRange, installedVersion } from '../../ts/common/supported.js'
+import { checkVersionRange, HOSTS, installedVersion } from '../../ts/common/supported.js'
 import { HOST_TESTS } from '../package/host-tests.mjs'
 
 const range = ['4.4.0', '6.0.0'] as const

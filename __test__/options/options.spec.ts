@@ -450,7 +450,9 @@ test('checkMemberFilter validates the liveness filter', (t) => {
   t.deepEqual([...checkMemberFilter(undefined).liveness], ['alive', 'suspect'])
   t.deepEqual([...checkMemberFilter({ liveness: 'all' }).liveness], ['alive', 'suspect', 'dead', 'left'])
   t.deepEqual([...checkMemberFilter({ liveness: ['dead', 'left'] }).liveness], ['dead', 'left'])
-  t.throws(() => checkMemberFilter({ liveness: 'faulty' }), { message: /^members\.liveness must be 'all' or/ })
+  t.throws(() => checkMemberFilter({ liveness: 'faulty' }), {
+    message: /^members\.liveness must be 'all' or/,
+  })
 })
 
 test('checkWait rejects misspelled options and omits undefined ones', (t) => {

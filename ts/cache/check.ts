@@ -41,7 +41,8 @@ export function keyList(keys: unknown): readonly string[] {
 /** Validates one tag or an array of tags, and returns an array. Throws `ERR_HEARSAY_TAGS`. */
 export function tagList(tags: unknown): readonly string[] {
   const list: readonly unknown[] = Array.isArray(tags) ? tags : [tags]
-  if (list.length <= TAGS_PER_VALUE_MAX && list.every((tag) => isText(tag, TAG_LENGTH_MAX))) return list as readonly string[]
+  if (list.length <= TAGS_PER_VALUE_MAX && list.every((tag) => isText(tag, TAG_LENGTH_MAX)))
+    return list as readonly string[]
   const wrongOne = list.find((tag) => !isText(tag, TAG_LENGTH_MAX))
   const text =
     list.length > TAGS_PER_VALUE_MAX

@@ -72,7 +72,9 @@ export class DropLog {
 
   /** Forgets the senders and sequence numbers of deletes that are older than `HISTORY_TTL_MS`. */
   sweep(now: number): void {
-    this.#recentDeletes.deleteWhile((seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS)
+    this.#recentDeletes.deleteWhile(
+      (seen) => (seen.at(-1)?.at ?? Number.NEGATIVE_INFINITY) <= now - HISTORY_TTL_MS,
+    )
   }
 
   #recordLogKey(logKey: string, seen: readonly [ReceivedDelete]): void {
@@ -90,7 +92,10 @@ export class DropLog {
 
   #recentDeletesOf(key: string, tags: readonly string[]): ReceivedDelete[] {
     // Avoid `flatMap`, which is too slow: this runs for every value that is transferred to a new owner.
-    const seen = [...(this.#recentDeletes.get(CLEAR_LOG_KEY) ?? NO_DELETES), ...(this.#recentDeletes.get(`k${key}`) ?? NO_DELETES)]
+    const seen = [
+      ...(this.#recentDeletes.get(CLEAR_LOG_KEY) ?? NO_DELETES),
+      ...(this.#recentDeletes.get(`k${key}`) ?? NO_DELETES),
+    ]
     for (const tag of tags) seen.push(...(this.#recentDeletes.get(`t${tag}`) ?? NO_DELETES))
     return seen
   }
@@ -144,7 +149,8 @@ export class DropLog {
     if (allAt > since || this.#lastEvictedDeleteAt > since) return { keys: [], tags: [], all: true }
     const drop = { keys: [] as string[], tags: [] as string[], all: false }
     for (const [logKey, at] of this.#deletedAt) {
-      if (at > since && logKey !== CLEAR_LOG_KEY) (logKey[0] === 'k' ? drop.keys : drop.tags).push(logKey.slice(1))
+      if (at > since && logKey !== CLEAR_LOG_KEY)
+        (logKey[0] === 'k' ? drop.keys : drop.tags).push(logKey.slice(1))
     }
     return drop
   }

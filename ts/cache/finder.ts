@@ -100,7 +100,11 @@ export class MissHandler {
     return load === undefined ? undefined : (await this.#callLoad(key, load)).text
   }
 
-  async #fetchFromOwner(key: string, load: Load<unknown> | undefined, fetch: Fetch): Promise<string | undefined> {
+  async #fetchFromOwner(
+    key: string,
+    load: Load<unknown> | undefined,
+    fetch: Fetch,
+  ): Promise<string | undefined> {
     try {
       // Yield until `find` has added this fetch to `memory.fetches`, where a concurrent delete can invalidate
       // it.

@@ -101,7 +101,10 @@ export class HandOver {
     const settleUntil = began + Math.min(OPENING_PEERS_TIMEOUT_MS, timeoutMs / 2)
     // A member may have just opened the cache, with its handshake still in transit.
     this.#peers.meetAll()
-    for (let passes = 0; passes < TRANSFER_PASSES_MAX && this.#memory.own.size > 0 && this.#clock.now() < end; ) {
+    for (
+      let passes = 0;
+      passes < TRANSFER_PASSES_MAX && this.#memory.own.size > 0 && this.#clock.now() < end;
+    ) {
       const isOpening = this.#hasOpeningPeer()
       // Complete the handshakes with new peers first. A peer that received this member's handshake only after
       // this member had left would clear its cache.
@@ -115,8 +118,11 @@ export class HandOver {
 
   /** Whether some member has opened the cache but does not accept values yet. */
   #hasOpeningPeer(): boolean {
-    const isOpening = (name: string): boolean => this.#handshakingMembers.has(name) || !this.#peers.isOnRing(name)
-    return [...this.#peers.instances.keys()].some((name) => isOpening(name) && !this.#excludedMembers.has(name))
+    const isOpening = (name: string): boolean =>
+      this.#handshakingMembers.has(name) || !this.#peers.isOnRing(name)
+    return [...this.#peers.instances.keys()].some(
+      (name) => isOpening(name) && !this.#excludedMembers.has(name),
+    )
   }
 
   /** The members that currently accept no values. */
@@ -135,7 +141,8 @@ export class HandOver {
       for (let share = shares.find(hasKeysLeft); share !== undefined; share = shares.find(hasKeysLeft)) {
         const left = end - this.#clock.now()
         if (left < 1) return
-        if (!(await this.#sendNextValues(share, Math.min(Math.ceil(left), TRANSFER_TIMEOUT_MS)))) areAccepted = false
+        if (!(await this.#sendNextValues(share, Math.min(Math.ceil(left), TRANSFER_TIMEOUT_MS))))
+          areAccepted = false
       }
     }
     await Promise.all(Array.from({ length: TRANSFERS_IN_FLIGHT_MAX }, send))

@@ -78,7 +78,9 @@ export function cache<V = unknown>(
 ): Cache<V | undefined>
 export function cache(cluster: CacheCluster, name: string, options: Options = {}): Cache<unknown> {
   // Hash a long cache name, because its 32 characters can take 96 bytes and a namespace name has at most 64.
-  const space = checkedCluster(cluster).namespace(`cache/${nameOf(checkName(name), 58)}`, { codec: ZERO_COPY_CODEC })
+  const space = checkedCluster(cluster).namespace(`cache/${nameOf(checkName(name), 58)}`, {
+    codec: ZERO_COPY_CODEC,
+  })
   const opened = attachedCaches(cluster).find((part) => part.name === name)
   if (opened === undefined) return new ClusterCache(name, cluster, space, new Clock(), options)
   const text = `the cache '${name}' is already open in this process`

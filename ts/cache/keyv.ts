@@ -59,7 +59,9 @@ export class KeyvStore extends EventEmitter {
   }
 
   async #withCache<T>(work: (cache: Cache<unknown>) => T): Promise<Awaited<T>> {
-    return await work(typeof this.#cacheOrOpener === 'function' ? await this.#cacheOrOpener() : this.#cacheOrOpener)
+    return await work(
+      typeof this.#cacheOrOpener === 'function' ? await this.#cacheOrOpener() : this.#cacheOrOpener,
+    )
   }
 
   /** The namespace, set by keyv. `clear` deletes only its values. */
@@ -162,7 +164,9 @@ export class KeyvStore extends EventEmitter {
 
   /** Deletes all values of the namespace; without a namespace, all values of the cache. */
   clear(): Promise<void> {
-    return this.#withCache((cache) => (this.namespace ? cache.deleteTag(nameOf(this.namespace)) : cache.clear()))
+    return this.#withCache((cache) =>
+      this.namespace ? cache.deleteTag(nameOf(this.namespace)) : cache.clear(),
+    )
   }
 
   /**

@@ -611,7 +611,8 @@ export class Peers {
         if (isGone) this.removePeer(name, run)
         // Unlike a timeout, "unknown" and "busy" fail immediately, so pause before the retry.
         else if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(20)
-        else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK && (await this.#blocked.checkIfBlocked(name))) this.removePeer(name, run)
+        else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK && (await this.#blocked.checkIfBlocked(name)))
+          this.removePeer(name, run)
       }
     }
     return undefined

@@ -251,7 +251,11 @@ function bufferOf(data: unknown): Buffer | undefined {
   return data instanceof Uint8Array ? Buffer.from(data.buffer, data.byteOffset, data.length) : undefined
 }
 
-function decodeMessage(data: unknown, kind: 'ask' | 'is', kinds: Readonly<Record<string, readonly string[]>>): object {
+function decodeMessage(
+  data: unknown,
+  kind: 'ask' | 'is',
+  kinds: Readonly<Record<string, readonly string[]>>,
+): object {
   const bytes = bufferOf(data)
   if (bytes !== undefined && bytes.length >= 4) {
     const size = bytes.readUInt32LE()

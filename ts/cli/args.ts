@@ -1,4 +1,4 @@
-import { distance, closestName } from '../common/check.js'
+import { closestName, distance } from '../common/check.js'
 
 /** The command line is invalid. The exit code is 2, and the output points to the help. */
 export class UsageError extends Error {}
@@ -84,7 +84,10 @@ const MS_PER_UNIT: Readonly<Record<string, number>> = { ms: 1, s: 1e3, m: 6e4, h
 
 /** Formats a duration in the largest unit that needs no fraction, such as `10m`. */
 function formatDuration(ms: number): string {
-  const [unit, size] = Object.entries(MS_PER_UNIT).findLast(([, size]) => ms > 0 && ms % size === 0) ?? ['ms', 1]
+  const [unit, size] = Object.entries(MS_PER_UNIT).findLast(([, size]) => ms > 0 && ms % size === 0) ?? [
+    'ms',
+    1,
+  ]
   return `${ms / size}${unit}`
 }
 
@@ -98,7 +101,9 @@ export function parseDuration(text: string, option: string, min: number, max: nu
     throw new UsageError(`--${option} must be a duration such as 500ms, 30s, 5m, 12h or 7d, got '${text}'`)
   const ms = Math.round(Number(number) * (MS_PER_UNIT[unit] ?? 1))
   if (ms >= min && ms <= max) return ms
-  throw new UsageError(`--${option} must be a duration in ${formatDuration(min)}..${formatDuration(max)}, got '${text}'`)
+  throw new UsageError(
+    `--${option} must be a duration in ${formatDuration(min)}..${formatDuration(max)}, got '${text}'`,
+  )
 }
 
 /** Formats an address as HOST:PORT, with brackets around an IPv6 host. */

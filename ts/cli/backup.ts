@@ -4,7 +4,7 @@ import { BACKUP_FORMAT, type BackupHeader } from '../operation/http/backup-forma
 import { CommandFailed } from './args.js'
 import { ErrorResponse } from './client.js'
 import type { Command } from './command.js'
-import { type InputFile, withOutputFile, withInputFile } from './data-file.js'
+import { type InputFile, withInputFile, withOutputFile } from './data-file.js'
 import { warn } from './input.js'
 import { formatKeyCount, withProgress } from './progress.js'
 import { type JsonRecord, lineError, readRecords } from './records.js'
@@ -47,7 +47,8 @@ async function* readBackup(
     }
     hash.update(`${text}\n`)
   }
-  if (!isComplete) throw new CommandFailed('the backup is incomplete: its last line, with the checksum, is missing')
+  if (!isComplete)
+    throw new CommandFailed('the backup is incomplete: its last line, with the checksum, is missing')
 }
 
 const backup: Command = {
@@ -100,7 +101,9 @@ const restore: Command = {
       const { stored } = await client.request<{ stored: number }>('v1/restore', { method: 'POST', body })
       if (stored > 0 && !args.flag('overwrite') && !args.flag('dry-run')) {
         const remedy = 'Pass --overwrite to replace the keys that are also in the backup.'
-        throw new CommandFailed(`the cluster already has ${formatKeyCount(stored)}, so nothing was written. ${remedy}`)
+        throw new CommandFailed(
+          `the cluster already has ${formatKeyCount(stored)}, so nothing was written. ${remedy}`,
+        )
       }
       await upload(context, 'v1/restore', 'restored', async function* () {
         for await (const { line, fields } of readBackup(source())) yield { line, entry: fields }

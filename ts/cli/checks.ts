@@ -131,7 +131,9 @@ async function checkSeed(seed: Address): Promise<Finding> {
   } catch (error) {
     return fail(`does not resolve: ${codeOf(error)}`, 'check the name and the DNS server')
   }
-  const from = await localAddressTowards({ ...seed, host: resolved.address }, resolved.family).catch(() => 'nowhere')
+  const from = await localAddressTowards({ ...seed, host: resolved.address }, resolved.family).catch(
+    () => 'nowhere',
+  )
   const route = `${resolved.address}, reached from ${from}`
   const socket = connect({ host: resolved.address, port: seed.port })
   const limit = AbortSignal.timeout(CONNECT_TIMEOUT_MS)

@@ -199,7 +199,9 @@ export class Client {
 }
 
 /** Parses server-sent events from a response body. */
-async function* parseServerSentEvents(body: AsyncIterable<Uint8Array>): AsyncGenerator<StreamedEvent, void, undefined> {
+async function* parseServerSentEvents(
+  body: AsyncIterable<Uint8Array>,
+): AsyncGenerator<StreamedEvent, void, undefined> {
   const decoder = new TextDecoder()
   let text = ''
   for await (const chunk of body) {

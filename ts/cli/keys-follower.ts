@@ -43,7 +43,8 @@ export class KeysFollower {
     this.#path = path
     this.#log = log
     this.#lastSyncedKeys = keysAsBuffers(first)
-    if (isReadableByOthers(path)) log.warn?.({ file: path }, 'other users can read the keys file: run chmod 600')
+    if (isReadableByOthers(path))
+      log.warn?.({ file: path }, 'other users can read the keys file: run chmod 600')
     this.#keyring.onChange = () => this.#saveKeys()
     // A key rotation may have changed the keyring while the member was joining.
     if (!isDeepStrictEqual(this.#lastSyncedKeys, keysAsBuffers(this.#keyring.keys))) this.#saveKeys()

@@ -12,7 +12,8 @@ const KEY_PATTERN = /^[A-Za-z0-9+/_-]{43}=?$/
 /** Parses a key argument. `-` reads it from stdin, which hides it from the process list. */
 function parseKey(text: string): Buffer {
   const read = (text === '-' ? readText(0) : text).trim()
-  if (!KEY_PATTERN.test(read)) throw new UsageError('a key is 32 bytes in base64, as hearsay keygen prints them')
+  if (!KEY_PATTERN.test(read))
+    throw new UsageError('a key is 32 bytes in base64, as hearsay keygen prints them')
   return Buffer.from(read, 'base64')
 }
 
@@ -33,7 +34,11 @@ async function changeKeys(context: Context, body: object, done: string): Promise
   printKeysResult(context, round, done)
 }
 
-function printKeysResult({ json, colour, print, printJson }: Context, round: ClusterKeysResult, done: string): void {
+function printKeysResult(
+  { json, colour, print, printJson }: Context,
+  round: ClusterKeysResult,
+  done: string,
+): void {
   if (json) printJson(round)
   else if (round.keys.length === 0 && round.complete) print('no keys: the traffic is not encrypted\n')
   else {
@@ -50,7 +55,9 @@ function printKeysResult({ json, colour, print, printJson }: Context, round: Clu
     if (round.complete && done !== '') print(`${done}\n`)
   }
   if (!round.complete)
-    throw new CommandFailed(json ? '' : `${round.missing.length} of ${round.of} members did not complete this round`)
+    throw new CommandFailed(
+      json ? '' : `${round.missing.length} of ${round.of} members did not complete this round`,
+    )
 }
 
 const list: Command = {

@@ -61,7 +61,8 @@ export async function* fetchEntryPages(
     if (after !== undefined) query.push(['after', after])
     const page = await client.request<Page>(statePath(args, 'state'), { query })
     const entries = hasValues ? page.entries : page.keys.map((key) => ({ key }))
-    if (entries === undefined) throw new CommandFailed('the member runs an older release, which cannot list values')
+    if (entries === undefined)
+      throw new CommandFailed('the member runs an older release, which cannot list values')
     yield entries
     after = page.keys.at(-1)
     more = page.more

@@ -7,7 +7,7 @@ import { plain } from '../common/plain.js'
 import type { Held } from '../coordination/lock.js'
 import type { Voter } from '../coordination/voters.js'
 import type { queryLocks } from '../operation/operator/query.js'
-import { type Args, parseDuration, CommandFailed } from './args.js'
+import { type Args, CommandFailed, parseDuration } from './args.js'
 import { ErrorResponse, pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { readKeys } from './keys-file.js'
@@ -32,7 +32,10 @@ const POLL_TIMEOUT_S = 10
  * earlier is unsafe: while the agent has not reached its seeds or is partitioned, a member that it cannot see
  * may hold the lock.
  */
-async function waitUntilAgentCanLock({ client, signal, words: [key = ''] }: Context, wait: number): Promise<void> {
+async function waitUntilAgentCanLock(
+  { client, signal, words: [key = ''] }: Context,
+  wait: number,
+): Promise<void> {
   const end = Date.now() + wait * 1_000
   for (let isReported = false; ; ) {
     const timeoutMs = Math.min(Math.max(end - Date.now(), 1), POLL_TIMEOUT_S * 1_000)
@@ -169,7 +172,9 @@ const lock: Command = {
         )
         const unread = ignored.map(({ variable }) => `; ${variable} is not read`).join('')
         const needs = `pass the same --keys-file and --cluster as the other members${unread}`
-        throw new CommandFailed(`no member at ${seeds.join(', ')} accepted this member within ${joinS} s; ${needs}`)
+        throw new CommandFailed(
+          `no member at ${seeds.join(', ')} accepted this member within ${joinS} s; ${needs}`,
+        )
       })
       const held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })
       isWaiting = false

@@ -144,7 +144,9 @@ async function run(args: readonly string[]): Promise<void> {
   }
   const family = isHelp(argv[1]) ? await subcommandsHelp(argv[0] ?? '') : undefined
   if (family !== undefined) return print(family)
-  const { command, rest } = await findCommand(VERSION_FLAGS.includes(argv[0] ?? '') ? ['version', ...argv.slice(1)] : argv)
+  const { command, rest } = await findCommand(
+    VERSION_FLAGS.includes(argv[0] ?? '') ? ['version', ...argv.slice(1)] : argv,
+  )
   commandName = command.name
   const { given: options, words } = parse(command, [...leading, ...rest])
   if (options.flag('help')) return print(commandHelp(command))

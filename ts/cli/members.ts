@@ -1,6 +1,6 @@
 import { LEVELS } from '../common/log.js'
 import type { Member } from '../common/member.js'
-import { plain, quoteForShell, formatUtc } from '../common/plain.js'
+import { formatUtc, plain, quoteForShell } from '../common/plain.js'
 import type { Health } from '../health/health.js'
 import type { DescribedMember as Shown } from '../operation/http/members.js'
 import { CommandFailed, UsageError } from './args.js'
@@ -270,7 +270,10 @@ const monitor: Command = {
     for await (const { type, data } of stream) {
       // Print only log lines. Cluster events would be duplicates, because each is also logged.
       if (type !== 'log' || LEVELS.indexOf(String(data.level)) < least) continue
-      context.output(data, formatLogLine(data as unknown as Parameters<typeof formatLogLine>[0], context.colour))
+      context.output(
+        data,
+        formatLogLine(data as unknown as Parameters<typeof formatLogLine>[0], context.colour),
+      )
     }
     throw new CommandFailed('the member has stopped')
   },

@@ -1,6 +1,6 @@
 import { plain } from '../common/plain.js'
 import type { Reached } from '../messages/publisher.js'
-import { parseDuration, CommandFailed } from './args.js'
+import { CommandFailed, parseDuration } from './args.js'
 import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { readValue, STRING_OPTION } from './state.js'

@@ -21,7 +21,8 @@ export class Progress {
 
   show(text: string): void {
     const now = performance.now()
-    if (this.#isSilent || now - this.#shownAt < UPDATE_INTERVAL_MS[this.#isTerminal ? 'terminal' : 'log']) return
+    if (this.#isSilent || now - this.#shownAt < UPDATE_INTERVAL_MS[this.#isTerminal ? 'terminal' : 'log'])
+      return
     this.#shownAt = now
     this.#isShown = this.#isTerminal
     process.stderr.write(this.#isTerminal ? `\r${text}\x1b[K` : `${text}\n`)

@@ -28,7 +28,8 @@ export interface JsonRecord {
 }
 
 /** The error for a line of the input. */
-export const lineError = (line: number, message: string): CommandFailed => new CommandFailed(`line ${line}: ${message}`)
+export const lineError = (line: number, message: string): CommandFailed =>
+  new CommandFailed(`line ${line}: ${message}`)
 
 class JsonObjectSplitter {
   line = 1
@@ -133,7 +134,8 @@ function detectEncoding(start: Buffer): string {
   const hex = start.toString('hex', 0, 4)
   if (hex.startsWith('1f8b'))
     throw new CommandFailed('the file is compressed: pipe it through gunzip, and pass - as the file')
-  if (/^(?:0000|....0000)/.test(hex)) throw new CommandFailed('the file is UTF-32 or binary: save it as UTF-8')
+  if (/^(?:0000|....0000)/.test(hex))
+    throw new CommandFailed('the file is UTF-32 or binary: save it as UTF-8')
   if (/^(?:fffe|..00)/.test(hex)) return 'utf-16le'
   return /^(?:feff|00)/.test(hex) ? 'utf-16be' : 'utf-8'
 }

@@ -5,7 +5,14 @@ import type { Command, Context } from './command.js'
 import { formatBarChart, paint, table } from './text.js'
 import { readText } from './text-file.js'
 
-const SCENARIO_KINDS: readonly SimulationKind[] = ['rumor', 'broadcast', 'query', 'crash', 'join', 'partition']
+const SCENARIO_KINDS: readonly SimulationKind[] = [
+  'rumor',
+  'broadcast',
+  'query',
+  'crash',
+  'join',
+  'partition',
+]
 
 /** For each scenario, the measurement to show as a bar chart, and the chart's title. */
 const CHARTS: Readonly<Record<SimulationKind, readonly [figure: string, title: string]>> = {
@@ -36,7 +43,10 @@ function figureRows(figures: object, prefix = ''): [string, string][] {
     const title = prefix + camelCaseToWords(name)
     if (isSimulatedTimes(value)) {
       const { median, p99, max } = value
-      const text = median === null ? 'none' : `${formatNumber(median)} / ${formatNumber(p99 ?? 0)} / ${formatNumber(max ?? 0)} ms`
+      const text =
+        median === null
+          ? 'none'
+          : `${formatNumber(median)} / ${formatNumber(p99 ?? 0)} / ${formatNumber(max ?? 0)} ms`
       return [[`${title}, median / p99 / longest`, text]]
     }
     if (typeof value === 'object' && value !== null) return figureRows(value, `${title}: `)

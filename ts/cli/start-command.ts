@@ -18,7 +18,9 @@ export function findBatchFile(
   cwd: string,
   exists: (path: string) => boolean = isFile,
 ): string | undefined {
-  const extensions = (env.PATHEXT ?? '.COM;.EXE;.BAT;.CMD').split(';').filter((one) => RUNNABLE_EXTENSION.test(one))
+  const extensions = (env.PATHEXT ?? '.COM;.EXE;.BAT;.CMD')
+    .split(';')
+    .filter((one) => RUNNABLE_EXTENSION.test(one))
   const names = RUNNABLE_EXTENSION.test(name) ? [name] : extensions.map((extension) => name + extension)
   const here = env.NoDefaultCurrentDirectoryInExePath === undefined ? [cwd] : []
   const onPath = (env.PATH ?? '').split(';').map((directory) => directory.replaceAll('"', ''))

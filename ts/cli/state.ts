@@ -1,11 +1,11 @@
 import { plain, plainJson, plainLines } from '../common/plain.js'
 import { findInexactNumber } from '../operation/http/numbers.js'
-import { parseDuration, CommandFailed, UsageError } from './args.js'
+import { CommandFailed, parseDuration, UsageError } from './args.js'
 import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { stdout } from './data-file.js'
-import { warnOfSuspiciousText, isBrokenJson, readStdin } from './input.js'
-import { type Entry, NAMESPACE_OPTION, fetchEntryPages, statePath, formatValue } from './listing.js'
+import { isBrokenJson, readStdin, warnOfSuspiciousText } from './input.js'
+import { type Entry, fetchEntryPages, formatValue, NAMESPACE_OPTION, statePath } from './listing.js'
 import { paint, show } from './text.js'
 
 /**

@@ -53,7 +53,8 @@ export function table(
   const line = (cells: readonly Cell[], heading: boolean): string => {
     const parts = cells.map((cell, column) => {
       const text = textOf(cell)
-      const fill = column === headings.length - 1 ? '' : ' '.repeat((widths[column] ?? 0) - terminalWidth(text) + 2)
+      const fill =
+        column === headings.length - 1 ? '' : ' '.repeat((widths[column] ?? 0) - terminalWidth(text) + 2)
       return paint(text, heading ? 'soft' : typeof cell === 'string' ? undefined : cell[1], colour) + fill
     })
     return `${parts.join('').trimEnd()}\n`

@@ -3,11 +3,11 @@ import { attempt } from '../common/errors.js'
 import { plain, plainJson } from '../common/plain.js'
 import { BACKUP_FORMAT } from '../operation/http/backup-format.js'
 import { findInexactNumber } from '../operation/http/numbers.js'
-import { didYouMean, CommandFailed } from './args.js'
+import { CommandFailed, didYouMean } from './args.js'
 import type { Command } from './command.js'
-import { withOutputFile, withInputFile } from './data-file.js'
+import { withInputFile, withOutputFile } from './data-file.js'
 import { warn } from './input.js'
-import { type Entry, NAMESPACE_OPTION, fetchEntryPages, statePath } from './listing.js'
+import { type Entry, fetchEntryPages, NAMESPACE_OPTION, statePath } from './listing.js'
 import { formatKeyCount, withProgress } from './progress.js'
 import { type JsonRecord, lineError, readRecords } from './records.js'
 import { show } from './text.js'
@@ -27,7 +27,10 @@ const exportKeys: Command = {
   usage: '[PREFIX] [--output FILE]',
   summary: 'writes keys with their values and expiry times as JSON lines',
   details: 'Ephemeral values are skipped. For a point-in-time copy of all namespaces, use hearsay backup.',
-  options: { output: { short: 'o', value: 'FILE', help: 'file to write; default: stdout' }, ...NAMESPACE_OPTION },
+  options: {
+    output: { short: 'o', value: 'FILE', help: 'file to write; default: stdout' },
+    ...NAMESPACE_OPTION,
+  },
   arguments: [0, 1],
   async run(context) {
     const { client, args, words, json, output } = context

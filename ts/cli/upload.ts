@@ -30,7 +30,10 @@ interface UploadCounts {
   expired: number
 }
 
-async function* groupIntoBatches(uploads: AsyncIterable<UploadEntry>, counts: UploadCounts): AsyncGenerator<UploadEntry[]> {
+async function* groupIntoBatches(
+  uploads: AsyncIterable<UploadEntry>,
+  counts: UploadCounts,
+): AsyncGenerator<UploadEntry[]> {
   let [batch, bytes]: [UploadEntry[], number] = [[], 0]
   for await (const upload of uploads) {
     if (upload.entry === undefined) {
@@ -97,7 +100,10 @@ export async function upload(
   const keys = valid.written + valid.expired
   if (keys === 0 && !json) warn('the file has no keys')
   if (args.flag('dry-run')) {
-    return output({ keys, written: 0 }, `the file is valid and has ${formatKeyCount(keys)}; nothing was written\n`)
+    return output(
+      { keys, written: 0 },
+      `the file is valid and has ${formatKeyCount(keys)}; nothing was written\n`,
+    )
   }
   const { written, expired } = await pass(false, valid.written)
   const skipped = expired === 0 ? '' : `; skipped ${formatKeyCount(expired)} that had expired`

@@ -39,7 +39,8 @@ function encodePairs(carrier: Readonly<Record<string, unknown>>, isBaggage: bool
 }
 
 /** Whether text from the network is a well-formed trace context, as {@link encodeCarrier} writes it. */
-export const isCarrier = (text: string): boolean => text.length <= CARRIER_BYTES_MAX && VALID_ENCODED_CARRIER.test(text)
+export const isCarrier = (text: string): boolean =>
+  text.length <= CARRIER_BYTES_MAX && VALID_ENCODED_CARRIER.test(text)
 
 /** Decodes a trace context. The text must have passed {@link isCarrier}. */
 export function decodeCarrier(text: string): Carrier {

@@ -85,7 +85,10 @@ export class Log {
    */
   write(level: LogLevel, fields: object, message: string): void {
     if (debug.enabled)
-      debug('%s', plain(format('%s %s %j', level, message, withErrorsAsMessages({ ...this.#identity, ...fields }))))
+      debug(
+        '%s',
+        plain(format('%s %s %j', level, message, withErrorsAsMessages({ ...this.#identity, ...fields }))),
+      )
     for (const follower of this.#followers) {
       follower({ at: epochMs(), level, message, fields: withErrorsAsMessages(fields) })
     }

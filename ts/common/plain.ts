@@ -27,7 +27,8 @@ export function plainJson(value: unknown): string {
 }
 
 /** Formats a wall-clock time in UTC, to the second. */
-export const formatUtc = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19).replace('T', ' ')} UTC`
+export const formatUtc = (ms: number): string =>
+  `${new Date(ms).toISOString().slice(0, 19).replace('T', ' ')} UTC`
 
 /** Quotes arbitrary text as one shell argument. */
 export function quoteForShell(text: string): string {

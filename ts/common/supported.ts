@@ -83,7 +83,9 @@ export function checkVersion(library: keyof typeof HOSTS): void {
   const { entry, versions } = HOSTS[library]
   // The application and hearsay may resolve different copies of the library. One supported copy is enough.
   const origins = [import.meta.url, join(process.cwd(), 'package.json')]
-  const found = origins.map((file) => installedVersion(file, library)).filter((version) => version !== undefined)
+  const found = origins
+    .map((file) => installedVersion(file, library))
+    .filter((version) => version !== undefined)
   const warning = checkVersionRange(entry, library, versions, found)
   checkedLibraries.add(library)
   if (warning !== undefined)
@@ -101,7 +103,8 @@ export function checkVersionRange(
   [from, below]: VersionRange,
   found: readonly string[],
 ): string | undefined {
-  if (found.length === 0 || found.some((one) => !isOlderThan(one, from) && isOlderThan(one, below))) return undefined
+  if (found.length === 0 || found.some((one) => !isOlderThan(one, from) && isOlderThan(one, below)))
+    return undefined
   const text = `hearsay/${entry} supports ${library} >=${from} <${below}, and found ${found[0]}`
   if (found.every((one) => isOlderThan(one, from))) throw new HearsayError('ERR_HEARSAY_VERSION', text)
   return text

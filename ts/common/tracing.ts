@@ -64,7 +64,8 @@ export interface Tracer {
 const INTERNAL_NAMESPACE_PREFIX = 'hearsay/'
 
 /** @internal Whether a namespace is one that hearsay uses itself. */
-export const isInternal = (namespace: string | undefined): boolean => namespace?.startsWith(INTERNAL_NAMESPACE_PREFIX) === true
+export const isInternal = (namespace: string | undefined): boolean =>
+  namespace?.startsWith(INTERNAL_NAMESPACE_PREFIX) === true
 
 /** The tracing channels. Node.js 20 holds channels weakly, so these references keep them alive. */
 const callChannels = /* @__PURE__ */ tracingChannel<unknown, TraceEvent>('hearsay:call')
@@ -127,7 +128,8 @@ export class Tracing {
       return scope.end === undefined ? act(context) : runInScope(scope, () => act(context))
     }
     const event: TraceEvent = { ...operation, carrier: { ...scope?.carrier } }
-    const published = (): T => runAndPublish(callChannels, event, () => act(this.#encodeCached(event.carrier)))
+    const published = (): T =>
+      runAndPublish(callChannels, event, () => act(this.#encodeCached(event.carrier)))
     return scope === undefined ? published() : runInScope(scope, published)
   }
 

@@ -124,7 +124,12 @@ export class Claiming {
 }
 
 /** Gives {@link Claims} access to the cluster. */
-function createClaimsHost(parts: ClaimParts, inbound: Inbound, routes: ClaimRoutes, batcher: ClaimBatcher): ClaimsHost {
+function createClaimsHost(
+  parts: ClaimParts,
+  inbound: Inbound,
+  routes: ClaimRoutes,
+  batcher: ClaimBatcher,
+): ClaimsHost {
   const { name, namespace } = parts
   let ring: ClusterRing | undefined
   /** The cached live members, oldest first. */

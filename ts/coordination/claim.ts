@@ -207,7 +207,10 @@ export class Claims {
    * because the hash ring can change meanwhile.
    */
   readonly #votersByAttempt = new Map<string, ReadonlySet<string>>()
-  readonly #semaphore = new Semaphore({ concurrency: CONCURRENT_CLAIMS_MAX, queueMax: Number.POSITIVE_INFINITY })
+  readonly #semaphore = new Semaphore({
+    concurrency: CONCURRENT_CLAIMS_MAX,
+    queueMax: Number.POSITIVE_INFINITY,
+  })
   #nextCallNumber = 0
   #hasLeft = false
 
@@ -252,7 +255,8 @@ export class Claims {
       let holdMs = Math.max(ttlMs, GRANT_CHECK_DELAY_MS)
       for (let attempt = 1; ; attempt++) {
         const held = host.read(key)
-        if ((held !== undefined && parseAttemptId(held).call !== call) || host.size() < minMembers) return false
+        if ((held !== undefined && parseAttemptId(held).call !== call) || host.size() < minMembers)
+          return false
         const remainingMs = Math.ceil(deadline - host.now())
         if (remainingMs <= 0) throw timeoutError(key)
         const sentAt = host.now()
@@ -418,7 +422,13 @@ export class Claims {
   }
 
   /** Decides a claim as the key's owner: collects the votes of the other members, then has them commit. */
-  async #decideClaim({ key, id, ttlMs, members, withinMs }: ClaimRequest & { ask: 'claim' }): Promise<Verdict> {
+  async #decideClaim({
+    key,
+    id,
+    ttlMs,
+    members,
+    withinMs,
+  }: ClaimRequest & { ask: 'claim' }): Promise<Verdict> {
     const host = this.#host
     let verdict: Verdict = 'later'
     const backoff = new Backoff(CONFLICT_BACKOFF_MS)

@@ -121,6 +121,9 @@ export class LockObserver {
       leaders.set(name, (leaders.get(name) ?? 0) + Number(leads()))
     }
     const held = this.#host.held().filter(({ leads, namespace }) => !leads && !isInternal(namespace)).length
-    return { locks: { held, waiting: this.#waitingCount, lost: this.#lostCount }, leaders: Object.fromEntries(leaders) }
+    return {
+      locks: { held, waiting: this.#waitingCount, lost: this.#lostCount },
+      leaders: Object.fromEntries(leaders),
+    }
   }
 }

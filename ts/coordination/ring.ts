@@ -24,7 +24,10 @@ const JS_LOOKUP_OWNERS_MAX = 16
 
 const ringShape = { virtualNodes: integer(1, 65_536), zoneAware: boolean }
 const hashRingOptions = object(ringShape)
-const clusterRingOptions = object({ ...ringShape, filter: object({ tags }), weightTag: text }, TAGS_IN_FILTER_HINT)
+const clusterRingOptions = object(
+  { ...ringShape, filter: object({ tags }), weightTag: text },
+  TAGS_IN_FILTER_HINT,
+)
 
 const ringMember = object({
   name: text,

@@ -66,7 +66,9 @@ export class ClusterCounters implements Counters {
     const run = randomBytes(8).toString('base64url')
     const { state, name: space } = this.#space
     const update: LedgerHost['update'] = (stateKey, change, options) =>
-      writeKeyIgnoringQuota(cluster, `${SPACES}${space}\0${stateKey}`, () => state.update(stateKey, change, options))
+      writeKeyIgnoringQuota(cluster, `${SPACES}${space}\0${stateKey}`, () =>
+        state.update(stateKey, change, options),
+      )
     this.#ledger = new Ledger({ state, update, inbound, now, run, ttlMs })
     this.#sums = new SumCache(this.#ledger, inbound)
     const refresh = (stateKey: string): void => attempt(() => this.#sums.refresh(stateKey))
@@ -109,7 +111,8 @@ export class ClusterCounters implements Counters {
     const { prefix = '' } = argument(entriesOptions, options ?? {}, 'entries')
     const keys = this.#ledger.keys(prefix)
     for (const key of this.#pendingAdditions.keys()) if (key.startsWith(prefix)) keys.add(key)
-    const sumOf = (key: string): number => Number(this.#ledger.read(key).sum + (this.#pendingAdditions.get(key) ?? 0n))
+    const sumOf = (key: string): number =>
+      Number(this.#ledger.read(key).sum + (this.#pendingAdditions.get(key) ?? 0n))
     const entries = [...keys].sort().map((key): [string, number] => [key, sumOf(key)])
     return entries.filter(([, sum]) => sum !== 0)
   }

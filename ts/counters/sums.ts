@@ -1,7 +1,7 @@
 import { BoundedMap } from '../common/bounded.js'
 import { performance } from '../common/timers.js'
 import type { Inbound } from '../messages/inbound.js'
-import { counterKeyOf, FLOOR_KEY, isSum, type Ledger, periodOf, type CounterSnapshot } from './ledger.js'
+import { type CounterSnapshot, counterKeyOf, FLOOR_KEY, isSum, type Ledger, periodOf } from './ledger.js'
 
 /** Maximum number of counters whose sums are cached. */
 const CACHED_SUMS_MAX = 10_000

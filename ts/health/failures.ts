@@ -48,7 +48,10 @@ const keyOf = ({ kind, name }: Failure): string => `${kind} ${name}`
  * one that always fails would otherwise go unnoticed.
  */
 export class Failures {
-  readonly #failuresByKind: Readonly<Record<FailureKind, FailuresByName>> = { leader: new Map(), responder: new Map() }
+  readonly #failuresByKind: Readonly<Record<FailureKind, FailuresByName>> = {
+    leader: new Map(),
+    responder: new Map(),
+  }
   /**
    * Earlier snapshots of the failure counts, oldest first, from which the counts within `FAILURE_WINDOW_MS`
    * are derived.
@@ -58,7 +61,13 @@ export class Failures {
   /** Counts a failure. */
   record(kind: FailureKind, name: string, error: unknown): void {
     const names = this.#failuresByKind[kind]
-    addFailure(names, { kind, name, count: 1, lastAt: epochMs(), lastError: messageOf(error).slice(0, ERROR_LENGTH_MAX) })
+    addFailure(names, {
+      kind,
+      name,
+      count: 1,
+      lastAt: epochMs(),
+      lastError: messageOf(error).slice(0, ERROR_LENGTH_MAX),
+    })
     if (names.size <= TRACKED_CALLBACKS_MAX) return
     for (const [oldest, failure] of names) {
       if (oldest === '') continue
@@ -95,7 +104,8 @@ export class Failures {
       this.#snapshots.push({ at, counts: new Map(all.map((one) => [keyOf(one), one.count])) })
     // Subtract the counts of the newest snapshot from before the window. Without one, all failures count as
     // recent.
-    while (this.#snapshots.length > 1 && at - (this.#snapshots[1]?.at ?? at) >= FAILURE_WINDOW_MS) this.#snapshots.shift()
+    while (this.#snapshots.length > 1 && at - (this.#snapshots[1]?.at ?? at) >= FAILURE_WINDOW_MS)
+      this.#snapshots.shift()
     const first = this.#snapshots[0]
     const isOld = first !== undefined && at - first.at >= FAILURE_WINDOW_MS
     return all

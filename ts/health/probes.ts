@@ -1,5 +1,5 @@
 import type { Finding } from '../addon/reader.js'
-import { internalsOf, type HealthProbe } from '../internals.js'
+import { type HealthProbe, internalsOf } from '../internals.js'
 import { UnprotectedHandlers } from './unprotected.js'
 
 /** Lets an integration add a warning to the health of a running cluster. */

@@ -21,5 +21,9 @@ export function warnOfReadableStore(path: string | undefined, log: Log): void {
   // Processes that share a path use numbered subdirectories.
   const numbered = (attempt(() => readdirSync(path)) ?? []).filter((name) => /^\d+$/.test(name))
   if (!isWorldReadable(path) && !numbered.some((name) => isWorldReadable(join(path, name)))) return
-  log.advise({ path }, 'other users of this machine can read the store', `Run: chmod 700 ${quoteForShell(path)}`)
+  log.advise(
+    { path },
+    'other users of this machine can read the store',
+    `Run: chmod 700 ${quoteForShell(path)}`,
+  )
 }

@@ -15,7 +15,7 @@ import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
-import { parseJsonObject, hashKey, VALUE_PREFIX } from './better-auth/values.js'
+import { hashKey, parseJsonObject, VALUE_PREFIX } from './better-auth/values.js'
 import { type SessionContent, sessionsOf } from './common/sessions.js'
 import { countersOf } from './rate-limit/counters.js'
 

@@ -106,9 +106,13 @@ export class HearsayEmitter extends LocalEmitter {
       super.emit(message)
     }
     const cleanups = [
-      inbound.subscribe(MESSAGES_TOPIC, tupleOf<[string, Message]>(isString, isMessage), ([from, message]) => {
-        if (from !== this.#id) receive(message)
-      }),
+      inbound.subscribe(
+        MESSAGES_TOPIC,
+        tupleOf<[string, Message]>(isString, isMessage),
+        ([from, message]) => {
+          if (from !== this.#id) receive(message)
+        },
+      ),
       inbound.subscribe(PARTS_TOPIC, isPart, (part) => {
         const whole = part[0] === this.#id ? undefined : parts.add(part)
         if (whole === undefined) return

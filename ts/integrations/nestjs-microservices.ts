@@ -109,7 +109,10 @@ export class HearsayContext extends BaseRpcContext<
  * Builds the final packet of an observable that the server aborts. To clients it looks like an
  * `RpcException`.
  */
-const failurePacket = (message: string): WritePacket => ({ err: { status: 'error', message }, isDisposed: true })
+const failurePacket = (message: string): WritePacket => ({
+  err: { status: 'error', message },
+  isDisposed: true,
+})
 
 /** Buffers an observable's values until its client polls for them. */
 class Outbox {
@@ -211,7 +214,8 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   override async close(): Promise<void> {
     for (const cleanup of this.#cleanups.splice(0)) cleanup()
     this.#idle = new AbortController()
-    if (this.#activeHandlerCount > 0) await sleep(this.#gracePeriod, { signal: this.#idle.signal }).catch(() => {})
+    if (this.#activeHandlerCount > 0)
+      await sleep(this.#gracePeriod, { signal: this.#idle.signal }).catch(() => {})
     this.#cancelStreams()
   }
 

@@ -27,7 +27,7 @@ const loadNodeRuntime = (): Promise<typeof import('./next/node-runtime.js')> | u
 export async function setCluster(cluster: ClusterSource<Cluster>): Promise<void> {
   const node = await loadNodeRuntime()
   if (typeof cluster !== 'function') node?.setCluster(cluster)
-  else if (node?.isBuild() === false) node.setCluster(await cluster())
+  else if (node?.isNextBuild() === false) node.setCluster(await cluster())
 }
 
 /**

@@ -24,12 +24,12 @@ import type { State } from '../state/state.js'
 import { SPACES } from '../state/watchers.js'
 import { inMemoryDriver } from './unstorage/in-memory.js'
 import {
-  storedPrefixOf,
+  fullKeyOf,
   isShortened,
   isStored,
-  fullKeyOf,
   type StoredItem,
   shortenKey,
+  storedPrefixOf,
   textOf,
   toStored,
 } from './unstorage/long-keys.js'
@@ -178,14 +178,17 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
       for (const key of all) state.delete(key)
       const end = performance.now() + CLEAR_TIMEOUT_MS
       for (let from = 0; from < all.length && performance.now() < end; from += CLEAR_BATCH_SIZE) {
-        await Promise.all(all.slice(from, from + CLEAR_BATCH_SIZE).map((key) => spreadToAll(member, state, key)))
+        await Promise.all(
+          all.slice(from, from + CLEAR_BATCH_SIZE).map((key) => spreadToAll(member, state, key)),
+        )
       }
     },
     async watch(callback) {
       const end = new AbortController()
       watchers.add(end)
       // `reportChanges` handles the callback's errors, so a rejection only means that the watch has stopped.
-      const report = (items: ItemStore): void => void reportChanges(items, callback, end.signal).catch(() => {})
+      const report = (items: ItemStore): void =>
+        void reportChanges(items, callback, end.signal).catch(() => {})
       report(await open())
       let watched = lazy?.opened
       const stopListening = end.signal.aborted

@@ -76,7 +76,8 @@ export class Announcer {
   publish(batch: Published[], thrown: unknown[] = []): void {
     if (this.#missedCounts.events + this.#missedCounts.watch + this.#missedCounts.broadcasts > 0) {
       for (const source of ['events', 'watch', 'broadcasts'] as const) {
-        if (this.#missedCounts[source] > 0) batch.push({ type: 'lagged', source, dropped: this.#missedCounts[source] })
+        if (this.#missedCounts[source] > 0)
+          batch.push({ type: 'lagged', source, dropped: this.#missedCounts[source] })
         this.#missedCounts[source] = 0
       }
     }

@@ -1,6 +1,6 @@
 import { MemberEvent, type NativeEvent } from '../addon/packed.js'
 import type { PartitionHealed } from '../addon/reader.js'
-import { distance, closestName } from '../common/check.js'
+import { closestName, distance } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import type { LogLevel } from '../common/log.js'
 import type { Member } from '../common/member.js'

@@ -236,7 +236,8 @@ export class Joining {
    */
   trouble(): SeedTrouble | undefined {
     const alone = this.#host.size() === 1
-    if (this.#seedProblem === undefined || (this.#seedProblem.code === 'seeds-empty' && !alone)) return undefined
+    if (this.#seedProblem === undefined || (this.#seedProblem.code === 'seeds-empty' && !alone))
+      return undefined
     return { ...this.#seedProblem, alone }
   }
 
@@ -293,7 +294,8 @@ export class Joining {
     const size = this.#host.size()
     if (seeds === undefined || size === undefined) return
     const isPending =
-      this.#lastSettledCall < this.#seedCallCount && performance.now() < this.#lastSeedCallAt + DISCOVERY_TIMEOUT_MS
+      this.#lastSettledCall < this.#seedCallCount &&
+      performance.now() < this.#lastSeedCallAt + DISCOVERY_TIMEOUT_MS
     // This throws only if the cluster stops meanwhile.
     if (!isPending) await this.discover(seeds).catch(() => {})
     if (size === 1) this.#aloneBackoff.next()

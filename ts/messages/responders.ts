@@ -116,7 +116,12 @@ export class Responders {
     }
     let reply: ResponderReply
     try {
-      const payload = decodeWithLazyLabel(codec, () => `the payload of '${short}'`, bytes, registered.undecodable)
+      const payload = decodeWithLazyLabel(
+        codec,
+        () => `the payload of '${short}'`,
+        bytes,
+        registered.undecodable,
+      )
       const context = this.#tracing.accept(message.context)
       const traced = this.#tracing.tracesHandlers
         ? { operation, self: this.#host.name, namespace, topic: short, peer: from }
@@ -132,7 +137,8 @@ export class Responders {
     semaphore.release()
     reply.load = semaphore.load
     if (reply.detailed === undefined) return reply
-    const readsCauses = ticket === undefined || (await this.#supportsDetailedErrors(from, ticket, operation === 'query'))
+    const readsCauses =
+      ticket === undefined || (await this.#supportsDetailedErrors(from, ticket, operation === 'query'))
     return readsCauses ? { ...reply, bytes: reply.detailed, plain: reply.bytes } : reply
   }
 

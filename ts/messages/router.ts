@@ -1,7 +1,7 @@
 import { MemberEvent, type NativeEvent, readMembers } from '../addon/packed.js'
 import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { checkName } from '../common/check.js'
-import { callAddon, type Deferred, copyWithCurrentStack, stoppedError, traced } from '../common/errors.js'
+import { callAddon, copyWithCurrentStack, type Deferred, stoppedError, traced } from '../common/errors.js'
 import type { Outcome } from '../common/latencies.js'
 import { Semaphore } from '../common/semaphore.js'
 import type { Telemetry } from '../common/telemetry.js'
@@ -117,7 +117,14 @@ export class MessageRouter {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checkWait(options, 'send')
     checkName(member)
     const topic = resolveTopic(name, space, this.#host)
-    await this.#publisher.send(member, topic.full, encodeTopicPayload(topic, payload), timeoutMs, signal, context)
+    await this.#publisher.send(
+      member,
+      topic.full,
+      encodeTopicPayload(topic, payload),
+      timeoutMs,
+      signal,
+      context,
+    )
   }
 
   async request(

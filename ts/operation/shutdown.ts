@@ -45,7 +45,11 @@ const checkServers: Check<ClosableServer[]> = (value, path) => {
   return list
 }
 
-const checkShutdownOptions = object({ server: checkServers, delayMs: integer(0, 600_000), timeoutMs: integer(0, 3_600_000) })
+const checkShutdownOptions = object({
+  server: checkServers,
+  delayMs: integer(0, 600_000),
+  timeoutMs: integer(0, 3_600_000),
+})
 
 /** The WebSocket close code for a server that is shutting down (RFC 6455, section 7.4.1). */
 const WEBSOCKET_GOING_AWAY = 1001

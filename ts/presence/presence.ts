@@ -137,7 +137,8 @@ export class ClusterPresence<M> implements Presence<M> {
     })
     cluster.on('memberRevived', ({ name, id }) => this.#refetchList(name, id))
     cluster.on('lagged', ({ source }) => {
-      if (source !== 'watch') this.#resyncTimer ??= clock.after(RESYNC_DELAY_MS, () => this.#refetchAllLists())
+      if (source !== 'watch')
+        this.#resyncTimer ??= clock.after(RESYNC_DELAY_MS, () => this.#refetchAllLists())
     })
     this.ready = this.#fetchInitialLists()
     // Avoid an unhandled rejection if the member stops and the application never awaits `ready`.

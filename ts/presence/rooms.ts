@@ -241,7 +241,8 @@ export class Rooms<M> {
     let before = this.#lastLeave
     if (before !== undefined && before.until > leave.until) {
       before = undefined
-      for (let one = this.#firstLeave; one !== undefined && one.until <= leave.until; one = one.next) before = one
+      for (let one = this.#firstLeave; one !== undefined && one.until <= leave.until; one = one.next)
+        before = one
     }
     leave.next = before === undefined ? this.#firstLeave : before.next
     if (before === undefined) this.#firstLeave = leave
@@ -279,7 +280,10 @@ export class Rooms<M> {
 
   /** Removes and returns the undelivered changes of all watches. */
   takeChanges(): { watch: Watch<M>; changes: Changes<M> }[] {
-    const changed = Array.from(this.#changedWatches, (watch) => ({ watch, changes: this.#computeChanges(watch) }))
+    const changed = Array.from(this.#changedWatches, (watch) => ({
+      watch,
+      changes: this.#computeChanges(watch),
+    }))
     for (const { watch } of changed) if (watch.before.size === 0) this.#changedWatches.delete(watch)
     return changed.filter(
       ({ changes: { joined, updated, left } }) => joined.length + updated.length + left.length > 0,
@@ -303,7 +307,8 @@ export class Rooms<M> {
       }
       if (is === undefined) was && changes.left.push(id)
       else if (was === undefined) changes.joined.push(copyPerson(is))
-      else if (read !== undefined || !isDeepStrictEqual(was.meta, is.meta)) changes.updated.push(copyPerson(is))
+      else if (read !== undefined || !isDeepStrictEqual(was.meta, is.meta))
+        changes.updated.push(copyPerson(is))
     }
     return changes
   }

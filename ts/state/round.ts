@@ -197,7 +197,8 @@ export class Round {
   #isStillStuck(): boolean {
     const status = this.#callAddon((native) => native.updateStatus(this.#lock.request, this.#key))
     if (!status?.isSuspended) throw keyLockLostError()
-    if (status.obstacle === 'noRoom') throw new HearsayError('ERR_HEARSAY_STORE_FULL', describeObstacle(status))
+    if (status.obstacle === 'noRoom')
+      throw new HearsayError('ERR_HEARSAY_STORE_FULL', describeObstacle(status))
     return status.obstacle !== undefined
   }
 

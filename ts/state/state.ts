@@ -7,9 +7,9 @@ import {
   callable,
   checkKey,
   integer,
-  warnIfOptionsPassed,
   object,
   string,
+  warnIfOptionsPassed,
   wrongArgument,
 } from '../common/check.js'
 import { type Codec, decode, encode } from '../common/codec.js'

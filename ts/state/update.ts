@@ -162,7 +162,9 @@ export class Updates {
       // If the lock was lost before any caller's function ran, keep all calls queued for another attempt.
       const isRetried = batch === undefined && codeOf(error) === 'ERR_HEARSAY_LOCK_LOST'
       for (const call of isRetried ? [] : (batch ?? [...queue.calls])) {
-        this.#settleCall(key, queue, call, { thrown: updateFailedError(call, error, mayHaveRun(queue, call)) })
+        this.#settleCall(key, queue, call, {
+          thrown: updateFailedError(call, error, mayHaveRun(queue, call)),
+        })
       }
     } finally {
       queue.round?.end()
@@ -177,7 +179,12 @@ export class Updates {
   /**
    * Runs the callers' functions in order, writes the final value, and waits until all live members have it.
    */
-  async #applyAndCommit(round: Round, queue: PerKeyQueue, batch: PendingUpdate[], read: Buffer | undefined): Promise<void> {
+  async #applyAndCommit(
+    round: Round,
+    queue: PerKeyQueue,
+    batch: PendingUpdate[],
+    read: Buffer | undefined,
+  ): Promise<void> {
     const [first] = batch
     if (first === undefined) return
     this.#rounds.checkFence(first.fence)
@@ -203,7 +210,12 @@ export class Updates {
     }
   }
 
-  #settleCall(key: string, queue: PerKeyQueue, call: PendingUpdate, result: NonNullable<PendingUpdate['result']>): void {
+  #settleCall(
+    key: string,
+    queue: PerKeyQueue,
+    call: PendingUpdate,
+    result: NonNullable<PendingUpdate['result']>,
+  ): void {
     if (!queue.calls.delete(call)) return
     this.#pendingCallCount--
     endWait()

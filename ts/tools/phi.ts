@@ -90,7 +90,8 @@ export class PhiAccrualDetector {
    * @throws `ERR_HEARSAY_TIME` if `nowMs` is not finite, or is before the last heartbeat.
    */
   heartbeat(nowMs: number): void {
-    const last = this.#batchedCount > 0 ? this.#batchedHeartbeats[this.#batchedCount - 1] : this.#fit[LAST_HEARTBEAT]
+    const last =
+      this.#batchedCount > 0 ? this.#batchedHeartbeats[this.#batchedCount - 1] : this.#fit[LAST_HEARTBEAT]
     if (!(nowMs >= (last as number) && Number.isFinite(nowMs))) this.#throwInvalidTime(nowMs)
     this.#batchedHeartbeats[this.#batchedCount++] = nowMs
     if (this.#batchedCount === HEARTBEAT_BATCH_SIZE) this.#flushHeartbeats()
@@ -114,7 +115,8 @@ export class PhiAccrualDetector {
   phi(nowMs: number): number {
     const fit = this.#fit
     if (this.#batchedCount > 0) this.#flushHeartbeats()
-    if (nowMs >= (fit[LAST_HEARTBEAT] as number) && Number.isFinite(nowMs)) return phiOf(this.#model, fit, nowMs)
+    if (nowMs >= (fit[LAST_HEARTBEAT] as number) && Number.isFinite(nowMs))
+      return phiOf(this.#model, fit, nowMs)
     return this.#throwInvalidTime(nowMs)
   }
 

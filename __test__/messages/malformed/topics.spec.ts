@@ -75,7 +75,8 @@ async function feed(listened: Listened, bytes: Uint8Array): Promise<void> {
 function mutated({ space }: Listened, samples: unknown[], random: () => number): Uint8Array {
   const sample = samples[Math.floor(random() * samples.length)]
   const codec = space?.codec ?? 'json'
-  if (codec === ZERO_COPY_CODEC) return mutateBytes(Buffer.from((sample as Uint8Array | undefined) ?? []), random)
+  if (codec === ZERO_COPY_CODEC)
+    return mutateBytes(Buffer.from((sample as Uint8Array | undefined) ?? []), random)
   return (
     attempt(() => encodePayload(codec, '', mutate(sample, random, codec === 'json'))) ?? Buffer.from('null')
   )

@@ -146,7 +146,8 @@ export class SharedTags {
       }
       if (!this.#leaving) after(RESTART_DELAY_MS, run).unref()
     }
-    for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => this.#leaveOnSignal(signal))
+    for (const signal of ['SIGTERM', 'SIGINT'] as const)
+      process.once(signal, () => this.#leaveOnSignal(signal))
     void run()
   }
 
@@ -162,7 +163,8 @@ export class SharedTags {
       this.#bufferedTags.clear()
       for (const revalidated of waiting) writeRevalidation(cluster, revalidated)
       for await (const { type, value } of changes)
-        if (type === 'set' && inbound.accepts(value, isRevalidation)) void this.#applyRevalidation(value, true)
+        if (type === 'set' && inbound.accepts(value, isRevalidation))
+          void this.#applyRevalidation(value, true)
     } finally {
       void changes.return?.()
       if (this.cluster === cluster) this.cluster = undefined

@@ -175,7 +175,8 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       const own = await rendering.get(key)
       const held = await parts()
       // Treat a failed read as a miss, because Next.js would otherwise fail the request.
-      const found = own ?? ((await held?.pages.get(nameOf(key)).catch(() => undefined)) as StoredEntry | undefined)
+      const found =
+        own ?? ((await held?.pages.get(nameOf(key)).catch(() => undefined)) as StoredEntry | undefined)
       if (held === undefined || found === undefined) return undefined
       // A joining instance can fetch entries before it has the revalidated tags, so report a miss until then.
       if (own === undefined && held.cluster.size > 1 && untilSynced(held.cluster) !== undefined)
@@ -249,7 +250,9 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
             ? { expiredAt: now, isOver: true }
             : {
                 staleAt: now,
-                ...(expire === undefined ? {} : { expiredAt: now + expire * SECOND_MS, isOver: expire === 0 }),
+                ...(expire === undefined
+                  ? {}
+                  : { expiredAt: now + expire * SECOND_MS, isOver: expire === 0 }),
               }
         const spreading = tags.map((tag) => {
           const { state } = held.tags

@@ -5,7 +5,7 @@ import { isRecord, isString, recordOf } from '../../common/shapes.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { State } from '../../state/state.js'
 import { shared } from '../common/shared.js'
-import { parseJsonObject, hashKey, VALUE_PREFIX } from './values.js'
+import { hashKey, parseJsonObject, VALUE_PREFIX } from './values.js'
 
 /**
  * Prefix of all storage keys of the `@better-auth/api-key` plugin. The plugin stores each API key twice, by
@@ -65,7 +65,9 @@ export class ApiKeys {
     const record = this.#inbound.get(VALUE_PREFIX + id, isString)
     if (record === undefined || this.#isDeleted(id, record)) return null
     const usage = this.#inbound.get(USAGE_PREFIX + id, isUsage)
-    return usage?.of === hashKey(record) ? JSON.stringify({ ...parseJsonObject(record), ...usage.fields }) : record
+    return usage?.of === hashKey(record)
+      ? JSON.stringify({ ...parseJsonObject(record), ...usage.fields })
+      : record
   }
 
   async set(key: string, value: string, ttlMs: number | undefined): Promise<void> {
@@ -76,7 +78,8 @@ export class ApiKeys {
     // because it could erase a key that another server has just added to the list.
     if (key.startsWith(LIST_PREFIX) && record === value) return
     const [before, after] = [parseJsonObject(record), parseJsonObject(value)]
-    const isUsageOnly = before && after && isDeepStrictEqual(pickFields(before, false), pickFields(after, false))
+    const isUsageOnly =
+      before && after && isDeepStrictEqual(pickFields(before, false), pickFields(after, false))
     const [name, stored] = isUsageOnly
       ? [USAGE_PREFIX + id, { of: hashKey(record ?? ''), fields: pickFields(after, true) }]
       : [VALUE_PREFIX + id, value]
@@ -101,7 +104,9 @@ export class ApiKeys {
    */
   #markDeleted(id: string): string {
     const deleted = String(parseJsonObject(this.#inbound.get(VALUE_PREFIX + id, isString))?.id ?? '')
-    writeIgnoringQuotas(this.#cluster, () => this.#state.set(DELETED_PREFIX + id, deleted, { ttlMs: DELETED_TTL_MS }))
+    writeIgnoringQuotas(this.#cluster, () =>
+      this.#state.set(DELETED_PREFIX + id, deleted, { ttlMs: DELETED_TTL_MS }),
+    )
     return DELETED_PREFIX + id
   }
 

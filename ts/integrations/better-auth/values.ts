@@ -6,7 +6,8 @@ import { isRecord } from '../../common/shapes.js'
 export const VALUE_PREFIX = '='
 
 /** Hashes a storage key, because keys contain client input of any length. */
-export const hashKey = (key: string): string => createHash('sha256').update(key, 'utf16le').digest('base64url')
+export const hashKey = (key: string): string =>
+  createHash('sha256').update(key, 'utf16le').digest('base64url')
 
 /** Parses a JSON object. Returns undefined for any other text. */
 export function parseJsonObject(text: string | undefined): Record<string, unknown> | undefined {

@@ -1,4 +1,4 @@
-import { writeIgnoringQuotas, isRunning, shortenTombstones } from '../../addon/natives.js'
+import { isRunning, shortenTombstones, writeIgnoringQuotas } from '../../addon/natives.js'
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
@@ -326,7 +326,11 @@ export class Sessions {
       throw this.#inbound.drop()
     const { at, data } = change
     if (!this.#isDestroyed(sid) && (this.#read(sid)?.at ?? 0) < at)
-      this.#cacheChange(sid, { at, text: JSON.stringify(data), expiresAt: now + Math.min(ttlMs, CHANGE_CACHE_TTL_MS) })
+      this.#cacheChange(sid, {
+        at,
+        text: JSON.stringify(data),
+        expiresAt: now + Math.min(ttlMs, CHANGE_CACHE_TTL_MS),
+      })
     return true
   }
 
@@ -337,7 +341,8 @@ export class Sessions {
 
   #sweep(): void {
     const now = performance.now()
-    for (const [sid, { expiresAt }] of this.#recentWrites) if (expiresAt <= now) this.#recentWrites.delete(sid)
+    for (const [sid, { expiresAt }] of this.#recentWrites)
+      if (expiresAt <= now) this.#recentWrites.delete(sid)
     for (
       let remaining = Math.min(this.#destroyedUnknown.size, UNKNOWN_IDS_PER_SWEEP);
       remaining > 0;

@@ -37,7 +37,8 @@ function isPlainJson(value: unknown): boolean {
  * `JSON.stringify`, which would expand each `Buffer` into an array of numbers before a replacer sees it.
  */
 function withPlaceholders(value: unknown, key: string, putBytes: (bytes: Buffer) => string): unknown {
-  if (typeof value === 'string') return value.startsWith(PLACEHOLDER_PREFIX) ? PLACEHOLDER_PREFIX + value : value
+  if (typeof value === 'string')
+    return value.startsWith(PLACEHOLDER_PREFIX) ? PLACEHOLDER_PREFIX + value : value
   if (typeof value === 'bigint') return `${PLACEHOLDER_PREFIX}n${value}`
   if (typeof value !== 'object' || value === null) return value
   if (isBytes(value)) return putBytes(bufferOf(value))
@@ -117,7 +118,8 @@ function decodeExtended(bytes: Buffer): unknown {
  * There is one instance per process, because namespaces compare codecs by identity.
  */
 export const values: ValueCodec = perProcess<ValueCodec>('values codec', () => ({
-  encode: (value) => (isPlainJson(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value)),
+  encode: (value) =>
+    isPlainJson(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value),
   decode: (encoded) => {
     const bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length)
     return bytes[0] === EXTENDED_FORMAT_TAG ? decodeExtended(bytes) : JSON.parse(bytes.toString())

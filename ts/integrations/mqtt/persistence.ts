@@ -263,7 +263,9 @@ export class HearsayPersistence {
    * Retained MQTT messages that other brokers have broadcast, but whose stored copies have not replicated
    * here yet. `at` is the arrival time. An empty payload means that the retained message was deleted.
    */
-  readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(UNREPLICATED_MESSAGES_MAX)
+  readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(
+    UNREPLICATED_MESSAGES_MAX,
+  )
   /**
    * By state key: when to send a queued message to a locally connected client, if the emitter has not
    * delivered it by then.
@@ -359,7 +361,8 @@ export class HearsayPersistence {
 
   #renewSession(key: string): void {
     const session = this.#inbound.get(key, isSession)
-    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * SESSION_RENEW_FRACTION) return
+    if (session === undefined || epochMs() - (session.at ?? 0) < this.#sessionMs * SESSION_RENEW_FRACTION)
+      return
     // Ignore errors, so that a full store does not stop the client from connecting. The next renewal tries
     // again.
     attempt(() => this.#saveSession(key, session))
@@ -418,7 +421,8 @@ export class HearsayPersistence {
       // new key.
       const { brokerId: _, brokerCounter: __, ...packet } = queued.packet
       this.#dequeue(key)
-      if (getOrMake(matchers, client, () => grantedTopicMatcher(client))(packet.topic)) client.publish(packet, () => {})
+      if (getOrMake(matchers, client, () => grantedTopicMatcher(client))(packet.topic))
+        client.publish(packet, () => {})
     }
     clearInterval(this.#redeliveryTimer)
     this.#redeliveryTimer = undefined
@@ -624,7 +628,10 @@ export class HearsayPersistence {
     this.#redeliverAt.delete(key)
     // QoS 1 allows duplicates, so its message ID is not stored: a redelivery can use a new one.
     if (!isRelease && qos !== 2) return
-    this.#enqueue(key, { packet: copyForStorage(packet), at: this.#inbound.get(key, isQueued)?.at ?? epochMs() })
+    this.#enqueue(key, {
+      packet: copyForStorage(packet),
+      at: this.#inbound.get(key, isQueued)?.at ?? epochMs(),
+    })
   }
 
   /**
@@ -652,7 +659,9 @@ export class HearsayPersistence {
     const { id } = client
     // Reuse the MQTT message IDs of messages that this broker has already sent, so that the client recognizes
     // them.
-    const ids = new Map([...(this.#sentMessages.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]))
+    const ids = new Map(
+      [...(this.#sentMessages.get(hash(id)) ?? [])].map(([messageId, key]) => [key, messageId]),
+    )
     const isGranted = grantedTopicMatcher(client)
     const queued: [string, QueuedMessage][] = []
     for (const [key, one] of this.#inbound.entries(`${OUTGOING_PREFIX}${hash(id)}/`, isQueued)) {
@@ -698,7 +707,8 @@ export class HearsayPersistence {
       const key = RETAINED_PREFIX + hash(packet.topic)
       this.#retainedPreviews.delete(key)
       // If the new message cannot be stored, later subscribers must not get the outdated one.
-      if (packet.payload.length === 0 || !this.#storePacket(key, copyForStorage(packet))) this.#state.delete(key)
+      if (packet.payload.length === 0 || !this.#storePacket(key, copyForStorage(packet)))
+        this.#state.delete(key)
     })
   }
 

@@ -44,7 +44,11 @@ export class SubscribeCalls {
   }
 
   #write(client: { id: string }, list: Subscription[]): Promise<void> {
-    const write: SubscriptionWrite = { client, copy: list.map((one) => ({ ...one })), done: this.#store(client.id, list) }
+    const write: SubscriptionWrite = {
+      client,
+      copy: list.map((one) => ({ ...one })),
+      done: this.#store(client.id, list),
+    }
     this.#writes.set(list, write)
     write.done.then(
       () => this.#writes.get(list) === write && this.#writes.delete(list),

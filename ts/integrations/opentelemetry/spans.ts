@@ -21,7 +21,8 @@ import type { Operation, Scope, Tracer } from '../../common/tracing.js'
 type Template = (topic: string, namespace: string | undefined) => string | undefined
 
 /** Matches a valid W3C `traceparent` whose sampled flag is not set. */
-const UNSAMPLED_TRACEPARENT = /^traceparent:00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][02468ace]$/m
+const UNSAMPLED_TRACEPARENT =
+  /^traceparent:00-(?!0{32})[0-9a-f]{32}-(?!0{16})[0-9a-f]{16}-[0-9a-f][02468ace]$/m
 
 /** A scope that activates a context without creating a span. */
 class ContextScope implements Scope {

@@ -26,7 +26,11 @@ export function formatId({ since, numbers }: ReplayCursor): string {
 
 /** Parses an event ID from a client. Returns undefined if it is malformed. */
 export function parseId(id: string): ReplayCursor | undefined {
-  if (typeof id !== 'string' || id.length > ID_LENGTH_MAX || !/^[a-z\d]{1,10}(\.[\w-]{8}[a-z\d]{1,11})*$/.test(id))
+  if (
+    typeof id !== 'string' ||
+    id.length > ID_LENGTH_MAX ||
+    !/^[a-z\d]{1,10}(\.[\w-]{8}[a-z\d]{1,11})*$/.test(id)
+  )
     return undefined
   const [since = '', ...last] = id.split('.')
   const numbers = last.map((one): [string, number] => [one.slice(0, 8), Number.parseInt(one.slice(8), 36)])

@@ -456,7 +456,8 @@ export class EventLog {
 
   #acceptTransfer(batch: readonly TransferredEvent[]): boolean {
     const now = performance.now()
-    for (const [name, ageMs, ...wire] of batch) this.#retainEvent(this.#getOrCreateTopic(name), wire, now - ageMs)
+    for (const [name, ageMs, ...wire] of batch)
+      this.#retainEvent(this.#getOrCreateTopic(name), wire, now - ageMs)
     return true
   }
 

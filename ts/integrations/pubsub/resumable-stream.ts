@@ -187,7 +187,8 @@ function createClients(cluster: AnyCluster, name: string): Clients {
       const unsubscribe = inbound.subscribe(topic(channel), isMessage, (payload) => {
         const message = typeof payload === 'string' ? payload : parts.add(payload)?.toString()
         if (message === undefined) return
-        if (!channel.includes(RESUME_CHANNEL_INFIX) || inbound.accepts(message, isResumeRequest)) callback(message)
+        if (!channel.includes(RESUME_CHANNEL_INFIX) || inbound.accepts(message, isResumeRequest))
+          callback(message)
       })
       unsubscribers.set(channel, [...(unsubscribers.get(channel) ?? []), unsubscribe])
     },

@@ -112,7 +112,9 @@ export class Recovery {
    * By sending server: the number (`last`) and arrival time (`at`) of its latest packet. All its packets
    * numbered from `since` to `last` are retained here.
    */
-  readonly #receivedByServer = new BoundedMap<string, { last: number; at: number; since: number }>(TRACKED_SERVERS_MAX)
+  readonly #receivedByServer = new BoundedMap<string, { last: number; at: number; since: number }>(
+    TRACKED_SERVERS_MAX,
+  )
   readonly #handovers = new BoundedMap<string, ReceivedHandover & { until: number }>(HANDOVERS_MAX)
   readonly #sessions = new BoundedMap<string, { session: DisconnectedSession['session']; until: number }>(
     RETAINED_MAX,
@@ -153,7 +155,8 @@ export class Recovery {
     this.#evictOldPackets(now)
     for (const table of this.#tables) table.deleteWhile(({ until }) => until <= now)
     this.#sweepTimer = undefined
-    if (this.#oldestPosition < this.#endPosition || this.#tables.some(({ size }) => size > 0)) this.#scheduleSweep()
+    if (this.#oldestPosition < this.#endPosition || this.#tables.some(({ size }) => size > 0))
+      this.#scheduleSweep()
   }
 
   #scheduleSweep(): void {
@@ -341,7 +344,9 @@ export class Recovery {
     const now = performance.now()
     // Give up if the client missed a packet that was sent before this server started, from a sender that this
     // server has never heard from. That packet will never arrive, whereas a later one is still in flight.
-    if (missedMs.some(([server, ageMs]) => !this.#receivedByServer.has(server) && now - ageMs < this.#startedAt))
+    if (
+      missedMs.some(([server, ageMs]) => !this.#receivedByServer.has(server) && now - ageMs < this.#startedAt)
+    )
       return undefined
     const numbers = new Map([...this.#packetNumbersAt(now - uptimeMs), ...had])
     for (const [server, { last, since }] of this.#receivedByServer) {

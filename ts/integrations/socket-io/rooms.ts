@@ -74,7 +74,8 @@ export class RoomTopics {
   /** Returns the topics for a packet to these rooms, or undefined if it must go to all servers. */
   topics(rooms: readonly unknown[]): string[] | undefined {
     const now = performance.now()
-    if (rooms.length === 0 || rooms.length > ROOMS_PER_PACKET_MAX || this.#allJoiningUntil > now) return undefined
+    if (rooms.length === 0 || rooms.length > ROOMS_PER_PACKET_MAX || this.#allJoiningUntil > now)
+      return undefined
     if (rooms.some((room) => (this.#joiningRooms.get(String(room)) ?? 0) > now)) return undefined
     return rooms.map((room) => this.#topicOfRoom(room))
   }

@@ -47,4 +47,5 @@ export const textOf = (name: string, stored: unknown): string | null =>
   hasFullKey(name, stored) ? stored.text : ((stored as string | undefined) ?? null)
 
 /** Returns the full key of the item stored under `name`. */
-export const fullKeyOf = (name: string, stored: unknown): string => (hasFullKey(name, stored) ? stored.key : name)
+export const fullKeyOf = (name: string, stored: unknown): string =>
+  hasFullKey(name, stored) ? stored.key : name

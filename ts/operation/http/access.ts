@@ -2,7 +2,7 @@ import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingMessage } from 'node:http'
 import { isIP } from 'node:net'
 import type { AuditLog } from './audit.js'
-import { isCrossOrigin, isFormPost, isFromOtherSite, findProxyHeader } from './origin.js'
+import { findProxyHeader, isCrossOrigin, isFormPost, isFromOtherSite } from './origin.js'
 import { HttpError } from './reply.js'
 
 /**
@@ -64,7 +64,8 @@ export const isUnprotected = ({ token, readToken, authorize }: AccessOptions): b
  * Whether a request may have side effects, which is any method except GET and HEAD. Cluster queries are
  * POSTs, because they run the application's responders.
  */
-export const isMutatingRequest = ({ method }: IncomingMessage): boolean => method !== 'GET' && method !== 'HEAD'
+export const isMutatingRequest = ({ method }: IncomingMessage): boolean =>
+  method !== 'GET' && method !== 'HEAD'
 
 /**
  * Authenticates HTTP requests, and rejects changes that use the read-only token or come from another site.

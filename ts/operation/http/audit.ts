@@ -84,7 +84,9 @@ export class AuditLog {
 
   /** Logs that a number in a request's JSON body lost precision when it was parsed. */
   rounded(target: string): void {
-    this.#warnThrottled('a number in an HTTP request was rounded', { target: target.slice(0, LOGGED_TEXT_LENGTH_MAX) })
+    this.#warnThrottled('a number in an HTTP request was rounded', {
+      target: target.slice(0, LOGGED_TEXT_LENGTH_MAX),
+    })
   }
 
   #warnThrottled(message: string, fields: object): void {

@@ -15,7 +15,7 @@ import { SPACES } from '../../state/watchers.js'
 import { BACKUP_FORMAT, type BackupEntry, type BackupHeader } from './backup-format.js'
 import { type BatchWrite, writeBatch } from './batch.js'
 import type { RouteCall } from './call.js'
-import { describeError, COMMON_HEADERS, HttpError } from './reply.js'
+import { COMMON_HEADERS, describeError, HttpError } from './reply.js'
 
 /**
  * A client that stops reading a backup for this long is disconnected, to free the memory of its state
@@ -90,7 +90,9 @@ export async function backup({ cluster, state, response }: RouteCall): Promise<v
       "this member's store is full and lacks keys, so a backup would be incomplete: use another member"
     throw new HearsayError('ERR_HEARSAY_STORE_FULL', message)
   }
-  const warnings = problems.filter(({ code }) => PROBLEMS_THAT_BLOCK_REPLICATION.has(code)).map(({ message }) => message)
+  const warnings = problems
+    .filter(({ code }) => PROBLEMS_THAT_BLOCK_REPLICATION.has(code))
+    .map(({ message }) => message)
   warnings.push(...flushBuffers(cluster))
   const header: BackupHeader = {
     format: BACKUP_FORMAT,

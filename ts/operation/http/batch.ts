@@ -68,7 +68,9 @@ export async function writeBatch(
         counts.expired++
         continue
       }
-      const version = withEntryIndexInErrors(index, () => callAddon(native, (n) => n.setBytes(key, bytes, ttlMs)))
+      const version = withEntryIndexInErrors(index, () =>
+        callAddon(native, (n) => n.setBytes(key, bytes, ttlMs)),
+      )
       if (version.length > 32) backlogged = key
       counts.written++
     }
@@ -83,7 +85,12 @@ export async function writeBatch(
 }
 
 const acceptAnything = (value: unknown): unknown => value
-const importEntryShape = object({ key: text, value: acceptAnything, base64: acceptAnything, ttlMs: integer(1, TTL_MAX_MS) })
+const importEntryShape = object({
+  key: text,
+  value: acceptAnything,
+  base64: acceptAnything,
+  ttlMs: integer(1, TTL_MAX_MS),
+})
 
 /**
  * Handles `POST /v1/import`: writes a batch of values, encoding each with the state's codec as `state.set`
@@ -97,6 +104,10 @@ export function importKeys(call: RouteCall): Promise<object> {
     // Call `has` only to validate the key: it throws if the key starts with the prefix reserved for
     // namespaces.
     call.state.has(key)
-    return { key: space + key, bytes: encodeBytes(codec, `the value of '${key}'`, valueFromBody(value)), ttlMs }
+    return {
+      key: space + key,
+      bytes: encodeBytes(codec, `the value of '${key}'`, valueFromBody(value)),
+      ttlMs,
+    }
   })
 }

@@ -13,7 +13,8 @@ const [QUOTE, BACKSLASH, COMMA, BRACKET, BRACE] = Buffer.from('"\\,[{')
  * Returns the size of the largest request body that could hold a valid value, with every byte escaped in
  * JSON.
  */
-export const bodyBytesMax = (valueBytesMax: number): number => JSON_ESCAPE_BYTES_MAX * valueBytesMax + BODY_OVERHEAD_BYTES
+export const bodyBytesMax = (valueBytesMax: number): number =>
+  JSON_ESCAPE_BYTES_MAX * valueBytesMax + BODY_OVERHEAD_BYTES
 
 /** Builds the error for a request body that is too large for its value to fit `limits.valueBytesMax`. */
 export function bodyTooLargeError(bytes: number, valueBytesMax: number): HearsayError {

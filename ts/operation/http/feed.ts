@@ -151,7 +151,8 @@ export class EventFeed {
     }
     this.#sendToClients('sample', sample, ({ samples }) => samples)
     const due = Math.max(REPORT_INTERVAL_MS, members.length * REPORT_INTERVAL_PER_MEMBER_MS)
-    if (!this.#isCollectingReports && performance.now() - this.#reportsRequestedAt >= due) void this.#collectReports()
+    if (!this.#isCollectingReports && performance.now() - this.#reportsRequestedAt >= due)
+      void this.#collectReports()
   }
 
   /**

@@ -20,11 +20,16 @@ export interface DescribedMember extends Member {
  * Lists the members with their suspicion level (`phi`) and whether a new process has replaced them. A dead
  * member counts as replaced if `health()` no longer reports it as a problem.
  */
-export function describeMembers(cluster: OperatedCluster, members: readonly Member[], known?: Health): DescribedMember[] {
+export function describeMembers(
+  cluster: OperatedCluster,
+  members: readonly Member[],
+  known?: Health,
+): DescribedMember[] {
   const health = members.some(({ liveness }) => liveness === 'dead') ? (known ?? cluster.health()) : undefined
   const problems = health?.problems ?? []
   const missing = new Set(problems.filter(({ code }) => code === 'member-dead').map(({ member }) => member))
-  const namesAll = missing.size < REPORTED_DEAD_MEMBERS_MAX && !problems.some(({ code }) => code === 'not-running')
+  const namesAll =
+    missing.size < REPORTED_DEAD_MEMBERS_MAX && !problems.some(({ code }) => code === 'not-running')
   return members.map((member) => {
     const phi = cluster.phi(member.name)
     const isReplaced = member.liveness === 'dead' && namesAll && !missing.has(member.name)

@@ -20,16 +20,24 @@ import { describeMembers } from './members.js'
 import { sendPage } from './page.js'
 import { EventStream, HttpError, sendText } from './reply.js'
 import {
-  listCounterSums,
   deleteKey,
-  listExposedNames,
   getKey,
+  listCounterSums,
+  listExposedNames,
+  listStateKeys,
   setDefault,
   setKey,
-  listStateKeys,
   watchKeys,
 } from './state.js'
-import { valueFromBody, rejectUnknownNames, parseFlagParameter, parseIntegerParameter, errorToJson, valueToJson, parseTagParameters } from './values.js'
+import {
+  errorToJson,
+  parseFlagParameter,
+  parseIntegerParameter,
+  parseTagParameters,
+  rejectUnknownNames,
+  valueFromBody,
+  valueToJson,
+} from './values.js'
 
 interface Route {
   readonly method: 'GET' | 'PUT' | 'POST' | 'DELETE'
@@ -56,7 +64,8 @@ interface Route {
 /** Maximum `timeoutMs` of a request. */
 const TIMEOUT_MAX_MS = 600_000
 
-const parseTimeout = (query: URLSearchParams): number => parseIntegerParameter(query, 'timeoutMs', 5_000, 1, TIMEOUT_MAX_MS)
+const parseTimeout = (query: URLSearchParams): number =>
+  parseIntegerParameter(query, 'timeoutMs', 5_000, 1, TIMEOUT_MAX_MS)
 
 function requireStringField(body: Readonly<Record<string, unknown>>, name: string): string {
   const text = body[name]

@@ -40,9 +40,13 @@ const stringMatching =
     throw new HearsayError('ERR_HEARSAY_OPTION', `${path} must be ${must}`)
   }
 
-const visibleAscii = stringMatching(/^[\x21-\x7e]{1,1024}$/, '1..1024 visible ASCII characters without spaces')
+const visibleAscii = stringMatching(
+  /^[\x21-\x7e]{1,1024}$/,
+  '1..1024 visible ASCII characters without spaces',
+)
 /** Validates a token, trimming the newline that files and secrets often end with. */
-const token: Check<string> = (value, path) => visibleAscii(typeof value === 'string' ? value.trim() : value, path)
+const token: Check<string> = (value, path) =>
+  visibleAscii(typeof value === 'string' ? value.trim() : value, path)
 
 /** Validates a list of origins, and normalizes them as browsers do. */
 const origins: Check<string[]> = (value, path) => {

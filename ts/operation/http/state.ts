@@ -7,7 +7,13 @@ import type { OperatedCluster } from '../operated.js'
 import type { RouteCall } from './call.js'
 import { countKeys, keysAfter } from './listing.js'
 import { EventStream, HttpError } from './reply.js'
-import { valueFromBody, parseFlagParameter, parseIntegerParameter, errorToJson, valueToJson } from './values.js'
+import {
+  errorToJson,
+  parseFlagParameter,
+  parseIntegerParameter,
+  valueFromBody,
+  valueToJson,
+} from './values.js'
 
 /** Maximum keys in one response. */
 const PAGE_KEYS_MAX = 10_000

@@ -51,7 +51,10 @@ const PART_LABELS: Readonly<Record<string, string>> = { talk: 'messaging', messa
 const toSnakeCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
 
 function labelledSamples(label: string, values: Readonly<Record<string, number>> | undefined): Sample[] {
-  return Object.entries(values ?? {}).map(([name, value]) => ({ labels: { [label]: toSnakeCase(name) }, value }))
+  return Object.entries(values ?? {}).map(([name, value]) => ({
+    labels: { [label]: toSnakeCase(name) },
+    value,
+  }))
 }
 
 /** A metric's samples, or a plain number for a metric without labels. */
@@ -69,7 +72,10 @@ function sentAndReceivedSamples(channel: string, sent: number, received: number)
 
 function messageKindSamples({ messagesSent = {}, messagesReceived = {} }: Metrics): Sample[] {
   return Object.entries({ sent: messagesSent, received: messagesReceived }).flatMap(([direction, counts]) =>
-    Object.entries(counts).map(([kind, value]) => ({ labels: { kind: toSnakeCase(kind), direction }, value })),
+    Object.entries(counts).map(([kind, value]) => ({
+      labels: { kind: toSnakeCase(kind), direction },
+      value,
+    })),
   )
 }
 
@@ -129,7 +135,12 @@ export function families(metrics: Metrics, version: string): Family[] {
       '1 while this member is healthy, else 0. Warnings do not count.',
       metrics.healthy,
     ),
-    gauge('members', 'max', 'Members known to this member, including itself.', labelledSamples('liveness', members)),
+    gauge(
+      'members',
+      'max',
+      'Members known to this member, including itself.',
+      labelledSamples('liveness', members),
+    ),
     counter('bytes', 'Bytes of datagrams and streams, messages included, without IP, UDP and TCP headers.', [
       ...sentAndReceivedSamples('datagram', socket.datagramBytesSent, socket.datagramBytesReceived),
       ...sentAndReceivedSamples('stream', socket.frameBytesSent, socket.frameBytesReceived),
@@ -241,6 +252,10 @@ export function families(metrics: Metrics, version: string): Family[] {
       'Locks that expired while this member held them, those of leaders included.',
       metrics.locks?.lost,
     ),
-    counter('events', 'Every other counter of cluster.metrics(), by part and name.', otherCounterSamples(metrics)),
+    counter(
+      'events',
+      'Every other counter of cluster.metrics(), by part and name.',
+      otherCounterSamples(metrics),
+    ),
   ]
 }

@@ -34,7 +34,11 @@ function samplesOf(label: string, { name, outcome, counts, sum }: Series): Sampl
   let total = 0
   const buckets = counts.map((count, at): Sample => {
     total += count
-    return { suffix: '_bucket', labels: { ...labels, le: String(BUCKET_BOUNDS_SECONDS[at] ?? '+Inf') }, value: total }
+    return {
+      suffix: '_bucket',
+      labels: { ...labels, le: String(BUCKET_BOUNDS_SECONDS[at] ?? '+Inf') },
+      value: total,
+    }
   })
   return [...buckets, { suffix: '_sum', labels, value: sum }, { suffix: '_count', labels, value: total }]
 }

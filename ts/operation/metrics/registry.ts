@@ -39,7 +39,10 @@ interface RegisteredMetric {
   reset(): void
 }
 
-const membersByRegistry = perProcess('metric sources', () => new WeakMap<MetricRegistry, RegisteredMember[]>())
+const membersByRegistry = perProcess(
+  'metric sources',
+  () => new WeakMap<MetricRegistry, RegisteredMember[]>(),
+)
 
 /**
  * Reads a member's metric families. Returns none if the member has stopped without saving its final metrics,
@@ -114,7 +117,8 @@ export function register(
   }
   const names = source.families().map((family) => family.name)
   if (members.length === 0) {
-    for (const family of source.families()) registry.registerMetric(toPromClientMetric(members, family) as never)
+    for (const family of source.families())
+      registry.registerMetric(toPromClientMetric(members, family) as never)
     membersByRegistry.set(registry, members)
   }
   members.push(source)

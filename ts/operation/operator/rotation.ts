@@ -3,7 +3,7 @@ import { keyringOf } from '../../internals.js'
 import { OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { OperatedCluster } from '../operated.js'
 import { installProof, keyId } from './key-id.js'
-import { unreplacedDeadMembers, queryAllMembers } from './query.js'
+import { queryAllMembers, unreplacedDeadMembers } from './query.js'
 import { installKey } from './serve.js'
 import type { OperatorRequest } from './shapes.js'
 
@@ -110,7 +110,11 @@ export async function changeKeys(cluster: OperatedCluster, request: KeyChange): 
 }
 
 /** Throws if some members could not decrypt what others send after the change. */
-function checkChangeIsSafe({ keys, of, missing }: ClusterKeysResult, change: 'use' | 'remove', id: string): void {
+function checkChangeIsSafe(
+  { keys, of, missing }: ClusterKeysResult,
+  change: 'use' | 'remove',
+  id: string,
+): void {
   const use = keys.find((key) => key.id === id)
   const silent = missing.map(({ name, reason }) => `${name} ${reason}`).join('; ')
   if (change === 'use' && (use?.members ?? 0) < of) {
