@@ -164,7 +164,7 @@ fn scripts_get_deep() {
     assert!(members > 150 && datagrams > 1_000 && frames > 500 && deaths > 200);
     let [members, _, datagrams, _, deaths] = reach(pair);
     println!("pair: {members} {datagrams} {deaths}");
-    assert!(members > 100 && datagrams > 1_500 && deaths > 30);
+    assert!(members > 100 && datagrams > 1_500 && deaths > 15);
 }
 
 #[test]

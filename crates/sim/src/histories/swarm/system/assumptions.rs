@@ -28,6 +28,9 @@ pub enum Excuse {
     SecondGroup,
     /// All members that were certain to have some write have exited, and no disk is certain to bring it back.
     LostState,
+    /// State may be lost while a member without room survives. That member can remember the version of a lost
+    /// value, and updates of the key then wait until the application replaces the value.
+    LostValue,
     /// Most voters may have been lost without evidence of their exit. An operator must then follow the remedy
     /// in `health()`.
     LostVoters,
@@ -39,6 +42,7 @@ impl Excuse {
         match self {
             Excuse::SecondGroup => "excusable: seeds started out of reach",
             Excuse::LostState => "excusable: all copies of a write may be lost",
+            Excuse::LostValue => "excusable: a member without room may outlive a value",
             Excuse::LostVoters => "excusable: voters may be lost without evidence",
         }
     }
@@ -303,9 +307,13 @@ impl Assumptions {
             self.has_disks && process.flushed_at == Some(self.now) && self.outdated_disks.is_empty();
         if self.copies.contains(&BTreeSet::new()) && !(is_saved && self.running.is_empty()) {
             self.excuse(Excuse::LostState);
+            if self.running.values().any(|process| self.now < process.lacks_until) {
+                self.excuse(Excuse::LostValue);
+            }
         }
         if self.running.is_empty() {
             self.copies.clear();
+            self.withdraw(Excuse::LostValue);
         }
     }
 
@@ -324,6 +332,7 @@ impl Assumptions {
         let full = self.running.values().filter(|process| self.is_full(process)).count();
         match feature {
             Feature::Lock => has_quorum,
+            Feature::Update(_) if self.has(Excuse::LostValue) => false,
             Feature::Update(_) => {
                 has_quorum && (full == 0 || full == 1 && self.running.len() >= 3 && !self.may_be_full(host))
             }
