@@ -5,6 +5,8 @@ import test, { type ExecutionContext } from 'ava'
 import { Server } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
 import type { Cluster } from '../../ts/index.js'
+import { values } from '../../ts/integrations/common/values.js'
+import type { HubAdapter } from '../../ts/integrations/socket-io/hub.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
@@ -49,6 +51,22 @@ test('a server created after its member has joined discovers the others without 
   )
   await new Promise((closed) => io.close(closed))
   await until(async () => (await countOf(first.io)) === 1)
+})
+
+test('an announcement that arrives after its server has closed does not bring the server back', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [stays, closes] = [
+    await server(t, createAdapter(a, PATIENT)),
+    await server(t, createAdapter(b, PATIENT)),
+  ]
+  await until(async () => (await countOf(stays.io)) === 2 && (await countOf(closes.io)) === 2)
+  const { announcement } = closes.io.of('/').adapter as unknown as HubAdapter
+  await closes.io.close()
+  await until(async () => (await countOf(stays.io)) === 1)
+  await b.namespace('socket.io', { codec: values }).request(a.self.name, 'servers', [announcement])
+  t.is(await countOf(stays.io), 1)
+  t.deepEqual(await stays.io.fetchSockets(), [])
 })
 
 test('the first client starts a lazy cluster, and receives broadcasts to its room', async (t) => {

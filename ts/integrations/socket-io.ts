@@ -72,6 +72,8 @@ const JOIN_GRACE_MS = 2_000
  * can arrive once per room.
  */
 const SEEN_PACKET_IDS_MAX = 10_000
+/** Maximum number of closed servers that an adapter remembers, to recognise their late messages. */
+const CLOSED_SERVERS_MAX = 100
 /** Interval between checks for missed heartbeats, while requests are pending. */
 const HEARTBEAT_CHECK_INTERVAL_MS = 1_000
 /** Maximum number of sockets in one part of a `fetchSockets` response. */
@@ -177,6 +179,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #cleanups: (() => void)[]
   /** Other servers by their uid. */
   readonly #servers = new Map<string, RemoteServer>()
+  /** The uids of servers that have closed. */
+  readonly #closedServers = new BoundedMap<string, true>(CLOSED_SERVERS_MAX)
   readonly #requests = new PendingRequests()
   readonly #requestsTimeoutMs: number
   readonly #heartbeatTimeoutMs: number
@@ -684,6 +688,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const { uid, type, copy } = message
     if (uid === this.uid) return
     if (type === MessageType.ADAPTER_CLOSE) {
+      this.#closedServers.set(uid, true)
       this.#removeServer(uid)
       return
     }
@@ -715,6 +720,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       takes: undefined,
       copies: new BoundedMap(SEEN_PACKET_IDS_MAX),
     })
+    // Announcements are requests, so they can arrive after the broadcast in which their server closed.
+    if (this.#closedServers.has(uid)) return begin()
     const server = getOrMake(this.#servers, uid, begin)
     // A server keeps its uid when `lazyCluster` replaces its member, so update the member's name. Check that
     // the sender is live, because messages from the old member can arrive late.

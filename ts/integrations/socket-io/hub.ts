@@ -153,15 +153,22 @@ export class Hub {
     for (const adapters of this.#adapters.values()) yield* adapters
   }
 
+  /** Omits adapters that have closed while their announcement waited for a batch or a retry. */
+  #announcementsOf(adapters: HubAdapter[]): Announcement[] {
+    return adapters
+      .filter((adapter) => this.#adapters.get(adapter.announcement[0])?.has(adapter))
+      .map(({ announcement }) => announcement)
+  }
+
   async #sendAnnouncements(member: string, adapters: HubAdapter[]): Promise<void> {
-    const announcements = adapters.map(({ announcement }) => announcement)
     if (member === this.#cluster.self.name) {
+      const announcements = this.#announcementsOf(adapters)
       this.#addServers([...announcements, ...this.#localAnnouncements(announcements)], member)
       return
     }
-    for (let sent = 0; sent < announcements.length; ) {
+    for (let sent = 0; sent < adapters.length; ) {
       try {
-        const batch = announcements.slice(sent, sent + SERVERS_PER_MESSAGE)
+        const batch = this.#announcementsOf(adapters.slice(sent, sent + SERVERS_PER_MESSAGE))
         this.#addServers(await this.inbound.request(member, ANNOUNCE_TOPIC, batch, isAnnouncements), member)
         sent += SERVERS_PER_MESSAGE
       } catch (error) {
