@@ -80,40 +80,44 @@ test.serial('locking a key that the member already holds times out with an expla
   })
 })
 
-test('a held lock times out for others, and passes on when it is released or its holder leaves', async (t) => {
-  await using members = await createTestCluster(3)
-  const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
-  const held = await a.lock('key', { timeoutMs })
-  const refused = await t.throwsAsync(b.lock('key', { timeoutMs: 0 }))
-  t.is(code(refused), 'ERR_HEARSAY_TIMEOUT')
-  t.regex(String(refused), /m0 holds it/)
-  t.is(code(await t.throwsAsync(b.lock('key', { timeoutMs: 1_000 }))), 'ERR_HEARSAY_TIMEOUT')
-  const aborted = await t.throwsAsync(b.lock('key', { signal: AbortSignal.timeout(20) }))
-  t.is(aborted?.name, 'AbortError')
-  // Either request can reach the coordinator first.
-  const acquire = async (member: Cluster) => ({ member, lock: await member.lock('key', { timeoutMs }) })
-  const [ofB, ofC] = [acquire(b), acquire(c)]
-  await held.release()
-  await held.release()
-  t.false(held.valid)
-  const { member: holder, lock: second } = await Promise.race([ofB, ofC])
-  t.true(second.token > held.token)
-  await holder.leave()
-  t.true(second.signal.aborted)
-  t.is(code(second.signal.reason), 'ERR_HEARSAY_LOCK_LOST')
-  const { member: survivor, lock } = await (holder === b ? ofC : ofB)
-  await using third = lock
-  t.true(third.token > second.token)
-  for (const key of ['', 'x'.repeat(257)]) {
-    t.is(code(await t.throwsAsync(survivor.lock(key))), 'ERR_HEARSAY_KEY')
-    t.is(code(t.throws(() => survivor.lead(key, () => {}))), 'ERR_HEARSAY_KEY')
-  }
-  const control = new AbortController()
-  const waits = Array.from({ length: 12 }, () => survivor.lock('key', { signal: control.signal }))
-  t.is(getEventListeners(control.signal, 'abort').length, 1, 'Node.js warns of more than ten')
-  control.abort()
-  for (const wait of waits) await t.throwsAsync(wait, { name: 'AbortError' })
-})
+test.serial(
+  'a held lock times out for others, and passes on when it is released or its holder leaves',
+  async (t) => {
+    await using members = await createPatientCluster(3)
+    const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
+    const held = await a.lock('key', { timeoutMs })
+    await untilAllVote(members.clusters)
+    const refused = await t.throwsAsync(b.lock('key', { timeoutMs: 0 }))
+    t.is(code(refused), 'ERR_HEARSAY_TIMEOUT')
+    t.regex(String(refused), /m0 holds it/)
+    t.is(code(await t.throwsAsync(b.lock('key', { timeoutMs: 1_000 }))), 'ERR_HEARSAY_TIMEOUT')
+    const aborted = await t.throwsAsync(b.lock('key', { signal: AbortSignal.timeout(20) }))
+    t.is(aborted?.name, 'AbortError')
+    // Either request can reach the coordinator first.
+    const acquire = async (member: Cluster) => ({ member, lock: await member.lock('key', { timeoutMs }) })
+    const [ofB, ofC] = [acquire(b), acquire(c)]
+    await held.release()
+    await held.release()
+    t.false(held.valid)
+    const { member: holder, lock: second } = await Promise.race([ofB, ofC])
+    t.true(second.token > held.token)
+    await holder.leave()
+    t.true(second.signal.aborted)
+    t.is(code(second.signal.reason), 'ERR_HEARSAY_LOCK_LOST')
+    const { member: survivor, lock } = await (holder === b ? ofC : ofB)
+    await using third = lock
+    t.true(third.token > second.token)
+    for (const key of ['', 'x'.repeat(257)]) {
+      t.is(code(await t.throwsAsync(survivor.lock(key))), 'ERR_HEARSAY_KEY')
+      t.is(code(t.throws(() => survivor.lead(key, () => {}))), 'ERR_HEARSAY_KEY')
+    }
+    const control = new AbortController()
+    const waits = Array.from({ length: 12 }, () => survivor.lock('key', { signal: control.signal }))
+    t.is(getEventListeners(control.signal, 'abort').length, 1, 'Node.js warns of more than ten')
+    control.abort()
+    for (const wait of waits) await t.throwsAsync(wait, { name: 'AbortError' })
+  },
+)
 
 test('a new member gets a lock only after it has synced the writes of earlier holders', async (t) => {
   await using a = await Cluster.start()

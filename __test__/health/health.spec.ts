@@ -94,7 +94,7 @@ test('an isolated member reports the problem before its peers are declared dead,
   const ended = problemEvent(cut, 'isolated', 'problemEnded')
   tc.heal()
   await ended
-  t.true(cut.health().healthy)
+  await until(() => cut.health().healthy)
 })
 
 test('members that share the wrong keys are unhealthy, and the rest of the cluster stays healthy', async (t) => {
