@@ -1,7 +1,7 @@
 // The child processes of a benchmark.
 import { ask, MemberProcess } from '../__test__/support/member-process.mjs'
 import { sum, usage, within } from './processes.mjs'
-import { startServer } from './servers.mjs'
+import { startEtcdCluster, startServer } from './servers.mjs'
 
 /** A process that does not respond to a call within this time has failed. */
 export const CALL_TIMEOUT_MS = 60_000
@@ -17,17 +17,17 @@ process.on('exit', () => {
 })
 
 /**
- * A group of processes, with their server if they have one, that a benchmark calls, measures and stops
+ * A group of processes, with their servers if they have any, that a benchmark calls, measures and stops
  * together.
  */
 export class Fleet {
   /** @type {MemberProcess[]} */
   processes = []
-  #server
+  #servers
 
-  /** @param {{ pid: number | undefined, stop(): Promise<void> }} [server] */
-  constructor(server) {
-    this.#server = server
+  /** @param {{ pid: number | undefined, stop(): Promise<void> }[]} [servers] */
+  constructor(servers = []) {
+    this.#servers = servers
   }
 
   /**
@@ -64,20 +64,20 @@ export class Fleet {
     return Promise.all(this.processes.map((member, index) => member.call(call, argumentOf(index))))
   }
 
-  /** The CPU time and memory of all processes and the server, as `usage` defines them. */
+  /** The CPU time and memory of all processes and servers, as `usage` defines them. */
   usage() {
     const pids = this.processes.map(({ child }) => child.pid)
-    if (this.#server !== undefined) pids.push(this.#server.pid)
+    pids.push(...this.#servers.map(({ pid }) => pid))
     const parts = pids.map(usage)
     /** @param {keyof ReturnType<typeof usage>} field */
     const total = (field) => sum(parts.map((part) => part[field]))
     return { cpuMs: total('cpuMs'), rssBytes: total('rssBytes'), ownBytes: total('ownBytes') }
   }
 
-  /** Kills the processes, and stops the server. */
+  /** Kills the processes, and stops the servers. */
   async stop() {
     await Promise.all(this.processes.splice(0).map((member) => member.kill()))
-    await this.#server?.stop()
+    await Promise.all(this.#servers.map((server) => server.stop()))
   }
 }
 
@@ -90,17 +90,20 @@ export class Fleet {
  * @param {string} system such as `hearsay` or `redis`
  * @param {number} count
  * @param {string[]} command
- * @param {{ args?: string[], env?: Record<string, string> }} [options]
+ * @param {{ args?: string[], env?: Record<string, string>, replicas?: number }} [options] with `replicas`, the
+ *   processes are spread over an etcd cluster of that size
  * @returns {Promise<Fleet>}
  */
-export async function startFleet(system, count, command, { args = [], env = {} } = {}) {
-  const server = await startServer(system)
-  const fleet = new Fleet(server)
-  let address = server === undefined ? '' : String(server.port)
+export async function startFleet(system, count, command, { args = [], env = {}, replicas } = {}) {
+  const started = replicas === undefined ? [await startServer(system)] : await startEtcdCluster(replicas)
+  const servers = started.filter((server) => server !== undefined)
+  const fleet = new Fleet(servers)
+  let seed = ''
   for (let i = 0; i < count; i++) {
+    const address = String(servers[i % servers.length]?.port ?? seed)
     const member = fleet.add(new MemberProcess(`p${i}`, [...command, system, `p${i}`, address, ...args], env))
     const own = await within(member.call('where'), CALL_TIMEOUT_MS)
-    if (i === 0) address = own
+    if (i === 0) seed = own
   }
   return fleet
 }

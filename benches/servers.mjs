@@ -1,7 +1,7 @@
 // Starts the servers that hearsay is compared with. They are taken from PATH, or from the variables named here.
 import { spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -37,10 +37,12 @@ const SERVERS = {
     program: 'etcd',
     variable: 'ETCD',
     install: 'apt-get install etcd-server, or micromamba create -p servers -c conda-forge etcd',
-    args: (port, folder, peers) => {
-      const [own, other] = [port, peers].map((one) => `http://127.0.0.1:${one}`)
+    args: (port, folder, peers, group = [peers]) => {
+      const url = (one) => `http://127.0.0.1:${one}`
+      const [own, other] = [port, peers].map(url)
+      const all = group.map((one) => `s${one}=${url(one)}`).join(',')
       const listen = `--listen-client-urls ${own} --advertise-client-urls ${own} --listen-peer-urls ${other}`
-      const cluster = `--initial-advertise-peer-urls ${other} --initial-cluster default=${other}`
+      const cluster = `--name s${peers} --initial-advertise-peer-urls ${other} --initial-cluster ${all}`
       return ['--data-dir', folder, ...`--log-level error ${listen} ${cluster}`.split(' ')]
     },
   },
@@ -77,11 +79,28 @@ async function answers(port) {
 
 /** Starts the server of this kind; undefined if the kind has none. A given `directory` is kept when it stops. */
 export async function startServer(kind, directory) {
+  if (SERVERS[kind] === undefined) return undefined
+  return launch(kind, { port: await freePort(), peers: await freePort(), directory })
+}
+
+/**
+ * Starts one etcd cluster. Its data is in memory where the system has `/dev/shm`, so that no write waits for a
+ * disk.
+ *
+ * @param {number} count the number of servers
+ */
+export async function startEtcdCluster(count) {
+  const ports = []
+  for (let i = 0; i < count; i++) ports.push({ port: await freePort(), peers: await freePort() })
+  const group = ports.map(({ peers }) => peers)
+  const parent = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
+  return Promise.all(ports.map((own) => launch('etcd', { ...own, group, parent })))
+}
+
+async function launch(kind, { port, peers, group, directory, parent = tmpdir() }) {
   const server = SERVERS[kind]
-  if (server === undefined) return undefined
-  const [port, peers] = [await freePort(), await freePort()]
-  const folder = directory ?? mkdtempSync(join(tmpdir(), `hearsay-bench-${kind}-`))
-  const child = spawn(programOf(server), server.args(port, folder, peers), { stdio: 'ignore' })
+  const folder = directory ?? mkdtempSync(join(parent, `hearsay-bench-${kind}-`))
+  const child = spawn(programOf(server), server.args(port, folder, peers, group), { stdio: 'ignore' })
   const end = () => child.kill()
   process.once('exit', end)
   for (let tries = 0; !(await answers(port)); tries++) {

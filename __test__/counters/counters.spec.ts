@@ -1,6 +1,7 @@
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { ClusterCounters } from '../../ts/counters/counters.js'
 import { type Counters, counters } from '../../ts/counters/index.js'
@@ -162,6 +163,32 @@ test('counters that fill their quota before their first fold can be deleted, and
   t.deepEqual(state.keys(), ['\0'])
   set.add('new')
   t.notThrows(() => set.flush())
+})
+
+test.serial(
+  'a background flush yields to the event loop, and also writes what is added meanwhile',
+  async (t) => {
+    await using cluster = await Cluster.start({ logger: {} })
+    const set = counters(cluster, 'views')
+    const { state } = cluster.namespace('counters/views')
+    const count = 20_000
+    for (let i = 0; i < count; i++) set.add(`${i}`)
+    while (state.keys({ prefix: '0\0' }).length === 0) await setImmediate()
+    t.deepEqual(state.keys({ prefix: `${count - 1}\0` }), [])
+    for (const key of ['0', `${count - 1}`, 'new']) set.add(key, 10)
+    await until(() => state.keys({ prefix: 'new\0' }).length === 1)
+    const stored = state.entries().reduce((sum, [, part]) => sum + Number(part), 0)
+    t.is(stored, count + 30)
+  },
+)
+
+test.serial('an addition to a full buffer writes only enough counters to make room', async (t) => {
+  await using cluster = await Cluster.start({ logger: {} })
+  const set = counters(cluster, 'views')
+  for (let i = 0; i <= 100_000; i++) set.add(`${i}`)
+  t.is(cluster.namespace('counters/views').state.keys().length, 256)
+  t.deepEqual([set.get('0'), set.get('100000')], [1, 1])
+  await cluster.stop()
 })
 
 test('a failed delete keeps the buffered additions, even if the buffer has filled up meanwhile', async (t) => {

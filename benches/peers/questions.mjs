@@ -10,7 +10,11 @@ const UPDATE_MS = 5_000
 const BEHIND_MS = 3_000
 /** If writing takes more than this many times as long as planned, the rate is missed. */
 const SLOWER = 1.1
-const RATES = [10, 25, 50, 100, 250, 500, 1_000, 2_000, 4_000, 8_000, 16_000, 32_000]
+/** Above 4,000 updates a second, where the fastest libraries differ, each step is about 25 %. */
+const RATES = [
+  10, 25, 50, 100, 250, 500, 1_000, 2_000, 4_000, 5_000, 6_300, 8_000, 10_000, 12_500, 16_000, 20_000, 25_000,
+  32_000,
+]
 const DEATH_MS = 60_000
 
 async function idle(fleet, { idleMs }) {

@@ -1,13 +1,20 @@
-// `npm run bench:update [-- --members 3,10,30]`: `state.update` as a counter beside `INCR` of Redis. Each member is a process on loopback
-// with default options. Redis is one server without a replica. Exits with 1 if a number was returned twice.
+// `npm run bench:update [-- --members 3,10,30 --runs 3 --peers etcd,redis]`: compares `state.update` as a
+// counter with `get` and `txn` on three etcd servers, and with `INCR` on one Redis server without a replica.
+// Each member or client is a process on loopback with default options. Exits with 1 if a number was returned
+// twice.
 import { nodeCommand } from '../../__test__/support/member-process.mjs'
+import { machine } from '../../scripts/build/tools.mjs'
 import { startFleet } from '../fleet.mjs'
+import { prepare } from '../peers/build.mjs'
 import { sum } from '../processes.mjs'
-import { integers, setUp, startTable } from '../runner.mjs'
-import { missing } from '../servers.mjs'
+import { table } from '../report.mjs'
+import { inTurn, integer, integers, setUp, someOf } from '../runner.mjs'
+import { serverVersion } from '../servers.mjs'
 
 const MEMBER = nodeCommand(new URL('member.mjs', import.meta.url))
-const MS = 1_200
+const PEERS = ['etcd', 'redis']
+const ETCD_SERVERS = 3
+const LOAD_MS = 2_000
 /** `everywhere`: all processes call, not only the last one. */
 const LOADS = [
   { title: 'single calls, 20 ms apart', callers: 1, keys: 1, gapMs: 20 },
@@ -16,63 +23,67 @@ const LOADS = [
   { title: '1,000 keys, 32 callers per process', callers: 32, keys: 1_000, everywhere: true },
 ]
 
-const { options } = await setUp({ members: integers })
-const sizes = options.members ?? [3, 10, 30]
-const printRow = startTable(
-  'system',
-  'load',
-  'mean ms',
-  'ratio to a single call',
-  'calls/s',
-  'CPU µs per call',
-  'datagrams per call',
-  'rejected',
-  'duplicates',
-)
+const { options } = await setUp({ members: integers, runs: integer, peers: someOf(PEERS) })
+const { members: sizes = [3, 10, 30], runs = 3, peers: wanted = PEERS } = options
+const skipped = await prepare(wanted)
+const peers = wanted.filter((name) => skipped[name] === undefined)
 
-async function measure(kind, size) {
-  const fleet = await startFleet(kind, size, MEMBER)
-  const { processes } = fleet
+/** Runs one load, and returns its figures as table rows with one value each. */
+async function measureLoad(fleet, { title, everywhere, ...load }) {
+  const [datagrams, cpuMs] = [sum(await fleet.all('datagrams')), fleet.usage().cpuMs]
+  const callers = everywhere ? fleet.processes : fleet.processes.slice(-1)
+  const done = await Promise.all(
+    callers.map((child) => child.call('load', { ...load, prefix: title, ms: LOAD_MS })),
+  )
+  const usedMs = fleet.usage().cpuMs - cpuMs
+  const sent = sum(await fleet.all('datagrams')) - datagrams
+  const results = done.flatMap(({ results }) => results)
+  const calls = results.length
+  const [duplicates, rejected] = [calls - new Set(results).size, sum(done.map(({ rejected }) => rejected))]
+  if (duplicates > 0) process.exitCode = 1
+  if (duplicates + rejected > 0) console.log(`${title}: ${duplicates} duplicates, ${rejected} rejected calls`)
+  if (!everywhere) {
+    return [
+      { title: `${title}: latency`, unit: 'ms', value: sum(done.map(({ spentMs }) => spentMs)) / calls },
+    ]
+  }
+  const perSecond = (calls * 1_000) / Math.max(...done.map(({ ms }) => ms))
+  return [
+    { title, unit: 'calls/s', more: true, value: perSecond },
+    { title: `${title}: CPU time per call`, unit: 'µs', value: (usedMs * 1_000) / calls },
+    { title: `${title}: datagrams per call`, unit: '', value: sent === 0 ? Number.NaN : sent / calls },
+  ]
+}
+
+async function measure(system, size) {
+  const fleet = await startFleet(system, size, MEMBER, system === 'etcd' ? { replicas: ETCD_SERVERS } : {})
   try {
     await fleet.all('ready', size)
-    // The first caller becomes the lock coordinator, so that the last process has to ask another one for its locks.
-    const warmUp = { prefix: 'warm-up', callers: 1, keys: 1 }
-    await processes[0].call('load', { ...warmUp, ms: 100 })
-    await processes.at(-1).call('load', { ...warmUp, ms: 1_000 })
-    let singleMs
-    for (const { title, everywhere, ...load } of LOADS) {
-      const datagrams = sum(await fleet.all('datagrams'))
-      const cpu = fleet.usage().cpuMs
-      const callers = everywhere ? processes : processes.slice(-1)
-      const done = await Promise.all(
-        callers.map((child) => child.call('load', { ...load, prefix: title, ms: MS })),
-      )
-      const usedMs = fleet.usage().cpuMs - cpu
-      const sent = sum(await fleet.all('datagrams')) - datagrams
-      const results = done.flatMap(({ results }) => results)
-      const calls = results.length
-      const meanMs = sum(done.map(({ spentMs }) => spentMs)) / calls
-      singleMs ??= meanMs
-      const duplicates = calls - new Set(results).size
-      if (duplicates > 0) process.exitCode = 1
-      printRow(
-        `${kind}, ${size} processes`,
-        title,
-        meanMs.toFixed(2),
-        everywhere ? '' : (meanMs / singleMs).toFixed(2),
-        load.gapMs ? '' : Math.round((calls * 1_000) / Math.max(...done.map(({ ms }) => ms))),
-        load.gapMs ? '' : Math.round((usedMs * 1_000) / calls),
-        kind === 'redis' || load.gapMs ? '' : (sent / calls).toFixed(1),
-        sum(done.map(({ rejected }) => rejected)),
-        duplicates,
-      )
-    }
+    // The first caller becomes the lock coordinator, so that the last process has to ask another one for its
+    // locks.
+    await fleet.processes[0].call('load', { prefix: 'first', callers: 1, keys: 1, ms: 100 })
+    await fleet.all('load', { prefix: 'warm-up', callers: 8, keys: 100, ms: LOAD_MS })
+    const figures = []
+    for (const load of LOADS) figures.push(...(await measureLoad(fleet, load)))
+    return figures
   } finally {
     await fleet.stop()
   }
 }
 
-for (const size of sizes) await measure('hearsay', size)
-const why = missing('redis')
-if (why === undefined) await measure('redis', sizes[0])
-else console.log(`\nRedis was skipped: ${why}`)
+console.log([machine().text, ...peers.map((name) => `${name} ${serverVersion(name)}`)].join(', '))
+for (const size of sizes) {
+  const systems = ['hearsay', ...(size === sizes[0] ? peers : [])]
+  const rows = []
+  for (let run = 0; run < runs; run++) {
+    for (const system of inTurn(systems, run)) {
+      for (const [index, { value, ...row }] of (await measure(system, size)).entries()) {
+        rows[index] ??= { ...row, runs: Object.fromEntries(systems.map((name) => [name, []])) }
+        rows[index].runs[system].push(value)
+      }
+    }
+  }
+  // Redis is shown, but not ranked, because it neither replicates the counter nor survives a crash.
+  console.log(`\n${size} processes\n\n${table(rows, systems, ['redis'])}`)
+}
+for (const [name, why] of Object.entries(skipped)) console.log(`\n${name} was skipped: ${why}`)

@@ -1,9 +1,10 @@
-// One process of `npm run bench:update`. Arguments: `hearsay` or `redis`, its name, and where to connect.
+// One process of `npm run bench:update`. Arguments: `hearsay`, `redis` or `etcd`, its name, and where to connect.
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer } from '../../__test__/support/calls.mjs'
+import { need } from '../messaging/kinds/need.mjs'
 
 const [kind, name, where] = process.argv.slice(2)
 
@@ -34,7 +35,22 @@ async function redis() {
   return { where, ready: () => {}, increment, datagrams: () => 0 }
 }
 
-const client = await (kind === 'redis' ? redis() : hearsay())
+/** Reads the value, and writes it back in a transaction that fails if another client has changed it since. */
+async function etcd() {
+  const { Etcd3 } = need('etcd3')
+  const client = new Etcd3({ hosts: `127.0.0.1:${where}` })
+  const increment = async (key) => {
+    for (;;) {
+      const [old] = (await client.get(key).exec()).kvs
+      const next = Number(old?.value.toString() ?? 0) + 1
+      const unchanged = client.if(key, 'Mod', '==', old?.mod_revision ?? 0)
+      if ((await unchanged.then(client.put(key).value(next)).commit()).succeeded) return next
+    }
+  }
+  return { where, ready: () => client.get('ready'), increment, datagrams: () => 0 }
+}
+
+const client = await { hearsay, redis, etcd }[kind]()
 
 /** Each of `callers` increments random ones of `keys` keys for `ms`, and waits `gapMs` between two calls. */
 async function load({ prefix, callers, keys, gapMs, ms }) {

@@ -18,6 +18,8 @@ import type { Counters, CountersCluster } from './types.js'
 
 const KEY_BYTES_MAX = 256
 const FLUSH_INTERVAL_MS = 100
+/** How long a background flush blocks an otherwise idle event loop at a time. */
+const FLUSH_SLICE_MS = 2
 const FLUSH_RETRY_MS = 1_000
 /** A flush gives up after this many rejected writes, because creating each error's stack trace is slow. */
 const FLUSH_FAILURES_MAX = 256
@@ -31,6 +33,15 @@ const isKeyText = (text: unknown): text is string => fitsUtf8(text, KEY_BYTES_MA
 const amountCheck = only<number>('a safe integer', Number.isSafeInteger)
 const entriesOptions = object({ prefix: only<string>('a key prefix', isKeyText) })
 const deleteOptions = object({ timeoutMs: integer(1, 2_147_483_647), signal })
+
+/** The progress of one pass over the buffered additions. */
+interface Flush {
+  readonly startedAt: number
+  /** How many more counters the pass tries to write. Counters that are buffered later wait for the next pass. */
+  remaining: number
+  failures: number
+  readonly failuresMax: number
+}
 
 function checkKey(key: unknown): void {
   if (key !== '' && isKeyText(key)) return
@@ -99,7 +110,7 @@ export class ClusterCounters implements Counters {
       return
     }
     this.#pendingAdditions.set(key, (this.#pendingAdditions.get(key) ?? 0n) + added)
-    this.#flushTimer ??= after(FLUSH_INTERVAL_MS, () => this.#flush())
+    this.#flushTimer ??= after(FLUSH_INTERVAL_MS, () => this.#flushInSlices())
   }
 
   get(key: string): number {
@@ -139,7 +150,7 @@ export class ClusterCounters implements Counters {
 
   flush(): void {
     this.#checkRunning()
-    this.#flush(Number.POSITIVE_INFINITY)
+    this.#flushNow()
     if (this.#flushError !== undefined) throw this.#flushError
   }
 
@@ -196,7 +207,10 @@ export class ClusterCounters implements Counters {
   #ensureBufferSpace(): void {
     if (this.#flushTimer === undefined) this.#checkRunning()
     if (this.#pendingAdditions.size < PENDING_COUNTERS_MAX) return
-    if (this.#flushError === undefined) this.#flush()
+    if (this.#flushError === undefined) {
+      const flush = { ...this.#beginFlush(FLUSH_FAILURES_MAX), remaining: FLUSH_FAILURES_MAX }
+      this.#writeOldest(flush, Number.POSITIVE_INFINITY)
+    }
     if (this.#pendingAdditions.size < PENDING_COUNTERS_MAX) return
     const text = `additions to ${PENDING_COUNTERS_MAX} counters cannot be written, so this one was not counted: ${messageOf(this.#flushError)}`
     throw new HearsayError('ERR_HEARSAY_BUSY', text, { cause: this.#flushError })
@@ -225,12 +239,36 @@ export class ClusterCounters implements Counters {
     }
   }
 
-  #flush(failuresMax: number = FLUSH_FAILURES_MAX): void {
-    this.#flushTimer?.cancel()
-    this.#flushTimer = undefined
-    this.#flushError = undefined
-    let failures = 0
-    for (const [key, amount] of [...this.#pendingAdditions]) {
+  /** Writes all buffered additions before it returns. */
+  #flushNow(): void {
+    const flush = this.#beginFlush(Number.POSITIVE_INFINITY)
+    this.#writeOldest(flush, Number.POSITIVE_INFINITY)
+    this.#endFlush(flush)
+  }
+
+  /** Writes the buffered additions over several turns of the event loop, so that other work can run. */
+  #flushInSlices(
+    flush: Flush = this.#beginFlush(FLUSH_FAILURES_MAX),
+    sliceMs: number = FLUSH_SLICE_MS,
+  ): void {
+    if (this.#writeOldest(flush, performance.now() + sliceMs)) {
+      this.#endFlush(flush)
+      return
+    }
+    const pausedAt = performance.now()
+    // Slices grow with the application's own turns. Otherwise a busy process would replicate its additions
+    // later and later, and lose more of them in a crash.
+    const nextSliceMs = (): number => Math.max(FLUSH_SLICE_MS, (performance.now() - pausedAt) / 2)
+    this.#flushTimer = after(1, () => this.#flushInSlices(flush, nextSliceMs()))
+  }
+
+  #beginFlush(failuresMax: number): Flush {
+    return { startedAt: performance.now(), remaining: this.#pendingAdditions.size, failures: 0, failuresMax }
+  }
+
+  /** Writes counters in the order in which they were buffered. Returns false if the deadline came first. */
+  #writeOldest(flush: Flush, deadline: number): boolean {
+    for (const [key, amount] of this.#pendingAdditions) {
       try {
         this.#writePending(key)
       } catch (error) {
@@ -239,18 +277,29 @@ export class ClusterCounters implements Counters {
         // rejects new entries, but still accepts updates of existing ones.
         this.#pendingAdditions.delete(key)
         this.#pendingAdditions.set(key, amount)
-        if (++failures === failuresMax) break
+        flush.failures++
       }
+      if (--flush.remaining === 0 || flush.failures === flush.failuresMax) break
+      if (performance.now() >= deadline) return false
     }
-    if (this.#flushError === undefined || this.#isClosing) return
-    this.#flushTimer = after(FLUSH_RETRY_MS, () => this.#flush())
-    this.#flushTimer.unref()
+    return true
+  }
+
+  /** Schedules the next flush, if additions have failed or were buffered during this one. */
+  #endFlush({ startedAt, failures }: Flush): void {
+    this.#flushTimer?.cancel()
+    this.#flushTimer = undefined
+    if (failures === 0) this.#flushError = undefined
+    if (this.#pendingAdditions.size === 0 || this.#isClosing) return
+    const delayMs = failures > 0 ? FLUSH_RETRY_MS : startedAt + FLUSH_INTERVAL_MS - performance.now()
+    this.#flushTimer = after(Math.max(1, delayMs), () => this.#flushInSlices())
+    if (failures > 0) this.#flushTimer.unref()
   }
 
   #close(): void {
     this.#isClosing = true
     this.#foldTimer?.cancel()
-    this.#flush(Number.POSITIVE_INFINITY)
+    this.#flushNow()
     if (this.#pendingAdditions.size === 0) return
     const text = `additions to ${this.#pendingAdditions.size} counters were not written before the member left: ${messageOf(this.#flushError)}`
     process.emitWarning(text, 'HearsayWarning')
