@@ -40,6 +40,8 @@ export const LEAD_SPACE = '\0lead'
 /** Internal namespace prefix of the locks that `state.update` takes. The state key follows. */
 const UPDATE_SPACE = '\0update'
 
+const UNUSED_SIGNAL = /* @__PURE__ */ (() => new AbortController().signal)()
+
 /** Options of `lock`. */
 export interface LockOptions extends WaitOptions {
   /**
@@ -116,8 +118,9 @@ class Lease implements Held {
   readonly #locks: Locks
   readonly #space: string
   readonly #grantedAt = performance.now()
-  readonly #controller = new AbortController()
-  readonly signal: AbortSignal = refreshingSignal(this.#controller, () => this.#checkLease())
+  /** Absent for a lock of `state.update`, which reads no signal. Creating one is slow. */
+  readonly #controller: AbortController | undefined
+  readonly signal: AbortSignal
   #ended = false
   /** Only for a lock of `state.update`: resolves when the addon has completed the update's current stage. */
   step: Deferred<void> | undefined
@@ -129,6 +132,8 @@ class Lease implements Held {
     this.hasWork = hasWork
     this.#request = request
     this.token = token
+    this.#controller = this.isInternal ? undefined : new AbortController()
+    this.signal = this.#controller ? refreshingSignal(this.#controller, () => this.#checkLease()) : UNUSED_SIGNAL
   }
 
   /** Returns the addon's request id of `lock`, or undefined if it is not a lock that `locks` has granted. */
@@ -188,13 +193,13 @@ class Lease implements Held {
   /** Marks the lock as lost without a release, and aborts its signal. */
   markLost(why: Error): void {
     this.#ended = true
-    this.#controller.abort(why)
+    this.#controller?.abort(why)
     this.step?.reject(codeOf(why.cause) === 'ERR_HEARSAY_STOPPED' ? why.cause : keyLockLostError())
   }
 
   /** Aborts the signal while the lock is still held, so that its callback can finish first. */
   abortSignal(why: Error): void {
-    this.#controller.abort(why)
+    this.#controller?.abort(why)
   }
 }
 
@@ -378,7 +383,7 @@ export class Locks {
 
   /** Sends one lock request and waits for the grant. `full` is the lock's name with its namespace prefix. */
   async #request(
-    wanted: Pick<PendingLockRequest, 'space' | 'key' | 'hasWork'>,
+    { space, key, hasWork }: Pick<PendingLockRequest, 'space' | 'key' | 'hasWork'>,
     full: string,
     { timeoutMs, deadline, signal }: { timeoutMs: number; deadline: number; signal: AbortSignal | undefined },
   ): Promise<Lease> {
@@ -390,9 +395,9 @@ export class Locks {
           try {
             if (this.#ended !== undefined) throw stoppedError(this.#ended)
             const leftMs = timeoutMs === 0 ? 0 : Math.max(1, Math.ceil(deadline - performance.now()))
-            const call = wanted.space.startsWith(UPDATE_SPACE) ? 'lockForUpdate' : 'lock'
+            const call = space.startsWith(UPDATE_SPACE) ? 'lockForUpdate' : 'lock'
             request = callAddon(this.#host.native(), (native) => native[call](full, leftMs))
-            this.#pending.set(request, { ...wanted, resolve, reject })
+            this.#pending.set(request, { space, key, hasWork, resolve, reject })
           } catch (error) {
             reject(error)
           }

@@ -52,7 +52,8 @@ export interface Update {
   fence: CheckedFence | undefined
 }
 
-interface PendingUpdate extends Update {
+interface PendingUpdate {
+  readonly update: Update
   /**
    * The caller's async context. It is restored for the caller's function, which runs in a batch with others.
    */
@@ -65,7 +66,7 @@ interface PendingUpdate extends Update {
    * What the caller's function returned or threw. The caller gets it only after the write is confirmed,
    * because the function may have seen a value that was not confirmed yet.
    */
-  result?: { value: unknown } | { thrown: unknown }
+  result: { value: unknown } | { thrown: unknown } | undefined
 }
 
 /** This member's pending `state.update` calls for one key. */
@@ -91,6 +92,8 @@ export class Updates {
    * updated at a time.
    */
   readonly #waitingQueues = new Map<PerKeyQueue, string>()
+  /** Controllers that were not aborted, for reuse, because creating one is slow. At most one per active key. */
+  readonly #idleControllers: AbortController[] = []
   #activeKeyCount = 0
   #pendingCallCount = 0
 
@@ -110,12 +113,13 @@ export class Updates {
     return new Promise((resolve, reject) => {
       const fail = (error: Error): void => this.#settleCall(key, queue, call, { thrown: error })
       const call: PendingUpdate = {
-        ...update,
+        update,
         context: new AsyncResource('hearsay.update'),
         timer: after(timeoutMs, () => fail(this.#timeoutError(queue, call, timeoutMs))),
         abort: () => fail(new AbortError(signal?.reason, mayHaveRun(queue, call))),
         resolve,
         reject,
+        result: undefined,
       }
       queue.calls.add(call)
       this.#pendingCallCount++
@@ -148,9 +152,11 @@ export class Updates {
     this.#activeKeyCount++
     let batch: PendingUpdate[] | undefined
     try {
-      queue.locking = new AbortController()
-      const round = await this.#rounds.begin(key, queue.locking.signal)
+      const locking = this.#idleControllers.pop() ?? new AbortController()
+      queue.locking = locking
+      const round = await this.#rounds.begin(key, locking.signal)
       queue.locking = undefined
+      if (!locking.signal.aborted) this.#idleControllers.push(locking)
       queue.round = round
       if (queue.calls.size === 0) return
       await round.prepare()
@@ -187,16 +193,16 @@ export class Updates {
   ): Promise<void> {
     const [first] = batch
     if (first === undefined) return
-    this.#rounds.checkFence(first.fence)
+    this.#rounds.checkFence(first.update.fence)
     const outcome: Outcome = { bytes: read, ttlMs: 'kept' }
     queue.mayHaveWritten = true
     for (const call of batch) {
       if (!queue.calls.has(call)) continue
       try {
-        const { value, bytes } = call.context.runInAsyncScope(call.apply, undefined, outcome.bytes)
+        const { value, bytes } = call.context.runInAsyncScope(call.update.apply, undefined, outcome.bytes)
         // Discard the result if the caller's function aborted its own `update` call.
         if (!queue.calls.has(call)) continue
-        if (outcome.bytes === undefined || !call.keepTtl) outcome.ttlMs = call.ttlMs
+        if (outcome.bytes === undefined || !call.update.keepTtl) outcome.ttlMs = call.update.ttlMs
         outcome.bytes = bytes
         call.result = { value }
       } catch (thrown) {
@@ -204,7 +210,7 @@ export class Updates {
       }
     }
     try {
-      await round.commit(outcome, first.fence)
+      await round.commit(outcome, first.update.fence)
     } finally {
       queue.mayHaveWritten = round.hasWritten
     }
@@ -220,7 +226,7 @@ export class Updates {
     this.#pendingCallCount--
     endWait()
     call.timer.cancel()
-    offAbort(call.signal, call.abort)
+    offAbort(call.update.signal, call.abort)
     if ('value' in result) call.resolve(result.value)
     else call.reject(result.thrown)
     if (queue.calls.size > 0) return
@@ -244,7 +250,7 @@ export class Updates {
 function nextBatch(queue: PerKeyQueue): PendingUpdate[] {
   const batch: PendingUpdate[] = []
   for (const call of queue.calls) {
-    if (batch.length > 0 && call.fence?.request !== batch[0]?.fence?.request) break
+    if (batch.length > 0 && call.update.fence?.request !== batch[0]?.update.fence?.request) break
     batch.push(call)
   }
   return batch
@@ -259,6 +265,6 @@ function updateFailedError(call: PendingUpdate, error: unknown, mayHaveRun: bool
   const state = mayHaveRun
     ? 'The change may still take effect; do not repeat it unless it is idempotent'
     : 'Nothing was changed'
-  const text = `update of '${call.shortKey}' failed: ${messageOf(error)}. ${state}.`
+  const text = `update of '${call.update.shortKey}' failed: ${messageOf(error)}. ${state}.`
   return new HearsayError(code, text, { cause: error, mayHaveRun })
 }
