@@ -31,7 +31,7 @@ use crate::error::Error;
 use files::Files;
 use log::Log;
 use reserve::CompactionReserve;
-use rows::{Index, Row};
+use rows::{Index, Indexer, Row};
 
 pub(crate) use directories::open;
 pub(crate) use identity::identity;
@@ -84,8 +84,7 @@ pub(crate) struct DiskStore {
     files: Box<dyn Files>,
     /// `None` if an error requires the file to be reopened.
     log: Option<Log>,
-    /// The offsets of the rows that no later row replaces or removes. A write discards this index, and it is
-    /// rebuilt on demand.
+    /// Which rows are current. A write discards this index, and it is rebuilt on demand.
     index: Option<Index>,
     /// File size that triggers the next compaction.
     compact_at: u64,
@@ -125,9 +124,9 @@ impl DiskStore {
     /// Opens and indexes the file, if it exists.
     fn open_file(&mut self) -> Result<Option<Log>, Failure> {
         let Some(bytes) = self.files.open(FILE)? else { return Ok(None) };
-        let mut index = Index::default();
-        let log = Log::open(bytes, &self.label, &mut |at, body| index_row(&mut index, at, body))?;
-        self.index = Some(index);
+        let mut indexer = Indexer::default();
+        let log = Log::open(bytes, &self.label, &mut |at, body| index_row(&mut indexer, at, body))?;
+        self.index = Some(indexer.finish());
         // A crash may have interrupted a compaction.
         drop(self.files.remove(COMPACTION_FILE));
         self.adopt_log(&log);
@@ -167,9 +166,9 @@ impl DiskStore {
         if let Some(index) = self.index.take() {
             return Ok(index);
         }
-        let mut index = Index::default();
-        self.log()?.read(&mut |at, body| index_row(&mut index, at, body))?;
-        Ok(index)
+        let mut indexer = Indexer::default();
+        self.log()?.read(&mut |at, body| index_row(&mut indexer, at, body))?;
+        Ok(indexer.finish())
     }
 
     /// Returns the row that describes the last process that used this store, if any. Blocks.
@@ -338,8 +337,8 @@ impl Drop for DiskStore {
 }
 
 /// Adds the rows of a batch to the index.
-fn index_row(index: &mut Index, at: u64, body: &[u8]) -> Result<(), Failure> {
-    rows::for_each_row(at, body, |at, row| index.index_row(at, row)).ok_or_else(|| damaged_row(at))
+fn index_row(indexer: &mut Indexer, at: u64, body: &[u8]) -> Result<(), Failure> {
+    rows::for_each_row(at, body, |at, row| indexer.index_row(at, row)).ok_or_else(|| damaged_row(at))
 }
 
 fn damaged_row(at: u64) -> Failure {

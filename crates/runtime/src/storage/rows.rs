@@ -95,13 +95,21 @@ pub(super) fn for_each_row(
     Some(())
 }
 
-/// The file offsets of the current rows: the last row of each key, unless a later row removes the key.
-#[derive(Default)]
+/// Tells which rows of a file are current: the last row of each key, unless a later row removes the key.
 pub(super) struct Index {
+    singleton_rows: Vec<Write>,
+    /// The sorted file offsets of the rows that a later row replaces or removes.
+    superseded: Vec<u64>,
+}
+
+/// Builds an [`Index`]. It holds the file offset of each key's last row so far.
+#[derive(Default)]
+pub(super) struct Indexer {
     own: Option<(u64, Write)>,
     history: Option<(u64, Write)>,
     members: HashMap<Box<[u8]>, u64>,
     entries: HashMap<u64, u64, BuildHasherDefault<IdentityHasher>>,
+    superseded: Vec<u64>,
 }
 
 /// An identity hasher, for keys that are already hashes.
@@ -118,36 +126,38 @@ impl Hasher for IdentityHasher {
     }
 }
 
-impl Index {
+impl Indexer {
     /// Indexes the file's next row. Returns `None` if it is malformed.
     pub(super) fn index_row(&mut self, at: u64, row: &Row<'_>) -> Option<()> {
-        match row.tag {
-            OWN => self.own = Some((at, row.parse()?)),
-            HISTORY => self.history = Some((at, row.parse()?)),
-            MEMBER => drop(self.members.insert(row.key.into(), at)),
-            NO_MEMBER => drop(self.members.remove(row.key)),
-            ENTRY => drop(self.entries.insert(key_hash(row.key)?, at)),
-            NO_ENTRY => drop(self.entries.remove(&key_hash(row.key)?)),
+        let previous_at = match row.tag {
+            OWN => self.own.replace((at, row.parse()?)).map(|(at, _)| at),
+            HISTORY => self.history.replace((at, row.parse()?)).map(|(at, _)| at),
+            MEMBER => self.members.insert(row.key.into(), at),
+            NO_MEMBER => self.members.remove(row.key),
+            ENTRY => self.entries.insert(key_hash(row.key)?, at),
+            NO_ENTRY => self.entries.remove(&key_hash(row.key)?),
             _ => return None,
-        }
+        };
+        self.superseded.extend(previous_at);
         Some(())
     }
 
+    pub(super) fn finish(mut self) -> Index {
+        self.superseded.sort_unstable();
+        let singleton_rows = [self.own, self.history].into_iter().flatten().map(|(_, row)| row).collect();
+        Index { singleton_rows, superseded: self.superseded }
+    }
+}
+
+impl Index {
     /// Returns the row that describes this member and then the sync history row, if present.
     pub(super) fn singleton_rows(&self) -> Vec<Write> {
-        [&self.own, &self.history].into_iter().flatten().map(|(_, row)| row.clone()).collect()
+        self.singleton_rows.clone()
     }
 
     /// Whether the row at offset `at` is the current one for its key.
     pub(super) fn is_valid(&self, at: u64, row: &Row<'_>) -> bool {
-        let held = match row.tag {
-            OWN => self.own.as_ref().map(|(at, _)| at),
-            HISTORY => self.history.as_ref().map(|(at, _)| at),
-            MEMBER => self.members.get(row.key),
-            ENTRY => key_hash(row.key).and_then(|key_hash| self.entries.get(&key_hash)),
-            _ => None,
-        };
-        held == Some(&at)
+        !matches!(row.tag, NO_MEMBER | NO_ENTRY) && self.superseded.binary_search(&at).is_err()
     }
 }
 

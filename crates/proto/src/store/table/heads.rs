@@ -5,6 +5,8 @@ use std::ops::Range;
 
 /// When a list runs out of capacity, it grows by this many items.
 pub(super) const GROWTH_STEP: usize = 16;
+/// The number of heads in a CPU cache line. Unit tests have short lists, so they use shorter lines.
+const HEADS_PER_LINE: usize = if cfg!(test) { 3 } else { 16 };
 
 /// Four bytes of each key in a sorted list, by which most comparisons are decided without reading the keys.
 #[derive(Default)]
@@ -24,6 +26,14 @@ fn head(key: &[u8], common: usize) -> u32 {
     byte(0) << 24 | byte(1) << 16 | byte(2) << 8 | byte(3)
 }
 
+/// The number of `sorted` values that are less than `head`. It counts whole cache lines first, and then within
+/// one line. That beats a binary search, because the cache misses overlap and no branch is mispredicted.
+fn count_below(sorted: &[u32], head: u32) -> usize {
+    let (lines, _) = sorted.as_chunks::<HEADS_PER_LINE>();
+    let skipped = HEADS_PER_LINE * lines.iter().filter(|line| line[HEADS_PER_LINE - 1] < head).count();
+    skipped + sorted[skipped..].iter().take(HEADS_PER_LINE).filter(|other| **other < head).count()
+}
+
 impl Heads {
     /// Narrows a search for `key` to the keys that have the same four-byte head. Keys before the returned
     /// index range are less than `key`, and keys after it are greater.
@@ -33,8 +43,7 @@ impl Heads {
             return at..at;
         }
         let head = head(key, self.common.len());
-        // Counting beats a binary search here: it is vectorized, and its cache misses overlap.
-        let from = self.heads.iter().map(|&other| u32::from(other < head)).sum::<u32>() as usize;
+        let from = count_below(&self.heads, head);
         let rest = &self.heads[from..];
         from..from
             + if rest.first() == Some(&head) { rest.partition_point(|&other| other == head) } else { 0 }

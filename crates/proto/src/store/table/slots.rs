@@ -43,6 +43,8 @@ pub(super) struct Slots {
     /// 64 fractional bits.
     scale: u128,
     len: usize,
+    /// All slots from this index on are empty.
+    end: usize,
 }
 
 impl Slots {
@@ -52,14 +54,14 @@ impl Slots {
         let scale = ((homes as u128) << 64) / (u128::from(range.end() - range.start()) + 1);
         let mut slots = Vec::with_capacity(homes + OVERFLOW_SLOTS);
         slots.resize(homes, EMPTY);
-        let (mut table, mut next) = (Slots { slots, range, homes, scale, len: 0 }, 0);
+        let mut table = Slots { slots, range, homes, scale, len: 0, end: 0 };
         sorted.for_each(|(key_hash, offset)| {
-            let at = table.home_slot(key_hash).max(next);
+            let at = table.home_slot(key_hash).max(table.end);
             match table.slots.get_mut(at) {
                 Some(slot) => *slot = Slot { key_hash, offset },
                 None => table.push(Slot { key_hash, offset }),
             }
-            (table.len, next) = (table.len + 1, at + 1);
+            (table.len, table.end) = (table.len + 1, at + 1);
         });
         table
     }
@@ -86,10 +88,16 @@ impl Slots {
         let home = self.home_slot(key_hash);
         let tail = self.slots.get(home..).unwrap_or_default();
         let is_before = |slot: &Slot| key_hash > { slot.key_hash };
-        // Fall back to binary search if the probe sequence is long. That happens on a joining member: it
-        // receives entries in key hash order, so they crowd into a few slots of its last page.
         let near = tail.iter().take(PROBES_MAX).take_while(|slot| is_before(slot)).count();
-        home + if near < PROBES_MAX { near } else { tail.partition_point(is_before) }
+        if near < PROBES_MAX {
+            return home + near;
+        }
+        // Long probe sequences occur on a joining member: it receives entries in key hash order, so they crowd
+        // into the first slots of its last page, and each belongs after all others.
+        if self.slots[..self.end].last().is_some_and(is_before) {
+            return self.end;
+        }
+        home + tail.partition_point(is_before)
     }
 
     fn find(&self, key_hash: u64) -> Option<(usize, u32)> {
@@ -121,13 +129,15 @@ impl Slots {
         self.len += 1;
         // Shift the larger key hashes up, as far as the next empty slot.
         let mut moving = Slot { key_hash, offset };
-        for slot in self.slots.iter_mut().skip(at) {
+        for (index, slot) in self.slots.iter_mut().enumerate().skip(at) {
             moving = std::mem::replace(slot, moving);
             if !moving.is_used() {
+                self.end = self.end.max(index + 1);
                 return;
             }
         }
         self.push(moving);
+        self.end = self.slots.len();
     }
 
     fn push(&mut self, slot: Slot) {
