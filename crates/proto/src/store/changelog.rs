@@ -1,11 +1,15 @@
 //! The change log, which records how each key changed in each recent second. It is a queue of slots, indexed
 //! by a chained hash table.
 //!
-//! Adding a change writes one 64-byte slot and the head of one hash chain, and reads no other change. Chains
-//! link from newer to older changes, so the oldest change can be dropped without unlinking it.
+//! Adding a change writes one slot and the head of one hash chain, and reads no other change. Chains link from
+//! newer to older changes, so the oldest change can be dropped without unlinking it.
+//!
+//! The *creation* of a key is logged without the key's state, which the store has anyway. That keeps the log
+//! of a bulk load small. The state must be added with [`ChangeLog::complete`] before the key changes again.
 
 use std::collections::VecDeque;
 use std::iter::successors;
+use std::num::NonZeroU8;
 
 use super::timeline::KeyState;
 
@@ -28,26 +32,49 @@ pub(super) struct Change {
     pub replaced_tag: u32,
 }
 
+/// The position of a state in [`Block::states`], counted from 1.
+type StateIndex = NonZeroU8;
+
 #[derive(Clone, Copy)]
 struct Slot {
     key_hash: u64,
     second: u32,
-    after: KeyState,
     replaced_tag: u32,
     /// The number of the next older slot in the same hash chain.
     next: u32,
-    /// The position of the key's previous state in [`Block::previous_states`]. Previous states are stored
-    /// separately to save memory, because new keys have none.
-    before: Option<u8>,
+    before: Option<StateIndex>,
+    /// `None` for a creation that has not been completed.
+    after: Option<StateIndex>,
     is_removed: bool,
 }
 
 #[derive(Default)]
 struct Block {
     slots: Vec<Slot>,
-    previous_states: Vec<KeyState>,
+    /// The states that the slots refer to, at most two each.
+    states: States,
     /// The latest second among the changes in this block.
     latest: u32,
+}
+
+#[derive(Default)]
+struct States(Vec<KeyState>);
+
+impl States {
+    fn get(&self, index: Option<StateIndex>) -> Option<KeyState> {
+        self.0.get(usize::from(index?.get() - 1)).copied()
+    }
+
+    /// Overwrites the state at `index`, or adds it and sets `index`. Returns the number of states added.
+    fn set(&mut self, index: &mut Option<StateIndex>, state: KeyState) -> usize {
+        if let Some(held) = index.and_then(|index| self.0.get_mut(usize::from(index.get() - 1))) {
+            *held = state;
+            return 0;
+        }
+        self.0.push(state);
+        *index = StateIndex::new(self.0.len() as u8);
+        1
+    }
 }
 
 /// A reference to one change in the log.
@@ -60,14 +87,27 @@ pub(super) struct LoggedChange<'a> {
 }
 
 impl LoggedChange<'_> {
-    pub fn after(&self) -> KeyState {
-        self.slot.after
+    pub fn before(&self) -> Option<KeyState> {
+        self.block.states.get(self.slot.before)
     }
 
-    pub fn change(&self) -> Change {
-        let before =
-            self.slot.before.and_then(|index| self.block.previous_states.get(usize::from(index))).copied();
-        Change { before, after: self.slot.after, replaced_tag: self.slot.replaced_tag }
+    /// `None` for a creation that has not been completed.
+    pub fn after(&self) -> Option<KeyState> {
+        self.block.states.get(self.slot.after)
+    }
+
+    pub fn after_tag(&self) -> u32 {
+        self.after().map_or(self.slot.replaced_tag, |after| after.tag)
+    }
+
+    /// See [`Change::replaced_tag`].
+    pub fn replaced_tag(&self) -> u32 {
+        self.slot.replaced_tag
+    }
+
+    /// `None` for a creation that has not been completed.
+    pub fn change(&self) -> Option<Change> {
+        Some(Change { before: self.before(), after: self.after()?, replaced_tag: self.slot.replaced_tag })
     }
 }
 
@@ -82,7 +122,7 @@ pub(super) struct ChangeLog {
     dropped: usize,
     /// The number of slots in use. This includes slots whose change was removed or has expired.
     len: usize,
-    previous_states: usize,
+    states: usize,
     /// The hash table: the number of the newest slot in each chain, indexed by the leading bits of the key
     /// hash. The length is zero or a power of two.
     chains: Vec<u32>,
@@ -98,7 +138,7 @@ impl ChangeLog {
 
     /// The approximate memory that the log uses, in bytes.
     pub fn heap_bytes(&self) -> usize {
-        self.len * size_of::<Slot>() + self.previous_states * size_of::<KeyState>()
+        self.len * size_of::<Slot>() + self.states * size_of::<KeyState>()
     }
 
     fn chain_index(&self, key_hash: u64) -> usize {
@@ -145,7 +185,22 @@ impl ChangeLog {
 
     /// Adds a change. The log must not already have one for this key hash and second.
     pub fn push(&mut self, key_hash: u64, second: u32, change: Change) {
-        let Change { before, after, replaced_tag } = change;
+        self.push_slot(key_hash, second, change.replaced_tag, [change.before, Some(change.after)]);
+    }
+
+    /// Adds the creation of a key, whose version has the hash `tag`. The log must have no change of the key.
+    pub fn push_creation(&mut self, key_hash: u64, second: u32, tag: u32) {
+        self.push_slot(key_hash, second, tag, [None, None]);
+    }
+
+    /// Adds the state with which a key was created.
+    pub fn complete(&mut self, key_hash: u64, second: u32, state: KeyState) {
+        let Some((slot, states)) = self.find(key_hash, second, false) else { return };
+        debug_assert!(slot.after.is_none() && slot.replaced_tag == state.tag);
+        self.states += states.set(&mut slot.after, state);
+    }
+
+    fn push_slot(&mut self, key_hash: u64, second: u32, replaced_tag: u32, states: [Option<KeyState>; 2]) {
         if self.len >= self.chains.len() || self.base > NO_SLOT / 2 {
             self.rebuild_hash_table();
         }
@@ -157,20 +212,14 @@ impl ChangeLog {
         let (chain, number) = (self.chain_index(key_hash), self.base + (self.dropped + self.len) as u32);
         let Some(block) = self.blocks.back_mut() else { return };
         let next = std::mem::replace(&mut self.chains[chain], number);
-        let index = before.map(|_| block.previous_states.len() as u8);
-        block.previous_states.extend(before);
-        block.slots.push(Slot {
-            key_hash,
-            second,
-            after,
-            replaced_tag,
-            next,
-            before: index,
-            is_removed: false,
+        let [before, after] = states.map(|state| {
+            let mut index = None;
+            self.states += block.states.set(&mut index, state?);
+            index
         });
+        block.slots.push(Slot { key_hash, second, replaced_tag, next, before, after, is_removed: false });
         block.latest = block.latest.max(second);
         self.len += 1;
-        self.previous_states += usize::from(before.is_some());
     }
 
     /// Resizes the hash table to between one and two chains per slot, and renumbers the slots from 0.
@@ -184,24 +233,20 @@ impl ChangeLog {
         }
     }
 
-    fn find(
-        &mut self,
-        key_hash: u64,
-        second: u32,
-        is_removed: bool,
-    ) -> Option<(&mut Slot, &mut Vec<KeyState>)> {
+    fn find(&mut self, key_hash: u64, second: u32, is_removed: bool) -> Option<(&mut Slot, &mut States)> {
         let (offset, _) = self.chain(self.chain_index(key_hash)).find(|(_, logged)| {
             (logged.key_hash, logged.second, logged.slot.is_removed) == (key_hash, second, is_removed)
         })?;
-        let Block { slots, previous_states, .. } = self.blocks.get_mut(offset / SLOTS_PER_BLOCK)?;
-        Some((slots.get_mut(offset % SLOTS_PER_BLOCK)?, previous_states))
+        let Block { slots, states, .. } = self.blocks.get_mut(offset / SLOTS_PER_BLOCK)?;
+        Some((slots.get_mut(offset % SLOTS_PER_BLOCK)?, states))
     }
 
     /// Updates the change already logged for this key and second, so that it ends in the state `after`.
     /// Returns `false` if none is logged.
     pub fn amend(&mut self, key_hash: u64, second: u32, after: KeyState) -> bool {
-        let Some((slot, _)) = self.find(key_hash, second, false) else { return false };
-        (slot.replaced_tag, slot.after) = (slot.after.tag, after);
+        let Some((slot, states)) = self.find(key_hash, second, false) else { return false };
+        slot.replaced_tag = states.get(slot.after).map_or(slot.replaced_tag, |replaced| replaced.tag);
+        self.states += states.set(&mut slot.after, after);
         true
     }
 
@@ -215,13 +260,14 @@ impl ChangeLog {
     /// Adds a change by reusing the slot of a removed change with the same key and second, so that rewriting
     /// a key's history does not fill the log. Returns `false` if no slot can be reused.
     pub fn restore(&mut self, key_hash: u64, second: u32, change: Change) -> bool {
-        let Some((slot, previous_states)) = self.find(key_hash, second, true) else { return false };
-        match (slot.before.and_then(|index| previous_states.get_mut(usize::from(index))), change.before) {
-            (Some(held), Some(before)) => *held = before,
+        let Some((slot, states)) = self.find(key_hash, second, true) else { return false };
+        match (slot.before, change.before) {
+            (Some(_), Some(before)) => _ = states.set(&mut slot.before, before),
             (_, None) => slot.before = None,
             (None, Some(_)) => return false,
         }
-        (slot.after, slot.replaced_tag, slot.is_removed) = (change.after, change.replaced_tag, false);
+        (slot.replaced_tag, slot.is_removed) = (change.replaced_tag, false);
+        self.states += states.set(&mut slot.after, change.after);
         true
     }
 
@@ -242,7 +288,7 @@ impl ChangeLog {
     fn drop_block(&mut self) {
         let Some(block) = self.blocks.pop_front() else { return };
         self.len -= block.slots.len() - std::mem::take(&mut self.dropped);
-        self.previous_states -= block.previous_states.len();
+        self.states -= block.states.0.len();
         self.base += block.slots.len() as u32;
     }
 
@@ -296,7 +342,7 @@ mod tests {
     fn collect<'a>(found: impl Iterator<Item = LoggedChange<'a>>) -> Model {
         let mut all = Model::new();
         for logged in found {
-            assert!(all.insert((logged.key_hash, logged.second), logged.change()).is_none());
+            assert!(all.insert((logged.key_hash, logged.second), logged.change().unwrap()).is_none());
         }
         all
     }
@@ -335,7 +381,10 @@ mod tests {
                     assert!(!log.amend(key_hash, second, after));
                     let before = (step % 3 == 0).then(|| KeyState::new(after.version, Phase::Live, !step, 7));
                     let change = Change { before, after, replaced_tag: step };
-                    if !log.restore(key_hash, second, change) {
+                    if step % 3 == 1 {
+                        log.push_creation(key_hash, second, step);
+                        log.complete(key_hash, second, after);
+                    } else if !log.restore(key_hash, second, change) {
                         log.push(key_hash, second, change);
                     }
                     model.insert((key_hash, second), change);
@@ -352,7 +401,12 @@ mod tests {
     }
 
     #[test]
-    fn a_change_takes_64_bytes() {
-        assert_eq!(size_of::<Slot>(), 64);
+    fn a_creation_takes_24_bytes_and_an_overwrite_104() {
+        let state = KeyState::new(Version::default(), Phase::Live, 1, 1);
+        let mut log = ChangeLog::default();
+        log.push_creation(1, 1, state.tag);
+        assert_eq!(log.heap_bytes(), 24);
+        log.push(2, 1, Change { before: Some(state), after: state, replaced_tag: state.tag });
+        assert_eq!(log.heap_bytes(), 24 + 104);
     }
 }

@@ -11,7 +11,7 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::changelog::{Change, ChangeLog};
+use super::changelog::{Change, ChangeLog, LoggedChange};
 use super::view::key_hash_range;
 use crate::entry::Version;
 use crate::merkle::{Delta, FANOUT};
@@ -125,9 +125,21 @@ impl Timeline {
         self.log.peek(key_hash)
     }
 
-    /// The second of a key's last logged change, and the key's state after that change.
-    fn last_change(&self, key_hash: u64) -> Option<(u32, KeyState)> {
-        self.log.of(key_hash).max_by_key(|logged| logged.second).map(|logged| (logged.second, logged.after()))
+    fn last_change(&self, key_hash: u64) -> Option<LoggedChange<'_>> {
+        self.log.of(key_hash).max_by_key(|logged| logged.second)
+    }
+
+    /// Returns the second of a key's last logged change, and the key's state after that change. If that change
+    /// created the key, this first completes it with the key's `current` state.
+    fn complete_last_change(&mut self, key_hash: u64, current: Option<KeyState>) -> Option<(u32, KeyState)> {
+        let last = self.last_change(key_hash)?;
+        let second = last.second;
+        if let Some(after) = last.after() {
+            return Some((second, after));
+        }
+        debug_assert!(current.is_some(), "a key was removed without a logged change");
+        self.log.complete(key_hash, second, current?);
+        Some((second, current?))
     }
 
     /// Whether the log has a change for this key. If not, the key's current state predates the log, so an
@@ -144,7 +156,7 @@ impl Timeline {
 
     /// The last state of a key that the store no longer holds, if the log has it.
     pub fn last_state(&self, key_hash: u64) -> Option<KeyState> {
-        if self.may_have_removed_keys() { self.last_change(key_hash).map(|(_, after)| after) } else { None }
+        if self.may_have_removed_keys() { self.last_change(key_hash)?.after() } else { None }
     }
 
     /// Erases a key's history, so that the key contributes to no past Merkle root. The key must already be
@@ -157,7 +169,8 @@ impl Timeline {
     /// order.
     fn take_changes(&mut self, key_hash: u64) -> Vec<(u32, Change)> {
         let mut changes: Vec<(u32, Change)> =
-            self.log.of(key_hash).map(|logged| (logged.second, logged.change())).collect();
+            self.log.of(key_hash).filter_map(|logged| Some((logged.second, logged.change()?))).collect();
+        debug_assert_eq!(changes.len(), self.log.of(key_hash).count(), "a creation was not completed");
         changes.sort_unstable_by_key(|(second, _)| *second);
         for (second, change) in &changes {
             self.log.remove(key_hash, *second);
@@ -170,8 +183,8 @@ impl Timeline {
     /// state before this call.
     pub fn insert(&mut self, key_hash: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
         let may_have_changes = current.is_some() || self.may_have_removed_keys();
+        let last = if may_have_changes { self.complete_last_change(key_hash, current) } else { None };
         if let [(second, state)] = *states {
-            let last = if may_have_changes { self.last_change(key_hash) } else { None };
             let is_newest = current.is_none_or(|held| held.order() < state.order());
             let follows =
                 |(s, after): (u32, KeyState)| s <= second && s > self.horizon && Some(after) == current;
@@ -222,21 +235,32 @@ impl Timeline {
     /// The allocation-free fast path of [`Timeline::insert`], for a single state that is the key's newest.
     fn append(&mut self, key_hash: u64, second: u32, before: Option<KeyState>, after: KeyState) {
         self.record_change(key_hash, second, before, after);
-        if before.is_none() || !self.log.amend(key_hash, second, after) {
+        if before.is_none() && after.phase == Phase::Live {
+            if self.make_room(second) {
+                self.log.push_creation(key_hash, second, after.tag);
+            }
+        } else if before.is_none() || !self.log.amend(key_hash, second, after) {
             self.log_change(key_hash, second, Change { before, after, replaced_tag: after.tag });
         }
     }
 
     fn log_change(&mut self, key_hash: u64, second: u32, change: Change) {
+        if self.make_room(second) {
+            self.log.push(key_hash, second, change);
+        }
+    }
+
+    /// Makes room in the log for a change in this second. Returns `false` if it is too old to be logged.
+    fn make_room(&mut self, second: u32) -> bool {
         if second <= self.horizon {
-            return;
+            return false;
         }
         if self.log.len() >= self.log_max {
             // Evict the oldest change, because late versions and requests usually refer to recent ones.
             self.last_incomplete_second =
                 self.last_incomplete_second.max(self.log.drop_oldest().unwrap_or(0));
         }
-        self.log.push(key_hash, second, change);
+        true
     }
 
     fn record_change(&mut self, key_hash: u64, second: u32, before: Option<KeyState>, after: KeyState) {
@@ -290,27 +314,29 @@ impl Timeline {
             self.log.range(first, last).filter(|logged| logged.second > settled.0).collect();
         later.sort_unstable_by_key(|logged| (logged.key_hash, logged.second));
         later.dedup_by_key(|logged| logged.key_hash);
-        let tag = |change: Change| change.before.filter(KeyState::is_in_merkle_tree).map(|state| state.tag);
-        later.iter().map(|logged| (logged.key_hash, tag(logged.change()))).collect()
+        let tag =
+            |before: Option<KeyState>| before.filter(KeyState::is_in_merkle_tree).map(|state| state.tag);
+        later.iter().map(|logged| (logged.key_hash, tag(logged.before()))).collect()
     }
 
-    fn changes_in(&self, bucket: u16) -> impl Iterator<Item = (u64, Change)> {
+    fn changes_in(&self, bucket: u16) -> impl Iterator<Item = LoggedChange<'_>> {
         let (first, last) = key_hash_range(bucket, bucket);
-        self.log.range(first, last).map(|logged| (logged.key_hash, logged.change()))
+        self.log.range(first, last)
     }
 
     /// The hash of the key that had this version, if the log still records it.
     pub fn find(&self, id: RumorId) -> Option<u64> {
-        let knows = |c: &Change| {
-            c.after.tag == id.tag || c.replaced_tag == id.tag || c.before.is_some_and(|f| f.tag == id.tag)
+        let knows = |logged: &LoggedChange<'_>| {
+            [logged.after_tag(), logged.replaced_tag()].contains(&id.tag)
+                || logged.before().is_some_and(|before| before.tag == id.tag)
         };
-        self.changes_in(id.bucket).filter(|(_, change)| knows(change)).map(|(key_hash, _)| key_hash).min()
+        self.changes_in(id.bucket).filter(knows).map(|logged| logged.key_hash).min()
     }
 
     /// The hashes of the keys in a bucket that had several versions within one second. The log may have
     /// forgotten some of these versions.
     pub fn often_rewritten_in_bucket(&self, bucket: u16) -> BTreeSet<u64> {
-        let rewritten = self.changes_in(bucket).filter(|(_, change)| change.replaced_tag != change.after.tag);
-        rewritten.map(|(key_hash, _)| key_hash).collect()
+        let rewritten = self.changes_in(bucket).filter(|logged| logged.replaced_tag() != logged.after_tag());
+        rewritten.map(|logged| logged.key_hash).collect()
     }
 }
