@@ -133,7 +133,9 @@ class Lease implements Held {
     this.#request = request
     this.token = token
     this.#controller = this.isInternal ? undefined : new AbortController()
-    this.signal = this.#controller ? refreshingSignal(this.#controller, () => this.#checkLease()) : UNUSED_SIGNAL
+    this.signal = this.#controller
+      ? refreshingSignal(this.#controller, () => this.#checkLease())
+      : UNUSED_SIGNAL
   }
 
   /** Returns the addon's request id of `lock`, or undefined if it is not a lock that `locks` has granted. */
