@@ -92,6 +92,6 @@ fn a_store_without_peers_frees_its_change_log_by_a_timer() {
         }
     });
     assert_eq!(store.deadline(), Mono::FAR);
-    // Each logged change takes 64 to 80 B, and its bucket's sums take the rest.
-    assert!((-120..=-100).contains(&(change / KEYS)), "{} B for each change", change / KEYS);
+    // Each logged creation takes 24 to 40 B, and its bucket's sums take the rest.
+    assert!((-80..=-60).contains(&(change / KEYS)), "{} B for each change", change / KEYS);
 }

@@ -54,7 +54,9 @@ fn slow_the_whole_system_keeps_its_guarantees() {
 #[test]
 fn slow_health_explains_updates_that_wait_for_a_lost_value() {
     // All copies of an updated value are lost, while a member without room remembers its version.
-    assert!(run(&draw(1004, None)).of("long outages that health() explained") > 0);
+    let figures = run(&draw(1004, None));
+    assert!(figures.of("long outages that health() explained") > 0);
+    assert_eq!(figures.of("remedies that an operator followed"), 1);
 }
 
 #[test]

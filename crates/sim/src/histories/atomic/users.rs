@@ -138,6 +138,19 @@ impl Users {
         (self.registers, self.confirmed) = ([Register::new(), Register::new()], [None; KEYS.len()]);
     }
 
+    /// Replaces the values of all keys with `set`, which starts them from nothing.
+    pub fn reset_values(&mut self, host: usize) {
+        for (index, key) in KEYS.into_iter().enumerate() {
+            let state = self.registers[index].change(0, None);
+            let set = |gossip: &mut Gossip, now| {
+                gossip.set(now, key, Arc::from(state.to_le_bytes()), None).ok().and(gossip.version_of(key))
+            };
+            if let Some(version) = self.world.command(host, set).flatten() {
+                self.states.insert((index, version), state);
+            }
+        }
+    }
+
     pub fn coordinator(&self) -> Option<usize> {
         let keeps = |gossip: &Gossip| gossip.locks_term().is_some_and(|term| term.coordinator == gossip.id());
         self.world.members().find(|(_, gossip)| keeps(gossip)).map(|(host, _)| host)

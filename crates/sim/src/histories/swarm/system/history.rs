@@ -411,6 +411,9 @@ impl<'a> History<'a> {
         if self.assumptions.has(Excuse::LostVoters) {
             self.restore_quorum()?;
         }
+        if self.assumptions.has(Excuse::LostValue) {
+            self.replace_lost_values()?;
+        }
         // The check of each second fails first if a promised feature is late.
         if !self.run_until(RECOVERS_WITHIN * 3, |history| history.works_since(since, &Feature::ALL))? {
             return Err(format!(
@@ -476,6 +479,24 @@ impl<'a> History<'a> {
             }
         }
         self.assumptions.withdraw(Excuse::LostVoters);
+        Ok(())
+    }
+
+    /// Follows the remedy of `update-value-missing`, if updates do not recover by themselves. They must work
+    /// afterwards.
+    fn replace_lost_values(&mut self) -> Result<(), String> {
+        let (since, updates) = (self.now(), [Feature::Update(0), Feature::Update(1)]);
+        if !self.run_until(RECOVERS_WITHIN * 2, |history| history.works_since(since, &updates))? {
+            let (health, now) = (&self.workloads.health, self.now());
+            let reports =
+                |host: &usize| health.recent(*host, now).any(|code| code == Code::UpdateValueMissing);
+            if let Some(host) = self.hosts().find(reports) {
+                self.users.note(|| format!("REMEDY on {host}: set"));
+                self.figures.count("remedies that an operator followed", 1);
+                self.users.reset_values(host);
+            }
+        }
+        self.assumptions.withdraw(Excuse::LostValue);
         Ok(())
     }
 
