@@ -70,9 +70,10 @@ impl Gossip {
     /// poll the components for new actions.
     pub(super) fn send_bulk(&mut self, now: Now) -> bool {
         let own_records_from = self.own_records_from();
+        let is_awaited = !self.acks.is_empty() || self.leave.has_begun();
         let Gossip { relay, sync, transfer, roster, store, index, .. } = self;
         let mut streams = Streams { now: now.mono, transfer, roster };
-        relay.send_batches(now.mono, roster, own_records_from, &mut streams);
+        relay.send_batches(now.mono, roster, own_records_from, is_awaited, &mut streams);
         let mut find = |id| find_for_repair(store, roster, index, id);
         sync.send_frames(now, &mut streams, &mut RepairSource { find: &mut find, max_payload: &mut |_| 0 })
             || self.transfer.has_work()
@@ -92,6 +93,7 @@ impl Gossip {
             self.traffic.dropped_malformed += 1;
             return self.transfer.refuse(now, stream, &self.roster);
         };
+        self.relay.count_batch_arrival(now.mono, entries.len());
         let refused = self.join.is_joining();
         if let Some(span) = span.filter(|_| !refused) {
             let (encoded, count) = self.filter_batch(now, from, encoded, &entries);

@@ -1,4 +1,4 @@
-//! Batches (`T15`-`T18`): a member with a high write rate sends its entries in batches, over streams that
+//! Batches (`T15`-`T19`): a member with a high write rate sends its entries in batches, over streams that
 //! form a binary tree.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::links::{Batch, BatchCopy, BatchDelivery, BatchLink, LinkHealth};
-use super::pace::SmoothedRate;
+use super::pace::{ClusterLoad, SmoothedRate};
 use super::records::RelayRecord;
 use super::{Relay, tree};
 use crate::bulk::BulkStreams;
@@ -24,6 +24,11 @@ use crate::wire::{BATCH_BYTES_MAX, Span, append_to_batch, decode_batch, record_m
 const BATCHING_BYTES_PER_SECOND_MIN: f64 = 240_000.0;
 /// A partly filled batch is sent no sooner than this after the previous batch.
 const PARTIAL_BATCH_INTERVAL: Duration = Duration::from_millis(10);
+/// In a busy cluster, a member switches to batches at this lower write rate (`T19`).
+const BUSY_BATCHING_BYTES_PER_SECOND_MIN: f64 = 24_000.0;
+/// The interval between the batches of a member that batches only because the cluster is busy. Each batch has a
+/// fixed CPU cost on every member, so batches of a few entries would cost more than datagrams.
+const BUSY_BATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum bytes of batches queued, across all peers. Beyond this, the oldest batch is dropped, and
 /// anti-entropy delivers its entries.
 pub(super) const QUEUED_BYTES_MAX: usize = 64 << 20;
@@ -49,6 +54,9 @@ pub(super) struct Batches {
     /// The rate of local writes in bytes per second. An entry is counted when it leaves the write queue for a
     /// batch or a datagram.
     pub written: SmoothedRate,
+    pub load: ClusterLoad,
+    /// When this member created its previous batch.
+    made_at: Option<Mono>,
     /// The earliest time at which a partly filled batch may be sent.
     next_at: Mono,
     /// Caches whether all live members support batches, together with the member table's change counter at
@@ -118,8 +126,20 @@ impl Batches {
     /// Whether local writes should be sent in batches: batching is possible, and the write rate is high
     /// enough if the `queued` bytes count too.
     fn should_batch(&mut self, now: Mono, queued: usize, roster: &Roster) -> bool {
-        self.written.per_second_with(now, queued) >= BATCHING_BYTES_PER_SECOND_MIN
-            && self.can_batch(now, roster)
+        let rate_min = match self.load.is_busy(now) {
+            true => BUSY_BATCHING_BYTES_PER_SECOND_MIN,
+            false => BATCHING_BYTES_PER_SECOND_MIN,
+        };
+        self.written.per_second_with(now, queued) >= rate_min && self.can_batch(now, roster)
+    }
+
+    /// Sets the time at which the `queued` bytes may be sent in a partly filled batch.
+    fn schedule_partial_batch(&mut self, now: Mono, queued: usize, is_awaited: bool) {
+        let may_wait = !is_awaited
+            && self.load.is_busy(now)
+            && self.written.per_second_with(now, queued) < BATCHING_BYTES_PER_SECOND_MIN;
+        let interval = if may_wait { BUSY_BATCH_INTERVAL } else { PARTIAL_BATCH_INTERVAL };
+        self.next_at = self.made_at.map_or(Mono(0), |at| at + interval);
     }
 
     fn probe(&mut self, now: Mono, id: MemberId) {
@@ -255,7 +275,7 @@ impl Relay {
         self.pace.count_sent(now, count, 0);
         let batches = &mut self.batches;
         batches.written.count(now, entries.len());
-        batches.next_at = now + PARTIAL_BATCH_INTERVAL;
+        (batches.made_at, batches.next_at) = (Some(now), now + PARTIAL_BATCH_INTERVAL);
         batches.queue_batch(entries.into(), count, now, span_of_all_others(roster));
         batches.unsent.insert(batches.last_number, (since, batches.total_bytes));
         self.trim_batches(now);
@@ -287,6 +307,11 @@ impl Relay {
         self.metrics.unflushed_dropped += unsent as u64;
     }
 
+    /// Counts the entries of a received batch toward the cluster's load (`T19`).
+    pub fn count_batch_arrival(&mut self, now: Mono, entries: usize) {
+        self.batches.load.count(now, entries, self.pace.arrivals.per_second(now));
+    }
+
     /// Queues a received batch of `count` entries for forwarding to the members in the ring range `span`.
     pub fn forward_batch(&mut self, now: Mono, entries: Arc<[u8]>, count: usize, span: Span) {
         if count > 0 {
@@ -312,19 +337,24 @@ impl Relay {
     }
 
     /// Creates, routes and sends the batches that are due. Routing waits until `own_records_from`, because
-    /// before then this member knows too few peers.
+    /// before then this member knows too few peers. `is_awaited` means that a caller is waiting for local
+    /// writes to replicate, so they must not be delayed to save CPU (`T19`).
     pub fn send_batches(
         &mut self,
         now: Mono,
         roster: &Roster,
         own_records_from: Mono,
+        is_awaited: bool,
         streams: &mut dyn BulkStreams,
     ) {
         let queued = self.own_entries.queued_bytes();
         self.own_entries.is_for_batches =
             self.own_entries.has_large || queued > 0 && self.batches.should_batch(now, queued, roster);
-        if self.own_entries.is_for_batches && self.batches.next_at <= now {
-            self.make_batch(now, roster);
+        if self.own_entries.is_for_batches {
+            self.batches.schedule_partial_batch(now, queued, is_awaited);
+            if self.batches.next_at <= now {
+                self.make_batch(now, roster);
+            }
         }
         if self.batches.is_empty() && self.batches.links.is_empty() {
             return;

@@ -190,9 +190,11 @@ impl Relay {
         self.pace.records_per_second(now).max(self.pace.arrivals.per_second(now))
     }
 
-    /// Counts a record that arrived along the relay tree toward [`Relay::records_per_second`].
+    /// Counts a record that arrived along the relay tree toward [`Relay::records_per_second`], and toward the
+    /// cluster's load (`T19`).
     pub fn count_arrival(&mut self, now: Mono) {
         self.pace.arrivals.count(now, 1);
+        self.batches.load.count(now, 1, self.pace.arrivals.per_second(now));
     }
 
     /// Queues a local write for replication (`T4`). Either [`Relay::carries`] or
@@ -214,7 +216,7 @@ impl Relay {
     /// does not wake up for every write.
     pub fn put_unsent(&mut self, now: Mono, id: RumorId) {
         self.queue_id(now, Tree::Entries, id);
-        self.count_arrival(now);
+        self.pace.arrivals.count(now, 1);
     }
 
     /// Queues this member's own record for replication.

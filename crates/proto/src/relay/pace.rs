@@ -2,7 +2,8 @@
 //!
 //! - how often a datagram is sent to each peer (`T5`),
 //! - how much a writer may send to several forwarders itself, instead of through a single peer (`T4`),
-//! - how often other members are asked to deliver a record to an unresponsive peer (`T9`).
+//! - how often other members are asked to deliver a record to an unresponsive peer (`T9`),
+//! - when the cluster is too busy for datagrams (`T19`).
 
 use std::time::Duration;
 
@@ -34,6 +35,15 @@ const HELP_CREDIT_PER_RECORD: f64 = 0.25;
 /// Maximum credit that can be saved up for asking other members to deliver records to unresponsive peers.
 const HELP_CREDIT_MAX: f64 = 16.0;
 
+/// The cluster is busy once this many records per second arrive, in datagrams and batches together.
+const BUSY_CLUSTER_RECORDS_PER_SECOND: f64 = 6_000.0;
+/// To make the cluster busy, at least this many of those records per second must arrive in datagrams. A bulk
+/// load on one member therefore does not delay the writes of others.
+const BUSY_CLUSTER_DATAGRAM_RECORDS_PER_SECOND: f64 = 1_500.0;
+/// The cluster stays busy for this long after the rate drops. An overloaded member receives records in bursts,
+/// and returning to datagrams between them would add to the overload.
+const BUSY_CLUSTER_HOLD: Duration = Duration::from_secs(5);
+
 /// Records or bytes per second, smoothed over [`SMOOTHING_SECS`].
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SmoothedRate {
@@ -53,6 +63,30 @@ impl SmoothedRate {
 
     pub fn per_second(&self, now: Mono) -> f64 {
         self.value * (-now.since(self.counted_at).as_secs_f64() / SMOOTHING_SECS).exp()
+    }
+}
+
+/// Tracks whether the other members together write so much that moderate writers should use batches (`T19`).
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ClusterLoad {
+    /// The rate of records received in datagrams and batches.
+    records: SmoothedRate,
+    busy_until: Mono,
+}
+
+impl ClusterLoad {
+    pub fn is_busy(&self, now: Mono) -> bool {
+        now < self.busy_until
+    }
+
+    /// Counts received records. `datagram_rate` is the number of records per second that arrive in datagrams.
+    pub fn count(&mut self, now: Mono, records: usize, datagram_rate: f64) {
+        self.records.count(now, records);
+        if self.records.value >= BUSY_CLUSTER_RECORDS_PER_SECOND
+            && (self.is_busy(now) || datagram_rate >= BUSY_CLUSTER_DATAGRAM_RECORDS_PER_SECOND)
+        {
+            self.busy_until = now + BUSY_CLUSTER_HOLD;
+        }
     }
 }
 

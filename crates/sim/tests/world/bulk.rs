@@ -1,4 +1,4 @@
-//! Tests bulk transfers: batches of writes (`T15`-`T18`) and anti-entropy over streams (`S9`). Times are
+//! Tests bulk transfers: batches of writes (`T15`-`T19`) and anti-entropy over streams (`S9`). Times are
 //! virtual.
 
 #![allow(clippy::unwrap_used, clippy::panic)]
@@ -17,6 +17,8 @@ const MS: Duration = Duration::from_millis(1);
 const BEFORE_REPAIR: Duration = Duration::from_millis(2_900);
 /// Bytes of an entry of [`write`] on the wire.
 const ENTRY_BYTES: u64 = 129;
+/// The type number of the RECORD message.
+const RECORD: usize = 7;
 
 fn cluster(members: usize, config: Config) -> World {
     let mut world = World::new(1, members, config);
@@ -245,4 +247,79 @@ fn a_large_repair_continues_by_datagram_where_streams_are_blocked() {
         let (took, _) = repair(100, writer, 0..10_000, false);
         assert!(took < Duration::from_secs(2), "{took:?}");
     }
+}
+
+/// Lets each of the first `writers` hosts write one new key in every `interval_ms`, for `duration_ms`.
+fn write_everywhere(world: &mut World, writers: usize, interval_ms: usize, duration_ms: usize) {
+    let run = world.gossip(0).unwrap().len();
+    for ms in 0..duration_ms {
+        for host in (0..writers).filter(|host| (host + ms) % interval_ms == 0) {
+            world.write(host, &format!("key/{run}/{host}/{ms}"), [7; 100]);
+        }
+        world.run(MS);
+    }
+}
+
+/// A cluster of 16 members that has been taking 8,000 writes a second for one second.
+fn busy_cluster() -> World {
+    let mut world = cluster(16, Config::lan());
+    write_everywhere(&mut world, 16, 2, 1_000);
+    world
+}
+
+#[test]
+fn moderate_writers_send_ten_batches_a_second_while_the_cluster_is_busy() {
+    let mut world = busy_cluster();
+    let datagram_records = |world: &World| world.sum(|metrics| metrics.messages.sent[RECORD]);
+    let (batches, records) = (batches_sent(&world), datagram_records(&world));
+    write_everywhere(&mut world, 16, 2, 1_000);
+    // Each of the 16 writers makes ten batches, and 15 members get each.
+    assert_eq!((batches_sent(&world) - batches, datagram_records(&world) - records), (16 * 10 * 15, 0));
+    let hosts = all(&world);
+    expect_keys(&mut world, &hosts, 16_000, MS * 120);
+
+    // At a quarter of the writers, the cluster is no longer busy, although each of them writes as fast.
+    write_everywhere(&mut world, 4, 2, 5_500);
+    let batches = batches_sent(&world);
+    write_everywhere(&mut world, 4, 2, 500);
+    assert_eq!(batches_sent(&world), batches);
+}
+
+#[test]
+fn a_bulk_load_does_not_make_moderate_writers_use_batches() {
+    let mut world = cluster(3, Config::lan());
+    for ms in 0..1_000 {
+        (0..10).for_each(|number| world.write(0, &format!("bulk/{ms}/{number}"), [7; 100]));
+        world.write(1, &format!("key/{ms}"), [7; 100]);
+        world.run(MS);
+    }
+    let datagram_records = world.gossip(1).unwrap().metrics(world.clock(1)).messages.sent[RECORD];
+    assert!(datagram_records >= 1_000, "{datagram_records}");
+}
+
+#[test]
+fn a_busy_cluster_does_not_delay_a_write_that_a_caller_waits_for() {
+    let has_key = |world: &World, key: &str| {
+        world.up().all(|host| world.gossip(host).unwrap().get(world.clock(host), key.as_bytes()).is_some())
+    };
+    let mut world = busy_cluster();
+    let mut longest_ms = |is_awaited: bool| {
+        let mut longest_ms = 0;
+        for number in 0..5 {
+            let key = format!("probe/{is_awaited}/{number}");
+            world.write(0, &key, [7; 100]);
+            if is_awaited {
+                world.command(0, |g, now| g.spread(now, key.as_bytes(), None, 15, MS * 1_000).unwrap());
+            }
+            let mut ms = 0;
+            while !has_key(&world, &key) {
+                write_everywhere(&mut world, 16, 2, 2);
+                ms += 2;
+            }
+            longest_ms = longest_ms.max(ms);
+        }
+        longest_ms
+    };
+    let (plain_ms, awaited_ms) = (longest_ms(false), longest_ms(true));
+    assert!((80..=120).contains(&plain_ms) && awaited_ms <= 20, "{plain_ms} ms, {awaited_ms} ms");
 }
