@@ -50,6 +50,7 @@ impl Gossip {
                 .map(|newest| self.rumor_id_of_version(key, newest)),
         };
         let latest = newest.unwrap_or(requested).max(requested);
+        self.relay.expedite_writes();
         self.acks.wait(now, target, members, age(now, latest), timeout, &self.roster)
     }
 

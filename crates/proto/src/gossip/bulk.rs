@@ -70,10 +70,12 @@ impl Gossip {
     /// poll the components for new actions.
     pub(super) fn send_bulk(&mut self, now: Now) -> bool {
         let own_records_from = self.own_records_from();
-        let is_awaited = !self.acks.is_empty() || self.leave.has_begun();
+        if self.leave.has_begun() {
+            self.relay.expedite_writes();
+        }
         let Gossip { relay, sync, transfer, roster, store, index, .. } = self;
         let mut streams = Streams { now: now.mono, transfer, roster };
-        relay.send_batches(now.mono, roster, own_records_from, is_awaited, &mut streams);
+        relay.send_batches(now.mono, roster, own_records_from, &mut streams);
         let mut find = |id| find_for_repair(store, roster, index, id);
         sync.send_frames(now, &mut streams, &mut RepairSource { find: &mut find, max_payload: &mut |_| 0 })
             || self.transfer.has_work()
@@ -93,7 +95,9 @@ impl Gossip {
             self.traffic.dropped_malformed += 1;
             return self.transfer.refuse(now, stream, &self.roster);
         };
-        self.relay.count_batch_arrival(now.mono, entries.len());
+        if let Some(first) = entries.first() {
+            self.relay.count_batch_arrival(now.mono, first.version.writer, entries.len());
+        }
         let refused = self.join.is_joining();
         if let Some(span) = span.filter(|_| !refused) {
             let (encoded, count) = self.filter_batch(now, from, encoded, &entries);

@@ -58,7 +58,10 @@ impl Gossip {
         self.expect_writer(me);
         let had_value = self.store.is_known_to_watchers(key);
         let entry = self.store.set_ephemeral(now, key, value, me)?;
-        Ok(self.publish_local_write(now, entry, had_value))
+        let written = self.publish_local_write(now, entry, had_value);
+        // Leader announcements are ephemeral values, and a failover waits for them.
+        self.relay.expedite_writes();
+        Ok(written)
     }
 
     /// Tells the store whether `writer` is live, which decides whether its ephemeral values are visible. Call

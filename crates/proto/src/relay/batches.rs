@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::links::{Batch, BatchCopy, BatchDelivery, BatchLink, LinkHealth};
 use super::pace::{ClusterLoad, SmoothedRate};
-use super::records::RelayRecord;
+use super::records::{RelayRecord, WriteQueue};
 use super::{Relay, tree};
 use crate::bulk::BulkStreams;
 use crate::member::{MemberId, TAKES_BATCHES};
@@ -123,23 +123,29 @@ impl Batches {
         is_reached && self.supported.is_some_and(|(_, all)| all)
     }
 
-    /// Whether local writes should be sent in batches: batching is possible, and the write rate is high
-    /// enough if the `queued` bytes count too.
-    fn should_batch(&mut self, now: Mono, queued: usize, roster: &Roster) -> bool {
-        let rate_min = match self.load.is_busy(now) {
-            true => BUSY_BATCHING_BYTES_PER_SECOND_MIN,
-            false => BATCHING_BYTES_PER_SECOND_MIN,
-        };
-        self.written.per_second_with(now, queued) >= rate_min && self.can_batch(now, roster)
+    /// Whether this member writes enough for batches in any cluster, if the `queued` bytes count too.
+    fn writes_fast(&self, now: Mono, queued: usize) -> bool {
+        self.written.per_second_with(now, queued) >= BATCHING_BYTES_PER_SECOND_MIN
     }
 
-    /// Sets the time at which the `queued` bytes may be sent in a partly filled batch.
-    fn schedule_partial_batch(&mut self, now: Mono, queued: usize, is_awaited: bool) {
-        let may_wait = !is_awaited
-            && self.load.is_busy(now)
-            && self.written.per_second_with(now, queued) < BATCHING_BYTES_PER_SECOND_MIN;
-        let interval = if may_wait { BUSY_BATCH_INTERVAL } else { PARTIAL_BATCH_INTERVAL };
-        self.next_at = self.made_at.map_or(Mono(0), |at| at + interval);
+    /// The minimum interval between partly filled batches of the writes in `queue`, or `None` if those writes
+    /// should be sent in datagrams.
+    fn batch_interval(&mut self, now: Mono, queue: &WriteQueue, roster: &Roster) -> Option<Duration> {
+        let queued = queue.queued_bytes();
+        if queue.has_large {
+            return Some(PARTIAL_BATCH_INTERVAL);
+        }
+        let interval = if queued == 0 {
+            None
+        } else if self.writes_fast(now, queued) {
+            Some(PARTIAL_BATCH_INTERVAL)
+        } else {
+            let may_wait = !queue.is_urgent
+                && self.load.is_busy(now)
+                && self.written.per_second_with(now, queued) >= BUSY_BATCHING_BYTES_PER_SECOND_MIN;
+            may_wait.then_some(BUSY_BATCH_INTERVAL)
+        };
+        interval.filter(|_| self.can_batch(now, roster))
     }
 
     fn probe(&mut self, now: Mono, id: MemberId) {
@@ -248,7 +254,8 @@ impl Relay {
         if bytes > BATCH_BYTES_MAX {
             return false;
         }
-        let is_wanted = self.batches.should_batch(now, self.own_entries.queued_bytes(), roster);
+        let is_wanted = self.batches.writes_fast(now, self.own_entries.queued_bytes())
+            && self.batches.can_batch(now, roster);
         if !is_wanted {
             self.batches.written.count(now, bytes);
         }
@@ -307,9 +314,16 @@ impl Relay {
         self.metrics.unflushed_dropped += unsent as u64;
     }
 
-    /// Counts the entries of a received batch toward the cluster's load (`T19`).
-    pub fn count_batch_arrival(&mut self, now: Mono, entries: usize) {
-        self.batches.load.count(now, entries, self.pace.arrivals.per_second(now));
+    /// Sends the queued local writes without the delay that a busy cluster would add (`T19`).
+    pub fn expedite_writes(&mut self) {
+        self.own_entries.is_urgent = self.own_entries.queued_bytes() > 0;
+    }
+
+    /// Counts a received batch of `entries` entries from `writer` toward the cluster's load (`T19`).
+    pub fn count_batch_arrival(&mut self, now: Mono, writer: MemberId, entries: usize) {
+        if self.batches.load.is_new_batch_writer(writer) {
+            self.batches.load.count(now, entries, self.pace.arrivals.per_second(now));
+        }
     }
 
     /// Queues a received batch of `count` entries for forwarding to the members in the ring range `span`.
@@ -337,21 +351,18 @@ impl Relay {
     }
 
     /// Creates, routes and sends the batches that are due. Routing waits until `own_records_from`, because
-    /// before then this member knows too few peers. `is_awaited` means that a caller is waiting for local
-    /// writes to replicate, so they must not be delayed to save CPU (`T19`).
+    /// before then this member knows too few peers.
     pub fn send_batches(
         &mut self,
         now: Mono,
         roster: &Roster,
         own_records_from: Mono,
-        is_awaited: bool,
         streams: &mut dyn BulkStreams,
     ) {
-        let queued = self.own_entries.queued_bytes();
-        self.own_entries.is_for_batches =
-            self.own_entries.has_large || queued > 0 && self.batches.should_batch(now, queued, roster);
-        if self.own_entries.is_for_batches {
-            self.batches.schedule_partial_batch(now, queued, is_awaited);
+        let interval = self.batches.batch_interval(now, &self.own_entries, roster);
+        self.own_entries.is_for_batches = interval.is_some();
+        if let Some(interval) = interval {
+            self.batches.next_at = self.batches.made_at.map_or(Mono(0), |at| at + interval);
             if self.batches.next_at <= now {
                 self.make_batch(now, roster);
             }

@@ -9,10 +9,13 @@ use crate::bulk::{BulkStreams, StreamState};
 use crate::member::{MemberId, TAKES_BATCHES};
 use crate::output::StreamId;
 use crate::time::Mono;
-use crate::wire::{Message, Span};
+use crate::wire::{BATCH_BYTES_MAX, Message, Span};
 
-/// Maximum unacknowledged batches on the stream to one peer.
-const BATCHES_IN_FLIGHT_MAX: usize = 16;
+/// The window of a stream: the maximum bytes of unacknowledged batches, counted in full batches.
+const WINDOW_BATCHES: usize = 16;
+/// A smaller batch still counts as this many bytes of the window. That limits the window to 48 batches, whose
+/// acknowledgements fit in the receiver's send queue.
+const WINDOW_BYTES_PER_BATCH_MIN: usize = BATCH_BYTES_MAX / 3;
 /// A peer counts as slow if it takes this long to acknowledge a batch, and as unreachable if connecting takes
 /// this long.
 const SLOW_LINK_TIMEOUT: Duration = Duration::from_millis(500);
@@ -133,11 +136,16 @@ impl BatchLink {
         in_flight.chain(self.queue.drain(..)).filter(|copy| copy.batch.count > 0).collect()
     }
 
+    fn has_room_in_window(&self) -> bool {
+        let sizes = self.in_flight.iter().map(|(_, copy)| copy.batch.entries.len());
+        let used: usize = sizes.map(|bytes| bytes.max(WINDOW_BYTES_PER_BATCH_MIN)).sum();
+        used + WINDOW_BYTES_PER_BATCH_MIN <= WINDOW_BATCHES * BATCH_BYTES_MAX
+    }
+
     /// Sends the next queued batch and returns it, unless the stream is busy or too many batches are
     /// unacknowledged.
     pub fn send(&mut self, now: Mono, streams: &mut dyn BulkStreams) -> Option<Arc<Batch>> {
-        let stream =
-            self.stream.filter(|_| !self.queue.is_empty() && self.in_flight.len() < BATCHES_IN_FLIGHT_MAX)?;
+        let stream = self.stream.filter(|_| !self.queue.is_empty() && self.has_room_in_window())?;
         if streams.state(stream) != StreamState::Ready {
             return None;
         }
@@ -152,7 +160,7 @@ impl BatchLink {
     pub fn acknowledge(&mut self, now: Mono, stream: StreamId, is_refused: bool) -> Option<BatchCopy> {
         self.stream.filter(|own| *own == stream)?;
         let (sent_at, copy) = self.in_flight.pop_front()?;
-        let is_behind = self.health == LinkHealth::Lagging && self.queue.len() > BATCHES_IN_FLIGHT_MAX;
+        let is_behind = self.health == LinkHealth::Lagging && self.queue.len() > WINDOW_BATCHES;
         let lags = is_refused || is_behind || now >= sent_at + SLOW_LINK_TIMEOUT;
         self.health = if lags { LinkHealth::Lagging } else { LinkHealth::Good };
         Some(copy)

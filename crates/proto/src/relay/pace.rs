@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use crate::bucket::Bucket;
+use crate::member::MemberId;
 use crate::time::Mono;
 
 /// The time constant for smoothing rates, in seconds.
@@ -37,8 +38,8 @@ const HELP_CREDIT_MAX: f64 = 16.0;
 
 /// The cluster is busy once this many records per second arrive, in datagrams and batches together.
 const BUSY_CLUSTER_RECORDS_PER_SECOND: f64 = 6_000.0;
-/// To make the cluster busy, at least this many of those records per second must arrive in datagrams. A bulk
-/// load on one member therefore does not delay the writes of others.
+/// To make the cluster busy, at least this many of those records per second must arrive in datagrams.
+/// Otherwise, moving them into batches would save little.
 const BUSY_CLUSTER_DATAGRAM_RECORDS_PER_SECOND: f64 = 1_500.0;
 /// The cluster stays busy for this long after the rate drops. An overloaded member receives records in bursts,
 /// and returning to datagrams between them would add to the overload.
@@ -72,11 +73,24 @@ pub(super) struct ClusterLoad {
     /// The rate of records received in datagrams and batches.
     records: SmoothedRate,
     busy_until: Mono,
+    /// The last two distinct writers whose batches arrived, newest first.
+    batch_writers: [Option<MemberId>; 2],
 }
 
 impl ClusterLoad {
     pub fn is_busy(&self, now: Mono) -> bool {
         now < self.busy_until
+    }
+
+    /// Records the writer of a received batch. Returns `false` if it is one of the last two writers. Its batch
+    /// must then not count, so that a bulk load on one or two members does not keep the cluster busy.
+    pub fn is_new_batch_writer(&mut self, writer: MemberId) -> bool {
+        let [latest, previous] = self.batch_writers;
+        if latest == Some(writer) {
+            return false;
+        }
+        self.batch_writers = [Some(writer), latest];
+        previous != Some(writer)
     }
 
     /// Counts received records. `datagram_rate` is the number of records per second that arrive in datagrams.

@@ -104,6 +104,8 @@ pub(super) struct WriteQueue {
     pub is_for_batches: bool,
     /// Whether a queued entry may be too large for a datagram.
     pub has_large: bool,
+    /// Whether a queued entry may be too urgent to wait for a batch in a busy cluster (`T19`).
+    pub is_urgent: bool,
     /// The entries that have moved on to the peers' send queues, in order. Each is dropped from this list
     /// once it has been sent to a peer.
     released: VecDeque<Arc<RelayRecord>>,
@@ -167,7 +169,7 @@ impl WriteQueue {
         self.first_seq = self.first_seq.wrapping_add(1);
         self.queued_bytes -= first.bytes;
         if self.queue.is_empty() {
-            self.has_large = false;
+            (self.has_large, self.is_urgent) = (false, false);
             self.queue.shrink_to(IDLE_CAPACITY);
             self.seq_by_bucket.shrink_to(IDLE_CAPACITY, |&(bucket, _)| bucket_hash(bucket));
         }

@@ -286,15 +286,29 @@ fn moderate_writers_send_ten_batches_a_second_while_the_cluster_is_busy() {
 }
 
 #[test]
-fn a_bulk_load_does_not_make_moderate_writers_use_batches() {
+fn a_bulk_load_does_not_keep_moderate_writers_on_batches() {
     let mut world = cluster(3, Config::lan());
-    for ms in 0..1_000 {
-        (0..10).for_each(|number| world.write(0, &format!("bulk/{ms}/{number}"), [7; 100]));
-        world.write(1, &format!("key/{ms}"), [7; 100]);
-        world.run(MS);
-    }
-    let datagram_records = world.gossip(1).unwrap().metrics(world.clock(1)).messages.sent[RECORD];
+    let load = |world: &mut World, duration: Range<usize>| {
+        for ms in duration {
+            (0..10).for_each(|number| world.write(0, &format!("{ms}/{number}"), [7; 20]));
+            world.write(1, &format!("key/{ms}"), [7; 100]);
+            world.run(MS);
+        }
+        world.gossip(1).unwrap().metrics(world.clock(1)).messages.sent[RECORD]
+    };
+    // The load starts in datagrams, which makes the cluster busy for five seconds.
+    let before = load(&mut world, 0..6_000);
+    let datagram_records = load(&mut world, 6_000..7_000) - before;
     assert!(datagram_records >= 1_000, "{datagram_records}");
+}
+
+#[test]
+fn the_small_batches_of_many_writers_keep_up_on_a_slow_network() {
+    let mut world = cluster(32, Config::lan());
+    world.network.delay = MS * 100;
+    write_everywhere(&mut world, 32, 4, 2_500);
+    let hosts = all(&world);
+    expect_keys(&mut world, &hosts, 20_000, MS * 800);
 }
 
 #[test]
