@@ -26,8 +26,8 @@ const BATCHING_BYTES_PER_SECOND_MIN: f64 = 240_000.0;
 const PARTIAL_BATCH_INTERVAL: Duration = Duration::from_millis(10);
 /// In a busy cluster, a member switches to batches at this lower write rate (`T19`).
 const BUSY_BATCHING_BYTES_PER_SECOND_MIN: f64 = 24_000.0;
-/// The interval between the batches of a member that batches only because the cluster is busy. Each batch has a
-/// fixed CPU cost on every member, so batches of a few entries would cost more than datagrams.
+/// The interval between the batches of a member that batches only because the cluster is busy. Each batch has
+/// a fixed CPU cost on every member, so batches of a few entries would cost more than datagrams.
 const BUSY_BATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum bytes of batches queued, across all peers. Beyond this, the oldest batch is dropped, and
 /// anti-entropy delivers its entries.

@@ -41,8 +41,8 @@ const BUSY_CLUSTER_RECORDS_PER_SECOND: f64 = 6_000.0;
 /// To make the cluster busy, at least this many of those records per second must arrive in datagrams.
 /// Otherwise, moving them into batches would save little.
 const BUSY_CLUSTER_DATAGRAM_RECORDS_PER_SECOND: f64 = 1_500.0;
-/// The cluster stays busy for this long after the rate drops. An overloaded member receives records in bursts,
-/// and returning to datagrams between them would add to the overload.
+/// The cluster stays busy for this long after the rate drops. An overloaded member receives records in
+/// bursts, and returning to datagrams between them would add to the overload.
 const BUSY_CLUSTER_HOLD: Duration = Duration::from_secs(5);
 
 /// Records or bytes per second, smoothed over [`SMOOTHING_SECS`].
@@ -82,8 +82,8 @@ impl ClusterLoad {
         now < self.busy_until
     }
 
-    /// Records the writer of a received batch. Returns `false` if it is one of the last two writers. Its batch
-    /// must then not count, so that a bulk load on one or two members does not keep the cluster busy.
+    /// Records the writer of a received batch. Returns `false` if it is one of the last two writers. Its
+    /// batch must then not count, so that a bulk load on one or two members does not keep the cluster busy.
     pub fn is_new_batch_writer(&mut self, writer: MemberId) -> bool {
         let [latest, previous] = self.batch_writers;
         if latest == Some(writer) {
