@@ -149,9 +149,11 @@ impl Handle {
         if begun.is_ok() {
             let shared = Arc::clone(&self.shared);
             let wait = async move {
-                let _ =
-                    tokio::time::timeout(timeout + LEAVE_GRACE_PERIOD, shared.wait_for_phase(Phase::Left))
-                        .await;
+                // Two separate timers: if the process was paused past the timeout, the engine still gets the
+                // grace period to finish the leave and report unacknowledged writes.
+                for limit in [timeout, LEAVE_GRACE_PERIOD] {
+                    let _ = tokio::time::timeout(limit, shared.wait_for_phase(Phase::Left)).await;
+                }
             };
             if let Some(task) = process.and_then(|process| process.spawn(wait)) {
                 let _ = task.await;
