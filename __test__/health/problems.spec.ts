@@ -139,8 +139,9 @@ test('store-full says whether the member is missing keys of its peers', async (t
     limits,
     logger: {},
   })
+  // The store is reported as full before it has rejected its first entry.
+  await until(async () => Number((await problem(b, 'store-full')).evidence.refused) > 0)
   const full = await problem(b, 'store-full')
-  t.true(Number(full.evidence.refused) > 0)
   t.regex(full.message, /this member is missing keys from other members/)
   await using c = await Cluster.start({ name: 'c', limits: { entriesMax: 1 }, logger: {} })
   c.state.set('a', 1)

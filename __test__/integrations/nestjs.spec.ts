@@ -73,6 +73,7 @@ test('after a signal, readiness fails for delayMs before the servers close', asy
   }
   const app = await start(200)
   const cluster = app.get(Cluster)
+  await cluster.ready()
   t.true(cluster.health().ready)
   // NestJS calls `dispose` between the shutdown hooks, to close the servers.
   Object.assign(app, { dispose: async () => void seen.push(cluster.health().ready, cluster.health().live) })

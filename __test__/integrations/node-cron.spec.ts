@@ -60,6 +60,8 @@ test('noOverlap skips a run while the previous one is still running on another s
   t.true(await b.shouldRun(key('other', 2), 0))
   await a.onComplete(key('sync', 1))
   await a.onComplete(key('unknown', 1))
+  // Another member can find a lock taken for a moment after its release, so wait for the release to arrive.
+  await tc.clusters[1]?.namespace('node-cron').lock('sync', () => {})
   t.true(await b.shouldRun(key('sync', 3), 0))
   // The lock is released when its holder dies.
   await tc.kill(1)

@@ -135,9 +135,11 @@ test('a member whose store is too small for the state does not become ready', as
     seeds,
     limits: { entriesMax: 500 },
   })
+  const isFull = () => small.health().problems.some(({ code }) => code === 'store-full')
+  await until(isFull)
   await t.throwsAsync(small.ready({ timeoutMs: 3_000 }), { code: 'ERR_HEARSAY_TIMEOUT', message: /state/ })
   t.false(small.health().ready)
-  t.true(small.health().problems.some(({ code }) => code === 'store-full'))
+  t.true(isFull())
   // The member has synced as much as it can, which is enough for locks.
   await a.lock('key', () => 0)
   t.is(await small.lock('key', () => 'locked', { timeoutMs: 10_000 }), 'locked')

@@ -60,6 +60,8 @@ test('a three-step rotation with rotateKeys() loses no message', async (t) => {
     }
   }
   await more(10)
+  // Each member writes at most 50 state keys, and one member may have sent most of the messages.
+  await until(() => tc.clusters.every(({ state }) => state.size > 100))
   const { heard, broadcasts, sends } = await count()
   t.true(broadcasts >= 130)
   t.deepEqual(

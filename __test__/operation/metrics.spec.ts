@@ -76,7 +76,10 @@ test('byte counters include broadcasts and requests', async (t) => {
   b.respond('ask', () => 1)
   a.broadcast('news', payload)
   await Promise.all([heard, a.request('b', 'ask', payload)])
-  t.true(sampleOf(a.prometheus(), 'hearsay_bytes_total{channel="stream",direction="sent"}') > 200_000)
+  // The sender counts bytes after it has written them, so the receiver can have them first.
+  await until(
+    () => sampleOf(a.prometheus(), 'hearsay_bytes_total{channel="stream",direction="sent"}') > 200_000,
+  )
   t.true(sampleOf(b.prometheus(), 'hearsay_bytes_total{channel="stream",direction="received"}') > 200_000)
 })
 
