@@ -119,6 +119,7 @@ export class Components {
       size: () => host.callOr(0, (addon) => addon.liveCount()),
       ready: () => host.callOr(false, (addon) => addon.isReady()),
       synced: () => host.callOr(true, (addon) => addon.mayLock()),
+      describeCatchUp: () => host.callOr(null, (addon) => addon.describeLockCatchUp()),
       problems: () => cluster.health().reasons,
     })
 

@@ -48,7 +48,7 @@ withSignals('a stale record with the address of a holder does not free its lock'
   t.false(hasTwoHolders)
 })
 
-withSignals('a process that was paused names its pause, and blames no other member', async (t) => {
+async function namesItsPause(t: ExecutionContext, blockMs: number) {
   t.timeout(180_000)
   await using a = await Cluster.start({ logger: {} })
   await using b = await Cluster.start({ seeds: [a.self.address], logger: {} })
@@ -60,7 +60,7 @@ withSignals('a process that was paused names its pause, and blames no other memb
   let messages: string[] = []
   // All locks may be granted before the pause begins. Their calls then succeed, or only report the loss.
   for (let count = 200; messages.length === 0; count *= 2) {
-    const answered = paused.call<string[]>('lockAndPause', count, 2_000)
+    const answered = paused.call<string[]>('lockAndPause', count, 2_000, blockMs)
     await new Promise((resolve) => a.once('memberDied', resolve))
     paused.child.kill('SIGCONT')
     messages = (await answered).filter((message) => !message.endsWith('was lost'))
@@ -71,7 +71,13 @@ withSignals('a process that was paused names its pause, and blames no other memb
     [],
   )
   t.regex(messages.join('\n'), /this process was paused for \d+ s/)
-})
+}
+
+withSignals('a process that was paused names its pause, and blames no other member', (t) =>
+  namesItsPause(t, 0),
+)
+
+withSignals('a process that was paused right after a grant names its pause', (t) => namesItsPause(t, 200))
 
 withSignals('health() names a member that was given up and then answers', async (t) => {
   t.timeout(180_000)

@@ -364,8 +364,7 @@ export class Locks {
     if (!isBackground) beginWait()
     try {
       for (;;) {
-        const leftMs = Math.max(1, Math.ceil(deadline - performance.now()))
-        if (!this.#host.isSynced()) await this.#host.synced(leftMs, signal)
+        if (!this.#host.isSynced()) await this.#waitUntilSynced(key, deadline, signal)
         const held = await this.#request({ space, key, hasWork }, full, {
           timeoutMs,
           deadline,
@@ -380,6 +379,15 @@ export class Locks {
       }
     } finally {
       if (!isBackground) endWait()
+    }
+  }
+
+  async #waitUntilSynced(key: string, deadline: number, signal: AbortSignal | undefined): Promise<void> {
+    try {
+      await this.#host.synced(Math.max(1, Math.ceil(deadline - performance.now())), signal)
+    } catch (error) {
+      if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
+      throw new HearsayError('ERR_HEARSAY_TIMEOUT', `no lock '${key}': ${(error as Error).message}`)
     }
   }
 

@@ -18,6 +18,8 @@ export interface WaitHost {
    * because of its clock or because its store is out of space, count as received.
    */
   synced(): boolean
+  /** Why this member is not `synced`, or null if the cause is the initial state transfer. */
+  describeCatchUp(): string | null
   /** Descriptions of this member's known problems, for timeout errors. */
   problems(): readonly string[]
 }
@@ -65,7 +67,9 @@ export class Waiters {
     if (this.#stateAtLeave !== undefined) throw this.#stateAtLeave.why
     const waiter = { goal, ...deferred<void>() }
     const timer = after(goal.timeoutMs, () => {
-      waiter.reject(new HearsayError('ERR_HEARSAY_TIMEOUT', this.#describeTimeout(goal)))
+      // The goal may have been reached since the last poll.
+      if (this.reached(goal)) waiter.resolve()
+      else waiter.reject(new HearsayError('ERR_HEARSAY_TIMEOUT', this.#describeTimeout(goal)))
     })
     if (this.#waiters.size === 0) this.#pollTimer = setInterval(() => this.check(), POLL_INTERVAL_MS).unref()
     this.#waiters.add(waiter)
@@ -105,11 +109,14 @@ export class Waiters {
     return (last?.size ?? this.#host.size()) >= members && (!ready || (last?.ready ?? this.#host.ready()))
   }
 
-  #describeTimeout({ members, timeoutMs }: Goal): string {
+  #describeTimeout({ members, ready, timeoutMs }: Goal): string {
     const size = this.#host.size()
     if (size < members) return `waited ${timeoutMs} ms for ${members} members, there are ${size}`
     const why =
       size === 1 ? 'no seed has accepted this member yet' : 'the initial state transfer has not finished'
-    return [`waited ${timeoutMs} ms to be ready: ${why}`, ...this.#host.problems()].join('; ')
+    const causes = [why, ...this.#host.problems()].join('; ')
+    // A lock call passes only the remainder of its timeout, which would mislead in the message.
+    if (ready === 'synced') return this.#host.describeCatchUp() ?? causes
+    return `waited ${timeoutMs} ms to be ready: ${causes}`
   }
 }

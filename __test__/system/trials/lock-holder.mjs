@@ -24,13 +24,19 @@ answer({
     }
   },
   holds: (key) => held.get(key)?.valid === true,
-  /** Asks for free locks, and pauses this process before all answers have come. Returns the messages of the errors once it is resumed. */
-  async lockAndPause(count, timeoutMs) {
+  /**
+   * Requests free locks, and pauses this process before the calls settle. Returns their error messages once it resumes.
+   * The event loop is blocked for `blockMs` before and after the pause, while the protocol thread runs.
+   */
+  async lockAndPause(count, timeoutMs, blockMs) {
+    const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, blockMs)
     const lock = (_, n) =>
       cluster.lock(`free/${n}`, () => undefined, { timeoutMs }).catch(({ message }) => message)
     const calls = Array.from({ length: count }, lock)
     await null
+    block()
     process.kill(process.pid, 'SIGSTOP')
+    block()
     return (await Promise.all(calls)).filter((message) => message !== undefined)
   },
   leave: () => cluster.leave(),

@@ -302,13 +302,28 @@ impl Gossip {
         Some(format!("{answer} of {all} {answers}; missing: {}", missing.join(", ")))
     }
 
+    fn describe_recent_pause(&self, now: Now) -> Option<String> {
+        let recorded = self.locking.pause.filter(|(at, _)| now.mono.since(*at) < PAUSE_REASON_TTL);
+        // JavaScript can resume before the engine has recorded the pause.
+        let pause = self.missed_deadline_by(now).or(recorded.map(|(_, pause)| pause))?;
+        Some(format!("this process was paused for {:.0} s; try again", pause.as_secs_f64()))
+    }
+
+    /// Explains to the user why a lock call timed out while it waited for [`Gossip::may_lock`]. `None` if the
+    /// cause is the initial state transfer.
+    pub fn describe_lock_catch_up(&self, now: Now) -> Option<String> {
+        const CATCHING_UP: &str =
+            "this member was unreachable and is fetching the writes that it missed; try again";
+        self.describe_recent_pause(now)
+            .or_else(|| self.join.has_all_it_can_store().then(|| CATCHING_UP.to_owned()))
+    }
+
     /// Explains to the user why a lock was not granted although no voter is dead yet: this process was
     /// paused, or some voters have stopped responding.
     fn describe_silent_voters(&self, now: Now) -> String {
         // After a pause of this process, all others look silent.
-        if let Some((_, pause)) = self.locking.pause.filter(|(at, _)| now.mono.since(*at) < PAUSE_REASON_TTL)
-        {
-            return format!("this process was paused for {:.0} s; try again", pause.as_secs_f64());
+        if let Some(pause) = self.describe_recent_pause(now) {
+            return pause;
         }
         let voters = self.locks_state().map_or(Vec::new(), |state| state.voters);
         let threshold = self.config.detector.threshold;
@@ -432,10 +447,14 @@ impl Gossip {
         }
     }
 
+    /// How overdue the engine's timer is, if that is long enough to count as a pause of this process.
+    fn missed_deadline_by(&self, now: Now) -> Option<Duration> {
+        Some(now.mono.since(self.wait_deadline.min(now.mono))).filter(|late| *late >= REPORTED_PAUSE_MIN)
+    }
+
     fn detect_pause(&mut self, now: Now) {
         self.locking.locks.set_synced(self.join.is_ready());
-        let late = now.mono.since(self.wait_deadline.min(now.mono));
-        if late >= REPORTED_PAUSE_MIN {
+        if let Some(late) = self.missed_deadline_by(now) {
             self.locking.pause = Some((now.mono, late));
         }
     }

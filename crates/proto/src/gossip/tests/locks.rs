@@ -135,6 +135,8 @@ fn slow_partitioned_member_may_lock_only_once_it_has_the_writes_of_lock_holders(
                     } else if sees(&world, 4) && sees(&world, host) && gossip.get(now, key).is_none() {
                         lacked = true;
                         assert!(!gossip.may_lock(now), "{host} lacks a key");
+                        let why = gossip.describe_lock_catch_up(now).unwrap();
+                        assert!(why.starts_with("this member was unreachable"), "{why}");
                     }
                 }
             }
