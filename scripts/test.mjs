@@ -255,8 +255,8 @@ const REPORTS_MAX = 10
 
 function report() {
   // The original reports are thousands of lines further up, and a CI page may show only the end.
-  for (const text of rows.flatMap(({ reports = [] }) => reports).slice(0, REPORTS_MAX))
-    process.stderr.write(`\n${text.replace(/^(.{300}).+/gm, '$1…')}\n`)
+  const failures = rows.flatMap(({ reports = [] }) => reports).slice(0, REPORTS_MAX)
+  for (const text of failures) process.stderr.write(`\n${text.replace(/^(.{300}).+/gm, '$1…')}\n`)
   process.stderr.write('\n')
   const total = { passed: 0, failed: 0, skipped: 0 }
   for (const { name, passed, failed, skipped, seconds, repeated } of rows) {
@@ -269,6 +269,7 @@ function report() {
       `${failed === 0 ? 'ok  ' : 'FAIL'} ${name.padEnd(12)} ${counts} ${seconds.toFixed(1).padStart(8)} s${note}`,
     )
   }
+  for (const text of failures) console.log(/^.*/.exec(text)[0])
   console.log(`${total.passed} passed, ${total.failed} failed, ${total.skipped} skipped`)
   process.exitCode = total.failed === 0 ? 0 : 1
 }
