@@ -14,6 +14,7 @@ const STOP_TIMEOUT_MS = 5_000
  * native thread first flushes to disk for up to 30 s.
  */
 const STOP_WITH_STORAGE_TIMEOUT_MS = 35_000
+const STOP_STEP_MS = 1_000
 
 /** @internal The timers that a member holds from its start until it has stopped. */
 export class Lifetime {
@@ -33,7 +34,16 @@ export class Lifetime {
   /** Sets the deadline for the native thread to stop. `leaveMs` is extra time for a graceful leave. */
   expectStop(leaveMs: number): void {
     this.#stopTimer?.cancel()
-    this.#stopTimer = after(leaveMs + this.#stopTimeoutMs, this.#onStopTimeout)
+    this.#countDown(leaveMs + this.#stopTimeoutMs)
+  }
+
+  /** Waits in steps, so that a pause of the process does not use up the native thread's time. */
+  #countDown(leftMs: number): void {
+    const stepMs = Math.min(leftMs, STOP_STEP_MS)
+    this.#stopTimer = after(
+      stepMs,
+      leftMs > stepMs ? () => this.#countDown(leftMs - stepMs) : this.#onStopTimeout,
+    )
   }
 
   /** Cancels all timers. */
