@@ -8,9 +8,10 @@ use super::records::{Source, find_for_repair};
 use crate::bulk::{BulkStreams, StreamState};
 use crate::config::Config;
 use crate::entry::Entry;
-use crate::member::{MemberId, REPAIRS_BY_STREAM, TAKES_BATCHES};
+use crate::member::{COLLECTS_BATCHES, MemberId, REPAIRS_BY_STREAM, TAKES_BATCHES};
 use crate::output::StreamId;
 use crate::record::{Record, Tree};
+use crate::relay::{BatchTask, COLLECTOR_BYTES_PER_SECOND_MIN, Relay};
 use crate::roster::Roster;
 use crate::sync::RepairSource;
 use crate::time::{Mono, Now};
@@ -43,8 +44,9 @@ impl BulkStreams for Streams<'_> {
 pub(super) fn capabilities(config: &Config) -> u64 {
     match config.bulk_rate() {
         None => 0,
-        Some(_) if config.gossip.has_tree() => REPAIRS_BY_STREAM | TAKES_BATCHES,
-        Some(_) => REPAIRS_BY_STREAM,
+        Some(_) if !config.gossip.has_tree() => REPAIRS_BY_STREAM,
+        Some(..COLLECTOR_BYTES_PER_SECOND_MIN) => REPAIRS_BY_STREAM | TAKES_BATCHES,
+        Some(_) => REPAIRS_BY_STREAM | TAKES_BATCHES | COLLECTS_BATCHES,
     }
 }
 
@@ -65,6 +67,12 @@ pub(super) fn is_session_message(message: &Message) -> bool {
     )
 }
 
+fn acknowledge_batches(now: Now, relay: &mut Relay, transfer: &mut Transfer, roster: &Roster) {
+    for (stream, refused) in relay.take_due_batch_acks() {
+        transfer.reply(now, stream, Message::BatchAck { refused }, roster);
+    }
+}
+
 impl Gossip {
     /// Queues pending entry batches and anti-entropy frames on their streams. Returns true if the caller must
     /// poll the components for new actions.
@@ -76,6 +84,7 @@ impl Gossip {
         let Gossip { relay, sync, transfer, roster, store, index, .. } = self;
         let mut streams = Streams { now: now.mono, transfer, roster };
         relay.send_batches(now.mono, roster, own_records_from, &mut streams);
+        acknowledge_batches(now, relay, streams.transfer, roster);
         let mut find = |id| find_for_repair(store, roster, index, id);
         sync.send_frames(now, &mut streams, &mut RepairSource { find: &mut find, max_payload: &mut |_| 0 })
             || self.transfer.has_work()
@@ -95,18 +104,24 @@ impl Gossip {
             self.traffic.dropped_malformed += 1;
             return self.transfer.refuse(now, stream, &self.roster);
         };
-        if let Some(first) = entries.first() {
-            self.relay.count_batch_arrival(now.mono, first.version.writer, entries.len());
+        for of_writer in entries.chunk_by(|a, b| a.version.writer == b.version.writer) {
+            if let Some(first) = of_writer.first() {
+                self.relay.count_batch_arrival(now.mono, &self.roster, first.version.writer, of_writer.len());
+            }
         }
-        let refused = self.join.is_joining();
-        if let Some(span) = span.filter(|_| !refused) {
-            let (encoded, count) = self.filter_batch(now, from, encoded, &entries);
-            self.relay.forward_batch(now.mono, encoded, count, span);
-        }
+        let task = match span {
+            _ if self.join.is_joining() => BatchTask::Refuse,
+            None => BatchTask::Store,
+            Some(span) => {
+                let (entries, count) = self.filter_batch(now, from, encoded, &entries);
+                BatchTask::Forward { entries, count, span }
+            }
+        };
+        self.relay.handle_batch(now.mono, &self.roster, stream, task);
         for entry in entries {
             self.handle_record(now, from, &Record::Entry(entry), Source::Quiet);
         }
-        self.transfer.reply(now, stream, Message::BatchAck { refused }, &self.roster);
+        acknowledge_batches(now, &mut self.relay, &mut self.transfer, &self.roster);
     }
 
     /// Removes old entries that could resurrect deleted keys (`S7`) from a batch before it is forwarded. The

@@ -224,7 +224,7 @@ impl Gossip {
             Message::Record { hop, record } => {
                 let source = match self.relay.next_record() {
                     Some(span) => {
-                        self.relay.count_arrival(now.mono);
+                        self.relay.count_arrival(now.mono, &self.roster);
                         Source::Relay(span)
                     }
                     None if hop == HOP_COLD => Source::Quiet,

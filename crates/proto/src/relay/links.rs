@@ -16,10 +16,17 @@ const WINDOW_BATCHES: usize = 16;
 /// A smaller batch still counts as this many bytes of the window. That limits the window to 48 batches, whose
 /// acknowledgements fit in the receiver's send queue.
 const WINDOW_BYTES_PER_BATCH_MIN: usize = BATCH_BYTES_MAX / 3;
+/// While a collector has this many unacknowledged messages, further batches wait and then share a message.
+/// Its many writers would otherwise overload a slow collector.
+const COLLECTOR_WINDOW_MESSAGES: usize = 2;
+/// Maximum batches that wait for a collector's acknowledgement, which limits the delay on a slow network.
+const WAITING_FOR_COLLECTOR_MAX: usize = 4;
 /// A peer counts as slow if it takes this long to acknowledge a batch, and as unreachable if connecting takes
 /// this long.
 const SLOW_LINK_TIMEOUT: Duration = Duration::from_millis(500);
-/// While a peer is unreachable by stream, an empty batch is sent at most this often to test the stream again.
+/// A batch that its collector has not acknowledged within this time is copied to another peer (`T19`).
+const BACKUP_DELAY: Duration = Duration::from_millis(40);
+/// While a peer is slow or unreachable, an empty batch is sent at most this often to test its stream again.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A batch of encoded entries. The send queues of all peers share one instance.
@@ -61,6 +68,14 @@ impl BatchCopy {
     }
 }
 
+/// A BATCH message, which carries one or more batches.
+#[derive(Debug)]
+struct SentMessage {
+    sent_at: Mono,
+    bytes: usize,
+    copies: Vec<BatchCopy>,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum LinkHealth {
     #[default]
@@ -80,8 +95,12 @@ pub(super) struct BatchLink {
     /// When the stream started connecting, until it has connected.
     connecting_since: Option<Mono>,
     queue: VecDeque<BatchCopy>,
-    /// Unacknowledged batches with their send times. Acknowledgements arrive in the same order.
-    in_flight: VecDeque<(Mono, BatchCopy)>,
+    /// Unacknowledged messages. Acknowledgements arrive in the same order.
+    in_flight: VecDeque<SentMessage>,
+    /// The unacknowledged batches that this peer should collect and that have no backup yet, oldest first.
+    without_backup: VecDeque<Arc<Batch>>,
+    /// The span that asks this peer to collect a batch, once it has been used as a collector.
+    collector_span: Option<Span>,
     probe_at: Mono,
 }
 
@@ -90,10 +109,25 @@ impl BatchLink {
         self.queue.push_back(copy);
     }
 
-    /// If the peer is unreachable by stream and a retry is due, queues an empty batch to test the stream
-    /// again.
+    /// Queues a batch that this peer should collect, and deliver to the members in `span` (`T19`).
+    pub fn push_for_collector(&mut self, batch: Arc<Batch>, span: Span) {
+        self.collector_span = Some(span);
+        self.without_backup.push_back(batch.clone());
+        self.push(BatchCopy { batch, span: Some(span), may_bypass: true });
+    }
+
+    fn next_backup_at(&self) -> Mono {
+        self.without_backup.front().map_or(Mono::FAR, |batch| batch.since + BACKUP_DELAY)
+    }
+
+    /// Returns the next batch that needs a backup, because this collector has not acknowledged it in time.
+    pub fn take_due_backup(&mut self, now: Mono) -> Option<Arc<Batch>> {
+        if self.next_backup_at() <= now { self.without_backup.pop_front() } else { None }
+    }
+
+    /// If the peer is slow or unreachable and a retry is due, queues an empty batch to test the stream again.
     pub fn probe(&mut self, now: Mono) {
-        if self.health == LinkHealth::Blocked && self.is_idle() && self.probe_at <= now {
+        if self.health != LinkHealth::Good && self.is_idle() && self.probe_at <= now {
             self.probe_at = now + PROBE_INTERVAL;
             self.push(BatchCopy { batch: Arc::default(), span: None, may_bypass: false });
         }
@@ -132,50 +166,69 @@ impl BatchLink {
     /// delivered another way.
     pub fn block(&mut self) -> Vec<BatchCopy> {
         self.health = LinkHealth::Blocked;
-        let in_flight = self.in_flight.drain(..).map(|(_, copy)| copy);
+        self.without_backup.clear();
+        let in_flight = self.in_flight.drain(..).flat_map(|sent| sent.copies);
         in_flight.chain(self.queue.drain(..)).filter(|copy| copy.batch.count > 0).collect()
     }
 
+    /// Whether the next batch waits, because this collector has not acknowledged the previous ones.
+    fn waits_for_collector(&self) -> bool {
+        let is_collected = |copy: &BatchCopy| copy.span.is_some() && copy.span == self.collector_span;
+        let at_collector = self.in_flight.iter().filter(|sent| sent.copies.iter().any(is_collected));
+        self.queue.len() <= WAITING_FOR_COLLECTOR_MAX
+            && self.queue.iter().all(is_collected)
+            && at_collector.count() >= COLLECTOR_WINDOW_MESSAGES
+    }
+
     fn has_room_in_window(&self) -> bool {
-        let sizes = self.in_flight.iter().map(|(_, copy)| copy.batch.entries.len());
-        let used: usize = sizes.map(|bytes| bytes.max(WINDOW_BYTES_PER_BATCH_MIN)).sum();
+        let used: usize = self.in_flight.iter().map(|sent| sent.bytes.max(WINDOW_BYTES_PER_BATCH_MIN)).sum();
         used + WINDOW_BYTES_PER_BATCH_MIN <= WINDOW_BATCHES * BATCH_BYTES_MAX
     }
 
-    /// Sends the next queued batch and returns it, unless the stream is busy or too many batches are
-    /// unacknowledged.
-    pub fn send(&mut self, now: Mono, streams: &mut dyn BulkStreams) -> Option<Arc<Batch>> {
+    /// Sends one BATCH and returns the batches in it, unless the stream is busy or too many messages are
+    /// unacknowledged. Consecutive batches for the same members share the message, so a member that falls
+    /// behind spends less CPU per entry.
+    pub fn send(&mut self, now: Mono, streams: &mut dyn BulkStreams) -> Option<&[BatchCopy]> {
         let stream = self.stream.filter(|_| !self.queue.is_empty() && self.has_room_in_window())?;
-        if streams.state(stream) != StreamState::Ready {
+        if streams.state(stream) != StreamState::Ready || self.waits_for_collector() {
             return None;
         }
-        let copy = self.queue.pop_front()?;
-        let batch = copy.batch.clone();
-        streams.send(stream, vec![Message::Batch { span: copy.span, entries: batch.entries.clone() }]);
-        self.in_flight.push_back((now, copy));
-        Some(batch)
+        let (span, mut bytes) = (self.queue.front()?.span, 0);
+        let fitting = self.queue.iter().take_while(|copy| {
+            bytes += copy.batch.entries.len();
+            copy.span == span && bytes <= BATCH_BYTES_MAX
+        });
+        let copies: Vec<BatchCopy> = self.queue.drain(..fitting.count()).collect();
+        let entries = match copies.as_slice() {
+            [only] => only.batch.entries.clone(),
+            all => all.iter().map(|copy| &*copy.batch.entries).collect::<Vec<_>>().concat().into(),
+        };
+        self.in_flight.push_back(SentMessage { sent_at: now, bytes: entries.len(), copies });
+        streams.send(stream, vec![Message::Batch { span, entries }]);
+        self.in_flight.back().map(|sent| sent.copies.as_slice())
     }
 
-    /// Handles a BATCH_ACK, and returns the batch that it acknowledges.
-    pub fn acknowledge(&mut self, now: Mono, stream: StreamId, is_refused: bool) -> Option<BatchCopy> {
+    /// Handles a BATCH_ACK, and returns the batches that it acknowledges.
+    pub fn acknowledge(&mut self, now: Mono, stream: StreamId, is_refused: bool) -> Option<Vec<BatchCopy>> {
         self.stream.filter(|own| *own == stream)?;
-        let (sent_at, copy) = self.in_flight.pop_front()?;
+        let SentMessage { sent_at, copies, .. } = self.in_flight.pop_front()?;
+        self.without_backup.retain(|batch| copies.iter().all(|copy| copy.batch.number != batch.number));
         let is_behind = self.health == LinkHealth::Lagging && self.queue.len() > WINDOW_BATCHES;
         let lags = is_refused || is_behind || now >= sent_at + SLOW_LINK_TIMEOUT;
         self.health = if lags { LinkHealth::Lagging } else { LinkHealth::Good };
-        Some(copy)
+        Some(copies)
     }
 
     /// If an acknowledgement is overdue, marks the peer as slow. Returns the batches that it should have
     /// forwarded, so that other peers can forward them instead.
     pub fn reassign_if_late(&mut self, now: Mono) -> Vec<BatchDelivery> {
         if self.health != LinkHealth::Good
-            || self.in_flight.front().is_none_or(|(at, _)| now < *at + SLOW_LINK_TIMEOUT)
+            || self.in_flight.front().is_none_or(|sent| now < sent.sent_at + SLOW_LINK_TIMEOUT)
         {
             return Vec::new();
         }
         self.health = LinkHealth::Lagging;
-        let copies = self.in_flight.iter_mut().map(|(_, copy)| copy).chain(&mut self.queue);
+        let copies = self.in_flight.iter_mut().flat_map(|sent| &mut sent.copies).chain(&mut self.queue);
         let spans = copies.filter(|copy| copy.may_bypass).filter_map(BatchCopy::take_forwarding);
         spans.map(|delivery| BatchDelivery { may_bypass: false, ..delivery }).collect()
     }
@@ -183,12 +236,69 @@ impl BatchLink {
     /// Drops the queued batches whose number is at most `number`.
     pub fn drop_through(&mut self, number: u64) {
         self.queue.retain(|copy| copy.batch.number > number || copy.batch.count == 0);
+        self.without_backup.retain(|batch| batch.number > number);
     }
 
-    /// When the peer will count as slow or unreachable, unless it connects or acknowledges a batch first.
+    /// When a backup is due, or the peer will count as slow or unreachable, unless it responds first.
     pub fn deadline(&self) -> Mono {
         let connecting = self.connecting_since.filter(|_| self.health != LinkHealth::Blocked);
-        let sent = self.in_flight.front().map(|(at, _)| *at).filter(|_| self.health == LinkHealth::Good);
-        connecting.or(sent).map_or(Mono::FAR, |since| since + SLOW_LINK_TIMEOUT)
+        let sent =
+            self.in_flight.front().map(|sent| sent.sent_at).filter(|_| self.health == LinkHealth::Good);
+        connecting.or(sent).map_or(Mono::FAR, |since| since + SLOW_LINK_TIMEOUT).min(self.next_backup_at())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STREAM: StreamId = StreamId(2);
+    const SPAN: Span = Span { first: 2, last: 0 };
+
+    /// A stream that is always ready, and records the size of each BATCH.
+    struct Sizes(Vec<usize>);
+
+    impl BulkStreams for Sizes {
+        fn open(&mut self, _: MemberId, _: u64) -> Option<StreamId> {
+            Some(STREAM)
+        }
+
+        fn state(&self, _: StreamId) -> StreamState {
+            StreamState::Ready
+        }
+
+        fn send(&mut self, _: StreamId, messages: Vec<Message>) {
+            if let [Message::Batch { entries, .. }] = messages.as_slice() {
+                self.0.push(entries.len());
+            }
+        }
+    }
+
+    fn batch(bytes: usize) -> Arc<Batch> {
+        Arc::new(Batch { entries: vec![0; bytes].into(), count: 1, ..Batch::default() })
+    }
+
+    #[test]
+    fn queued_batches_share_a_message_if_they_fit_and_have_the_same_span() {
+        let (mut link, mut sizes) =
+            (BatchLink { stream: Some(STREAM), ..BatchLink::default() }, Sizes(vec![]));
+        for (bytes, span) in [(10, None), (20, None), (BATCH_BYTES_MAX, None), (1, None), (2, Some(SPAN))] {
+            link.push(BatchCopy { batch: batch(bytes), span, may_bypass: true });
+        }
+        while link.send(Mono(0), &mut sizes).is_some() {}
+        assert_eq!(sizes.0, [30, BATCH_BYTES_MAX, 1, 2]);
+        assert_eq!(link.acknowledge(Mono(0), STREAM, false).map(|copies| copies.len()), Some(2));
+        assert_eq!(link.block().len(), 3);
+    }
+
+    #[test]
+    fn a_slow_collector_gets_fewer_and_larger_messages() {
+        let (mut link, mut sizes) =
+            (BatchLink { stream: Some(STREAM), ..BatchLink::default() }, Sizes(vec![]));
+        for _ in 0..12 {
+            link.push_for_collector(batch(1), SPAN);
+            link.send(Mono(0), &mut sizes);
+        }
+        assert_eq!(sizes.0, [1, 1, 5, 5]);
     }
 }

@@ -11,6 +11,7 @@
 //! [`Relay::poll_datagram`] returns the datagrams to send. The rules are in `docs/protocol/spreading.md`.
 
 mod batches;
+mod collector;
 mod in_flight;
 mod links;
 mod outgoing;
@@ -39,7 +40,10 @@ use crate::roster::{Roster, ring_position};
 use crate::time::Mono;
 use crate::wire::{HEADER_BYTES, HEADER_RELAYS, Message, RelayGroup, Span, record_message_bytes};
 
+pub use batches::BatchTask;
 use batches::Batches;
+pub use collector::COLLECTOR_BYTES_PER_SECOND_MIN;
+use collector::Collector;
 use in_flight::InFlight;
 use pace::Pacer;
 use peers::{PendingId, RelayPeers};
@@ -125,6 +129,7 @@ pub struct Relay {
     pace: Pacer,
     own_entries: WriteQueue,
     batches: Batches,
+    collector: Collector,
     /// The records to forward, each with the range of members that must receive it. `None` marks this
     /// member's own member record, which goes to all members.
     forward_queue: VecDeque<(Arc<RelayRecord>, Option<Span>)>,
@@ -192,9 +197,9 @@ impl Relay {
 
     /// Counts a record that arrived along the relay tree toward [`Relay::records_per_second`], and toward the
     /// cluster's load (`T19`).
-    pub fn count_arrival(&mut self, now: Mono) {
+    pub fn count_arrival(&mut self, now: Mono, roster: &Roster) {
         self.pace.arrivals.count(now, 1);
-        self.batches.load.count(now, 1, self.pace.arrivals.per_second(now));
+        self.batches.load.count(now, 1, self.pace.arrivals.per_second(now), roster.live_count());
     }
 
     /// Queues a local write for replication (`T4`). Either [`Relay::carries`] or
@@ -546,6 +551,7 @@ impl Relay {
             && self.waiting() + self.in_flight.len() + self.forward_queue.len() == 0
             && self.joining_members.len() + self.takeovers.len() == 0
             && self.batches.is_empty()
+            && self.collector.is_empty()
             && self.peers.all_responsive()
     }
 

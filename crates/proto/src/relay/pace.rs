@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use super::collector::GROUP_MEMBERS;
 use crate::bucket::Bucket;
 use crate::member::MemberId;
 use crate::time::Mono;
@@ -19,7 +20,7 @@ const QUIET_RECORDS_PER_SECOND: f64 = 100.0;
 /// that more records share each datagram.
 const BUSY_RECORDS_PER_SECOND: f64 = 1_500.0;
 /// Maximum interval between datagrams to one peer, which applies under heavy load.
-const SEND_INTERVAL_MAX: Duration = Duration::from_millis(20);
+pub(super) const SEND_INTERVAL_MAX: Duration = Duration::from_millis(20);
 /// How long an acknowledgement may wait to share a datagram. The actual delay is clamped between a quarter of
 /// the send interval and the full interval.
 const ACK_DELAY: Duration = Duration::from_millis(4);
@@ -36,11 +37,13 @@ const HELP_CREDIT_PER_RECORD: f64 = 0.25;
 /// Maximum credit that can be saved up for asking other members to deliver records to unresponsive peers.
 const HELP_CREDIT_MAX: f64 = 16.0;
 
-/// The cluster is busy once this many records per second arrive, in datagrams and batches together.
-const BUSY_CLUSTER_RECORDS_PER_SECOND: f64 = 6_000.0;
-/// To make the cluster busy, at least this many of those records per second must arrive in datagrams.
-/// Otherwise, moving them into batches would save little.
-const BUSY_CLUSTER_DATAGRAM_RECORDS_PER_SECOND: f64 = 1_500.0;
+/// Up to this many members, each has so few neighbors in the relay tree that datagrams stay cheap for longer.
+const SMALL_CLUSTER_MEMBERS_MAX: usize = 9;
+/// A small cluster is busy once this many records per second arrive, in datagrams and batches together.
+const BUSY_SMALL_CLUSTER_RECORDS_PER_SECOND: f64 = 6_000.0;
+/// To make the cluster busy, at least this share of the required rate must arrive in datagrams. Otherwise,
+/// moving those records into batches would save little.
+const BUSY_CLUSTER_DATAGRAM_SHARE: f64 = 0.25;
 /// The cluster stays busy for this long after the rate drops. An overloaded member receives records in
 /// bursts, and returning to datagrams between them would add to the overload.
 const BUSY_CLUSTER_HOLD: Duration = Duration::from_secs(5);
@@ -94,10 +97,15 @@ impl ClusterLoad {
     }
 
     /// Counts received records. `datagram_rate` is the number of records per second that arrive in datagrams.
-    pub fn count(&mut self, now: Mono, records: usize, datagram_rate: f64) {
+    pub fn count(&mut self, now: Mono, records: usize, datagram_rate: f64, members: usize) {
         self.records.count(now, records);
-        if self.records.value >= BUSY_CLUSTER_RECORDS_PER_SECOND
-            && (self.is_busy(now) || datagram_rate >= BUSY_CLUSTER_DATAGRAM_RECORDS_PER_SECOND)
+        let busy_rate = match members {
+            ..=SMALL_CLUSTER_MEMBERS_MAX => BUSY_SMALL_CLUSTER_RECORDS_PER_SECOND,
+            // Each group's collector sends its own batches, and needs enough records to make them worthwhile.
+            _ => BUSY_RECORDS_PER_SECOND * members.div_ceil(GROUP_MEMBERS) as f64,
+        };
+        if self.records.value >= busy_rate
+            && (self.is_busy(now) || datagram_rate >= busy_rate * BUSY_CLUSTER_DATAGRAM_SHARE)
         {
             self.busy_until = now + BUSY_CLUSTER_HOLD;
         }

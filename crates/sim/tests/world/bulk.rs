@@ -19,6 +19,8 @@ const BEFORE_REPAIR: Duration = Duration::from_millis(2_900);
 const ENTRY_BYTES: u64 = 129;
 /// The type number of the RECORD message.
 const RECORD: usize = 7;
+/// In [`busy_cluster`], 15 writers send 50 batches each to the collector, which sends 50 to 15 members.
+const COLLECTED_BATCHES_PER_SECOND: u64 = 15 * 50 + 50 * 15;
 
 fn cluster(members: usize, config: Config) -> World {
     let mut world = World::new(1, members, config);
@@ -260,6 +262,21 @@ fn write_everywhere(world: &mut World, writers: usize, interval_ms: usize, durat
     }
 }
 
+fn datagram_records(world: &World) -> u64 {
+    world.sum(|metrics| metrics.messages.sent[RECORD])
+}
+
+fn all_have_key(world: &World, key: &str) -> bool {
+    world.members().all(|(host, gossip)| gossip.get(world.clock(host), key.as_bytes()).is_some())
+}
+
+/// The hosts in the order of their ring positions. The first one is the collector (`T19`).
+fn by_position(world: &World) -> Vec<usize> {
+    let mut hosts = all(world);
+    hosts.sort_by_key(|&host| world.gossip(host).unwrap().id().0 as u32);
+    hosts
+}
+
 /// A cluster of 16 members that has been taking 8,000 writes a second for one second.
 fn busy_cluster() -> World {
     let mut world = cluster(16, Config::lan());
@@ -268,20 +285,21 @@ fn busy_cluster() -> World {
 }
 
 #[test]
-fn moderate_writers_send_ten_batches_a_second_while_the_cluster_is_busy() {
+fn a_collector_combines_the_batches_of_moderate_writers_while_the_cluster_is_busy() {
     let mut world = busy_cluster();
-    let datagram_records = |world: &World| world.sum(|metrics| metrics.messages.sent[RECORD]);
+    // The collected batches must keep the cluster busy beyond the five seconds that the datagrams caused.
+    write_everywhere(&mut world, 16, 2, 5_000);
     let (batches, records) = (batches_sent(&world), datagram_records(&world));
     write_everywhere(&mut world, 16, 2, 1_000);
-    // Each of the 16 writers makes ten batches, and 15 members get each.
-    assert_eq!((batches_sent(&world) - batches, datagram_records(&world) - records), (16 * 10 * 15, 0));
+    let sent = (batches_sent(&world) - batches, datagram_records(&world) - records);
+    assert!(sent.0.abs_diff(COLLECTED_BATCHES_PER_SECOND) <= 15 && sent.1 == 0, "{sent:?}");
     let hosts = all(&world);
-    expect_keys(&mut world, &hosts, 16_000, MS * 120);
+    expect_keys(&mut world, &hosts, 56_000, MS * 45);
 
-    // At a quarter of the writers, the cluster is no longer busy, although each of them writes as fast.
-    write_everywhere(&mut world, 4, 2, 5_500);
+    // At 1,000 writes a second, the cluster is no longer busy.
+    write_everywhere(&mut world, 4, 4, 6_000);
     let batches = batches_sent(&world);
-    write_everywhere(&mut world, 4, 2, 500);
+    write_everywhere(&mut world, 4, 4, 500);
     assert_eq!(batches_sent(&world), batches);
 }
 
@@ -312,28 +330,107 @@ fn the_small_batches_of_many_writers_keep_up_on_a_slow_network() {
 }
 
 #[test]
-fn a_busy_cluster_does_not_delay_a_write_that_a_caller_waits_for() {
-    let has_key = |world: &World, key: &str| {
-        world.up().all(|host| world.gossip(host).unwrap().get(world.clock(host), key.as_bytes()).is_some())
-    };
-    let mut world = busy_cluster();
-    let mut longest_ms = |is_awaited: bool| {
-        let mut longest_ms = 0;
-        for number in 0..5 {
-            let key = format!("probe/{is_awaited}/{number}");
-            world.write(0, &key, [7; 100]);
-            if is_awaited {
-                world.command(0, |g, now| g.spread(now, key.as_bytes(), None, 15, MS * 1_000).unwrap());
+fn a_crash_in_a_busy_cluster_loses_no_write_that_is_older_than_the_datagram_interval() {
+    for position in 0..4 {
+        let mut world = busy_cluster();
+        let host = by_position(&world)[position];
+        world.write(host, "last", [7; 100]);
+        write_everywhere(&mut world, 16, 2, 22);
+        world.vanish(host);
+        assert!(world.run_until(BEFORE_REPAIR, MS * 5, |world| all_have_key(world, "last")).is_some());
+    }
+}
+
+#[test]
+fn writers_send_their_batches_again_if_the_collector_fails_before_forwarding_them() {
+    for fail in [World::crash, World::vanish, World::pause] {
+        // Each delay catches the batches of different writers at the collector.
+        for delay_ms in [10, 20, 30] {
+            let mut world = busy_cluster();
+            let hosts = by_position(&world);
+            hosts[1..].iter().for_each(|&host| world.write(host, &format!("last/{host}"), [7; 100]));
+            world.run(MS * delay_ms);
+            fail(&mut world, hosts[0]);
+            world.run(MS * 600);
+            world.vanish(hosts[0]);
+            for host in &hosts[1..] {
+                assert!(all_have_key(&world, &format!("last/{host}")), "host {host} after {delay_ms} ms");
             }
-            let mut ms = 0;
-            while !has_key(&world, &key) {
-                write_everywhere(&mut world, 16, 2, 2);
-                ms += 2;
-            }
-            longest_ms = longest_ms.max(ms);
         }
-        longest_ms
-    };
-    let (plain_ms, awaited_ms) = (longest_ms(false), longest_ms(true));
-    assert!((80..=120).contains(&plain_ms) && awaited_ms <= 20, "{plain_ms} ms, {awaited_ms} ms");
+    }
+}
+
+#[test]
+fn a_write_survives_its_writer_while_the_collector_is_lost() {
+    let mut world = busy_cluster();
+    let hosts = by_position(&world);
+    world.vanish(hosts[0]);
+    world.write(hosts[5], "last", [7; 100]);
+    world.run(MS * 65);
+    world.vanish(hosts[5]);
+    assert!(world.run_until(BEFORE_REPAIR * 10, MS * 5, |world| all_have_key(world, "last")).is_some());
+}
+
+#[test]
+fn writers_return_to_their_collector_after_all_candidates_were_slow() {
+    let mut world = busy_cluster();
+    let delay = std::mem::replace(&mut world.network.delay, MS * 300);
+    write_everywhere(&mut world, 16, 2, 2_000);
+    world.network.delay = delay;
+    write_everywhere(&mut world, 16, 2, 3_000);
+    let batches = batches_sent(&world);
+    write_everywhere(&mut world, 16, 2, 1_000);
+    let sent = batches_sent(&world) - batches;
+    assert!(sent.abs_diff(COLLECTED_BATCHES_PER_SECOND) <= 15, "{sent}");
+}
+
+#[test]
+fn the_next_member_replaces_a_paused_collector() {
+    let mut world = busy_cluster();
+    let hosts = by_position(&world);
+    world.pause(hosts[0]);
+    for ms in 0..2_000 {
+        for &host in hosts[1..].iter().filter(|&host| (host + ms) % 2 == 0) {
+            world.write(host, &format!("more/{host}/{ms}"), [7; 100]);
+        }
+        world.run(MS);
+    }
+    world.run(MS * 45);
+    world.vanish(hosts[0]);
+    assert!(hosts[1..].iter().all(|host| all_have_key(&world, &format!("more/{host}/{}", 1_998 + host % 2))));
+}
+
+#[test]
+fn a_collector_serves_only_its_group_of_a_large_cluster() {
+    let mut world = cluster(130, Config::lan());
+    let opened = |world: &World| world.sum(|metrics| metrics.transfer.streams_opened);
+    write_everywhere(&mut world, 130, 2, 150);
+    let hosts = all(&world);
+    expect_keys(&mut world, &hosts, 9_750, BEFORE_REPAIR * 10);
+    // Each member opens a stream to its collector, and receives from the tree of each of three collectors.
+    assert!((2 * 130..=4 * 130).contains(&opened(&world)), "{}", opened(&world));
+}
+
+#[test]
+fn a_busy_cluster_keeps_using_datagrams_if_no_member_can_collect() {
+    let mut config = Config::lan();
+    config.set("bandwidth.bytesPerSecondMax", "10000000").unwrap();
+    let mut world = cluster(16, config);
+    write_everywhere(&mut world, 16, 2, 1_000);
+    let hosts = all(&world);
+    expect_keys(&mut world, &hosts, 8_000, MS * 100);
+    assert_eq!(batches_sent(&world), 0);
+}
+
+#[test]
+fn a_write_that_a_caller_waits_for_bypasses_the_collector() {
+    let mut world = busy_cluster();
+    let hosts = by_position(&world);
+    world.vanish(hosts[0]);
+    world.command(hosts[1], |gossip, now| {
+        gossip.set(now, b"awaited", [7; 100].into(), None).unwrap();
+        gossip.spread(now, b"awaited", None, 14, MS * 1_000).unwrap();
+    });
+    world.run(MS * 100);
+    assert!(all_have_key(&world, "awaited"));
 }

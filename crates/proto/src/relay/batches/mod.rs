@@ -1,6 +1,8 @@
 //! Batches (`T15`-`T19`): a member with a high write rate sends its entries in batches, over streams that
 //! form a binary tree.
 
+mod create;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::from_fn;
 use std::ops::Range;
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 use super::links::{Batch, BatchCopy, BatchDelivery, BatchLink, LinkHealth};
 use super::pace::{ClusterLoad, SmoothedRate};
-use super::records::{RelayRecord, WriteQueue};
+use super::records::RelayRecord;
 use super::{Relay, tree};
 use crate::bulk::BulkStreams;
 use crate::member::{MemberId, TAKES_BATCHES};
@@ -17,18 +19,8 @@ use crate::output::StreamId;
 use crate::record::Record;
 use crate::roster::{Roster, ring_position};
 use crate::time::{Mono, Stamp};
-use crate::wire::{BATCH_BYTES_MAX, Span, append_to_batch, decode_batch, record_message_bytes};
+use crate::wire::{Span, decode_batch};
 
-/// The rate of local writes at which a member switches from datagrams to batches over streams. A single burst
-/// that fills one batch also reaches this rate.
-const BATCHING_BYTES_PER_SECOND_MIN: f64 = 240_000.0;
-/// A partly filled batch is sent no sooner than this after the previous batch.
-const PARTIAL_BATCH_INTERVAL: Duration = Duration::from_millis(10);
-/// In a busy cluster, a member switches to batches at this lower write rate (`T19`).
-const BUSY_BATCHING_BYTES_PER_SECOND_MIN: f64 = 24_000.0;
-/// The interval between the batches of a member that batches only because the cluster is busy. Each batch has
-/// a fixed CPU cost on every member, so batches of a few entries would cost more than datagrams.
-const BUSY_BATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum bytes of batches queued, across all peers. Beyond this, the oldest batch is dropped, and
 /// anti-entropy delivers its entries.
 pub(super) const QUEUED_BYTES_MAX: usize = 64 << 20;
@@ -47,6 +39,32 @@ const FORWARDER_CANDIDATES: usize = 3;
 /// A batch that no stream can carry is split into datagrams only while fewer than this many records are
 /// queued for sending.
 const QUEUED_DATAGRAM_RECORDS_MAX: usize = 2_048;
+/// A member refuses to collect batches while one that it created has waited this long to be sent.
+const COLLECTOR_BACKLOG_MAX: Duration = Duration::from_millis(500);
+
+/// What a member does with a received batch, besides merging its entries.
+pub enum BatchTask {
+    Store,
+    /// Forward `count` encoded entries to the members in the ring range `span`. A range of all other members
+    /// asks this member to collect the batch (`T19`).
+    Forward {
+        entries: Arc<[u8]>,
+        count: usize,
+        span: Span,
+    },
+    /// Tell the sender that this member does not forward batches yet (`T12`).
+    Refuse,
+}
+
+/// A batch that this member has created, and that no peer has been sent yet.
+struct UnsentBatch {
+    /// The time of its oldest local write, or of its creation if it has none.
+    since: Mono,
+    /// How many of its entries are local writes.
+    own_entries: usize,
+    /// The value of [`Batches::total_bytes`] when it was created.
+    total_bytes: u64,
+}
 
 /// The batches that this member has created or is forwarding.
 #[derive(Default)]
@@ -68,9 +86,8 @@ pub(super) struct Batches {
     pub kept_bytes: usize,
     /// The total size of all batches ever queued.
     total_bytes: u64,
-    /// This member's own batches that no peer has been sent yet, by batch number. Each has the time of its
-    /// oldest write, and the value of `total_bytes` when it was created.
-    unsent: BTreeMap<u64, (Mono, u64)>,
+    /// By batch number.
+    unsent: BTreeMap<u64, UnsentBatch>,
     to_route: VecDeque<BatchDelivery>,
     /// The batches for peers that cannot be reached by stream, which will be split into datagrams.
     by_datagram: VecDeque<BatchDelivery>,
@@ -82,18 +99,18 @@ impl Batches {
         self.kept.is_empty()
     }
 
-    /// The write time of the oldest local entry that has not been sent to any peer.
+    /// Since when the oldest local or collected entry has waited to be sent to any peer.
     pub fn oldest_unsent(&self) -> Option<Mono> {
-        self.unsent.values().next().map(|(since, _)| *since)
+        self.unsent.values().next().map(|batch| batch.since)
     }
 
-    fn queue_batch(&mut self, entries: Arc<[u8]>, count: usize, since: Mono, span: Span) {
+    fn keep(&mut self, entries: Arc<[u8]>, count: usize, since: Mono) -> Arc<Batch> {
         self.last_number += 1;
         self.kept_bytes += entries.len() + BATCH_OVERHEAD;
         self.total_bytes += (entries.len() + BATCH_OVERHEAD) as u64;
         let batch = Arc::new(Batch { number: self.last_number, entries, count, since });
         self.kept.push_back(batch.clone());
-        self.to_route.push_back(BatchDelivery { batch, span, may_bypass: true });
+        batch
     }
 
     fn health(&self, roster: &Roster, id: MemberId) -> LinkHealth {
@@ -114,38 +131,34 @@ impl Batches {
             let all = roster.live_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
             self.supported = Some((roster.changes(), all));
         }
-        let others = ring_indexes_in(roster, span_of_all_others(roster));
-        let mut is_reached = others.is_empty();
-        for id in others.take(FORWARDER_CANDIDATES).filter_map(|index| roster.live_at(index)) {
+        let mut others = next_on_ring(roster).peekable();
+        let mut is_reached = others.peek().is_none();
+        for id in others {
             self.probe(now, id);
             is_reached |= self.health(roster, id) != LinkHealth::Blocked;
         }
         is_reached && self.supported.is_some_and(|(_, all)| all)
     }
 
-    /// Whether this member writes enough for batches in any cluster, if the `queued` bytes count too.
-    fn writes_fast(&self, now: Mono, queued: usize) -> bool {
-        self.written.per_second_with(now, queued) >= BATCHING_BYTES_PER_SECOND_MIN
+    /// Whether this member would forward the batches of other writers promptly.
+    fn can_collect(&mut self, now: Mono, roster: &Roster) -> bool {
+        self.oldest_unsent().is_none_or(|since| now < since + COLLECTOR_BACKLOG_MAX)
+            && self.can_batch(now, roster)
     }
 
-    /// The minimum interval between partly filled batches of the writes in `queue`, or `None` if those writes
-    /// should be sent in datagrams.
-    fn batch_interval(&mut self, now: Mono, queue: &WriteQueue, roster: &Roster) -> Option<Duration> {
-        let queued = queue.queued_bytes();
-        if queue.has_large {
-            return Some(PARTIAL_BATCH_INTERVAL);
+    /// Copies each batch that a collector is slow to acknowledge to one more peer. Its entries then survive if
+    /// this member crashes before it bypasses the collector (`T19`).
+    fn back_up_late_batches(&mut self, now: Mono, roster: &Roster) {
+        let mut late = Vec::new();
+        for (&id, link) in &mut self.links {
+            late.extend(from_fn(|| link.take_due_backup(now)).map(|batch| (id, batch)));
         }
-        let interval = if queued == 0 {
-            None
-        } else if self.writes_fast(now, queued) {
-            Some(PARTIAL_BATCH_INTERVAL)
-        } else {
-            let may_wait = !queue.is_urgent
-                && self.load.is_busy(now)
-                && self.written.per_second_with(now, queued) >= BUSY_BATCHING_BYTES_PER_SECOND_MIN;
-            may_wait.then_some(BUSY_BATCH_INTERVAL)
-        };
-        interval.filter(|_| self.can_batch(now, roster))
+        for (collector, batch) in late {
+            let is_usable = |id: &MemberId| *id != collector && self.health(roster, *id) == LinkHealth::Good;
+            if let Some(id) = next_on_ring(roster).find(is_usable) {
+                self.links.entry(id).or_default().push(BatchCopy { batch, span: None, may_bypass: false });
+            }
+        }
     }
 
     fn probe(&mut self, now: Mono, id: MemberId) {
@@ -208,10 +221,10 @@ impl Batches {
             if is_needed && self.kept_bytes <= QUEUED_BYTES_MAX && now < batch.since + QUEUE_TTL {
                 break;
             }
-            let was_unsent = self.unsent.remove(&batch.number).is_some();
+            let own_entries = self.unsent.remove(&batch.number).map_or(0, |batch| batch.own_entries);
             if is_needed {
                 dropped += batch.count;
-                unsent += if was_unsent { batch.count } else { 0 };
+                unsent += own_entries;
                 through = Some(batch.number);
             }
             self.kept_bytes -= batch.entries.len() + BATCH_OVERHEAD;
@@ -234,10 +247,16 @@ fn span_of_member(id: MemberId) -> Span {
     Span { first: ring_position(id), last: ring_position(id) }
 }
 
-/// The range of ring positions that contains every member except this one.
-fn span_of_all_others(roster: &Roster) -> Span {
-    let place = ring_position(roster.my_id());
+/// The range of ring positions that contains every member except `id`.
+fn span_of_all_except(id: MemberId) -> Span {
+    let place = ring_position(id);
     Span { first: place.wrapping_add(1), last: place.wrapping_sub(1) }
+}
+
+/// The next few live members after this one on the ring.
+fn next_on_ring(roster: &Roster) -> impl Iterator<Item = MemberId> + '_ {
+    let others = ring_indexes_in(roster, span_of_all_except(roster.my_id()));
+    others.take(FORWARDER_CANDIDATES).filter_map(|index| roster.live_at(index))
 }
 
 /// The indexes, in ring order, of the live members whose positions lie in `span`.
@@ -247,52 +266,11 @@ fn ring_indexes_in(roster: &Roster, span: Span) -> Range<usize> {
 }
 
 impl Relay {
-    /// Whether a local entry that is too large for a datagram should be sent in a batch. If not, the caller
-    /// gossips it as a rumor (`R6`).
-    pub fn should_batch_large_entry(&mut self, now: Mono, record: &Record, roster: &Roster) -> bool {
-        let bytes = record_message_bytes(record);
-        if bytes > BATCH_BYTES_MAX {
-            return false;
-        }
-        let is_wanted = self.batches.writes_fast(now, self.own_entries.queued_bytes())
-            && self.batches.can_batch(now, roster);
-        if !is_wanted {
-            self.batches.written.count(now, bytes);
-        }
-        is_wanted
-    }
-
-    /// Packs the queued local writes into as many full batches as possible. Call this after
-    /// [`Relay::put_entry`].
-    pub fn make_full_batches(&mut self, now: Mono, roster: &Roster) {
-        while self.own_entries.queued_bytes() >= BATCH_BYTES_MAX && self.batches.can_batch(now, roster) {
-            self.make_batch(now, roster);
-        }
-    }
-
-    fn make_batch(&mut self, now: Mono, roster: &Roster) {
-        let mut entries = Vec::with_capacity(self.own_entries.queued_bytes().min(BATCH_BYTES_MAX));
-        let (mut count, mut since) = (0, now);
-        while let Some(relayed) = self.own_entries.take_fitting(BATCH_BYTES_MAX - entries.len()) {
-            if let Record::Entry(entry) = &relayed.record {
-                append_to_batch(entry, &mut entries);
-            }
-            (count, since) = (count + 1, since.min(relayed.since));
-        }
-        self.pace.count_sent(now, count, 0);
-        let batches = &mut self.batches;
-        batches.written.count(now, entries.len());
-        (batches.made_at, batches.next_at) = (Some(now), now + PARTIAL_BATCH_INTERVAL);
-        batches.queue_batch(entries.into(), count, now, span_of_all_others(roster));
-        batches.unsent.insert(batches.last_number, (since, batches.total_bytes));
-        self.trim_batches(now);
-    }
-
     /// Whether the batch queue is so full that local writes will soon be dropped unsent. A fast writer
     /// reaches this point long before any batch has waited a second.
     pub fn is_batch_queue_nearly_full(&self) -> bool {
         let oldest = self.batches.unsent.values().next();
-        oldest.is_some_and(|(_, total_bytes)| self.batches.total_bytes - total_bytes >= BACKLOG_BYTES)
+        oldest.is_some_and(|batch| self.batches.total_bytes - batch.total_bytes >= BACKLOG_BYTES)
     }
 
     /// Drops all batches, and the queued local writes with a timestamp at or before `until`, because the
@@ -306,6 +284,7 @@ impl Relay {
             }
         }
         self.batches = Batches::default();
+        self.collector.refuse_all();
     }
 
     fn trim_batches(&mut self, now: Mono) {
@@ -314,24 +293,36 @@ impl Relay {
         self.metrics.unflushed_dropped += unsent as u64;
     }
 
-    /// Sends the queued local writes without the delay that a busy cluster would add (`T19`).
-    pub fn expedite_writes(&mut self) {
-        self.own_entries.is_urgent = self.own_entries.queued_bytes() > 0;
+    /// Handles a batch that arrived on `stream`, and queues its acknowledgement for
+    /// [`Relay::take_due_batch_acks`].
+    pub fn handle_batch(&mut self, now: Mono, roster: &Roster, stream: StreamId, task: BatchTask) {
+        let is_refused = match task {
+            BatchTask::Store | BatchTask::Forward { count: 0, .. } => false,
+            BatchTask::Refuse => true,
+            BatchTask::Forward { entries, count, span } if span != span_of_all_except(roster.my_id()) => {
+                let batch = self.batches.keep(entries, count, now);
+                self.batches.to_route.push_back(BatchDelivery { batch, span, may_bypass: true });
+                self.trim_batches(now);
+                false
+            }
+            BatchTask::Forward { .. } if !self.batches.can_collect(now, roster) => true,
+            BatchTask::Forward { entries, count, .. } => {
+                if !self.collector.has_room_for(entries.len()) {
+                    self.forward_collected(now, roster);
+                }
+                return self.collector.add(stream, &entries, count);
+            }
+        };
+        // An acknowledgement applies to the oldest batch of its stream, so it must not overtake another.
+        if self.collector.has_batch_from(stream) {
+            self.forward_collected(now, roster);
+        }
+        self.collector.acknowledge(stream, is_refused);
     }
 
-    /// Counts a received batch of `entries` entries from `writer` toward the cluster's load (`T19`).
-    pub fn count_batch_arrival(&mut self, now: Mono, writer: MemberId, entries: usize) {
-        if self.batches.load.is_new_batch_writer(writer) {
-            self.batches.load.count(now, entries, self.pace.arrivals.per_second(now));
-        }
-    }
-
-    /// Queues a received batch of `count` entries for forwarding to the members in the ring range `span`.
-    pub fn forward_batch(&mut self, now: Mono, entries: Arc<[u8]>, count: usize, span: Span) {
-        if count > 0 {
-            self.batches.queue_batch(entries, count, now, span);
-            self.trim_batches(now);
-        }
+    /// Returns the acknowledgements to send now, in order, as (stream, whether forwarding is refused).
+    pub fn take_due_batch_acks(&mut self) -> Vec<(StreamId, bool)> {
+        self.collector.take_due_acks()
     }
 
     /// Handles a peer's confirmation that it has merged the oldest unacknowledged batch on this stream. If
@@ -340,8 +331,8 @@ impl Relay {
         let Batches { links, to_route, by_datagram, .. } = &mut self.batches;
         let Some(link) = links.get_mut(&from) else { return };
         let was_blocked = link.health == LinkHealth::Blocked;
-        let Some(mut copy) = link.acknowledge(now, stream, is_refused) else { return };
-        if is_refused && let Some(delivery) = copy.take_forwarding() {
+        let Some(mut copies) = link.acknowledge(now, stream, is_refused) else { return };
+        for delivery in copies.iter_mut().filter(|_| is_refused).filter_map(BatchCopy::take_forwarding) {
             self.metrics.spans_refused += 1;
             to_route.push_back(delivery);
         }
@@ -359,17 +350,11 @@ impl Relay {
         own_records_from: Mono,
         streams: &mut dyn BulkStreams,
     ) {
-        let interval = self.batches.batch_interval(now, &self.own_entries, roster);
-        self.own_entries.is_for_batches = interval.is_some();
-        if let Some(interval) = interval {
-            self.batches.next_at = self.batches.made_at.map_or(Mono(0), |at| at + interval);
-            if self.batches.next_at <= now {
-                self.make_batch(now, roster);
-            }
-        }
+        self.make_partial_batch(now, roster);
         if self.batches.is_empty() && self.batches.links.is_empty() {
             return;
         }
+        self.batches.back_up_late_batches(now, roster);
         loop {
             while own_records_from <= now
                 && let Some(delivery) = self.batches.to_route.pop_front()
@@ -405,7 +390,7 @@ impl Relay {
                 return is_live;
             }
             to_route.extend(link.reassign_if_late(now));
-            if let Some(batch) = link.send(now, streams) {
+            for BatchCopy { batch, .. } in link.send(now, streams).unwrap_or_default() {
                 unsent.remove(&batch.number);
                 self.metrics.records_sent += batch.count as u64;
             }
@@ -436,7 +421,8 @@ impl Relay {
     /// When [`Relay::send_batches`] is next due, unless a stream event comes first.
     pub(super) fn batches_deadline(&self, own_records_from: Mono) -> Mono {
         let batches = &self.batches;
-        let has_next = self.own_entries.is_for_batches && self.own_entries.queued_bytes() > 0;
+        let has_next = self.own_entries.is_for_batches && self.own_entries.queued_bytes() > 0
+            || !self.collector.is_empty();
         let has_capacity = self.peers.copies + self.forward_queue.len() < QUEUED_DATAGRAM_RECORDS_MAX;
         let due = [
             has_next.then_some(batches.next_at),
@@ -455,7 +441,9 @@ impl Relay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::relay::tests::roster;
+    use crate::config::Config;
+    use crate::relay::tests::{entry, roster};
+    use crate::wire::BATCH_BYTES_MAX;
 
     #[test]
     fn a_batch_does_not_circle_between_members_that_share_places() {
@@ -467,7 +455,7 @@ mod tests {
             roster(&members)
         };
         for &writer in &members {
-            let (mut forwarders, mut copies) = (vec![(writer, span_of_all_others(&roster_of(writer)))], 0);
+            let (mut forwarders, mut copies) = (vec![(writer, span_of_all_except(writer))], 0);
             while let Some((id, span)) = forwarders.pop() {
                 let (mut batches, batch) = (Batches::default(), Batch { count: 1, ..Batch::default() });
                 batches.route(
@@ -484,5 +472,50 @@ mod tests {
                 assert!(copies < members.len(), "written by {writer:?}");
             }
         }
+    }
+
+    /// A relay with the member table of a collector, and a batch of `bytes` bytes that it should collect.
+    fn collector(bytes: usize) -> (Relay, Roster, impl Fn() -> BatchTask) {
+        let roster = roster(&[MemberId(100), MemberId(200), MemberId(300)]);
+        let span = span_of_all_except(roster.my_id());
+        let task = move || BatchTask::Forward { entries: vec![0; bytes].into(), count: 1, span };
+        (Relay::new(&Config::lan()), roster, task)
+    }
+
+    #[test]
+    fn a_collector_acknowledges_the_batches_of_a_stream_in_order() {
+        let ((mut relay, roster, task), stream) = (collector(100), StreamId(1));
+        relay.handle_batch(Mono(0), &roster, stream, task());
+        assert_eq!(relay.take_due_batch_acks(), []);
+        relay.handle_batch(Mono(0), &roster, stream, BatchTask::Refuse);
+        assert_eq!(relay.take_due_batch_acks(), [(stream, false), (stream, true)]);
+        assert_eq!(relay.batches.to_route.len(), 1);
+    }
+
+    #[test]
+    fn a_collector_refuses_batches_that_it_drops_or_cannot_send() {
+        let ((mut relay, roster, task), stream) = (collector(100), StreamId(1));
+        relay.handle_batch(Mono(0), &roster, stream, task());
+        relay.drop_entries_until(Stamp(0));
+        assert_eq!(relay.take_due_batch_acks(), [(stream, true)]);
+
+        relay.handle_batch(Mono(0), &roster, stream, task());
+        relay.make_partial_batch(Mono(0), &roster);
+        relay.handle_batch(Mono(0) + COLLECTOR_BACKLOG_MAX, &roster, stream, task());
+        assert_eq!(relay.take_due_batch_acks(), [(stream, false), (stream, true)]);
+    }
+
+    #[test]
+    fn full_collected_batches_do_not_postpone_the_writes_of_the_collector() {
+        let (mut relay, roster, task) = collector(BATCH_BYTES_MAX);
+        relay.batches.written.count(Mono(0), 1_000_000);
+        for ms in 0..=10 {
+            let (now, record) = (Mono(0) + Duration::from_millis(ms), entry("own", ms + 1, roster.my_id()));
+            let Record::Entry(own) = record.clone() else { unreachable!() };
+            relay.put_entry(now, record, roster.hasher().entry_rumor(&own));
+            relay.handle_batch(now, &roster, StreamId(1), task());
+            relay.make_partial_batch(now, &roster);
+        }
+        assert_eq!(relay.own_entries.queued_bytes(), 0);
     }
 }
