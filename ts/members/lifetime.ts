@@ -14,6 +14,7 @@ const STOP_TIMEOUT_MS = 5_000
  * native thread first flushes to disk for up to 30 s.
  */
 const STOP_WITH_STORAGE_TIMEOUT_MS = 35_000
+/** The most that one pause of the process deducts from these timeouts. */
 const STOP_STEP_MS = 1_000
 
 /** @internal The timers that a member holds from its start until it has stopped. */

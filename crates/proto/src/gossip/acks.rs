@@ -10,12 +10,14 @@ use crate::budget::Class;
 use crate::entry::{Entry, Version};
 use crate::member::MemberId;
 use crate::output::CallError;
-use crate::record::RumorId;
+use crate::record::{Record, RumorId};
 use crate::time::Now;
 use crate::wire::{Message, PolledKey};
 
 /// A generous upper bound on the time to suspect an unresponsive member, which usually takes about 1.5 s.
 const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(10);
+/// An older write has passed or bypassed its collector.
+const EXPEDITED_WRITE_AGE_MAX: Duration = Duration::from_secs(1);
 
 impl Gossip {
     /// Starts waiting until `members` peers have `version` of `key` or a newer one. `version` defaults to the
@@ -50,8 +52,24 @@ impl Gossip {
                 .map(|newest| self.rumor_id_of_version(key, newest)),
         };
         let latest = newest.unwrap_or(requested).max(requested);
-        self.relay.expedite_writes();
+        self.expedite_write(now, key_hash);
         self.acks.wait(now, target, members, age(now, latest), timeout, &self.roster)
+    }
+
+    /// Sends a key's recent local write without a collector, because a paused collector would delay it (`T19`).
+    fn expedite_write(&mut self, now: Now, key_hash: u64) {
+        // The write may be in a batch already, so queue it again.
+        if self.relay.awaits_collector()
+            && let Some(entry) = self.store.entry_at(key_hash)
+            && entry.version.writer == self.roster.my_id()
+            && age(now, entry.version) < EXPEDITED_WRITE_AGE_MAX
+        {
+            let (id, record) = (self.roster.hasher().entry_rumor(&entry), Record::Entry(entry));
+            if self.relay.carries(&record) {
+                self.relay.put_entry(now.mono, record, id);
+            }
+        }
+        self.relay.expedite_writes();
     }
 
     /// The time needed to declare a member dead after its host vanishes, including a safety margin.

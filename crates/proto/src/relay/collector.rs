@@ -3,7 +3,7 @@
 
 use std::mem::take;
 
-use crate::member::{COLLECTS_BATCHES, MemberId};
+use crate::member::MemberId;
 use crate::output::StreamId;
 use crate::roster::Roster;
 use crate::wire::BATCH_BYTES_MAX;
@@ -12,17 +12,15 @@ use crate::wire::BATCH_BYTES_MAX;
 pub(super) const GROUP_MEMBERS: usize = 64;
 /// How many members at the start of a group can be its collector.
 const CANDIDATES_MAX: usize = 3;
-/// The bandwidth limit that a member needs to be a collector. It sends two copies of each entry, and each
-/// member of its group may write 240 kB a second.
+/// The bandwidth limit that every member needs for collectors to be used. A forwarder in a collector's tree
+/// sends two copies of each entry, and each member of the group may write 240 kB a second.
 pub const COLLECTOR_BYTES_PER_SECOND_MIN: u64 = 32_000_000;
 
 /// The members that can be this member's collector, in order of preference. They may include this member.
 pub(super) fn candidates(roster: &Roster) -> impl Iterator<Item = MemberId> + '_ {
     let index = roster.ring_index(roster.my_id()).unwrap_or_else(|index| index);
     let first = index - index % GROUP_MEMBERS;
-    (first..first + CANDIDATES_MAX)
-        .filter_map(|index| roster.live_at(index))
-        .filter(|id| roster.profile(*id).is_some_and(|profile| profile.revision & COLLECTS_BATCHES != 0))
+    (first..first + CANDIDATES_MAX).filter_map(|index| roster.live_at(index))
 }
 
 /// The entries of other writers that wait for this member's next batch. Holds at most one full batch.

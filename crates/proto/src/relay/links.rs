@@ -19,7 +19,7 @@ const WINDOW_BYTES_PER_BATCH_MIN: usize = BATCH_BYTES_MAX / 3;
 /// While a collector has this many unacknowledged messages, further batches wait and then share a message.
 /// Its many writers would otherwise overload a slow collector.
 const COLLECTOR_WINDOW_MESSAGES: usize = 2;
-/// Maximum batches that wait for a collector's acknowledgement, which limits the delay on a slow network.
+/// Maximum unsent batches that are held back for a slow collector, which limits the delay on a slow network.
 const WAITING_FOR_COLLECTOR_MAX: usize = 4;
 /// A peer counts as slow if it takes this long to acknowledge a batch, and as unreachable if connecting takes
 /// this long.
@@ -32,7 +32,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A batch of encoded entries. The send queues of all peers share one instance.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// Increases with each batch that this member creates or forwards. The empty batches that test a failed
+    /// Increases with each batch that this member creates or forwards. The empty batches that test a
     /// stream have the number 0.
     pub number: u64,
     pub entries: Arc<[u8]>,
@@ -171,12 +171,25 @@ impl BatchLink {
         in_flight.chain(self.queue.drain(..)).filter(|copy| copy.batch.count > 0).collect()
     }
 
+    fn is_to_collect(&self, copy: &BatchCopy) -> bool {
+        copy.span.is_some() && copy.span == self.collector_span
+    }
+
+    /// Whether this peer should collect any of its queued or unacknowledged batches.
+    pub fn has_batches_to_collect(&self) -> bool {
+        self.in_flight
+            .iter()
+            .flat_map(|sent| &sent.copies)
+            .chain(&self.queue)
+            .any(|copy| self.is_to_collect(copy))
+    }
+
     /// Whether the next batch waits, because this collector has not acknowledged the previous ones.
     fn waits_for_collector(&self) -> bool {
-        let is_collected = |copy: &BatchCopy| copy.span.is_some() && copy.span == self.collector_span;
-        let at_collector = self.in_flight.iter().filter(|sent| sent.copies.iter().any(is_collected));
+        let is_to_collect = |copy| self.is_to_collect(copy);
+        let at_collector = self.in_flight.iter().filter(|sent| sent.copies.iter().any(is_to_collect));
         self.queue.len() <= WAITING_FOR_COLLECTOR_MAX
-            && self.queue.iter().all(is_collected)
+            && self.queue.iter().all(is_to_collect)
             && at_collector.count() >= COLLECTOR_WINDOW_MESSAGES
     }
 
@@ -230,7 +243,13 @@ impl BatchLink {
         self.health = LinkHealth::Lagging;
         let copies = self.in_flight.iter_mut().flat_map(|sent| &mut sent.copies).chain(&mut self.queue);
         let spans = copies.filter(|copy| copy.may_bypass).filter_map(BatchCopy::take_forwarding);
-        spans.map(|delivery| BatchDelivery { may_bypass: false, ..delivery }).collect()
+        // A batch that bypasses its collector has not entered the tree yet, and may still bypass a forwarder.
+        spans
+            .map(|delivery| BatchDelivery {
+                may_bypass: Some(delivery.span) == self.collector_span,
+                ..delivery
+            })
+            .collect()
     }
 
     /// Drops the queued batches whose number is at most `number`.

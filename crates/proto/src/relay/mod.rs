@@ -538,7 +538,7 @@ impl Relay {
         }
     }
 
-    /// How long the oldest local write has waited without being sent to any peer, or zero if there is none.
+    /// How long the oldest local or collected write has waited to be sent to any peer, or zero if none waits.
     pub fn backlog_age(&self, now: Mono) -> Duration {
         let oldest = self.own_entries.oldest().into_iter().chain(self.batches.oldest_unsent()).min();
         oldest.map_or(Duration::ZERO, |since| now.since(since))

@@ -412,10 +412,14 @@ fn a_collector_serves_only_its_group_of_a_large_cluster() {
 }
 
 #[test]
-fn a_busy_cluster_keeps_using_datagrams_if_no_member_can_collect() {
+fn a_busy_cluster_keeps_using_datagrams_if_one_member_has_a_low_bandwidth_limit() {
     let mut config = Config::lan();
     config.set("bandwidth.bytesPerSecondMax", "10000000").unwrap();
-    let mut world = cluster(16, config);
+    let mut world = World::new(1, 16, Config::lan());
+    world.checker.audit_every_steps(20_000);
+    world.configure(7, config);
+    world.start_whole(16);
+    world.run(Duration::from_secs(5));
     write_everywhere(&mut world, 16, 2, 1_000);
     let hosts = all(&world);
     expect_keys(&mut world, &hosts, 8_000, MS * 100);
@@ -424,13 +428,25 @@ fn a_busy_cluster_keeps_using_datagrams_if_no_member_can_collect() {
 
 #[test]
 fn a_write_that_a_caller_waits_for_bypasses_the_collector() {
+    // After 25 ms, the write is already in a batch.
+    for delay_ms in [0, 25] {
+        let mut world = busy_cluster();
+        let hosts = by_position(&world);
+        world.vanish(hosts[0]);
+        world.write(hosts[1], "awaited", [7; 100]);
+        world.run(MS * delay_ms);
+        world.command(hosts[1], |gossip, now| gossip.spread(now, b"awaited", None, 14, MS * 1_000).unwrap());
+        world.run(MS * 100);
+        assert!(all_have_key(&world, "awaited"), "after {delay_ms} ms");
+    }
+}
+
+#[test]
+fn a_batch_bypasses_a_forwarder_that_is_lost_together_with_the_collector() {
     let mut world = busy_cluster();
     let hosts = by_position(&world);
-    world.vanish(hosts[0]);
-    world.command(hosts[1], |gossip, now| {
-        gossip.set(now, b"awaited", [7; 100].into(), None).unwrap();
-        gossip.spread(now, b"awaited", None, 14, MS * 1_000).unwrap();
-    });
-    world.run(MS * 100);
-    assert!(all_have_key(&world, "awaited"));
+    hosts[..2].iter().for_each(|&host| world.vanish(host));
+    world.write(hosts[15], "last", [7; 100]);
+    world.run(MS * 1_100);
+    assert!(all_have_key(&world, "last"));
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{Batches, UnsentBatch, span_of_all_except};
-use crate::member::MemberId;
+use crate::member::{COLLECTS_BATCHES, MemberId};
 use crate::record::Record;
-use crate::relay::links::{BatchDelivery, LinkHealth};
+use crate::relay::links::{BatchDelivery, BatchLink, LinkHealth};
 use crate::relay::pace::SEND_INTERVAL_MAX;
 use crate::relay::records::WriteQueue;
 use crate::relay::{Relay, collector};
@@ -54,7 +54,10 @@ impl Batches {
         let wants_collector = !queue.is_urgent
             && self.load.is_busy(now)
             && self.written.per_second_with(now, queued) >= BUSY_BATCHING_BYTES_PER_SECOND_MIN;
-        if !wants_collector || !self.can_batch(now, roster) {
+        if !wants_collector
+            || !self.all_members_have(COLLECTS_BATCHES, roster)
+            || !self.can_batch(now, roster)
+        {
             return None;
         }
         collector::candidates(roster).find_map(|id| {
@@ -171,6 +174,11 @@ impl Relay {
             self.forward_collected(now, roster);
             self.batches.restart_interval(now);
         }
+    }
+
+    /// Whether a collector has yet to acknowledge some local writes.
+    pub fn awaits_collector(&self) -> bool {
+        self.batches.links.values().any(BatchLink::has_batches_to_collect)
     }
 
     /// Sends the queued local writes directly, instead of through a collector (`T19`).

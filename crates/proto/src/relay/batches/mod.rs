@@ -77,9 +77,8 @@ pub(super) struct Batches {
     made_at: Option<Mono>,
     /// The earliest time at which a partly filled batch may be sent.
     next_at: Mono,
-    /// Caches whether all live members support batches, together with the member table's change counter at
-    /// the time of the check.
-    supported: Option<(u64, bool)>,
+    /// Caches the capability bits that all live members have, as (the member table's change counter, bits).
+    common_capabilities: Option<(u64, u64)>,
     last_number: u64,
     /// All queued batches, oldest first. Once nothing else references a batch, it has been delivered.
     kept: VecDeque<Arc<Batch>>,
@@ -124,38 +123,46 @@ impl Batches {
         }
     }
 
+    fn all_members_have(&mut self, capability: u64, roster: &Roster) -> bool {
+        self.common_capabilities.take_if(|(changes, _)| *changes != roster.changes());
+        let (_, bits) = self.common_capabilities.get_or_insert_with(|| {
+            (roster.changes(), roster.live_profiles().fold(u64::MAX, |bits, profile| bits & profile.revision))
+        });
+        *bits & capability != 0
+    }
+
     /// Whether batching is possible: all members support it, and at least one of the next few members on the
     /// ring of member IDs is reachable by stream.
     fn can_batch(&mut self, now: Mono, roster: &Roster) -> bool {
-        if self.supported.is_none_or(|(changes, _)| changes != roster.changes()) {
-            let all = roster.live_profiles().all(|profile| profile.revision & TAKES_BATCHES != 0);
-            self.supported = Some((roster.changes(), all));
-        }
         let mut others = next_on_ring(roster).peekable();
         let mut is_reached = others.peek().is_none();
         for id in others {
             self.probe(now, id);
             is_reached |= self.health(roster, id) != LinkHealth::Blocked;
         }
-        is_reached && self.supported.is_some_and(|(_, all)| all)
+        is_reached && self.all_members_have(TAKES_BATCHES, roster)
     }
 
-    /// Whether this member would forward the batches of other writers promptly.
+    /// Whether this member would forward the batches of other writers promptly. A leaving member may stop
+    /// before it has.
     fn can_collect(&mut self, now: Mono, roster: &Roster) -> bool {
-        self.oldest_unsent().is_none_or(|since| now < since + COLLECTOR_BACKLOG_MAX)
+        roster.is_live(roster.my_id())
+            && self.oldest_unsent().is_none_or(|since| now < since + COLLECTOR_BACKLOG_MAX)
             && self.can_batch(now, roster)
     }
 
-    /// Copies each batch that a collector is slow to acknowledge to one more peer. Its entries then survive if
-    /// this member crashes before it bypasses the collector (`T19`).
+    /// Copies each batch that a collector is slow to acknowledge to one more peer. Its entries then survive
+    /// if this member crashes before it bypasses the collector (`T19`).
     fn back_up_late_batches(&mut self, now: Mono, roster: &Roster) {
         let mut late = Vec::new();
         for (&id, link) in &mut self.links {
             late.extend(from_fn(|| link.take_due_backup(now)).map(|batch| (id, batch)));
         }
         for (collector, batch) in late {
-            let is_usable = |id: &MemberId| *id != collector && self.health(roster, *id) == LinkHealth::Good;
-            if let Some(id) = next_on_ring(roster).find(is_usable) {
+            let first_with = |health| {
+                next_on_ring(roster).find(|id| *id != collector && self.health(roster, *id) == health)
+            };
+            if let Some(id) = first_with(LinkHealth::Good).or_else(|| first_with(LinkHealth::Lagging)) {
                 self.links.entry(id).or_default().push(BatchCopy { batch, span: None, may_bypass: false });
             }
         }
@@ -313,7 +320,7 @@ impl Relay {
                 return self.collector.add(stream, &entries, count);
             }
         };
-        // An acknowledgement applies to the oldest batch of its stream, so it must not overtake another.
+        // An acknowledgement applies to the oldest message of its stream, so it must not overtake another.
         if self.collector.has_batch_from(stream) {
             self.forward_collected(now, roster);
         }
@@ -325,7 +332,7 @@ impl Relay {
         self.collector.take_due_acks()
     }
 
-    /// Handles a peer's confirmation that it has merged the oldest unacknowledged batch on this stream. If
+    /// Handles a peer's confirmation that it has merged the oldest unacknowledged BATCH on this stream. If
     /// `is_refused`, the peer will not forward the batch, so another forwarder is chosen (`T12`).
     pub fn handle_batch_ack(&mut self, now: Mono, from: MemberId, stream: StreamId, is_refused: bool) {
         let Batches { links, to_route, by_datagram, .. } = &mut self.batches;
