@@ -1,12 +1,12 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { type AddressInfo, createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { isRunning, nativeOf } from '../../ts/addon/natives.js'
 import { Cluster, type ClusterOptions, type Problem, type ProblemCode } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { holdPort } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
 const key = (fill: number): Buffer => Buffer.alloc(32, fill)
@@ -189,11 +189,7 @@ test('a full store and a silent seed are reported with a remedy', async (t) => {
 
 test('a paused seed is not reported as a key mismatch', async (t) => {
   // Mimic a paused process: the kernel still accepts its connections and buffers its datagrams.
-  const streams = createServer(() => {}).listen(0, '127.0.0.1')
-  await once(streams, 'listening')
-  const { port } = streams.address() as AddressInfo
-  const datagrams = createSocket('udp4').bind(port, '127.0.0.1')
-  await once(datagrams, 'listening')
+  const { port, server: streams, socket: datagrams } = await holdPort()
   t.teardown(() => {
     datagrams.close()
     streams.close()

@@ -1,10 +1,8 @@
-import { createSocket } from 'node:dgram'
-import { once } from 'node:events'
-import { type AddressInfo, createServer } from 'node:net'
 import test from 'ava'
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
+import { freePort, holdPort } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
 const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64')
@@ -14,16 +12,10 @@ async function unreachableSeeds(): Promise<
   [what: string, options: ClusterOptions, why: RegExp, remedy: RegExp][]
 > {
   // Accepts datagrams and connections, but never replies.
-  const silent = createSocket('udp4').bind(0, '127.0.0.1')
-  await once(silent, 'listening')
-  const { port } = silent.address()
-  const tcp = createServer(() => {}).listen(port, '127.0.0.1')
-  await once(tcp, 'listening')
-  const refusing = createServer().listen(0, '127.0.0.1')
-  await once(refusing, 'listening')
-  const closed = (refusing.address() as AddressInfo).port
-  refusing.close()
-  for (const socket of [silent, tcp]) socket.unref()
+  const { port, server, socket } = await holdPort()
+  server.unref()
+  socket.unref()
+  const closed = await freePort()
   return [
     [
       'a name that does not resolve',

@@ -35,6 +35,11 @@ export interface Everything {
 /** The IDs of all Socket.IO servers, which clients send when they recover a session. */
 const uids: string[] = []
 
+/** resumable-stream throws its own error if the writer takes a second to respond, as on a busy machine. */
+function ignoreAckTimeout(error: Error): undefined {
+  if (error.message !== 'Timeout waiting for ack') throw error
+}
+
 /**
  * Opens every integration on a member, with real clients. An integration that listens on a topic must be
  * added here.
@@ -130,7 +135,11 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
     graphql: () => pubsub.publish('trigger', 1 as never),
     streams: () =>
       Promise.all(
-        cluster.members().map(async (member) => (await streams.resumeExistingStream(member.name))?.cancel()),
+        cluster
+          .members()
+          .map(async (member) =>
+            (await streams.resumeExistingStream(member.name).catch(ignoreAckTimeout))?.cancel(),
+          ),
       ),
     document: () => connection.transact((document) => document.getText('t').insert(0, name)),
     cursor: (round) => connection.document?.awareness.setLocalState({ round }),

@@ -12,6 +12,8 @@ use hearsay_runtime::{Handle, Listener, Options, start};
 
 const SEED: &str = "HEARSAY_TEST_SEED";
 const NAME: &str = "HEARSAY_TEST_NAME";
+/// The state key that the child writes once it has its liveness connections.
+const CONNECTED: &[u8] = b"connected";
 /// Timeout for every wait in this test.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -41,6 +43,10 @@ async fn until(what: &str, mut ready: impl FnMut() -> bool) {
     }
 }
 
+fn is_connected(member: &Handle) -> bool {
+    member.read(|gossip, _| gossip.connected_peer_count()).unwrap() == 2
+}
+
 /// A child process that is killed when the test ends, even if it fails.
 struct Process(Child);
 
@@ -63,7 +69,9 @@ fn process(name: &str, seed: &str) -> Process {
 #[ignore = "it is the process that is killed"]
 async fn a_member_that_is_killed() {
     if let (Ok(seed), Ok(name)) = (std::env::var(SEED), std::env::var(NAME)) {
-        let _member = member(&name, vec![seed]).await;
+        let member = member(&name, vec![seed]).await;
+        until("the child is connected to both peers", || is_connected(&member)).await;
+        member.update(|gossip, now| gossip.set(now, CONNECTED, [].into(), None)).unwrap().unwrap();
         tokio::time::sleep(4 * TIMEOUT).await;
     }
 }
@@ -74,13 +82,13 @@ async fn a_killed_process_is_detected_through_its_closed_connections() {
     let seed = one.local_addr().to_string();
     let two = member("two", vec![seed.clone()]).await;
     let members = [&one, &two];
-    let opened = || members.map(|m| m.metrics().protocol.detector.lines_opened);
     let mut killed = process("killed", &seed);
-    until("membership converges", || {
-        members.iter().all(|m| m.read(|gossip, _| gossip.live_count()).unwrap() == 3)
+    // A member closes a connection from a peer that it does not know yet, so both ends must report theirs.
+    until("the child is connected to both peers", || {
+        one.read(|gossip, now| gossip.get(now, CONNECTED).is_some()).unwrap()
     })
     .await;
-    until("each has a liveness connection to both peers", || opened().iter().all(|lines| *lines >= 2)).await;
+    until("each survivor is connected to both peers", || members.into_iter().all(is_connected)).await;
     killed.0.kill().unwrap();
     until("both survivors detect the exit", || {
         members.iter().all(|m| m.read(|gossip, _| gossip.live_count()).unwrap() == 2)

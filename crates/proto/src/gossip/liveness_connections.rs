@@ -30,6 +30,11 @@ impl Gossip {
         self.detector.connection_partners(&self.roster, fellow_voters)
     }
 
+    /// The number of live peers with an open liveness connection to this member. Used by tests.
+    pub fn connected_peer_count(&self) -> usize {
+        self.roster.live_ids().filter(|id| self.detector.has_connection(*id)).count()
+    }
+
     /// The address for a liveness connection to this member.
     pub fn connection_address(&self, id: MemberId) -> Option<SocketAddr> {
         let address = self.roster.profile(id).map(|p| p.address).or(self.exits.address_of(id))?;
