@@ -7,6 +7,7 @@ import { type Answer, Cluster } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
 import { until } from '../support/until.js'
 
@@ -123,24 +124,28 @@ test('leave() rejects a pending spread() with ERR_HEARSAY_STOPPED', async (t) =>
   t.like(await waits, { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('leave() replicates large values, the write backlog and the late writes of responders', async (t) => {
-  await using tc = await createTestCluster(2)
-  const [a, b] = tc.clusters as [Cluster, Cluster]
-  const [asked, left] = [gate(), once(a, 'memberLeft')]
-  const large = 'x'.repeat(300_000)
-  b.respond('work', async () => {
-    asked.open()
-    await left
-    b.state.set('late', large)
-  })
-  const answer = a.request(b.self.name, 'work', null, { timeoutMs: 60_000 })
-  await asked.opened
-  for (let i = 0; i < 8_000; i++) b.state.set(`small/${i}`, i)
-  b.state.set('large', large)
-  await Promise.all([b.leave({ timeoutMs: 120_000 }), answer])
-  t.is(a.state.keys({ prefix: 'small/' }).length, 8_000)
-  t.true(a.state.get('large') === large && a.state.get('late') === large)
-})
+// Serial, because its writes stall the threads that all members in this file share.
+test.serial(
+  'leave() replicates large values, the write backlog and the late writes of responders',
+  async (t) => {
+    await using tc = await createPatientCluster(2)
+    const [a, b] = tc.clusters as [Cluster, Cluster]
+    const [asked, left] = [gate(), once(a, 'memberLeft')]
+    const large = 'x'.repeat(300_000)
+    b.respond('work', async () => {
+      asked.open()
+      await left
+      b.state.set('late', large)
+    })
+    const answer = a.request(b.self.name, 'work', null, { timeoutMs: 60_000 })
+    await asked.opened
+    for (let i = 0; i < 8_000; i++) b.state.set(`small/${i}`, i)
+    b.state.set('large', large)
+    await Promise.all([b.leave({ timeoutMs: 120_000 }), answer])
+    t.is(a.state.keys({ prefix: 'small/' }).length, 8_000)
+    t.true(a.state.get('large') === large && a.state.get('late') === large)
+  },
+)
 
 test('a leave that times out logs the number of unacknowledged writes', async (t) => {
   const warnings: object[] = []
@@ -157,7 +162,7 @@ test('a leave that times out logs the number of unacknowledged writes', async (t
 })
 
 test('calls that wait for readiness, members or seeds settle immediately during a leave', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   await b.ready({ timeoutMs: 60_000 })
   const [asked, left] = [gate(), once(a, 'memberLeft')]
