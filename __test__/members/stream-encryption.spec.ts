@@ -6,7 +6,7 @@ import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { keyringOf } from '../../ts/internals.js'
 import { changeKeys } from '../../ts/operation/operator/rotation.js'
-import { portOf, startRecorder } from '../support/recorder.js'
+import { portOf, startBehind, startRecorder } from '../support/recorder.js'
 import { until } from '../support/until.js'
 
 const keys = [randomBytes(32)]
@@ -24,22 +24,6 @@ function replay(stream: readonly Buffer[], port: number): Promise<number> {
   })
 }
 
-/** Starts a member that advertises `advertise`, and returns it with the port that it is bound to. */
-async function startBehind(advertise: string): Promise<[Cluster, number]> {
-  for (;;) {
-    let port: number
-    {
-      using free = await startRecorder()
-      port = portOf(free.address)
-    }
-    try {
-      return [await Cluster.start({ keys, name: 'receiver', advertise, bind: `127.0.0.1:${port}` }), port]
-    } catch (error) {
-      if ((error as { code?: string }).code !== 'ERR_HEARSAY_BIND') throw error
-    }
-  }
-}
-
 test('a recorded stream contains no plaintext, and no member executes or answers its replay', async (t) => {
   let runs = 0
   const serve = (member: Cluster) => {
@@ -47,7 +31,7 @@ test('a recorded stream contains no plaintext, and no member executes or answers
     member.subscribe('secret-topic', () => void runs++)
   }
   using recorder = await startRecorder()
-  const [first, port] = await startBehind(recorder.address)
+  const [first, port] = await startBehind(recorder.address, { keys, name: 'receiver' })
   await using receiver = first
   recorder.target = port
   const seeds = [recorder.address]
@@ -71,7 +55,7 @@ test('a recorded stream contains no plaintext, and no member executes or answers
   t.is(await replayAll(port), 0, 'the same process')
   t.is(await replayAll(portOf(other.self.address)), 0, 'another member')
   await receiver.stop()
-  const [second, nextPort] = await startBehind(recorder.address)
+  const [second, nextPort] = await startBehind(recorder.address, { keys, name: 'receiver' })
   await using restarted = second
   serve(restarted)
   t.is(await replayAll(nextPort), 0, 'after a restart')
@@ -80,7 +64,7 @@ test('a recorded stream contains no plaintext, and no member executes or answers
 
 test('acknowledgements that are replayed to another member are dropped', async (t) => {
   using recorder = await startRecorder()
-  const [first, port] = await startBehind(recorder.address)
+  const [first, port] = await startBehind(recorder.address, { keys, name: 'receiver' })
   await using receiver = first
   recorder.target = port
   await using sender = await Cluster.start({ keys, seeds: [recorder.address] })
@@ -147,7 +131,7 @@ test('idle connections do not block a new member, and health() reports them', as
 
 test('keys install sends the new key only over a stream, even on retries', async (t) => {
   using recorder = await startRecorder()
-  const [first, port] = await startBehind(recorder.address)
+  const [first, port] = await startBehind(recorder.address, { keys, name: 'receiver' })
   await using receiver = first
   recorder.target = port
   await using sender = await Cluster.start({ keys, seeds: [recorder.address] })

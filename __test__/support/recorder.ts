@@ -1,6 +1,7 @@
 import { createSocket, type Socket as UdpSocket } from 'node:dgram'
-import { once } from 'node:events'
-import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { connect, type Socket } from 'node:net'
+import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { freePort, holdPort } from './ports.mjs'
 
 /** A port on loopback that forwards UDP and TCP to `target`, and records what is sent to it. */
 export interface Recorder extends Disposable {
@@ -21,7 +22,8 @@ export async function startRecorder(): Promise<Recorder> {
   const held: (() => void)[] = []
   let holds = false
   const backs = new Map<number, UdpSocket>()
-  const server = createServer((from) => {
+  const { port, server, socket: front } = await holdPort()
+  server.on('connection', (from) => {
     const written: Buffer[] = []
     const to = connect(recorder.target, '127.0.0.1')
     recorder.streams.push(written)
@@ -36,9 +38,7 @@ export async function startRecorder(): Promise<Recorder> {
     from.on('error', () => to.destroy())
     to.on('error', () => from.destroy())
   })
-  await once(server.listen(0, '127.0.0.1'), 'listening')
-  const { port } = server.address() as AddressInfo
-  const front = createSocket('udp4').on('message', (bytes, sender) => {
+  front.on('message', (bytes, sender) => {
     const back =
       backs.get(sender.port) ??
       createSocket('udp4').on('message', (answer) => front.send(answer, sender.port, '127.0.0.1'))
@@ -64,12 +64,17 @@ export async function startRecorder(): Promise<Recorder> {
       for (const socket of [front, ...backs.values()]) socket.close()
     },
   }
-  try {
-    await once(front.bind(port, '127.0.0.1'), 'listening')
-    return recorder
-  } catch {
-    // The port is free for TCP only.
-    recorder[Symbol.dispose]()
-    return await startRecorder()
+  return recorder
+}
+
+/** Starts a member that advertises `advertise`, and returns it with the port that it is bound to. */
+export async function startBehind(advertise: string, options: ClusterOptions): Promise<[Cluster, number]> {
+  for (;;) {
+    const port = await freePort()
+    try {
+      return [await Cluster.start({ ...options, advertise, bind: `127.0.0.1:${port}` }), port]
+    } catch (error) {
+      if ((error as { code?: string }).code !== 'ERR_HEARSAY_BIND') throw error
+    }
   }
 }

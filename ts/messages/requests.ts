@@ -175,9 +175,7 @@ export class Requests {
   /** Settles the promise of an outbound request. */
   handleAnswer({ id, status, load, bytes }: AnswerMessage): void {
     if (status === LocalStatus.silent) {
-      // Some requests are due for retransmission. Delay that by one turn of the event loop, to first read the
-      // answers that arrived while this thread was busy.
-      setImmediate(() => attempt(() => this.#host.native().repeatRequests()))
+      afterPendingReads(() => attempt(() => this.#host.native().repeatRequests()))
       return
     }
     const pending = this.#pending.get(id)
@@ -193,8 +191,7 @@ export class Requests {
               `left or died before it ${mayHaveRun ? 'answered' : 'received the request'}`,
             ] as const)
       const error = new HearsayError(code, `${peer.name} ${reason}`, { mayHaveRun })
-      // Reject only in the next turn of the event loop, so that an answer that has already arrived wins.
-      setImmediate(() => this.#failRequest(id, error))
+      afterPendingReads(() => this.#failRequest(id, error))
       return
     }
     recordLoad(pending, load)
@@ -235,6 +232,14 @@ export class Requests {
     for (const id of [...this.#pending.keys()]) this.#takePending(id)?.reject(stoppedError(undefined, true))
     this.#peers.clear()
   }
+}
+
+/**
+ * Defers a retry or a rejection, so that answers that arrived while this thread was busy are read first. That
+ * takes two turns of the event loop: a stream that was taken over in this turn is first polled in the next.
+ */
+function afterPendingReads(act: () => void): void {
+  setImmediate(() => setImmediate(act))
 }
 
 /** Records the load that a member reported in its answer to this request. */

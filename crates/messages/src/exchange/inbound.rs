@@ -14,7 +14,7 @@ use super::common::{
 };
 use super::events::status;
 use super::format::{REQUEST_TOPIC, RequestEnvelope, load_topic};
-use super::reliable::{MessagePurpose, ReliableChannel};
+use super::reliable::{IN_FLIGHT_MESSAGES_MAX, MessagePurpose, ReliableChannel};
 
 /// Maximum inbound requests that are running or queued for their responder.
 const RUNNING_REQUESTS_MAX: usize = 65_536;
@@ -253,7 +253,8 @@ impl InboundRequests {
     }
 
     /// Handles a received request. Returns a ticket, which the responder must pass to
-    /// [`InboundRequests::answer`]; `None` if the request is a duplicate or is rejected.
+    /// [`InboundRequests::answer`]; `None` if the request is a duplicate or is rejected. `leaves_in` is
+    /// set while this member is leaving.
     pub fn handle_request(
         &mut self,
         now: Mono,
@@ -261,13 +262,15 @@ impl InboundRequests {
         (from, name): (MemberId, &str),
         number: u64,
         is_reliable: bool,
-        is_leaving: bool,
+        leaves_in: Option<Duration>,
     ) -> Option<u64> {
         let requester = self.requester_id(now, from, name, number);
         let (request, is_dedup_disabled) = ((requester, number), self.is_dedup_disabled);
         if let Some(before) = self.request_mut(request).filter(|_| !is_dedup_disabled) {
             before.is_reliable |= is_reliable;
-            if !self.is_in_flight(now, common, request) {
+            if let (State::Running, Some(timeout)) = (&before.state, leaves_in) {
+                self.send_notice(now, (common, reliable), request, timeout);
+            } else if !self.is_in_flight(now, common, request) {
                 self.send_reply(now, common, reliable, request);
             }
             return None;
@@ -277,7 +280,7 @@ impl InboundRequests {
             return None;
         }
         let ticket = self.next_id();
-        let is_full = self.running.len() >= RUNNING_REQUESTS_MAX;
+        let (is_leaving, is_full) = (leaves_in.is_some(), self.running.len() >= RUNNING_REQUESTS_MAX);
         if let Some(requester) = self.requesters.get_mut(&requester) {
             requester.requests.insert(number, InboundRequest { is_reliable, state: State::Running });
         }
@@ -387,15 +390,44 @@ impl InboundRequests {
     }
 
     /// Notifies the requesters of running requests that these will still be answered within `timeout`.
-    pub fn send_still_running(&self, now: Mono, common: &mut SharedState, timeout: Duration) {
-        let ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
-        let payload: Arc<[u8]> = Arc::from(&ms.to_le_bytes()[..]);
-        for (requester, number) in self.running.values() {
-            let Some(requester) = self.requesters.get(requester) else { continue };
-            let (topic, payload) = (REQUEST_TOPIC.to_owned(), Arc::clone(&payload));
-            let (to, number, until) = (requester.id, *number, now + ANSWER_TTL);
-            let direct = Direct { to, kind: STILL_RUNNING, number, topic, payload, until };
-            common.push_action(Action::Direct(direct));
+    pub fn send_still_running(
+        &self,
+        now: Mono,
+        (common, reliable): (&mut SharedState, &mut ReliableChannel),
+        timeout: Duration,
+    ) {
+        for request in self.running.values() {
+            self.send_notice(now, (common, reliable), *request, timeout);
+        }
+    }
+
+    /// Sends the notice over the stream. For a retried request it is also sent as a reliable message, because
+    /// the stream may be broken.
+    fn send_notice(
+        &self,
+        now: Mono,
+        (common, reliable): (&mut SharedState, &mut ReliableChannel),
+        (requester, number): Request,
+        timeout: Duration,
+    ) {
+        let Some(requester) = self.requesters.get(&requester) else { return };
+        let (to, kind) = (requester.id, STILL_RUNNING);
+        let ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).to_le_bytes();
+        let (topic, payload, until) = (REQUEST_TOPIC.to_owned(), Arc::from(ms), now + ANSWER_TTL);
+        common.push_action(Action::Direct(Direct { to, kind, number, topic, payload, until }));
+        let is_reliable = requester.requests.get(&number).is_some_and(|entry| entry.is_reliable);
+        // Leave room for the answers, and for the messages of running responders.
+        if is_reliable && reliable.len() < IN_FLIGHT_MESSAGES_MAX / 4 {
+            let payload = Arc::from(RequestEnvelope { kind, number, topic: "", payload: &ms }.encode());
+            let _ = reliable.send(
+                now,
+                common,
+                to,
+                REQUEST_TOPIC,
+                payload,
+                RELIABLE_TIMEOUT,
+                MessagePurpose::Notice,
+            );
         }
     }
 }

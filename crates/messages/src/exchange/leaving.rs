@@ -44,24 +44,32 @@ pub struct LeaveStep {
     pub will_answer: Option<bool>,
 }
 
+/// The wait for a peer that has left, but may still answer a pending call.
+struct Wait {
+    until: Mono,
+    /// The time is up, and the application has been asked to read its streams.
+    is_expired: bool,
+    /// A slow application gets more time only once, so that the wait ends under constant load too.
+    was_extended: bool,
+}
+
 #[derive(Default)]
 pub struct LeaveTracker {
-    /// Peers that have left but may still answer a pending call, each with the time at which this member
-    /// stops waiting.
-    others: BTreeMap<MemberId, Mono>,
+    others: BTreeMap<MemberId, Wait>,
     me: Option<Leave>,
 }
 
 impl LeaveTracker {
     pub fn deadline(&self) -> Mono {
-        let others = self.others.values().min().copied().unwrap_or(Mono::FAR);
-        self.me.as_ref().map_or(Mono::FAR, |me| me.check_at).min(others)
+        let others = self.others.values().filter(|wait| !wait.is_expired).map(|wait| wait.until);
+        others.chain(self.me.as_ref().map(|me| me.check_at)).min().unwrap_or(Mono::FAR)
     }
 
     /// Keeps waiting for answers from a member that has left, at least until `until`.
     pub fn wait(&mut self, id: MemberId, until: Mono) {
-        let end = self.others.entry(id).or_insert(until);
-        *end = until.max(*end);
+        if self.others.get(&id).is_none_or(|wait| wait.until < until) {
+            self.others.insert(id, Wait { until, is_expired: false, was_extended: false });
+        }
     }
 
     /// Extends the wait for a member that announced that it will still answer.
@@ -74,14 +82,37 @@ impl LeaveTracker {
         self.others.remove(&id);
     }
 
-    /// The departed members whose time to answer has expired. If this process was paused past a deadline,
-    /// that wait is extended instead, because the answers may be unread.
-    pub fn expired(&mut self, now: Mono) -> Vec<MemberId> {
-        let due = self.others.iter().filter(|(_, until)| **until <= now);
-        let (late, silent): (Vec<_>, Vec<_>) =
-            due.map(|(id, until)| (*id, *until)).partition(|(_, until)| now.since(*until) > PAUSE_THRESHOLD);
-        late.into_iter().for_each(|(id, _)| self.wait(id, now + LEAVE_GRACE_DELAY));
-        silent.into_iter().map(|(id, _)| id).collect()
+    /// Marks the waits whose time is up, and returns whether there are any. If this process was paused past a
+    /// deadline, that wait is extended instead, because the answers may be unread.
+    pub fn expire(&mut self, now: Mono) -> bool {
+        let mut has_expired = false;
+        for wait in self.others.values_mut().filter(|wait| !wait.is_expired && wait.until <= now) {
+            if now.since(wait.until) > PAUSE_THRESHOLD {
+                wait.until = now + LEAVE_GRACE_DELAY;
+            } else {
+                (wait.is_expired, has_expired) = (true, true);
+            }
+        }
+        has_expired
+    }
+
+    /// The departed members to give up on, now that the application has read its streams. If it was blocked,
+    /// the wait is extended instead, because the answers may be behind a backlog.
+    pub fn confirm_expired(&mut self, now: Mono) -> Vec<MemberId> {
+        let mut silent = Vec::new();
+        for (id, wait) in self.others.iter_mut().filter(|(_, wait)| wait.is_expired) {
+            if now.since(wait.until) > PAUSE_THRESHOLD && !wait.was_extended {
+                *wait = Wait { until: now + LEAVE_GRACE_DELAY, is_expired: false, was_extended: true };
+            } else {
+                silent.push(*id);
+            }
+        }
+        silent
+    }
+
+    /// If this member is leaving, how much longer it may answer.
+    pub fn time_left(&self, now: Mono) -> Option<Duration> {
+        self.me.as_ref().map(|me| me.until.since(now))
     }
 
     /// Whether this member is leaving, and so accepts no new work.

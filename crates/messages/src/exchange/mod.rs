@@ -113,6 +113,15 @@ impl Exchange {
         self.tick_leaving(now);
     }
 
+    /// Retries the unanswered requests, and fails the calls to members that have left without answering. Call
+    /// it once the application has read its streams after a `RetryDue` event.
+    pub fn handle_overdue(&mut self, now: Mono) {
+        for id in self.leaving.confirm_expired(now) {
+            self.fail_pending_calls(now, id, now);
+        }
+        self.outbound.retry(now, &mut self.common, &mut self.reliable);
+    }
+
     /// Sends a reliable message for the application, and returns its number. [`Event::DirectEnded`] reports
     /// the result.
     ///
@@ -146,7 +155,7 @@ impl Exchange {
                 common.metrics.mail_failed += u64::from(!delivered);
                 common.emit(Event::DirectEnded { number, delivered, gone });
             }
-            MessagePurpose::Query => {}
+            MessagePurpose::Query | MessagePurpose::Notice => {}
             MessagePurpose::Request(request) => {
                 self.outbound.handle_send_outcome(now, common, request, result)
             }
@@ -310,14 +319,14 @@ impl Exchange {
         let (common, reliable) = (&mut self.common, &mut self.reliable);
         match kind {
             REQUEST => {
-                let is_leaving = self.leaving.is_self_leaving();
+                let leaves_in = self.leaving.time_left(now);
                 let ticket = self.inbound.handle_request(
                     now,
                     (common, reliable),
                     (from, name),
                     number,
                     is_reliable,
-                    is_leaving,
+                    leaves_in,
                 );
                 return ticket.map_or(ReceiveOutcome::Nothing, ReceiveOutcome::Request);
             }
@@ -382,7 +391,7 @@ impl Exchange {
     pub fn leave(&mut self, now: Mono, timeout: Duration) -> bool {
         let is_busy = self.is_busy();
         if !self.leaving.is_self_leaving() {
-            self.inbound.send_still_running(now, &mut self.common, timeout);
+            self.inbound.send_still_running(now, (&mut self.common, &mut self.reliable), timeout);
             self.reliable.send_delayed_now(now);
             if is_busy {
                 // Running responders may depend on the answers to this member's own requests.
@@ -412,8 +421,9 @@ impl Exchange {
 
     /// Expires the waits for peers that have left, and reports the progress of this member's own leave.
     fn tick_leaving(&mut self, now: Mono) {
-        for id in self.leaving.expired(now) {
-            self.fail_pending_calls(now, id, now);
+        if self.leaving.expire(now) {
+            // The application's event loop reads the streams, so an answer or a notice may still be unread.
+            self.common.push_action(Action::Defer(DeferredEvent::RetryDue));
         }
         let Some(step) = self.leaving.check(now, self.is_busy()) else { return };
         if let Some(is_busy) = step.busy {

@@ -22,7 +22,7 @@ use super::dedup::{Dedup, DedupVerdict};
 pub const DIRECT_BIT: u32 = 1 << 31;
 /// Maximum number and total bytes of unacknowledged messages. Answers to queries are still accepted up to
 /// twice these limits.
-const IN_FLIGHT_MESSAGES_MAX: usize = 4_096;
+pub const IN_FLIGHT_MESSAGES_MAX: usize = 4_096;
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Number of attempts with exponential backoff, which starts at the expected time for an ack. Later retries
 /// follow every [`SLOW_RETRY_INTERVAL`].
@@ -44,6 +44,8 @@ pub enum MessagePurpose {
     Request(u64),
     /// The answer to an inbound request.
     Answer(Request),
+    /// A leaving member's notice that it will still answer a request; the result is ignored.
+    Notice,
 }
 
 /// The result of sending a reliable message.

@@ -65,13 +65,30 @@ fn retried(exchange: &mut Exchange, now: Mono) -> Vec<u32> {
     if !actions.silent {
         return Vec::new();
     }
-    retry(exchange, now);
+    exchange.handle_overdue(now);
     poll(exchange).seqs
 }
 
-fn retry(exchange: &mut Exchange, now: Mono) {
-    let Exchange { common, reliable, outbound, .. } = exchange;
-    outbound.retry(now, common, reliable);
+/// Runs an exchange for this range of milliseconds, with an application that responds to `RetryDue` every
+/// `turn_ms`. Returns each failed request with the time of its failure.
+fn failures(
+    exchange: &mut Exchange,
+    time: std::ops::Range<u64>,
+    turn_ms: u64,
+) -> Vec<(u64, u64, FailureReason)> {
+    let (mut failed, mut is_due) = (Vec::new(), false);
+    for ms in time {
+        let now = Mono(0) + Duration::from_millis(ms);
+        exchange.handle_timeout(now);
+        let mut actions = poll(exchange);
+        is_due |= actions.silent;
+        if ms % turn_ms == 0 && std::mem::take(&mut is_due) {
+            exchange.handle_overdue(now);
+            actions.ended.extend(poll(exchange).ended);
+        }
+        failed.extend(actions.ended.into_iter().map(|(number, why)| (ms, number, why)));
+    }
+    failed
 }
 
 /// Answers the request with this ticket.
@@ -247,19 +264,39 @@ fn requests_fail_immediately_on_death_and_after_the_announced_time_on_leave() {
     for (id, left) in [(2, false), (3, true)] {
         a.handle_engine(start, FromEngine::Gone { id: MemberId(id), left });
     }
-    let mut ended = Vec::new();
-    for ms in 0..7_000 {
-        a.handle_timeout(start + Duration::from_millis(ms));
-        ended.extend(poll(&mut a).ended.into_iter().map(|(number, why)| (ms, number, why)));
-    }
     assert_eq!(
-        ended,
+        failures(&mut a, 0..7_000, 1),
         [
             (0, dead, FailureReason::MemberGone),
             (1_000, left, FailureReason::MemberGone),
             (6_000, draining, FailureReason::MemberGone)
         ]
     );
+}
+
+#[test]
+fn wait_for_a_member_that_left_is_extended_once_for_a_blocked_application() {
+    let mut a = exchange();
+    let number = request(&mut a, Mono(0), 2, SECOND * 60);
+    a.handle_engine(Mono(0), FromEngine::Gone { id: MemberId(2), left: true });
+    assert_eq!(failures(&mut a, 0..20_000, 3_000), [(6_000, number, FailureReason::MemberGone)]);
+}
+
+#[test]
+fn leave_notices_are_reliable_for_retried_requests_and_leave_room_for_answers() {
+    let retry = |b: &mut Exchange, number| {
+        b.handle_direct(Mono(0), (MemberId(1), "a"), (REQUEST, number), "t", b"x", true);
+    };
+    let mut b = exchange();
+    for number in 0..5_000 {
+        receive_request(&mut b, Mono(0), number).unwrap();
+    }
+    retry(&mut b, 0);
+    b.leave(Mono(0), SECOND * 2);
+    let actions = poll(&mut b);
+    assert_eq!((actions.directs.len(), actions.seqs.len()), (5_000, 1));
+    (1..5_000).for_each(|number| retry(&mut b, number));
+    assert_eq!(b.reliable.len(), 1_024);
 }
 
 #[test]
@@ -425,7 +462,7 @@ impl Net {
             }
             Action::Engine(_) => {}
             Action::Event(event) => self.events[n].push(event),
-            Action::Defer(DeferredEvent::RetryDue) => retry(&mut self.members[n], self.now),
+            Action::Defer(DeferredEvent::RetryDue) => self.members[n].handle_overdue(self.now),
             Action::Defer(waiting) => self.handle_event(n, waiting.exchange_event().unwrap()),
         }
     }

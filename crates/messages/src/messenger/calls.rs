@@ -203,10 +203,10 @@ impl Messenger {
         self.exchange.outbound.end(number, &mut self.exchange.reliable);
     }
 
-    /// Retries unanswered requests. Call it after `ExchangeEvent::RetryDue`.
+    /// Retries unanswered requests, and fails the calls to members that have left without answering. Call it
+    /// after `ExchangeEvent::RetryDue`.
     pub fn repeat_requests(&mut self, now: Mono) {
-        let Exchange { common, reliable, outbound, .. } = &mut self.exchange;
-        outbound.retry(now, common, reliable);
+        self.exchange.handle_overdue(now);
         self.run_exchange_actions(now);
     }
 
