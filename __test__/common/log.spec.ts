@@ -1,5 +1,6 @@
 import test from 'ava'
 import { pino } from 'pino'
+import { nativeOf } from '../../ts/addon/natives.js'
 import { Cluster, type Logger } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
@@ -48,7 +49,7 @@ test('the log names the accuser that saw a process exit', async (t) => {
   const lines: Line[] = []
   const failureDetector = { lines: true }
   await using tc = await createTestCluster(4, () => ({ logger: collect(lines), failureDetector }))
-  await until(() => tc.clusters.every((cluster) => cluster.metrics().detector.linesOpened >= 3))
+  await until(() => tc.clusters.every((cluster) => nativeOf(cluster).connectedPeerCount() === 3))
   await tc.kill(3)
   const suspected = () => lines.find((line) => line.message === 'memberSuspected')
   await until(() => suspected() !== undefined)

@@ -12,6 +12,10 @@ import { seeded } from '../support/seeded.js'
 import { until } from '../support/until.js'
 import { DAY } from './model.js'
 
+// The background fold runs at a random time within four minutes, and changes the entries that these tests
+// count. Make it run at the end of that time.
+Math.random = () => 0.999
+
 const timeoutMs = 90_000
 const defaults = { profile: 'lan' } as const
 const allHave = (sets: Counters[], key: string, sum: number) =>

@@ -229,8 +229,14 @@ test('without a logger or an error listener, the first undecodable message is pr
 
 test('printing a problem to a closed stderr does not crash the process', async (t) => {
   const script = `
-    await Cluster.start({ bind: '0.0.0.0:0', keys: undefined })
-    setTimeout(() => process.exit(7), 500)`
+    const write = process.stderr.write.bind(process.stderr)
+    const printed = new Promise((resolve) => {
+      process.stderr.write = (...given) => resolve(write(...given))
+    })
+    const c = await Cluster.start({ bind: '0.0.0.0:0', keys: undefined })
+    await printed
+    await c.stop()
+    process.exitCode = 7`
   t.like(await child(script, { closesStderr: true }), { code: 7, stderr: '' })
 })
 

@@ -1,4 +1,3 @@
-import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { createPubSub } from 'graphql-yoga'
 import { createResumableStreamContext } from 'resumable-stream/generic'
@@ -220,8 +219,7 @@ test.serial(
     t.true((await slow.next()).done)
 
     const again = b.subscribe('posts', { lastEventId })
-    // A slow reader: more of the replay arrives meanwhile than a subscription may buffer of live events.
-    await sleep(100)
+    // The replay is queued in one step, and is longer than a subscription's limit for live events.
     t.deepEqual(
       numbers(await take(again, count)),
       [...Array(count).keys()].map((n) => n + 1),

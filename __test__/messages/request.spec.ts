@@ -133,9 +133,14 @@ test.serial('every request runs once and is answered while the connection breaks
   const asked: Promise<unknown>[] = []
   for (let round = 0; round < 5; round++) {
     for (let n = 0; n < 100; n++) asked.push(a.request('m1', 'count', round * 100 + n, { timeoutMs: 60_000 }))
-    if (round % 2 === 0) tc.cut(0, 1)
-    else tc.heal()
-    await new Promise((resolve) => setTimeout(resolve, 100))
+    if (round % 2 === 0) {
+      const before = a.metrics().dropped.fault
+      tc.cut(0, 1)
+      await until(() => a.metrics().dropped.fault > before)
+    } else {
+      tc.heal()
+      await until(() => runs.has(round * 100))
+    }
   }
   tc.heal()
   t.deepEqual(
@@ -154,6 +159,7 @@ test('a slow reply at the size limit arrives, and a late oversized reply does no
     ['fits', valueBytesMax - 2],
     ['long', valueBytesMax],
   ] as const) {
+    // The reply comes after the caller's first retry, at 500 ms.
     b.respond(topic, () => sleep(700).then(() => 'x'.repeat(length)))
   }
   const finish: (() => void)[] = []
@@ -164,6 +170,7 @@ test('a slow reply at the size limit arrives, and a late oversized reply does no
     t.throwsAsync(a.request('m1', 'long', 0), { code: 'ERR_HEARSAY_RESPONDER' }),
   ])
   t.is((fits as string).length, valueBytesMax - 2)
+  await until(() => finish.length > 0)
   await c.leave()
   await left
   await until(() => b.members().length <= 2)
@@ -181,8 +188,7 @@ test('a request never runs again on a restarted member with the same name and ad
     cluster.subscribe('mail', ran)
     cluster.respond('pay', async (n) => {
       ran(n)
-      await sleep(1_000)
-      return n
+      await new Promise(() => {})
     })
     return cluster
   }
@@ -205,7 +211,7 @@ test('a request never runs again on a restarted member with the same name and ad
     await sleep(400 + 30 * round)
     await b.stop()
     b = await start(`${round}`, address, [c.self.address])
-    await sleep(1_000)
+    await until(() => a.member('b')?.id === b.self.id)
   }
   await Promise.all(asked)
   t.true(runs.size > 0 && failed.length > 0)
