@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -128,4 +129,14 @@ test('a member whose store is too full to back up claims reports no failing resp
   for (const key of jobs('full', 40)) t.true(await a.claim(key))
   t.false(full.health().problems.some(({ code }) => code === 'work-failing'))
   t.false(await a.claim('full 0'))
+})
+
+test('a free key is granted right after an unresponsive member is declared dead', async (t) => {
+  await using tc = await createTestCluster(2, { profile: 'lan', logger: {} })
+  const [a] = tc.clusters as [Cluster]
+  const long = { timeoutMs: 60_000 }
+  await a.claim('before', long)
+  tc.isolate(1)
+  const next = once(a, 'memberDied').then(() => a.claim('when dead', long))
+  t.deepEqual(await Promise.all([a.claim('while unresponsive', long), next]), [true, true])
 })

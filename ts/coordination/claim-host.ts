@@ -146,13 +146,17 @@ function createClaimsHost(
   }
   const later = (ms: number, act: () => void): (() => void) => after(ms, () => attempt(act)).unref().cancel
   const silent = new SilentMembers((member) => routes.probe(member), later)
+  const isLiveNow = (name: string): boolean => {
+    const member = readMember(parts.native().member(name))
+    return member !== undefined && isLive(member)
+  }
   return {
     name,
     now: () => performance.now(),
     wait: sleep,
     later,
     hasMet: () => callAddon(parts.native(), (native) => native.hasMet()),
-    size: () => parts.native().liveCount() - silent.size,
+    size: () => parts.native().liveCount() - silent.names().filter(isLiveNow).length,
     owners(key, count) {
       ring ??= parts.ring()
       liveMembers()

@@ -39,6 +39,11 @@ export class SilentMembers {
     return this.#silent.size
   }
 
+  /** The excluded members. One that has died or left stays among them until its last probe ends. */
+  names(): string[] {
+    return [...this.#silent]
+  }
+
   has(member: string): boolean {
     return this.#silent.has(member)
   }
