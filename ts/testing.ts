@@ -20,7 +20,9 @@ import type { ClusterOptions } from './options/options.js'
 const MEMBERS_MAX = 1_000
 /** Maximum members that start concurrently. */
 const CONCURRENT_STARTS_MAX = 16
-/** How often `converged` compares the members. */
+/** How long a new test cluster waits for the initial state transfers. A test may slow them on purpose. */
+const STATE_TIMEOUT_MS = 10_000
+/** How often a wait checks the members. */
 const POLL_INTERVAL_MS = 25
 
 /** Network faults that one member injects into its own traffic. They last until `heal`. */
@@ -112,6 +114,12 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     while (this.clusters.length < count)
       await this.#addMembers(Math.min(CONCURRENT_STARTS_MAX, count - this.clusters.length))
     await Promise.all(this.clusters.map((cluster) => cluster.waitFor({ members: count, timeoutMs: 60_000 })))
+    // A member that is partitioned during its initial state transfer would not become ready. Unlike `ready`,
+    // `mayLock` also holds for a member whose store is too small for the state.
+    const hasState = (cluster: Cluster<S>): boolean =>
+      callAddon(nativeOf(cluster), (native) => native.mayLock())
+    const until = performance.now() + STATE_TIMEOUT_MS
+    while (!this.running.every(hasState) && performance.now() < until) await sleep(POLL_INTERVAL_MS)
   }
 
   async #addMembers(count: number, options?: ClusterOptions): Promise<Cluster<S>[]> {
@@ -324,7 +332,8 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
 }
 
 /**
- * Starts `count` members in this process on loopback, and resolves when all know each other.
+ * Starts `count` members in this process on loopback, and resolves when all know each other. It also waits up
+ * to 10 s for their initial state transfers.
  *
  * They are named `m0`, `m1` and so on, and use the `local` profile by default. Stop them with `stopAll` or
  * `await using`.

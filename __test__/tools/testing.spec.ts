@@ -25,6 +25,21 @@ test('createTestCluster() starts members that see each other and converge', asyn
   t.is(new Set(tc.clusters.map((cluster) => cluster.root())).size, 1)
 })
 
+test.serial('createTestCluster() waits for the initial state transfer', async (t) => {
+  const path = mkdtempSync(join(tmpdir(), 'hearsay-transfer-'))
+  t.teardown(() => rmSync(path, { recursive: true }))
+  const options = (index: number) => (index === 0 ? { storage: { path } } : { joinTimeoutMs: 10 })
+  {
+    await using before = await createTestCluster(1, options)
+    for (let n = 0; n < 500; n++) before.clusters[0]?.state.set(`${n}`, 'x'.repeat(8_000))
+  }
+  await using tc = await createTestCluster(3, options)
+  t.deepEqual(
+    tc.clusters.map(({ state }) => state.size),
+    [500, 500, 500],
+  )
+})
+
 test('options may depend on the member index, and add() can override them', async (t) => {
   await using tc = await createTestCluster(2, (i) => ({ name: `db-${i}`, tags: { n: String(i) } }))
   t.deepEqual(
