@@ -51,7 +51,7 @@ for (const when of ['before', 'after']) {
       return 'done'
     })
     const caller = startBlockedCaller(t, server.self.address, `c.request('server', 'work', null, long)`)
-    await asked.opened
+    t.is(await Promise.race([asked.opened, caller.ended]), undefined)
     const leaving = server.leave(long)
     if (when === 'before') work.open()
     await sleep(PAST_GRACE_MS)
@@ -67,28 +67,32 @@ test('a blocked sender gets the acknowledgement of a member that has left meanwh
   const received = new Promise((resolve) => server.subscribe('mail', resolve))
   const call = `c.send('server', 'mail', 1, long).then(() => 'done')`
   const caller = startBlockedCaller(t, server.self.address, call)
-  await received
+  t.is(await Promise.race([received, caller.ended]), 1)
   await server.leave(long)
   await sleep(PAST_GRACE_MS)
   await caller.resume()
   t.like(await caller.ended, { stdout: 'done\n', code: 0 })
 })
 
-test('a leaving member announces and gives its answer while its stream to the caller is stalled', async (t) => {
-  await using server = await Cluster.start({ name: 'server', failureDetector })
-  using recorder = await startRecorder()
-  const [started, port] = await startBehind(recorder.address, { failureDetector })
-  await using caller = started
-  recorder.target = port
-  await caller.join([server.self.address], long)
-  await caller.ready({ members: 2, ...long })
-  recorder.holdsStreams = true
-  const left = once(caller, 'memberLeft')
-  server.respond('work', () => left.then(() => sleep(PAST_GRACE_MS, 'done')))
-  const answer = caller.request('server', 'work', null, long)
-  await until(() => server.metrics().talk.mailReceived > 0)
-  const leaving = server.leave(long)
-  t.is(await answer, 'done')
-  recorder.holdsStreams = false
-  await leaving
-})
+// Serial, because the recorder forwards datagrams on this event loop.
+test.serial(
+  'a leaving member announces and gives its answer while its stream to the caller is stalled',
+  async (t) => {
+    await using server = await Cluster.start({ name: 'server', failureDetector })
+    using recorder = await startRecorder()
+    const [started, port] = await startBehind(recorder.address, { failureDetector })
+    await using caller = started
+    recorder.target = port
+    await caller.join([server.self.address], long)
+    await caller.ready({ members: 2, ...long })
+    recorder.holdsStreams = true
+    const left = once(caller, 'memberLeft')
+    server.respond('work', () => left.then(() => sleep(PAST_GRACE_MS, 'done')))
+    const answer = caller.request('server', 'work', null, long)
+    await until(() => server.metrics().talk.mailReceived > 0)
+    const leaving = server.leave(long)
+    t.is(await answer, 'done')
+    recorder.holdsStreams = false
+    await leaving
+  },
+)

@@ -123,7 +123,7 @@ test('a leaving member answers the requests it has accepted, and rejects new one
 })
 
 test.serial('every request runs once and is answered while the connection breaks repeatedly', async (t) => {
-  await using tc = await createTestCluster(2)
+  await using tc = await createTestCluster(2, { profile: 'lan' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const runs = new Map<number, number>()
   b.respond('count', async (n) => {
@@ -131,12 +131,14 @@ test.serial('every request runs once and is answered while the connection breaks
     return n
   })
   const asked: Promise<unknown>[] = []
+  let answered = 0
+  const ask = (n: number) => a.request('m1', 'count', n, { timeoutMs: 60_000 }).finally(() => answered++)
   for (let round = 0; round < 5; round++) {
-    for (let n = 0; n < 100; n++) asked.push(a.request('m1', 'count', round * 100 + n, { timeoutMs: 60_000 }))
+    for (let n = 0; n < 100; n++) asked.push(ask(round * 100 + n))
     if (round % 2 === 0) {
-      const before = a.metrics().dropped.fault
+      const before = a.metrics().talk.requestsRepeated
       tc.cut(0, 1)
-      await until(() => a.metrics().dropped.fault > before)
+      await until(() => a.metrics().talk.requestsRepeated > before || answered === asked.length)
     } else {
       tc.heal()
       await until(() => runs.has(round * 100))
@@ -148,6 +150,7 @@ test.serial('every request runs once and is answered while the connection breaks
     Array.from({ length: 500 }, (_, n) => n),
   )
   t.is(runs.size, 500)
+  t.not(a.metrics().talk.requestsRepeated, 0)
   t.true([...runs.values()].every((count) => count === 1))
 })
 

@@ -20,7 +20,7 @@ export const Status = {
 export const LocalStatus = {
   /** The member was gone before the request could be sent. */
   unsent: 252,
-  /** Some requests are overdue: call `repeatRequests`. Belongs to no single request. */
+  /** Some answers are overdue: call `repeatRequests`. Belongs to no single request. */
   silent: 253,
   /** The request timed out. */
   late: 254,

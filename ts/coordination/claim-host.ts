@@ -156,7 +156,8 @@ function createClaimsHost(
     wait: sleep,
     later,
     hasMet: () => callAddon(parts.native(), (native) => native.hasMet()),
-    size: () => parts.native().liveCount() - silent.names().filter(isLiveNow).length,
+    // Membership can change between the two reads, but this member always counts.
+    size: () => Math.max(1, parts.native().liveCount() - silent.names().filter(isLiveNow).length),
     owners(key, count) {
       ring ??= parts.ring()
       liveMembers()

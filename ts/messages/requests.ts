@@ -236,7 +236,7 @@ export class Requests {
 
 /**
  * Defers a retry or a rejection, so that answers that arrived while this thread was busy are read first. That
- * takes two turns of the event loop: a stream that was taken over in this turn is first polled in the next.
+ * takes two turns of the event loop: a stream that the addon hands over in this turn is first read in the next.
  */
 function afterPendingReads(act: () => void): void {
   setImmediate(() => setImmediate(act))

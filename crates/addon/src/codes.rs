@@ -22,7 +22,7 @@ pub mod flag {
 pub mod local_status {
     /// The member was gone before the request could be sent.
     pub const UNSENT: u8 = 252;
-    /// Some requests are overdue: call `repeatRequests`. Belongs to no single request.
+    /// Some answers are overdue: call `repeatRequests`. Belongs to no single request.
     pub const SILENT: u8 = 253;
     /// The request timed out.
     pub const LATE: u8 = 254;

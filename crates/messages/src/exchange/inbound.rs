@@ -312,6 +312,14 @@ impl InboundRequests {
         }
     }
 
+    /// Stops answering a dead requester reliably, because a leave would wait for its acks. If it is alive after
+    /// all, its next retry undoes this.
+    pub fn handle_requester_died(&mut self, id: MemberId) {
+        for requester in self.requesters.values_mut().filter(|requester| requester.id == id) {
+            requester.requests.values_mut().for_each(|request| request.is_reliable = false);
+        }
+    }
+
     /// The member that waits for the answer to this ticket.
     pub fn requester_of(&self, ticket: u64) -> Option<MemberId> {
         self.requesters.get(&self.running.get(&ticket)?.0).map(|requester| requester.id)

@@ -1,7 +1,7 @@
 //! Tracks graceful leaves, during which a member still answers the work that it has accepted.
 //!
 //! When a member dies, all calls to it fail. When it leaves, callers keep waiting as long as it announces
-//! that it will still answer: with LEAVING every 250 ms for queries, and with one notice per request.
+//! that it will still answer: with LEAVING every 250 ms for queries, and with a notice for each request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -348,6 +348,9 @@ impl Exchange {
     /// Handles a member that has died, has restarted or, with `left`, has left gracefully. Pending calls to
     /// the member fail. After a graceful leave they get a grace period, because the member may still answer.
     pub fn handle_member_gone(&mut self, now: Mono, id: MemberId, left: bool) {
+        if !left {
+            self.inbound.handle_requester_died(id);
+        }
         let waits = || {
             let has_in_flight = self.reliable.receivers().any(|(to, _)| to == id);
             has_in_flight || self.outbound.waits_for(id) || self.queries.waits_for(id)
@@ -405,7 +408,7 @@ impl Exchange {
 
     /// Whether work is in flight that this member should finish before it leaves.
     fn is_busy(&self) -> bool {
-        self.inbound.has_running_requests() || self.queries.has_inbound() || self.reliable.len() > 0
+        self.inbound.has_running_requests() || self.queries.has_inbound() || self.reliable.delays_leave()
     }
 
     /// Other members that wait for an answer to a query, each with the numbers of its queries.

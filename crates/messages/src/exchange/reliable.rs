@@ -44,7 +44,8 @@ pub enum MessagePurpose {
     Request(u64),
     /// The answer to an inbound request.
     Answer(Request),
-    /// A leaving member's notice that it will still answer a request; the result is ignored.
+    /// A leaving member's notice that it will still answer a request. It never uses the stream, which has its
+    /// own copy. The result is ignored.
     Notice,
 }
 
@@ -130,6 +131,11 @@ impl ReliableChannel {
         self.in_flight.len()
     }
 
+    /// Whether a message is in flight that a leave must wait for. A notice matters only until its answer.
+    pub fn delays_leave(&self) -> bool {
+        self.in_flight.iter().any(|(_, item)| item.purpose != MessagePurpose::Notice)
+    }
+
     pub fn deadline(&self) -> Mono {
         self.in_flight.deadline()
     }
@@ -206,6 +212,7 @@ impl ReliableChannel {
         item.tries += 1;
         let (to, message, tries) = (item.to, item.message.clone(), item.tries);
         let (bytes, until) = (item.bytes, item.until);
+        let by_stream = tries == 1 && item.purpose != MessagePurpose::Notice;
         let delay = self.retry_delay(common, tries, bytes);
         self.in_flight.set_due(key, until.min(now + delay));
         if matches!(message, Message::Answer { .. }) {
@@ -213,7 +220,7 @@ impl ReliableChannel {
         } else {
             common.metrics.mail_sent += 1;
         }
-        let waits = (tries == 1).then(|| delay.max(STREAM_TIMEOUT_MIN));
+        let waits = by_stream.then(|| delay.max(STREAM_TIMEOUT_MIN));
         common.push_action(Action::Send { to, message, waits });
     }
 

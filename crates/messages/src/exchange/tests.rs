@@ -300,6 +300,28 @@ fn leave_notices_are_reliable_for_retried_requests_and_leave_room_for_answers() 
 }
 
 #[test]
+fn leave_waits_neither_for_a_lost_notice_nor_for_a_dead_requester() {
+    for dies in [false, true] {
+        let (mut b, now) = (exchange(), Mono(0));
+        let ticket = receive_request(&mut b, now, 1).unwrap();
+        b.handle_direct(now, (MemberId(1), "a"), (REQUEST, 1), "t", b"x", true);
+        b.leave(now, SECOND * 2);
+        let mut actions = std::iter::from_fn(|| b.poll());
+        assert!(actions.any(|action| matches!(action, Action::Send { waits: None, .. })));
+        if dies {
+            b.handle_engine(now, FromEngine::Gone { id: MemberId(1), left: false });
+        }
+        answer(&mut b, now, ticket, (status::OK, 0), b"");
+        if !dies {
+            assert!(b.is_busy());
+            let seq = poll(&mut b).seqs[0];
+            confirm(&mut b, now, 1, seq);
+        }
+        assert!(!b.is_busy());
+    }
+}
+
+#[test]
 fn leave_notifies_requesters_and_waits_for_running_responders() {
     let (mut b, now) = (exchange(), Mono(0));
     let runs = [4, 6].map(|number| receive_request(&mut b, now, number).unwrap());

@@ -17,7 +17,7 @@ use super::checksum::Checksum;
 pub enum RequestEvent {
     /// The responder is to run, and to answer by [`World::answer_request`].
     Run { run: u64, payload: Vec<u8> },
-    /// Requests have waited long, and are to be repeated by [`World::repeat_requests`].
+    /// Answers are overdue: call [`World::repeat_requests`].
     Silent,
     /// The answer to a request has come.
     Answered { number: u64, status: u8, payload: Vec<u8> },
@@ -119,7 +119,7 @@ impl World {
         self.lock_messenger(host, |messenger, _| messenger.end_request(number));
     }
 
-    /// Repeats the requests of a host that have no answer.
+    /// Retries a host's unanswered requests, and gives up on members that left without answering.
     pub fn repeat_requests(&mut self, host: usize) {
         self.lock_messenger(host, |messenger, now| messenger.repeat_requests(now));
     }
