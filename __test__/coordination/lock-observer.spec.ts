@@ -74,8 +74,14 @@ test('each kind of step-down is logged with its reason, and none counts as a los
     a.lead('leaves', untilAborted),
     alone.lead('crashes', untilAborted),
   ]
+  // The first reason of each task, because a leader that has returned is elected again.
   const reasons = () =>
-    Object.fromEntries(lines.filter((line) => line.reason).map((line) => [line.task, line.reason]))
+    Object.fromEntries(
+      lines
+        .filter((line) => line.reason)
+        .map((line) => [line.task, line.reason])
+        .reverse(),
+    )
   await until(() => candidacies.every((candidacy) => candidacy.leads) && Object.keys(reasons()).length === 2)
   t.is(a.metrics().leaders['jobs/stops'], 1)
   await stopped.stop()

@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster, Held } from '../../ts/index.js'
@@ -28,9 +29,10 @@ test('leave() passes locks and leadership on only after their functions have set
   await Promise.all(both.map(({ opened }) => opened))
   const second = b.lock('key', () => locked.push('b begins'))
   const next = new Promise<void>((resolve) => {
-    b.lead('task', () => {
+    b.lead('task', ({ signal }) => {
       led.push('b begins')
       resolve()
+      return once(signal, 'abort')
     })
   })
   const open = await a.lock('without a function')

@@ -11,6 +11,16 @@ import { until } from '../support/until.js'
 
 const keys = [randomBytes(32)]
 const timeoutMs = 60_000
+const HANDSHAKE_REPLY_BYTES = 57
+
+/**
+ * Whether this is a gossip stream with receiver ID 0, which a member opens when a seed is slow to answer. Its
+ * replay gets the handshake's reply and nothing else (`H1`).
+ */
+function isForAnyMember(stream: readonly Buffer[]): boolean {
+  const preamble = Buffer.concat(stream)
+  return preamble[0] === 2 && preamble.readBigUInt64LE(14) === 0n
+}
 
 /**
  * Replays a recorded stream to `port`. Resolves with the number of bytes received until the member closes the
@@ -50,15 +60,22 @@ test('a recorded stream contains no plaintext, and no member executes or answers
   // Liveness connections carry one datagram and no frames.
   const streams = recorder.streams.filter(([bytes]) => bytes && ![0xb6, 0xb7].includes(bytes[0] ?? 0))
   t.true(streams.length >= 2, 'gossip and messages')
-  const replayAll = async (at: number) =>
-    (await Promise.all(streams.map((stream) => replay(stream, at)))).reduce((sum, bytes) => sum + bytes)
-  t.is(await replayAll(port), 0, 'the same process')
-  t.is(await replayAll(portOf(other.self.address)), 0, 'another member')
+  const replayAll = async (at: number, where: string) => {
+    for (const stream of streams) {
+      const bytes = await replay(stream, at)
+      t.true(
+        bytes === 0 || (isForAnyMember(stream) && bytes === HANDSHAKE_REPLY_BYTES),
+        `${where}: ${bytes} bytes`,
+      )
+    }
+  }
+  await replayAll(port, 'the same process')
+  await replayAll(portOf(other.self.address), 'another member')
   await receiver.stop()
   const [second, nextPort] = await startBehind(recorder.address, { keys, name: 'receiver' })
   await using restarted = second
   serve(restarted)
-  t.is(await replayAll(nextPort), 0, 'after a restart')
+  await replayAll(nextPort, 'after a restart')
   t.is(runs, 4)
 })
 
