@@ -15,7 +15,7 @@ const timeoutMs = 60_000
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
 
-test('a key has one holder at a time, and its fencing tokens increase', async (t) => {
+test.serial('a key has one holder at a time, and its fencing tokens increase', async (t) => {
   await using members = await createTestCluster(3)
   let holders = 0
   const tokens: number[] = []
@@ -119,7 +119,8 @@ test.serial(
   },
 )
 
-test('a new member gets a lock only after it has synced the writes of earlier holders', async (t) => {
+// Serial, because its state transfers occupy the native thread that all members in this file share.
+test.serial('a new member gets a lock only after it has synced the writes of earlier holders', async (t) => {
   await using a = await Cluster.start()
   for (let i = 0; i < 10_000; i++) a.state.set(`fill/${i}`, 'x'.repeat(1_000))
   await a.lock('count', () => a.state.set('count', 1))
@@ -137,29 +138,32 @@ test('a new member gets a lock only after it has synced the writes of earlier ho
   t.deepEqual(await Promise.all(seen), Array(3).fill([1, 10_001]))
 })
 
-test('a member that was partitioned gets a lock only after it has synced the writes that it missed', async (t) => {
-  await using tc = await createTestCluster(5)
-  const [away, near] = tc.clusters as [Cluster, Cluster]
-  const count = (cluster: Cluster): Promise<number> =>
-    cluster.lock(
-      'count',
-      async () => {
-        const value = Number(cluster.state.get('count') ?? 0) + 1
-        cluster.state.set('count', value)
-        await cluster.state.spread('count', { timeoutMs })
-        return value
-      },
-      { timeoutMs },
-    )
-  t.is(await count(away), 1)
-  await untilAllVote(tc.clusters)
-  tc.partition([0], [1, 2, 3, 4])
-  await until(() => near.member('m0')?.liveness === 'dead')
-  for (let value = 2; value <= 20; value++) t.is(await count(near), value)
-  const waits = count(away)
-  tc.heal()
-  t.is(await waits, 21)
-})
+test.serial(
+  'a member that was partitioned gets a lock only after it has synced the writes that it missed',
+  async (t) => {
+    await using tc = await createTestCluster(5)
+    const [away, near] = tc.clusters as [Cluster, Cluster]
+    const count = (cluster: Cluster): Promise<number> =>
+      cluster.lock(
+        'count',
+        async () => {
+          const value = Number(cluster.state.get('count') ?? 0) + 1
+          cluster.state.set('count', value)
+          await cluster.state.spread('count', { timeoutMs })
+          return value
+        },
+        { timeoutMs },
+      )
+    t.is(await count(away), 1)
+    await untilAllVote(tc.clusters)
+    tc.partition([0], [1, 2, 3, 4])
+    await until(() => near.member('m0')?.liveness === 'dead')
+    for (let value = 2; value <= 20; value++) t.is(await count(near), value)
+    const waits = count(away)
+    tc.heal()
+    t.is(await waits, 21)
+  },
+)
 
 test('the function does not run if the lock is aborted or lost just as it is granted', async (t) => {
   const given: number[] = []
@@ -227,30 +231,33 @@ test('a partitioned member loses its lock before another member gets it, and its
   t.is(order.at(-1), 'again')
 })
 
-test('the no-quorum error names the missing voters, and forceLeave() restores the quorum', async (t) => {
-  await using members = await createTestCluster(5)
-  const [a, b] = members.clusters as [Cluster, Cluster]
-  await a.lock('key', () => undefined, { timeoutMs })
-  await untilAllVote(members.clusters)
-  for (const lost of [2, 3, 4]) members.isolate(lost)
-  const names = ['m2', 'm3', 'm4']
-  const problem = async () => {
-    const { problems } = await a.health()
-    return problems.find(({ code }) => code === 'no-lock-quorum')?.message ?? ''
-  }
-  await until(() => names.every((name) => b.member(name)?.liveness === 'dead'), { everyMs: 50 })
-  await until(() => names.every((name) => a.member(name)?.liveness === 'dead'), { everyMs: 50 })
-  const refused = await t.throwsAsync(a.lock('key', { timeoutMs: 500 }))
-  t.is(code(refused), 'ERR_HEARSAY_NO_QUORUM')
-  for (const text of [String(refused), await problem()]) {
-    t.regex(text, /2 of 5 voters answer/)
-    for (const name of names) t.regex(text, new RegExp(`${name} \\(dead for \\d+ s\\)`))
-    t.regex(text, /call forceLeave for each: m\d, m\d, m\d/)
-  }
-  for (const name of names) await a.forceLeave(name)
-  t.is(await b.lock('key', () => 'locked', { timeoutMs }), 'locked')
-  t.is(await problem(), '')
-})
+test.serial(
+  'the no-quorum error names the missing voters, and forceLeave() restores the quorum',
+  async (t) => {
+    await using members = await createTestCluster(5)
+    const [a, b] = members.clusters as [Cluster, Cluster]
+    await a.lock('key', () => undefined, { timeoutMs })
+    await untilAllVote(members.clusters)
+    for (const lost of [2, 3, 4]) members.isolate(lost)
+    const names = ['m2', 'm3', 'm4']
+    const problem = async () => {
+      const { problems } = await a.health()
+      return problems.find(({ code }) => code === 'no-lock-quorum')?.message ?? ''
+    }
+    await until(() => names.every((name) => b.member(name)?.liveness === 'dead'), { everyMs: 50 })
+    await until(() => names.every((name) => a.member(name)?.liveness === 'dead'), { everyMs: 50 })
+    const refused = await t.throwsAsync(a.lock('key', { timeoutMs: 500 }))
+    t.is(code(refused), 'ERR_HEARSAY_NO_QUORUM')
+    for (const text of [String(refused), await problem()]) {
+      t.regex(text, /2 of 5 voters answer/)
+      for (const name of names) t.regex(text, new RegExp(`${name} \\(dead for \\d+ s\\)`))
+      t.regex(text, /call forceLeave for each: m\d, m\d, m\d/)
+    }
+    for (const name of names) await a.forceLeave(name)
+    t.is(await b.lock('key', () => 'locked', { timeoutMs }), 'locked')
+    t.is(await problem(), '')
+  },
+)
 
 test('a task has one leader, and gets a new one when the leader stops or leaves', async (t) => {
   await using members = await createTestCluster(3)

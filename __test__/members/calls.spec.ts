@@ -106,6 +106,7 @@ test('pending calls keep the process alive after unref()', async (t) => {
     calls.map((call) =>
       child(`
         const c = await Cluster.start({ seeds: ['${server.self.address}'] })
+        await c.ready({ members: 2, timeoutMs: 60_000 })
         c.unref()
         ${call}
         console.log('done')

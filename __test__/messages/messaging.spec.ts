@@ -115,26 +115,29 @@ test('a subscriber whose event loop is blocked during 32 MB of broadcasts receiv
   t.like(await ended, { stdout: 'whole\n', code: 0 })
 })
 
-test('backlogged is set while a member is far behind, and drained() resolves when it catches up', async (t) => {
-  await using tc = await createTestCluster(2, { codec: 'bytes' })
-  const [a, b] = tc.clusters as [Cluster, Cluster]
-  let heard = 0
-  b.subscribe('t', () => heard++)
-  await a.broadcast('t', new Uint8Array(1)).drained()
-  tc.delay(300)
-  let sent = a.broadcast('t', new Uint8Array(100_000))
-  let count = 2
-  for (; !sent.backlogged && count < 400; count++) {
-    sent = a.broadcast('t', new Uint8Array(100_000))
-    if (count % 10 === 0) await sleep(1)
-  }
-  t.true(sent.backlogged)
-  await t.throwsAsync(sent.drained({ signal: AbortSignal.abort() }), { name: 'AbortError' })
-  const drained = sent.drained()
-  tc.heal()
-  await drained
-  await until(() => heard === count)
-})
+test.serial(
+  'backlogged is set while a member is far behind, and drained() resolves when it catches up',
+  async (t) => {
+    await using tc = await createPatientCluster(2, { codec: 'bytes' })
+    const [a, b] = tc.clusters as [Cluster, Cluster]
+    let heard = 0
+    b.subscribe('t', () => heard++)
+    await a.broadcast('t', new Uint8Array(1)).drained()
+    tc.delay(2_000)
+    let sent = a.broadcast('t', new Uint8Array(100_000))
+    let count = 2
+    for (; !sent.backlogged && count < 400; count++) {
+      sent = a.broadcast('t', new Uint8Array(100_000))
+      if (count % 10 === 0) await sleep(1)
+    }
+    t.true(sent.backlogged)
+    await t.throwsAsync(sent.drained({ signal: AbortSignal.abort() }), { name: 'AbortError' })
+    const drained = sent.drained()
+    tc.heal()
+    await drained
+    await until(() => heard === count)
+  },
+)
 
 test('bandwidth.bytesPerSecondMax also throttles messages', async (t) => {
   await using tc = await createPatientCluster(2, {

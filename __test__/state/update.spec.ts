@@ -109,7 +109,11 @@ test('each function runs in the async context of its caller', async (t) => {
 test.serial('updates of more keys than the concurrency limit all complete', async (t) => {
   await using cluster = await createTestCluster(2)
   const keys = Array.from({ length: 600 }, (_, i) => `k${i}`)
-  await Promise.all(cluster.clusters.flatMap(({ state }) => keys.map((key) => state.update(key, increment))))
+  // The timeout includes the wait behind all other updates.
+  const long = { timeoutMs: 100_000 }
+  await Promise.all(
+    cluster.clusters.flatMap(({ state }) => keys.map((key) => state.update(key, increment, long))),
+  )
   t.deepEqual(
     keys.map((key) => cluster.clusters[0]?.state.get(key)),
     keys.map(() => 2),

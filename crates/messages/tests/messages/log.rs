@@ -262,12 +262,12 @@ fn query_does_not_wait_for_a_member_that_is_already_gone() {
     let mut messenger = alone(&[2]);
     let to = BTreeMap::from([(MemberId(3), Arc::from("m3"))]);
     messenger.query(Mono(0), to, "t", b"", &Tags::new(), LONG, &Plain).unwrap();
-    let mut ended = messenger
-        .tick(Mono(0) + LONG / 10, &Plain, &mut Received::default())
-        .into_iter()
-        .filter_map(|action| {
-            if let MessengerAction::Emit(Event::QueryEnded { gone, .. }) = action { Some(gone) } else { None }
-        });
+    let now = Mono(0) + LONG / 10;
+    messenger.tick(now, &Plain, &mut Received::default());
+    messenger.repeat_requests(now);
+    let mut ended = messenger.tick(now, &Plain, &mut Received::default()).into_iter().filter_map(|action| {
+        if let MessengerAction::Emit(Event::QueryEnded { gone, .. }) = action { Some(gone) } else { None }
+    });
     assert_eq!(ended.next(), Some(vec![Arc::from("m3")]));
 }
 
@@ -959,7 +959,10 @@ fn request_that_was_never_written_fails_as_unsent() {
         }
         let (view, wait) = (Now { mono: now, wall: Wall(0) }, Duration::ZERO);
         messenger.set_view(View { now: view, me: MemberId(1), tags: Tags::new(), peers: Vec::new(), wait });
-        messenger.tick(now + LONG / 10, &Plain, &mut failures);
+        now = now + LONG / 10;
+        messenger.tick(now, &Plain, &mut failures);
+        messenger.repeat_requests(now);
+        messenger.tick(now, &Plain, &mut failures);
         assert_eq!(
             failures.0,
             [(number, if repeated { FailureReason::MemberGone } else { FailureReason::Unsent })]
