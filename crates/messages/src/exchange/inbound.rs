@@ -350,19 +350,7 @@ impl InboundRequests {
             State::Cached(reply, _) if entry.is_reliable => {
                 let kind = ANSWER.saturating_add(reply.status);
                 let plain = RequestEnvelope { kind, number, topic: "", payload: &reply.payload };
-                let payload = Arc::from(plain.encode());
-                if reliable
-                    .send(
-                        now,
-                        common,
-                        to,
-                        REQUEST_TOPIC,
-                        payload,
-                        RELIABLE_TIMEOUT,
-                        MessagePurpose::Answer(request),
-                    )
-                    .is_err()
-                {
+                if !send_reliably(now, (common, reliable), to, &plain, MessagePurpose::Answer(request)) {
                     // Too many reliable messages are in flight, or the answer is too large for one.
                     send_by_stream(now, common, (to, number), reply);
                 }
@@ -426,18 +414,22 @@ impl InboundRequests {
         let is_reliable = requester.requests.get(&number).is_some_and(|entry| entry.is_reliable);
         // Leave room for the answers, and for the messages of running responders.
         if is_reliable && reliable.len() < IN_FLIGHT_MESSAGES_MAX / 4 {
-            let payload = Arc::from(RequestEnvelope { kind, number, topic: "", payload: &ms }.encode());
-            let _ = reliable.send(
-                now,
-                common,
-                to,
-                REQUEST_TOPIC,
-                payload,
-                RELIABLE_TIMEOUT,
-                MessagePurpose::Notice,
-            );
+            let plain = RequestEnvelope { kind, number, topic: "", payload: &ms };
+            send_reliably(now, (common, reliable), to, &plain, MessagePurpose::Notice);
         }
     }
+}
+
+/// Sends an answer or a notice as a reliable message. Returns false if the channel rejects it.
+fn send_reliably(
+    now: Mono,
+    (common, reliable): (&mut SharedState, &mut ReliableChannel),
+    to: MemberId,
+    envelope: &RequestEnvelope<'_>,
+    purpose: MessagePurpose,
+) -> bool {
+    let payload = Arc::from(envelope.encode());
+    reliable.send(now, common, to, REQUEST_TOPIC, payload, RELIABLE_TIMEOUT, purpose).is_ok()
 }
 
 /// Sends an answer over the stream.
