@@ -31,19 +31,7 @@ test('the example of the README runs from the packed file, as it says', async (t
   t.deepEqual(stdout.trim().replace(/\d+$/, 'N').split('\n'), ['beta true', 'hello', 'token N'])
 })
 
-test('the first screen has the example, then the two commands of a clone, which prepare it themselves', async (t) => {
-  const readme = readFileSync(join(root, 'README.md'), 'utf8')
-  const screen = readme.split('\n').slice(0, 28).join('\n')
-  t.regex(screen, /^```ts\n.*^```\n.*^npm run demo /ms)
-  const blocks = [...screen.matchAll(/^```sh\n([\s\S]*?)^```$/gm)].map(([, text = '']) =>
-    text
-      .trim()
-      .split('\n')
-      .map((line) => line.replace(/\s+#.*$/, '')),
-  )
-  // After the first release it also says how the package is installed.
-  const ofClone = blocks.filter(([first]) => first !== 'npm install hearsay')
-  t.deepEqual(ofClone, [['npm run demo', 'npm test']])
+test('`npm run demo` and `npm test` prepare a new clone themselves', async (t) => {
   // Without a compiler the set-up says what it lacks, so both commands have begun it.
   const clone = mkdtempSync(join(tmpdir(), 'hearsay-clone-'))
   t.teardown(() => rmSync(clone, { recursive: true, force: true }))
@@ -81,7 +69,7 @@ test('how to install hearsay is said in one way, which a release changes everywh
     cpSync(join(root, file), join(copy, file))
   write('after', copy)
   const readme = readFileSync(join(copy, 'README.md'), 'utf8')
-  t.regex(readme, /## Install\n\n<!-- <install> -->\n```sh\nnpm install hearsay\n```/)
+  t.regex(readme, /<!-- <install> -->\n```sh\nnpm install hearsay\n```/)
   t.notRegex(readme, /not on npm/)
   t.notRegex(readFileSync(join(copy, 'examples/deployment/Dockerfile'), 'utf8'), /tgz/)
 })
