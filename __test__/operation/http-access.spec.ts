@@ -1,5 +1,8 @@
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import type { AddressInfo } from 'node:net'
 import test from 'ava'
+import express from 'express'
 import { Cluster } from '../../ts/index.js'
 import { routes } from '../../ts/operation/http/routes.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
@@ -203,4 +206,60 @@ test('the internal operator topic cannot be reached over HTTP', async (t) => {
   for (const route of ['broadcast', 'query'])
     t.is((await ask(port, `/v1/${route}/%00hearsay%2Foperator`, { method: 'POST', body })).status, 400)
   t.is((await ask(port, '/v1/keys')).json.keys.length, 1)
+})
+
+test("no spelling of a path gets past the application's guard", async (t) => {
+  await using a = await Cluster.start({ logger: {} })
+  a.state.set('k', 1)
+  const options = { authorize: () => true }
+  const routed = await a.requestHandler({ ...options, path: '/cluster' })
+  const guard =
+    (isGuarded = (_url: string) => true): express.RequestHandler =>
+    (request, response, next) =>
+      isGuarded(request.url) && request.headers.cookie !== 'admin' ? void response.sendStatus(401) : next()
+  const apps = {
+    prefix: express().use('/cluster', guard()).use(routed),
+    route: express()
+      .use('/cluster/v1/state', guard())
+      .use('/cluster', await a.requestHandler(options)),
+    raw: express().use(
+      guard((url) => url.startsWith('/cluster')),
+      routed,
+    ),
+    normalized: express().use(
+      guard((url) => new URL(url, 'http://a').pathname.startsWith('/cluster')),
+      routed,
+    ),
+  }
+  const prefixes = [
+    '/cluster',
+    '/./cluster',
+    '/a/../cluster',
+    '/%2e/cluster',
+    '//a/cluster',
+    '/\\a/cluster',
+    'http://a/cluster',
+    '/cluster/.',
+    '/cluster/a/%2E.',
+    '/cluster//a',
+  ]
+  const paths = [
+    ...prefixes.map((prefix) => `${prefix}/v1/state/k`),
+    '/cluster\\v1/state/k',
+    '/cluster/v1\\state/k',
+    '/cluster/v1/state/../../../k',
+    '/cluster/v1/state/..\\..\\..\\k',
+  ]
+  for (const [name, app] of Object.entries(apps)) {
+    const server = app.listen(0, '127.0.0.1')
+    t.teardown(() => void server.close())
+    await once(server, 'listening')
+    const { port } = server.address() as AddressInfo
+    t.is((await ask(port, '/cluster/v1/state/k', { headers: { cookie: 'admin' } })).status, 200, name)
+    for (const path of paths) {
+      const { status } = await ask(port, path, { method: 'PUT', body: { value: 2 } })
+      t.true([400, 401, 404].includes(status), `${name}: ${path} got ${status}`)
+    }
+  }
+  t.deepEqual(a.state.entries(), [['k', 1]])
 })

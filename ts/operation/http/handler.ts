@@ -51,6 +51,25 @@ export type RequestHandler = (
 /** Paths that need no token, because they reveal no cluster data. */
 const PUBLIC_PATHS: ReadonlySet<string> = new Set(['', '/healthz', '/readyz'])
 
+/** The start of an absolute URL, which a proxy may send in place of a path. */
+const ORIGIN = /^https?:\/\/(?:[\w.-]+|\[[\da-f:.]+\])(?::\d+)?(?:\/|$)/i
+
+/** A `.` or `..` segment, in each spelling that `new URL` resolves. */
+const DOT_SEGMENT = /[/\\](?:\.|%2e){1,2}(?:[/\\]|$)/i
+
+/**
+ * Splits a request target into its path, exactly as sent, and its query.
+ *
+ * The application's guard must see the same route as this handler. Some routers resolve dot segments and a
+ * leading `//`, and others do not, so the result for such a path is undefined.
+ */
+function splitTarget(target: string): { path: string; query: URLSearchParams } | undefined {
+  const [, path, query] = /^(\/(?![/\\])[^?#]*)(\?[^#]*)?/.exec(target) ?? []
+  return path === undefined || DOT_SEGMENT.test(path)
+    ? undefined
+    : { path, query: new URLSearchParams(query) }
+}
+
 function percentDecode(text: string, what: string): string {
   try {
     return decodeURIComponent(text)
@@ -111,13 +130,13 @@ export class HttpHandler {
 
   #route(request: IncomingMessage, response: ServerResponse, next?: (error?: unknown) => void): void {
     const text = request.url ?? '/'
-    // `new URL` throws for paths such as `//`, which would be an uncaught exception here.
-    const url = URL.canParse(text, 'http://localhost') ? new URL(text, 'http://localhost') : undefined
-    if (url?.pathname === this.#path || url?.pathname.startsWith(`${this.#path}/`)) {
-      const path = url.pathname.slice(this.#path.length).replace(/^\/$/, '')
-      this.#runRoute(request, response, path, url.searchParams).catch((error) => sendError(response, error))
+    // A guard that compares `request.url` with the prefix would miss an absolute URL.
+    const target = splitTarget(this.#path === '' ? text.replace(ORIGIN, '/') : text)
+    if (target?.path === this.#path || target?.path.startsWith(`${this.#path}/`)) {
+      const path = target.path.slice(this.#path.length).replace(/^\/$/, '')
+      this.#runRoute(request, response, path, target.query).catch((error) => sendError(response, error))
     } else if (next !== undefined) next()
-    else if (url === undefined) sendError(response, new HttpError(400, 'the path is malformed'))
+    else if (target === undefined) sendError(response, new HttpError(400, 'the path is malformed'))
     else sendError(response, new HttpError(404, 'no such path'))
   }
 
