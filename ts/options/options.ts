@@ -227,14 +227,14 @@ export interface ClusterOptions {
         blockedMaxMs?: number | undefined
         /**
          * Treats a member that has been dead this long as exited, so that locks recover after most voters'
-         * hosts are lost (docs/locks.md#when-no-lock-is-granted). During a longer partition, two members can
+         * hosts are lost (docs/troubleshooting.md#no-lock-is-granted). During a longer partition, two members can
          * then hold the same lock. 10000..31536000000; default never.
          */
         presumeDeadAfterMs?: number | undefined
         /**
          * With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
          * only `cluster.bootstrapLocks()` does, which rules out a split brain
-         * (docs/locks.md#bootstrap-manually). Set the same on all members. Default `'auto'`.
+         * (docs/quorum.md#bootstrap-manually). Set the same on all members. Default `'auto'`.
          */
         bootstrap?: 'auto' | 'manual' | undefined
         // </locks>

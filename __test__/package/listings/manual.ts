@@ -20,6 +20,8 @@ export interface Listing {
   /** The language of a fenced block, or `inline` for code in a sentence. */
   language: string
   code: string
+  /** Whether the fence says `run` after the language, so that `output.spec.ts` runs the code. */
+  runs?: boolean
 }
 
 /** All code in the README and the manual. */
@@ -27,12 +29,13 @@ export const listings: Listing[] = ['README.md', ...filesIn('docs')]
   .filter((file) => file.endsWith('.md'))
   .flatMap((page) => {
     const text = read(page)
-    return [...text.matchAll(/^ *```(\w*)[^\n]*\n(.*?)^ *```|`([^`\n]+)`/gms)].map(
-      ({ 1: language = 'inline', 2: block, 3: inline = '', index }) => ({
+    return [...text.matchAll(/^ *```(\w*)([^\n]*)\n(.*?)^ *```|`([^`\n]+)`/gms)].map(
+      ({ 1: language = 'inline', 2: flag, 3: block, 4: inline = '', index }) => ({
         page,
         line: text.slice(0, index).split('\n').length + (block === undefined ? 0 : 1),
         language,
         code: block ?? inline,
+        runs: flag === ' run',
       }),
     )
   })

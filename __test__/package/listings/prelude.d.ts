@@ -5,6 +5,8 @@
 type Cluster = import('hearsay').Cluster
 declare const Cluster: typeof import('hearsay').Cluster
 declare const cluster: Cluster
+declare const a: Cluster, b: Cluster, c: Cluster
+declare const testCluster: import('hearsay/testing').TestCluster
 declare const options: import('hearsay').ClusterOptions
 declare const online: ReturnType<typeof import('hearsay/presence').presence>
 declare const createAdapter: typeof import('hearsay/socket.io').createAdapter

@@ -315,12 +315,12 @@ options! {
         /// A process whose event loop is blocked for this long releases its locks (docs/locks.md).
         pub blocked_max: Duration = ms(30_000) => "locks.blockedMaxMs" in 1_000..=86_400_000,
         /// Treats a member that has been dead this long as exited, so that locks recover after most voters'
-        /// hosts are lost (docs/locks.md#when-no-lock-is-granted). During a longer partition, two members can
+        /// hosts are lost (docs/troubleshooting.md#no-lock-is-granted). During a longer partition, two members can
         /// then hold the same lock. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
         /// With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
         /// only `cluster.bootstrapLocks()` does, which rules out a split brain
-        /// (docs/locks.md#bootstrap-manually). Set the same on all members.
+        /// (docs/quorum.md#bootstrap-manually). Set the same on all members.
         pub bootstrap: Bootstrap = Bootstrap::Auto => "locks.bootstrap",
     }
 }
