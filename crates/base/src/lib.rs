@@ -7,6 +7,7 @@ pub mod bucket;
 pub mod codec;
 mod id;
 pub mod rng;
+mod round_trip;
 pub mod tables;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
@@ -14,3 +15,4 @@ pub mod time;
 
 pub use backoff::Backoff;
 pub use id::MemberId;
+pub use round_trip::{RoundTrip, RoundTrips};

@@ -182,7 +182,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 48] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 49] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -239,6 +239,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 48] = [
         Message::SavedVoters(report)
     },
     |m| Message::GroupsMerged { confirmed: m.any() },
+    |m| Message::RoundTrip { millis: m.any() },
     |m| {
         let (skips_offers, skips_wants) = (m.any(), m.any());
         Message::PartialList { skips_offers, skips_wants, seq: m.any(), settled: m.any(), ranges: m.any() }
@@ -247,7 +248,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 48] = [
 ];
 
 /// Most kinds of messages about locks.
-const LOCKS: [fn(&mut Maker) -> Body; 16] = [
+const LOCKS: [fn(&mut Maker) -> Body; 17] = [
     |m| Body::Ask { urgent: m.any(), bootstrap_at: m.one_in(2).then(|| m.time()) },
     |m| Body::Nothing { agrees: m.one_in(2).then(|| m.time()) },
     |m| Body::Term(m.any()),
@@ -276,6 +277,7 @@ const LOCKS: [fn(&mut Maker) -> Body; 16] = [
         Body::Former(vote)
     },
     |m| Body::Withdraw { asked: m.time() },
+    |m| Body::Extend { asked: m.time(), by: m.time() },
     |_| Body::Leaves,
 ];
 

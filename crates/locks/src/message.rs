@@ -146,6 +146,9 @@ pub enum Body {
         /// The sender stops bootstrapping a group in favor of another member, which voids all agreements to
         /// its requests up to `asked`.
         28 Withdraw { asked: Time as Number },
+        /// Accompanies NOTHING between distant members: the agreement to the request `asked` is valid for
+        /// `by` microseconds longer.
+        37 Extend { asked: Time as Number, by: Time as Number },
     }
 }
 

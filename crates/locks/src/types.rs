@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearsay_base::{Backoff, MemberId};
+use hearsay_base::{Backoff, MemberId, RoundTrip, RoundTrips};
 
 /// Hash of a lock's name.
 pub type LockKey = u128;
@@ -120,9 +120,11 @@ impl LocksConfig {
         }
     }
 
-    /// The delay after attempt number `attempt`, counted from 0: `retry`, doubled up to three times.
-    pub(crate) fn retry_delay(&self, attempt: u32) -> Time {
-        Backoff::with_doublings(Duration::from_micros(self.retry), 3).delay(attempt).as_micros() as Time
+    /// The delay after attempt number `attempt`, counted from 0: `retry`, doubled up to three times, and at least
+    /// the timeout for one round trip.
+    pub(crate) fn retry_delay(&self, attempt: u32, round_trip: RoundTrip) -> Time {
+        let delay = Backoff::with_doublings(Duration::from_micros(self.retry), 3).delay(attempt);
+        round_trip.timeout(delay, 1).as_micros() as Time
     }
 
     /// Whether the rule is disabled. Always false without the `experiments` feature, which production builds
@@ -265,6 +267,11 @@ pub struct Term {
 }
 
 impl Term {
+    /// The longest round trip from `me` to another voter.
+    pub(crate) fn farthest_voter(&self, me: MemberId, round_trips: &RoundTrips) -> RoundTrip {
+        self.voters.iter().filter(|id| **id != me).map(|id| round_trips.to(*id)).max().unwrap_or_default()
+    }
+
     /// When the group was bootstrapped, in milliseconds on the bootstrapping member's wall clock.
     pub fn bootstrapped_at_ms(&self) -> u64 {
         self.group >> 16

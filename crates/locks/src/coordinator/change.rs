@@ -109,6 +109,7 @@ impl Coordinator {
         if self.next_token >= term.base + context.config.tokens || self.is_preempted {
             return Some(next);
         }
+        let timeout = context.round_trips.farthest().timeout_micros(VOTER_CHANGE_TIMEOUT, 2);
         let survivor = self.surviving_term(context.now);
         if self.change.take_if(|change| change.dissolves_group != survivor.is_some()).is_some() {
             self.progress.retain(|id, _| term.voters.contains(id));
@@ -130,7 +131,7 @@ impl Coordinator {
             // waiting for the timeout. A change without that member may succeed immediately.
             let mut invited = change.voters.iter().filter(|id| !term.voters.contains(id));
             let is_futile = invited.any(|id| !context.is_alive(*id) || lacks_state(id));
-            if !is_futile && context.now < change.since + VOTER_CHANGE_TIMEOUT {
+            if !is_futile && context.now < change.since + timeout {
                 return None;
             }
             if !is_futile {
@@ -145,8 +146,7 @@ impl Coordinator {
         }
         // After a failed change of voters, wait before retrying. Stop waiting once all current voters have
         // responded, so that a voter that has exited in the meantime is replaced immediately.
-        let tried =
-            self.retry_voter_change_at.saturating_sub(VOTER_CHANGE_RETRY_DELAY + VOTER_CHANGE_TIMEOUT);
+        let tried = self.retry_voter_change_at.saturating_sub(VOTER_CHANGE_RETRY_DELAY + timeout);
         if context.now < self.retry_voter_change_at
             && !self.all_voters_informed(context, |s| s.ack_received_at > tried)
         {

@@ -135,16 +135,20 @@ impl Coordinator {
                 continue;
             };
             if member != context.me {
-                if context.now > session.received_at + WAITER_SILENCE_MAX {
+                // The request may have waited for the voters to store the holder list.
+                let silence_max =
+                    WAITER_SILENCE_MAX + context.voter_timeout(0, 1).min(context.config.beat / 2);
+                if context.now > session.received_at + silence_max {
+                    let round_trip = context.round_trips.to(member);
                     let (since, last) = lock.called_at.unwrap_or((context.now, 0));
-                    if context.now >= since + WAITER_RESPONSE_TIMEOUT {
+                    if context.now >= since + round_trip.timeout_micros(WAITER_RESPONSE_TIMEOUT, 3) {
                         lock.queue.pop_front();
                         lock.called_at = None;
                         self.forget_request(member, request);
                         context.send(member, Body::Ended { request });
                         continue;
                     }
-                    if context.now >= last + context.config.retry {
+                    if context.now >= last + context.config.retry_delay(0, round_trip) {
                         lock.called_at = Some((since, context.now));
                         context.send(member, Body::Call { request });
                     }
@@ -192,7 +196,10 @@ impl Coordinator {
                 continue;
             };
             let Some((last, times)) = holder.unconfirmed else { continue };
-            if last > 0 && context.now < last + context.config.retry_delay(times) {
+            if last > 0
+                && context.now
+                    < last + context.config.retry_delay(times, context.round_trips.to(holder.member))
+            {
                 continue;
             }
             let Some(session) = self.sessions.get_mut(&holder.member) else { continue };

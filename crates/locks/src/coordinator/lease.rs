@@ -126,6 +126,10 @@ impl Coordinator {
         // After that, another coordinator may replace voters that still respond to this one (`L13`).
         let leased = self.lease_until(context.me, context.term, context.config).min(context.now);
         let mut holders = None;
+        // The lease does not grow with distance, and each ack uses up one round trip of it. Renewing sooner
+        // leaves as many tries before the expiry as on a LAN.
+        let renew =
+            context.config.renew.saturating_sub(context.voter_timeout(0, 1)).max(context.config.renew / 3);
         let due = |s: &VoterProgress| {
             let behind = knows && s.list_version < self.list_version;
             let lacks = self.no_lease_since.is_some() || !steady && !s.agrees_to_change || behind;
@@ -135,7 +139,7 @@ impl Coordinator {
                 s.sent_list_version < self.list_version && behind || s.sent_no_change != steady || confirms;
             let since = self.no_lease_since.is_some_and(|since| s.renew_sent_at < since);
             let soon = busy || s.sent_locks_in_use;
-            let every = if soon { context.config.renew } else { context.config.hold / 3 };
+            let every = if soon { renew } else { context.config.hold / 3 };
             let next = s.renew_sent_at + if lacks { context.config.retry } else { every };
             (context.now >= next || answered && has_update || since).then_some(behind)
         };

@@ -95,7 +95,7 @@ impl Coordinator {
                 }
             }
         }
-        if self.locks_to_revoke.is_empty() || context.now < self.revoked_at + 2 * context.config.retry {
+        if self.locks_to_revoke.is_empty() || context.now < self.revoked_at + context.retry_interval() {
             return;
         }
         self.revoked_at = context.now;
@@ -113,7 +113,7 @@ impl Coordinator {
     fn drive_merge(&mut self, context: &mut Context<'_>) {
         let above = self.next_token.max(context.term.base + context.config.tokens);
         let Some(outgoing_merge) = &mut self.outgoing_merge else { return };
-        if context.now < outgoing_merge.sent_at + 2 * context.config.retry {
+        if context.now < outgoing_merge.sent_at + context.retry_interval() {
             return;
         }
         outgoing_merge.sent_at = context.now;

@@ -14,7 +14,7 @@ mod session;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearsay_base::MemberId;
+use hearsay_base::{MemberId, RoundTrips};
 
 use crate::eligibility::Eligibility;
 use crate::message::Body;
@@ -39,6 +39,7 @@ pub struct Context<'a> {
     pub config: &'a LocksConfig,
     pub term: &'a Term,
     pub peers: &'a BTreeMap<MemberId, Peer>,
+    pub round_trips: &'a RoundTrips,
     pub eligibility: &'a Eligibility,
     /// This member has proposed the next term, and the voters have not decided yet.
     pub is_proposing: bool,
@@ -57,6 +58,14 @@ pub struct Context<'a> {
 impl Context<'_> {
     pub fn send(&mut self, to: MemberId, body: Body) {
         self.outbox.push((to, body));
+    }
+    /// The timeout for `trips` round trips to the farthest voter, and at least `floor`.
+    pub fn voter_timeout(&self, floor: Time, trips: u32) -> Time {
+        self.term.farthest_voter(self.me, self.round_trips).timeout_micros(floor, trips)
+    }
+    /// Interval between retries of a request to several members, which need not be voters.
+    fn retry_interval(&self) -> Time {
+        self.round_trips.farthest().timeout_micros(2 * self.config.retry, 1)
     }
     pub fn is_alive(&self, id: MemberId) -> bool {
         id == self.me || self.peers.get(&id).is_some_and(|p| p.presence == Presence::Alive)

@@ -46,7 +46,7 @@ impl Coordinator {
         if let Some(recovery) = &mut self.recovery {
             if let Some(missing) = &mut recovery.missing {
                 missing.retain(|id| !context.has_exited(*id));
-                if context.now >= recovery.queried_at + 2 * context.config.retry {
+                if context.now >= recovery.queried_at + context.retry_interval() {
                     recovery.queried_at = context.now;
                     for id in missing.iter() {
                         context.outbox.push((*id, Body::Answer { at: 0, holds: false, sync: true }));

@@ -90,13 +90,15 @@ pub struct BootstrapAgreement {
     pub at: Time,
     /// When the bootstrapping member sent its request, on its own clock.
     pub requested_at: Time,
+    /// How much longer than [`AGREEMENT_TTL`] the agreement is valid, because some members are far.
+    pub extension: Time,
 }
 
 impl BootstrapAgreement {
     /// Whether the agreement is still valid, so that this member must not agree to another member's
     /// bootstrap.
     pub fn is_binding(&self, now: Time) -> bool {
-        now < self.at + with_drift_margin(AGREEMENT_TTL)
+        now < self.at + with_drift_margin(AGREEMENT_TTL + self.extension)
     }
 }
 
@@ -120,7 +122,7 @@ pub struct Bootstrap {
     pub queried_at: Time,
     pub rounds: u32,
     /// The members that agreed to let this member bootstrap a group, each with the send time of the request
-    /// that it answered.
+    /// that it answered, plus the extension of its agreement.
     pub agreements: BTreeMap<MemberId, Time>,
     /// Members that have reported having no group, since this member last adopted a term.
     pub peers_without_group: BTreeSet<MemberId>,
@@ -356,7 +358,7 @@ impl Locks {
         }
         let agrees = bootstrap_at.filter(|_| !bound && !has_priority && is_first);
         if let Some(asked) = agrees {
-            self.bootstrap.agreed = Some(BootstrapAgreement { to: from, at: self.now, requested_at: asked });
+            self.agree_to_bootstrap(from, asked);
             self.withdraw_bootstrap();
             let above = self.saved_votes.token_bound();
             if above > 0 {
@@ -364,6 +366,20 @@ impl Locks {
             }
         }
         self.send(from, Body::Nothing { agrees });
+    }
+
+    /// Binds this member to the bootstrap that `initiator` requested at `asked`. The initiator needs all
+    /// agreements at the same time, so distant members extend theirs. The message states the extension, so
+    /// safety does not depend on any measurement.
+    fn agree_to_bootstrap(&mut self, initiator: MemberId, asked: Time) {
+        let needed = self.round_trips.to(initiator).timeout_micros(AGREEMENT_TTL, 2) - AGREEMENT_TTL;
+        let earlier = self.bootstrap.agreed.as_ref().filter(|agreement| agreement.is_binding(self.now));
+        let extension = earlier.map_or(needed, |agreement| agreement.extension.max(needed));
+        self.bootstrap.agreed =
+            Some(BootstrapAgreement { to: initiator, at: self.now, requested_at: asked, extension });
+        if extension > 0 {
+            self.send(initiator, Body::Extend { asked, by: extension });
+        }
     }
 
     /// Cancels this member's bootstrap, and releases the members that agreed to it.
@@ -380,11 +396,16 @@ impl Locks {
         if self.peers.contains_key(&from) {
             self.bootstrap.peers_without_group.insert(from);
         }
-        if let Some(at) = agrees
-            && at > self.bootstrap.withdrawn_at
-            && self.peers.contains_key(&from)
-        {
-            self.bootstrap.agreements.insert(from, at.min(self.now));
+        if let Some(asked) = agrees {
+            self.record_agreement(from, asked, 0);
+        }
+    }
+
+    pub(super) fn record_agreement(&mut self, from: MemberId, asked: Time, extension: Time) {
+        if asked > self.bootstrap.withdrawn_at && self.peers.contains_key(&from) {
+            self.bootstrap.peers_without_group.insert(from);
+            let valid_from = self.bootstrap.agreements.entry(from).or_default();
+            *valid_from = (*valid_from).max(asked.min(self.now) + extension);
         }
     }
 

@@ -14,7 +14,8 @@ use crate::types::*;
 
 /// Voters start their campaigns this far apart, so that they do not compete when the coordinator fails.
 const CAMPAIGN_STAGGER_DELAY: Time = 60 * MS;
-/// A campaign that has not won within this time is aborted, and retried later.
+/// A campaign that has not won within this time is aborted, and retried later. Distant voters get three round
+/// trips: for the pre-vote, the vote and one retry.
 const CAMPAIGN_TIMEOUT: Time = 600 * MS;
 
 /// Time allowed for the news of an exit to reach all voters.
@@ -70,11 +71,12 @@ impl Locks {
     pub(super) fn tick_election(&mut self) {
         let Some(term) = self.term.clone() else { return };
         self.tick_proposal();
+        let retry = self.prepare_retry_interval();
         if let Some(campaign) = &mut self.campaign {
             if campaign.until <= self.now {
                 self.campaign = None;
-                self.vote.campaign_at = Some(self.now + self.random_between(50 * MS, 400 * MS));
-            } else if campaign.sent_at + 2 * self.config.retry <= self.now {
+                self.vote.campaign_at = Some(self.now + self.campaign_backoff());
+            } else if campaign.sent_at + retry <= self.now {
                 campaign.sent_at = self.now;
                 self.send_prepare();
             }
@@ -91,11 +93,20 @@ impl Locks {
             .filter(|v| **v != term.coordinator && self.is_alive(**v))
             .position(|v| *v == self.id);
         let from = if free { self.now } else { self.now.max(self.vote.lease_until) };
-        let at =
-            *self.vote.campaign_at.get_or_insert(from + CAMPAIGN_STAGGER_DELAY * turn.unwrap_or(0) as Time);
+        let stagger = self.voter_timeout(CAMPAIGN_STAGGER_DELAY, 2);
+        let at = *self.vote.campaign_at.get_or_insert(from + stagger * turn.unwrap_or(0) as Time);
         if at <= self.now {
             self.begin_campaign(&term);
         }
+    }
+
+    fn prepare_retry_interval(&self) -> Time {
+        self.voter_timeout(2 * self.config.retry, 1)
+    }
+
+    /// A random delay after a failed campaign, so that competing candidates do not collide again.
+    fn campaign_backoff(&mut self) -> Time {
+        self.random_between(50 * MS, self.voter_timeout(400 * MS, 2))
     }
 
     fn begin_campaign(&mut self, term: &Term) {
@@ -104,7 +115,7 @@ impl Locks {
         // Start with a non-binding pre-vote (ballot 0), as in Raft. The other voters may still reach the
         // coordinator, and a real ballot would disrupt it (`L4`).
         let ballot = Ballot(0, self.id);
-        let until = self.now + CAMPAIGN_TIMEOUT;
+        let until = self.now + self.voter_timeout(CAMPAIGN_TIMEOUT, 3);
         self.campaign =
             Some(Campaign { ballot, gone, heirs, promises: BTreeMap::new(), sent_at: self.now, until });
         self.send_prepare();
@@ -137,7 +148,8 @@ impl Locks {
                 let wait = if counts_as_exited { wait.min(EXIT_SPREAD_DELAY) } else { wait };
                 self.campaign = None;
                 self.vote.highest_ballot = self.vote.highest_ballot.max(ballot.0);
-                self.vote.campaign_at = Some(self.now + wait + self.random_between(20 * MS, 200 * MS));
+                self.vote.campaign_at =
+                    Some(self.now + wait + self.random_between(20 * MS, self.voter_timeout(200 * MS, 1)));
             }
         } else if self.coordinator.is_some() && ballot.0 > 0 {
             self.with_coordinator(|coordinator, _| coordinator.is_preempted = true);
@@ -240,7 +252,8 @@ impl Locks {
     /// Starts phase 2 of Paxos: asks the current voters to accept `term` as the next term. The coordinator
     /// may use ballot 0, once per term.
     pub(super) fn propose(&mut self, ballot: Ballot, term: Term, gone: BTreeSet<MemberId>, start: TermStart) {
-        let until = if ballot.0 == 0 { Time::MAX } else { self.now + CAMPAIGN_TIMEOUT };
+        let until =
+            if ballot.0 == 0 { Time::MAX } else { self.now + self.voter_timeout(CAMPAIGN_TIMEOUT, 3) };
         let proposal = Proposal {
             ballot,
             term,
@@ -263,13 +276,14 @@ impl Locks {
     }
 
     fn tick_proposal(&mut self) {
+        let round_trip = self.voter_round_trip();
         let Some(proposal) = &mut self.proposal else { return };
         if proposal.until <= self.now || proposal.ballot < self.vote.promised {
             self.proposal = None;
-            self.vote.campaign_at = Some(self.now + self.random_between(50 * MS, 400 * MS));
+            self.vote.campaign_at = Some(self.now + self.campaign_backoff());
             return;
         }
-        if proposal.sent_at + self.config.retry_delay(proposal.tries) <= self.now {
+        if proposal.sent_at + self.config.retry_delay(proposal.tries, round_trip) <= self.now {
             proposal.sent_at = self.now;
             proposal.tries += 1;
             self.send_accept();
@@ -319,9 +333,11 @@ impl Locks {
     }
 
     pub(super) fn election_deadline(&self) -> Time {
-        let campaign = self.campaign.as_ref().map(|c| c.until.min(c.sent_at + 2 * self.config.retry));
-        let proposal =
-            self.proposal.as_ref().map(|p| p.until.min(p.sent_at + self.config.retry_delay(p.tries)));
+        let campaign = self.campaign.as_ref().map(|c| c.until.min(c.sent_at + self.prepare_retry_interval()));
+        let proposal = self
+            .proposal
+            .as_ref()
+            .map(|p| p.until.min(p.sent_at + self.config.retry_delay(p.tries, self.voter_round_trip())));
         let at = self.vote.campaign_at;
         [campaign, proposal, at].into_iter().flatten().min().unwrap_or(Time::MAX)
     }

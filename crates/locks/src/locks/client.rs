@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use hearsay_base::MemberId;
+use hearsay_base::{MemberId, RoundTrip};
 
 use super::Locks;
 use crate::message::Body;
@@ -22,6 +22,7 @@ const SILENCE_REPORT_RECIPIENTS_MAX: usize = VOTERS_MAX + 1;
 /// How many times per `blocked_max` the event loop must call [`Locks::report_event_loop`].
 const EVENT_LOOP_REPORTS_PER_TIMEOUT: Time = 8;
 /// A try-lock (a request with a timeout of zero) fails after this time if no coordinator has responded.
+/// Distant voters get the round trips of a bootstrap or a failover.
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 
 #[derive(Default)]
@@ -37,8 +38,12 @@ pub struct Client {
     /// The coordinator's record of this member's requests may be stale, so the member must send the full list
     /// (SYNC).
     pub needs_sync: bool,
+    /// Timestamp of the last full list of requests (SYNC). Retries do not advance it, because the ack of the
+    /// first try may take longer than the retry interval.
     pub synced_at: Time,
-    /// Number of the first request that was made after the full list of requests (SYNC) was last sent.
+    /// The last full list of requests (SYNC) is unacknowledged and not outdated, so the next one is a retry.
+    pub is_sync_pending: bool,
+    /// Number of the first request that was made after the full list of requests (SYNC) of `synced_at`.
     pub first_request_after_sync: u64,
     /// When the full list of requests (SYNC) was last sent; 0 if that list is outdated and must be sent again
     /// immediately.
@@ -116,7 +121,8 @@ impl Locks {
             self.client.needs_sync |= self.now >= self.client.received_at + self.config.session;
         }
         let is_try_lock = timeout == 0;
-        let until = self.now.saturating_add(if is_try_lock { TRY_LOCK_TIMEOUT } else { timeout });
+        let timeout = if is_try_lock { self.voter_timeout(TRY_LOCK_TIMEOUT, 12) } else { timeout };
+        let until = self.now.saturating_add(timeout);
         let state = RequestState::Waiting { queued: false };
         let request = Request { key, state, until, is_try_lock, holder: None, resend_at: 0, tries: 0 };
         self.client.requests.put(id, request);
@@ -238,7 +244,25 @@ impl Locks {
     /// Interval between retries to a coordinator that does not respond.
     fn retry_interval(&self) -> Time {
         let long = self.client.unanswered_since.is_some_and(|since| self.now >= since + 2 * SECOND);
-        if long { SECOND } else { 2 * self.config.retry }
+        let interval = if long { SECOND } else { 2 * self.config.retry };
+        // The session lease does not grow with distance, so a holder cannot afford to retry less often.
+        if self.client.holds_any_lock() {
+            interval
+        } else {
+            self.coordinator_round_trip().timeout_micros(interval, 1)
+        }
+    }
+
+    fn coordinator_round_trip(&self) -> RoundTrip {
+        let coordinator = self.term.as_ref().map(|term| term.coordinator).filter(|id| *id != self.id);
+        coordinator.map_or(RoundTrip::NEAR, |id| self.round_trips.to(id))
+    }
+
+    /// When to report the coordinator to the voters, unless it responds.
+    fn silence_report_at(&self) -> Time {
+        let Some(since) = self.client.unanswered_since else { return Time::MAX };
+        let timeout = self.coordinator_round_trip().timeout_micros(COORDINATOR_SILENCE_TIMEOUT, 2);
+        (since + timeout).max(self.client.silence_reported_at + COORDINATOR_SILENCE_TIMEOUT)
     }
 
     pub(super) fn tick_client(&mut self) {
@@ -263,9 +287,7 @@ impl Locks {
                 self.send_beat(coordinator);
             }
         }
-        if self.client.unanswered_since.is_some_and(|since| self.now >= since + COORDINATOR_SILENCE_TIMEOUT)
-            && self.now >= self.client.silence_reported_at + COORDINATOR_SILENCE_TIMEOUT
-        {
+        if self.now >= self.silence_report_at() {
             self.report_silent_coordinator(coordinator);
         }
     }
@@ -317,30 +339,41 @@ impl Locks {
 
     /// Sends the coordinator a SYNC that lists all current requests.
     fn send_sync(&mut self, coordinator: MemberId) {
-        self.client.requests.drop_finished();
+        let at = self.client.next_timestamp(self.now);
+        // A retry may be lost while the first try is acknowledged. So requests and releases that were made
+        // in between stay unacknowledged, and are sent on their own afterwards.
+        // After a whole session lease the first ack is useless, and the releases must not pile up.
+        let is_retry = self.client.is_sync_pending
+            && self.client.sync_sent_at > 0
+            && at < self.client.synced_at + self.config.session;
+        if !is_retry {
+            self.client.requests.drop_finished();
+            self.client.synced_at = at;
+            self.client.first_request_after_sync = self.client.next;
+            self.client.is_sync_pending = true;
+        }
         let live = |(id, r): (&u64, &Request)| {
             let token = if let RequestState::Held { token } = r.state { token } else { 0 };
             SyncEntry { request: *id, key: r.key, token }
         };
-        let live = self.client.requests.all.iter().map(live).chain(self.unsent_history()).collect();
-        let at = self.client.next_timestamp(self.now);
-        self.client.synced_at = at;
+        let unfinished = self.client.requests.all.iter().filter(|(_, r)| r.state != RequestState::Finished);
+        let live = unfinished.map(live).chain(self.unsent_history()).collect();
         self.client.sync_sent_at = self.now;
         self.client.checksum_sent_at = self.now;
         self.client.unanswered_since.get_or_insert(self.now);
-        self.client.first_request_after_sync = self.client.next;
         self.send(coordinator, Body::Sync { at, next: self.client.next, live });
     }
 
     /// Sends each lock request (LOCK) and release (DONE) that the coordinator has not acknowledged, retrying
     /// with exponential backoff.
     fn send_unacked_requests(&mut self, coordinator: MemberId) {
+        let round_trip = self.coordinator_round_trip();
         while let Some((due, id)) = self.client.requests.unacked.first().copied()
             && due <= self.now
         {
             let at = self.client.next_timestamp(self.now);
             self.client.requests.edit(id, |r| {
-                r.resend_at = self.now + self.config.retry_delay(r.tries);
+                r.resend_at = self.now + self.config.retry_delay(r.tries, round_trip);
                 r.tries += 1;
             });
             let Some(request) = self.client.requests.all.get(&id) else { continue };
@@ -386,7 +419,7 @@ impl Locks {
             Body::Ended { request } => match self.client.requests.state(request) {
                 Some(RequestState::Held { .. }) => {
                     self.client.requests.take(request);
-                    self.client.needs_sync = true;
+                    (self.client.needs_sync, self.client.is_sync_pending) = (true, false);
                     self.events.push_back(LockEvent::Lost { request });
                 }
                 Some(RequestState::Finished) => {
@@ -416,8 +449,8 @@ impl Locks {
             self.client.sync_sent_at = 0;
             return;
         }
-        if at >= self.client.synced_at && self.client.needs_sync && self.client.sync_sent_at > 0 {
-            self.client.needs_sync = false;
+        if at >= self.client.synced_at && self.client.is_sync_pending && self.client.sync_sent_at > 0 {
+            (self.client.needs_sync, self.client.is_sync_pending) = (false, false);
             self.client.must_send_history = false;
             // The ack does not cover requests made after the SYNC was sent.
             let synced_below = if self.config.lacks(LockRule::AckOnlyListed) {
@@ -475,7 +508,9 @@ impl Locks {
                 if let Some(request) = self.client.requests.all.get(&request) {
                     self.client.token_history.record(request.key, token);
                 }
-                self.client.beat_at = self.now;
+                // The session counts from `at`. A distant coordinator's grant may arrive several round trips
+                // later, so the first renewal is due earlier.
+                self.client.beat_at = at.max(self.now.saturating_sub(self.voter_timeout(0, 3))).min(self.now);
                 self.client.event_loop_seen_at = self.now;
                 self.events.push_back(LockEvent::Granted { request, token });
             }
@@ -508,12 +543,6 @@ impl Locks {
                 at = at.min(self.next_heartbeat_at());
             }
         }
-        if let Some(since) = client.unanswered_since {
-            at = at.min(
-                (since + COORDINATOR_SILENCE_TIMEOUT)
-                    .max(client.silence_reported_at + COORDINATOR_SILENCE_TIMEOUT),
-            );
-        }
-        at
+        at.min(self.silence_report_at())
     }
 }

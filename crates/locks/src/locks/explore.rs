@@ -15,6 +15,7 @@ impl Hash for Locks {
             ticked_at,
             wall_ms,
             peers,
+            round_trips,
             eligibility,
             term,
             vote,
@@ -26,6 +27,7 @@ impl Hash for Locks {
             bootstrap,
             saved_votes,
             leave_by,
+            leave_began_at,
             has_left,
             handover,
             inbox,
@@ -35,6 +37,6 @@ impl Hash for Locks {
         } = self;
         (id, config, rng.clone().u64(), now, ticked_at, wall_ms, peers, eligibility).hash(state);
         (term, vote, promise, campaign, proposal, coordinator, client, bootstrap, saved_votes).hash(state);
-        (leave_by, has_left, handover, inbox, outbox, events).hash(state);
+        (round_trips, leave_by, leave_began_at, has_left, handover, inbox, outbox, events).hash(state);
     }
 }

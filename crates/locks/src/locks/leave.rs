@@ -10,6 +10,9 @@ use crate::types::*;
 /// leaving at the same time.
 pub(super) const SUCCESSOR_CHOICE_DELAY: Time = 20 * MS;
 
+/// Minimum time that a leaving member allows for releasing its locks and handing over.
+const LEAVE_TIMEOUT: Time = SECOND;
+
 /// The list of lock holders that a leaving coordinator passes to its successor. The list is resent until the
 /// successor's first lease renewal (RENEW) shows that it has taken over.
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -21,11 +24,12 @@ pub struct Handover {
 
 impl Locks {
     /// Releases all locks immediately, and hands over the coordinator's role. [`LockEvent::Left`] follows
-    /// within a second (`L16`).
+    /// within a second, or a few round trips if the voters are far (`L16`).
     pub fn leave(&mut self, now: Time) {
         self.begin_input(now);
         self.release_all();
-        self.leave_by = Some(self.now + SECOND);
+        self.leave_began_at = self.now;
+        self.leave_by = Some(self.now + self.voter_timeout(LEAVE_TIMEOUT, 3));
         if self.term.is_some() {
             let targets = self.announce_targets();
             self.send_all(targets, &Body::Leaves);
@@ -48,7 +52,8 @@ impl Locks {
             match known {
                 Some(term) if self.now < until => {
                     if handover.retry_at <= self.now {
-                        handover.retry_at = self.now + 2 * self.config.retry;
+                        handover.retry_at = self.now
+                            + self.round_trips.to(handover.to).timeout_micros(2 * self.config.retry, 1);
                         let (to, holders) = (handover.to, handover.holders.clone());
                         self.send(to, Body::Handover(term, holders));
                     }
@@ -71,7 +76,7 @@ impl Locks {
 
     pub(super) fn leave_deadline(&self) -> Time {
         let Some(until) = self.leave_by else { return Time::MAX };
-        let chosen = until - SECOND + SUCCESSOR_CHOICE_DELAY;
+        let chosen = self.leave_began_at + SUCCESSOR_CHOICE_DELAY;
         let next = if self.now < chosen { chosen } else { until };
         next.min(self.handover.as_ref().map_or(until, |h| h.retry_at))
     }

@@ -18,8 +18,8 @@ mod voter;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
+use hearsay_base::{MemberId, RoundTrip, RoundTrips};
 
 use crate::coordinator::{Context, Coordinator};
 use crate::eligibility::Eligibility;
@@ -55,6 +55,7 @@ pub struct Locks {
     ticked_at: Time,
     wall_ms: u64,
     peers: BTreeMap<MemberId, Peer>,
+    round_trips: RoundTrips,
     eligibility: Eligibility,
     term: Option<Term>,
     vote: Vote,
@@ -67,6 +68,8 @@ pub struct Locks {
     saved_votes: SavedVotes,
     /// The deadline of this member's leave; `None` if it is not leaving.
     leave_by: Option<Time>,
+    /// When this member began to leave.
+    leave_began_at: Time,
     /// This member has finished its graceful leave: it has released its locks, and never becomes coordinator
     /// again.
     has_left: bool,
@@ -87,6 +90,7 @@ impl Locks {
             ticked_at: 0,
             wall_ms: 0,
             peers: BTreeMap::new(),
+            round_trips: RoundTrips::default(),
             eligibility: Eligibility::default(),
             term: None,
             vote: Vote::default(),
@@ -98,6 +102,7 @@ impl Locks {
             bootstrap: Bootstrap::default(),
             saved_votes: SavedVotes::default(),
             leave_by: None,
+            leave_began_at: 0,
             has_left: false,
             handover: None,
             inbox: VecDeque::new(),
@@ -121,6 +126,7 @@ impl Locks {
         self.wall_ms = before.wall_ms;
         self.client = Client::new(before.client.next);
         self.peers = before.peers;
+        self.round_trips = before.round_trips;
         self.eligibility = before.eligibility;
         self.bootstrap.joined = before.bootstrap.joined;
         self.inherit_saved_votes(before.saved_votes);
@@ -153,6 +159,22 @@ impl Locks {
     pub fn set_joined(&mut self, joined: Joined, unknown_seeds: usize) {
         self.bootstrap.joined = joined;
         self.bootstrap.unknown_seeds = unknown_seeds;
+    }
+
+    /// Sets the measured round trip to a peer, or removes it. Retries and response timeouts follow it, but
+    /// leases do not.
+    pub fn set_round_trip(&mut self, id: MemberId, round_trip: Option<RoundTrip>) {
+        self.round_trips.set(id, round_trip);
+    }
+
+    /// The timeout for `trips` round trips to the farthest voter, and at least `floor`.
+    fn voter_timeout(&self, floor: Time, trips: u32) -> Time {
+        self.voter_round_trip().timeout_micros(floor, trips)
+    }
+
+    fn voter_round_trip(&self) -> RoundTrip {
+        let Some(term) = &self.term else { return self.round_trips.farthest() };
+        term.farthest_voter(self.id, &self.round_trips)
     }
 
     pub fn holds_any(&self) -> bool {
@@ -269,6 +291,7 @@ impl Locks {
                 return self.handle_ask(from, (group, term), urgent, bootstrap_at);
             }
             Body::Nothing { agrees } => return self.handle_nothing(from, agrees),
+            Body::Extend { asked, by } => return self.record_agreement(from, asked, by),
             Body::Withdraw { asked } => return self.bootstrap.handle_withdraw(from, asked),
             Body::Term(term) => return self.learn_term(from, group, term, None),
             Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),
@@ -326,6 +349,7 @@ impl Locks {
             config: &self.config,
             term,
             peers: &self.peers,
+            round_trips: &self.round_trips,
             eligibility: &self.eligibility,
             is_proposing: self.proposal.is_some(),
             is_dissolving: self.proposal.as_ref().is_some_and(|p| p.term.merged_into.is_some()),

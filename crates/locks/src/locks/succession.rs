@@ -49,8 +49,9 @@ impl Locks {
                 // The change is sent to the voters immediately, because another voter may exit soon.
                 coordinator.send_lease_renewals(context);
             }
-            should_step_down =
-                coordinator.no_lease_since.is_some_and(|since| context.now >= since + STEP_DOWN_TIMEOUT);
+            should_step_down = coordinator
+                .no_lease_since
+                .is_some_and(|since| context.now >= since + context.voter_timeout(STEP_DOWN_TIMEOUT, 2));
         });
         if should_step_down || self.can_revive() {
             self.step_down();
@@ -58,8 +59,9 @@ impl Locks {
             self.vote.coordinator_needed_until = self.now + 5 * SECOND;
             return;
         }
-        if let Some(until) = self.leave_by.filter(|_| self.proposal.is_none())
-            && self.now + SECOND >= until + SUCCESSOR_CHOICE_DELAY
+        if self.leave_by.is_some()
+            && self.proposal.is_none()
+            && self.now >= self.leave_began_at + SUCCESSOR_CHOICE_DELAY
         {
             next = self.handover_term();
         }

@@ -15,7 +15,7 @@ use crate::record::RumorId;
 use crate::replica::Known;
 use crate::roster::Roster;
 use crate::store::{Retention, Store};
-use crate::time::{Now, Second, answer_wait};
+use crate::time::{Now, Second};
 
 /// The store, together with the member table that resolves the writers of its entries.
 struct Entries<'a>(&'a Store, &'a Roster);
@@ -94,7 +94,7 @@ impl Gossip {
     /// limit allows. These messages count as membership traffic, because the entries themselves use up the
     /// other traffic classes.
     fn drive_handover(&mut self, now: Now) {
-        let wait = answer_wait(self.detector.rtt_max_recent());
+        let wait = self.detector.response_wait();
         let entries = Entries(&self.store, &self.roster);
         self.handover.review_target(now.mono, wait, &self.roster, &entries, &mut self.rng);
         // Require bandwidth for twice the payload, to leave enough for headers and other messages to the same

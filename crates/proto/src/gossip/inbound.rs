@@ -216,6 +216,9 @@ impl Gossip {
                 self.detector.handle_ping_via(now, from.id, seq, target, &self.roster);
             }
             Message::Receipt { seq } => self.detector.handle_receipt(now, from.id, seq),
+            Message::RoundTrip { millis } => {
+                self.detector.handle_round_trip(now.mono, from.id, millis, &self.roster)
+            }
             Message::Claims(claims) => {
                 for claim in &claims {
                     self.handle_claim_from(now, from, claim);
@@ -460,6 +463,9 @@ impl Gossip {
             self.beats.record(now.mono, (to, seq), settled, roots);
         }
         self.post(to, Message::Beat(Beat { seq, clock, settle_secs, once, deaf, roots }), Class::Detector);
+        if let Some(report) = self.detector.round_trip_report(to) {
+            self.post(to, report, Class::Detector);
+        }
         self.piggyback_term(now, to);
         self.send_awaited_members(now, to);
     }
@@ -557,11 +563,13 @@ impl Gossip {
             self.join.record_unjoinable(now.mono);
             return;
         }
+        let round_trip = self.join.handshake_round_trip(now.mono, from.address);
         let verdict = self.join.handle_welcome(now, from.address, member, peers, cluster, &self.roster);
         match verdict {
             WelcomeVerdict::Ignored => {}
             WelcomeVerdict::Join => {
                 self.merge_member(now, member, Source::Quiet);
+                self.detector.assume_round_trip(now.mono, member.id(), round_trip, &self.roster);
             }
             WelcomeVerdict::Contact => {
                 self.merge_member(now, member, Source::Rumor(0));

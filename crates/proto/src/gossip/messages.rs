@@ -9,7 +9,7 @@ use crate::budget::Class;
 use crate::member::{Liveness, Member, MemberId, Tags, has_tags};
 use crate::messenger_interface::{FromEngine, Peer, ToEngine, View};
 use crate::output::CallError;
-use crate::time::{Now, Wall, answer_wait};
+use crate::time::{Now, Wall};
 use crate::wire::{Message, message_bytes};
 
 /// The topic on which the `keys install` command distributes encryption keys; also defined in
@@ -39,7 +39,7 @@ impl Gossip {
             me: self.id(),
             tags: self.roster.me().profile.tags.clone(),
             peers: self.peers(),
-            wait: answer_wait(self.detector.rtt_max_recent()),
+            wait: self.detector.response_wait(),
         }
     }
 

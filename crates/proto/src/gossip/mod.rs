@@ -60,8 +60,8 @@ pub use crate::health::ClockOff;
 use crate::health::Health;
 use crate::join::Join;
 use crate::member::{
-    Generation, Incarnation, Liveness, Member, MemberId, Profile, READS_PARTIAL_LISTS, RESERVES_STAMPS,
-    SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
+    EXTENDS_AGREEMENTS, Generation, Incarnation, Liveness, Member, MemberId, Profile, READS_PARTIAL_LISTS,
+    RESERVES_STAMPS, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
@@ -212,7 +212,11 @@ impl Gossip {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
             id: voters::generate_member_id_with_host(&config, &mut rng),
-            revision: RESERVES_STAMPS | repairs | voters::capabilities(&config) | bulk::capabilities(&config),
+            revision: RESERVES_STAMPS
+                | EXTENDS_AGREEMENTS
+                | repairs
+                | voters::capabilities(&config)
+                | bulk::capabilities(&config),
             address: identity.address,
             tags: identity.tags,
         };

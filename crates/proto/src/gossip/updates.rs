@@ -14,7 +14,7 @@ use crate::member::MemberId;
 use crate::output::{CallError, Event};
 use crate::roster::Roster;
 use crate::store::Store;
-use crate::time::{HybridClock, Mono, Now, answer_wait};
+use crate::time::{HybridClock, Mono, Now};
 use crate::updates::{
     PeerProbes, UpdateAction, UpdateContext, UpdateRule, UpdateStatus, UpdateStore, UpdateView, UpdateWrite,
     UpdateWritten, Updates, WritePlan,
@@ -44,7 +44,7 @@ impl UpdateStore for Store {
 
 impl PeerProbes for Detector {
     fn response_timeout(&self) -> Duration {
-        answer_wait(self.rtt_max_recent())
+        self.response_wait()
     }
 
     fn is_unreachable(&self, id: MemberId) -> bool {

@@ -609,6 +609,8 @@ messages! {
             /// Whether the surviving group had granted locks too.
             confirmed: bool,
         },
+        /// Reports the round trip that the sender has measured to the receiver; 0 if the receiver is near.
+        82 "round_trip" RoundTrip { millis: u16 },
     }
 }
 

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_locks::types::{LockEvent, LockKey, Presence, REQUESTS_MAX, Refusal, Term, Time};
-use hearsay_locks::{LockMessage, Locks, LocksState, VoterState};
+use hearsay_locks::{Body, LockMessage, Locks, LocksState, VoterState};
 
 use super::Gossip;
 use crate::budget::Class;
 use crate::exits::SeedChecks;
-use crate::member::{Liveness, MemberId};
+use crate::member::{EXTENDS_AGREEMENTS, Liveness, MemberId};
 use crate::output::{CallError, Event, LockRefusal};
 use crate::persistence::rows::{SavedPeer, Write};
 use crate::persistence::votes;
@@ -465,6 +465,15 @@ impl Gossip {
         if let Some((to, message)) = self.locking.locks.poll_message() {
             if self.exits.is_contested(to) {
                 return true;
+            }
+            // An older release drops the whole datagram if it does not know the kind of a lock message.
+            if matches!(message.body, Body::Extend { .. })
+                && self.roster.profile(to).is_none_or(|peer| peer.revision & EXTENDS_AGREEMENTS == 0)
+            {
+                return true;
+            }
+            if matches!(message.body, Body::Sync { .. } | Body::Renew { .. } | Body::Nothing { .. }) {
+                self.detector.measure_if_unknown(now.mono, to, &self.roster);
             }
             let message = Message::Locks(Box::new(message));
             if self.fits_in_datagram_to(to, wire::message_bytes(&message)) {

@@ -64,6 +64,7 @@ fn lock_bodies() -> Vec<Body> {
         },
         Body::Former(LastVote { id: MemberId(5), group: 9, number: 8, accepted: true }),
         Body::Withdraw { asked: at },
+        Body::Extend { asked: at, by: 1_200 },
     ]
 }
 
@@ -178,6 +179,7 @@ fn messages() -> Vec<Message> {
             former_ids: vec![id],
         }),
         Message::GroupsMerged { confirmed: true },
+        Message::RoundTrip { millis: 400 },
         Message::PartialList {
             skips_offers: true,
             skips_wants: false,

@@ -1,0 +1,204 @@
+//! Measures the round trip to each peer, for the timers of the other components
+//! (`docs/protocol/timers.md`).
+//!
+//! Heartbeats and probes supply the samples. Additional pings are sent only after a sample suggests that a
+//! peer is far, so a LAN carries no extra traffic.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hearsay_base::{RoundTrip, RoundTrips};
+
+use super::contacts::RequestKind;
+use super::{Detector, DetectorAction};
+use crate::member::MemberId;
+use crate::rng::Rng;
+use crate::roster::Roster;
+use crate::tables::Timed;
+use crate::time::{Mono, answer_wait};
+use crate::wire::Message;
+
+/// Interval between the pings of one measurement. A response to any of them counts.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PINGS_MAX: u8 = 3;
+/// Once a peer is far, this many unmeasured peers are pinged per [`SURVEY_PERIOD`].
+const SURVEY_PEERS_MAX: usize = 32;
+/// Also the interval at which the farthest peer is measured again, so that an outdated maximum does not last.
+const SURVEY_PERIOD: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+struct Measurement {
+    pings: u8,
+    /// A sample well above the peer's estimate, and when it arrived.
+    unconfirmed: Option<(RoundTrip, Mono)>,
+}
+
+/// The measurement of all peers, which runs while any peer is far.
+#[derive(Debug)]
+struct Survey {
+    period_ends_at: Mono,
+    /// How many more peers may be pinged in this period.
+    allowance: usize,
+    /// The peers that were measured in this period.
+    fresh: BTreeSet<MemberId>,
+}
+
+/// Each table has at most one row per live peer.
+#[derive(Debug, Default)]
+pub(super) struct Distances {
+    round_trips: RoundTrips,
+    running: Timed<MemberId, Measurement>,
+    survey: Option<Survey>,
+}
+
+impl Distances {
+    pub(super) fn deadline(&self) -> Mono {
+        self.running.deadline().min(self.survey.as_ref().map_or(Mono::FAR, |survey| survey.period_ends_at))
+    }
+
+    fn is_unmeasured(&self, id: MemberId) -> bool {
+        self.round_trips.measured(id).is_none() && !self.running.contains(&id)
+    }
+
+    fn measure(&mut self, now: Mono, id: MemberId) {
+        if !self.running.contains(&id) {
+            self.running.insert(id, now, Measurement { pings: 0, unconfirmed: None });
+        }
+    }
+}
+
+impl Detector {
+    /// The round trips to the live peers. A paused peer does not raise them.
+    pub fn round_trips(&self) -> &RoundTrips {
+        &self.distances.round_trips
+    }
+
+    /// How long a call waits for a datagram from any peer before it retries. A slow response from a paused
+    /// peer raises it only within the range of a LAN, or of the farthest peer's jitter.
+    pub fn response_wait(&self) -> Duration {
+        let limit = self.round_trips().farthest().timeout(RoundTrip::FAR_MIN, 1);
+        let longest = self.rtt_max_recent();
+        answer_wait(if self.rtt_max.get().is_some() { longest.min(limit) } else { longest })
+    }
+
+    /// Handles the direct response to a request that was sent at `sent_at`.
+    pub(super) fn sample_distance(&mut self, now: Mono, from: MemberId, sent_at: Mono) {
+        let sample = RoundTrip::new(now - sent_at);
+        let known = self.round_trips().measured(from).unwrap_or_default();
+        if sample.duration() <= known.duration() * 5 / 4 {
+            return self.finish_measurement(now, from, sample.min(known));
+        }
+        // Either process may have been paused. A pause delays every request in flight, so only a request
+        // that was sent after the slow response can confirm it.
+        match self.distances.running.get(&from).and_then(|measurement| measurement.unconfirmed) {
+            Some((first, arrived_at)) if sent_at >= arrived_at => {
+                self.finish_measurement(now, from, sample.min(first));
+            }
+            Some(_) => {}
+            None => {
+                let measurement = Measurement { pings: 0, unconfirmed: Some((sample, now)) };
+                self.distances.running.insert(from, now, measurement);
+            }
+        }
+    }
+
+    fn finish_measurement(&mut self, now: Mono, id: MemberId, round_trip: RoundTrip) {
+        let was_pinged = self.distances.running.remove(&id).is_some();
+        let before = self.round_trips().measured(id).unwrap_or_default();
+        self.accept_round_trip(now, id, round_trip);
+        // An estimate that was far too high came from an overload, which has probably affected others too.
+        let farthest = self.round_trips().far_peers().next();
+        if let Some((_, next)) = farthest.filter(|_| round_trip.duration() < before.duration() / 2) {
+            self.distances.measure(now, next);
+        }
+        let is_news = if round_trip.is_far() { was_pinged } else { before.is_far() };
+        if is_news {
+            self.send(id, Message::RoundTrip { millis: round_trip.millis() });
+        }
+    }
+
+    /// The ROUND_TRIP message to send along with a heartbeat, if `to` is far. A member that only acknowledges
+    /// heartbeats has no samples of its own.
+    pub fn round_trip_report(&self, to: MemberId) -> Option<Message> {
+        let round_trip = self.round_trips().measured(to).filter(|round_trip| round_trip.is_far())?;
+        (!self.distances.running.contains(&to)).then_some(Message::RoundTrip { millis: round_trip.millis() })
+    }
+
+    /// Handles ROUND_TRIP, in which a peer reports its measurement.
+    pub fn handle_round_trip(&mut self, now: Mono, from: MemberId, millis: u16, roster: &Roster) {
+        if roster.is_live(from) {
+            self.accept_round_trip(now, from, RoundTrip::new(Duration::from_millis(millis.into())));
+        }
+    }
+
+    /// Uses the time of a join handshake as the estimate for `id`, until a ping has checked it.
+    pub fn assume_round_trip(&mut self, now: Mono, id: MemberId, round_trip: RoundTrip, roster: &Roster) {
+        if round_trip.is_far() && roster.is_live(id) && self.round_trips().measured(id).is_none() {
+            self.set_round_trip(id, Some(round_trip));
+            self.distances.measure(now, id);
+        }
+    }
+
+    /// Measures `id` without waiting for its turn in the survey, because a timer depends on the result.
+    pub fn measure_if_unknown(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+        if self.distances.survey.is_some() && self.distances.is_unmeasured(id) && roster.is_alive(id) {
+            self.distances.measure(now, id);
+        }
+    }
+
+    fn accept_round_trip(&mut self, now: Mono, id: MemberId, round_trip: RoundTrip) {
+        self.set_round_trip(id, Some(round_trip));
+        if round_trip.is_far() {
+            let start = || Survey { period_ends_at: now, allowance: 0, fresh: BTreeSet::new() };
+            self.distances.survey.get_or_insert_with(start).fresh.insert(id);
+        }
+    }
+
+    fn set_round_trip(&mut self, id: MemberId, round_trip: Option<RoundTrip>) {
+        if self.distances.round_trips.set(id, round_trip) {
+            self.actions.push_back(DetectorAction::RoundTrip { id, round_trip });
+        }
+    }
+
+    /// Measures a new peer, or forgets one that is no longer live.
+    pub(super) fn update_distance(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+        if !roster.is_live(id) {
+            self.distances.running.remove(&id);
+            self.set_round_trip(id, None);
+        } else if id != roster.my_id()
+            && self.distances.is_unmeasured(id)
+            && let Some(survey) = self.distances.survey.as_mut().filter(|survey| survey.allowance > 0)
+        {
+            survey.allowance -= 1;
+            self.distances.measure(now, id);
+        }
+    }
+
+    pub(super) fn run_distances(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+        if let Some(last) = self.distances.survey.take_if(|survey| survey.period_ends_at <= now) {
+            self.continue_survey(now, &last, roster, rng);
+        }
+        while let Some((id, _, mut measurement)) = self.distances.running.take_due(now) {
+            if measurement.pings < PINGS_MAX {
+                measurement.pings += 1;
+                // The response to the first ping takes about as long as the sample that it is to confirm.
+                let expected = measurement.unconfirmed.map_or(RoundTrip::NEAR, |(sample, _)| sample);
+                self.distances.running.insert(id, now + expected.timeout(PING_INTERVAL, 1), measurement);
+                let seq = self.requests.push(now, id, RequestKind::Ping);
+                self.send(id, Message::Ping { seq, origin: None });
+            }
+        }
+    }
+
+    fn continue_survey(&mut self, now: Mono, last: &Survey, roster: &Roster, rng: &mut Rng) {
+        let Some((_, farthest)) = self.round_trips().far_peers().next() else { return };
+        let distances = &mut self.distances;
+        let peers =
+            roster.pick(rng, SURVEY_PEERS_MAX, |id| roster.is_alive(id) && distances.is_unmeasured(id));
+        let allowance = SURVEY_PEERS_MAX - peers.len();
+        let stale = Some(farthest).filter(|id| !last.fresh.contains(id));
+        peers.into_iter().chain(stale).for_each(|id| distances.measure(now, id));
+        distances.survey =
+            Some(Survey { period_ends_at: now + SURVEY_PERIOD, allowance, fresh: BTreeSet::new() });
+    }
+}
