@@ -14,7 +14,6 @@ const shownBy = (code: string): string[] => [...code.matchAll(/\/\/ => (.*)$/gm)
 const MAIN = `await import('./members.mjs')
 await import('./example.mjs')
 for await (const _ of process.stdin);
-await testCluster.stopAll()
 process.stdout.write('', () => process.exit())`
 
 async function run(code: string): Promise<{ lines: string[]; exitCode: number | null; stderr: string }> {
