@@ -2,8 +2,8 @@ import type { EventEmitter } from 'node:events'
 import { types } from 'node:util'
 import type { Cluster } from './cluster.js'
 import { show } from './common/check.js'
-import { codeOf, HearsayError, messageOf } from './common/errors.js'
-import { internalsOf } from './internals.js'
+import { attempt, codeOf, HearsayError, messageOf } from './common/errors.js'
+import { fallbacksOf, internalsOf, roundTripsOf } from './internals.js'
 import type { ClusterEvents } from './members/events.js'
 import type { State } from './state/state.js'
 
@@ -17,8 +17,15 @@ export type AnyCluster = Pick<Cluster, 'member' | 'members' | 'namespace' | 'rin
  */
 export type ClusterSource<C = AnyCluster> = C | (() => C | Promise<C>)
 
-/** How long {@link spreadToAll} waits for the other members to acknowledge a write. */
+/** How long {@link spreadToAll} waits on a LAN for the other members to acknowledge a write. */
 const REPLICATION_TIMEOUT_MS = 500
+
+/**
+ * @internal How long integrations wait for a write to replicate. The write may be relayed before it is
+ * acknowledged.
+ */
+export const replicationTimeoutMs = (cluster: object, lanMs: number = REPLICATION_TIMEOUT_MS): number =>
+  roundTripsOf(cluster).timeoutMs(lanMs, { trips: 2 })
 
 /**
  * @internal Waits until a write to `key` has replicated to all alive members, because the client's next
@@ -32,34 +39,40 @@ export async function spreadToAll(
   version?: string,
 ): Promise<void> {
   const others = cluster.members({ liveness: 'alive' }).length - 1
-  if (others > 0)
-    await state.spread(key, { version, others, timeoutMs: REPLICATION_TIMEOUT_MS }).catch(() => {})
+  if (others <= 0) return
+  await state.spread(key, { version, others, timeoutMs: replicationTimeoutMs(cluster) }).catch((error) => {
+    if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') fallbacksOf(cluster).record('replication')
+  })
 }
 
 /**
  * @internal Waits without a timeout until the member has joined and received the state. Rejects if it stops
  * first.
  */
-export async function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void> {
+export function untilReady(cluster: Pick<Cluster, 'ready'>): Promise<void> {
+  return retryOnTimeout(() => cluster.ready())
+}
+
+async function retryOnTimeout(wait: () => Promise<void> | undefined): Promise<void> {
   for (;;) {
     try {
-      return await cluster.ready()
+      return await wait()
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
     }
   }
 }
 
-/**
- * How long integrations wait for a joining member to receive the state. After this timeout they serve
- * requests from an incomplete replica, for example if the member's store is too small for the state.
- */
+/** How long a call of an integration waits for a joining member to receive the state. */
 const INITIAL_SYNC_TIMEOUT_MS = 30_000
 
 /**
  * @internal Returns a promise that resolves when a joining member has received the state, or undefined if
  * there is nothing to wait for. Integrations wait because a value that has not arrived yet would look
  * deleted.
+ *
+ * The promise rejects with `ERR_HEARSAY_TIMEOUT` if the state is still arriving after the timeout. If the rest
+ * cannot arrive, for example because the store is too small, integrations continue without it.
  */
 export function untilSynced(cluster: AnyCluster): Promise<void> | undefined {
   const internals = internalsOf(cluster)
@@ -74,23 +87,50 @@ export function untilSynced(cluster: AnyCluster): Promise<void> | undefined {
       if (size > 1) internals.syncWait = null
       return undefined
     }
+    // A member that gave up while it was alone waits again once it has found the cluster.
+    if (internals.syncAbandoned !== undefined && !(internals.syncAbandoned.wasAlone && size > 1)) {
+      internals.fallbacks.record('initialSync')
+      return undefined
+    }
   } catch {
     // The member has stopped, which the caller's next call will report.
     return undefined
   }
-  internals.syncWait = full
-    .ready({ timeoutMs: INITIAL_SYNC_TIMEOUT_MS })
-    .catch((error) => {
-      if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') return
-      process.emitWarning(
-        `integrations continue with a state that may be incomplete: ${messageOf(error)}`,
-        'HearsayWarning',
-      )
-    })
-    .then(() => {
-      internals.syncWait = null
-    })
-  return internals.syncWait
+  const wait = waitForState(full).finally(() => {
+    internals.syncWait = undefined
+  })
+  // Some callers only test whether there is a wait.
+  wait.catch(() => {})
+  internals.syncWait = wait
+  return wait
+}
+
+async function waitForState(cluster: Cluster): Promise<void> {
+  const internals = internalsOf(cluster)
+  try {
+    await cluster.ready({ timeoutMs: INITIAL_SYNC_TIMEOUT_MS })
+  } catch (error) {
+    if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') return
+    const wasAlone = cluster.size === 1
+    const hasAllThatFits = attempt(() => internals.native?.mayLock()) === true
+    const hasLostSource = cluster.health().problems.some(({ code }) => code === 'state-incomplete')
+    if (!wasAlone && !hasAllThatFits && !hasLostSource) {
+      const text = `this server is still receiving the shared state, so nothing was read or written (${messageOf(error)})`
+      const remedy = 'Retry, and send it traffic only once `health().ready` is true.'
+      throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${text}. ${remedy}`)
+    }
+    internals.syncAbandoned = { wasAlone }
+    internals.fallbacks.record('initialSync')
+    process.emitWarning(
+      `integrations continue with a state that may be incomplete: ${messageOf(error)}`,
+      'HearsayWarning',
+    )
+  }
+}
+
+/** @internal Like {@link untilSynced}, but waits for as long as the state is arriving. For start-up code. */
+export function untilSyncEnds(cluster: AnyCluster): Promise<void> {
+  return retryOnTimeout(() => untilSynced(cluster))
 }
 
 /**

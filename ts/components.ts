@@ -1,5 +1,6 @@
 import type { EventEmitter } from 'node:events'
 import { PendingCalls } from './addon/pending.js'
+import { measuredRoundTrips } from './addon/round-trips.js'
 import { attachedCaches } from './common/attached.js'
 import { stoppedError } from './common/errors.js'
 import { Log } from './common/log.js'
@@ -15,7 +16,7 @@ import { LockObserver } from './coordination/observer.js'
 import { Rings } from './coordination/ring.js'
 import { type FailureKind, Failures } from './health/failures.js'
 import { type Health, HealthWatch } from './health/health.js'
-import { internalsOf } from './internals.js'
+import { fallbacksOf, internalsOf } from './internals.js'
 import { Announcer } from './members/announcer.js'
 import type { ClusterEvents } from './members/events.js'
 import { Joining } from './members/joining.js'
@@ -95,6 +96,7 @@ export class Components {
     const { name, codec } = options
     const native = () => host.running()
     const failed = (error: Error) => this.announcer.report(error)
+    const roundTrips = measuredRoundTrips((member) => host.callOr(0, (addon) => addon.roundTripMs(member)))
 
     this.log = new Log(options.logger, { cluster: options.cluster, name })
     this.telemetry = new Telemetry(() => name)
@@ -143,6 +145,7 @@ export class Components {
       pending,
       telemetry,
       failed,
+      roundTrips,
       undecodable: () => countMalformed(cluster),
       responderFailed: (topic, error) => this.#recordFailure('responder', { topic }, error),
     })
@@ -169,6 +172,8 @@ export class Components {
     this.claiming = new Claiming({
       name,
       native,
+      roundTrips,
+      fallbacks: fallbacksOf(cluster),
       ring: () => this.rings.open(),
       namespace: this.namespaces.reserved('claims'),
       ready: (timeoutMs, signal) => cluster.ready({ timeoutMs, signal }),
@@ -187,6 +192,7 @@ export class Components {
     internals.native = host.native
     internals.log = this.log
     internals.telemetry = telemetry
+    internals.roundTrips = roundTrips
     internals.locks = this.locks
     internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
     internals.valueBytesMax = options.limits?.valueBytesMax

@@ -1,9 +1,11 @@
 import type { Finding } from './addon/reader.js'
 import type { CacheMetrics } from './common/cache-metrics.js'
 import { HearsayError } from './common/errors.js'
+import { Fallbacks } from './common/fallbacks.js'
 import type { Log } from './common/log.js'
 import { getOrMake } from './common/maps.js'
 import { perProcess } from './common/per-process.js'
+import { NO_DELAY, type RoundTrips } from './common/round-trips.js'
 import type { Telemetry } from './common/telemetry.js'
 import type { Locks } from './coordination/lock.js'
 import type { UnprotectedHandlers } from './health/unprotected.js'
@@ -25,6 +27,7 @@ export interface ClusterInternals {
   telemetry?: Telemetry
   locks?: Locks
   keyring?: Keyring
+  roundTrips?: RoundTrips
   /** The option `limits.valueBytesMax`. */
   valueBytesMax?: number | undefined
 
@@ -38,6 +41,7 @@ export interface ClusterInternals {
   readonly healthProbes: HealthProbe[]
   /** Counters that integrations add to `metrics().dropped`, by cause. */
   readonly dropped: Record<string, number>
+  readonly fallbacks: Fallbacks
   unprotectedHandlers?: UnprotectedHandlers
 
   // Operations that all callers share.
@@ -48,7 +52,9 @@ export interface ClusterInternals {
    * The promise that integrations await until this member has received the state; null once they need not
    * wait.
    */
-  syncWait?: Promise<void> | null
+  syncWait?: Promise<void> | null | undefined
+  /** Set once integrations have stopped waiting for the state: whether this member was alone at that time. */
+  syncAbandoned?: { wasAlone: boolean }
 }
 
 /**
@@ -95,6 +101,7 @@ export function internalsOf(cluster: object): ClusterInternals {
     writeBuffers: [],
     healthProbes: [],
     dropped: {},
+    fallbacks: new Fallbacks(),
   }))
 }
 
@@ -105,6 +112,12 @@ export function internalsOf(cluster: object): ClusterInternals {
 export function findInternals(cluster: object): ClusterInternals | undefined {
   return internalsByCluster.get(cluster)
 }
+
+/** Returns the source of a cluster's retry delays and response timeouts. */
+export const roundTripsOf = (cluster: object): RoundTrips => internalsOf(cluster).roundTrips ?? NO_DELAY
+
+/** Returns the record of the times that a cluster's features have given up on a peer. */
+export const fallbacksOf = (cluster: object): Fallbacks => internalsOf(cluster).fallbacks
 
 /** Returns a cluster's encryption keys. Throws `ERR_HEARSAY_ARGUMENT` for anything but a cluster. */
 export function keyringOf(cluster: object): Keyring {

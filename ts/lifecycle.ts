@@ -13,11 +13,12 @@ import {
   stoppedError,
 } from './common/errors.js'
 import type { Member } from './common/member.js'
+import { BULK_TRIPS } from './common/round-trips.js'
 import { setImmediate } from './common/timers.js'
 import { outsideTrace } from './common/untraced.js'
 import { type ClusterFacade, type ComponentHost, Components, type Phase } from './components.js'
 import { warnOfReadableStore } from './health/store-mode.js'
-import { internalsOf } from './internals.js'
+import { internalsOf, roundTripsOf } from './internals.js'
 import type { Published } from './members/announcer.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
@@ -36,6 +37,9 @@ import {
   UNENCRYPTED_WARNING,
 } from './options/check.js'
 import { warnOfMistakes } from './options/mistakes.js'
+
+/** The default timeout of each phase of `leave` on a LAN. */
+const LEAVE_TIMEOUT_MS = 2_000
 
 /** Starts and stops one member, and dispatches the addon's events to its components in between. */
 export class Lifecycle implements ComponentHost {
@@ -184,7 +188,9 @@ export class Lifecycle implements ComponentHost {
    * Leaves the cluster gracefully, and resolves when the member has stopped. `timeoutMs` applies twice: to
    * handing over caches and locks, and then to the addon's own leave.
    */
-  async leave(timeoutMs: number): Promise<void> {
+  async leave(chosenMs: number | undefined): Promise<void> {
+    const timeoutMs =
+      chosenMs ?? roundTripsOf(this.#cluster).timeoutMs(LEAVE_TIMEOUT_MS, { trips: BULK_TRIPS })
     const { claiming, joining, locks, waiters } = this.components
     const handOvers = handOversOf(this.#cluster)
     if (this.#phase === 'running' && (handOvers.length > 0 || locks.haveWork)) {

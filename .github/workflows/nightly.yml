@@ -54,6 +54,8 @@ jobs:
       # A skipped run would be a green one.
       - run: sudo "$(command -v node)" __test__/system/netns/main.mjs --probe
       - run: sudo "$(command -v node)" __test__/system/netns/main.mjs --built --long
+      - run: sudo apt-get update && sudo apt-get install -y vde-switch vde-wirefilter
+      - run: sudo env "PATH=$PATH" npx ava __test__/system/regions/regions.spec.ts
   whole:
     runs-on: ubuntu-24.04
     timeout-minutes: 240

@@ -3,6 +3,7 @@ import test, { type ExecutionContext } from 'ava'
 import type { MemberEvent } from '../../ts/addon/packed.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import type { Member } from '../../ts/common/member.js'
+import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { Semaphore } from '../../ts/common/semaphore.js'
 import { sleep } from '../../ts/common/timers.js'
 import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
@@ -41,6 +42,7 @@ function world(seed: number, count: number, options: { slots: number; deaths: nu
   let deaths = options.deaths
   const balancer = new LoadBalancer({
     name: 'm0',
+    roundTrips: NO_DELAY,
     members: () => members.map((one) => ({ ...one })),
     load: (name) => slots.get(name)?.load ?? 0,
     random,
@@ -101,6 +103,7 @@ inVirtualTime(
     const refused = new Set<number>()
     const balancer = new LoadBalancer({
       name: 'm0',
+      roundTrips: NO_DELAY,
       members: () => members,
       load: (name) => slots.get(name)?.load ?? 0,
       random: seeded(7),
@@ -185,7 +188,13 @@ inVirtualTime("prefer: 'near' picks members in the same zone while one has capac
 
 inVirtualTime('a member whose requests time out is avoided until it answers again', async (t) => {
   const members = ['a', 'b', 'c'].map((name) => member(name))
-  const groups = new LoadBalancer({ name: 'a', members: () => members, load: () => 0, random: seeded(1) })
+  const groups = new LoadBalancer({
+    name: 'a',
+    roundTrips: NO_DELAY,
+    members: () => members,
+    load: () => 0,
+    random: seeded(1),
+  })
   let isBlocked = true
   const ask: SendRequest = async (name, timeoutMs) => {
     if (name !== 'c' || !isBlocked) return name

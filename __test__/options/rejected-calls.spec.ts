@@ -1,5 +1,7 @@
 import test from 'ava'
 import { AbortError } from '../../ts/common/errors.js'
+import { Fallbacks } from '../../ts/common/fallbacks.js'
+import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { Claims } from '../../ts/coordination/claim.js'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -42,6 +44,8 @@ test('errors show the keys of a namespace without its prefix', async (t) => {
     wait: async (ms: number) => {
       now += ms
     },
+    roundTrips: NO_DELAY,
+    fallbacks: new Fallbacks(),
     later: () => () => {},
     size: () => 2,
     hasMet: () => true,

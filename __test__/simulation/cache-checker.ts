@@ -1,6 +1,7 @@
 import type { CacheOptions } from '../../ts/cache/types.js'
 import { codeOf } from '../../ts/common/errors.js'
 import { type Host, World } from './cache-model.js'
+import { Regions } from './regions.js'
 
 const KEYS = 12
 const TAGS = 3
@@ -9,7 +10,9 @@ const SET = 1
 /** After a partition has healed, so long until every member has noticed it and told what it deleted. */
 const HEALED_MS = 3_000
 /** Every delete must have ended by then, even if several members in turn are blocked meanwhile. */
-const wait = { timeoutMs: 14_000 }
+const DELETE_MS = 14_000
+/** The round trips between regions that these two times grow by. */
+const [HEALED_TRIPS, DELETE_TRIPS] = [9, 40]
 
 /** What a history did, and what was wrong with it. */
 export interface Verdict {
@@ -33,8 +36,12 @@ export async function check(
   troubles: readonly Trouble[],
   options: CacheOptions = {},
   ms = 20_000,
+  regions = new Regions(),
 ): Promise<Verdict> {
   const world = new World(seed)
+  world.regions = regions
+  const healedMs = HEALED_MS + HEALED_TRIPS * regions.farthestMs
+  const wait = { timeoutMs: DELETE_MS + Math.ceil(DELETE_TRIPS * regions.farthestMs) }
   const verdict: Verdict = { reads: 0, deletes: 0, loads: 0, wrong: [] }
   const database = new Array<number>(KEYS).fill(0)
   /** The oldest version that each member may still give. */
@@ -88,16 +95,18 @@ export async function check(
     }
   }
   for (let i = 0; i < 5; i++) join()
-  await world.run(500)
+  await world.run(500 + 4 * regions.farthestMs)
   const one = (): Host => running()[world.pick(running().length)] as Host
-  const end = world.time + ms
+  // Calls take longer between regions. At the pace of a LAN, a delete would overtake every cached value.
+  const pace = 1 + regions.farthestMs / 100
+  const end = world.time + pace * ms
   const isWrong = (text: string): void => {
     verdict.wrong.push(`seed ${seed}, ${Math.round(world.time)} ms: ${text}`)
   }
 
   const read = (): void => {
     if (world.time > end) return
-    world.at(world.between(0, 16), read)
+    world.at(pace * world.between(0, 16), read)
     const [host, id] = [one(), world.pick(KEYS)]
     host.now(() => {
       const [least, cut, mayBeOld] = [floors.get(host)?.[id] ?? 0, cuts, isHealing()]
@@ -115,7 +124,7 @@ export async function check(
   }
   const write = (): void => {
     if (world.time > end) return
-    world.at(world.between(5, 60), write)
+    world.at(pace * world.between(5, 60), write)
     const [host, id, how] = [one(), world.pick(KEYS), world.pick(8)]
     host.now(() => {
       // Who sets a value while another one writes the same key decides which of them counts, as with any
@@ -158,7 +167,7 @@ export async function check(
   }
   const trouble = (): void => {
     if (world.time > end - 1_000 || troubles.length === 0) return
-    world.at(world.between(300, 2_500), trouble)
+    world.at(pace * world.between(300, 2_500), trouble)
     const hosts = running()
     switch (troubles[world.pick(troubles.length)]) {
       case 'join':
@@ -194,7 +203,7 @@ export async function check(
         const away = hosts.filter(() => world.pick(3) === 0)
         const last = world.between(500, 9_000)
         cuts++
-        healing = { from: world.time + last, to: world.time + last + HEALED_MS }
+        healing = { from: world.time + last, to: world.time + last + healedMs }
         for (const host of away) host.side = 1
         for (const a of hosts) {
           for (const b of hosts) {
@@ -202,13 +211,13 @@ export async function check(
             const noticed = world.between(3_000, 3_600)
             if (noticed > last) continue
             world.at(noticed, () => a.loses(b, 'memberDied'))
-            world.at(last + world.between(0, 400), () => a.findsAgain(b))
+            world.at(last + world.between(0, 400) + b.delayTo(a), () => a.findsAgain(b))
           }
         }
         world.at(last, () => {
           for (const host of away) host.side = 0
         })
-        world.at(last + HEALED_MS, () => {
+        world.at(last + healedMs, () => {
           // From now on everybody is held to the deletes of both sides.
           floor = floor.map((_, id) => Math.max(...[...floors.values()].map((versions) => versions[id] ?? 0)))
           for (const versions of floors.values()) versions.splice(0, KEYS, ...floor)
@@ -219,7 +228,7 @@ export async function check(
   for (let i = 0; i < 4; i++) read()
   for (let i = 0; i < 3; i++) write()
   world.at(500, trouble)
-  await world.run(ms + 15_000)
+  await world.run(pace * ms + wait.timeoutMs + 1_000)
   for (const host of world.hosts) host.cache.close()
   return verdict
 }

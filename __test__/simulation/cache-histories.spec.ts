@@ -5,6 +5,7 @@ import { Peers } from '../../ts/cache/peers.js'
 import { seeds } from '../support/seeded.js'
 import { check, type Trouble } from './cache-checker.js'
 import { Host, World } from './cache-model.js'
+import { Regions } from './regions.js'
 
 const { first: FROM, count: SEEDS } = seeds(1)
 /** A run that selects its seeds, such as the quick tier, runs only those. */
@@ -46,12 +47,23 @@ for (const [name, { troubles, wrongOnce = [] }] of Object.entries(TROUBLES)) {
     }
     t.true(deletes > 50 * SEEDS)
   })
+
+  test.serial(`no get after a delete gives the old value: ${name}, in three regions`, async (t) => {
+    t.timeout(SEEDS * 60_000)
+    let deletes = 0
+    for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+      const verdict = await check(seed, troubles, {}, 4_000, new Regions(seed))
+      t.deepEqual(verdict.wrong, [])
+      deletes += verdict.deletes
+    }
+    t.true(deletes > 50 * SEEDS)
+  })
 }
 
 /** The checker must notice when a rule is left out. */
-async function isNoticed(troubles: readonly Trouble[] = []): Promise<boolean> {
+async function isNoticed(troubles: readonly Trouble[] = [], regions?: Regions): Promise<boolean> {
   for (let seed = 1; seed <= 10; seed++) {
-    if ((await check(seed, troubles, {}, 8_000)).wrong.length > 0) return true
+    if ((await check(seed, troubles, {}, 8_000, regions)).wrong.length > 0) return true
   }
   return false
 }
@@ -61,6 +73,7 @@ test.serial('copies made during the first round must go in a second one', async 
   Memory.prototype.dropCopies = () => {}
   try {
     t.true(await isNoticed())
+    t.true(await isNoticed([], new Regions(1)))
   } finally {
     Memory.prototype.dropCopies = dropCopies
   }
@@ -167,3 +180,29 @@ test.serial('a member that was cut off gets what was written meanwhile to its ke
   }
   for (const host of hosts) host.cache.close()
 })
+
+test.serial(
+  'a delete reaches a partitioned member, however late that member was declared dead',
+  async (t) => {
+    const world = new World(1)
+    let version = 1
+    const [a, b] = [0, 1].map(() => world.join({ ttlMs: 600_000 }, async () => version)) as [Host, Host]
+    const read = async () => (await Promise.all([b.cache.get('x'), world.run(3_000)]))[0]
+    await world.run(500)
+    t.is(await read(), 1)
+    b.side = 1
+    version = 2
+    const deleted = a.cache.delete('x', { timeoutMs: 60_000 })
+    // A single member that suspects another waits this long with the profile `wan`.
+    await world.run(18_000)
+    a.loses(b, 'memberDied')
+    b.loses(a, 'memberDied')
+    await Promise.all([deleted, world.run(5_000)])
+    b.side = 0
+    a.findsAgain(b)
+    b.findsAgain(a)
+    await world.run(3_000)
+    t.is(await read(), 2)
+    for (const host of [a, b]) host.cache.close()
+  },
+)

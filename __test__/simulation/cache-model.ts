@@ -4,8 +4,10 @@ import { Clock } from '../../ts/cache/clock.js'
 import type { CacheCluster, CacheOptions, Load } from '../../ts/cache/types.js'
 import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
 import type { Timer } from '../../ts/common/timers.js'
+import { internalsOf } from '../../ts/internals.js'
 import type { Namespace } from '../../ts/namespace.js'
 import { Scheduler } from '../support/scheduler.js'
+import { Regions } from './regions.js'
 
 /**
  * Members with a cache in virtual time. They lose sight of each other as real ones do: late, and each at
@@ -13,6 +15,8 @@ import { Scheduler } from '../support/scheduler.js'
  */
 export class World extends Scheduler {
   readonly hosts: Host[] = []
+  /** Adds the delay between regions. Set it before the first member starts. */
+  regions = new Regions()
 
   /**
    * A task returns false if it had nothing to do. For the others a tick is enough, and it costs less than a
@@ -32,15 +36,15 @@ export class World extends Scheduler {
     this.hosts.push(host)
     for (const mate of mates) {
       host.view.set(mate.name, mate)
-      this.at(this.between(0, 50), () => mate.sees(host))
+      this.at(this.between(0, 50) + host.delayTo(mate), () => mate.sees(host))
     }
     host.open(options, load)
     this.at(ms, () => {
       host.isApart = false
       for (const other of this.hosts) {
         if (other === host || other.isApart || !other.isRunning) continue
-        this.at(this.between(0, 300), () => other.sees(host))
-        this.at(this.between(0, 300), () => host.sees(other))
+        this.at(this.between(0, 300) + host.delayTo(other), () => other.sees(host))
+        this.at(this.between(0, 300) + host.delayTo(other), () => host.sees(other))
       }
     })
     return host
@@ -53,7 +57,7 @@ export class World extends Scheduler {
     this.hosts.push(host)
     for (const other of others) {
       host.view.set(other.name, other)
-      this.at(this.between(0, 50), () => other.sees(host))
+      this.at(this.between(0, 50) + host.delayTo(other), () => other.sees(host))
     }
     host.open(options, load)
     return host
@@ -106,6 +110,7 @@ export class Host {
       off: (event: string, act: () => void) => this.events.off(event, act),
     }
     Object.defineProperty(cluster, 'size', { get: () => this.view.size })
+    internalsOf(cluster).roundTrips = this.world.regions.measuredBy(this.name, () => this.view.keys())
     const space = {
       respond: (_topic: string, respond: Respond) => {
         this.#respond = respond
@@ -204,14 +209,14 @@ export class Host {
   crash(): void {
     this.isRunning = false
     for (const other of this.world.hosts)
-      this.world.at(this.world.between(100, 400), () => other.loses(this, 'memberDied'))
+      this.world.at(this.world.between(100, 400) + this.delayTo(other), () => other.loses(this, 'memberDied'))
   }
 
   async leave(): Promise<void> {
     await new Promise((resolve) => this.now(() => resolve(this.cache.handOver(2_000))))
     this.isRunning = false
     for (const other of this.world.hosts)
-      this.world.at(this.world.between(0, 20), () => other.loses(this, 'memberLeft'))
+      this.world.at(this.world.between(0, 20) + this.delayTo(other), () => other.loses(this, 'memberLeft'))
   }
 
   /**
@@ -237,7 +242,7 @@ export class Host {
       if (other === this || !other.view.has(this.name)) continue
       const noticed = world.between(3_000, 3_600)
       if (noticed > ms) continue
-      const foundAt = world.time + ms + world.between(0, 300)
+      const foundAt = world.time + ms + world.between(0, 300) + this.delayTo(other)
       world.at(noticed, () => other.now(() => other.#hearsOfDeath(this, foundAt)))
       world.at(foundAt - world.time, () => other.findsAgain(this))
     }
@@ -269,6 +274,11 @@ export class Host {
     return other.isRunning && this.side === other.side
   }
 
+  /** The time that a message to another member spends between their regions. */
+  delayTo(other: Host): number {
+    return this.world.regions.delayMs(this.name, other.name)
+  }
+
   #delay(): number {
     const { world } = this
     return world.pick(20) === 0 ? world.between(5, 60) : world.between(0.1, 4)
@@ -287,8 +297,9 @@ export class Host {
         if (other === undefined || this.view.get(name) !== other) fail('ERR_HEARSAY_UNKNOWN_MEMBER')
         else if (this.world.time >= until) fail('ERR_HEARSAY_TIMEOUT')
         else if (this.#reaches(other) && (other.#still === undefined || other.#isBlocked)) {
-          other.later(this.#delay(), () => other.#order())
-          this.later(2 * this.#delay(), resolve)
+          const farMs = this.delayTo(other)
+          other.later(this.#delay() + farMs, () => other.#order())
+          this.later(2 * (this.#delay() + farMs), resolve)
         } else this.later(500, send)
       }
       send()
@@ -317,7 +328,7 @@ export class Host {
         return
       }
       const carry = (from: Host, to: Host, act: () => void): void => {
-        world.at(this.#delay(), () => {
+        world.at(this.#delay() + from.delayTo(to), () => {
           if (from.#reaches(to)) to.now(act)
           else if (isOpen) world.at(500, () => carry(from, to, act))
         })

@@ -1,6 +1,7 @@
 import test from 'ava'
 import { seeds } from '../support/seeded.js'
 import { type Faults, history, KEYS, Member, meeting, World } from './claim-model.js'
+import { NETWORKS, Regions } from './regions.js'
 
 const { first: FROM, count: SEEDS } = seeds(40)
 
@@ -12,32 +13,48 @@ const HISTORIES: [string, Faults][] = [
   ['members join, leave, crash and stand still', { joins: true, pauses: true }],
   ['most must agree and members stand still or are cut off', { pauses: true, cuts: true, minMembers: 3 }],
 ]
-for (const [what, faults] of HISTORIES) {
-  test(`a key is granted once while ${what}`, async (t) => {
-    t.timeout(SEEDS * 2_000 + 60_000)
-    let crashed = 0
-    for (let seed = FROM; seed < FROM + SEEDS; seed++) {
-      const world = await history(seed, faults)
-      t.deepEqual(world.failed, [], `seed ${seed}`)
-      t.true(world.longest < 25_000, `seed ${seed}: a claim took ${world.longest} ms`)
-      for (const key of KEYS) {
-        const trues = world.trues.get(key) ?? []
-        // What a member claimed when it crashed may have been granted to it.
-        if (trues.length === 0 && world.lost.has(key)) crashed++
-        else t.is(trues.length, 1, `seed ${seed}: ${trues.join(' and ') || 'nobody'} got '${key}'`)
+for (const [where, regionsOf] of NETWORKS) {
+  for (const [what, faults] of HISTORIES) {
+    test(`a key is granted once while ${what}${where}`, async (t) => {
+      t.timeout(SEEDS * 2_000 + 60_000)
+      let crashed = 0
+      for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+        const world = await history(seed, faults, regionsOf(seed))
+        t.deepEqual(world.failed, [], `seed ${seed}`)
+        // Members can fail one after another, and excluding each takes nine more round trips than on a LAN.
+        const limitMs = 25_000 + 30 * world.regions.farthestMs
+        t.true(world.longest < limitMs, `seed ${seed}: a claim took ${world.longest} ms`)
+        for (const key of KEYS) {
+          const trues = world.trues.get(key) ?? []
+          // What a member claimed when it crashed may have been granted to it.
+          if (trues.length === 0 && world.lost.has(key)) crashed++
+          else t.is(trues.length, 1, `seed ${seed}: ${trues.join(' and ') || 'nobody'} got '${key}'`)
+        }
       }
+      t.true(crashed < SEEDS, `${crashed} keys were lost with a member that crashed`)
+    })
+  }
+
+  test(`a key is granted once while members that started apart meet${where}`, async (t) => {
+    t.timeout(SEEDS * 2_000 + 60_000)
+    for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+      const world = await meeting(seed, regionsOf(seed))
+      t.deepEqual(world.failed, [], `seed ${seed}`)
+      for (const key of KEYS) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
     }
-    t.true(crashed < SEEDS, `${crashed} keys were lost with a member that crashed`)
   })
 }
 
-test('a key is granted once while members that started apart meet', async (t) => {
-  t.timeout(SEEDS * 2_000 + 60_000)
-  for (let seed = FROM; seed < FROM + SEEDS; seed++) {
-    const world = await meeting(seed)
-    t.deepEqual(world.failed, [], `seed ${seed}`)
-    for (const key of KEYS) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
-  }
+test('an uncontended claim between regions takes one attempt, even with a short TTL', async (t) => {
+  const world = new World(1)
+  world.regions = new Regions(1)
+  for (let n = 0; n < 6; n++) world.start()
+  world.at(2_000, () => {
+    for (const member of world.members) world.claim(member, member.name, { ttlMs: 100 })
+  })
+  await world.run()
+  t.is(world.trues.size, 6)
+  for (const { name, state } of world.members) t.regex(state.get(name)?.id ?? '', /\/1$/)
 })
 
 test.serial('claims must wait until the members have met', async (t) => {

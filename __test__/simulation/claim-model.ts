@@ -1,3 +1,5 @@
+import { Fallbacks } from '../../ts/common/fallbacks.js'
+import type { RoundTrips } from '../../ts/common/round-trips.js'
 import {
   type ClaimCall,
   type ClaimRequest,
@@ -7,6 +9,7 @@ import {
 } from '../../ts/coordination/claim.js'
 import { SilentMembers } from '../../ts/coordination/silent.js'
 import { Scheduler } from '../support/scheduler.js'
+import { Regions } from './regions.js'
 
 /** Longest time for which a member waits to meet its seeds (C0). */
 const MEET_MAX_MS = 5_250
@@ -27,6 +30,9 @@ interface Entry {
 
 export class Member implements ClaimsHost {
   readonly claims = new Claims(this)
+  readonly fallbacks = new Fallbacks()
+  readonly roundTrips: RoundTrips
+  readonly #silent: SilentMembers
   readonly view = new Set<Member>()
   readonly state = new Map<string, Entry>()
   readonly waits = new Map<Member, Set<() => void>>()
@@ -62,6 +68,8 @@ export class Member implements ClaimsHost {
     this.#startedAt = world.time
     this.order = world.members.length
     this.view.add(this)
+    this.roundTrips = world.regions.measuredBy(name, () => [...this.view].map((other) => other.name))
+    this.#silent = new SilentMembers((name) => this.#probe(name), this.later, this.roundTrips)
   }
 
   /** Something happens to this member, after a pause if it stands still. */
@@ -114,15 +122,12 @@ export class Member implements ClaimsHost {
       wanted = false
     }
   }
-  readonly #silent: SilentMembers = new SilentMembers(
-    async (name) => {
-      const asked = { ask: 'wants', key: '', id: `${this.name} /0` } as const
-      const until = this.world.time + 5_000
-      const answer = await this.#send(name, asked, 5_000).catch(() => undefined)
-      return answer !== undefined || this.world.time < until
-    },
-    (ms, act) => void this.later(ms, act),
-  )
+  async #probe(name: string): Promise<boolean> {
+    const asked = { ask: 'wants', key: '', id: `${this.name} /0` } as const
+    const until = this.world.time + 5_000
+    const answer = await this.#send(name, asked, 5_000).catch(() => undefined)
+    return answer !== undefined || this.world.time < until
+  }
   #answering(): Member[] {
     return [...this.view].filter(({ name }) => !this.#silent.has(name))
   }
@@ -222,6 +227,8 @@ export class World extends Scheduler {
   readonly failed: unknown[] = []
   /** How long a message between members takes at most. */
   latencyMs = 20
+  /** Adds the delay between regions. Set it before the first member starts. */
+  regions = new Regions()
   /** How long a member works on each message. */
   workMs = 0
   /** Members bring others what they have heard, not only what they wrote. */
@@ -240,7 +247,7 @@ export class World extends Scheduler {
 
   /** What one member sends to another arrives after a cut between them ends. */
   carry(ms: number, from: Member, to: Member, act: () => void): void {
-    this.at(ms, () => {
+    this.at(ms + this.regions.delayMs(from.name, to.name), () => {
       if (from.isCutOff !== to.isCutOff) this.carry(100, from, to, act)
       else act()
     })
@@ -340,7 +347,9 @@ export class World extends Scheduler {
     if (crash) for (const { key } of member.claimed) this.lost.add(key)
     for (const other of this.members) {
       const after = crash ? 4_000 + this.upTo(2_000) : this.upTo(300)
-      this.at(after, () => other.learn(() => other.forget(member, crash ? 'dead' : 'left')))
+      this.at(after + this.regions.delayMs(member.name, other.name), () =>
+        other.learn(() => other.forget(member, crash ? 'dead' : 'left')),
+      )
     }
   }
 
@@ -388,8 +397,10 @@ export interface Faults {
 export async function history(
   seed: number,
   { joins, pauses, blocks, cuts, minMembers = 1 }: Faults,
+  regions = new Regions(),
 ): Promise<World> {
   const world = new World(seed)
+  world.regions = regions
   const first = joins ? 2 + Math.floor(world.upTo(5)) : 5
   const pick = (): Member | undefined => world.running[Math.floor(world.upTo(world.running.length))]
   for (let n = 0; n < first; n++) world.at(world.upTo(100), () => world.start())
@@ -427,7 +438,9 @@ export async function history(
   const claimAll = (key: string, within: number): void => {
     for (const member of world.members) {
       const options =
-        world.upTo(8) < 1 ? { minMembers, timeoutMs: Math.ceil(world.upTo(60)) } : { minMembers }
+        world.upTo(8) < 1
+          ? { minMembers, timeoutMs: Math.ceil(world.upTo(60 + 3 * regions.farthestMs)) }
+          : { minMembers }
       world.at(world.upTo(within), () => world.claim(member, key, options))
     }
   }
@@ -435,7 +448,10 @@ export async function history(
     const at = 1_000 + world.upTo(12_000)
     world.at(at, () => claimAll(key, 100))
     for (let n = 0; n < 2; n++) {
-      world.at(at + world.upTo(150) - 20, faults[Math.floor(world.upTo(faults.length))] as () => void)
+      world.at(
+        at + world.upTo(150 + 4 * regions.farthestMs) - 20,
+        faults[Math.floor(world.upTo(faults.length))] as () => void,
+      )
     }
     world.at(at + world.upTo(12_000), () => claimAll(key, 1_000))
     world.at(60_000, () => {
@@ -450,8 +466,9 @@ export async function history(
  * Members start at about the same time, form two or three clusters, each around a seed, and meet within 4 s.
  * Each claims the keys as soon as it runs, or while they meet. Some give up before.
  */
-export async function meeting(seed: number): Promise<World> {
+export async function meeting(seed: number, regions = new Regions()): Promise<World> {
   const world = new World(seed)
+  world.regions = regions
   const sides = 2 + Math.floor(world.upTo(2))
   const count = sides + Math.floor(world.upTo(6))
   world.seeds = world.upTo(2) < 1 ? sides : count

@@ -3,6 +3,7 @@
 import '../support/virtual-time.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import type { Member } from '../../ts/common/member.js'
+import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { Semaphore } from '../../ts/common/semaphore.js'
 import { sleep } from '../../ts/common/timers.js'
 import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
@@ -36,6 +37,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
   for (let n = loop.upTo(4); n >= 0; n--) start()
   const groups = new LoadBalancer({
     name: 'caller',
+    roundTrips: NO_DELAY,
     members: () => [...workers.keys()].map((name) => ({ name, liveness: 'alive', tags: {} }) as Member),
     load: (name) => workers.get(name)?.places.load ?? 0,
     random: loop.random,

@@ -3,6 +3,7 @@ import test from 'ava'
 import { Locks } from '../../ts/coordination/lock.js'
 import { seeds } from '../support/seeded.js'
 import { Addon, Holder, history, type Troubles, type Verdict } from './lock-model.js'
+import { NETWORKS } from './regions.js'
 
 const { first: FROM, count: SEEDS } = seeds(40)
 
@@ -14,16 +15,18 @@ const HISTORIES: [string, Troubles, Exclude<keyof Verdict, 'wrong'>][] = [
   ['tags change while the process stands still and loses locks', { tags: true, stands: true }, 'lost'],
 ]
 for (const [title, troubles, counted] of HISTORIES) {
-  test.serial(title, async (t) => {
-    t.timeout(SEEDS * 100 + 60_000)
-    let count = 0
-    for (let seed = FROM; seed < FROM + SEEDS; seed++) {
-      const verdict = await history(seed, troubles)
-      t.deepEqual(verdict.wrong, [], `seed ${seed}`)
-      count += verdict[counted]
-    }
-    t.true(count >= Math.floor(SEEDS / 4), `${counted}: ${count}`)
-  })
+  for (const [where, regionsOf] of NETWORKS) {
+    test.serial(title + where, async (t) => {
+      t.timeout(SEEDS * 100 + 60_000)
+      let count = 0
+      for (let seed = FROM; seed < FROM + SEEDS; seed++) {
+        const verdict = await history(seed, troubles, regionsOf(seed))
+        t.deepEqual(verdict.wrong, [], `seed ${seed}`)
+        count += verdict[counted]
+      }
+      t.true(count >= Math.floor(SEEDS / 4), `${counted}: ${count}`)
+    })
+  }
 }
 
 /** What the checks notice in a few histories while a rule is broken. */

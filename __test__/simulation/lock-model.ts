@@ -8,6 +8,7 @@ import { sleep } from '../../ts/common/timers.js'
 import { lead } from '../../ts/coordination/lead.js'
 import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Loop } from '../support/virtual-time.js'
+import { Regions } from './regions.js'
 
 /** A process that stands still for longer may lose its session with the keeper (L6). */
 const SESSION_MS = 4_500
@@ -31,6 +32,7 @@ export class Addon {
   readonly losses = { all: 0, groundless: 0 }
   readonly #loop: Loop
   readonly #blockedMaxMs: number
+  readonly #regions: Regions
   /** When each request is granted. Its number is its token. */
   readonly #waiting = new Map<number, number>()
   readonly #held = new Set<number>()
@@ -40,7 +42,8 @@ export class Addon {
   #stood = { from: 0, to: 0 }
   #stoodMs = 0
 
-  constructor(loop: Loop, blockedMaxMs: number) {
+  constructor(loop: Loop, blockedMaxMs: number, regions: Regions) {
+    this.#regions = regions
     this.#loop = loop
     this.#blockedMaxMs = blockedMaxMs
   }
@@ -52,7 +55,11 @@ export class Addon {
 
   lock(): number {
     this.#advance()
-    const ms = this.#loop.upTo(this.#loop.choose([1, OTHERS_MS]))
+    // The coordinator changes, so some requests stay within the region and others leave it.
+    const coordinator = `voter ${this.#requests % 3}`
+    const networkMs =
+      this.#regions.delayMs('holder', coordinator) + this.#regions.delayMs(coordinator, 'holder')
+    const ms = networkMs + this.#loop.upTo(this.#loop.choose([1, OTHERS_MS]))
     this.#waiting.set(++this.#requests, this.#loop.time + ms)
     this.#attended = this.#loop.time
     this.#loop.at(ms, () => this.#advance())
@@ -147,6 +154,7 @@ export class Holder {
   readonly #addon: Addon
   readonly #blockedMaxMs: number
   readonly #troubles: Troubles
+  readonly #leadsMs: number
   #tags: Record<string, string> = { role: 'worker' }
   /**
    * By the clock of the event loop: when it got or lost the tag of the filter, and when it was last seen to
@@ -155,11 +163,13 @@ export class Holder {
   #changedAt = 0
   #ledAt = 0
 
-  constructor(loop: Loop, troubles: Troubles) {
+  constructor(loop: Loop, troubles: Troubles, regions: Regions) {
+    // A request and its grant can each be lost once.
+    this.#leadsMs = LEADS_MS + 4 * regions.farthestMs
     this.#loop = loop
     this.#troubles = troubles
     this.#blockedMaxMs = loop.choose([1_000, 1_000 + Math.floor(loop.upTo(5_000))])
-    this.#addon = new Addon(loop, this.#blockedMaxMs)
+    this.#addon = new Addon(loop, this.#blockedMaxMs, regions)
   }
 
   self(): Member {
@@ -208,7 +218,7 @@ export class Holder {
       if (
         fitted &&
         this.#addon.losses.all === 0 &&
-        turnedMs > Math.max(this.#changedAt, this.#ledAt) + LEADS_MS
+        turnedMs > Math.max(this.#changedAt, this.#ledAt) + this.#leadsMs
       ) {
         this.#fail('a member with the tags does not lead')
       }
@@ -263,5 +273,5 @@ export class Holder {
   }
 }
 
-export const history = (seed: number, troubles: Troubles): Promise<Verdict> =>
-  new Holder(new Loop(seed), troubles).live()
+export const history = (seed: number, troubles: Troubles, regions = new Regions()): Promise<Verdict> =>
+  new Holder(new Loop(seed), troubles, regions).live()

@@ -1,5 +1,6 @@
 import { setTimeout } from 'node:timers'
 import test from 'ava'
+import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { SilentMembers } from '../../ts/coordination/silent.js'
 import { Cluster } from '../../ts/index.js'
 import { MemberProcess } from '../support/member-process.mjs'
@@ -37,7 +38,7 @@ test('claims are decided without a member whose event loop is blocked', async (t
 test('a member that answers nothing is left out until it answers', async (t) => {
   const answers: ((isOver: boolean) => void)[] = []
   const probe = (): Promise<boolean> => new Promise((resolve) => answers.push(resolve))
-  const silent = new SilentMembers(probe, (ms, act) => void setTimeout(act, ms))
+  const silent = new SilentMembers(probe, (ms, act) => void setTimeout(act, ms), NO_DELAY)
   t.is(await silent.until('busy', Promise.resolve(1)), 1)
   await t.throwsAsync(silent.until('blocked', new Promise(() => {})), { message: /is unresponsive/ })
   t.deepEqual([silent.has('blocked'), silent.has('busy'), silent.size], [true, false, 1])

@@ -1,4 +1,5 @@
 import { codeOf } from '../common/errors.js'
+import type { RoundTrips } from '../common/round-trips.js'
 import type { Namespace } from '../namespace.js'
 
 /** Topic of the command that tells a member to clear its cache and repeat its handshakes with all peers. */
@@ -20,13 +21,19 @@ const PAUSE_THRESHOLD_MS = 2_500
  */
 export class BlockedMembers {
   readonly #space: Namespace
+  readonly #roundTrips: RoundTrips
   /** Sends a request without effect, to test whether a member answers. Rejects as `cluster.request` does. */
   readonly #probe: (name: string, timeoutMs: number) => Promise<unknown>
   readonly #blockChecks = new Map<string, Promise<boolean>>()
   readonly #blocked = new Set<string>()
 
-  constructor(space: Namespace, probe: (name: string, timeoutMs: number) => Promise<unknown>) {
+  constructor(
+    space: Namespace,
+    roundTrips: RoundTrips,
+    probe: (name: string, timeoutMs: number) => Promise<unknown>,
+  ) {
     this.#space = space
+    this.#roundTrips = roundTrips
     this.#probe = probe
   }
 
@@ -62,12 +69,13 @@ export class BlockedMembers {
 
   async #isPaused(name: string): Promise<boolean> {
     try {
-      await this.#space.send(name, RESET_TOPIC, new Uint8Array(), { timeoutMs: RESET_SEND_TIMEOUT_MS })
+      const timeoutMs = this.#roundTrips.timeoutMs(RESET_SEND_TIMEOUT_MS, { member: name })
+      await this.#space.send(name, RESET_TOPIC, new Uint8Array(), { timeoutMs })
     } catch {
       // Either the member is unreachable and will soon be declared dead, or this member has stopped.
       return false
     }
-    return this.#probe(name, PAUSE_THRESHOLD_MS).then(
+    return this.#probe(name, this.#roundTrips.timeoutMs(PAUSE_THRESHOLD_MS, { member: name })).then(
       () => false,
       (error) => codeOf(error) === 'ERR_HEARSAY_TIMEOUT',
     )

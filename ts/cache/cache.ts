@@ -25,7 +25,7 @@ import { HandOver } from './handover.js'
 import { Lists } from './lists.js'
 import { Memory } from './memory.js'
 import { Owner } from './owner.js'
-import { Peers, RESEND_DELAY_MS, TOPIC } from './peers.js'
+import { Peers, TOPIC } from './peers.js'
 import type { Cache, CacheCluster, CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 import {
   type CacheRequest,
@@ -48,6 +48,10 @@ const PAUSE_THRESHOLD_MS = 2_000
  * Maximum time that `get` waits until this member is sure to know of all invalidations (`Peers.isSynced`).
  */
 const SYNC_TIMEOUT_MS = 1_000
+/** The default of the option `timeoutMs` on a LAN. */
+const DEFAULT_TIMEOUT_MS = 10_000
+/** The round trips that this default allows. It outlasts the three timeouts that reveal a blocked peer. */
+const DEFAULT_TIMEOUT_TRIPS = 12
 /**
  * How often `entries` tries to list one member's values. An attempt fails if that member has discarded the
  * pagination cursor.
@@ -67,7 +71,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   readonly #cluster: CacheCluster
   readonly #clock: Clock
   readonly #load: Load<unknown> | undefined
-  readonly #limits: { ttlMs: number; staleMs: number; timeoutMs: number; minMembers: number }
+  readonly #limits: { ttlMs: number; staleMs: number; timeoutMs: number | undefined; minMembers: number }
   readonly #memory: Memory
   readonly #inbound: Inbound
   readonly #peers: Peers
@@ -90,7 +94,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   ) {
     const checked = cacheOptions(options ?? {}, 'cache')
     const { ttlMs = 60_000, staleMs = 0, missingMs = 0, maxBytes = 64_000_000, near = 0.25 } = checked
-    const { loadMs = 30_000, timeoutMs = 10_000, minMembers = 1 } = checked
+    const { loadMs = 30_000, timeoutMs, minMembers = 1 } = checked
     this.name = name
     this.options = { ...options }
     this.#cluster = cluster
@@ -155,7 +159,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
     this.#checkForPause(this.#clock.now())
     // Wait until this member knows of all invalidations. After a timeout, continue without caching the
     // result: a possibly stale value is better than no answer.
-    if (!this.#peers.isSynced) await this.#clock.within(this.#peers.untilSynced(), SYNC_TIMEOUT_MS)
+    if (!this.#peers.isSynced) await this.#waitForSync()
     const now = this.#clock.now()
     if (this.#limits.minMembers > 1 && this.#cluster.size < this.#limits.minMembers) {
       return this.#parseValue(await this.#missHandler.loadUncached(key, load))
@@ -174,6 +178,19 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       this.#missHandler.find(key, load).catch(() => {})
     }
     return this.#parseValue(entry.text)
+  }
+
+  async #waitForSync(): Promise<void> {
+    const peers = this.#peers
+    await this.#clock.within(peers.untilSynced(), peers.roundTrips.timeoutMs(SYNC_TIMEOUT_MS, { trips: 2 }))
+    if (!peers.isSynced) peers.recordFallback(peers.membersAwaitingHandshake[0])
+  }
+
+  get #timeoutMs(): number {
+    return (
+      this.#limits.timeoutMs ??
+      this.#peers.roundTrips.timeoutMs(DEFAULT_TIMEOUT_MS, { trips: DEFAULT_TIMEOUT_TRIPS })
+    )
   }
 
   #parseValue(text: string | undefined): unknown {
@@ -219,7 +236,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   async *entries(options?: { prefix?: string | undefined }): AsyncGenerator<[string, unknown], undefined> {
     const { prefix = '' } = listOptions(options ?? {}, 'entries')
     if (this.#isClosed) return
-    await this.#clock.within(this.#peers.settled, this.#limits.timeoutMs)
+    await this.#clock.within(this.#peers.settled, this.#timeoutMs)
     // Skip duplicate keys: a key's former owner may still hold a value that it has sent to the new owner.
     const listed = new Set<string>()
     for (const name of [this.#peers.me, ...this.#peers.instances.keys()]) {
@@ -229,7 +246,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
         try {
           reply = await (name === this.#peers.me
             ? this.#lists.next(token, prefix)
-            : this.#peers.request(name, request, this.#limits.timeoutMs))
+            : this.#peers.request(name, request, this.#timeoutMs))
         } catch (error) {
           // The member is gone, and so are its values.
           if (!this.#peers.instances.has(name) || codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER') break
@@ -254,7 +271,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   }
 
   async #invalidate(
-    { timeoutMs = this.#limits.timeoutMs, signal }: CacheWait,
+    { timeoutMs = this.#timeoutMs, signal }: CacheWait,
     add: Parameters<Deletes['drop']>[0],
   ): Promise<Batch> {
     throwIfAborted(signal)
@@ -339,7 +356,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       case 'missed':
         this.#peers.recordStamp(from, request)
         this.#memory.drop(request.drop, [], now)
-        this.#memory.healsUntil = now + RESEND_DELAY_MS
+        this.#memory.healsUntil = now + this.#peers.healingMs
         if (request.isLast) return this.#peers.handleDeletesReported(from)
         break
       case 'list':

@@ -83,6 +83,11 @@ export class MissHandler {
     return fetch.text
   }
 
+  /** Even a near owner may first have to query the key's former owner, which can be any member. */
+  get #ownerTimeoutMs(): number {
+    return this.#peers.roundTrips.timeoutMs(OWNER_TIMEOUT_MS, { trips: 2 })
+  }
+
   /** Returns an error if the caller is the `load` of this same key, which would deadlock. */
   #deadlockError(key: string): HearsayError | undefined {
     for (let run = this.#currentLoad.getStore(); run !== undefined; run = run.outer) {
@@ -127,7 +132,7 @@ export class MissHandler {
         try {
           reply = await (isOwn
             ? this.#owner.serve(request)
-            : this.#peers.request(owner, request, OWNER_TIMEOUT_MS))
+            : this.#peers.request(owner, request, this.#ownerTimeoutMs))
         } catch (error) {
           failures++
           token = undefined
@@ -182,10 +187,10 @@ export class MissHandler {
     const isOwn = owner === this.#peers.me
     const notifyOwner = async (request: CacheRequest): Promise<void> => {
       try {
-        await this.#peers.request(owner, request, OWNER_TIMEOUT_MS)
+        await this.#peers.request(owner, request, this.#ownerTimeoutMs)
       } catch (error) {
         if (codeOf(error) !== 'ERR_HEARSAY_VALUE') return
-        await this.#peers.request(owner, { ask: 'tooLong', key, token }, OWNER_TIMEOUT_MS).catch(() => {})
+        await this.#peers.request(owner, { ask: 'tooLong', key, token }, this.#ownerTimeoutMs).catch(() => {})
       }
     }
     const stopHeartbeat = this.#clock.every(HEARTBEAT_INTERVAL_MS, () => {

@@ -98,7 +98,8 @@ export class HandOver {
   async #transferAll(timeoutMs: number): Promise<void> {
     const began = this.#clock.now()
     const end = began + timeoutMs
-    const settleUntil = began + Math.min(OPENING_PEERS_TIMEOUT_MS, timeoutMs / 2)
+    const openingMs = this.#peers.roundTrips.timeoutMs(OPENING_PEERS_TIMEOUT_MS)
+    const settleUntil = began + Math.min(openingMs, timeoutMs / 2)
     // A member may have just opened the cache, with its handshake still in transit.
     this.#peers.meetAll()
     for (

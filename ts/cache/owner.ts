@@ -1,4 +1,4 @@
-import { type Deferred, deferred } from '../common/errors.js'
+import { codeOf, type Deferred, deferred } from '../common/errors.js'
 import type { Clock } from './clock.js'
 import { GrantedLoad, type Memory } from './memory.js'
 import type { Peers } from './peers.js'
@@ -10,7 +10,7 @@ const LONG_POLL_MS = 200
 /**
  * If a loading process sends no heartbeat for this long, the key's owner lets another process load the value.
  */
-export const LOAD_LEASE_MS = 1_200
+const LOAD_LEASE_MS = 1_200
 /** Timeout for fetching a value from the key's former owner, after which it is loaded instead. */
 const FORMER_OWNER_TIMEOUT_MS = 100
 /** How long the result of a load is kept for members that still wait for it. */
@@ -130,7 +130,7 @@ export class Owner {
   /** Abandons loads whose process stopped sending heartbeats long ago, if no request has done so already. */
   sweep(now: number): void {
     for (const load of this.#loadsByToken.values()) {
-      if (!load.hasEnded && now - load.renewedAt > 2 * LOAD_LEASE_MS) this.#abandonLoad(load)
+      if (!load.hasEnded && now - load.renewedAt > 2 * this.#leaseMs) this.#abandonLoad(load)
     }
   }
 
@@ -145,9 +145,13 @@ export class Owner {
     return copy !== undefined && !this.#memory.drops.isRecent(key, copy.tags, now) ? copy : undefined
   }
 
+  get #leaseMs(): number {
+    return this.#peers.roundTrips.timeoutMs(LOAD_LEASE_MS)
+  }
+
   #runningLoad(key: string, now: number): GrantedLoad | undefined {
     const load = this.#memory.loads.findShareable(key)
-    if (load === undefined || now - load.renewedAt <= LOAD_LEASE_MS) return load
+    if (load === undefined || now - load.renewedAt <= this.#leaseMs) return load
     this.#abandonLoad(load)
     return undefined
   }
@@ -166,7 +170,7 @@ export class Owner {
     this.#outcomes.set(load, outcome)
     const reply = await this.#clock.within(outcome.promise, LONG_POLL_MS)
     if (reply !== undefined) return this.#shareOutcome(load, reply)
-    if (this.#clock.now() - load.renewedAt <= LOAD_LEASE_MS) return { is: 'wait', token: load.token }
+    if (this.#clock.now() - load.renewedAt <= this.#leaseMs) return { is: 'wait', token: load.token }
     this.#abandonLoad(load)
     return { is: 'again' }
   }
@@ -183,6 +187,7 @@ export class Owner {
   }
 
   #abandonLoad(load: GrantedLoad): void {
+    if (!load.hasEnded) this.#peers.recordFallback()
     load.isDropped = true
     this.#finishLoad(load, { is: 'again' })
   }
@@ -195,7 +200,10 @@ export class Owner {
     const outcome = this.#outcomes.get(load)
     outcome?.resolve(reply)
     if (outcome === undefined) this.#loadsByToken.delete(load.token)
-    else this.#clock.after(OUTCOME_TTL_MS, () => this.#loadsByToken.delete(load.token))
+    else
+      this.#clock.after(this.#peers.roundTrips.timeoutMs(OUTCOME_TTL_MS), () =>
+        this.#loadsByToken.delete(load.token),
+      )
   }
 
   /**
@@ -210,9 +218,11 @@ export class Owner {
     if (former === undefined) return undefined
     // Register the fetch as a load, so that concurrent requests wait for it.
     const load = this.#grantLoad(key)
-    const reply = await this.#peers
-      .request(former, { ask: 'peek', key }, FORMER_OWNER_TIMEOUT_MS)
-      .catch(() => undefined)
+    const timeoutMs = this.#peers.roundTrips.timeoutMs(FORMER_OWNER_TIMEOUT_MS, { member: former })
+    const reply = await this.#peers.request(former, { ask: 'peek', key }, timeoutMs).catch((error) => {
+      if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#peers.recordFallback(former)
+      return undefined
+    })
     const isUsable =
       reply?.is === 'value' && !load.isDropped && !drops.isRecent(key, reply.tags, this.#clock.now())
     this.recordLoadOutcome(load.token, isUsable ? reply : { is: 'again' })

@@ -4,7 +4,9 @@ import { Backoff } from '../common/backoff.js'
 import { BoundedMap } from '../common/bounded.js'
 import { codeOf } from '../common/errors.js'
 import type { Member } from '../common/member.js'
+import type { RoundTrips } from '../common/round-trips.js'
 import { HashRing } from '../coordination/ring.js'
+import { fallbacksOf, roundTripsOf } from '../internals.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { BlockedMembers } from './blocked.js'
@@ -31,7 +33,7 @@ const TIMEOUTS_BEFORE_BLOCK_CHECK = 2
  * After a partition heals, deletes are sent again with this delay, by which all members have reconnected.
  * Until then, a peer may have copied a stale value from a member that had not received the delete yet.
  */
-export const RESEND_DELAY_MS = 1_500
+const RESEND_DELAY_MS = 1_500
 /**
  * How long after a peer reconnects it is sent the values of the keys that it owns. Any earlier, it would
  * reject values of keys that were invalidated during the partition.
@@ -39,6 +41,8 @@ export const RESEND_DELAY_MS = 1_500
 const TRANSFER_DELAY_MS = 20_000
 /** If a reconnected peer does not report its deletes within this time, this member clears its cache. */
 const MISSED_DELETES_TIMEOUT_MS = 1_000
+/** Timeout of one attempt of a handshake. */
+const HELLO_TIMEOUT_MS = 1_000
 /** First delay before repeating handshakes with peers that do not know each other yet. It then doubles. */
 const HANDSHAKE_BACKOFF_MS = 5
 /** Maximum time that a new member delays caching because some of its peers do not know each other yet. */
@@ -48,6 +52,9 @@ const HANDSHAKE_TIMEOUT_MS = 3_000
  * before it is listed, or after it has exited.
  */
 const MEMBER_LOOKUPS_MAX = 100
+/** The time that these lookups take in total, for a handshake and for other requests. */
+const HELLO_LOOKUP_TIMEOUT_MS = 1_000
+const NOTIFY_LOOKUP_TIMEOUT_MS = 2_000
 /** Maximum dead members that are remembered, so that they can be sent the deletes that they missed. */
 const DEAD_PEERS_MAX = 1_024
 /** Maximum peer processes for which the sequence number of the last delete or write is remembered. */
@@ -100,6 +107,7 @@ export class Peers {
    */
   settled: Promise<void>
   isSettled = false
+  readonly roundTrips: RoundTrips
   readonly #cluster: CacheCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
@@ -110,6 +118,11 @@ export class Peers {
   readonly #unresponsive = new Set<string>()
   readonly #blocked: BlockedMembers
   readonly #deadPeers = new BoundedMap<string, { run: string; at: number }>(DEAD_PEERS_MAX)
+  /**
+   * By peer: when its oldest overdue request was first sent. If the peer is declared dead, it has missed the
+   * deletes since then, however long the failure detector took.
+   */
+  readonly #unansweredSince = new Map<string, number>()
   /** Members that have reconnected after a partition, and have not yet reported the deletes on their side. */
   readonly #reconnectedPeers = new Set<string>()
   /** Callers that wait until `isSynced` is true. */
@@ -147,13 +160,16 @@ export class Peers {
     this.#clock = clock
     this.#host = host
     this.me = cluster.self.name
-    this.#blocked = new BlockedMembers(space, (name, timeoutMs) => this.request(name, PING, timeoutMs))
+    this.roundTrips = roundTripsOf(cluster)
+    this.#blocked = new BlockedMembers(space, this.roundTrips, (name, timeoutMs) =>
+      this.request(name, PING, timeoutMs),
+    )
     this.#seenMembers = new Map(cluster.members().map(({ name, id }) => [name, id]))
     this.#onMemberEvent('memberDied', ({ name, id }) => {
       this.#seenMembers.delete(name)
       this.#blocked.forget(name)
       if (this.instances.get(name) !== id) return
-      this.#deadPeers.set(name, { run: id, at: this.#clock.now() })
+      this.#deadPeers.set(name, { run: id, at: this.#unansweredSince.get(name) ?? this.#clock.now() })
       this.removePeer(name, id)
     })
     this.#onMemberEvent('memberLeft', ({ name, id }) => {
@@ -250,6 +266,16 @@ export class Peers {
     return this.#inbound.decode(() => readReply(reply))
   }
 
+  /** Counts that the cache continues without the answer of a member. */
+  recordFallback(name?: string): void {
+    fallbacksOf(this.#cluster).record('cache', name)
+  }
+
+  /** How long after a partition has healed some peers may still lack the other side's deletes. */
+  get healingMs(): number {
+    return this.roundTrips.timeoutMs(RESEND_DELAY_MS)
+  }
+
   /** The owner of a key on the hash ring, skipping unresponsive members; undefined if none is left. */
   ownerOf(key: string): string | undefined {
     if (this.#ring.size === 0) return undefined
@@ -290,6 +316,7 @@ export class Peers {
   handleRequestFailure(name: string, error: unknown): void {
     const code = codeOf(error)
     if (code === 'ERR_HEARSAY_NO_ANSWER') this.removePeer(name)
+    if (code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY') this.recordFallback(name)
     if (code !== 'ERR_HEARSAY_TIMEOUT' && code !== 'ERR_HEARSAY_UNKNOWN_MEMBER') return
     const run = this.instances.get(name)
     if (run === undefined || this.#unresponsive.has(name)) return
@@ -330,6 +357,7 @@ export class Peers {
     this.#unresponsive.delete(name)
     this.#reconnectedPeers.delete(name)
     this.#formerOwners.delete(name)
+    this.#unansweredSince.delete(name)
     this.#ring.remove(name)
     this.#wakeIfSynced()
   }
@@ -433,13 +461,15 @@ export class Peers {
         for (const name of names) if (name !== this.me) this.#pendingHandshakes.add(name)
       }
       if (this.#pendingHandshakes.size === 0) {
-        if (unmerged.size === 0 || waitedMs >= HANDSHAKE_TIMEOUT_MS) {
+        const timeoutMs = this.roundTrips.timeoutMs(HANDSHAKE_TIMEOUT_MS)
+        if (unmerged.size === 0 || waitedMs >= timeoutMs) {
+          for (const name of unmerged) this.recordFallback(name)
           if (!this.#mustClearCluster) break
           this.#mustClearCluster = false
           await this.#host.clearAll()
           continue
         }
-        const pauseMs = Math.min(backoff.next(), HANDSHAKE_TIMEOUT_MS - waitedMs)
+        const pauseMs = Math.min(backoff.next(), timeoutMs - waitedMs)
         await this.#clock.pause(pauseMs)
         waitedMs += pauseMs
         for (const name of unmerged) if (this.instances.has(name)) this.#pendingHandshakes.add(name)
@@ -515,11 +545,12 @@ export class Peers {
       try {
         const member = this.#cluster.member(name)
         if (member === undefined && turn < MEMBER_LOOKUPS_MAX) {
-          await this.#clock.pause(10)
+          await this.#pauseBeforeLookup(HELLO_LOOKUP_TIMEOUT_MS)
           continue
         }
         if (member === undefined || member.liveness === 'dead' || member.liveness === 'left') return undefined
-        const reply = await this.request(name, { ask: 'hello', ...this.#introduction() }, 1_000)
+        const timeoutMs = this.roundTrips.timeoutMs(HELLO_TIMEOUT_MS, { member: name })
+        const reply = await this.request(name, { ask: 'hello', ...this.#introduction() }, timeoutMs)
         if (reply.is !== 'known') return undefined
         // The peer is not new if its own handshake arrived meanwhile, which has already cleared this cache.
         const isNew = this.instances.get(name) !== reply.run
@@ -568,8 +599,11 @@ export class Peers {
     }
     this.#addPeer(name, run)
     this.#reconnectedPeers.add(name)
-    this.#clock.after(MISSED_DELETES_TIMEOUT_MS, () => {
-      if (this.#reconnectedPeers.delete(name)) this.#host.forgetAll()
+    this.#clock.after(this.roundTrips.timeoutMs(MISSED_DELETES_TIMEOUT_MS, { member: name }), () => {
+      if (this.#reconnectedPeers.delete(name)) {
+        this.recordFallback(name)
+        this.#host.forgetAll()
+      }
       this.#wakeIfSynced()
     })
     const missed = [...parts(this.#host.deletedSince(died.at))]
@@ -584,7 +618,7 @@ export class Peers {
     }
     this.#wakeIfSynced()
     if (this.instances.get(name) === run) this.#addToRing(name)
-    this.#clock.after(RESEND_DELAY_MS, () => {
+    this.#clock.after(this.healingMs, () => {
       for (const { drop } of missed)
         void this.#tryNotify(name, run, { ask: 'drop', drop, puts: [], isFirst: false, ...this.stamp() })
     })
@@ -598,24 +632,36 @@ export class Peers {
    * Rejects if the message is too long, or with `ERR_HEARSAY_STOPPED` if this member has stopped.
    */
   async notify(name: string, run: string, request: CacheRequest): Promise<Reply | undefined> {
+    const sentAt = this.#clock.now()
     for (let [timeouts, unknown] = [0, 0]; this.instances.get(name) === run; ) {
       try {
-        return await this.request(name, request, NOTIFY_TIMEOUT_MS)
+        const timeoutMs = this.roundTrips.timeoutMs(NOTIFY_TIMEOUT_MS, { member: name })
+        const reply = await this.request(name, request, timeoutMs)
+        this.#unansweredSince.delete(name)
+        return reply
       } catch (error) {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_STOPPED' || code === 'ERR_HEARSAY_VALUE') throw error
+        if (this.instances.has(name))
+          this.#unansweredSince.set(name, Math.min(sentAt, this.#unansweredSince.get(name) ?? sentAt))
         // Once this cache is closed, no event reports exits, so an unknown member counts as gone immediately.
         const isGone =
           code === 'ERR_HEARSAY_NO_ANSWER' ||
           (code === 'ERR_HEARSAY_UNKNOWN_MEMBER' && (this.#hasEnded || ++unknown >= MEMBER_LOOKUPS_MAX))
         if (isGone) this.removePeer(name, run)
         // Unlike a timeout, "unknown" and "busy" fail immediately, so pause before the retry.
-        else if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(20)
-        else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK && (await this.#blocked.checkIfBlocked(name)))
+        else if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#pauseBeforeLookup(NOTIFY_LOOKUP_TIMEOUT_MS)
+        else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK && (await this.#blocked.checkIfBlocked(name))) {
+          this.recordFallback(name)
           this.removePeer(name, run)
+        }
       }
     }
     return undefined
+  }
+
+  #pauseBeforeLookup(totalLanMs: number): Promise<void> {
+    return this.#clock.pause(this.roundTrips.timeoutMs(totalLanMs) / MEMBER_LOOKUPS_MAX)
   }
 
   #tryNotify(name: string, run: string, request: CacheRequest): Promise<Reply | undefined> {

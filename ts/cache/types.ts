@@ -70,7 +70,7 @@ export interface CacheOptions {
    * Timeout of a load in milliseconds, after which `get` rejects with `ERR_HEARSAY_TIMEOUT`. Default 30,000.
    */
   loadMs?: number | undefined
-  /** Timeout of `set`, `delete`, `deleteTag` and `clear`, in milliseconds. Default 10,000. */
+  /** Timeout of an invalidation in milliseconds. Default: 10,000 on a LAN, and more between regions. */
   timeoutMs?: number | undefined
   /**
    * Bypasses the cache while fewer members are live, including this one, so that each `get` loads. Default 1.

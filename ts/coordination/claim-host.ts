@@ -48,8 +48,7 @@ export interface ClaimOptions extends WaitOptions {
 }
 
 /** The parts of a cluster that claims need. */
-export interface ClaimParts {
-  name: string
+export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fallbacks'> {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   /** Creates a consistent-hash ring of all live members. */
@@ -73,6 +72,7 @@ export class Claiming {
     this.#inbound = new Inbound(parts.namespace)
     this.#routes = new ClaimRoutes({
       inbound: this.#inbound,
+      roundTrips: parts.roundTrips,
       probe: { ask: 'wants', key: '', id: `${parts.name} /0` } satisfies ClaimRequest,
       relays: () =>
         (attempt(() => readMembers(parts.native().members())) ?? [])
@@ -130,7 +130,7 @@ function createClaimsHost(
   routes: ClaimRoutes,
   batcher: ClaimBatcher,
 ): ClaimsHost {
-  const { name, namespace } = parts
+  const { name, namespace, roundTrips, fallbacks } = parts
   let ring: ClusterRing | undefined
   /** The cached live members, oldest first. */
   let known: { members: readonly Member[]; at: number } | undefined
@@ -145,13 +145,15 @@ function createClaimsHost(
     return known.members
   }
   const later = (ms: number, act: () => void): (() => void) => after(ms, () => attempt(act)).unref().cancel
-  const silent = new SilentMembers((member) => routes.probe(member), later)
+  const silent = new SilentMembers((member) => routes.probe(member), later, roundTrips)
   const isLiveNow = (name: string): boolean => {
     const member = readMember(parts.native().member(name))
     return member !== undefined && isLive(member)
   }
   return {
     name,
+    roundTrips,
+    fallbacks,
     now: () => performance.now(),
     wait: sleep,
     later,

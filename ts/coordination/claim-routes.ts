@@ -1,7 +1,9 @@
 import { codeOf, deferred } from '../common/errors.js'
+import type { RoundTrips } from '../common/round-trips.js'
 import { isAnything, isCount, isString, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { after } from '../common/timers.js'
 import type { Inbound } from '../messages/inbound.js'
+import { PROBE_TRIPS } from './silent.js'
 
 /** Topic of the requests that members send each other about claims. */
 export const CLAIM_TOPIC = 'claim'
@@ -39,6 +41,7 @@ const isRelayedRequest = recordOf<RelayedRequest>({ to: isString, request: isAny
 /** What {@link ClaimRoutes} needs of its cluster. */
 export interface RoutesHost {
   inbound: Inbound
+  roundTrips: RoundTrips
   /** The payload of a probe: a claim request that changes nothing. */
   probe: unknown
   /** The other live members; none if this member has stopped. */
@@ -119,7 +122,7 @@ export class ClaimRoutes {
       if (!isSettled) this.#reroute(member, relay)
       settle(true)
     }
-    const timer = after(REROUTE_DELAY_MS, () => {
+    const timer = after(this.#host.roundTrips.timeoutMs(REROUTE_DELAY_MS, { member }), () => {
       for (const relay of [undefined, ...this.#pickRandomRelays(member)]) {
         if (relay !== current) tryRoute(relay).catch(() => {})
       }
@@ -174,7 +177,8 @@ export class ClaimRoutes {
   }
 
   #probeVia(member: string, relay: string | undefined): Promise<unknown> {
-    return this.#send(member, relay, this.#host.probe, { timeoutMs: PROBE_TIMEOUT_MS })
+    const timeoutMs = this.#host.roundTrips.timeoutMs(PROBE_TIMEOUT_MS, { trips: PROBE_TRIPS })
+    return this.#send(member, relay, this.#host.probe, { timeoutMs })
   }
 
   async #send(

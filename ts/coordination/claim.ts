@@ -10,6 +10,8 @@ import {
   throwIfAborted,
   untilAborted,
 } from '../common/errors.js'
+import type { Fallbacks } from '../common/fallbacks.js'
+import type { RoundTrips } from '../common/round-trips.js'
 import { Semaphore } from '../common/semaphore.js'
 
 /** Number of members on the ring that must agree to a claim: the key's owner and its successors. */
@@ -98,6 +100,8 @@ export interface ClaimCall {
 export interface ClaimsHost {
   /** The name of this member. */
   name: string
+  roundTrips: RoundTrips
+  fallbacks: Fallbacks
   /** Monotonic time in milliseconds. */
   now(): number
   wait(ms: number): Promise<void>
@@ -252,7 +256,7 @@ export class Claims {
       const backoff = new Backoff(RETRY_DELAY_MS, RETRY_DELAY_MAX_MS)
       // How long the voters reserve the key for an attempt. It must outlast the decision, even if the claim's
       // TTL is shorter.
-      let holdMs = Math.max(ttlMs, GRANT_CHECK_DELAY_MS)
+      let holdMs = Math.max(ttlMs, host.roundTrips.timeoutMs(GRANT_CHECK_DELAY_MS))
       for (let attempt = 1; ; attempt++) {
         const held = host.read(key)
         if ((held !== undefined && parseAttemptId(held).call !== call) || host.size() < minMembers)
@@ -278,6 +282,7 @@ export class Claims {
         if (verdict === 'yes' && tookMs < holdMs && this.#isKeyFree(key, pending.id)) {
           host.write(key, pending.id, ttlMs)
           pending.hasKey = true
+          if (host.silent() > 0) host.fallbacks.record('claims')
           await untilAborted(this.#waitForBackup(key, pending.id, ttlMs), controller.signal).catch(() => {})
           return true
         }
@@ -484,7 +489,8 @@ export class Claims {
       // Refuse: the member that was granted the key has crashed, but may have acted on the grant before.
       if (before.isLost || (before.ttlMs !== undefined && fate === 'dead')) return 'no'
       if (before.ttlMs !== undefined && !this.#isAbandoned(before)) return 'later'
-      const isOpen = host.now() - before.votedAt < VOTE_TTL_MS || this.#votersByAttempt.has(before.id)
+      const voteTtlMs = host.roundTrips.timeoutMs(VOTE_TTL_MS)
+      const isOpen = host.now() - before.votedAt < voteTtlMs || this.#votersByAttempt.has(before.id)
       if (before.ttlMs === undefined && fate === undefined && isOpen) return 'later'
     }
     if (before === undefined && this.#votes.size >= VOTES_MAX) {
@@ -522,7 +528,9 @@ export class Claims {
   #isAbandoned(vote: Vote): boolean {
     const host = this.#host
     if (!vote.isLost && host.fate(parseAttemptId(vote.id).member) === 'left') vote.leftAt ??= host.now()
-    return vote.leftAt !== undefined && host.now() - vote.leftAt >= BACKUP_TIMEOUT_MS
+    return (
+      vote.leftAt !== undefined && host.now() - vote.leftAt >= host.roundTrips.timeoutMs(BACKUP_TIMEOUT_MS)
+    )
   }
 
   #scheduleGrantCheck(ms: number, key: string, vote: Vote): void {
@@ -572,14 +580,17 @@ export class Claims {
    * member.
    */
   async #waitForBackup(key: string, id: string, ttlMs: number): Promise<void> {
+    const { roundTrips, fallbacks } = this.#host
     const keep = { ask: 'keep', key, id, ttlMs } as const
     const others = [...this.#votersOf(key, RING_VOTER_COUNT)].slice(0, 2)
-    if (others.length === 0 && this.#host.silent() > 0) await this.#host.wait(REPLICATION_DELAY_MS)
+    if (others.length === 0 && this.#host.silent() > 0)
+      await this.#host.wait(roundTrips.timeoutMs(REPLICATION_DELAY_MS))
     const writtenBy = async (other: string): Promise<void> => {
-      const verdict = await this.#host.request(other, keep, BACKUP_TIMEOUT_MS)
+      const verdict = await this.#host.request(other, keep, roundTrips.timeoutMs(BACKUP_TIMEOUT_MS))
       if (verdict !== 'yes') throw new Error(`${other} has not written the claim`)
     }
-    await Promise.any(others.map(writtenBy)).catch(() => {})
+    if (others.length > 0)
+      await Promise.any(others.map(writtenBy)).catch(() => fallbacks.record('claims', others[0]))
   }
 
   /** Whether no other call has the key. The other side of a healed partition may have granted it too. */

@@ -1,12 +1,15 @@
 import { getOrMake } from '../common/maps.js'
+import type { RoundTrips } from '../common/round-trips.js'
 
 /** How often unanswered probes are checked. */
 const CHECK_INTERVAL_MS = 500
 /**
- * A member counts as unresponsive after this many checks without an answer. Checks are counted instead of
- * time, so that a pause of this process counts as only one miss.
+ * A member counts as unresponsive after this long without an answer. The time is counted in checks, so that a
+ * pause of this process counts as only one miss.
  */
-const MISSED_CHECKS_MAX = 6
+const SILENCE_TIMEOUT_MS = 3_000
+/** The round trips of a probe that fails on the direct link, and then succeeds through a relay. */
+export const PROBE_TRIPS = 3
 
 interface WatchedMember {
   /** Callbacks that reject the requests which wait for this member. */
@@ -27,12 +30,18 @@ export class SilentMembers {
   /** Resolves to false if the member did not answer in time, and to true if it answered or is gone. */
   readonly #probe: (member: string) => Promise<boolean>
   readonly #schedule: (ms: number, act: () => void) => void
+  readonly #roundTrips: RoundTrips
   #isCheckScheduled = false
 
   /** `later` runs a callback after `ms` milliseconds, without keeping the process alive. */
-  constructor(probe: (member: string) => Promise<boolean>, later: (ms: number, act: () => void) => void) {
+  constructor(
+    probe: (member: string) => Promise<boolean>,
+    later: (ms: number, act: () => void) => void,
+    roundTrips: RoundTrips,
+  ) {
     this.#probe = probe
     this.#schedule = later
+    this.#roundTrips = roundTrips
   }
 
   get size(): number {
@@ -87,8 +96,10 @@ export class SilentMembers {
   }
 
   #checkProbes(): void {
+    const timeoutMs = this.#roundTrips.timeoutMs(SILENCE_TIMEOUT_MS, { trips: PROBE_TRIPS })
+    const missedChecksMax = Math.round(timeoutMs / CHECK_INTERVAL_MS)
     for (const [member, watched] of this.#watched) {
-      if (watched.missedChecks !== undefined && ++watched.missedChecks >= MISSED_CHECKS_MAX) {
+      if (watched.missedChecks !== undefined && ++watched.missedChecks >= missedChecksMax) {
         this.#silent.add(member)
         for (const abandon of watched.waiting) abandon()
       }

@@ -2,8 +2,10 @@ import { readHealth } from '../addon/packed.js'
 import type { Finding } from '../addon/reader.js'
 import { show } from '../common/check.js'
 import { attempt } from '../common/errors.js'
+import { FALLBACK_EFFECTS } from '../common/fallbacks.js'
 import { formatUtc, quoteForShell } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
+import { fallbacksOf } from '../internals.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
 import { quotaRemedy, storeFillingText } from './limits.js'
@@ -54,6 +56,7 @@ export type ProblemCode =
   | 'clocks-differ'
   | 'member-dead'
   | 'work-failing'
+  | 'degraded'
   | 'no-keys'
   | 'http-unprotected'
   | 'memory-low'
@@ -250,6 +253,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `${detail} (${facts.failures} times within five minutes)`,
     'Fix the cause of the error. The function keeps being called, but its work is not done while it fails.',
   ],
+  degraded: ({ detail }) => [
+    `other members repeatedly fail to answer in time: ${detail}`,
+    'Look for a blocked event loop, CPU overload or packet loss. If you have set a `timeoutMs` for this feature, raise or remove it: the default adapts to the network.',
+  ],
   'no-keys': ({ address }) => [
     `\`keys\` is undefined, and other machines can reach ${address}: any of them can join the cluster, and read and change its data`,
     'Set the variable or file that holds the keys, on all members. To run without encryption, omit the option `keys`, or set `HEARSAY_KEYS=none`.',
@@ -382,6 +389,7 @@ const problemKey = ({ code, severity, member, evidence }: Problem): string =>
     code,
     severity,
     member,
+    code === 'degraded' ? evidence.feature : '',
     code === 'work-failing' ? `${evidence.kind} ${evidence.name}` : '',
     ['quota-reached', 'limiter-full', 'counters-stalled'].includes(code) ? evidence.detail : '',
   ].join(' ')
@@ -468,6 +476,11 @@ export class HealthWatch {
       const found = { ...WARNING_DEFAULTS, code: 'work-failing', detail, facts: { failures: recentCount } }
       const evidence = { kind, name, failures: recentCount, lastAt, lastError }
       problems.push({ ...toProblem(found), evidence })
+    }
+    for (const { feature, count, member } of fallbacksOf(this.#cluster).persistent()) {
+      const detail = FALLBACK_EFFECTS[feature] + (member === undefined ? '' : ` (last waited for ${member})`)
+      const evidence = { feature, fallbacks: count, ...(member === undefined ? {} : { lastMember: member }) }
+      problems.push({ ...toProblem({ ...WARNING_DEFAULTS, code: 'degraded', detail }), evidence })
     }
     const reasons = problems.filter(({ severity }) => severity === 'error').map(({ message }) => message)
     return { healthy: reasons.length === 0, reasons, live, ready: live && joined, problems }

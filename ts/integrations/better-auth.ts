@@ -33,7 +33,7 @@ export interface AuthStorageOptions {
   quota?: Quota | undefined
   /**
    * How long to wait for the server that owns a rate limit key before counting locally, in milliseconds: 1 to
-   * 60,000. Default 250.
+   * 60,000. Default: 250 on a LAN, and more between regions.
    */
   timeoutMs?: number | undefined
   /** Maximum number of rate limit keys in this process. Default 100,000. */
@@ -45,14 +45,14 @@ export interface AuthStorage {
   /** Reads a value from the local replica; `null` if there is none. */
   get(key: string): Promise<string | null>
   /**
-   * Writes a value, and resolves when all servers have it or after half a second.
+   * Writes a value, and resolves when all servers have it or after a timeout (half a second on a LAN).
    *
    * @throws `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_STOPPED`.
    * Changing a verification needs a quorum, and can throw the errors of `state.update`.
    */
   set(key: string, value: string, ttl?: number): Promise<void>
   /**
-   * Deletes a value, and resolves when all servers have done so or after half a second. A deleted session or
+   * Deletes a value, and resolves when all servers have done so or after a timeout. A deleted session or
    * API key cannot be written again.
    */
   delete(key: string): Promise<void>
@@ -77,8 +77,6 @@ const REVOCATION_PREFIX = 'revoked-sessions-before-'
  * returns 1 for its key, so these counts must be exact.
  */
 const DPOP_PROOF_PREFIX = 'dpop-proof:'
-/** How long a write waits for other servers to acknowledge it. */
-const WRITE_TIMEOUT_MS = 500
 const TTL_MAX_MS = 31_536_000_000_000
 
 const checkOptions = object({
@@ -137,7 +135,7 @@ export function hearsayStorage(cluster: ClusterSource, options: AuthStorageOptio
 }
 
 function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthStorage {
-  const { name = 'better-auth', quota, timeoutMs = 250, keysMax = 100_000 } = options
+  const { name = 'better-auth', quota, timeoutMs, keysMax = 100_000 } = options
   const space = cluster.namespace(name, { codec: 'json', quota })
   const { state } = space
   const inbound = new Inbound(space)
@@ -148,10 +146,10 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
   async function setSession(id: string, value: string, ttlMs: number): Promise<void> {
     const session: Session = { cookie: { expires: epochMs() + ttlMs }, text: value }
     try {
-      await sessions.set(id, session, ttlMs, WRITE_TIMEOUT_MS)
+      await sessions.set(id, session, ttlMs)
     } catch (error) {
       // The update failed, so destroy the outdated session: it may grant a role that the user has just lost.
-      if (sessions.get(id) !== undefined) await sessions.destroy(id, WRITE_TIMEOUT_MS)
+      if (sessions.get(id) !== undefined) await sessions.destroy(id)
       throw error
     }
   }
@@ -208,7 +206,7 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
       // The key is not a plain value, so treat it as a session, possibly one that has not replicated here
       // yet. If it is not a session, destroying it is harmless: plain values can still be written under the
       // key.
-      else await sessions.destroy(id, WRITE_TIMEOUT_MS)
+      else await sessions.destroy(id)
     },
 
     async getAndDelete(key) {

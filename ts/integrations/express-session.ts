@@ -31,7 +31,7 @@ export interface SessionsOptions {
   ttlMs?: number | undefined
   /**
    * How long a write waits for other servers, in milliseconds: 1 to 60,000. Slower servers get it by
-   * replication. Default 500.
+   * replication. Default: 500 on a LAN, and more between regions.
    */
   timeoutMs?: number | undefined
   /** Limits what sessions add to the shared state. A logout is never rejected. Default: no limit. */
@@ -73,7 +73,8 @@ function warnOnError(error: unknown): void {
  * A session store for express-session that replicates sessions to all servers.
  *
  * Errors go to the callbacks: `ERR_HEARSAY_VALUE` for an oversized session, `ERR_HEARSAY_KEY` for an
- * oversized ID, `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`.
+ * oversized ID, `ERR_HEARSAY_QUOTA`, `ERR_HEARSAY_STORE_FULL` or `ERR_HEARSAY_STOPPED`. A starting server that
+ * is still receiving the sessions after 30 s reports `ERR_HEARSAY_TIMEOUT`.
  *
  * @example
  * ```ts
@@ -86,7 +87,7 @@ function warnOnError(error: unknown): void {
 export class HearsaySessions extends Store {
   readonly #store: FirstUse<{ cluster: AnyCluster; sessions: Sessions }>
   readonly #ttlMs: number
-  readonly #timeoutMs: number
+  readonly #timeoutMs: number | undefined
 
   /**
    * Creates a store on this cluster.
@@ -95,7 +96,7 @@ export class HearsaySessions extends Store {
    */
   constructor(cluster: ClusterSource, options: SessionsOptions = {}) {
     super()
-    const { name = 'express-session', ttlMs = 86_400_000, timeoutMs = 500, quota } = checkOptions(options, '')
+    const { name = 'express-session', ttlMs = 86_400_000, timeoutMs, quota } = checkOptions(options, '')
     this.#store = new FirstUse(cluster, (started) => {
       const sessions = sessionsOf(started, name)
       sessions.ttlMs = Math.max(sessions.ttlMs, ttlMs)

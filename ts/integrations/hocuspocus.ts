@@ -21,12 +21,14 @@ import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { nameOf } from '../cache/names.js'
 import { Backoff } from '../common/backoff.js'
 import { show } from '../common/check.js'
-import { attempt, HearsayError } from '../common/errors.js'
+import { attempt, codeOf, HearsayError } from '../common/errors.js'
+import { BULK_TRIPS } from '../common/round-trips.js'
 import { either, isBuffer, isRecord } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { after, performance, type Timer } from '../common/timers.js'
 import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
+import { fallbacksOf, roundTripsOf } from '../internals.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './common/parts.js'
@@ -50,6 +52,8 @@ const isRemote = (origin: unknown): boolean =>
  * When saving a document: the maximum time to wait for its lock, and also the maximum time to hold the lock.
  */
 const STORE_TIMEOUT_MS = 30_000
+/** The default of the option `timeoutMs` on a LAN. */
+const SYNC_TIMEOUT_MS = 1_000
 const LOCK_NAME_BYTES_MAX = 256
 /**
  * Maximum bytes of messages queued while a document loads from the database. Beyond it, the queue is applied
@@ -79,7 +83,8 @@ export interface DocumentsOptions {
   /** Servers with the same name share their documents. Default `hocuspocus`. */
   name?: string | undefined
   /**
-   * How long opening a document waits for unsaved changes from other servers, in milliseconds. Default 1,000.
+   * How long opening a document waits for unsaved changes from other servers, in milliseconds. Default: 1,000
+   * on a LAN, and more between regions.
    */
   timeoutMs?: number | undefined
 }
@@ -153,7 +158,7 @@ export class HearsayDocuments implements Extension {
   readonly #detach: () => void
   readonly #module: HocuspocusModule
   readonly #isVersion3: boolean
-  readonly #timeoutMs: number
+  readonly #timeoutMs: number | undefined
   readonly #openDocuments = new Map<string, OpenDocument>()
   readonly #locks = new Map<string, { held: Held; timer: Timer }>()
   /** Documents that had no local connections when they were last stored. */
@@ -172,7 +177,7 @@ export class HearsayDocuments implements Extension {
    * incompatible copies of Yjs.
    */
   constructor(cluster: ClusterSource, module: HocuspocusModule, options: DocumentsOptions = {}) {
-    const { name = 'hocuspocus', timeoutMs = 1_000 } = options
+    const { name = 'hocuspocus', timeoutMs } = options
     this.#member = new FirstUse(cluster, (started) => started)
     if (typeof module?.MessageReceiver !== 'function') {
       const text = `the second argument must be the module: import * as hocuspocus from '@hocuspocus/server', got ${show(module)}`
@@ -299,7 +304,8 @@ export class HearsayDocuments implements Extension {
     open.needsRefetch = open.isFetching
     if (open.isFetching) return
     open.isFetching = true
-    const options = { timeoutMs: this.#timeoutMs }
+    const timeoutMs =
+      this.#timeoutMs ?? roundTripsOf(this.#cluster).timeoutMs(SYNC_TIMEOUT_MS, { trips: BULK_TRIPS })
     const messages = [
       this.#newMessage(name).createSyncMessage().writeFirstSyncStepFor(document),
       this.#newMessage(name).writeQueryAwareness(),
@@ -310,7 +316,8 @@ export class HearsayDocuments implements Extension {
           const bytes = Buffer.from(message.toUint8Array())
           await this.#copies.deliver(open.stateTopic, bytes, open.receive)
           // A server responds to the query only after it has sent the missing changes.
-          for await (const _ of this.#space.query(open.stateTopic, bytes, options));
+          for await (const { from, error } of this.#space.query(open.stateTopic, bytes, { timeoutMs }))
+            if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') fallbacksOf(this.#cluster).record('hocuspocus', from)
         }),
       )
     } catch {
@@ -441,7 +448,7 @@ export class HearsayDocuments implements Extension {
     await this.#releaseLock(name)
     const key = nameOf(name, LOCK_NAME_BYTES_MAX)
     const held = await this.#space.lock(key, { timeoutMs: STORE_TIMEOUT_MS }).catch(() => undefined)
-    if (held === undefined) return
+    if (held === undefined) return fallbacksOf(this.#cluster).record('hocuspocus')
     const release = (): void => {
       if (this.#locks.get(name)?.held === held) void this.#releaseLock(name)
     }

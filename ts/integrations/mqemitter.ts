@@ -99,25 +99,25 @@ export class HearsayEmitter extends LocalEmitter {
 
   #subscribe({ inbound }: Channel): () => void {
     const parts = new Reassembler()
-    const receive = (message: Message): void => {
+    const receive = (message: Message, member: string): void => {
       if (this.#hasTooManyLevels(message)) return
       if (message.retain === true && isPayload(message.payload))
-        retainedListeners.get(this)?.(message as never)
+        retainedListeners.get(this)?.(message as never, member)
       super.emit(message)
     }
     const cleanups = [
       inbound.subscribe(
         MESSAGES_TOPIC,
         tupleOf<[string, Message]>(isString, isMessage),
-        ([from, message]) => {
-          if (from !== this.#id) receive(message)
+        ([from, message], sender) => {
+          if (from !== this.#id) receive(message, sender.from)
         },
       ),
-      inbound.subscribe(PARTS_TOPIC, isPart, (part) => {
+      inbound.subscribe(PARTS_TOPIC, isPart, (part, sender) => {
         const whole = part[0] === this.#id ? undefined : parts.add(part)
         if (whole === undefined) return
         const message = attempt(() => values.decode(whole))
-        if (inbound.accepts(message, isMessage)) receive(message)
+        if (inbound.accepts(message, isMessage)) receive(message, sender.from)
       }),
     ]
     return () => {

@@ -38,14 +38,14 @@ export class HearsayStore {
   /** Declares to express-rate-limit that keys are shared between servers. */
   readonly localKeys: boolean = false
   readonly #counters: Counting
-  readonly #timeoutMs: number
+  readonly #timeoutMs: number | undefined
   #windowMs = 60_000
   #limit: number | undefined
 
   /** Creates a store. After the member stops, this process counts locally. */
   constructor(cluster: ClusterSource, options: RateLimitOptions = {}) {
     checkVersion('express-rate-limit')
-    const { prefix = '', timeoutMs = 250, keysMax = 100_000 } = options
+    const { prefix = '', timeoutMs, keysMax = 100_000 } = options
     this.prefix = prefix
     this.#timeoutMs = timeoutMs
     this.#counters = countingOn(cluster, keysMax)
@@ -142,7 +142,7 @@ export function fastifyStore(
   limiter: FastifyLimiter,
 ) => FastifyStore {
   checkVersion('@fastify/rate-limit')
-  const { prefix = '', timeoutMs = 250, keysMax = 100_000 } = options
+  const { prefix = '', timeoutMs, keysMax = 100_000 } = options
   const counters = countingOn(cluster, keysMax)
 
   return class Store implements FastifyStore {

@@ -23,7 +23,10 @@ checkVersion('rate-limiter-flexible')
 export interface LimiterOptions extends Omit<IRateLimiterStoreOptions, 'storeClient'> {
   /** The cluster. */
   storeClient: ClusterSource
-  /** How long to wait for the server that owns a key, in milliseconds. Default 250. */
+  /**
+   * How long to wait for the server that owns a key, in milliseconds. Default: 250 on a LAN, and more between
+   * regions.
+   */
   timeoutMs?: number | undefined
   /**
    * Maximum number of keys in this process, across all limiters. Default 100,000.
@@ -55,7 +58,7 @@ const Limiter: new (
  */
 export class RateLimiterHearsay extends Limiter {
   readonly #counters: Counting
-  readonly #timeoutMs: number
+  readonly #timeoutMs: number | undefined
 
   /**
    * Creates a limiter.
@@ -63,7 +66,7 @@ export class RateLimiterHearsay extends Limiter {
    * @throws The errors of rate-limiter-flexible for invalid options.
    */
   constructor(options: LimiterOptions) {
-    const { storeClient, timeoutMs = 250, keysMax = 100_000 } = options
+    const { storeClient, timeoutMs, keysMax = 100_000 } = options
     super(options)
     this.#counters = countingOn(storeClient, keysMax, 'rate-limiter-flexible')
     this.#timeoutMs = timeoutMs

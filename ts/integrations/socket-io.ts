@@ -20,6 +20,7 @@ import { nameOf } from '../cache/names.js'
 import { BoundedMap } from '../common/bounded.js'
 import { codeOf } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
+import { BULK_TRIPS } from '../common/round-trips.js'
 import { either, isList, oneOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { clearInterval, performance, queueMicrotask, setInterval } from '../common/timers.js'
@@ -193,7 +194,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    * connection state recovery, or has too many rooms to subscribe to each.
    */
   #roomInterest: RoomInterest = 'rooms'
-  #joinGraceUntil = 0
+  #memberJoinedAt = 0
   #lastCopyId = 0
   /**
    * The sequence number of the last replayable packet sent, if this server has no `#recovery` to number them.
@@ -323,7 +324,9 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   async #handOverSessions(): Promise<void> {
     try {
       const sent = this.#recovery?.createHandover().flatMap((part) => this.#broadcastHandover(part))
-      await sent?.at(-1)?.reached({ timeoutMs: HANDOVER_TIMEOUT_MS })
+      await sent
+        ?.at(-1)
+        ?.reached({ timeoutMs: this.#hub.roundTrips.timeoutMs(HANDOVER_TIMEOUT_MS, { trips: BULK_TRIPS }) })
     } catch (error) {
       this.#warn(error)
     }
@@ -359,7 +362,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const live: string[] = []
     for (const [uid, { at, from }] of this.#servers) {
       if (at >= since || this.#hub.lastSeenAt(from) >= since) live.push(uid)
-      else this.#requests.removeServer(uid)
+      else {
+        this.#requests.removeServer(uid)
+        this.#hub.recordFallback(from)
+      }
     }
     return live
   }
@@ -491,7 +497,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   startJoinGrace(): void {
-    this.#joinGraceUntil = performance.now() + JOIN_GRACE_MS
+    this.#memberJoinedAt = performance.now()
   }
 
   handleResponse({ to, response, more = false }: AddressedResponse): void {
@@ -569,9 +575,15 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         : this.#servers.get(request.server)?.from
     if (at === undefined) return undefined
     const options = { timeoutMs: this.#requestsTimeoutMs }
-    return (
-      (await this.#hub.inbound.request(at, SESSIONS_TOPIC, request, isSessionOrNull, options)) ?? undefined
-    )
+    try {
+      return (
+        (await this.#hub.inbound.request(at, SESSIONS_TOPIC, request, isSessionOrNull, options)) ?? undefined
+      )
+    } catch (error) {
+      // Socket.IO then connects the client without its session.
+      if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#hub.recordFallback(at)
+      throw error
+    }
   }
 
   /**
@@ -594,7 +606,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const number = packet && (this.#recovery?.next ?? ++this.#lastPacketNumber)
     const { INITIAL_HEARTBEAT, HEARTBEAT, SOCKETS_JOIN } = MessageType
     const isHeartbeat = message.type === INITIAL_HEARTBEAT || message.type === HEARTBEAT
-    if (message.type === SOCKETS_JOIN) this.#rooms.startJoinGrace(message.data.rooms)
+    if (message.type === SOCKETS_JOIN) this.#rooms.startJoinGrace(message.data.rooms, this.#hub.roundTrips)
     const topics = this.#chooseTopics(message)
     const sent: AdapterMessage = {
       ...message,
@@ -614,7 +626,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   #chooseTopics(message: ClusterMessage): string[] {
     const all = [this.#topic]
     if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return all
-    if (this.#joinGraceUntil > performance.now()) return all
+    if (performance.now() - this.#memberJoinedAt < this.#hub.roundTrips.timeoutMs(JOIN_GRACE_MS)) return all
     for (const { takes } of this.#servers.values()) if (takes !== 'rooms') return all
     return this.#rooms.topics(message.data.opts.rooms) ?? all
   }

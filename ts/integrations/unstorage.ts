@@ -9,7 +9,9 @@ import {
   type AnyCluster,
   type ClusterSource,
   checkedCluster,
+  replicationTimeoutMs,
   spreadToAll,
+  untilSyncEnds,
   untilSynced,
 } from '../any-cluster.js'
 import type { Cache } from '../cache/types.js'
@@ -17,6 +19,7 @@ import { fitsUtf8 } from '../common/check.js'
 import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
 import { FirstUse, isNextBuild } from '../first-use.js'
+import { fallbacksOf } from '../internals.js'
 import { processMember } from '../lazy-cluster.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Quota } from '../namespace.js'
@@ -46,8 +49,6 @@ const STATE_KEY_BYTES_MAX = 512
 /** Maximum length of a key in a cache, in characters. */
 const CACHE_KEY_LENGTH_MAX = 1_024
 
-/** How long `clear` waits for its deletes to replicate. */
-const CLEAR_TIMEOUT_MS = 500
 /** Number of deletes whose replication `clear` awaits concurrently. */
 const CLEAR_BATCH_SIZE = 200
 
@@ -83,7 +84,7 @@ export interface HearsayDriver {
   /** Reads an item as a string; `null` if there is none. */
   getItem(key: string): Promise<string | null>
   /**
-   * Stores an item, and resolves when all servers have it or after half a second.
+   * Stores an item, and resolves when all servers have it or after a timeout (half a second on a LAN).
    *
    * @throws The errors of `state.set`, or of the cache's `set`.
    */
@@ -140,9 +141,9 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const cluster = async (): Promise<AnyCluster> =>
     lazy?.use((started) => started) ??
     checkedCluster(await ((provided as AnyCluster | undefined) ?? processMember()))
-  const open = async (): Promise<ItemStore> => {
+  const open = async (waitForState = untilSynced): Promise<ItemStore> => {
     const member = await cluster()
-    await untilSynced(member)
+    await waitForState(member)
     const space = member.namespace(name, { codec: 'json', quota: member === configured ? undefined : quota })
     if (member !== configured) shortenTombstones(member, name)
     configured = member
@@ -176,8 +177,9 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
       const { state } = items
       const all = keysIn(items, base).map(storedKeyOf)
       for (const key of all) state.delete(key)
-      const end = performance.now() + CLEAR_TIMEOUT_MS
-      for (let from = 0; from < all.length && performance.now() < end; from += CLEAR_BATCH_SIZE) {
+      const end = performance.now() + replicationTimeoutMs(member)
+      for (let from = 0; from < all.length; from += CLEAR_BATCH_SIZE) {
+        if (performance.now() >= end) return fallbacksOf(member).record('replication')
         await Promise.all(
           all.slice(from, from + CLEAR_BATCH_SIZE).map((key) => spreadToAll(member, state, key)),
         )
@@ -189,12 +191,12 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
       // `reportChanges` handles the callback's errors, so a rejection only means that the watch has stopped.
       const report = (items: ItemStore): void =>
         void reportChanges(items, callback, end.signal).catch(() => {})
-      report(await open())
+      report(await open(untilSyncEnds))
       let watched = lazy?.opened
       const stopListening = end.signal.aborted
         ? undefined
         : lazy?.listen((member) => {
-            if (member !== watched) open().then(report, () => {})
+            if (member !== watched) open(untilSyncEnds).then(report, () => {})
             watched = member
             return () => {}
           }, false)

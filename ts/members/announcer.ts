@@ -27,6 +27,7 @@ const STDERR_WARNINGS: ReadonlySet<ProblemCode> = new Set([
   'state-behind',
   'writes-refused',
   'work-failing',
+  'degraded',
 ])
 
 /** An event for the application. Member events stay encoded, and are decoded only if they have a consumer. */

@@ -6,6 +6,7 @@ import { boolean, object, oneOf } from '../common/check.js'
 import { AbortError, attempt, fromNative, HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { hasTags, type Member, tags } from '../common/member.js'
+import type { RoundTrips } from '../common/round-trips.js'
 import { after, performance } from '../common/timers.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
 
@@ -88,6 +89,7 @@ export interface BalancerHost {
   load(member: string): number
   /** A random number from 0 to 1. */
   random(): number
+  roundTrips: RoundTrips
 }
 
 interface Candidate {
@@ -213,7 +215,9 @@ export class LoadBalancer {
             this.#scheduleLimitRaise(group)
           } else {
             const [least, most] = ABSENT_BACKOFF_MS
-            member.availableAt = performance.now() + least + this.#host.random() * (most - least)
+            // The backoff must outlast the attempts at other members, or the request would return here first.
+            const backoffMs = this.#host.roundTrips.timeoutMs(least) + this.#host.random() * (most - least)
+            member.availableAt = performance.now() + backoffMs
           }
         } finally {
           member.inFlight--

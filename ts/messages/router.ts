@@ -3,6 +3,7 @@ import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { checkName } from '../common/check.js'
 import { callAddon, copyWithCurrentStack, type Deferred, stoppedError, traced } from '../common/errors.js'
 import type { Outcome } from '../common/latencies.js'
+import type { RoundTrips } from '../common/round-trips.js'
 import { Semaphore } from '../common/semaphore.js'
 import type { Telemetry } from '../common/telemetry.js'
 import { performance } from '../common/timers.js'
@@ -33,6 +34,7 @@ import { MessageTransport } from './transport.js'
  */
 export interface RouterHost extends Encoding, PublisherHost, RespondersHost, SubscriptionsHost {
   telemetry: Telemetry
+  roundTrips: RoundTrips
 }
 
 /**
@@ -77,6 +79,7 @@ export class MessageRouter {
       name: host.name,
       members: () => readMembers(callAddon(host.native(), (n) => n.members())),
       load: (member) => this.#requests.load(member),
+      roundTrips: host.roundTrips,
       random: Math.random,
     })
   }

@@ -2,6 +2,7 @@ import { nativeOf } from '../addon/natives.js'
 import { attachedCaches } from '../common/attached.js'
 import { attempt } from '../common/errors.js'
 import { writeBuffersOf } from '../common/write-buffers.js'
+import { roundTripsOf } from '../internals.js'
 
 /**
  * How long an exiting process waits for each of two steps: handing cached values to other members, and
@@ -17,11 +18,12 @@ export function leaveNow(cluster: object): void {
   const nothing = new Int32Array(new SharedArrayBuffer(4))
   try {
     const native = nativeOf(cluster)
+    const timeoutMs = roundTripsOf(cluster).timeoutMs(LEAVE_TIMEOUT_MS)
     for (const buffer of writeBuffersOf(cluster)) attempt(() => buffer.flush())
-    for (const part of attachedCaches(cluster)) part.handOverNow?.(LEAVE_TIMEOUT_MS)
+    for (const part of attachedCaches(cluster)) part.handOverNow?.(timeoutMs)
     native.flushMessages()
-    native.leave(LEAVE_TIMEOUT_MS)
-    for (let waited = 0; waited < LEAVE_TIMEOUT_MS; waited += 5) {
+    native.leave(timeoutMs)
+    for (let waited = 0; waited < timeoutMs; waited += 5) {
       // Poll: this call throws once the member has left.
       native.length()
       Atomics.wait(nothing, 0, 0, 5)

@@ -227,8 +227,8 @@ export interface ClusterOptions {
         blockedMaxMs?: number | undefined
         /**
          * Treats a member that has been dead this long as exited, so that locks recover after most voters'
-         * hosts are lost (docs/troubleshooting.md#no-lock-is-granted). During a longer partition, two members can
-         * then hold the same lock. 10000..31536000000; default never.
+         * hosts are lost (docs/troubleshooting.md#no-lock-is-granted). During a longer partition, two members
+         * can then hold the same lock. 10000..31536000000; default never.
          */
         presumeDeadAfterMs?: number | undefined
         /**

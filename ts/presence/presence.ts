@@ -4,8 +4,10 @@ import { Backoff } from '../common/backoff.js'
 import { argument, callable } from '../common/check.js'
 import { attempt, codeOf, throwLater } from '../common/errors.js'
 import type { Member } from '../common/member.js'
+import { BULK_TRIPS } from '../common/round-trips.js'
 import { isAnything } from '../common/shapes.js'
 import { epochMs, type Timer } from '../common/timers.js'
+import { fallbacksOf, roundTripsOf } from '../internals.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { checkMeta, checkText } from './check.js'
@@ -336,8 +338,15 @@ export class ClusterPresence<M> implements Presence<M> {
     const answered = this.#fetchListOnce(name, run).then(() => true)
     const fetch = this.#fetches.get(name)
     let pages: number | undefined
-    do pages = fetch?.pages
-    while ((await this.#clock.within(answered, SYNC_TIMEOUT_MS)) === undefined && fetch?.pages !== pages)
+    do {
+      pages = fetch?.pages
+      const timeoutMs = roundTripsOf(this.#cluster).timeoutMs(SYNC_TIMEOUT_MS, {
+        member: name,
+        trips: BULK_TRIPS,
+      })
+      if (await this.#clock.within(answered, timeoutMs)) return
+    } while (fetch?.pages !== pages)
+    fallbacksOf(this.#cluster).record('presence', name)
   }
 
   /** Downloads the presence lists of all members again, after broadcasts or membership events were lost. */

@@ -4,6 +4,7 @@ import { attempt, codeOf } from '../../common/errors.js'
 import { isAnything, isNumber, optional, recordOf } from '../../common/shapes.js'
 import { epochMs, setImmediate } from '../../common/timers.js'
 import { isNextBuild } from '../../first-use.js'
+import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { leaveNow } from '../../operation/leave-now.js'
@@ -109,9 +110,13 @@ async function createHandlerState(parts: NextCacheParts | undefined): Promise<Ha
   attempt(() => inbound.respond(CLOCK_TOPIC, isAnything, () => epochMs()))
   const latestClock = async (): Promise<number> => {
     const others = cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== cluster.self.name)
-    const clocks = others.map(({ name }) =>
-      inbound.request(name, CLOCK_TOPIC, null, isNumber, { timeoutMs: CLOCK_TIMEOUT_MS }).catch(() => 0),
-    )
+    const clocks = others.map(({ name }) => {
+      const timeoutMs = roundTripsOf(cluster).timeoutMs(CLOCK_TIMEOUT_MS, { member: name })
+      return inbound.request(name, CLOCK_TOPIC, null, isNumber, { timeoutMs }).catch((error) => {
+        if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') fallbacksOf(cluster).record('next', name)
+        return 0
+      })
+    })
     return Math.max(epochMs(), ...(await Promise.all(clocks)))
   }
   let publish: HandlerState['publish'] = async () => {}

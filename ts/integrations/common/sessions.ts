@@ -5,6 +5,7 @@ import { checkKey, show } from '../../common/check.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { isAnything, isString, listOf } from '../../common/shapes.js'
 import { after, epochMs, performance, type Timer } from '../../common/timers.js'
+import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from './shared.js'
@@ -22,21 +23,24 @@ const MARKER_GRACE_MS = 3_600_000
 const UNKNOWN_IDS_MAX = 10_000
 /** How many of the IDs in `#destroyedUnknown` each sweep checks for a session that has arrived late. */
 const UNKNOWN_IDS_PER_SWEEP = 500
+/** How long a change waits on a LAN for a server's acknowledgement, unless the caller sets a timeout. */
+const ACK_TIMEOUT_MS = 500
+/** How often a cached session change is compared with the replica. It is dropped once it has replicated. */
+const REPLICA_CHECK_INTERVAL_MS = 5_000
 /**
- * How long a session change that another server sent directly is cached. Replication is expected to deliver
- * the same change within this time.
+ * If a logout has not replicated within this time, this server records it in the shared state, because its
+ * sender may have crashed. Doing so earlier would multiply the writes whenever replication lags.
  */
-const CHANGE_CACHE_TTL_MS = 10_000
+const LOGOUT_TAKEOVER_MS = 60_000
 const SWEEP_INTERVAL_MS = 1_000
-/**
- * Capacity of the cache of session changes from other servers, in characters. Evicting a change is safe,
- * because replication delivers it later.
- */
+/** Capacity of the cache of session changes from other servers, in characters. */
 const CHANGE_CACHE_CHARS_MAX = 16_000_000
 /**
  * After a server has failed to acknowledge a session change in time, how long it is sent no further changes.
  */
 const PEER_BACKOFF_MS = 1_000
+/** Errors that leave no server behind: the member has no session store, or one of the two is gone. */
+const NO_SERVER_ERRORS = ['ERR_HEARSAY_NO_ANSWER', 'ERR_HEARSAY_UNKNOWN_MEMBER', 'ERR_HEARSAY_STOPPED']
 /** Maximum number of sessions destroyed by one message. */
 const CLEAR_BATCH_MAX = 1_000
 const TTL_MAX_MS = 31_536_000_000_000
@@ -55,15 +59,23 @@ interface StoredSession {
 /**
  * The message that tells other servers of a written session, or of destroyed ones (`gone`). `unmarked` means
  * that the sender did not have the session, and so has not recorded its destruction in the shared state.
+ * `replaces` is the `at` of the version that the sender overwrote, or 0.
  */
-type SessionChange = { gone: string[]; unmarked?: boolean } | (StoredSession & { sid: string; ttlMs: number })
+type SessionChange =
+  | { gone: string[]; unmarked?: boolean }
+  | (StoredSession & { sid: string; ttlMs: number; replaces?: number })
 
+/** A cached session change. `expiresAt` and `checkAt` are times of `performance.now()`. */
 interface RecentWrite {
   at: number
   /** The session as JSON; undefined if it was destroyed. */
   text: string | undefined
-  /** When this cache entry expires, by `performance.now()`. */
+  /** The replica lacks this write while its own version has at most this `at`. */
+  replaces: number
+  /** When the session expires. For a logout, when this server stops waiting for its replication. */
   expiresAt: number
+  /** When to compare the change with the replica next. */
+  checkAt: number
 }
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
@@ -96,7 +108,8 @@ const withoutExpiry = (data: SessionContent): string =>
  * Stores sessions in the shared state, so they survive as long as any member does.
  *
  * A user's next request can reach any server before replication does. Each write is therefore also sent
- * directly to all servers, and waits for their acknowledgements.
+ * directly to all servers, and waits for their acknowledgements. A server keeps such a change until its
+ * replica has it, however long replication takes.
  */
 export class Sessions {
   /**
@@ -112,6 +125,7 @@ export class Sessions {
    */
   readonly #recentWrites = new BoundedMap<string, RecentWrite>(CHANGE_CACHE_CHARS_MAX, {
     weigh: (recent, sid) => sizeOf(sid, recent),
+    evicted: (recent, sid) => this.#handleDropped(sid, recent),
   })
   /**
    * Session IDs that were destroyed while no such session was known, with their expiry by
@@ -137,7 +151,7 @@ export class Sessions {
   }
 
   /** Writes a session, unless it was destroyed. */
-  async set(sid: string, session: SessionContent, ttlMs: number, timeoutMs: number): Promise<void> {
+  async set(sid: string, session: SessionContent, ttlMs: number, timeoutMs?: number): Promise<void> {
     if (this.#isDestroyed(sid)) return
     const data = jsonCopy(session)
     const now = epochMs()
@@ -152,7 +166,7 @@ export class Sessions {
         return
     }
     const written = this.#write(sid, data, remaining)
-    await this.#notifyAll({ sid, ttlMs: remaining, ...written }, timeoutMs)
+    await this.#notifyAll({ sid, ttlMs: remaining, replaces: found?.at ?? 0, ...written }, timeoutMs)
   }
 
   /**
@@ -171,7 +185,7 @@ export class Sessions {
   }
 
   /** Destroys a session, so that requests still in progress cannot write it back. */
-  async destroy(sid: string, timeoutMs: number): Promise<void> {
+  async destroy(sid: string, timeoutMs?: number): Promise<void> {
     if (this.#isDestroyed(sid)) return
     if (this.#read(sid) !== undefined) return this.#destroyAll([sid], timeoutMs)
     // There is nothing to delete. The call only validates the session ID, and throws if it is too long.
@@ -182,7 +196,7 @@ export class Sessions {
   }
 
   /** Destroys all sessions. */
-  async clear(timeoutMs: number): Promise<void> {
+  async clear(timeoutMs?: number): Promise<void> {
     const ids = this.ids()
     for (let i = 0; i < ids.length; i += CLEAR_BATCH_MAX)
       await this.#destroyAll(ids.slice(i, i + CLEAR_BATCH_MAX), timeoutMs)
@@ -214,14 +228,9 @@ export class Sessions {
 
   #isDestroyed(sid: string): boolean {
     checkKey(sid)
-    const recent = this.#recentWrite(sid)
+    const recent = this.#recentWrites.get(sid)
     if (recent !== undefined && recent.text === undefined) return true
     return this.#destroyedUnknown.has(sid) || this.#space.state.has(DESTROYED_PREFIX + sid)
-  }
-
-  #recentWrite(sid: string): RecentWrite | undefined {
-    const recent = this.#recentWrites.get(sid)
-    return recent !== undefined && recent.expiresAt > performance.now() ? recent : undefined
   }
 
   #read(sid: string): StoredSession | undefined {
@@ -231,9 +240,9 @@ export class Sessions {
   /** Returns the newest version of a session, even if it was destroyed. */
   #newestVersion(sid: string): StoredSession | undefined {
     const stored = this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)
-    const recent = this.#recentWrite(sid)
+    const recent = this.#recentWrites.get(sid)
     if (recent?.text === undefined || (stored !== undefined && stored.at >= recent.at)) return stored
-    return { at: recent.at, data: JSON.parse(recent.text) }
+    return recent.expiresAt > performance.now() ? { at: recent.at, data: JSON.parse(recent.text) } : undefined
   }
 
   #write(sid: string, data: SessionContent, ttlMs: number): StoredSession {
@@ -269,7 +278,7 @@ export class Sessions {
     return isMarked === true
   }
 
-  async #destroyAll(ids: string[], timeoutMs: number): Promise<void> {
+  async #destroyAll(ids: string[], timeoutMs?: number): Promise<void> {
     let firstError: unknown
     for (const sid of ids) {
       try {
@@ -288,20 +297,25 @@ export class Sessions {
   /**
    * Sends a change to all other servers. Servers that do not answer get it later through the shared state.
    */
-  async #notifyAll(change: SessionChange, timeoutMs: number): Promise<void> {
+  async #notifyAll(change: SessionChange, timeoutMs?: number): Promise<void> {
     const now = performance.now()
     for (const [name, expiresAt] of this.#skippedUntil) if (expiresAt <= now) this.#skippedUntil.delete(name)
     const own = this.#cluster.self.name
-    const others = this.#cluster
-      .members({ liveness: 'alive' })
-      .filter(({ name }) => name !== own && !this.#skippedUntil.has(name))
+    const [fallbacks, roundTrips] = [fallbacksOf(this.#cluster), roundTripsOf(this.#cluster)]
+    const others = this.#cluster.members().filter(({ name }) => name !== own)
     await Promise.all(
-      others.map(async ({ name }) => {
+      others.map(async ({ name, liveness }) => {
+        if (liveness !== 'alive' || this.#skippedUntil.has(name)) return fallbacks.record('sessions', name)
         try {
-          await this.#space.request(name, CHANGE_TOPIC, change, { timeoutMs })
+          await this.#space.request(name, CHANGE_TOPIC, change, {
+            // A session can span several TCP segments, which take longer after a packet loss.
+            timeoutMs: timeoutMs ?? roundTrips.timeoutMs(ACK_TIMEOUT_MS, { member: name, trips: 3 }),
+          })
         } catch (error) {
-          if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT')
+          const code = codeOf(error)
+          if (code === 'ERR_HEARSAY_TIMEOUT')
             this.#skippedUntil.set(name, performance.now() + PEER_BACKOFF_MS)
+          if (!NO_SERVER_ERRORS.includes(code)) fallbacks.record('sessions', name)
         }
       }),
     )
@@ -313,15 +327,16 @@ export class Sessions {
    */
   #applyChange(change: SessionChange): true {
     const now = performance.now()
+    const checkAt = now + REPLICA_CHECK_INTERVAL_MS
     if (isObject(change) && 'gone' in change && listOf(isString)(change.gone)) {
+      const expiresAt = now + LOGOUT_TAKEOVER_MS
       for (const sid of change.gone) {
-        if (change.unmarked === true && !this.#markDestroyedIfKnown(sid))
-          this.#destroyedUnknown.set(sid, now + MARKER_GRACE_MS)
-        this.#cacheChange(sid, { at: 0, text: undefined, expiresAt: now + CHANGE_CACHE_TTL_MS })
+        if (change.unmarked === true) this.#takeOverLogout(sid)
+        this.#cacheChange(sid, { at: 0, text: undefined, replaces: 0, expiresAt, checkAt })
       }
       return true
     }
-    const { sid, ttlMs } = (change ?? {}) as { sid?: unknown; ttlMs?: unknown }
+    const { sid, ttlMs, replaces } = (change ?? {}) as { sid?: unknown; ttlMs?: unknown; replaces?: unknown }
     if (!isStoredSession(change) || typeof sid !== 'string' || typeof ttlMs !== 'number')
       throw this.#inbound.drop()
     const { at, data } = change
@@ -329,9 +344,41 @@ export class Sessions {
       this.#cacheChange(sid, {
         at,
         text: JSON.stringify(data),
-        expiresAt: now + Math.min(ttlMs, CHANGE_CACHE_TTL_MS),
+        replaces: typeof replaces === 'number' ? replaces : at - 1,
+        expiresAt: now + ttlMs,
+        checkAt,
       })
     return true
+  }
+
+  /** Records a logout in the shared state on behalf of its sender, now or when the session arrives. */
+  #takeOverLogout(sid: string): void {
+    if (!this.#markDestroyedIfKnown(sid)) this.#destroyedUnknown.set(sid, performance.now() + MARKER_GRACE_MS)
+  }
+
+  /**
+   * Whether the replica has caught up with a cached change. A concurrent write counts too, even with a lower
+   * `at`: it may have won in the shared state, and then the cached version never arrives.
+   */
+  #hasReplicated(sid: string, { text, replaces }: RecentWrite): boolean {
+    const hasReplicated = attempt(
+      () =>
+        this.#space.state.has(DESTROYED_PREFIX + sid) ||
+        (text !== undefined &&
+          (this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at ?? 0) > replaces),
+    )
+    // Reading throws if the cluster has stopped or the ID is invalid. Neither leaves anything to wait for.
+    return hasReplicated ?? true
+  }
+
+  /**
+   * Handles a change that was evicted or has expired. A logout must not be undone. A write cannot be repeated
+   * here, because it could overwrite a newer one, so this server lacks it until it replicates.
+   */
+  #handleDropped(sid: string, recent: RecentWrite): void {
+    if (this.#hasReplicated(sid, recent)) return
+    if (recent.text === undefined) this.#takeOverLogout(sid)
+    else if (recent.expiresAt > performance.now()) fallbacksOf(this.#cluster).record('sessions')
   }
 
   #cacheChange(sid: string, recent: RecentWrite): void {
@@ -341,8 +388,14 @@ export class Sessions {
 
   #sweep(): void {
     const now = performance.now()
-    for (const [sid, { expiresAt }] of this.#recentWrites)
-      if (expiresAt <= now) this.#recentWrites.delete(sid)
+    for (const [sid, recent] of this.#recentWrites) {
+      if (recent.checkAt > now) continue
+      recent.checkAt = now + REPLICA_CHECK_INTERVAL_MS
+      if (recent.expiresAt <= now) {
+        this.#recentWrites.delete(sid)
+        this.#handleDropped(sid, recent)
+      } else if (this.#hasReplicated(sid, recent)) this.#recentWrites.delete(sid)
+    }
     for (
       let remaining = Math.min(this.#destroyedUnknown.size, UNKNOWN_IDS_PER_SWEEP);
       remaining > 0;

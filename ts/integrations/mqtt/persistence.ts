@@ -2,7 +2,13 @@ import { createHash } from 'node:crypto'
 import { Readable } from 'node:stream'
 import { isDeepStrictEqual } from 'node:util'
 import { shortenTombstones } from '../../addon/natives.js'
-import { type AnyCluster, type ClusterSource, spreadToAll, untilSynced } from '../../any-cluster.js'
+import {
+  type AnyCluster,
+  type ClusterSource,
+  replicationTimeoutMs,
+  spreadToAll,
+  untilSyncEnds,
+} from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { type Check, integer, object } from '../../common/check.js'
 import { countDropped } from '../../common/dropped.js'
@@ -24,10 +30,12 @@ import {
 } from '../../common/shapes.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
 import { FirstUse } from '../../first-use.js'
+import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Quota } from '../../namespace.js'
 import type { State } from '../../state/state.js'
 import { values } from '../common/values.js'
+import { RetainedPreviews } from './previews.js'
 import { QueueSizes } from './queues.js'
 import { SubscribeCalls } from './subscribe-calls.js'
 import { createTopicMatcher, type Subscription, Subscriptions } from './subscriptions.js'
@@ -38,10 +46,7 @@ const OUTGOING_PREFIX = 'o/'
 const INCOMING_PREFIX = 'i/'
 const WILL_PREFIX = 'w/'
 const RETAINED_PREFIX = 'r/'
-/**
- * Maximum number of entries in each of `#ackedEarly` and `#retainedPreviews`. Both track messages whose
- * broadcast reached this broker before their stored copy had replicated.
- */
+/** Maximum number of entries in `#ackedEarly`. */
 const UNREPLICATED_MESSAGES_MAX = 100_000
 /** How long a QoS 2 publisher waits for its message to replicate to another member. */
 const REPLICATION_TIMEOUT_MS = 1_000
@@ -83,15 +88,10 @@ export const pendingReplications: WeakMap<object, Promise<unknown>> = perProcess
 )
 
 /**
- * How long a retained MQTT message that was received by broadcast is served from memory, while its stored
- * copy has not replicated to this broker.
- */
-const RETAINED_PREVIEW_TTL_MS = 10_000
-/**
  * Maps a broker's emitter to the callback through which it passes other brokers' retained MQTT messages to
  * the persistence.
  */
-export const retainedListeners: WeakMap<object, (packet: Packet) => void> = perProcess(
+export const retainedListeners: WeakMap<object, (packet: Packet, from: string) => void> = perProcess(
   'retained listeners',
   () => new WeakMap(),
 )
@@ -259,13 +259,7 @@ export class HearsayPersistence {
    * broker. Each entry is deleted as soon as it arrives.
    */
   readonly #ackedEarly = new BoundedMap<string, true>(UNREPLICATED_MESSAGES_MAX)
-  /**
-   * Retained MQTT messages that other brokers have broadcast, but whose stored copies have not replicated
-   * here yet. `at` is the arrival time. An empty payload means that the retained message was deleted.
-   */
-  readonly #retainedPreviews = new BoundedMap<string, { packet: Packet; at: number }>(
-    UNREPLICATED_MESSAGES_MAX,
-  )
+  #retainedPreviews!: RetainedPreviews<Packet>
   /**
    * By state key: when to send a queued message to a locally connected client, if the emitter has not
    * delivered it by then.
@@ -297,6 +291,7 @@ export class HearsayPersistence {
       shortenTombstones(cluster, name)
       this.#state = space.state
       this.#inbound = new Inbound(space)
+      this.#retainedPreviews = new RetainedPreviews(this.#inbound, (key) => this.#inbound.get(key, isPacket))
       for (const cause of Object.keys(DROP_WARNINGS)) countDropped(cluster, cause, 0)
       return space
     })
@@ -321,7 +316,7 @@ export class HearsayPersistence {
         this.#scheduleRedelivery(key)
       }
     })
-    this.#watch(RETAINED_PREFIX, isPacket, (key) => this.#retainedPreviews.delete(key))
+    this.#watch(RETAINED_PREFIX, isPacket, (key, packet) => this.#retainedPreviews.handleStored(key, packet))
     this.#watch(WILL_PREFIX, isPacket, (key, will) => {
       // If a connected client's will message was deleted, write it again. The client's previous broker
       // deletes the will when it closes the old connection, and may delete the new will by accident.
@@ -334,10 +329,10 @@ export class HearsayPersistence {
         if (!this.#state.has(key)) this.#storePacket(key, own)
       }
     })
-    if (broker.mq) retainedListeners.set(broker.mq, (packet) => this.#receiveRetained(packet))
+    if (broker.mq) retainedListeners.set(broker.mq, (packet, from) => this.#receiveRetained(packet, from))
     // Wait for the shared state, because aedes accepts clients once `setup` resolves. A client whose session
     // had not replicated yet would be given an empty session.
-    await untilSynced(this.#cluster)
+    await untilSyncEnds(this.#cluster)
     for (const [key, session] of this.#inbound.entries(SESSION_PREFIX, isSession))
       this.#indexSession(key, session)
     // Decode one message at a time, because all queues together may not fit in the heap.
@@ -381,13 +376,9 @@ export class HearsayPersistence {
    * Caches a retained MQTT message that another broker has broadcast. New subscribers need the message
    * immediately, but its stored copy may replicate later.
    */
-  #receiveRetained(packet: Packet): void {
-    const key = RETAINED_PREFIX + hash(packet.topic)
-    const known = this.#inbound.get(key, isPacket)
-    if (known?.brokerId === packet.brokerId && known?.brokerCounter === packet.brokerCounter) return
-    const now = performance.now()
-    this.#retainedPreviews.deleteWhile(({ at }) => at <= now - RETAINED_PREVIEW_TTL_MS)
-    if (this.#inbound.accepts(packet, isPacket)) this.#retainedPreviews.set(key, { packet, at: now })
+  #receiveRetained(packet: Packet, from: string): void {
+    if (this.#inbound.accepts(packet, isPacket))
+      this.#retainedPreviews.add(RETAINED_PREFIX + hash(packet.topic), packet, from)
   }
 
   /** Returns the client that a queued message is for, if it is connected to this broker. */
@@ -398,7 +389,7 @@ export class HearsayPersistence {
 
   #scheduleRedelivery(key: string): void {
     if (this.#connectedClient(key) === undefined) return
-    this.#redeliverAt.set(key, performance.now() + REDELIVERY_DELAY_MS)
+    this.#redeliverAt.set(key, performance.now() + roundTripsOf(this.#cluster).timeoutMs(REDELIVERY_DELAY_MS))
     this.#redeliveryTimer ??= setInterval(
       () => attempt(() => this.#redeliverOverdue()),
       REDELIVERY_INTERVAL_MS,
@@ -571,10 +562,13 @@ export class HearsayPersistence {
       const wanted = new Set(to.map(({ clientId }) => outgoingKey(clientId, packet)))
       const keys = [...wanted].filter((key) => this.#enqueue(key, queued))
       if (packet.qos !== 2 || keys.length === 0 || this.#cluster.members().length === 1) return
+      const timeoutMs = replicationTimeoutMs(this.#cluster, REPLICATION_TIMEOUT_MS)
       const replicated = keys.map((key) =>
-        this.#state.spread(key, { others: 1, timeoutMs: REPLICATION_TIMEOUT_MS }),
+        this.#state
+          .spread(key, { others: 1, timeoutMs })
+          .catch(() => fallbacksOf(this.#cluster).record('replication')),
       )
-      pendingReplications.set(packet, Promise.allSettled(replicated))
+      pendingReplications.set(packet, Promise.all(replicated))
     })
   }
 
@@ -720,15 +714,13 @@ export class HearsayPersistence {
   /** Streams the retained messages that match any of these patterns, each once. */
   createRetainedStreamCombi(patterns: string[]): Readable {
     const matches = createTopicMatcher(patterns)
-    const since = performance.now() - RETAINED_PREVIEW_TTL_MS
-    this.#retainedPreviews.deleteWhile(({ at }) => at <= since)
     const retained = new Map<string, Packet>()
     if (patterns.some((pattern) => /[+#]/.test(pattern))) {
       for (const [key, packet] of this.#inbound.entries(RETAINED_PREFIX, isPacket)) retained.set(key, packet)
-      for (const [key, { packet }] of this.#retainedPreviews) retained.set(key, packet)
+      for (const { key, packet } of this.#retainedPreviews.all()) retained.set(key, packet)
     } else {
       for (const key of patterns.map((topic) => RETAINED_PREFIX + hash(topic))) {
-        const packet = this.#retainedPreviews.get(key)?.packet ?? this.#inbound.get(key, isPacket)
+        const packet = this.#retainedPreviews.get(key) ?? this.#inbound.get(key, isPacket)
         if (packet !== undefined) retained.set(key, packet)
       }
     }

@@ -5,6 +5,7 @@ import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt, codeOf, HearsayError, stoppedError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
+import { BULK_TRIPS } from '../../common/round-trips.js'
 import {
   isBuffer,
   isCount,
@@ -18,6 +19,7 @@ import {
 } from '../../common/shapes.js'
 import { Stream, type StreamOptions } from '../../common/stream.js'
 import { after, epochMs, performance, sleep, type Timer } from '../../common/timers.js'
+import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Sent } from '../../messages/publisher.js'
 import type { Namespace } from '../../namespace.js'
@@ -434,7 +436,7 @@ export class EventLog {
       while (from !== undefined) {
         const page: HistoryRequest = { topics, from }
         const history: HistoryPage = await this.#inbound.request(server, HISTORY_TOPIC, page, isHistoryPage, {
-          timeoutMs: HISTORY_TIMEOUT_MS,
+          timeoutMs: this.#pageTimeoutMs(HISTORY_TIMEOUT_MS, server),
         })
         // Reject a page whose continuation position does not advance, or this loop would never end.
         if (history.from !== undefined && !isAfter(history.from, from)) throw this.#inbound.drop()
@@ -450,8 +452,14 @@ export class EventLog {
       const code = codeOf(error)
       if (code === 'ERR_HEARSAY_UNKNOWN_MEMBER') return 'gone'
       // After any other error, treat the server as having no events. Other servers may have the same events.
-      return code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY' ? 'late' : 'complete'
+      if (code !== 'ERR_HEARSAY_TIMEOUT' && code !== 'ERR_HEARSAY_BUSY') return 'complete'
+      fallbacksOf(this.#cluster).record('events', server)
+      return 'late'
     }
+  }
+
+  #pageTimeoutMs(lanMs: number, member: string): number {
+    return roundTripsOf(this.#cluster).timeoutMs(lanMs, { member, trips: BULK_TRIPS })
   }
 
   #acceptTransfer(batch: readonly TransferredEvent[]): boolean {
@@ -493,7 +501,7 @@ export class EventLog {
     const batch = events.map(({ topic, wire, at }): TransferredEvent => [topic.name, now - at, ...wire])
     try {
       await this.#inbound.request(server, TRANSFER_TOPIC, batch, oneOf(true), {
-        timeoutMs: Math.min(TRANSFER_TIMEOUT_MS, Math.ceil(deadline - now)),
+        timeoutMs: Math.min(this.#pageTimeoutMs(TRANSFER_TIMEOUT_MS, server), Math.ceil(deadline - now)),
       })
       return true
     } catch {

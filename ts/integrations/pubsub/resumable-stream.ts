@@ -4,6 +4,7 @@ import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { either, isRecord, isString } from '../../common/shapes.js'
 import { checkVersion } from '../../common/supported.js'
 import { FirstUse } from '../../first-use.js'
+import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler } from '../common/parts.js'
 import { topicOf } from '../common/topic.js'
@@ -147,9 +148,11 @@ function createClients(cluster: AnyCluster, name: string): Clients {
    */
   const claim = async (key: string): Promise<boolean> => {
     try {
-      return await space.claim(topic(key), { ttlMs: CLAIM_TTL_MS, timeoutMs: CLAIM_TIMEOUT_MS })
+      const timeoutMs = roundTripsOf(cluster).timeoutMs(CLAIM_TIMEOUT_MS, { trips: 4 })
+      return await space.claim(topic(key), { ttlMs: CLAIM_TTL_MS, timeoutMs })
     } catch (error) {
       if (codeOf(error) !== 'ERR_HEARSAY_TIMEOUT') throw error
+      fallbacksOf(cluster).record('resumableStream')
       return true
     }
   }

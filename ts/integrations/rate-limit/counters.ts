@@ -3,12 +3,15 @@ import type { AnyCluster, ClusterSource } from '../../any-cluster.js'
 import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
+import type { Fallbacks } from '../../common/fallbacks.js'
 import { getOrMake } from '../../common/maps.js'
+import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything, isString, recordOf } from '../../common/shapes.js'
 import { performance, setImmediate, sleep } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
 import { FirstUse } from '../../first-use.js'
 import { addProbe } from '../../health/probes.js'
+import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
@@ -20,7 +23,7 @@ export interface RateLimitOptions {
   prefix?: string | undefined
   /**
    * How long to wait for the server that owns a key, in milliseconds. This server then counts locally for a
-   * second. Default 250.
+   * second. Default: 250 on a LAN, and more between regions.
    */
   timeoutMs?: number | undefined
   /**
@@ -42,6 +45,8 @@ const TRANSFER_TOPIC = 'take'
  * no rate limiter do not count.
  */
 const OWNER_CANDIDATES_MAX = 16
+/** How long a hit waits on a LAN for its key's owner, unless the caller sets a timeout. */
+const OWNER_TIMEOUT_MS = 250
 /** After a key's owner has timed out, how long hits are counted locally instead of being sent to it. */
 const OWNER_BACKOFF_MS = 1_000
 /** How long a server that has taken over a key waits for the key's previous owner to report its hit count. */
@@ -78,6 +83,8 @@ export class Counters {
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #ring: ClusterRing
+  readonly #roundTrips: RoundTrips
+  readonly #fallbacks: Fallbacks
   readonly #counts = new Counts()
   /** Members that run no limiter. */
   readonly #withoutLimiter = new Set<string>()
@@ -107,6 +114,8 @@ export class Counters {
     this.#cluster = cluster
     this.#space = cluster.namespace(space, { codec: 'json' })
     this.#inbound = new Inbound(this.#space)
+    this.#roundTrips = roundTripsOf(cluster)
+    this.#fallbacks = fallbacksOf(cluster)
     this.#ring = cluster.ring()
     this.#ring.on('change', ({ removed }) => {
       for (const name of removed) {
@@ -120,7 +129,10 @@ export class Counters {
       // While this member is leaving, forward each request to the key's next owner. The sender does not know
       // of the leave yet.
       return this.#isLeaving && !request.isPassedOn
-        ? this.#requestCount({ ...request, isPassedOn: true }, TRANSFER_TIMEOUT_MS)
+        ? this.#requestCount(
+            { ...request, isPassedOn: true },
+            this.#roundTrips.timeoutMs(TRANSFER_TIMEOUT_MS),
+          )
         : this.#applyAsOwner(request)
     })
     this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch) => this.#acceptTransfer(batch))
@@ -184,7 +196,7 @@ export class Counters {
    * If the owner is unresponsive or the cluster has stopped, this server counts locally. If `requiresOwner`
    * is set, the call rejects instead.
    */
-  async count(hit: Hit, timeoutMs: number, requiresOwner = false): Promise<Count> {
+  async count(hit: Hit, timeoutMs: number | undefined, requiresOwner = false): Promise<Count> {
     const key =
       hit.key.length > KEY_LENGTH_MAX
         ? HASHED_PREFIX + createHash('sha256').update(hit.key).digest('base64url')
@@ -203,7 +215,11 @@ export class Counters {
     return this.#ring.owners(key, OWNER_CANDIDATES_MAX + this.#withoutLimiter.size)
   }
 
-  async #requestCount(hit: CountRequest, timeoutMs: number, requiresOwner = false): Promise<Count> {
+  async #requestCount(
+    hit: CountRequest,
+    timeoutMs: number | undefined,
+    requiresOwner = false,
+  ): Promise<Count> {
     const { key } = hit
     // This lookup only serves to throw if the cluster has stopped.
     if (requiresOwner) this.#cluster.member(this.#selfName)
@@ -211,6 +227,7 @@ export class Counters {
       if (owner === this.#selfName && !this.#isLeaving) return this.#applyAsOwner(hit)
       if (owner === this.#selfName || this.#withoutLimiter.has(owner)) continue
       if ((this.#skippedUntil.get(owner) ?? 0) > performance.now()) {
+        this.#fallbacks.record('rateLimit', owner)
         if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} recently failed to answer`)
         break
       }
@@ -222,7 +239,10 @@ export class Counters {
         request.alone = known.alone
       }
       try {
-        const count = await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, { timeoutMs })
+        const count = await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
+          // Even a near owner may first have to query the key's former owner, which can be any member.
+          timeoutMs: timeoutMs ?? this.#roundTrips.timeoutMs(OWNER_TIMEOUT_MS, { trips: 2 }),
+        })
         this.#counts.store(key, count, owner, hit)
         return count
       } catch (error) {
@@ -231,6 +251,7 @@ export class Counters {
           this.#withoutLimiter.add(owner)
         // The member has no limiter, has left or has died, so try the next candidate.
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_UNKNOWN_MEMBER') continue
+        if (code !== 'ERR_HEARSAY_STOPPED') this.#fallbacks.record('rateLimit', owner)
         if (requiresOwner && code !== 'ERR_HEARSAY_TIMEOUT') throw error
         if (code !== 'ERR_HEARSAY_TIMEOUT') break
         this.#skippedUntil.set(owner, performance.now() + OWNER_BACKOFF_MS)
@@ -270,9 +291,10 @@ export class Counters {
           // `windowMs: 0` stops the previous owner from fetching the count from yet another member.
           const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
           return await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
-            timeoutMs: FORMER_OWNER_TIMEOUT_MS,
+            timeoutMs: this.#roundTrips.timeoutMs(FORMER_OWNER_TIMEOUT_MS, { member: owner }),
           })
         } catch (error) {
+          if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#fallbacks.record('rateLimit', owner)
           if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
           if (announcements === this.#announcementCount) this.#withoutLimiter.add(owner)
         }
@@ -366,8 +388,10 @@ export class Counters {
       const batch = all.slice(from, from + TRANSFER_BATCH_MAX)
       const announcements = this.#announcementCount
       try {
-        await this.#space.request(owner, TRANSFER_TOPIC, batch, { timeoutMs: TRANSFER_TIMEOUT_MS })
+        const timeoutMs = this.#roundTrips.timeoutMs(TRANSFER_TIMEOUT_MS, { member: owner })
+        await this.#space.request(owner, TRANSFER_TOPIC, batch, { timeoutMs })
       } catch (error) {
+        if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#fallbacks.record('rateLimit', owner)
         // `ERR_HEARSAY_NO_ANSWER` means that the member runs no limiter, so try the next owner. After any
         // other error the member is gone or unresponsive, and the next change of the hash ring restarts the
         // transfer.

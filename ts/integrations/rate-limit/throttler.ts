@@ -28,12 +28,12 @@ export interface ThrottlerRecord {
 export class HearsayThrottlerStorage {
   readonly #counters: Counting
   readonly #prefix: string
-  readonly #timeoutMs: number
+  readonly #timeoutMs: number | undefined
 
   /** Creates a storage. After the member stops, this process counts locally. */
   constructor(cluster: ClusterSource, options: RateLimitOptions = {}) {
     checkVersion('@nestjs/throttler')
-    const { prefix = '', timeoutMs = 250, keysMax = 100_000 } = options
+    const { prefix = '', timeoutMs, keysMax = 100_000 } = options
     this.#prefix = prefix
     this.#timeoutMs = timeoutMs
     this.#counters = countingOn(cluster, keysMax, 'nestjs-throttler')

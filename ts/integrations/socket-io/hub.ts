@@ -2,8 +2,10 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { attempt, codeOf, within } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
+import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything } from '../../common/shapes.js'
 import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
+import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
@@ -69,6 +71,7 @@ export class Hub {
   readonly #cluster: AnyCluster
   readonly space: Namespace
   readonly inbound: Inbound
+  readonly roundTrips: RoundTrips
   /**
    * Admits one reconnecting client per turn of the event loop, so that a mass reconnect does not block it.
    */
@@ -86,6 +89,12 @@ export class Hub {
     this.#cluster = cluster
     this.space = cluster.namespace(name, { codec: values })
     this.inbound = new Inbound(this.space)
+    this.roundTrips = roundTripsOf(cluster)
+  }
+
+  /** Counts that a call continues without a server that has not answered. */
+  recordFallback(member?: string): void {
+    fallbacksOf(this.#cluster).record('socketIo', member)
   }
 
   /** Adds an adapter. The shared heartbeat uses the shortest `heartbeatMs` of all adapters. */
@@ -146,7 +155,7 @@ export class Hub {
     // After the member has stopped, the server continues alone.
     const members = attempt(() => this.#cluster.members({ liveness: 'alive' })) ?? []
     const sent = members.map(({ name }) => this.#sendAnnouncements(name, [adapter]))
-    await within(Promise.all(sent), timeoutMs, 'a member has not answered').catch(() => {})
+    await within(Promise.all(sent), timeoutMs, 'a member has not answered').catch(() => this.recordFallback())
   }
 
   *#allAdapters(): Generator<HubAdapter> {

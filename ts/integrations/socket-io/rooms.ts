@@ -1,4 +1,5 @@
 import { BoundedMap } from '../../common/bounded.js'
+import type { RoundTrips } from '../../common/round-trips.js'
 import { performance } from '../../common/timers.js'
 import type { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
@@ -65,10 +66,11 @@ export class RoomTopics {
   }
 
   /** Sends these rooms' packets to all servers for `JOIN_GRACE_MS`. Call it for each `socketsJoin`. */
-  startJoinGrace(rooms: readonly unknown[]): void {
+  startJoinGrace(rooms: readonly unknown[], roundTrips: RoundTrips): void {
     const now = performance.now()
+    const graceMs = roundTrips.timeoutMs(JOIN_GRACE_MS)
     this.#joiningRooms.deleteWhile((until) => until <= now)
-    for (const room of rooms) this.#joiningRooms.set(String(room), now + JOIN_GRACE_MS)
+    for (const room of rooms) this.#joiningRooms.set(String(room), now + graceMs)
   }
 
   /** Returns the topics for a packet to these rooms, or undefined if it must go to all servers. */

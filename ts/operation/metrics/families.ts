@@ -37,6 +37,7 @@ const SECTIONS_WITH_OWN_METRICS: ReadonlySet<string> = new Set([
   'js',
   'caches',
   'failures',
+  'fallbacks',
   'malformed',
   'healthy',
   'leaders',
@@ -228,6 +229,11 @@ export function families(metrics: Metrics, version: string): Family[] {
         // Always export a series at 0, so that alerts see the first increase.
         Object.entries({ '': 0, ...names }).map(([name, value]) => ({ labels: { kind, name }, value })),
       ),
+    ),
+    counter(
+      'fallbacks',
+      'Times that a feature gave up on another member and continued with a weaker result.',
+      Object.entries(metrics.fallbacks ?? {}).map(([feature, value]) => ({ labels: { feature }, value })),
     ),
     counter(
       'malformed',

@@ -59,6 +59,11 @@ export interface Metrics extends LockMetrics {
    */
   malformed: Record<string, number>
   /**
+   * Times that a feature gave up on another member and continued with a weaker result, by feature
+   * (docs/health.md#degraded-features).
+   */
+  fallbacks: Record<string, number>
+  /**
    * Received trace contexts dropped as `malformed`, and outgoing ones that were trimmed or omitted as
    * `oversized` (over 16 KiB).
    */

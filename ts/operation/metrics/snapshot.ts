@@ -4,6 +4,7 @@ import { malformedIn } from '../../common/malformed.js'
 import type { Telemetry } from '../../common/telemetry.js'
 import { blockedMs } from '../../health/blocked.js'
 import type { Health } from '../../health/health.js'
+import { fallbacksOf } from '../../internals.js'
 import type { NativeCluster } from '../../native.js'
 import type { Metrics } from './metrics.js'
 
@@ -30,6 +31,7 @@ export function snapshot(
     ...counted,
     talk: { ...native.talk, broadcastsDelivered: native.talk.broadcastsDelivered + ownDelivered },
     dropped: { ...native.dropped, ...droppedBy(cluster) },
+    fallbacks: fallbacksOf(cluster).counts(),
     events: { waiting, dropped },
     js: { blockedMs: blockedMs() },
     malformed: { ...malformed, 'hearsay/operator': malformedIn(cluster) ?? 0 },

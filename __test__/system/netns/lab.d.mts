@@ -1,0 +1,13 @@
+// The types of the parts of lab.mjs that TypeScript files use.
+
+export const PORT: number
+
+export class Lab {
+  connect(machines: Record<string, Record<string, string[]>>): void
+  ip(machine: string, command: string): void
+  launcher(machine: string): string[]
+  run(machine: string, line: string[]): void
+  drop(): void
+}
+
+export function obstacle(): string | undefined

@@ -1,0 +1,89 @@
+// Regions with real delay, jitter and packet loss between them. Each region is a network namespace. VDE's
+// wirefilter delays the packets in user space, because not every kernel has netem.
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { until } from '../../support/until.js'
+import { Lab, obstacle as namespaceObstacle } from '../netns/lab.mjs'
+
+export interface Links {
+  /** Each region's one-way delay to a central switch. A round trip is twice the sum of two delays. */
+  delaysMs: readonly number[]
+  /** Each of these delays varies by up to this time, which also reorders packets. */
+  jitterMs: number
+  /** Packet loss in each direction between two regions. */
+  lossPercent: number
+}
+
+/** Why regions cannot be created on this machine; undefined if they can. */
+export function obstacle(): string | undefined {
+  for (const program of ['vde_switch', 'wirefilter']) {
+    if (spawnSync(program, ['--help']).error !== undefined)
+      return `${program} is missing (Debian packages vde-switch and vde-wirefilter)`
+  }
+  return existsSync('/dev/net/tun') ? namespaceObstacle() : '/dev/net/tun is missing'
+}
+
+export const addressOf = (region: number): string => `10.9.0.${region + 1}`
+const macOf = (region: number): string => `02:00:00:00:00:0${region + 1}`
+
+export class RegionNetwork {
+  readonly #lab = new Lab()
+  readonly #directory = mkdtempSync(join(tmpdir(), 'hearsay-regions-'))
+  readonly #programs: ChildProcess[] = []
+
+  async connect(links: Links): Promise<void> {
+    const lab = this.#lab
+    const regions = [...links.delaysMs.keys()]
+    process.once('exit', this.close)
+    lab.connect(Object.fromEntries(regions.map((i) => [`r${i}`, { wan: [`${addressOf(i)}/24`] }])))
+    // VDE passes packets through Unix sockets, whose default queue would drop bursts.
+    lab.run('hub', ['sysctl', '-qw', 'net.unix.max_dgram_qlen=10000'])
+    for (const i of regions) {
+      await this.#delayLink(i, links)
+      // Static ARP entries, because a real router does not resolve addresses across the delay.
+      lab.run(`r${i}`, ['ip', 'link', 'set', 'wan', 'address', macOf(i)])
+      for (const j of regions.filter((other) => other !== i))
+        lab.run(`r${i}`, ['ip', 'neigh', 'add', addressOf(j), 'lladdr', macOf(j), 'dev', 'wan'])
+      // The usual default of Linux, whatever this machine uses.
+      lab.ip(`r${i}`, 'route replace 10.9.0.0/24 dev wan congctl cubic')
+    }
+  }
+
+  /** The words to put before a command line so that it runs in a region. */
+  launcher(region: number): string[] {
+    return this.#lab.launcher(`r${region}`)
+  }
+
+  readonly close = (): void => {
+    process.off('exit', this.close)
+    for (const program of this.#programs) program.kill('SIGKILL')
+    this.#lab.drop()
+    rmSync(this.#directory, { recursive: true, force: true })
+  }
+
+  /** Reroutes a region's link to the switch through two tap devices, with wirefilter between them. */
+  async #delayLink(i: number, { delaysMs, jitterMs, lossPercent }: Links): Promise<void> {
+    for (const command of [
+      `tuntap add near${i} mode tap`,
+      `tuntap add far${i} mode tap`,
+      `link add edge${i} up type bridge`,
+      `link set r${i}-wan master edge${i}`,
+      `link set near${i} master edge${i} txqueuelen 10000 up`,
+      `link set far${i} master wan txqueuelen 10000 up`,
+    ])
+      this.#lab.ip('hub', command)
+    const socket = join(this.#directory, `wire${i}`)
+    this.#start('vde_switch', '--hub', '--tap', `near${i}`, '--sock', socket)
+    await until(() => existsSync(join(socket, 'ctl')))
+    const faults = ['-d', `${delaysMs[i]}+${jitterMs}`, '-l', `${lossPercent / 2}`]
+    this.#start('wirefilter', '-v', `${socket}:tap://far${i}`, ...faults)
+  }
+
+  #start(...line: string[]): void {
+    const [program = '', ...args] = [...this.#lab.launcher('hub'), ...line]
+    // Both programs exit when their standard input closes.
+    this.#programs.push(spawn(program, args, { stdio: ['pipe', 'ignore', 'ignore'] }))
+  }
+}

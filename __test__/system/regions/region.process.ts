@@ -1,0 +1,143 @@
+// The members of one region. Each opens every feature with default options, and offers its calls by name.
+import { randomBytes } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { promisify } from 'node:util'
+import * as hocuspocus from '@hocuspocus/server'
+import { Server } from 'socket.io'
+import { cache } from '../../../ts/cache/index.js'
+import { counters } from '../../../ts/counters/index.js'
+import { Cluster, type ClusterOptions } from '../../../ts/index.js'
+import { hearsayStorage } from '../../../ts/integrations/better-auth.js'
+import { HearsaySessions } from '../../../ts/integrations/express-session.js'
+import { HearsayDocuments } from '../../../ts/integrations/hocuspocus.js'
+import { HearsayPersistence } from '../../../ts/integrations/mqemitter.js'
+import { HearsayEvents, resumableStream } from '../../../ts/integrations/pubsub.js'
+import { HearsayStore } from '../../../ts/integrations/rate-limit.js'
+import { createAdapter } from '../../../ts/integrations/socket-io.js'
+import { hearsayDriver } from '../../../ts/integrations/unstorage.js'
+import { presence } from '../../../ts/presence/index.js'
+import { answer } from '../../support/calls.mjs'
+
+/** Text of this length that does not compress well. */
+const textOf = (bytes: number): string => randomBytes(bytes).toString('base64').slice(0, bytes)
+
+function coreCalls(cluster: Cluster) {
+  const { state } = cluster
+  const { name } = cluster.self
+  const views = counters(cluster, 'views')
+  const online = presence(cluster)
+  const users = cache(cluster, 'users', { ttlMs: 3_600_000, load: () => textOf(100) })
+  const received: unknown[] = []
+  let [deaths, terms] = [0, 0]
+  cluster.on('memberDied', () => deaths++)
+  cluster.subscribe('news', (text) => received.push(text))
+  cluster.respond('name', () => name)
+  return {
+    async ready(members: number) {
+      await cluster.ready({ members, timeoutMs: 90_000 })
+      await online.ready
+    },
+    report: () => ({ deaths, problems: cluster.health().problems, fallbacks: cluster.metrics().fallbacks }),
+    leave: () => cluster.leave(),
+    spread: (key: string) => state.spread(key, { version: state.set(key, textOf(100)).version }),
+    import(prefix: string, kilobytes: number) {
+      for (let i = 0; i < kilobytes; i++) state.set(prefix + i, textOf(1_000))
+    },
+    countKeys: (prefix: string) => state.keys({ prefix }).length,
+    lock: (key: string) => cluster.lock(key, ({ token }) => token),
+    lead: () =>
+      void cluster.lead(
+        'task',
+        ({ signal }) =>
+          new Promise((resolve) => {
+            terms++
+            signal.addEventListener('abort', resolve)
+          }),
+      ),
+    terms: () => terms,
+    update: (key: string) => state.update(key, (count = 0) => count + 1),
+    claim: (key: string) => cluster.claim(key),
+    broadcast: (text: string) => cluster.broadcast('news', text).reached(),
+    received: () => received,
+    requestAny: () => cluster.request({ tags: {} }, 'name'),
+    requestNear: () => cluster.request({ tags: {} }, 'name', null, { prefer: 'near' }),
+    async query() {
+      const names: unknown[] = []
+      for await (const { value, error } of cluster.query('name')) if (error === undefined) names.push(value)
+      return names
+    },
+    count: (key: string) => views.add(key),
+    counted: (key: string) => views.get(key),
+    enter: () => void online.add('lobby', name),
+    online: () => online.count('lobby'),
+    cacheGet: (key: string) => users.get(key),
+    cacheSet: (key: string, value: string) => users.set(key, value),
+    cacheDelete: (key: string) => users.delete(key),
+  }
+}
+
+function integrationCalls(cluster: Cluster) {
+  const sessions = new HearsaySessions(cluster)
+  const limiter = new HearsayStore(cluster)
+  limiter.init({ windowMs: 3_600_000 })
+  const io = new Server({ adapter: createAdapter(cluster) })
+  io.on('name', (reply) => reply(cluster.self.name))
+  const items = hearsayDriver({ cluster })
+  const auth = hearsayStorage(cluster)
+  const mqtt = new HearsayPersistence(cluster)
+  const events = new HearsayEvents<Record<string, string>>(cluster)
+  const { publisher } = resumableStream(cluster)
+  const extensions = [new HearsayDocuments(cluster, hocuspocus)]
+  const documents = new hocuspocus.Hocuspocus({ extensions, quiet: true })
+  const firstEvent = async (from: AsyncIterable<[string, string]>) => {
+    for await (const event of from) return event
+    throw new Error('the subscription closed without an event')
+  }
+  return {
+    login: (id: string, bytes = 100) =>
+      promisify<string, object, void>(sessions.set.bind(sessions))(id, { data: textOf(bytes) }),
+    logout: (id: string) => promisify(sessions.destroy).call(sessions, id),
+    hasSession: async (id: string) => (await promisify(sessions.get).call(sessions, id)) !== null,
+    hit: async (key: string) => (await limiter.increment(key)).totalHits,
+    fetchSockets: async () => (await io.fetchSockets()).length,
+    serverSideEmit: (): Promise<string[]> => io.serverSideEmitWithAck('name'),
+    setItem: (key: string) => items.setItem(key, 'stored'),
+    hasItem: (key: string) => items.hasItem(key),
+    createVerification: (key: string) => auth.set(`verification:${key}`, 'valid', 3_600),
+    useVerification: (key: string) => auth.getAndDelete(`verification:${key}`),
+    mqttSubscribe: (id: string) => mqtt.addSubscriptions({ id }, [{ topic: 'news', qos: 1 }]),
+    mqttSubscriptions: async (id: string) => (await mqtt.subscriptionsByClient({ id })).length,
+    startStream: (key: string) => publisher.incr(key),
+    /** Publishes two events, and returns the ID of the first. */
+    async publishEvents(topic: string) {
+      const first = firstEvent(events.subscribe(topic))
+      for (const text of ['first', 'second']) events.publish(topic, text)
+      return (await first)[0]
+    },
+    resumeEvents: async (topic: string, lastEventId: string) =>
+      (await firstEvent(events.subscribe(topic, { lastEventId })))[1],
+    /** Opens a document and appends text. Returns the length that the document had when it was loaded. */
+    async appendToDocument(name: string, bytes: number) {
+      let length = 0
+      await (await documents.openDirectConnection(name)).transact((document) => {
+        length = document.getText().length
+        document.getText().insert(length, textOf(bytes))
+      })
+      return length
+    },
+  }
+}
+
+export type Calls = ReturnType<typeof coreCalls> & ReturnType<typeof integrationCalls>
+
+const members = new Map<number, Calls>()
+
+answer({
+  async start(index: number, options: ClusterOptions) {
+    const cluster = await Cluster.start(options)
+    members.set(index, { ...coreCalls(cluster), ...integrationCalls(cluster) })
+  },
+  use: (index: number, name: keyof Calls, args: unknown[]) =>
+    Reflect.apply((members.get(index) as Calls)[name], undefined, args),
+  sentBytes: () => Number(readFileSync('/sys/class/net/wan/statistics/tx_bytes', 'utf8')),
+})
