@@ -27,6 +27,7 @@ const folder = mkdtempSync(join(tmpdir(), 'hearsay-install-'))
 /** A repository with the files of this one, also those that are not committed. */
 const repository = join(folder, 'repository')
 const QUIET = ['--no-audit', '--no-fund', '--prefer-offline']
+const FROM_GIT = ['--allow-git=root', `git+${pathToFileURL(repository)}`]
 /** The binary is the one that was built here. */
 const BUILT = { HEARSAY_BUILT: root }
 
@@ -102,7 +103,7 @@ test.after.always(() => rmSync(folder, { recursive: true, force: true }))
 test.serial('npm installs a working library from a git URL', async (t) => {
   t.timeout(1_800_000)
   const app = application('from-git')
-  const ended = await run('npm', ['install', ...QUIET, `git+${pathToFileURL(repository)}`], app, BUILT)
+  const ended = await run('npm', ['install', ...QUIET, ...FROM_GIT], app, BUILT)
   t.is(ended.code, 0, ended.stderr)
   t.deepEqual(await example(app), SAYS)
 })
@@ -165,7 +166,7 @@ unix('an installation that cannot build says why, and fails', async (t) => {
   writeFileSync(join(programs, 'cargo'), '#!/bin/sh\nexit 1\n', { mode: 0o755 })
   const app = application('without-rust')
   const env = { PATH: [programs, process.env.PATH].join(delimiter) }
-  const ended = await run('npm', ['install', ...QUIET, `git+${pathToFileURL(repository)}`], app, env)
+  const ended = await run('npm', ['install', ...QUIET, ...FROM_GIT], app, env)
   t.not(ended.code, 0)
   t.regex(ended.stderr, /the native addon is compiled here, which needs Rust/)
   t.false(existsSync(join(app, 'node_modules/hearsay')))

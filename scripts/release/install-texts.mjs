@@ -23,7 +23,7 @@ const TEXTS = {
 
 ${BUILD}
 
-\`npm install git+URL\` with the URL of this repository does the same in one step. You need ${NEEDS}.`,
+\`npm install --allow-git=root git+URL\` with the URL of this repository does the same [in one step](docs/toolchains.md#installing-from-git). You need ${NEEDS}.`,
     after: `${shellBlock('npm install hearsay')}
 
 You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,

@@ -243,7 +243,9 @@ execFileSync(process.execPath, ['server/index.mjs'], { cwd, env, stdio: 'inherit
     packages: [],
     files: { 'a.mjs': byImport + program, 'a.cjs': byRequire + program },
     runs: [
-      { line: ['npm', 'install', '--no-audit', '--no-fund', `git+${pathToFileURL(ROOT)}`] },
+      {
+        line: ['npm', 'install', '--no-audit', '--no-fund', '--allow-git=root', `git+${pathToFileURL(ROOT)}`],
+      },
       { line: ['node', 'a.mjs'], says: stopped },
       { line: ['node', 'a.cjs'], says: stopped },
     ],
