@@ -362,8 +362,8 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       case 'list':
         return this.#lists.next(request.token, request.prefix)
       case 'take':
-        // Store the transferred values even if this member is leaving, so that it can forward them. A sender
-        // of an older release ignores the reply `leaving`, and would not send them elsewhere.
+        // Store the transferred values even if this member is leaving, so that it can forward them. Only a
+        // sender that is leaving itself would send them elsewhere.
         this.#owner.take(request.puts)
         if (this.#handOver.isLeaving) return { is: 'leaving' }
         if (!this.#memory.isOpen) return { is: 'again' }

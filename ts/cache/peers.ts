@@ -392,7 +392,7 @@ export class Peers {
    * missed each other's deletes, so both clear their caches. The one that knew fewer peers must also meet the
    * other's peers before it caches again.
    */
-  #mergeWith(name: string, isNew: boolean, others = 0): void {
+  #mergeWith(name: string, isNew: boolean, others: number): void {
     if (isNew && this.isSettled) {
       if (others > 0 && others >= this.instances.size - 1) {
         this.#mustClearCluster = true

@@ -14,7 +14,7 @@ export interface Value {
 export interface Put extends Value {
   key: string
   /**
-   * For a transferred value: the deletes that are known to be older than the value. Older releases omit it.
+   * For a transferred value: the deletes that are known to be older than the value.
    */
   after?: readonly Stamp[] | undefined
 }
@@ -51,7 +51,7 @@ export interface Introduction {
    */
   isSettled: boolean
   /** How many peers the sender had while it was caching. */
-  others?: number | undefined
+  others: number
 }
 
 /** A request between two members that have the same cache. */
@@ -143,8 +143,8 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   puts: (value) => Array.isArray(value) && value.every(isPut),
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
-/** Optional fields, which older releases omit. */
-const OPTIONAL_FIELDS = ['batch', 'after', 'others']
+/** Fields that only the first round of a delete, or a transferred value, has. */
+const OPTIONAL_FIELDS = ['batch', 'after']
 
 const VALUE_FIELDS = ['leftMs', 'staleMs', 'tags']
 const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
@@ -158,7 +158,7 @@ const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> =
   missed: ['drop', 'isLast', 'run', 'number'],
   list: ['token', 'prefix'],
   take: ['puts'],
-  hello: ['run', 'isSettled'],
+  hello: ['run', 'isSettled', 'others'],
   here: ['run'],
 }
 const REPLY_FIELDS: Readonly<Record<Reply['is'], readonly string[]>> = {
@@ -172,7 +172,7 @@ const REPLY_FIELDS: Readonly<Record<Reply['is'], readonly string[]>> = {
   done: [],
   leaving: [],
   neverLost: [],
-  known: ['names', 'run', 'isSettled'],
+  known: ['names', 'run', 'isSettled', 'others'],
 }
 
 function hasValidFields(value: unknown, fields: readonly string[]): boolean {

@@ -1,6 +1,6 @@
 // Helpers of the `kv` commands: the namespace option, and paging.
 import { plainJson } from '../common/plain.js'
-import { type Args, CommandFailed, UsageError } from './args.js'
+import { type Args, UsageError } from './args.js'
 import type { Context } from './command.js'
 
 /** The `--namespace` option, which all `kv` commands take. */
@@ -60,10 +60,7 @@ export async function* fetchEntryPages(
     if (hasValues) query.push(['values', 'true'])
     if (after !== undefined) query.push(['after', after])
     const page = await client.request<Page>(statePath(args, 'state'), { query })
-    const entries = hasValues ? page.entries : page.keys.map((key) => ({ key }))
-    if (entries === undefined)
-      throw new CommandFailed('the member runs an older release, which cannot list values')
-    yield entries
+    yield page.entries ?? page.keys.map((key) => ({ key }))
     after = page.keys.at(-1)
     more = page.more
   }

@@ -45,8 +45,6 @@ async function waitUntilAgentCanLock(
       })
       return
     } catch (error) {
-      // Older releases do not have this route, so continue without the check.
-      if (error instanceof ErrorResponse && error.status === 404) return
       const lacksQuorum = error instanceof ErrorResponse && error.code === 'ERR_HEARSAY_NO_QUORUM'
       if (!lacksQuorum || signal.aborted || Date.now() >= end) throw error
       if (!isReported) process.stderr.write(`hearsay: still waiting: ${plain(error.message)}\n`)
@@ -201,8 +199,8 @@ const lock: Command = {
   },
 }
 
-/** The answer to `GET /v1/locks`. Members of older releases list no voters. */
-type LocksAnswer = Awaited<ReturnType<typeof queryLocks>> & { voters?: Voter[] }
+/** The answer to `GET /v1/locks`. */
+type LocksAnswer = Awaited<ReturnType<typeof queryLocks>> & { voters: Voter[] }
 
 function formatVoters(voters: readonly Voter[], colour: boolean): string {
   const rows = voters.map(({ id, name, address, zone, host, coordinator, status }) =>
@@ -233,7 +231,7 @@ const locks: Command = {
     if (more > 0) print(`and ${more} more\n`)
     for (const { name, problem } of silent)
       print(`${paint(`${plain(name)}: ${plain(problem)}`, 'warn', colour)}\n`)
-    if (voters !== undefined && voters.length > 0) print(`\n${formatVoters(voters, colour)}`)
+    if (voters.length > 0) print(`\n${formatVoters(voters, colour)}`)
   },
 }
 

@@ -67,7 +67,6 @@ async function selectMembers(context: Context): Promise<Shown[]> {
 
 function renderMemberTable(members: readonly Shown[], { args, colour }: Context): string {
   const detailed = args.flag('detailed')
-  // Older releases do not report `goneAt`.
   const dated = members.some(({ goneAt }) => goneAt !== undefined)
   const headings = [
     'NAME',

@@ -20,8 +20,8 @@ const BAGGAGE_KEY = /^(?:baggage$|ot-baggage-|uberctx-)/i
  */
 export function encodeCarrier(carrier: Readonly<Carrier>, oversized: () => void): string | undefined {
   const rest = encodePairs(carrier, false)
-  // Put the baggage last, so that the trace IDs survive when the context is truncated for an older member or
-  // a large payload (`O1`).
+  // Put the baggage last, so that the trace IDs survive when the context is truncated for a large payload
+  // (`O1`).
   const whole = rest + encodePairs(carrier, true)
   if (whole.length <= CARRIER_BYTES_MAX) return whole || undefined
   oversized()

@@ -1,5 +1,5 @@
 // Encodes the error that a responder threw, for the caller (`O6`). The plain format is the message in UTF-8.
-// Callers that support it get the detailed format: `0xFF | length u16 | JSON [name, code] | message`.
+// The detailed format is `0xFF | length u16 | JSON [name, code] | message`.
 
 import { attempt, HearsayError, messageOf } from '../common/errors.js'
 

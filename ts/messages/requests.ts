@@ -32,11 +32,8 @@ export interface RequestsHost {
   name: string
   /** Sends the queued request or answer, no later than the end of this event loop turn. */
   flushBatched(): void
-  /**
-   * Runs the responder of a topic. Never rejects. `ticket` is the addon's handle for the request, and
-   * undefined for a request from this member to itself.
-   */
-  respond(message: Incoming, ticket?: number): Promise<Reply>
+  /** Runs the responder of a topic. Never rejects. */
+  respond(message: Incoming): Promise<Reply>
   /** Logs and counts an answer that the addon rejected, and returns an error reply to send instead. */
   unsendableReply(topic: string, error: unknown): Reply
 }
@@ -200,7 +197,7 @@ export class Requests {
 
   /** Runs the responder for an inbound request, and sends its reply. */
   handleRequest(message: RequestMessage): void {
-    void this.#host.respond(message, message.ticket).then((reply) => this.#sendReply(message, reply))
+    void this.#host.respond(message).then((reply) => this.#sendReply(message, reply))
   }
 
   #sendReply(message: RequestMessage, { status, bytes, load = 0 }: Reply): void {

@@ -3,7 +3,6 @@ import { integer, object } from '../common/check.js'
 import { encodePayload } from '../common/codec.js'
 import { attempt, callAddon, HearsayError, messageOf } from '../common/errors.js'
 import type { Semaphore } from '../common/semaphore.js'
-import { sleep } from '../common/timers.js'
 import type { Tracing } from '../common/tracing.js'
 import type { NativeCluster } from '../native.js'
 import { encodeFailure } from './cause.js'
@@ -12,13 +11,6 @@ import { type BoundHandler, bindHandler, decodeWithLazyLabel, type Handler } fro
 import { QUERY_BUSY } from './replies.js'
 import type { Reply } from './requests.js'
 import type { Topic } from './topic.js'
-
-/**
- * How often to look up the caller in the member list before replying with an error, whose format depends on
- * the caller's version. A request from a newly started member can arrive before that member is listed.
- */
-const CALLER_LOOKUPS_MAX = 25
-const CALLER_LOOKUP_INTERVAL_MS = 20
 
 /** Options of `respond`. */
 export interface RespondOptions {
@@ -54,13 +46,9 @@ interface Responder extends Topic {
   responder: BoundHandler
 }
 
-/**
- * A responder's reply. An error has two encodings: `plain` is only the message, and `detailed` adds the name
- * and code. `bytes` holds the one to send.
- */
 interface ResponderReply extends Reply {
+  /** An error's message without its name and code, which is sent if `bytes` is too long. */
   plain?: Uint8Array
-  detailed?: Uint8Array
 }
 
 /** @internal The responders of this member: runs them for requests and queries, and builds their replies. */
@@ -98,14 +86,9 @@ export class Responders {
 
   /**
    * Runs the responder of a message's topic, within its concurrency limit. Never rejects: failures become the
-   * reply's status. `ticket` is the addon's handle for the request or query, and undefined for a request from
-   * this member to itself.
+   * reply's status.
    */
-  async run(
-    message: Incoming,
-    operation: 'request' | 'query',
-    ticket: number | undefined,
-  ): Promise<ResponderReply> {
+  async run(message: Incoming, operation: 'request' | 'query'): Promise<ResponderReply> {
     const { from, topic, bytes } = message
     const registered = this.#responders.get(topic)
     if (registered === undefined) return { status: Status.none, bytes: Buffer.alloc(0) }
@@ -136,30 +119,14 @@ export class Responders {
     }
     semaphore.release()
     reply.load = semaphore.load
-    if (reply.detailed === undefined) return reply
-    const readsCauses =
-      ticket === undefined || (await this.#supportsDetailedErrors(from, ticket, operation === 'query'))
-    return readsCauses ? { ...reply, bytes: reply.detailed, plain: reply.bytes } : reply
-  }
-
-  /**
-   * Whether the caller can decode an error reply that includes the error's name and code. An older version of
-   * hearsay would show them as part of the message.
-   */
-  async #supportsDetailedErrors(from: string, ticket: number, isQuery: boolean): Promise<boolean> {
-    for (let tries = 0; tries < CALLER_LOOKUPS_MAX; tries++) {
-      const reads = attempt(() => this.#host.native().readsCauses(from, ticket, isQuery))
-      if (reads !== null) return reads === true
-      await sleep(CALLER_LOOKUP_INTERVAL_MS, { ref: false })
-    }
-    return false
+    return reply
   }
 
   /** Logs what a responder threw, and builds the error reply. */
-  #failedReply(topic: string, error: unknown): ResponderReply {
+  #failedReply(topic: string, error: unknown): Reply & { plain: Uint8Array } {
     attempt(() => this.#host.responderFailed(topic, error))
     const { plain, detailed } = encodeFailure(error)
-    return { status: Status.failed, bytes: plain, detailed }
+    return { status: Status.failed, bytes: detailed, plain }
   }
 
   /**
@@ -169,7 +136,11 @@ export class Responders {
   unsendableReply(full: string, error: unknown): Reply {
     const topic = this.#responders.get(full)?.short ?? full
     const message = `the answer to '${topic}' cannot be sent: ${messageOf(error)}`
-    return this.#failedReply(topic, new HearsayError('ERR_HEARSAY_VALUE', message, { cause: error }))
+    const { status, plain } = this.#failedReply(
+      topic,
+      new HearsayError('ERR_HEARSAY_VALUE', message, { cause: error }),
+    )
+    return { status, bytes: plain }
   }
 
   /** Runs the responder for a query, and sends its answer. */
@@ -183,7 +154,7 @@ export class Responders {
         send({ status, bytes: plain })
       }
     }
-    const reply = await this.run(message, 'query', query)
+    const reply = await this.run(message, 'query')
     if (reply.status === Status.busy) {
       reply.status = Status.failed
       reply.bytes = Buffer.from(QUERY_BUSY)

@@ -72,7 +72,7 @@ export class MessageRouter {
       native: () => host.native(),
       name: host.name,
       flushBatched: () => this.transport.flushBatched(),
-      respond: (message, ticket) => this.#responders.run(message, 'request', ticket),
+      respond: (message) => this.#responders.run(message, 'request'),
       unsendableReply: (topic, error) => this.#responders.unsendableReply(topic, error),
     })
     this.#balancer = new LoadBalancer({

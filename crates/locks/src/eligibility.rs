@@ -11,14 +11,11 @@ use crate::types::{SECOND, Time};
 /// report must expire, because in a large cluster that member may never send this one another message.
 const UNSYNCED_REPORT_TTL: Time = 5 * SECOND;
 
-/// Where a member runs, and whether the coordinator may move its vote to a better-placed member.
+/// Where a member runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Placement {
     pub domains: Domains,
-    /// False for a member of an older release, which would mistake the loss of its vote for a partition and
-    /// delay its locks for seconds.
-    pub can_retire: bool,
 }
 
 #[derive(Default)]

@@ -12,12 +12,12 @@ use hearsay_proto::wire::{Sink, TOPIC_BYTES_MAX};
 pub const CONTEXT_TOPIC: &str = "\0hearsay/context\0";
 /// Maximum context length in bytes. A longer context is omitted from its message.
 pub const CONTEXT_BYTES_MAX: usize = 16_384;
-/// Maximum context length that members without the `READS_LONG_TRACE_CONTEXT` capability accept.
+/// Maximum length of a [`shortened`] context.
 const SHORT_CONTEXT_BYTES_MAX: usize = 1_024;
 
-/// Truncates a trace context at a line break, to a length that every release accepts. JavaScript puts the
+/// Truncates a trace context at a line break, to make room for a large payload. JavaScript puts the
 /// baggage header last, so the trace headers survive.
-pub fn shortened(context: &[u8]) -> &[u8] {
+fn shortened(context: &[u8]) -> &[u8] {
     if context.len() <= SHORT_CONTEXT_BYTES_MAX {
         return context;
     }
@@ -25,8 +25,8 @@ pub fn shortened(context: &[u8]) -> &[u8] {
     end.and_then(|end| context.get(..=end)).unwrap_or_default()
 }
 
-/// Chooses between two consecutive trace contexts in a chunk (`O3`). A sender follows a long context with a
-/// shortened copy for older releases. Returns `first` if `second` is that copy, and otherwise `second`.
+/// Chooses between two consecutive trace contexts in a chunk (`O3`). The previous release follows a long
+/// context with a shortened copy. Returns `first` if `second` is that copy, and otherwise `second`.
 pub fn choose_full_context<'a>(first: &'a [u8], second: &'a [u8]) -> &'a [u8] {
     if first.len() > SHORT_CONTEXT_BYTES_MAX && shortened(first) == second { first } else { second }
 }
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn long_context_is_delivered_in_full_and_shortened_for_older_releases() {
+    fn long_context_is_delivered_in_full() {
         let (mut log, long) = (LocalLog::default(), with_baggage(8_192));
         let one_line = [&[b'x'; 2_000][..], b"\n"].concat();
         for (n, context) in [(0, &long[..]), (1, b"traceparent:1\n"), (2, &one_line), (3, b"")] {
@@ -142,12 +142,14 @@ mod tests {
         let chunk = close(&mut log).unwrap();
         let whole = [(0, long), (1, b"traceparent:1\n".to_vec()), (2, one_line), (3, vec![])];
         assert_eq!(deliver(&chunk, 0), whole);
-        // Older members read only the context directly before a message.
-        let mut space = Vec::new();
-        let (_, messages) = read(&chunk.name, &chunk.sealed, &Plain, &mut space).unwrap();
-        let pairs = messages.windows(2).filter(|pair| pair[0].topic == CONTEXT_TOPIC && pair[1].topic == "a");
-        let before: Vec<&[u8]> = pairs.map(|pair| pair[0].payload).collect();
-        assert_eq!(before, [&b"traceparent:1\n"[..], b"traceparent:1\n", b""]);
+    }
+
+    #[test]
+    fn the_shortened_copy_that_the_previous_release_sends_is_skipped() {
+        let (mut log, long) = (LocalLog::default(), with_baggage(8_192));
+        log.add("m", CONTEXT_TOPIC, &long, b"");
+        log.add("m", "a", &[0], shortened(&long));
+        assert_eq!(deliver(&close(&mut log).unwrap(), 0), [(0, long)]);
     }
 
     #[test]

@@ -7,9 +7,7 @@ use crate::time::{Now, Second};
 use crate::wire::ListTag;
 
 /// Special version hash in an anti-entropy list of entries: the key was written after the snapshot that is
-/// being compared. The list's sender therefore does not need the key's version from that snapshot (`S5`). The
-/// previous release reads this value as an ordinary version, and gets a BUSY response if it requests that
-/// version.
+/// being compared. The list's sender therefore does not need the key's version from that snapshot (`S5`).
 pub const WRITTEN_SINCE: u32 = u32::MAX;
 
 /// Whether this member has a version that a peer announced.

@@ -59,8 +59,8 @@ export function receive(cluster: OperatedCluster, payload: unknown): void {
 
 /**
  * Whether to accept a message that installs an encryption key. Shortly after a key was removed, the sender
- * must prove that it knows a current key. At other times no proof is required, because older releases send
- * none.
+ * must prove that it knows a current key. At other times no proof is required, because only a current key
+ * can have encrypted the message.
  */
 function mayInstallKey(cluster: OperatedCluster, key: Uint8Array, proof: unknown): boolean {
   const keyring = keyringOf(cluster)

@@ -58,9 +58,7 @@ impl Coordinator {
         });
         let pool: Vec<VoterCandidate> =
             candidates.chain([eligibility.candidate(context.me, 0, true)]).collect();
-        let is_steady = |id: &MemberId| {
-            eligibility.placement(*id).can_retire && context.peers.get(id).is_none_or(|p| !p.is_leaving)
-        };
+        let is_steady = |id: &MemberId| context.peers.get(id).is_none_or(|p| !p.is_leaving);
         let wanted = next_voters(context.me, &pool, is_intact && term.voters.iter().all(is_steady));
         if wanted == term.voters {
             self.next_voter_review_at = now + VOTER_REVIEW_INTERVAL;
@@ -116,8 +114,7 @@ impl Coordinator {
         }
         if let Some(change) = &self.change {
             // Before the change is proposed, the current voters must know of it and each new voter must have
-            // agreed. A new voter also needs the full cluster state. Older releases agree without having that
-            // state, so it is checked here.
+            // agreed. A new voter also needs the full cluster state.
             let lacks_state = |id: &MemberId| context.eligibility.is_unsynced(context.now, *id);
             let ready = |id: &MemberId| {
                 term.voters.contains(id)

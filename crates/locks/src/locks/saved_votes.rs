@@ -257,7 +257,7 @@ impl Locks {
             if let Some(accepted) = accepted {
                 self.handle_saved_proposal(vote.id, accepted.clone());
                 // An exited voter cannot accept anything else, so its saved proposal is sent as a Paxos
-                // promise on its behalf. Older releases ignore this message.
+                // promise on its behalf.
                 let (ballot, accepted) = (Ballot(0, vote.id), Some(accepted));
                 self.send_all(
                     voters.clone(),

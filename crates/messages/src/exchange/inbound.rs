@@ -320,11 +320,6 @@ impl InboundRequests {
         }
     }
 
-    /// The member that waits for the answer to this ticket.
-    pub fn requester_of(&self, ticket: u64) -> Option<MemberId> {
-        self.requesters.get(&self.running.get(&ticket)?.0).map(|requester| requester.id)
-    }
-
     /// Whether a large answer to this request may still be in transit, in which case resending it would only
     /// delay it.
     fn is_in_flight(&self, now: Mono, common: &SharedState, (requester, number): Request) -> bool {

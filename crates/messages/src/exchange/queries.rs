@@ -102,11 +102,6 @@ impl Queries {
         self.inbound.iter().map(|(_, inbound)| (inbound.from, inbound.number))
     }
 
-    /// The member that waits for the answer to a query.
-    pub fn sender_of(&self, query: u64) -> Option<MemberId> {
-        self.inbound.get(&query).map(|inbound| inbound.from)
-    }
-
     #[cfg(test)]
     pub fn counts(&self) -> [usize; 2] {
         [self.outbound.len(), self.inbound.len()]

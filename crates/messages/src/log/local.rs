@@ -7,7 +7,7 @@ use hearsay_proto::member::MemberId;
 
 use super::RetainedChunks;
 use crate::chunk::{Chunk, ChunkBuilder, Seal};
-use crate::context::{CONTEXT_TOPIC, is_sendable, shortened};
+use crate::context::{CONTEXT_TOPIC, is_sendable};
 
 /// A chunk that reaches this size is sent immediately, without waiting for the end of the event loop turn.
 const CHUNK_FLUSH_BYTES: usize = 64 << 10;
@@ -30,13 +30,6 @@ impl LocalLog {
         if is_sendable(context) {
             self.next += 1;
             self.open.add(name, CONTEXT_TOPIC, context);
-            // Older releases reject a long context, but read only the last one before a message. So append a
-            // shortened copy for them.
-            let short = shortened(context);
-            if short.len() < context.len() {
-                self.next += 1;
-                self.open.add(name, CONTEXT_TOPIC, short);
-            }
         }
         let number = self.next;
         self.next += 1;

@@ -57,16 +57,6 @@ impl Messenger {
         context::wrap(context, topic, payload, self.settings.payload_bytes_max)
     }
 
-    /// The ID of the member that sent the `ExchangeEvent::Request` with this ticket.
-    pub fn request_sender(&self, ticket: u64) -> Option<MemberId> {
-        self.exchange.inbound.requester_of(ticket)
-    }
-
-    /// The ID of the member that sent the [`Event::QueryReceived`] with this number.
-    pub fn query_sender(&self, query: u64) -> Option<MemberId> {
-        self.exchange.queries.sender_of(query)
-    }
-
     /// Stops retrying this message, because its caller no longer waits for it. No event follows.
     pub fn cancel_send(&mut self, number: u32) {
         self.exchange.reliable.cancel(number);

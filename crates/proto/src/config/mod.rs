@@ -261,9 +261,6 @@ pub enum RepairRule {
     Skipped,
     /// `J1`: members whose initial sync was interrupted wait for a dead member that may have more state.
     Interrupted,
-    /// `S10`: tombstones of values with a TTL are removed early. Disabling this also disables anti-entropy in
-    /// two passes (`S13`).
-    ShortTombstones,
     /// `S10`: a key's tombstone is kept for as long as any overwritten version of the key required.
     Inheritance,
 }

@@ -11,7 +11,7 @@ use super::records::{MerkleTrees, Source, find_record, with_dead_as_suspect};
 use crate::budget::Class;
 use crate::detector::AckMatch;
 use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
-use crate::member::{Claim, Liveness, Member, MemberId, READS_PARTIAL_LISTS};
+use crate::member::{Claim, Liveness, Member, MemberId};
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
 use crate::sync::{self, Comparison, LocalRoots};
@@ -444,10 +444,6 @@ impl Gossip {
             members: flags.members,
             entries,
             quick: self.health.heal.may_skip_confirmation(now.mono),
-            reads_partial_lists: self
-                .roster
-                .profile(from)
-                .is_some_and(|of| of.revision & READS_PARTIAL_LISTS != 0),
         };
         self.sync.handle_comparison(now, &comparison, &mut self.rng);
     }

@@ -50,8 +50,8 @@ use crate::acks::ReplicationAcks;
 use crate::address::{OBSERVED_MAX, ObservedAddresses, OwnAddress};
 use crate::budget::Budget;
 use crate::cold_start::ColdStart;
+use crate::config::Config;
 pub use crate::config::Seed;
-use crate::config::{Config, RepairRule};
 use crate::detector::Detector;
 use crate::entry::{Key, Version};
 use crate::exits::ExitDetector;
@@ -206,15 +206,14 @@ impl Gossip {
         let ahead = now.wall.0.saturating_add(GENERATION_AHEAD_MAX.as_millis() as u64);
         let next = identity.generation_stored.map(|g| g.0.saturating_add(1));
         let stored = next.filter(|next| *next <= ahead).unwrap_or(0);
-        let is_older_release = config.anti_entropy.lacks(RepairRule::ShortTombstones);
-        let repairs = if is_older_release { 0 } else { SHORTENS_TOMBSTONES | READS_PARTIAL_LISTS };
         let profile = Profile {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
             id: voters::generate_member_id_with_host(&config, &mut rng),
             revision: RESERVES_STAMPS
                 | EXTENDS_AGREEMENTS
-                | repairs
+                | SHORTENS_TOMBSTONES
+                | READS_PARTIAL_LISTS
                 | voters::capabilities(&config)
                 | bulk::capabilities(&config),
             address: identity.address,

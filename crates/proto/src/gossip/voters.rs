@@ -115,8 +115,7 @@ impl Gossip {
             host: hash_of(Host::of(profile)),
             address: hash_of(profile.address.ip()),
         };
-        let can_retire = profile.revision & CAN_RETIRE != 0;
-        self.locking.locks.set_placement(id, Placement { domains, can_retire });
+        self.locking.locks.set_placement(id, Placement { domains });
     }
 
     /// Records whether the sender of a datagram has the complete state, as its header flags say. Returns
@@ -209,10 +208,7 @@ impl Gossip {
     fn host_at_risk(&self) -> Option<QuorumRisk> {
         let me = self.roster.me();
         let host_of = |profile: &Profile| {
-            // Skip members of older releases: they do not identify their host, and one machine can have many
-            // addresses.
-            let is_known = profile.revision & CAN_RETIRE != 0;
-            is_known.then(|| match Host::of(profile) {
+            Some(match Host::of(profile) {
                 Host::Address(address) if address.is_loopback() => Host::of(&me.profile),
                 host => host,
             })

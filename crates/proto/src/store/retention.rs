@@ -95,8 +95,6 @@ impl Retention {
 #[derive(Default)]
 pub(super) struct ShortTombstones {
     namespaces: BTreeSet<Box<[u8]>>,
-    /// For simulations only: behave like a release that has no short-lived tombstones.
-    is_older_release: bool,
     /// For simulations only: a new version does not take over the longer tombstone retention of the version
     /// that it replaces.
     lacks_inheritance: bool,
@@ -105,7 +103,6 @@ pub(super) struct ShortTombstones {
 impl ShortTombstones {
     pub fn new(config: &Config) -> ShortTombstones {
         ShortTombstones {
-            is_older_release: config.anti_entropy.lacks(RepairRule::ShortTombstones),
             lacks_inheritance: config.anti_entropy.lacks(RepairRule::Inheritance),
             ..ShortTombstones::default()
         }
@@ -116,9 +113,7 @@ impl Store {
     /// Lets a namespace remove tombstones soon after the value's TTL ends. This applies to local writes with
     /// a TTL, and to local deletes of values with a TTL.
     pub fn shorten_tombstones(&mut self, namespace: &[u8]) {
-        if !self.short.is_older_release {
-            self.short.namespaces.insert(namespace.into());
-        }
+        self.short.namespaces.insert(namespace.into());
     }
 
     /// The writer field of the version for a value that the member `id` writes. This is `id` itself, unless
@@ -160,7 +155,7 @@ impl Store {
     /// The updated version keeps its order relative to other writes, and every member computes the same
     /// version.
     pub fn inherit_retention(&mut self, now: Now, key: &[u8], loser: Version) -> Option<Arc<Entry>> {
-        if self.short.is_older_release || self.short.lacks_inheritance || namespace_of(key).is_none() {
+        if self.short.lacks_inheritance || namespace_of(key).is_none() {
             return None;
         }
         let wanted = Retention::of(loser);
@@ -174,8 +169,7 @@ impl Store {
 
     /// How long after the write this entry's tombstone is kept, in milliseconds.
     pub(super) fn retention_ms(&self, meta: EntryMeta) -> u64 {
-        let stated = if self.short.is_older_release { Retention::FULL } else { meta.retention };
-        stated.ms().min(self.tombstone_lifetime_ms)
+        meta.retention.ms().min(self.tombstone_lifetime_ms)
     }
 }
 

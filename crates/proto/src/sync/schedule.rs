@@ -51,9 +51,6 @@ pub struct Comparison {
     pub entries: Compared,
     /// Whether a difference may be repaired without waiting for a second comparison to confirm it (`S2`).
     pub quick: bool,
-    /// Whether the peer supports comparisons that ignore the keys that only one side has (PARTIAL_LIST,
-    /// `S13`).
-    pub reads_partial_lists: bool,
 }
 
 /// An anti-entropy session that is scheduled to start.
@@ -73,8 +70,6 @@ pub(super) struct SessionPlan {
     /// Whether to exchange every record in the differing buckets, because normal sessions have failed to
     /// repair the difference (`S8`).
     pub full: bool,
-    /// Whether the peer supports comparisons that ignore the keys that only one side has (PARTIAL_LIST).
-    pub reads_partial_lists: bool,
     pub at: Mono,
 }
 
@@ -152,9 +147,8 @@ impl Schedule {
             self.confirms.remove(&key);
             let jitter = if quick { QUICK_SESSION_JITTER } else { SESSION_JITTER };
             let at = now + rng.up_to(jitter);
-            let Comparison { peer, reads_partial_lists, .. } = *c;
-            let plan =
-                SessionPlan { tree, peer, settled, root, quick, far, full: false, reads_partial_lists, at };
+            let peer = c.peer;
+            let plan = SessionPlan { tree, peer, settled, root, quick, far, full: false, at };
             let slot = &mut self.plans[tree as usize];
             if slot.is_none_or(|old| quick && !old.quick) {
                 *slot = Some(plan);

@@ -187,7 +187,7 @@ impl Session {
     /// Decides which keys the next list comparisons ignore (`S13`). `skips_missing` means that this member's
     /// store is too full for new keys.
     pub fn update_scope(&mut self, now: Mono, skips_missing: bool) {
-        if self.plan.tree != Tree::Entries || self.plan.full || !self.plan.reads_partial_lists {
+        if self.plan.tree != Tree::Entries || self.plan.full {
             return;
         }
         self.skips_missing = skips_missing;

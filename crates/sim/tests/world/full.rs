@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_proto::config::RepairRule;
 use hearsay_sim::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -93,12 +92,11 @@ fn a_member_that_lacks_keys_repairs_the_ones_it_holds_and_fetches_the_rest_when_
 }
 
 /// Host `full` has [`KEYS`] keys and lacks 80,000, on links of 100 kB/s.
-fn far_behind(full: usize, others: impl Fn(&mut Config)) -> World {
+fn far_behind(full: usize) -> World {
     let mut slow = Config::lan();
     slow.bytes_per_second_max = 100_000;
     let mut small = slow.clone();
     small.limits.entries_max = KEYS;
-    others(&mut slow);
     let mut world = filled(slow, full, small);
     for n in 0..80_000 {
         world.write((full + 1 + n % 2) % 3, &format!("more/{n}"), [1; 8]);
@@ -109,23 +107,11 @@ fn far_behind(full: usize, others: impl Fn(&mut Config)) -> World {
 
 #[test]
 fn slow_a_full_member_that_lacks_most_keys_gets_its_deletes_within_a_minute_over_a_slow_link() {
-    let mut world = far_behind(0, |_| ());
+    let mut world = far_behind(0);
     miss_changes(&mut world, 0);
     let took = world.run_until(SECOND * 600, SECOND, |w| has_changes(w, 0));
     println!("{took:?}");
     assert!(took.is_some_and(|took| took <= SECOND * 60), "{took:?}");
-}
-
-#[test]
-fn slow_sessions_without_partial_lists_reach_the_last_keys_of_a_full_member() {
-    for full in [0, 2] {
-        let mut world =
-            far_behind(full, |config| config.anti_entropy.without = Some(RepairRule::ShortTombstones));
-        miss_changes(&mut world, full);
-        let took = world.run_until(SECOND * 600, SECOND, |w| has_changes(w, full));
-        println!("host {full}: {took:?}");
-        assert!(took.is_some(), "host {full}");
-    }
 }
 
 #[test]

@@ -321,16 +321,8 @@ impl Net {
         };
         let remote = local(&mut self.peers[b]);
         let (members, entries) = compare(Some(&roots), Some(&remote));
-        let comparison = Comparison {
-            peer: self.peers[b].id,
-            sent_at: now.mono,
-            roots,
-            settled,
-            members,
-            entries,
-            quick,
-            reads_partial_lists: true,
-        };
+        let comparison =
+            Comparison { peer: self.peers[b].id, sent_at: now.mono, roots, settled, members, entries, quick };
         self.peers[a].sync.handle_comparison(now, &comparison, &mut self.rng);
         (members, entries)
     }

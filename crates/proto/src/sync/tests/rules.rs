@@ -85,17 +85,7 @@ fn hold_off_doubles_after_each_session_without_a_transfer() {
     let mut rng = Rng::from_number(1);
     let mut at = Mono(1_000_000_000_000);
     let (tree, peer, settled) = (Tree::Entries, MemberId(1), Second(9));
-    let session = SessionPlan {
-        tree,
-        peer,
-        settled,
-        root: 1,
-        quick: false,
-        far: false,
-        full: false,
-        reads_partial_lists: true,
-        at,
-    };
+    let session = SessionPlan { tree, peer, settled, root: 1, quick: false, far: false, full: false, at };
     let mut gaps = Vec::new();
     for _ in 0..6 {
         let ended = at;
@@ -104,7 +94,6 @@ fn hold_off_doubles_after_each_session_without_a_transfer() {
             at = at + Duration::from_millis(100);
             let roots = Roots { members: 0, entries: 1, live_count: 2 };
             let comparison = Comparison {
-                reads_partial_lists: true,
                 peer: MemberId(1),
                 sent_at: at,
                 roots,
@@ -405,14 +394,13 @@ fn a_hold_off_ends_when_its_peer_turns_out_to_be_full() {
     let (now, settled, peer) = (net.now(), net.settled(), net.peers[1].id);
     let schedule = &mut net.peers[0].sync.schedule;
     let (tree, at) = (Tree::Entries, now.mono);
-    let (quick, far, full, reads_partial_lists) = (false, false, false, true);
-    let plan = SessionPlan { tree, peer, settled, root: 0, quick, far, full, reads_partial_lists, at };
+    let (quick, far, full) = (false, false, false);
+    let plan = SessionPlan { tree, peer, settled, root: 0, quick, far, full, at };
     schedule.handle_session_ended(at, &plan, 0, true, &SessionFindings::default());
     assert!(schedule.is_held_off(at, tree));
     let roots = Roots { members: 0, entries: 0, live_count: 2 };
     let (members, entries) = (Compared::Equal, Compared::Not);
-    let comparison =
-        Comparison { peer, sent_at: at, roots, settled, members, entries, quick, reads_partial_lists };
+    let comparison = Comparison { peer, sent_at: at, roots, settled, members, entries, quick };
     schedule.handle_comparison(at, &comparison, None, &mut net.rng);
     assert!(!schedule.is_held_off(at, tree));
 }
