@@ -1,8 +1,9 @@
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+import { createRequire } from 'node:module'
 import type { AddressInfo } from 'node:net'
 import test from 'ava'
-import express from 'express'
 import { Cluster } from '../../ts/index.js'
 import { routes } from '../../ts/operation/http/routes.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
@@ -213,10 +214,13 @@ test("no spelling of a path gets past the application's guard", async (t) => {
   a.state.set('k', 1)
   const options = { authorize: () => true }
   const routed = await a.requestHandler({ ...options, path: '/cluster' })
+  const express = createRequire(import.meta.url)('express')
   const guard =
-    (isGuarded = (_url: string) => true): express.RequestHandler =>
-    (request, response, next) =>
-      isGuarded(request.url) && request.headers.cookie !== 'admin' ? void response.sendStatus(401) : next()
+    (isGuarded = (_url: string) => true) =>
+    (request: IncomingMessage, response: ServerResponse, next: () => void) =>
+      isGuarded(request.url ?? '') && request.headers.cookie !== 'admin'
+        ? response.writeHead(401).end()
+        : next()
   const apps = {
     prefix: express().use('/cluster', guard()).use(routed),
     route: express()
