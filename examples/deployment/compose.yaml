@@ -6,6 +6,8 @@ services:
       # The name of the service has the addresses of all its containers.
       HEARSAY_SEEDS: api:7946
       HEARSAY_KEYS: ${HEARSAY_KEYS:?a key for the cluster}
+      # If set, commands that you run with `docker compose exec` have full access, as a quorum recovery needs.
+      HEARSAY_TOKEN: ${HEARSAY_TOKEN:-}
       # If set, Prometheus can scrape port 7947 with this token, which cannot change anything.
       HEARSAY_READ_TOKEN: ${HEARSAY_READ_TOKEN:-}
     ports:

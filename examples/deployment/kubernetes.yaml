@@ -1,4 +1,5 @@
-# kubectl create secret generic hearsay --from-literal=key=$(openssl rand -base64 32) --from-literal=read-token=$(openssl rand -hex 16)
+# kubectl create secret generic hearsay --from-literal=key=$(openssl rand -base64 32) \
+#   --from-literal=token=$(openssl rand -hex 16) --from-literal=read-token=$(openssl rand -hex 16)
 # kubectl apply -f kubernetes.yaml
 apiVersion: v1
 kind: Service
@@ -22,6 +23,16 @@ spec:
   ports:
     - { name: http, port: 80, targetPort: http }
 ---
+# Node drains evict one pod at a time, so that the others keep the state and the quorum.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: api
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: api }
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -39,6 +50,21 @@ spec:
     spec:
       # After SIGTERM: 5 s in which requests still arrive, 10 s for those in flight, up to 4 s to leave the cluster.
       terminationGracePeriodSeconds: 30
+      # Locks survive the loss of a node only if the pods run on at least three nodes.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor # a lost or drained node must not block replacements
+          matchLabelKeys: [pod-template-hash] # spread each revision by itself
+          labelSelector:
+            matchLabels: { app: api }
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          matchLabelKeys: [pod-template-hash]
+          labelSelector:
+            matchLabels: { app: api }
       containers:
         - name: api
           image: registry.example/api:1
@@ -48,6 +74,15 @@ spec:
             - name: HEARSAY_KEYS
               valueFrom:
                 secretKeyRef: { name: hearsay, key: key }
+            # Voters are spread by this tag. The node's name also works in sandboxes such as gVisor, where each pod
+            # looks like a host. If you run in three or more zones, pass the zone instead.
+            - name: ZONE
+              valueFrom:
+                fieldRef: { fieldPath: spec.nodeName }
+            # Full access, for commands that you run with `kubectl exec`, such as a quorum recovery.
+            - name: HEARSAY_TOKEN
+              valueFrom:
+                secretKeyRef: { name: hearsay, key: token }
             # Give Prometheus this token for the port `metrics`. It cannot change anything.
             - name: HEARSAY_READ_TOKEN
               valueFrom:

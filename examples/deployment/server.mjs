@@ -8,11 +8,13 @@ const {
   HEARSAY_BIND = '0.0.0.0:7946',
   HEARSAY_SEEDS = '',
   HEARSAY_KEYS,
+  HEARSAY_TOKEN,
   HEARSAY_READ_TOKEN,
   METRICS_HOST = '0.0.0.0',
   METRICS_PORT = '7947',
   PORT = '8080',
   SHUTDOWN_DELAY_MS = '5000',
+  ZONE,
 } = process.env
 
 let server
@@ -35,12 +37,18 @@ starting = Cluster.start({
   bind: HEARSAY_BIND,
   seeds: HEARSAY_SEEDS.split(',').filter((seed) => seed !== ''),
   keys: HEARSAY_KEYS?.split(','),
+  tags: ZONE ? { zone: ZONE } : {},
 })
 const cluster = await starting
 
-// /metrics and the live page. With only a read token, nothing can be changed through this port.
-if (HEARSAY_READ_TOKEN) {
-  await cluster.listen({ host: METRICS_HOST, port: Number(METRICS_PORT), readToken: HEARSAY_READ_TOKEN })
+// /metrics, the live page and the command line. Only HEARSAY_TOKEN allows changes.
+if (HEARSAY_TOKEN || HEARSAY_READ_TOKEN) {
+  await cluster.listen({
+    host: METRICS_HOST,
+    port: Number(METRICS_PORT),
+    ...(HEARSAY_TOKEN && { token: HEARSAY_TOKEN }),
+    ...(HEARSAY_READ_TOKEN && { readToken: HEARSAY_READ_TOKEN }),
+  })
 }
 
 const app = express()
