@@ -67,6 +67,22 @@ test('prometheus() has HELP and TYPE for every family, and counts events', async
   t.regex(text, /^hearsay_events_total\{part="detector",event="probes"\} \d+$/m)
 })
 
+test('every documented problem code is a metric, which counts warnings and returns to 0', async (t) => {
+  await using a = await Cluster.start({ logger: {} })
+  const section = readFileSync(new URL('health.md', docs), 'utf8')
+    .split(/^## Problems$/m)[1]
+    ?.split(/^## /m)[0]
+  const codes = [...(section ?? '').matchAll(/^\| `([a-z-]+)`/gm)].map(([, code]) => code)
+  const count = (code?: string) => sampleOf(a.prometheus(), `hearsay_problems{code="${code}"}`)
+  t.true(codes.length > 30)
+  for (const code of codes) t.is(count(code), 0, code)
+  const server = await a.listen({ port: 0, token: undefined })
+  t.deepEqual([count('http-unprotected'), a.metrics().healthy], [1, 1])
+  await server.close()
+  await until(() => count('http-unprotected') === 0)
+  t.notRegex(a.prometheus(), /part="problems"/)
+})
+
 test('byte counters include broadcasts and requests', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
@@ -344,3 +360,61 @@ needing('promtool')(
     rmSync(directory, { recursive: true, force: true })
   },
 )
+
+needing('promtool')('each problem raises one alert, and services in one Prometheus stay apart', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-rules-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
+  await using a = await Cluster.start()
+  const codes = Object.keys(a.metrics().problems)
+  const urgent: Record<string, string> = {
+    'no-lock-quorum': 'HearsayNoQuorum',
+    'locks-not-bootstrapped': 'HearsayNoQuorum',
+    'updates-waiting': 'HearsayUpdatesWaiting',
+    'update-value-missing': 'HearsayUpdatesWaiting',
+    'state-incomplete': 'HearsayUpdatesWaiting',
+    'lock-groups-merged': 'HearsaySplitBrain',
+    'exit-refuted': 'HearsaySplitBrain',
+  }
+  const firing = (eval_time: string, alerts: string[]) => ({
+    eval_time,
+    expr: 'count by (alertname, job, code) (ALERTS{alertstate="firing"})',
+    exp_samples: alerts.map((labels) => ({ labels: `{job="api",${labels}}`, value: 1 })),
+  })
+  const alertOf = (code: string) => `alertname="${urgent[code] ?? 'HearsayProblem'}",code="${code}"`
+  const service = (name: string, labels: string, size: number, values: string) =>
+    Array.from({ length: size }, (_, n) => ({ series: `hearsay_${name}{${labels},instance="${n}"}`, values }))
+  const tests = [
+    {
+      input_series: codes.flatMap((code) =>
+        service('problems', `job="api",code="${code}"`, 2, '0x4 1x19 0x5'),
+      ),
+      promql_expr_test: [
+        firing('4m', []),
+        firing('5m', ['lock-groups-merged', 'exit-refuted'].map(alertOf)),
+        firing('8m', Object.keys(urgent).map(alertOf)),
+        firing('22m', codes.map(alertOf)),
+        firing('27m', []),
+      ],
+    },
+    {
+      input_series: [
+        ...service('members', 'liveness="alive",job="api"', 3, '3x10 2x10'),
+        ...service('members', 'liveness="alive",job="api",namespace="staging"', 2, '2x20'),
+        ...service('members', 'liveness="alive",job="web"', 5, '5x20'),
+        ...service('leader', 'task="bill",job="api"', 1, '1x10 0x10'),
+        ...service('leader', 'task="bill",job="web"', 1, '1x20'),
+      ],
+      promql_expr_test: [
+        firing('9m', []),
+        firing('19m', ['alertname="HearsaySplit"', 'alertname="HearsayNoLeader"']),
+      ],
+    },
+  ].map((group) => ({ interval: '1m', ...group }))
+  const [file, rules] = [join(directory, 'test.yml'), new URL('prometheus/hearsay.rules.yml', docs)]
+  writeFileSync(
+    file,
+    JSON.stringify({ rule_files: [fileURLToPath(rules)], evaluation_interval: '1m', tests }),
+  )
+  const checked = spawnSync('promtool', ['test', 'rules', file], { encoding: 'utf8' })
+  t.is(checked.status, 0, checked.stdout + checked.stderr)
+})

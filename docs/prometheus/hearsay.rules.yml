@@ -1,4 +1,5 @@
-# Alerts for clusters of hearsay. `cluster` is a label that your scrape configuration adds; without one, leave out `by (cluster)`.
+# Alerts for hearsay. Targets with the same `job`, `namespace` and `cluster` labels count as one cluster.
+# If one job scrapes several clusters, add a `cluster` label in your scrape configuration.
 groups:
   - name: hearsay
     rules:
@@ -6,16 +7,16 @@ groups:
         # Halves of equal size have equal views, but fewer members than Prometheus reaches.
         expr: >-
           (
-            count by (cluster) (hearsay_members{liveness="alive"})
-            > max by (cluster) (hearsay_members{liveness="alive"})
-            or max by (cluster) (hearsay_members{liveness="alive"})
+            count by (job, namespace, cluster) (hearsay_members{liveness="alive"})
+            > max by (job, namespace, cluster) (hearsay_members{liveness="alive"})
+            or max by (job, namespace, cluster) (hearsay_members{liveness="alive"})
           )
-          - min by (cluster) (hearsay_members{liveness="alive"}) > 0
+          - min by (job, namespace, cluster) (hearsay_members{liveness="alive"}) > 0
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: Members of {{ $labels.cluster }} disagree on who is alive
+          summary: Members of {{ or $labels.cluster $labels.job }} disagree on who is alive
           description: The smallest view is missing {{ $value }} members, which indicates a network partition.
       - alert: HearsayUnhealthy
         expr: hearsay_healthy == 0
@@ -25,6 +26,50 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not healthy"
           description: "To see why, run: hearsay health --http {{ $labels.instance }}"
+      - alert: HearsayNoQuorum
+        expr: >-
+          max by (job, namespace, cluster, code) (
+            hearsay_problems{code=~"no-lock-quorum|locks-not-bootstrapped"}
+          ) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Members of {{ or $labels.cluster $labels.job }} have no quorum, so their locks and updates fail
+          description: "Restore the network or the seeds first. For the missing voters and the next step, run: hearsay health"
+      - alert: HearsayUpdatesWaiting
+        expr: >-
+          max by (job, namespace, cluster, code) (
+            hearsay_problems{code=~"updates-waiting|update-value-missing|state-incomplete"}
+          ) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Atomic updates in {{ or $labels.cluster $labels.job }} wait for data that no live member has
+          description: "Start the missing members with their storage. For details, run: hearsay health"
+      - alert: HearsaySplitBrain
+        expr: >-
+          max by (job, namespace, cluster, code) (
+            hearsay_problems{code=~"lock-groups-merged|exit-refuted"}
+          ) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: A lock in {{ or $labels.cluster $labels.job }} may have had two holders
+          description: "Check the data that locks and updates protect. Members report {{ $labels.code }} for only ten minutes."
+      - alert: HearsayProblem
+        # Covers every code that the three alerts above do not.
+        expr: >-
+          max by (job, namespace, cluster, code) (
+            hearsay_problems{code!~"no-lock-quorum|locks-not-bootstrapped|updates-waiting|update-value-missing|state-incomplete|lock-groups-merged|exit-refuted"}
+          ) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Members of {{ or $labels.cluster $labels.job }} report {{ $labels.code }}
+          description: "For the cause and the remedy, run: hearsay health"
       - alert: HearsayMembersDied
         expr: increase(hearsay_deaths_total[10m]) > 0
         labels:
@@ -47,12 +92,12 @@ groups:
           description: "Its work is not being done. To see the last error, run: hearsay health --http {{ $labels.instance }}"
       - alert: HearsayNoLeader
         # Work that returns is elected again after a second, so one scrape without a leader is normal.
-        expr: sum by (cluster, task) (max_over_time(hearsay_leader{task!=""}[2m])) == 0
+        expr: sum by (job, namespace, cluster, task) (max_over_time(hearsay_leader{task!=""}[2m])) == 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: No member of {{ $labels.cluster }} leads {{ $labels.task }}
+          summary: No member of {{ or $labels.cluster $labels.job }} leads {{ $labels.task }}
           description: The candidates have no quorum, none matches the filter, or the work exits immediately.
       - alert: HearsayLocksLost
         expr: increase(hearsay_locks_lost_total[10m]) > 0
@@ -63,16 +108,16 @@ groups:
           description: The process was paused, blocked or partitioned for longer than its lease. Search its log for "lock lost".
       - alert: HearsayLockWaitsSlow
         expr: >-
-          histogram_quantile(0.9, sum by (cluster, le) (rate(hearsay_lock_wait_seconds_bucket[5m]))) > 5
+          histogram_quantile(0.9, sum by (job, namespace, cluster, le) (rate(hearsay_lock_wait_seconds_bucket[5m]))) > 5
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: One in ten calls of lock in {{ $labels.cluster }} waits for over 5 s
+          summary: One in ten calls of lock in {{ or $labels.cluster $labels.job }} waits for over 5 s
           description: A lock is contended or held for long, or voters are missing.
       - alert: HearsayRequestsSlow
         expr: >-
-          histogram_quantile(0.99, sum by (cluster, topic, le) (rate(hearsay_request_duration_seconds_bucket[5m]))) > 2.5
+          histogram_quantile(0.99, sum by (job, namespace, cluster, topic, le) (rate(hearsay_request_duration_seconds_bucket[5m]))) > 2.5
         for: 10m
         labels:
           severity: warning

@@ -351,6 +351,14 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   ],
 }
 
+/** Counts problems by code. Every code is present, so that a resolved problem's metric returns to 0. */
+export function countByCode(problems: readonly Problem[]): Record<ProblemCode, number> {
+  const zeros = Object.keys(PROBLEM_TEXTS).map((code) => [code, 0])
+  const counts = Object.fromEntries(zeros) as Record<ProblemCode, number>
+  for (const { code } of problems) counts[code]++
+  return counts
+}
+
 /** Converts the raw result of a health check to a public `Problem`, by adding its message and remedy. */
 function toProblem(found: Finding): Problem {
   const code = found.code as ProblemCode

@@ -40,6 +40,7 @@ const SECTIONS_WITH_OWN_METRICS: ReadonlySet<string> = new Set([
   'fallbacks',
   'malformed',
   'healthy',
+  'problems',
   'leaders',
   'locks',
   'messagesSent',
@@ -135,6 +136,12 @@ export function families(metrics: Metrics, version: string): Family[] {
       'min',
       '1 while this member is healthy, else 0. Warnings do not count.',
       metrics.healthy,
+    ),
+    gauge(
+      'problems',
+      'max',
+      'Current health problems of this member, including warnings, by problem code.',
+      Object.entries(metrics.problems ?? {}).map(([code, value]) => ({ labels: { code }, value })),
     ),
     gauge(
       'members',

@@ -1,6 +1,7 @@
 import type { Counters } from '../../addon/counters.js'
 import type { CacheMetrics } from '../../common/cache-metrics.js'
 import type { LockMetrics } from '../../coordination/observer.js'
+import type { ProblemCode } from '../../health/health.js'
 
 /** A snapshot of counters and gauges, grouped by component. All values are finite numbers. */
 export interface Metrics extends LockMetrics {
@@ -70,4 +71,6 @@ export interface Metrics extends LockMetrics {
   tracing: { malformed: number; oversized: number }
   /** 1 if this member is healthy, otherwise 0. `health()` has the reasons. */
   healthy: number
+  /** The number of current problems in `health()`, including warnings, for every problem code. */
+  problems: Record<ProblemCode, number>
 }

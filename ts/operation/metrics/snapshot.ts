@@ -3,7 +3,7 @@ import { droppedBy } from '../../common/dropped.js'
 import { malformedIn } from '../../common/malformed.js'
 import type { Telemetry } from '../../common/telemetry.js'
 import { blockedMs } from '../../health/blocked.js'
-import type { Health } from '../../health/health.js'
+import { countByCode, type Health } from '../../health/health.js'
 import { fallbacksOf } from '../../internals.js'
 import type { NativeCluster } from '../../native.js'
 import type { Metrics } from './metrics.js'
@@ -26,6 +26,7 @@ export function snapshot(
 ): Metrics {
   const [waiting = 0, dropped = 0] = addon.eventCounts()
   const native = addon.metrics() as unknown as Metrics
+  const { healthy, problems } = cluster.health()
   return {
     ...native,
     ...counted,
@@ -37,6 +38,7 @@ export function snapshot(
     malformed: { ...malformed, 'hearsay/operator': malformedIn(cluster) ?? 0 },
     caches: Object.fromEntries(attachedCaches(cluster).map((part) => [part.name, part.metrics()])),
     tracing: { ...telemetry.tracing.counts },
-    healthy: cluster.health().healthy ? 1 : 0,
+    healthy: healthy ? 1 : 0,
+    problems: countByCode(problems),
   }
 }
