@@ -196,6 +196,8 @@ export class Components {
     internals.locks = this.locks
     internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
     internals.valueBytesMax = options.limits?.valueBytesMax
+    internals.label = options.cluster
+    internals.hasStorage = Boolean(options.storage)
   }
 
   /** Joins a leader election. `space` is the name of a namespace, or empty for the cluster itself. */

@@ -30,6 +30,9 @@ export interface ClusterInternals {
   roundTrips?: RoundTrips
   /** The option `limits.valueBytesMax`. */
   valueBytesMax?: number | undefined
+  /** The option `cluster`. */
+  label?: string
+  hasStorage?: boolean
 
   // Registered by caches, counters, integrations and HTTP handlers.
 

@@ -1,28 +1,18 @@
 import { once } from 'node:events'
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import test, { type ExecutionContext } from 'ava'
+import test from 'ava'
 import { Progress } from '../../ts/cli/progress.js'
 import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
+import { commandsOn, scratch } from '../support/backups.js'
 import { hearsay, start } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 const HOUR_MS = 3_600_000
-
-function scratch(t: ExecutionContext): string {
-  const directory = mkdtempSync(join(tmpdir(), 'hearsay-data-'))
-  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
-  return directory
-}
-
-/** Returns a function that runs commands against `cluster`. */
-async function commandsOn(cluster: Cluster) {
-  const { url } = await cluster.listen({ port: 0, allowBackup: true })
-  return (args: string[], input?: string) => hearsay(args, { HEARSAY_HTTP: url }, input)
-}
 
 test('a new cluster is restored from a backup, with namespaces, counters, claims and expiry times', async (t) => {
   const file = join(scratch(t), 'state.backup')
@@ -149,6 +139,36 @@ test('a failed backup keeps the previous file', async (t) => {
   t.is(code, 1)
   t.regex(stderr, /allowBackup/)
   t.deepEqual([readdirSync(directory), readFileSync(file, 'utf8')], [['state.backup'], 'previous'])
+})
+
+const testWithSignals = process.platform === 'win32' ? test.skip : test.serial
+
+testWithSignals('a terminated backup fails and leaves no file', async (t) => {
+  const directory = scratch(t)
+  const stalled = createServer((_, response) => response.flushHeaders()).listen(0, '127.0.0.1')
+  t.teardown(() => stalled.close())
+  await once(stalled, 'listening')
+  const http = `127.0.0.1:${(stalled.address() as AddressInfo).port}`
+  for (const signal of ['SIGTERM', 'SIGHUP', 'SIGINT'] as const) {
+    const job = start(['backup', join(directory, 'state.backup'), '--http', http])
+    await until(() => readdirSync(directory).length === 1)
+    job.process.kill(signal)
+    t.not((await job.ended).code, 0)
+    t.deepEqual(readdirSync(directory), [], signal)
+  }
+})
+
+test('a backup or an export into a broken pipe fails', async (t) => {
+  await using a = await Cluster.start()
+  a.state.set('k', 1)
+  const { url } = await a.listen({ port: 0, allowBackup: true })
+  for (const command of ['backup -', 'kv export']) {
+    const job = start([...command.split(' '), '--http', url])
+    job.process.stdout?.destroy()
+    const { code, stderr } = await job.ended
+    t.is(code, 1)
+    t.regex(stderr, /^hearsay: the output cannot be written: .*\n$/)
+  }
 })
 
 test('export and import move keys with their TTLs', async (t) => {

@@ -28,6 +28,17 @@ function createLogger(args: Args, colour: boolean, output: Context['output']): L
   return Object.fromEntries(LEVELS.slice(least).map((level) => [level, write(level)]))
 }
 
+/** Parses `--limit NAME=NUMBER`. `Cluster.start` validates the names and ranges. */
+function limitsFromArgs(args: Args): ClusterOptions['limits'] {
+  const limits = args.pairs('limit').map(([name, text]): [string, number] => {
+    // Accept numbers as they are written in code and in the manual.
+    if (!/^\d+(?:[_,]\d{3})*$/.test(text))
+      throw new UsageError(`--limit ${name} must be a whole number, got '${text}'`)
+    return [name.replace(/^limits\./, ''), Number(text.replace(/[_,]/g, ''))]
+  })
+  return Object.fromEntries(limits)
+}
+
 function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): ClusterOptions {
   const storage = args.text('storage')
   return {
@@ -43,6 +54,7 @@ function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): Cluster
     profile: args.text('profile') as ClusterOptions['profile'],
     ...(args.flag('manual-bootstrap') ? { locks: { bootstrap: 'manual' } } : {}),
     storage: storage === undefined ? undefined : { path: storage },
+    limits: limitsFromArgs(args),
   }
 }
 
@@ -147,6 +159,11 @@ const agent: Command = {
       help: 'encryption keys, one per line; the first encrypts; key rotation updates the file',
     },
     storage: { value: 'FOLDER', help: 'directory that persists the state across restarts' },
+    limit: {
+      multiple: true,
+      value: 'NAME=NUMBER',
+      help: 'a field of the option limits, such as valueBytesMax=4194304; may be repeated',
+    },
     profile: { value: 'NAME', help: 'local, lan (default) or wan' },
     'manual-bootstrap': { help: 'grants no locks before hearsay bootstrap-locks has run on one member' },
     http: { value: 'HOST:PORT', help: 'address of the HTTP API; default HEARSAY_HTTP or 127.0.0.1:7947' },

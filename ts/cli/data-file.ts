@@ -1,11 +1,15 @@
 // Reads and writes the files of imports, exports and backups in chunks. `-` stands for stdin or stdout.
 import { randomBytes } from 'node:crypto'
+import { rmSync } from 'node:fs'
 import { open, realpath, rename, rm, stat } from 'node:fs/promises'
-import { messageOf } from '../common/errors.js'
+import { constants } from 'node:os'
+import { dirname } from 'node:path'
+import { attempt, messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
-import { UsageError } from './args.js'
+import { CommandFailed, UsageError } from './args.js'
 
 const CHUNK_BYTES = 1 << 16
+const TERMINATION_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
 
 /** An input file that can be read several times. Each call returns its content from the beginning. */
 export type InputFile = () => AsyncIterable<Uint8Array> | Iterable<Uint8Array>
@@ -51,18 +55,54 @@ export type Sink = (data: string | Uint8Array) => Promise<void>
 /** Writes to stdout with backpressure. Write errors are left to the `error` listener in `main.ts`. */
 export const stdout: Sink = (data) => new Promise((resolve) => process.stdout.write(data, () => resolve()))
 
+/** Like {@link stdout}, but rejects after a broken pipe, because a truncated copy must not look like a success. */
+const checkedStdout: Sink = (data) =>
+  new Promise((resolve, reject) =>
+    process.stdout.write(data, (error) =>
+      error ? reject(new CommandFailed(`the output cannot be written: ${error.message}`)) : resolve(),
+    ),
+  )
+
+/**
+ * Until the returned function is called, a termination signal removes the file and exits the process. The
+ * removal waits for `created`, because a pending `open` could otherwise create the file afterwards.
+ */
+function removeOnSignal(path: string, created: () => Promise<unknown>): () => void {
+  const handle = (signal: NodeJS.Signals): void => {
+    const exit = (): never => {
+      attempt(() => rmSync(path, { force: true }))
+      process.exit(128 + constants.signals[signal])
+    }
+    created().then(exit, exit)
+  }
+  for (const signal of TERMINATION_SIGNALS) process.on(signal, handle)
+  return () => {
+    for (const signal of TERMINATION_SIGNALS) process.off(signal, handle)
+  }
+}
+
+/** Makes a rename survive a power failure, on the platforms and file systems that can sync a directory. */
+async function syncDirectory(path: string): Promise<void> {
+  const directory = await open(path).catch(() => undefined)
+  await directory?.sync().catch(() => {})
+  await directory?.close()
+}
+
 /**
  * Lets `work` write an output file atomically, with mode 600. The file is created or replaced only after
  * `work` has succeeded and the data is on disk.
  */
 export async function withOutputFile<T>(path: string, work: (sink: Sink) => Promise<T>): Promise<T> {
-  if (path === '-') return await work(stdout)
+  if (path === '-') return await work(checkedStdout)
   const existing = await stat(path).catch(() => undefined)
   // Write directly to a device or a named pipe, because renaming a temporary file would replace it.
   const isReplaced = existing === undefined || existing.isFile()
   const target = existing?.isFile() ? await realpath(path) : path
   const temporary = isReplaced ? `${target}.${randomBytes(4).toString('hex')}.partial` : target
-  const file = await open(temporary, isReplaced ? 'wx' : 'w', 0o600).catch((error) => {
+  const stopHandlingSignals = isReplaced ? removeOnSignal(temporary, () => opening) : undefined
+  const opening = open(temporary, isReplaced ? 'wx' : 'w', 0o600)
+  const file = await opening.catch((error) => {
+    stopHandlingSignals?.()
     throw new UsageError(`cannot write ${plain(path)}: ${messageOf(error).replace(/, open '.*/s, '')}`)
   })
   try {
@@ -71,9 +111,11 @@ export async function withOutputFile<T>(path: string, work: (sink: Sink) => Prom
     await file.sync()
     await file.close()
     await rename(temporary, target)
+    await syncDirectory(dirname(target))
     return result
   } finally {
     await file.close()
     if (isReplaced) await rm(temporary, { force: true })
+    stopHandlingSignals?.()
   }
 }

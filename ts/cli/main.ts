@@ -184,6 +184,8 @@ async function run(args: readonly string[]): Promise<void> {
  */
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (commandName === 'agent') return
+  // These commands fail by themselves if they cannot write all their data.
+  if (commandName === 'backup' || commandName === 'kv export') return
   if (error.code === 'EPIPE') process.exit(0)
   process.stderr.write(`hearsay: the output cannot be written: ${error.message}\n`, () => process.exit(1))
 })

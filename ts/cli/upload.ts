@@ -15,7 +15,7 @@ const BATCH_ENTRIES_MAX = 1_000
  */
 const BATCH_BYTES_MAX = 60_000
 
-/** The `--dry-run` option of `kv import` and `restore`. */
+/** The `--dry-run` option of `kv import`. */
 export const DRY_RUN_OPTION = { 'dry-run': { help: 'validate the file, and write nothing' } } as const
 
 /** An entry in the format of the HTTP API, and its line in the file. */
@@ -30,16 +30,9 @@ interface UploadCounts {
   expired: number
 }
 
-async function* groupIntoBatches(
-  uploads: AsyncIterable<UploadEntry>,
-  counts: UploadCounts,
-): AsyncGenerator<UploadEntry[]> {
-  let [batch, bytes]: [UploadEntry[], number] = [[], 0]
+async function* groupIntoBatches<T extends UploadEntry>(uploads: AsyncIterable<T>): AsyncGenerator<T[]> {
+  let [batch, bytes]: [T[], number] = [[], 0]
   for await (const upload of uploads) {
-    if (upload.entry === undefined) {
-      counts.expired++
-      continue
-    }
     const size = Buffer.byteLength(JSON.stringify(upload.entry))
     if (batch.length === BATCH_ENTRIES_MAX || (batch.length > 0 && bytes + size > BATCH_BYTES_MAX)) {
       yield batch
@@ -52,51 +45,90 @@ async function* groupIntoBatches(
   yield batch
 }
 
+/** Describes a pass that writes, for its progress line. `verb` is a past tense such as `imported`. */
+interface WritingPass {
+  readonly verb: string
+  readonly total: number
+}
+
+/** Finds the line of the file that a member's error is about. */
+function locateError(
+  error: unknown,
+  batch: readonly UploadEntry[],
+): { line: number | undefined; reason: string } {
+  const [, index, reason = messageOf(error)] = /^entries\[(\d+)\]: (.*)$/s.exec(messageOf(error)) ?? []
+  // A member rejects an oversized body before it reads the entries. Such an entry is alone in its batch.
+  const isOversized =
+    error instanceof ErrorResponse && (error.code === 'ERR_HEARSAY_VALUE' || error.status === 413)
+  return { line: batch[isOversized && batch.length === 1 ? 0 : Number(index)]?.line, reason }
+}
+
+/**
+ * Runs one pass over a file, with progress, and adds the line and the outcome to any error. Without `writing`,
+ * the pass only validates. `send` returns how many entries it has handled, and the result is their total.
+ */
+export function sendInBatches<T extends UploadEntry>(
+  { json }: Context,
+  uploads: AsyncIterable<T>,
+  writing: WritingPass | undefined,
+  send: (batch: readonly T[]) => Promise<number>,
+): Promise<number> {
+  return withProgress(json, async (progress) => {
+    let [batch, done]: [T[], number] = [[], 0]
+    try {
+      for await (batch of groupIntoBatches(uploads)) {
+        done += await send(batch)
+        progress.show(
+          writing === undefined
+            ? `validated ${formatKeyCount(done)}`
+            : `${writing.verb} ${done.toLocaleString('en-US')} of ${formatKeyCount(writing.total)}`,
+        )
+      }
+      return done
+    } catch (error) {
+      const { line, reason } = locateError(error, batch)
+      const cause = line === undefined ? messageOf(error) : `line ${line}: ${reason}`
+      const written =
+        line === undefined ? `At least ${formatKeyCount(done)} of the file` : 'The keys before this line'
+      const message = `${cause}. ${writing ? `${written} were` : 'Nothing was'} written.`.replace(
+        /\?\. /,
+        '? ',
+      )
+      if (error instanceof ErrorResponse) throw new ErrorResponse(error.status, error.code, message)
+      throw error instanceof CommandFailed || writing ? new CommandFailed(message) : error
+    }
+  })
+}
+
 /**
  * Validates and then writes all entries that `read` returns, and prints the result. `verb` is a past tense
  * such as `imported`.
  */
 export async function upload(
-  { client, args, json, output }: Context,
+  context: Context,
   path: string,
   verb: string,
   read: () => AsyncIterable<UploadEntry>,
 ): Promise<void> {
-  const pass = (dryRun: boolean, total?: number): Promise<UploadCounts> =>
-    withProgress(json, async (progress) => {
-      const counts = { written: 0, expired: 0 }
-      let batch: UploadEntry[] = []
-      try {
-        for await (batch of groupIntoBatches(read(), counts)) {
-          const body = { entries: batch.map(({ entry }) => entry), dryRun }
-          const answer = await client.request<UploadCounts>(path, { method: 'POST', body })
-          counts.written += dryRun ? batch.length : answer.written
-          counts.expired += answer.expired
-          const done = counts.written.toLocaleString('en-US')
-          progress.show(
-            total === undefined
-              ? `validated ${formatKeyCount(counts.written)}`
-              : `${verb} ${done} of ${formatKeyCount(total)}`,
-          )
-        }
-        return counts
-      } catch (error) {
-        const [, index, reason] = /^entries\[(\d+)\]: (.*)$/s.exec(messageOf(error)) ?? []
-        const line = batch[Number(index)]?.line
-        const cause = line === undefined ? messageOf(error) : `line ${line}: ${reason}`
-        const written =
-          line === undefined
-            ? `At least ${formatKeyCount(counts.written)} of the file`
-            : 'The keys before this line'
-        const message = `${cause}. ${dryRun ? 'Nothing was' : `${written} were`} written.`.replace(
-          /\?\. /,
-          '? ',
-        )
-        if (error instanceof ErrorResponse) throw new ErrorResponse(error.status, error.code, message)
-        throw error instanceof CommandFailed || !dryRun ? new CommandFailed(message) : error
+  const { client, args, json, output } = context
+  const pass = async (writing?: WritingPass): Promise<UploadCounts> => {
+    const dryRun = writing === undefined
+    let expired = 0
+    async function* unexpired(): AsyncGenerator<UploadEntry> {
+      for await (const upload of read()) {
+        if (upload.entry === undefined) expired++
+        else yield upload
       }
+    }
+    const written = await sendInBatches(context, unexpired(), writing, async (batch) => {
+      const body = { entries: batch.map(({ entry }) => entry), dryRun }
+      const answer = await client.request<UploadCounts>(path, { method: 'POST', body })
+      expired += answer.expired
+      return dryRun ? batch.length : answer.written
     })
-  const valid = await pass(true)
+    return { written, expired }
+  }
+  const valid = await pass()
   const keys = valid.written + valid.expired
   if (keys === 0 && !json) warn('the file has no keys')
   if (args.flag('dry-run')) {
@@ -105,7 +137,7 @@ export async function upload(
       `the file is valid and has ${formatKeyCount(keys)}; nothing was written\n`,
     )
   }
-  const { written, expired } = await pass(false, valid.written)
+  const { written, expired } = await pass({ verb, total: valid.written })
   const skipped = expired === 0 ? '' : `; skipped ${formatKeyCount(expired)} that had expired`
   output({ keys, written, expired }, `${verb} ${formatKeyCount(written)}${skipped}\n`)
 }

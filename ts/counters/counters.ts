@@ -3,6 +3,7 @@ import { writeKeyIgnoringQuota } from '../addon/natives.js'
 import type { Cluster } from '../cluster.js'
 import { beforeLeaving } from '../common/attached.js'
 import { argument, fitsUtf8, integer, object, only, show } from '../common/check.js'
+import { COUNTERS_NAMESPACE_PREFIX } from '../common/counter-layout.js'
 import { attempt, codeOf, HearsayError, messageOf } from '../common/errors.js'
 import { isAnything } from '../common/shapes.js'
 import { after, performance, type Timer } from '../common/timers.js'
@@ -72,7 +73,7 @@ export class ClusterCounters implements Counters {
   constructor(cluster: CountersCluster, name: string, ttlMs: number | undefined, now: () => number) {
     // The cast is safe: every cluster has a `health` method, although the `CountersCluster` type omits it.
     this.#cluster = cluster as Cluster
-    this.#space = cluster.namespace(`counters/${name}`, { codec: 'json' })
+    this.#space = cluster.namespace(COUNTERS_NAMESPACE_PREFIX + name, { codec: 'json' })
     const inbound = new Inbound(this.#space)
     const run = randomBytes(8).toString('base64url')
     const { state, name: space } = this.#space

@@ -1,18 +1,18 @@
-// Counters are stored in the shared state as three kinds of entries (docs/protocol/counters.md):
-//
-// - A part, at `KEY \0 PERIOD \0 RUN`, is what one process has added to a counter in one 12-hour period.
-// - A base, at `KEY \0`, is `[upTo, sum]`: the sum of all the counter's parts up to the period `upTo`.
-// - The floor, at `\0`, is the `upTo` that applies to every counter without a base.
-//
-// Folding compacts old parts into the base. Sums are decimal strings, so that they stay exact beyond 2^53.
-
+import {
+  type Base,
+  counterKeyOf,
+  FLOOR_KEY,
+  isBase,
+  isPeriod,
+  isSum,
+  PERIOD_MS,
+  periodOf,
+} from '../common/counter-layout.js'
 import { codeOf } from '../common/errors.js'
-import { type Shape, tupleOf } from '../common/shapes.js'
 import type { WaitOptions } from '../common/wait.js'
 import type { Inbound } from '../messages/inbound.js'
 import type { State } from '../state/state.js'
 
-export const PERIOD_MS = 43_200_000
 /**
  * How long after a period ends its additions are folded (compacted). This allows 12 hours for a network
  * partition, and one more hour for the replicas to converge.
@@ -20,19 +20,6 @@ export const PERIOD_MS = 43_200_000
 const FOLD_AFTER_MS = 46_800_000
 /** Number of counters that are folded (compacted) concurrently. */
 const FOLD_BATCH_SIZE = 32
-export const FLOOR_KEY = '\0'
-
-type Base = [upTo: number, sum: string]
-
-const isPeriod = (value: unknown): value is number => Number.isSafeInteger(value)
-export const isSum = (value: unknown): value is string =>
-  typeof value === 'string' && /^-?\d{1,40}$/.test(value)
-const isBase: Shape<Base> = tupleOf<Base>(isPeriod, isSum)
-
-/** Extracts the counter's key from the state key of one of its entries. */
-export const counterKeyOf = (stateKey: string): string => stateKey.split('\0', 1)[0] ?? ''
-/** Extracts the period number from a state key of the form `KEY \0 PERIOD \0 RUN`; NaN for other keys. */
-export const periodOf = (stateKey: string): number => Number.parseInt(stateKey.split('\0', 2)[1] ?? '', 10)
 
 const sumOfParts = (parts: Iterable<[string, bigint]>): bigint =>
   [...parts].reduce((sum, [, part]) => sum + part, 0n)

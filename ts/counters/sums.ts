@@ -1,7 +1,8 @@
 import { BoundedMap } from '../common/bounded.js'
+import { counterKeyOf, FLOOR_KEY, isSum, periodOf } from '../common/counter-layout.js'
 import { performance } from '../common/timers.js'
 import type { Inbound } from '../messages/inbound.js'
-import { type CounterSnapshot, counterKeyOf, FLOOR_KEY, isSum, type Ledger, periodOf } from './ledger.js'
+import type { CounterSnapshot, Ledger } from './ledger.js'
 
 /** Maximum number of counters whose sums are cached. */
 const CACHED_SUMS_MAX = 10_000

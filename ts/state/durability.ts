@@ -53,6 +53,11 @@ export class Durability {
     }
   }
 
+  /** Waits like a `spread` to all live members, but resolves with the missing members after a timeout. */
+  acknowledgements(key: string, timeoutMs: number): Promise<Acknowledged> {
+    return this.#spreadToAll(key, undefined, timeoutMs, undefined)
+  }
+
   /** Implements `State.flush`. */
   async flush(options: WaitOptions | undefined): Promise<void> {
     const native = this.#host.native()

@@ -1,4 +1,4 @@
-//! The methods of [`NativeCluster`] that read TTLs and snapshots.
+//! The methods of [`NativeCluster`] that read TTLs, snapshots and the store's free space.
 
 use napi_derive::napi;
 
@@ -48,5 +48,18 @@ impl NativeCluster {
     #[napi]
     pub fn close_snapshot(&self, id: u32) -> Result<(), JsError> {
         self.update(|gossip, _| gossip.close_snapshot(id))
+    }
+
+    /// The bytes that a key's value or tombstone occupies, or null if a write of the key would add an entry.
+    #[napi]
+    pub fn stored_bytes(&self, key: String) -> Result<Option<f64>, JsError> {
+        self.read(|gossip, _| gossip.stored_bytes(key.as_bytes()).map(|bytes| bytes as f64))
+    }
+
+    /// How many more entries, and how many more bytes, the store's limits allow.
+    #[napi]
+    pub fn free_space(&self) -> Result<Vec<f64>, JsError> {
+        let (entries, bytes) = self.read(|gossip, _| gossip.free_space())?;
+        Ok(vec![entries as f64, bytes as f64])
     }
 }

@@ -219,8 +219,15 @@ export class Sessions {
   async #watchMarkers(): Promise<void> {
     const { state } = this.#space
     try {
-      for await (const { type, key } of state.watch(DESTROYED_PREFIX))
-        if (type === 'set') state.delete(SESSION_PREFIX + key.slice(DESTROYED_PREFIX.length))
+      for await (const { type, key } of state.watch(DESTROYED_PREFIX)) {
+        const sid = key.slice(DESTROYED_PREFIX.length)
+        // A restore deletes the marker to bring the session back, possibly before this loop has seen the marker.
+        if (type === 'set' && state.has(key)) state.delete(SESSION_PREFIX + sid)
+        else if (type === 'delete') {
+          this.#recentWrites.delete(sid)
+          this.#destroyedUnknown.delete(sid)
+        }
+      }
     } catch {
       // The cluster has stopped.
     }

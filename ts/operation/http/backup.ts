@@ -1,19 +1,18 @@
-// Backup and restore of the whole state, including namespaces that the HTTP API does not otherwise expose.
+// Backup of the whole state, including namespaces that the HTTP API does not otherwise expose.
 // The file format is in docs/backup.md.
 import { createHash } from 'node:crypto'
 import type { ServerResponse } from 'node:http'
-import { writeIgnoringQuotas } from '../../addon/natives.js'
 import { Reader } from '../../addon/reader.js'
-import { argument, checkKey, integer, object, string } from '../../common/check.js'
 import { attempt, callAddon, HearsayError, messageOf } from '../../common/errors.js'
 import { plainJson } from '../../common/plain.js'
 import { after, epochMs, setImmediate } from '../../common/timers.js'
 import { writeBuffersOf } from '../../common/write-buffers.js'
+import { internalsOf } from '../../internals.js'
 import type { NativeCluster } from '../../native.js'
-import { hostOf, TTL_MAX_MS } from '../../state/state.js'
+import { hostOf } from '../../state/state.js'
 import { SPACES } from '../../state/watchers.js'
+import type { OperatedCluster } from '../operated.js'
 import { BACKUP_FORMAT, type BackupEntry, type BackupHeader } from './backup-format.js'
-import { type BatchWrite, writeBatch } from './batch.js'
 import type { RouteCall } from './call.js'
 import { COMMON_HEADERS, describeError, HttpError } from './reply.js'
 
@@ -27,22 +26,34 @@ const PROBLEMS_THAT_BLOCK_REPLICATION: ReadonlySet<string> = new Set([
   'isolated',
   'member-dead',
   'state-differs',
+  'state-behind',
   'clock-off',
 ])
 
-function checkSynced(native: NativeCluster): void {
+/** Throws unless this member has the state of its cluster. */
+export function checkSynced(
+  cluster: OperatedCluster,
+  native: NativeCluster,
+  _purpose: 'backup' | 'restore',
+): void {
   if (callAddon(native, (n) => n.isReady() && n.mayLock())) return
-  throw new HttpError(
-    503,
-    "this member has not received the cluster's state yet: retry, or use another member",
-  )
+  const causes = ["this member has not received the cluster's state yet", ...cluster.health().reasons]
+  throw new HttpError(503, `${causes.join('; ')}. Retry, or use another member`)
+}
+
+/** Describes the problems that can keep writes from replicating between this member and others. */
+export function replicationWarnings(cluster: OperatedCluster): string[] {
+  const { problems } = cluster.health()
+  return problems
+    .filter(({ code }) => PROBLEMS_THAT_BLOCK_REPLICATION.has(code))
+    .map(({ message }) => message)
 }
 
 /**
- * Writes this member's buffered counter additions, so that the snapshot has them. Returns a warning for each
+ * Writes this member's buffered counter additions, so that the state has them. Returns a warning for each
  * buffer that fails.
  */
-function flushBuffers(cluster: object): string[] {
+export function flushBuffers(cluster: object): string[] {
   return writeBuffersOf(cluster).flatMap((buffer) => {
     try {
       buffer.flush()
@@ -83,20 +94,18 @@ function writeWithBackpressure(response: ServerResponse, lines: string): Promise
 /** Streams a point-in-time snapshot of this member's replica. */
 export async function backup({ cluster, state, response }: RouteCall): Promise<void> {
   const host = hostOf(state)
-  checkSynced(host.native())
+  checkSynced(cluster, host.native(), 'backup')
   const { problems } = cluster.health()
   if (problems.some(({ code, evidence }) => code === 'store-full' && evidence.refused !== 0)) {
     const message =
       "this member's store is full and lacks keys, so a backup would be incomplete: use another member"
     throw new HearsayError('ERR_HEARSAY_STORE_FULL', message)
   }
-  const warnings = problems
-    .filter(({ code }) => PROBLEMS_THAT_BLOCK_REPLICATION.has(code))
-    .map(({ message }) => message)
-  warnings.push(...flushBuffers(cluster))
+  const warnings = [...replicationWarnings(cluster), ...flushBuffers(cluster)]
   const header: BackupHeader = {
     format: BACKUP_FORMAT,
     version: 1,
+    cluster: internalsOf(cluster).label ?? '',
     member: cluster.self.name,
     takenAt: new Date(epochMs()).toISOString(),
     warnings,
@@ -134,31 +143,4 @@ export async function backup({ cluster, state, response }: RouteCall): Promise<v
   } finally {
     attempt(() => host.native().closeSnapshot(id))
   }
-}
-
-const backupEntryShape = object({ namespace: string, key: string, base64: string, expiresAt: integer(1) })
-
-function parseBackupEntry(entry: unknown): BatchWrite {
-  const { namespace, key, base64, expiresAt } = argument(backupEntryShape, entry, 'entry')
-  checkKey(key)
-  const bytes = Buffer.from(base64 ?? '', 'base64')
-  if (bytes.toString('base64') !== base64) throw new HttpError(400, 'base64 must be a string of base64')
-  return {
-    key: namespace === undefined ? key : `${SPACES}${namespace}\0${key}`,
-    bytes,
-    ttlMs: expiresAt === undefined ? undefined : Math.min(expiresAt - epochMs(), TTL_MAX_MS),
-  }
-}
-
-/**
- * Writes a batch of entries from a backup as new writes. The result includes `stored`, the number of keys in
- * the state, so that the command line can check whether the cluster is empty.
- */
-export async function restore(call: RouteCall): Promise<object> {
-  const { cluster, state } = call
-  checkSynced(hostOf(state).native())
-  // Bypass namespace quotas, as replication does, because the original cluster already accepted these
-  // entries.
-  const counts = await writeBatch(call, parseBackupEntry, (write) => writeIgnoringQuotas(cluster, write))
-  return { ...counts, stored: cluster.metrics().store.keys }
 }

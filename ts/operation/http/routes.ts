@@ -13,12 +13,13 @@ import type { OperatedCluster } from '../operated.js'
 import { isKeyId, keyId } from '../operator/key-id.js'
 import { queryLocks } from '../operator/query.js'
 import { changeKeys, listKeys } from '../operator/rotation.js'
-import { backup, restore } from './backup.js'
+import { backup } from './backup.js'
 import { importKeys } from './batch.js'
 import type { RouteCall } from './call.js'
 import { describeMembers } from './members.js'
 import { sendPage } from './page.js'
 import { EventStream, HttpError, sendText } from './reply.js'
+import { restore } from './restore.js'
 import {
   deleteKey,
   getKey,
@@ -323,7 +324,14 @@ export const routes: readonly Route[] = [
   // Backup is a POST so that it is written to the audit log, and so that neither the read-only token nor
   // another site's page can request it.
   { method: 'POST', at: '/v1/backup', isBackup: true, answer: backup },
-  { method: 'POST', at: '/v1/restore', isBackup: true, ...BATCH_ROUTE_SETTINGS, answer: restore },
+  {
+    method: 'POST',
+    at: '/v1/restore',
+    isBackup: true,
+    ...BATCH_ROUTE_SETTINGS,
+    body: [...BATCH_ROUTE_SETTINGS.body, 'replicate', 'flush'],
+    answer: restore,
+  },
   {
     method: 'GET',
     at: '/v1/ring/',

@@ -4,9 +4,10 @@ import { countMalformed } from '../../common/malformed.js'
 import { keyringOf } from '../../internals.js'
 import { keys } from '../../options/check.js'
 import type { OperatedCluster } from '../operated.js'
+import { flushState } from './flush.js'
 import { installProof, keyId } from './key-id.js'
 import { heldLocks, report } from './report.js'
-import { type Answers, isRequest } from './shapes.js'
+import { type Answers, isRequest, UNSUPPORTED_REQUEST } from './shapes.js'
 
 /** Maximum locks in one member's answer. */
 const LISTED_LOCKS_MAX = 1_000
@@ -15,16 +16,21 @@ const LISTED_LOCKS_MAX = 1_000
  * Answers another member's request for this member's status report, locks or encryption keys. An unsupported
  * request is counted as malformed and rejected.
  */
-export function answer(cluster: OperatedCluster, request: unknown): Answers[keyof Answers] {
+export function answer(
+  cluster: OperatedCluster,
+  request: unknown,
+): Answers[keyof Answers] | Promise<Answers[keyof Answers]> {
   if (!isRequest(request)) {
     countMalformed(cluster)
-    throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this version does not support the request')
+    throw new HearsayError('ERR_HEARSAY_ARGUMENT', UNSUPPORTED_REQUEST)
   }
   switch (request.ask) {
     case 'report':
       return report(cluster)
     case 'locks':
       return heldLocks(cluster, LISTED_LOCKS_MAX)
+    case 'flush':
+      return flushState(cluster)
     case 'keys': {
       if (request.change !== undefined) changeLocalKeys(cluster, request.change, request.id ?? '')
       const { keys, unsaved } = keyringOf(cluster)

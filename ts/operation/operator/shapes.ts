@@ -18,7 +18,11 @@ import type { HeldLocks, Report } from './report.js'
 export type OperatorRequest =
   | { ask: 'report' }
   | { ask: 'locks' }
+  | { ask: 'flush' }
   | { ask: 'keys'; change?: 'use' | 'remove'; id?: string }
+
+/** The error message for an unknown request. It identifies older releases, so it must not change. */
+export const UNSUPPORTED_REQUEST = 'this version does not support the request'
 
 /** The fingerprints of one member's encryption keys. The member encrypts with the first key. */
 export interface KeysAnswer {
@@ -31,6 +35,8 @@ export interface KeysAnswer {
 export interface Answers {
   report: Report
   locks: HeldLocks
+  /** `onDisk` is false if the member has no `storage`. */
+  flush: { onDisk: boolean }
   keys: KeysAnswer
 }
 
@@ -56,6 +62,7 @@ const ANSWER_VALIDATORS: { readonly [K in keyof Answers]: Shape<Answers[K]> } = 
     locks: isHeldLocks,
   }),
   locks: isHeldLocks,
+  flush: recordOf<Answers['flush']>({ onDisk: isBoolean }),
   keys: recordOf<KeysAnswer>({ keys: listOf(isKeyId), unsaved: optional(isString) }),
 }
 
@@ -66,6 +73,6 @@ export const isAnswer = <K extends keyof Answers>(ask: K, value: unknown): value
 /** Whether a value is a request that this version understands. */
 export function isRequest(value: unknown): value is OperatorRequest {
   const { ask, change, id } = (value ?? {}) as Record<string, unknown>
-  if (ask !== 'keys') return ask === 'report' || ask === 'locks'
+  if (ask !== 'keys') return ask === 'report' || ask === 'locks' || ask === 'flush'
   return change === undefined || ((change === 'use' || change === 'remove') && typeof id === 'string')
 }

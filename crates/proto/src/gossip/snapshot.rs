@@ -1,4 +1,4 @@
-//! Commands for point-in-time snapshots of the store.
+//! Commands for point-in-time snapshots of the store, and for checking that a restore fits.
 
 use super::Gossip;
 use crate::store::SnapshotPage;
@@ -19,5 +19,15 @@ impl Gossip {
     /// Frees a snapshot.
     pub fn close_snapshot(&mut self, id: u32) {
         self.store.close_snapshot(id);
+    }
+
+    /// The bytes that a key's value or tombstone occupies. `None` if a write of the key would add an entry.
+    pub fn stored_bytes(&self, key: &[u8]) -> Option<usize> {
+        self.store.stored_bytes(key)
+    }
+
+    /// How many more entries, and how many more bytes, the store's limits allow.
+    pub fn free_space(&self) -> (usize, usize) {
+        self.store.free_space()
     }
 }

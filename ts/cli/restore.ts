@@ -1,0 +1,186 @@
+// `hearsay restore`. A first pass plans all writes and checks that they fit. A second pass writes them.
+import { plain } from '../common/plain.js'
+import type {
+  BackupHeader,
+  RestoreAnswer,
+  RestoreResult,
+  StoreSpace,
+} from '../operation/http/backup-format.js'
+import { CommandFailed } from './args.js'
+import { addUpCounters, isCounterEntry, type RestoreUnit, readBackup, readHeader } from './backup-file.js'
+import type { Command, Context } from './command.js'
+import { type InputFile, withInputFile } from './data-file.js'
+import { warn } from './input.js'
+import { formatKeyCount } from './progress.js'
+import { RestoreReport } from './restore-report.js'
+import { SELECTION_OPTIONS, Selection } from './restore-selection.js'
+import { sendInBatches, upload } from './upload.js'
+
+const PATH = 'v1/restore'
+const OVERWRITE_REMEDY = 'Pass --overwrite to replace the keys that are also in the backup.'
+const LIMITS = [
+  ['entries', 'limits.entriesMax'],
+  ['bytes', 'limits.storeBytesMax'],
+] as const
+
+/** One run of the command. */
+class Restore {
+  readonly #context: Context
+  readonly #source: InputFile
+  readonly #selection: Selection
+  readonly #warnings = new Set<string>()
+
+  constructor(context: Context, source: InputFile) {
+    this.#context = context
+    this.#source = source
+    this.#selection = new Selection(context.args)
+  }
+
+  async run(): Promise<void> {
+    const { args, colour, output } = this.#context
+    const backup = await readHeader(this.#source())
+    this.#showHeader(backup)
+    const target: Partial<RestoreAnswer> = await this.#request([], { dryRun: true })
+    const { stored = 0, cluster, free } = target
+    if (backup.cluster !== undefined && cluster !== undefined && backup.cluster !== cluster)
+      this.#warn(
+        `the backup is of the cluster '${backup.cluster}', but this member's cluster is '${cluster}'`,
+      )
+    if (stored > 0 && (this.#selection.isEverything || free === undefined))
+      this.#requireOverwrite(`the cluster already has ${formatKeyCount(stored)}`)
+    if (free === undefined) return this.#restoreOnOlderMember(stored > 0)
+
+    const planned = await this.#plan(free)
+    if (!this.#selection.isEverything && planned.totals.changed > 0)
+      this.#requireOverwrite(
+        `the restore would replace the current value of ${formatKeyCount(planned.totals.changed)}`,
+      )
+    if (planned.lines === 0) this.#warn('the file has no keys')
+    const isDryRun = args.flag('dry-run')
+    if (isDryRun) this.#warn(...(target.warnings ?? []))
+    const report = isDryRun ? planned : await this.#write(planned)
+    this.#warn(...report.skipWarnings())
+    const written = isDryRun ? 0 : report.lines - report.totals.expired - report.totals.skipped
+    output(
+      { ...report.fields(), written, backup, warnings: [...this.#warnings] },
+      isDryRun ? report.formatDryRun(colour) : report.formatResult(),
+    )
+  }
+
+  #warn(...warnings: string[]): void {
+    for (const text of warnings) {
+      if (!this.#context.json && !this.#warnings.has(text)) warn(plain(text))
+      this.#warnings.add(text)
+    }
+  }
+
+  #showHeader({ cluster, member, takenAt, warnings }: BackupHeader): void {
+    const of = cluster ? ` of the cluster '${cluster}'` : ''
+    if (!this.#context.json) process.stderr.write(`${plain(`backup${of} from ${member} as of ${takenAt}`)}\n`)
+    for (const text of warnings) this.#warn(`the backup was taken with a warning: ${text}`)
+  }
+
+  #requireOverwrite(reason: string): void {
+    const { args } = this.#context
+    if (args.flag('overwrite')) return
+    if (!args.flag('dry-run'))
+      throw new CommandFailed(`${reason}, so nothing was written. ${OVERWRITE_REMEDY}`)
+    this.#warn(`${reason}. ${OVERWRITE_REMEDY}`)
+  }
+
+  #request(batch: readonly RestoreUnit[], flags: object): Promise<RestoreAnswer> {
+    const body = { entries: batch.map(({ entry }) => entry), ...flags }
+    return this.#context.client.request(PATH, { method: 'POST', body })
+  }
+
+  async *#selectedUnits(): AsyncGenerator<RestoreUnit> {
+    for await (const unit of addUpCounters(readBackup(this.#source())))
+      if (this.#selection.includes(unit.entry)) yield unit
+    this.#selection.checkAllMatched()
+  }
+
+  /** Validates the file, and throws unless its entries fit into the member's `free` space. */
+  async #plan(free: StoreSpace): Promise<RestoreReport> {
+    const report = new RestoreReport()
+    // Track the peak, because a value can grow before a later one shrinks.
+    const usage = LIMITS.map(([unit, limit]) => ({ unit, limit, growth: 0, peak: 0, fullAtLine: 0 }))
+    await sendInBatches(this.#context, this.#selectedUnits(), undefined, async (batch) => {
+      for (const [unit, result] of withResults(batch, await this.#request(batch, { dryRun: true }))) {
+        report.add(unit, result)
+        for (const used of usage) {
+          used.growth += result[used.unit]
+          used.peak = Math.max(used.peak, used.growth)
+          if (used.peak > free[used.unit]) used.fullAtLine ||= unit.line
+        }
+      }
+      return batch.length
+    })
+    const excesses = usage
+      .filter(({ fullAtLine }) => fullAtLine > 0)
+      .map(({ unit, limit, peak, fullAtLine }) => {
+        const [needed, room] = [peak, free[unit]].map((count) => count.toLocaleString('en-US'))
+        return `line ${fullAtLine}: the restore needs ${needed} ${unit}, but ${limit} leaves room for ${room}`
+      })
+    if (excesses.length === 0) return report
+    const remedy =
+      'Raise the limit on all members (for an agent, with --limit), or select a part of the backup.'
+    throw new CommandFailed(`${excesses.join('; ')}. Nothing was written. ${remedy}`)
+  }
+
+  /** Writes the entries. Throws unless all live members have them, on disk where `storage` is set. */
+  async #write(planned: RestoreReport): Promise<RestoreReport> {
+    const report = new RestoreReport()
+    const unconfirmed: string[] = []
+    const { created, changed, unchanged } = planned.totals
+    const writing = { verb: 'restored', total: created + changed + unchanged }
+    await sendInBatches(this.#context, this.#selectedUnits(), writing, async (batch) => {
+      // After a timeout, write the rest without waiting: one faulty member must not leave the others half restored.
+      const answer = await this.#request(batch, { replicate: unconfirmed.length === 0 })
+      unconfirmed.push(...answer.unconfirmed)
+      for (const [unit, result] of withResults(batch, answer)) report.add(unit, result)
+      return answer.written
+    })
+    const flushed = await this.#request([], { flush: true })
+    this.#warn(...flushed.warnings)
+    unconfirmed.push(...flushed.unconfirmed)
+    if (unconfirmed.length === 0) return report
+    throw new CommandFailed(
+      `the restore was written and keeps replicating, but is not confirmed: ${plain(unconfirmed.join('; '))}. ` +
+        'Keep this member running, and see hearsay health.',
+    )
+  }
+
+  /** A member of the previous release writes entries as they are, which would corrupt existing counters. */
+  async #restoreOnOlderMember(skipsCounters: boolean): Promise<void> {
+    const [source, selection] = [this.#source, this.#selection]
+    const skips = skipsCounters ? '; counters are skipped, and logged-out sessions stay logged out' : ''
+    warn(`this member runs an older release, so free space, replication and disks are not checked${skips}`)
+    await upload(this.#context, PATH, 'restored', async function* () {
+      for await (const line of readBackup(source()))
+        if (selection.includes(line.entry) && !(skipsCounters && isCounterEntry(line.entry))) yield line
+      selection.checkAllMatched()
+    })
+  }
+}
+
+const withResults = (
+  batch: readonly RestoreUnit[],
+  { results }: RestoreAnswer,
+): [RestoreUnit, RestoreResult][] => batch.map((unit, at) => [unit, results[at] as RestoreResult])
+
+export const restore: Command = {
+  name: 'restore',
+  usage: 'FILE [--overwrite]',
+  summary: 'validates a backup, then writes all or a part of it to the cluster',
+  details: [
+    'The member must allow it, as for hearsay backup. Keys keep their expiry times. - reads stdin.',
+    'It succeeds once all live members have the data, on disk if they have storage.',
+  ].join('\n'),
+  options: {
+    overwrite: { help: 'replace current values; keys that are not in the backup stay' },
+    ...SELECTION_OPTIONS,
+    'dry-run': { help: 'validate the file, show what would change, and write nothing' },
+  },
+  arguments: [1, 1],
+  run: (context) => withInputFile(context.words[0] ?? '', (source) => new Restore(context, source).run()),
+}

@@ -1,0 +1,58 @@
+// Confirms that restored entries have reached the other members and their disks.
+import { callAddon } from '../../common/errors.js'
+import type { StateHost } from '../../state/state.js'
+import type { OperatedCluster } from '../operated.js'
+import { FLUSH_TIMEOUT_MS } from '../operator/flush.js'
+import { queryAllMembers } from '../operator/query.js'
+import { UNSUPPORTED_REQUEST } from '../operator/shapes.js'
+import type { RestoreAnswer } from './backup-format.js'
+
+/** A restore uses at most a quarter of the member's capacity for `spread`, in keys and in acknowledgements. */
+const AWAITED_KEYS_MAX = 256
+const AWAITED_ACKS_MAX = 65_536
+/** The slowest replication that the timeout allows for, in bytes per millisecond. */
+const REPLICATION_RATE_MIN = 100
+
+/**
+ * Waits until all live members have these keys, whose values total `bytes`. Returns the reason if they do not.
+ * Each key needs its own confirmation, because keys can arrive in any order.
+ */
+export async function confirmReplicated(
+  { size }: OperatedCluster,
+  host: StateHost,
+  keys: readonly string[],
+  bytes: number,
+): Promise<string[]> {
+  if (size === 1) return []
+  const timeoutMs = callAddon(host.native(), (n) => n.detectionMs()) + Math.ceil(bytes / REPLICATION_RATE_MIN)
+  const step = Math.min(AWAITED_KEYS_MAX, Math.ceil(AWAITED_ACKS_MAX / size))
+  for (let at = 0; at < keys.length; at += step) {
+    const waits = keys.slice(at, at + step).map((key) => host.durability.acknowledgements(key, timeoutMs))
+    const failed = (await Promise.all(waits)).find(({ count, of }) => count < of)
+    if (failed !== undefined)
+      return [`no acknowledgement from ${failed.missing.join(', ') || 'some members'} within ${timeoutMs} ms`]
+  }
+  return []
+}
+
+/** Has every live member with `storage` write its state to disk. */
+export async function confirmFlushed(
+  cluster: OperatedCluster,
+): Promise<Pick<RestoreAnswer, 'warnings' | 'unconfirmed'>> {
+  const [warnings, unconfirmed, older]: [string[], string[], string[]] = [[], [], []]
+  let isOnDisk = false
+  for await (const answer of queryAllMembers(cluster, { ask: 'flush' }, 2 * FLUSH_TIMEOUT_MS)) {
+    if ('value' in answer) isOnDisk ||= answer.value.onDisk
+    else if (answer.problem.includes(UNSUPPORTED_REQUEST)) older.push(answer.from)
+    // A member that has left or died meanwhile needs no copy.
+    else if (cluster.members().some(({ name }) => name === answer.from))
+      unconfirmed.push(`${answer.from} ${answer.problem}`)
+  }
+  if (older.length > 0)
+    warnings.push(`members of an older release cannot confirm that the data is on disk: ${older.join(', ')}`)
+  if (!isOnDisk && cluster.size === 1)
+    warnings.push(
+      `the only copy is in the memory of ${cluster.self.name}: keep that member running until other members are ready`,
+    )
+  return { warnings, unconfirmed }
+}

@@ -1,0 +1,142 @@
+// `POST /v1/restore`, which writes the entries of a backup to any namespace.
+import { writeIgnoringQuotas } from '../../addon/natives.js'
+import { argument, boolean, checkKey, integer, object, only, string } from '../../common/check.js'
+import { COUNTERS_NAMESPACE_PREFIX, isPeriod, isSum } from '../../common/counter-layout.js'
+import { callAddon } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
+import { epochMs } from '../../common/timers.js'
+import { internalsOf } from '../../internals.js'
+import type { NativeCluster } from '../../native.js'
+import { hostOf, State, type StateHost, TTL_MAX_MS } from '../../state/state.js'
+import { SPACES } from '../../state/watchers.js'
+import { checkSynced, flushBuffers, replicationWarnings } from './backup.js'
+import type { RestoreAnswer, RestoreResult, StoreSpace } from './backup-format.js'
+import { parseBatch, waitForBacklog, withEntryIndexInErrors } from './batch.js'
+import type { RouteCall } from './call.js'
+import { HttpError } from './reply.js'
+import { confirmFlushed, confirmReplicated } from './restore-confirm.js'
+import { type CurrentValues, planCounter, planValue, type RestorePlan } from './restore-plan.js'
+
+/** A plan, and the key prefix of its namespace. */
+interface PlannedEntry extends RestorePlan {
+  readonly space: string
+}
+
+const entryShape = object({
+  namespace: string,
+  key: string,
+  base64: string,
+  expiresAt: integer(1),
+  sum: only<string>('a decimal integer in a string', isSum),
+  period: only<number>('an integer', isPeriod),
+})
+
+/** Returns a function that validates and plans the entries of one request. */
+function createPlanner(host: StateHost): (entry: unknown) => PlannedEntry {
+  const views = new Map<string, CurrentValues>()
+  const counters = new Set<string>()
+  return (entry) => {
+    const { namespace, key, base64, expiresAt, sum, period } = argument(entryShape, entry, 'entry')
+    checkKey(key)
+    const space = namespace === undefined ? '' : `${SPACES}${namespace}\0`
+    const current = getOrMake(
+      views,
+      space,
+      () => new State({ ...host, space, codec: 'bytes' }) as CurrentValues,
+    )
+    if (sum === undefined) {
+      const bytes = Buffer.from(base64 ?? '', 'base64')
+      if (bytes.toString('base64') !== base64) throw new HttpError(400, 'base64 must be a string of base64')
+      const ttlMs =
+        expiresAt === undefined ? Number.POSITIVE_INFINITY : Math.min(expiresAt - epochMs(), TTL_MAX_MS)
+      return { space, ...planValue(current, namespace, { key, bytes, ttlMs }) }
+    }
+    if (
+      !namespace?.startsWith(COUNTERS_NAMESPACE_PREFIX) ||
+      period === undefined ||
+      key === '' ||
+      key.includes('\0')
+    )
+      throw new HttpError(400, 'sum needs a namespace counters/NAME, the key of a counter and a period')
+    // Both entries would add their difference to the same previous value.
+    if (counters.has(space + key)) throw new HttpError(400, 'this counter occurs twice')
+    counters.add(space + key)
+    return { space, ...planCounter(current, { namespace, key, sum, period }) }
+  }
+}
+
+/** Returns by how much a plan grows the store. Throws if its key or value exceeds a limit. */
+function measure(native: NativeCluster, { space, write }: PlannedEntry): StoreSpace {
+  if (write === undefined) return { entries: 0, bytes: 0 }
+  const key = space + write.key
+  native.checkWrite(key, write.bytes.length)
+  const before = native.storedBytes(key)
+  return {
+    entries: before === null ? 1 : 0,
+    bytes: Buffer.byteLength(key) + write.bytes.length - (before ?? 0),
+  }
+}
+
+/** Carries out the plans. Returns the changed keys, the size of their values, and the last backlogged key. */
+function apply(
+  native: NativeCluster,
+  plans: readonly PlannedEntry[],
+): { keys: string[]; bytes: number; backlogged?: string } {
+  const applied: ReturnType<typeof apply> = { keys: [], bytes: 0 }
+  for (const [index, { space, write, remove }] of plans.entries()) {
+    if (write === undefined) continue
+    const [key, ttlMs] = [space + write.key, Number.isFinite(write.ttlMs) ? write.ttlMs : undefined]
+    withEntryIndexInErrors(index, () => {
+      if (callAddon(native, (n) => n.setBytes(key, write.bytes, ttlMs)).length > 32) applied.backlogged = key
+      if (remove !== undefined && callAddon(native, (n) => n.delete(space + remove)))
+        applied.keys.push(space + remove)
+    })
+    applied.keys.push(key)
+    applied.bytes += write.bytes.length
+  }
+  return applied
+}
+
+/** Validates a batch of entries, writes them unless the request is a dry run, and reports what changes. */
+export async function restore(call: RouteCall): Promise<RestoreAnswer> {
+  const { cluster, body } = call
+  const host = hostOf(call.state)
+  const native = host.native()
+  const replicate = argument(boolean, body.replicate ?? false, 'replicate')
+  const flush = argument(boolean, body.flush ?? false, 'flush')
+  checkSynced(cluster, native, 'restore')
+  // A counter's current value includes this member's buffered additions.
+  flushBuffers(cluster)
+  const plan = createPlanner(host)
+  const results: RestoreResult[] = []
+  const { entries, dryRun } = parseBatch(call, (entry) => {
+    const planned = plan(entry)
+    const { space: _space, write: _write, remove: _remove, ...outcome } = planned
+    results.push({ ...outcome, ...callAddon(native, (n) => measure(n, planned)) })
+    return planned
+  })
+  const warnings = replicationWarnings(cluster)
+  const unconfirmed: string[] = []
+  if (!dryRun) {
+    // Bypass namespace quotas, as replication does, because the original cluster accepted these entries.
+    const { keys, bytes, backlogged } = writeIgnoringQuotas(cluster, () => apply(native, entries))
+    if (replicate) unconfirmed.push(...(await confirmReplicated(cluster, host, keys, bytes)))
+    else await waitForBacklog(host, backlogged)
+  }
+  if (!dryRun && flush) {
+    const flushed = await confirmFlushed(cluster)
+    warnings.push(...flushed.warnings)
+    unconfirmed.push(...flushed.unconfirmed)
+  }
+  const [freeEntries = 0, freeBytes = 0] = callAddon(native, (n) => n.freeSpace())
+  return {
+    written: dryRun ? 0 : entries.filter(({ write }) => write !== undefined).length,
+    expired: dryRun ? 0 : entries.filter(({ action }) => action === 'expired').length,
+    stored: cluster.metrics().store.keys,
+    cluster: internalsOf(cluster).label ?? '',
+    free: { entries: freeEntries, bytes: freeBytes },
+    results,
+    warnings,
+    unconfirmed,
+  }
+}
