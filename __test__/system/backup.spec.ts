@@ -29,7 +29,7 @@ test.serial('a restore that has succeeded survives a kill of all members', async
     const { url, address } = JSON.parse((await running.printed(/\n/)).split('\n')[0] ?? '')
     return { ...running, name, url, address }
   }
-  const a = await agent('a')
+  const a = await agent('a', '--log-level', 'debug')
   const b = await agent('b', '--join', a.address)
   await a.printed(/memberJoined/)
   const restore = start(['restore', '-', '--http', a.url], {}, backup)
