@@ -75,6 +75,11 @@ test('a member that leaves in the middle of a decision leaves the key to somebod
   }
 })
 
+test('the unused grant of a member that has left expires on members that never knew it', async (t) => {
+  const world = await history(25, { joins: true }, new Regions(25))
+  t.is(world.trues.get('job 0')?.length, 1)
+})
+
 test('a key is not granted again if all who decided crash at the moment in which its claimant hears of it', async (t) => {
   let crashes = 0
   for (let seed = 1; seed <= 100; seed++) {

@@ -69,7 +69,15 @@ const VOTES_MAX = 65_536
 export type ClaimRequest =
   | { ask: 'claim'; key: string; id: string; ttlMs: number; members: number; withinMs: number }
   | { ask: 'agree'; key: string; id: string; owners: string[] }
-  | { ask: 'grant'; key: string; id: string; ttlMs: number; ifAgreed?: boolean; ageMs?: number }
+  | {
+      ask: 'grant'
+      key: string
+      id: string
+      ttlMs: number
+      ifAgreed?: boolean
+      ageMs?: number
+      hasLeft?: boolean
+    }
   | { ask: 'keep'; key: string; id: string; ttlMs: number }
   | { ask: 'release' | 'forget' | 'wants'; key: string; id: string }
 
@@ -331,9 +339,12 @@ export class Claims {
       if (pending.hasBegun && !pending.hasKey) this.#abandonAttempt(pending)
       pending.controller.abort()
     }
-    for (const [key, { id, votedAt: at, ttlMs }] of this.#votes) {
+    for (const [key, vote] of this.#votes) {
+      const { id, votedAt: at, ttlMs } = vote
       if (ttlMs === undefined || host.read(key) !== undefined) continue
-      const grant = { ask: 'grant', key, id, ttlMs, ageMs: Math.floor(host.now() - at) } as const
+      // A receiver that joined after the claiming member had left would assume that it has crashed.
+      const hasLeft = this.#claimantLeftAt(vote) !== undefined
+      const grant = { ask: 'grant', key, id, ttlMs, ageMs: Math.floor(host.now() - at), hasLeft } as const
       for (const other of host.owners(key, RING_VOTER_COUNT + 1)) {
         if (other !== host.name) void this.#tryRequest(other, grant, REQUEST_TIMEOUT_MS)
       }
@@ -358,7 +369,7 @@ export class Claims {
       case 'grant':
         // Without `ifAgreed`, the grant comes from a leaving member, and this member may not have voted yet.
         if (request.ifAgreed !== true) this.#castVote(request.key, request.id)
-        return this.#commitVote(request.key, request.id, request.ttlMs, request.ageMs)
+        return this.#commitVote(request.key, request.id, request.ttlMs, request)
       case 'release':
         this.#withdrawVotes(request.key, request.id, this.#votersOf(request.key, RING_VOTER_COUNT))
         return 'yes'
@@ -487,7 +498,8 @@ export class Claims {
     if (before !== undefined && !isSupersededBy(before.id, id)) {
       const fate = host.fate(parseAttemptId(before.id).member)
       // Refuse: the member that was granted the key has crashed, but may have acted on the grant before.
-      if (before.isLost || (before.ttlMs !== undefined && fate === 'dead')) return 'no'
+      const hasCrashed = fate === 'dead' && before.leftAt === undefined
+      if (before.isLost || (before.ttlMs !== undefined && hasCrashed)) return 'no'
       if (before.ttlMs !== undefined && !this.#isAbandoned(before)) return 'later'
       const voteTtlMs = host.roundTrips.timeoutMs(VOTE_TTL_MS)
       const isOpen = host.now() - before.votedAt < voteTtlMs || this.#votersByAttempt.has(before.id)
@@ -508,9 +520,14 @@ export class Claims {
 
   /**
    * Commits this member's vote, unless it has since voted for another attempt. If a leaving member passed the
-   * vote on, `ageMs` is how long that member had held it.
+   * vote on, `ageMs` is how long that member had held it, and `hasLeft` whether the claiming member has left.
    */
-  #commitVote(key: string, id: string, ttlMs: number, ageMs?: number): Verdict {
+  #commitVote(
+    key: string,
+    id: string,
+    ttlMs: number,
+    { ageMs, hasLeft }: { ageMs?: number; hasLeft?: boolean } = {},
+  ): Verdict {
     const vote = this.#votes.get(key)
     if (vote?.id !== id) return this.#host.read(key) === id ? 'yes' : 'later'
     if (vote.ttlMs === undefined) {
@@ -518,6 +535,7 @@ export class Claims {
       this.#scheduleGrantCheck(GRANT_CHECK_DELAY_MS, key, vote)
     }
     vote.ttlMs = ttlMs
+    if (hasLeft === true && !vote.isLost) vote.leftAt ??= this.#host.now()
     return 'yes'
   }
 
@@ -527,10 +545,14 @@ export class Claims {
    */
   #isAbandoned(vote: Vote): boolean {
     const host = this.#host
+    const leftAt = this.#claimantLeftAt(vote)
+    return leftAt !== undefined && host.now() - leftAt >= host.roundTrips.timeoutMs(BACKUP_TIMEOUT_MS)
+  }
+
+  #claimantLeftAt(vote: Vote): number | undefined {
+    const host = this.#host
     if (!vote.isLost && host.fate(parseAttemptId(vote.id).member) === 'left') vote.leftAt ??= host.now()
-    return (
-      vote.leftAt !== undefined && host.now() - vote.leftAt >= host.roundTrips.timeoutMs(BACKUP_TIMEOUT_MS)
-    )
+    return vote.leftAt
   }
 
   #scheduleGrantCheck(ms: number, key: string, vote: Vote): void {
