@@ -27,6 +27,7 @@ import {
 export const TOPIC = 'ask'
 /** Timeout of one attempt to send a member a delete or an announcement. `Peers.notify` then retries. */
 const NOTIFY_TIMEOUT_MS = 1_500
+const NOTIFY_TRIPS_MAX = 64
 /** After this many consecutive timeouts of a peer, this member checks whether its event loop is blocked. */
 const TIMEOUTS_BEFORE_BLOCK_CHECK = 2
 /**
@@ -635,7 +636,9 @@ export class Peers {
     const sentAt = this.#clock.now()
     for (let [timeouts, unknown] = [0, 0]; this.instances.get(name) === run; ) {
       try {
-        const timeoutMs = this.roundTrips.timeoutMs(NOTIFY_TIMEOUT_MS, { member: name })
+        // Each retry allows more round trips, or a large value might never cross a slow link.
+        const trips = Math.min(4 ** timeouts, NOTIFY_TRIPS_MAX)
+        const timeoutMs = this.roundTrips.timeoutMs(NOTIFY_TIMEOUT_MS, { member: name, trips })
         const reply = await this.request(name, request, timeoutMs)
         this.#unansweredSince.delete(name)
         return reply
