@@ -10,6 +10,15 @@ import { until } from '../support/until.js'
 
 const DAY_MS = 86_400_000
 
+async function post(port: number, path: string, body: object): Promise<string> {
+  const request = {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify(body),
+  }
+  return (await fetch(`http://127.0.0.1:${port}${path}`, request)).text()
+}
+
 /** Takes a backup, and returns a function that restores it on a member. */
 async function backUp(source: Cluster) {
   const { stdout } = await (await commandsOn(source))(['backup', '-'])
@@ -72,6 +81,23 @@ test('cleared sessions return on every server, and earlier logouts stay', async 
   t.like(await restore(a, '--overwrite'), { code: 0 })
   t.deepEqual([onA.ids(), onB.ids()], [['SECRET'], ['SECRET']])
   t.deepEqual(state.keys(), ['+x', '-x'], 'similar keys of the application are not logout markers')
+})
+
+test('a restored session replaces a newer version that another server has cached', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [onA, onB] = [sessionsOf(a, 'logins'), sessionsOf(b, 'logins')]
+  const { port } = await a.listen({ port: 0, allowBackup: true })
+  const [saved, newer] = [
+    { cookie: {}, role: 'user' },
+    { cookie: {}, role: 'admin' },
+  ]
+  await onA.set('id', saved, DAY_MS, 60_000)
+  const entries = [JSON.parse((await post(port, '/v1/backup', {})).split('\n')[1] ?? '')]
+  await onA.set('id', newer, DAY_MS, 60_000)
+  // The command would take so long to start that the cached version might be gone.
+  await post(port, '/v1/restore', { entries, replicate: true })
+  t.deepEqual([onA.get('id'), onB.get('id')], [saved, saved])
 })
 
 test('a restore keeps revocations of API keys, newer items of lists, and newer revalidations', async (t) => {

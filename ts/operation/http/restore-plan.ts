@@ -60,11 +60,16 @@ export function planCounter(current: CurrentValues, { key, sum, period }: Counte
 const isSession = recordOf<{ at: number; data: object }>({ at: isNumber, data: isRecord })
 
 /** A session is stored at `+ID`, and a logout marker at `-ID` hides it. */
-function planLoggedOutSession(current: CurrentValues, saved: StoredValue): RestorePlan | undefined {
-  if (!saved.key.startsWith('+')) return undefined
-  const marker = `-${saved.key.slice(1)}`
-  if (parseStored(current.get(marker)) !== 1 || !isSession(parseStored(saved.bytes))) return undefined
-  return { action: 'changed', write: saved, remove: marker }
+function planSession(current: CurrentValues, saved: StoredValue): RestorePlan | undefined {
+  const { key, ttlMs } = saved
+  const older = key.startsWith('+') && Number.isFinite(ttlMs) ? parseStored(saved.bytes) : undefined
+  if (!isSession(older)) return undefined
+  const marker = `-${key.slice(1)}`
+  if (parseStored(current.get(marker)) === 1) return { action: 'changed', write: saved, remove: marker }
+  const newer = parseStored(current.get(key))
+  if (!isSession(newer) || newer.at <= older.at) return undefined
+  // Keep the newer write time. Servers that have cached the newer version would ignore an earlier one.
+  return planPlainValue(current, jsonValue(key, { ...older, at: newer.at }, ttlMs))
 }
 
 const isSessionList = listOf(
@@ -118,8 +123,7 @@ export function planValue(
 ): RestorePlan {
   if (saved.ttlMs <= 0) return { action: 'expired' }
   if (namespace === undefined) return planPlainValue(current, saved)
-  const plan =
-    planLoggedOutSession(current, saved) ?? planAuthValue(current, saved) ?? planPlainValue(current, saved)
+  const plan = planSession(current, saved) ?? planAuthValue(current, saved) ?? planPlainValue(current, saved)
   if (plan.action === 'changed' && REVALIDATION_NAMESPACES.has(namespace))
     return { action: 'skipped', reason: 'rewinding a Next.js revalidation would serve stale pages' }
   return plan
