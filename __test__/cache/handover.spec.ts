@@ -4,6 +4,7 @@ import { HandOver } from '../../ts/cache/handover.js'
 import { Memory } from '../../ts/cache/memory.js'
 import type { Peers } from '../../ts/cache/peers.js'
 import type { Put } from '../../ts/cache/wire.js'
+import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { type Host, World } from '../simulation/cache-model.js'
 
 const KEYS = Array.from({ length: 100 }, (_, i) => `k${i}`)
@@ -101,6 +102,7 @@ test.serial('the handover skips values that are deleted while they are queued', 
   const peers = {
     isSynced: true,
     instances: new Map(),
+    roundTrips: NO_DELAY,
     meetAll: () => {},
     nextOwner: () => 'next',
     request: async (_name: string, { puts }: { puts: Put[] }) => {
