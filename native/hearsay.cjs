@@ -840,4 +840,5 @@ module.exports.NativeMerkle = nativeBinding.NativeMerkle
 module.exports.NativePhi = nativeBinding.NativePhi
 module.exports.NativeRing = nativeBinding.NativeRing
 module.exports.NativeSimulation = nativeBinding.NativeSimulation
+module.exports.downgradeStorage = nativeBinding.downgradeStorage
 module.exports.nativeVersion = nativeBinding.nativeVersion

@@ -12,6 +12,7 @@ const sources = readdirSync(root, { recursive: true, encoding: 'utf8' })
 /** Files that may call the addon. `import type` is allowed anywhere, because it loads no code. */
 const CALLERS = [
   'cli/doctor.ts',
+  'cli/storage.ts',
   'cluster.ts',
   'coordination/ring.ts',
   'lifecycle.ts',

@@ -20,6 +20,7 @@ mod metrics;
 mod quotas;
 mod simulate;
 mod snapshots;
+mod storage;
 mod text;
 mod tools;
 mod updates;

@@ -14,7 +14,7 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
     AckFlags, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, Framing, Header, Limits, ListRange,
-    ListTag, Message, Page, PolledKey, RelayGroup, Roots, SavedVoter, SavedVoters, Span, WalkItem,
+    ListTag, Message, Page, PolledKey, RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem,
     append_to_batch, begin, encode_message,
 };
 
@@ -182,7 +182,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 49] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 50] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -231,6 +231,11 @@ const MESSAGES: [fn(&mut Maker) -> Message; 49] = [
     |m| Message::PollKeys(m.any()),
     |m| Message::Awaits(vec![m.any()]),
     |m| Message::NoRoom { key_hash: m.any(), version: m.any() },
+    |m| {
+        let members = (0..m.below(4)).map(|_| SavedVoter { id: m.any(), name: m.any() }).collect();
+        let (given_up, former_ids) = (vec![m.any()], vec![m.any()]);
+        Message::Survivors(Survivors { base: m.number(), members, given_up, former_ids })
+    },
     |m| {
         let voters = (0..m.below(4)).map(|_| SavedVoter { id: m.any(), name: m.any() }).collect();
         let (given_up, former_ids) = ((0..m.below(3)).map(|_| m.any()).collect(), vec![m.any()]);

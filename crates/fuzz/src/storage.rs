@@ -6,13 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_locks::types::{LastVote, SavedVote};
 use hearsay_proto::entry::Entry;
 use hearsay_proto::gossip::Identity;
 use hearsay_proto::member::{Generation, Incarnation, MemberId, Tags};
 use hearsay_proto::output::Output;
-use hearsay_proto::persistence::rows::{Own, SavedPeer, Write};
+use hearsay_proto::persistence::rows::{Own, SavedPeer, VoterList, Write};
 use hearsay_proto::record::RecordHasher;
 use hearsay_proto::time::{Mono, Now, Stamp, Wall};
+use hearsay_proto::wire::SavedVoter;
 use hearsay_proto::{Config, Gossip};
 use hearsay_runtime::fuzzing::{MemoryStore, encode_rows};
 
@@ -22,7 +24,7 @@ use crate::records::{put, records, sometimes_damaged};
 const BATCHES_MAX: usize = 16;
 /// More outputs at one instant mean an endless loop.
 const OUTPUTS_MAX: usize = 1_000;
-/// Identity of the storage directory, which the names of saved votes contain.
+/// Identity of the storage directory, which saved votes contain.
 const FOLDER: u64 = 1;
 
 /// Returns how many rows were read; `None` if the store was rejected. Panics unless:
@@ -42,6 +44,13 @@ pub fn read_rows(data: &[u8]) -> Option<usize> {
     let first = MemoryStore::new(bodies.get(..1).unwrap_or_default()).unwrap();
     if first.take_over(&store).is_ok() && first.read().is_ok() {
         first.rewrite().unwrap();
+    }
+
+    // In the previous format, damaged names of members reach the importer, which may then reject the file.
+    store.downgrade().unwrap();
+    if let Ok(migrated) = store.read() {
+        let mut entries = rows.iter().filter(|row| matches!(row, Write::Entry { .. }));
+        assert!(entries.all(|entry| migrated.contains(entry)), "a migration keeps the entries");
     }
 
     // Most of a small file is padding, so aim at its head, its marks and its batches.
@@ -104,7 +113,7 @@ fn row(maker: &mut Maker, hasher: &RecordHasher) -> Write {
     }
     let entry: Entry = maker.any();
     let place = if maker.one_in(8) { maker.number() } else { hasher.key_hash(&entry.key) };
-    match maker.below(10) {
+    match maker.below(16) {
         0 | 1 => {
             let clock: Stamp = maker.any();
             let seen = Wall(if maker.one_in(2) { maker.number() } else { maker.wall_ms });
@@ -121,6 +130,20 @@ fn row(maker: &mut Maker, hasher: &RecordHasher) -> Write {
         }),
         5 if maker.one_in(2) => Write::NoMember(name),
         5 => Write::NoEntry { key_hash: place },
+        6 => Write::Clusters(vec![id.0]),
+        7 => {
+            let vote = LastVote { id, group: incarnation.0, number: generation.0, accepted: maker.any() };
+            Write::Vote { directory: FOLDER, saved: Box::new(SavedVote { vote, terms: None }) }
+        }
+        8 => Write::Voters(VoterList {
+            group: incarnation.0,
+            base: generation.0,
+            list: vec![SavedVoter { id, name }],
+        }),
+        9 => Write::FormerIds(vec![id]),
+        10 => Write::Survivor(SavedVoter { id, name }),
+        11 if maker.one_in(2) => Write::NoVote { directory: FOLDER, id },
+        11 => Write::NoSurvivor(id),
         _ => Write::Entry { key_hash: place, entry: Arc::new(entry) },
     }
 }

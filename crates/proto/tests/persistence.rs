@@ -31,6 +31,7 @@ struct Disk {
     history: Vec<(MemberId, Second)>,
     members: BTreeMap<Arc<str>, SavedPeer>,
     entries: BTreeMap<u64, Arc<Entry>>,
+    clusters: Vec<u64>,
 }
 
 impl Disk {
@@ -43,6 +44,8 @@ impl Disk {
                 Write::NoMember(name) => drop(self.members.remove(&name)),
                 Write::Entry { key_hash, entry } => drop(self.entries.insert(key_hash, entry)),
                 Write::NoEntry { key_hash } => drop(self.entries.remove(&key_hash)),
+                Write::Clusters(ids) => self.clusters = ids,
+                other => panic!("a member without locks saved {other:?}"),
             }
         }
     }
@@ -52,7 +55,10 @@ impl Disk {
             self.entries.iter().map(|(&key_hash, entry)| Write::Entry { key_hash, entry: entry.clone() });
         let members = self.members.values().cloned().map(Write::Member);
         let own = self.own.iter().cloned().map(Write::Own);
-        own.chain([Write::History(self.history.clone())]).chain(members).chain(entries).collect()
+        own.chain([Write::History(self.history.clone()), Write::Clusters(self.clusters.clone())])
+            .chain(members)
+            .chain(entries)
+            .collect()
     }
 }
 
@@ -319,9 +325,9 @@ fn saved_peers_are_contacted_after_a_restart_without_seeds() {
         gossip.handle_timeout(at(ms));
         save_all(&mut gossip, at(ms), &mut disk);
     }
-    // The cluster identity is stored as a member row with a reserved name.
+    assert_eq!(disk.clusters, [1]);
     let names: Vec<&str> = disk.members.keys().map(|name| &**name).collect();
-    assert_eq!(names, ["\u{1}0000000000000001", "b2", "b3"]);
+    assert_eq!(names, ["b2", "b3"]);
     assert_eq!(disk.members["b2"].address, address(2));
     let me = gossip.me().unwrap().id();
     let history: Vec<MemberId> = disk.history.iter().map(|(id, _)| *id).collect();
@@ -353,7 +359,7 @@ fn saved_peers_are_contacted_after_a_restart_without_seeds() {
     again.handle_timeout(later);
     save_all(&mut again, later, &mut disk);
     let left: Vec<&str> = disk.members.keys().map(|name| &**name).collect();
-    assert_eq!(left, ["\u{1}0000000000000001"], "only the identity of the cluster stays");
+    assert_eq!((left, &disk.clusters[..]), (vec![], &[1][..]), "only the identity of the cluster stays");
 }
 
 #[test]

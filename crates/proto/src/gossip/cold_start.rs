@@ -1,5 +1,5 @@
 //! Connects [`ColdStart`](crate::cold_start::ColdStart) to the engine. After all members have restarted,
-//! atomic updates are blocked until the lock voters from before the restart are back, because their storage
+//! atomic updates are blocked until the members that may have run last are back, because their storage
 //! may have the newest values (`U12`). Members exchange their saved voter lists to learn whom to wait for.
 
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use hearsay_locks::types::LockRule;
 
 use super::Gossip;
 use crate::budget::Class;
-use crate::cold_start::has_storage;
+use crate::cold_start::{ColdStartView, Contacts, has_storage};
 use crate::member::MemberId;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, SavedVoters};
@@ -35,13 +35,16 @@ impl Gossip {
                  directory, or call forceLeave for it"
             ));
         }
+        if self.awaits_voters() {
+            return Some("after a restart of all members, updates wait until the members have merged their stored data".to_owned());
+        }
         match self.locks_state() {
             Some(_) => self.locks_problem(),
             None => self.describe_missing_voters(),
         }
     }
 
-    /// Whether atomic updates are blocked because voters are still missing after a restart of all members. If
+    /// Whether atomic updates are blocked after a restart of all members. If
     /// so, this member neither completes the reads of its own updates nor responds to those of peers.
     pub(super) fn awaits_voters(&self) -> bool {
         self.cold_start.blocks_updates(&self.roster) && !self.config.locks.lacks(LockRule::SavedVoters)
@@ -51,10 +54,13 @@ impl Gossip {
     /// the peer to respond with its own list.
     fn report_saved_voters(&mut self, to: MemberId, is_request: bool) {
         if has_storage(to, &self.roster) || self.persistence.is_on() {
-            let report = self.cold_start.report(is_request, &self.roster);
+            let (report, survivors) = self.cold_start.report(is_request, &self.roster);
             // Use the traffic class of responses to update reads (RESERVED), so that such a response cannot
             // overtake the voter list.
             self.post(to, Message::SavedVoters(report), Class::Entries);
+            if let Some(survivors) = survivors {
+                self.post(to, Message::Survivors(survivors), Class::Entries);
+            }
         }
     }
 
@@ -110,9 +116,14 @@ impl Gossip {
     }
 
     pub(super) fn cold_start_timeout(&mut self, now: Now) {
-        let (term, is_synced) = (self.locking.locks.term(), self.join.has_all_it_can_store());
-        let presume = self.config.locks.presume_dead_after.map(Duration::from_micros);
-        let Some(unmerged) = self.cold_start.handle_timeout(now.mono, term, is_synced, presume, &self.roster)
+        let view = ColdStartView {
+            roster: &self.roster,
+            term: self.locking.locks.term(),
+            is_synced: self.join.has_all_it_can_store(),
+            presume_dead_after: self.config.locks.presume_dead_after.map(Duration::from_micros),
+            has_exited: &|id| self.locking.locks.counts_as_exited(id),
+        };
+        let Some(Contacts { unmerged, asked: mut peers }) = self.cold_start.handle_timeout(now.mono, &view)
         else {
             return;
         };
@@ -121,9 +132,6 @@ impl Gossip {
         for id in unmerged.into_iter().filter(|id| self.roster.is_live(*id)) {
             self.detector.confirm(now, id);
         }
-        let named = self.cold_start.missing(&self.roster);
-        let named = named.iter().filter_map(|name| self.roster.by_name(name)).map(|member| member.id());
-        let mut peers: Vec<MemberId> = named.collect();
         peers.extend(self.roster.pick_live(&mut self.rng, VOTER_LIST_FANOUT));
         peers.retain(|id| *id != self.roster.my_id() && self.roster.is_live(*id));
         peers.sort_unstable();

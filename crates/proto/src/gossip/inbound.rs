@@ -295,6 +295,9 @@ impl Gossip {
             Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
             Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
             Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),
+            Message::Survivors(report) => {
+                self.cold_start.handle_survivors(now, from.id, &report, &self.roster)
+            }
             Message::SavedVoters(report) => self.handle_saved_voters(now, from.id, &report),
             Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),

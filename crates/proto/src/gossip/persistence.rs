@@ -2,12 +2,10 @@
 
 use super::Gossip;
 use super::outbound::ReadyOutput;
-use crate::cold_start;
 use crate::member::HAS_STORAGE;
 use crate::output::Output;
 use crate::persistence;
 use crate::persistence::rows::{Batch, Write};
-use crate::persistence::votes;
 use crate::record::{EntryHash, RecordHasher};
 use crate::time::Now;
 
@@ -70,19 +68,22 @@ impl Gossip {
             Write::Own(own) => {
                 self.store.clock.adopt(own.clock);
                 self.locking.previous_instance = Some(own.id);
+                self.cold_start.restore(now.mono, row);
             }
-            Write::Member(row) if votes::is_vote(row) => self.restore_vote_row(row),
-            Write::Member(row) if cold_start::is_cold_start_row(row) => {
-                self.cold_start.restore(now.mono, row)
-            }
-            Write::Member(row) => match self.persistence.restore_cluster(row) {
-                Some(id) => self.join.restore_cluster(id),
-                None if self.persistence.restore(row) => {
+            Write::Member(row) => {
+                if self.persistence.restore(row) {
                     let name = self.roster.hasher().key_hash(row.name.as_bytes());
                     self.join.remember(row.address, row.id, name, &mut self.rng);
                 }
-                None => {}
-            },
+            }
+            Write::Clusters(ids) => {
+                self.persistence.restore_clusters(ids);
+                ids.iter().for_each(|id| self.join.restore_cluster(*id));
+            }
+            Write::Vote { directory, saved } => self.restore_vote(*directory, saved),
+            Write::Voters(_) | Write::FormerIds(_) | Write::Survivor(_) => {
+                self.cold_start.restore(now.mono, row)
+            }
             Write::History(table) => self.staleness.restore(table, &self.roster),
             Write::Entry { key_hash, entry } => {
                 self.staleness.handle_accepted(entry.version.stamp);
@@ -91,7 +92,7 @@ impl Gossip {
                     self.health.capacity.count_refused();
                 }
             }
-            Write::NoMember(_) | Write::NoEntry { .. } => {}
+            Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_) => {}
         }
     }
 
@@ -123,7 +124,7 @@ impl Gossip {
             || self.staleness.summary(now, &self.roster).table.iter().map(|(id, t)| (*id, *t)).collect();
         // Save the timestamp of the newest write instead of the wall clock, which may be wrong.
         let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
-        self.persistence.save_clusters(self.join.cluster_ids(), self.roster.me().address(), &mut writes);
+        self.persistence.save_clusters(self.join.cluster_ids(), &mut writes);
         self.append_unsaved_votes(&mut writes);
         self.cold_start.save(&self.roster, &mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
@@ -141,7 +142,8 @@ impl Gossip {
             return Some(batch);
         }
         let (recorded, taken) = self.store.unsaved_counts();
-        (self.persistence.is_on() && recorded > taken).then(|| self.persist_own(now))
+        let has_unsaved = recorded > taken || self.cold_start.has_unsaved(&self.roster);
+        (self.persistence.is_on() && has_unsaved).then(|| self.persist_own(now))
     }
 
     /// Returns a page of the unsaved changes, skipping the first `from`, so that a host with a full disk can

@@ -5,16 +5,14 @@
 //! for it to be saved. If the disk cannot keep up, each key is queued once and saved with its newest value.
 
 pub mod rows;
-pub(crate) mod votes;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::rows::{Batch, Own, SavedPeer, Write};
 use crate::config::Config;
-use crate::member::{Generation, Incarnation, Liveness, MemberId};
+use crate::member::MemberId;
 use crate::roster::Roster;
 use crate::time::{Mono, Now, Second, Stamp};
 
@@ -30,11 +28,6 @@ const SAVE_MEMBERS_DELAY: Duration = Duration::from_secs(2);
 /// long the member was absent (`S7`). The interval is shorter if tombstones are kept for less than a few
 /// hours.
 const SAVE_SYNC_TIMES_INTERVAL: Duration = Duration::from_secs(600);
-
-/// The name of the row that stores a cluster's ID on disk.
-fn cluster_row_name(id: u64) -> Arc<str> {
-    format!("\u{1}{id:016x}").into()
-}
 
 /// Which version of a peer's member record is on disk.
 struct PeerRow {
@@ -112,38 +105,17 @@ impl Persistence {
         true
     }
 
-    /// Returns the cluster ID stored in this row, or `None` if the row describes a peer. Cluster IDs are
-    /// saved as member rows with invalid names, so that older releases can read the file.
-    pub fn restore_cluster(&mut self, row: &SavedPeer) -> Option<u64> {
-        let id = row.id.0;
-        if *row.name != *cluster_row_name(id) {
-            return None;
-        }
-        if !self.clusters.contains(&id) {
-            self.clusters.push(id);
-            self.clusters.sort_unstable();
-        }
-        Some(id)
+    /// Registers the cluster IDs that were loaded from disk.
+    pub fn restore_clusters(&mut self, ids: &[u64]) {
+        self.clusters = ids.to_vec();
     }
 
-    /// Appends the disk writes that replace the saved cluster IDs with `ids`.
-    pub fn save_clusters(&mut self, ids: &[u64], own: SocketAddr, writes: &mut Vec<Write>) {
-        let gone = self.clusters.iter().filter(|id| !ids.contains(id));
-        writes.extend(gone.map(|&id| Write::NoMember(cluster_row_name(id))));
-        let new = ids.iter().filter(|id| !self.clusters.contains(id));
-        writes.extend(new.map(|&id| {
-            Write::Member(SavedPeer {
-                name: cluster_row_name(id),
-                generation: Generation(0),
-                id: MemberId(id),
-                incarnation: Incarnation(0),
-                liveness: Liveness::Left,
-                // Older releases mistake this row for a peer. Using this member's own address keeps them from
-                // contacting another host.
-                address: own,
-            })
-        }));
-        self.clusters = ids.to_vec();
+    /// Appends the row of the cluster IDs, if they have changed.
+    pub fn save_clusters(&mut self, ids: &[u64], writes: &mut Vec<Write>) {
+        if self.clusters != ids {
+            self.clusters = ids.to_vec();
+            writes.push(Write::Clusters(ids.to_vec()));
+        }
         // Stop the timer for saving members. If only the cluster IDs had changed, a batch would otherwise
         // stay due until the member table changes.
         self.members_since = None;

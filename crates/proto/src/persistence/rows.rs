@@ -1,22 +1,16 @@
-//! The rows that a member saves: its own identity, each known peer, each state key, and the peers' last
-//! synchronized times. Broadcasts and queries are not saved.
+//! The rows that a member saves. Each kind of data has its own row. Broadcasts and queries are not saved.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hearsay_base::codec::*;
 use hearsay_base::layout;
+use hearsay_locks::types::{SavedVote, VOTERS_MAX};
 
 use crate::entry::Entry;
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 use crate::time::{Second, Stamp, Wall};
-
-/// Marks a row that stores a lock voter instead of a peer (`U12`). The row's name is this character, a digit
-/// and the voter's name.
-pub(crate) const VOTER: char = '\u{3}';
-/// Marks a row that stores the member ID of an earlier process that used this storage directory. The row's
-/// name is this character and the ID, so that merging two directories keeps the IDs of both.
-pub(crate) const FORMER_ID: char = '\u{4}';
+use crate::wire::SavedVoter;
 
 /// What a member saves about itself, to continue after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -50,6 +44,28 @@ pub struct SavedPeer {
     pub address: SocketAddr,
 }
 
+/// The lock voters that have a storage directory, as of one election term (`U12`).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct VoterList {
+    pub group: u64,
+    /// The first fencing token of the election term. Tokens only increase, even across voter groups, so the
+    /// newest voter list has the highest value.
+    pub base: u64,
+    pub list: Vec<SavedVoter>,
+}
+
+impl VoterList {
+    pub fn contains(&self, id: MemberId) -> bool {
+        self.list.iter().any(|voter| voter.id == id)
+    }
+
+    /// Whether the survivors that a directory saved with this list still count once `newest` is known. If the
+    /// voters changed and none of them used the directory, they have saved more recent survivors.
+    pub fn keeps_survivors(&self, newest: &VoterList, former_ids: &[MemberId]) -> bool {
+        self.list == newest.list || former_ids.iter().any(|id| newest.contains(*id))
+    }
+}
+
 /// A row to write or remove. At startup, rows are loaded as the same variants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Write {
@@ -65,20 +81,70 @@ pub enum Write {
     Entry { key_hash: u64, entry: Arc<Entry> },
     /// Removes the row of the key with this hash.
     NoEntry { key_hash: u64 },
+    /// The cluster's IDs. It has several if other clusters have merged into it.
+    Clusters(Vec<u64>),
+    /// The last lock vote of one process (`L22`). It counts only in the storage directory with the ID
+    /// `directory`, so that a process with a copy of the directory cannot report it.
+    Vote { directory: u64, saved: Box<SavedVote> },
+    /// Removes the vote of the process `id`.
+    NoVote { directory: u64, id: MemberId },
+    /// The voters that atomic updates wait for after a restart of all members.
+    Voters(VoterList),
+    /// The member IDs of the processes that have used this storage directory, oldest first.
+    FormerIds(Vec<MemberId>),
+    /// A member that is not a voter, and may keep running after the voters have stopped (`U12`).
+    Survivor(SavedVoter),
+    /// Removes the row of the survivor with this ID.
+    NoSurvivor(MemberId),
+}
+
+/// Identifies a row. A write replaces or removes the row with the same key.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum RowKey {
+    Own,
+    History,
+    Clusters,
+    Vote { directory: u64, id: MemberId },
+    Voters,
+    FormerIds,
+    Survivor(MemberId),
+    Member(Arc<str>),
+    Entry(u64),
 }
 
 impl Write {
-    /// The name of the affected row, if it stores part of a lock vote (`L22`) or of the saved list of voters
-    /// (`U12`).
-    pub fn vote_name(&self) -> Option<&Arc<str>> {
-        let (Write::Member(SavedPeer { name, .. }) | Write::NoMember(name)) = self else { return None };
-        name.starts_with([super::votes::VOTE_ROW_PREFIX, VOTER, FORMER_ID]).then_some(name)
+    pub fn key(&self) -> RowKey {
+        match self {
+            Write::Own(_) => RowKey::Own,
+            Write::History(_) => RowKey::History,
+            Write::Member(SavedPeer { name, .. }) | Write::NoMember(name) => RowKey::Member(name.clone()),
+            Write::Entry { key_hash, .. } | Write::NoEntry { key_hash } => RowKey::Entry(*key_hash),
+            Write::Clusters(_) => RowKey::Clusters,
+            Write::Vote { directory, saved } => RowKey::Vote { directory: *directory, id: saved.vote.id },
+            Write::NoVote { directory, id } => RowKey::Vote { directory: *directory, id: *id },
+            Write::Voters(_) => RowKey::Voters,
+            Write::FormerIds(_) => RowKey::FormerIds,
+            Write::Survivor(SavedVoter { id, .. }) | Write::NoSurvivor(id) => RowKey::Survivor(*id),
+        }
+    }
+
+    pub fn is_removal(&self) -> bool {
+        matches!(
+            self,
+            Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_)
+        )
+    }
+
+    /// Whether this write is saved even while the disk is too full for others. These are the lock votes
+    /// (`L22`), and the rows that say whom to wait for after a restart (`U12`).
+    pub fn is_saved_with_votes(&self) -> bool {
+        matches!(self.key(), RowKey::Vote { .. } | RowKey::Voters | RowKey::FormerIds | RowKey::Survivor(_))
     }
 
     /// Whether this write saves a real lock vote. Every start also saves an empty placeholder vote, whose
     /// group ID is 0.
     pub fn is_cast_vote(&self) -> bool {
-        matches!(self, Write::Member(row) if super::votes::is_vote(row) && row.incarnation.0 != 0)
+        matches!(self, Write::Vote { saved, .. } if saved.vote.group != 0)
     }
 }
 
@@ -109,6 +175,7 @@ layout! {
         address: SocketAddr,
         name: Arc<str> as Key,
     };
+    struct VoterList { group: u64, base: u64, list: Vec<SavedVoter> as U8<VOTERS_MAX> };
 }
 
 /// Encodes a number in a fixed eight bytes, unlike the shorter encoding in messages.

@@ -88,7 +88,12 @@ pub struct Cluster {
 /// (`U12`).
 pub const FORMER_IDS_MAX: usize = 16;
 
-/// A lock voter that saves its state to disk.
+/// Maximum survivors in one [`Survivors`] report.
+pub const SURVIVORS_MAX: usize = 5;
+/// Maximum IDs of given-up members in one [`Survivors`] report.
+pub const GIVEN_UP_MAX: usize = 16;
+
+/// A lock voter that saves its state to disk, or a member with storage that may have become a voter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SavedVoter {
     pub id: MemberId,
@@ -111,6 +116,22 @@ pub struct SavedVoters {
     /// The voters that an operator has declared lost.
     pub given_up: Vec<MemberId>,
     /// The member IDs of the processes that have used the sender's storage directory, including the sender.
+    pub former_ids: Vec<MemberId>,
+}
+
+/// Completes a [`SavedVoters`] report with the members that may have kept running after those voters stopped
+/// (`U12`).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Survivors {
+    /// The `base` of the report that this one completes.
+    pub base: u64,
+    /// From a voter, the first of the survivors that it still waits for. From any other member, those that it
+    /// has saved.
+    pub members: Vec<SavedVoter>,
+    /// The members that an operator has declared lost most recently.
+    pub given_up: Vec<MemberId>,
+    /// The other report omits these IDs unless `members` is empty. A member that misses this message
+    /// therefore keeps waiting for the sender's directory.
     pub former_ids: Vec<MemberId>,
 }
 
@@ -609,6 +630,8 @@ messages! {
             /// Whether the surviving group had granted locks too.
             confirmed: bool,
         },
+        /// Follows SAVED_VOTERS, and names members that may have outlived those voters (`U12`).
+        78 "survivors" Survivors(report: Survivors),
         /// Reports the round trip that the sender has measured to the receiver; 0 if the receiver is near.
         82 "round_trip" RoundTrip { millis: u16 },
     }

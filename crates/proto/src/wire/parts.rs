@@ -62,6 +62,12 @@ layout! {
         given_up: Vec<MemberId> as U8<VOTERS_MAX>,
         former_ids: Vec<MemberId> as U8<FORMER_IDS_MAX>,
     };
+    struct Survivors {
+        base: u64,
+        members: Vec<SavedVoter> as U8<SURVIVORS_MAX>,
+        given_up: Vec<MemberId> as U8<GIVEN_UP_MAX>,
+        former_ids: Vec<MemberId> as U8<FORMER_IDS_MAX>,
+    };
     struct Cluster { (refused, named, known, full), name: u64, ids: Vec<u64> as Rest<CLUSTER_IDS_MAX> }
         if ids.first() != Some(&0) && ids.is_sorted_by(|a, b| a < b) => Order;
 }

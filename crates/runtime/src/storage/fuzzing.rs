@@ -54,6 +54,11 @@ impl MemoryStore {
         store.compact(&index, &HashSet::new(), &|_| Ok(())).map_err(failed)
     }
 
+    /// Converts the file to the previous format. The next call migrates it again.
+    pub fn downgrade(&self) -> Result<(), Error> {
+        DiskStore::downgrade(FILE.into(), Box::new(self.0.clone()))
+    }
+
     /// Merges another store of the same path into this one.
     pub fn take_over(&self, other: &MemoryStore) -> Result<(), Error> {
         self.open()?.take_over(&mut other.open()?, Duration::from_secs(86_400))

@@ -21,8 +21,12 @@ use super::Failure;
 use super::files::OpenFile;
 
 const MAGIC: &[u8; 8] = b"hearsay\n";
-/// Format version of the file and its rows.
-const VERSION: u32 = 1;
+/// The format that a member writes. Formats differ only in their rows.
+pub(super) const FORMAT: u32 = 2;
+/// The format of the previous release.
+pub(super) const PREVIOUS_FORMAT: u32 = 1;
+/// Offset of the label's length, which the label follows.
+const LABEL_AT: usize = 20;
 /// Length of the header that the first checksum covers.
 const FILE_HEADER_BYTES: usize = 512;
 /// File offsets of the two commit marks, which record how much of the file is durable.
@@ -66,6 +70,7 @@ pub(super) type BatchVisitor<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Result<(), F
 /// An open log file.
 pub(super) struct Log {
     bytes: Box<dyn OpenFile>,
+    pub(super) format: u32,
     /// Offset of the next batch. Everything before it is durable, and any garbage after it is overwritten.
     pub(super) end: u64,
     /// Checksum of the last batch, from which the next batch's checksum is chained.
@@ -81,11 +86,11 @@ pub(super) struct Log {
 
 impl Log {
     /// Creates an empty log. It is durable only after [`Log::commit`].
-    pub(super) fn create(mut bytes: Box<dyn OpenFile>, label: &str) -> Result<Log, Failure> {
+    pub(super) fn create(mut bytes: Box<dyn OpenFile>, label: &str, format: u32) -> Result<Log, Failure> {
         let nonce = getrandom::u64().map_err(io::Error::other)?;
         let short = u8::try_from(label.len())
             .map_err(|_| Failure::new("cannot store a cluster label over 255 bytes"))?;
-        let (version, nonce) = (VERSION.to_le_bytes(), nonce.to_le_bytes());
+        let (version, nonce) = (format.to_le_bytes(), nonce.to_le_bytes());
         let mut head = [&MAGIC[..], &version, &nonce, &[short], label.as_bytes()].concat();
         head.resize(FILE_HEADER_BYTES, 0);
         let sum = chain_checksum(0, &head);
@@ -93,6 +98,7 @@ impl Log {
         bytes.write(0, &head)?;
         Ok(Log {
             bytes,
+            format,
             end: FIRST_BATCH_AT,
             last_checksum: sum,
             header_checksum: sum,
@@ -107,18 +113,14 @@ impl Log {
         label: &str,
         each: BatchVisitor<'_>,
     ) -> Result<Log, Failure> {
-        let mut start = Vec::new();
-        ReadFrom { bytes: &mut *bytes, at: 0 }.take(FIRST_BATCH_AT).read_to_end(&mut start)?;
-        if start.len() < FIRST_BATCH_AT as usize || start[..8] != *MAGIC {
-            return Err(Failure::damaged("its header is not recognized"));
-        }
-        let version = u64_at(&start, 8) as u32;
-        if version != VERSION {
-            let text = format!("was written by another version (format {version}, this one has {VERSION})");
+        let start = read_header(&mut *bytes)?;
+        let format = u64_at(&start, 8) as u32;
+        if !(PREVIOUS_FORMAT..=FORMAT).contains(&format) {
+            let text = format!("was written by another version (format {format}, this one has {FORMAT})");
             return Err(Failure(text));
         }
         let header_checksum = chain_checksum(0, &start[..FILE_HEADER_BYTES]);
-        let found = &start[21..21 + usize::from(start[20])];
+        let found = label_in(&start);
         if found != label.as_bytes() {
             let found = String::from_utf8_lossy(found);
             return Err(Failure(format!("{OTHER_CLUSTER} '{found}', not '{label}'")));
@@ -143,7 +145,8 @@ impl Log {
         ReadFrom { bytes: &mut *bytes, at: mark }.take(end - mark).read_to_end(&mut tail)?;
         bytes.write(mark, &tail)?;
         let next_mark = usize::from(marks[1] == Some(mark));
-        let mut log = Log { bytes, end: mark, last_checksum, header_checksum, next_mark, allocated: 0 };
+        let mut log =
+            Log { bytes, format, end: mark, last_checksum, header_checksum, next_mark, allocated: 0 };
         log.commit()?;
         log.end = end;
         Ok(log)
@@ -217,6 +220,25 @@ impl Log {
         self.bytes.write(self.end, &frame)?;
         Ok((self.end + frame.len() as u64, sum))
     }
+}
+
+/// Reads everything before the first batch.
+fn read_header(bytes: &mut dyn OpenFile) -> Result<Vec<u8>, Failure> {
+    let mut header = Vec::new();
+    ReadFrom { bytes, at: 0 }.take(FIRST_BATCH_AT).read_to_end(&mut header)?;
+    if header.len() < FIRST_BATCH_AT as usize || header[..8] != *MAGIC {
+        return Err(Failure::damaged("its header is not recognized"));
+    }
+    Ok(header)
+}
+
+fn label_in(header: &[u8]) -> &[u8] {
+    &header[LABEL_AT + 1..][..usize::from(header[LABEL_AT])]
+}
+
+/// Reads the label of the cluster that a log belongs to.
+pub(super) fn read_label(bytes: &mut dyn OpenFile) -> Result<String, Failure> {
+    Ok(String::from_utf8_lossy(label_in(&read_header(bytes)?)).into_owned())
 }
 
 fn damaged_batch(at: u64) -> Failure {

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use hearsay_proto::entry::Version;
 use hearsay_proto::member::MemberId;
-use hearsay_proto::persistence::rows::{Own, SavedPeer, Write};
+use hearsay_proto::persistence::rows::{Own, RowKey, SavedPeer, VoterList, Write};
 use hearsay_proto::time::Second;
+use hearsay_proto::wire::SavedVoter;
 
 use super::{DiskStore, Failure, rows};
 use crate::error::Error;
@@ -27,6 +28,11 @@ struct StoreSummary {
     synced: BTreeMap<MemberId, Second>,
     members: BTreeMap<Arc<str>, SavedPeer>,
     entries: HashMap<u64, Version>,
+    clusters: BTreeSet<u64>,
+    votes: BTreeMap<RowKey, Write>,
+    voters: VoterList,
+    former_ids: Vec<MemberId>,
+    survivors: Vec<SavedVoter>,
 }
 
 impl StoreSummary {
@@ -41,7 +47,12 @@ impl StoreSummary {
             }
             Write::Member(member) => drop(self.members.insert(Arc::clone(&member.name), member.clone())),
             Write::Entry { key_hash, entry } => drop(self.entries.insert(*key_hash, entry.version)),
-            Write::NoMember(_) | Write::NoEntry { .. } => {}
+            Write::Clusters(ids) => self.clusters.extend(ids),
+            Write::Vote { .. } => drop(self.votes.insert(row.key(), row.clone())),
+            Write::Voters(voters) => self.voters.clone_from(voters),
+            Write::FormerIds(ids) => self.former_ids.clone_from(ids),
+            Write::Survivor(member) => self.survivors.push(member.clone()),
+            Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_) => {}
         }
     }
 
@@ -116,13 +127,14 @@ impl DiskStore {
         }
         // Write the member rows last, atomically with the remaining entries. They decide which store counts
         // as stale, so they must not change before a retry of this merge.
+        body.extend(rows::body(&merge_lock_rows(&mine, &theirs)));
         put_members(mine, &theirs, &their_own, &mut body);
         failure.map_or_else(|| self.add(&body), Err).map_err(|failure| failure.at(&at))
     }
 }
 
 /// Merges the rows of two stores that are not state entries, and appends them to `body`: the description of
-/// this member, the sync history and the saved peers.
+/// this member, the sync history, the cluster IDs and the saved peers.
 fn put_members(mut mine: StoreSummary, theirs: &StoreSummary, their_own: &Own, body: &mut Vec<u8>) {
     theirs.synced.iter().for_each(|(id, second)| mine.raise_synced_second(*id, *second));
     let my_own = mine.own.as_ref().unwrap_or(their_own);
@@ -134,6 +146,9 @@ fn put_members(mut mine: StoreSummary, theirs: &StoreSummary, their_own: &Own, b
     };
     rows::put(&Write::Own(own), body);
     rows::put(&Write::History(mine.synced.into_iter().collect()), body);
+    if !theirs.clusters.is_subset(&mine.clusters) {
+        rows::put(&Write::Clusters(mine.clusters.union(&theirs.clusters).copied().collect()), body);
+    }
     for member in theirs.members.values() {
         let run = |member: &SavedPeer| (member.generation, member.incarnation);
         let is_known = mine.members.get(&member.name).is_some_and(|known| run(known) >= run(member));
@@ -143,4 +158,28 @@ fn put_members(mut mine: StoreSummary, theirs: &StoreSummary, their_own: &Own, b
             rows::put(&Write::Member(member.clone()), body);
         }
     }
+}
+
+/// Returns the writes that add another store's votes (`L22`), and its record of whom to wait for after a restart
+/// (`U12`).
+fn merge_lock_rows(mine: &StoreSummary, theirs: &StoreSummary) -> Vec<Write> {
+    // A process votes in one directory, so a vote that both stores have comes from an interrupted merge.
+    let votes = theirs.votes.iter().filter(|(key, _)| !mine.votes.contains_key(key));
+    let mut writes: Vec<Write> = votes.map(|(_, vote)| vote.clone()).collect();
+    if !theirs.former_ids.is_empty() {
+        let added = theirs.former_ids.iter().filter(|id| !mine.former_ids.contains(id));
+        writes.push(Write::FormerIds(mine.former_ids.iter().chain(added).copied().collect()));
+    }
+    let is_newer = theirs.voters.base > mine.voters.base;
+    let newest = if is_newer { &theirs.voters } else { &mine.voters };
+    if is_newer {
+        writes.push(Write::Voters(newest.clone()));
+    }
+    if !mine.voters.keeps_survivors(newest, &mine.former_ids) {
+        writes.extend(mine.survivors.iter().map(|member| Write::NoSurvivor(member.id)));
+    }
+    if theirs.voters.keeps_survivors(newest, &theirs.former_ids) {
+        writes.extend(theirs.survivors.iter().cloned().map(Write::Survivor));
+    }
+    writes
 }

@@ -10,12 +10,14 @@ mod directories;
 #[allow(clippy::unwrap_used, reason = "a test double")]
 mod disk;
 mod files;
+mod format1;
 mod free_space;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod identity;
 mod log;
 mod merge;
+mod migration;
 mod reserve;
 mod rows;
 #[cfg(test)]
@@ -29,10 +31,11 @@ use hearsay_proto::persistence::rows::{Own, Write};
 
 use crate::error::Error;
 use files::Files;
-use log::Log;
+use log::{FORMAT, Log};
 use reserve::CompactionReserve;
 use rows::{Index, Indexer, Row};
 
+pub use directories::downgrade_storage;
 pub(crate) use directories::open;
 pub(crate) use identity::identity;
 pub(crate) use writer::Writer;
@@ -97,12 +100,18 @@ pub(crate) struct DiskStore {
 }
 
 impl DiskStore {
-    /// Opens or creates the store in a locked directory. Blocks.
+    /// Opens or creates the store in a locked directory, and migrates a file of the previous format. Blocks.
     ///
     /// # Errors
     /// [`Error::Storage`] if the store is read-only, on a full disk, corrupt, or from another version or
     /// cluster. The file is unchanged then.
     fn open(path: PathBuf, label: &str, files: Box<dyn Files>) -> Result<DiskStore, Error> {
+        let mut store = DiskStore::open_in_any_format(path, label, files)?;
+        store.migrate().map_err(|failure| failure.at(&store.path))?;
+        Ok(store)
+    }
+
+    fn open_in_any_format(path: PathBuf, label: &str, files: Box<dyn Files>) -> Result<DiskStore, Error> {
         let label = label.to_owned();
         let reserve = CompactionReserve::default();
         let mut store = DiskStore {
@@ -135,7 +144,7 @@ impl DiskStore {
 
     /// Creates a new file without rows.
     fn create_file(&mut self) -> Result<Log, Failure> {
-        let mut log = Log::create(self.files.create(COMPACTION_FILE)?, &self.label)?;
+        let mut log = Log::create(self.files.create(COMPACTION_FILE)?, &self.label, FORMAT)?;
         log.commit()?;
         self.files.rename(COMPACTION_FILE, FILE)?;
         self.adopt_log(&log);
@@ -302,18 +311,33 @@ impl DiskStore {
 
     /// Copies the rows that are still current to a new file, which then replaces the old one.
     fn compact(&mut self, index: &Index, replaced: &HashSet<u64>, append: Append<'_>) -> Result<(), Failure> {
-        let mut next = Log::create(self.files.create(COMPACTION_FILE)?, &self.label)?;
-        let mut body = Vec::new();
-        self.read_valid(index, &mut |row| {
-            if !row.is_entry_of(replaced) {
+        self.replace_file(FORMAT, index, &|row| !row.is_entry_of(replaced), append)
+    }
+
+    /// Atomically replaces the file by one that has the current rows that `keep` accepts, and then the rows
+    /// from `append`.
+    fn replace_file(
+        &mut self,
+        format: u32,
+        index: &Index,
+        keep: &dyn Fn(&Row<'_>) -> bool,
+        append: Append<'_>,
+    ) -> Result<(), Failure> {
+        let mut next = Log::create(self.files.create(COMPACTION_FILE)?, &self.label, format)?;
+        let (mut body, mut written) = (Vec::new(), Ok(()));
+        let read = self.read_valid(index, &mut |row| {
+            if keep(row) {
                 body.extend_from_slice(row.bytes);
             }
             if body.len() >= COMPACTION_BATCH_BYTES {
-                next.append_unsynced(&body).ok()?;
+                written = next.append_unsynced(&body);
                 body.clear();
             }
-            Some(())
-        })?;
+            written.is_ok().then_some(())
+        });
+        // A failed write also stops the read, and must not be reported as a damaged row.
+        written?;
+        read?;
         next.append_unsynced(&body)?;
         append(&mut next)?;
         next.commit()?;
@@ -338,7 +362,15 @@ impl Drop for DiskStore {
 
 /// Adds the rows of a batch to the index.
 fn index_row(indexer: &mut Indexer, at: u64, body: &[u8]) -> Result<(), Failure> {
-    rows::for_each_row(at, body, |at, row| indexer.index_row(at, row)).ok_or_else(|| damaged_row(at))
+    let mut unknown_tag = None;
+    let indexed = rows::for_each_row(at, body, |at, row| {
+        unknown_tag = row.unknown_tag();
+        indexer.index_row(at, row)
+    });
+    indexed.ok_or_else(|| match unknown_tag {
+        Some(tag) => Failure(format!("was written by another version (row kind {tag} is unknown)")),
+        None => damaged_row(at),
+    })
 }
 
 fn damaged_row(at: u64) -> Failure {

@@ -1,22 +1,20 @@
-//! Encodes and decodes rows. The body of a batch is a sequence of rows. Integers are little-endian.
+//! Encodes and decodes rows. The body of a batch is a sequence of rows. `docs/protocol/storage.md` has the key
+//! and the value of each kind.
 //!
 //! ```text
-//! row          tag u8 | key length u16 | value length u32 | key | value
-//! 1 own        no key -> generation u64 | id u64 | incarnation u64 | clock u64 | seen u64 | name
-//! 2 history    no key -> (id u64 | second u32)*
-//! 3 member     name -> generation u64 | id u64 | incarnation u64 | liveness u8 | family u8 (4, 6) | ip | port u16
-//! 4 entry      key hash u64 -> stamp u64 | writer u64 | flags u8 (1 tombstone, 2 ttl) | [ttl u64] | key length u16 | key | value
-//! 5 no member  name ->       6 no entry  key hash u64 ->
+//! row   tag u8 | key length u16 | value length u32 | key | value
 //! ```
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
+use hearsay_base::codec::read_whole;
+use hearsay_locks::types::{LastVote, SavedVote, VotedTerms};
 use hearsay_proto::entry::{Entry, KEY_BYTES_MAX};
-use hearsay_proto::member::NAME_BYTES_MAX;
-use hearsay_proto::persistence::rows::{Own, Saved, SavedPeer, Write};
-use hearsay_proto::wire::{Decode, Field, Form, Reader, Rest, Sink};
+use hearsay_proto::member::{MemberId, NAME_BYTES_MAX};
+use hearsay_proto::persistence::rows::{Own, Saved, SavedPeer, VoterList, Write};
+use hearsay_proto::wire::{Decode, Field, Form, Limits, Reader, Rest, SavedVoter, Sink, name_is_valid};
 
 const OWN: u8 = 1;
 const HISTORY: u8 = 2;
@@ -24,6 +22,16 @@ const MEMBER: u8 = 3;
 const ENTRY: u8 = 4;
 const NO_MEMBER: u8 = 5;
 const NO_ENTRY: u8 = 6;
+const CLUSTERS: u8 = 7;
+const VOTE: u8 = 8;
+const NO_VOTE: u8 = 9;
+const VOTERS: u8 = 10;
+const FORMER_IDS: u8 = 11;
+const SURVIVOR: u8 = 12;
+const NO_SURVIVOR: u8 = 13;
+/// Tags from this one on are for data that a member can do without. A reader skips such a row if it does not
+/// know the tag. Any other unknown row makes it reject the file.
+const FIRST_OPTIONAL: u8 = 128;
 
 /// A row in the body of a batch.
 pub(super) struct Row<'a> {
@@ -43,6 +51,15 @@ impl<'a> Row<'a> {
         let bytes = &body[..body.len() - r.left()];
         *body = r.rest();
         Some(Row { tag, key, value, bytes })
+    }
+
+    pub(super) fn is_entry(&self) -> bool {
+        self.tag == ENTRY
+    }
+
+    /// The row's tag, if this release neither knows it nor may skip the row.
+    pub(super) fn unknown_tag(&self) -> Option<u8> {
+        (NO_SURVIVOR < self.tag && self.tag < FIRST_OPTIONAL).then_some(self.tag)
     }
 
     /// Whether this is the row of an entry with one of these key hashes.
@@ -65,9 +82,46 @@ impl<'a> Row<'a> {
                 let is_valid = is_valid && (!entry.tombstone || entry.value.is_empty());
                 is_valid.then_some(Write::Entry { key_hash: key_hash(key)?, entry: Arc::new(entry) })
             }
+            (CLUSTERS, []) => value(self.value, <Rest>::read)
+                .filter(|ids: &Vec<u64>| !ids.contains(&0))
+                .map(Write::Clusters),
+            (VOTE, key) => {
+                let (directory, id) = value(key, |r| Ok((r.u64()?, MemberId::read(r)?)))?;
+                let mut r = Reader::new(self.value);
+                let (group, number, [accepted]) = (r.u64().ok()?, r.u64().ok()?, r.flags().ok()?);
+                Some(vote_with_terms(directory, LastVote { id, group, number, accepted }, r.rest()))
+            }
+            (VOTERS, []) => read_whole(self.value).ok().map(Write::Voters),
+            (FORMER_IDS, []) => value(self.value, <Rest>::read).map(Write::FormerIds),
+            (SURVIVOR, key) => {
+                let name = std::str::from_utf8(self.value).ok().filter(|name| name_is_valid(name))?.into();
+                Some(Write::Survivor(SavedVoter { id: read_whole(key).ok()?, name }))
+            }
             _ => None,
         }
     }
+}
+
+/// Builds the row of a vote. It includes the election terms at the start of `bytes`, if they are valid and
+/// belong to the vote.
+pub(super) fn vote_with_terms(directory: u64, vote: LastVote, bytes: &[u8]) -> Write {
+    let terms = VotedTerms::read(&mut Reader::new(bytes)).ok().filter(|terms| {
+        let found = (terms.current.group, terms.current.number, terms.accepted.is_some());
+        found == (vote.group, vote.number, vote.accepted)
+            && terms.check(&Limits { value_bytes_max: 0 }).is_ok()
+    });
+    Write::Vote { directory, saved: Box::new(SavedVote { vote, terms }) }
+}
+
+fn vote_key(directory: u64, id: MemberId) -> Vec<u8> {
+    [directory.to_le_bytes(), id.0.to_le_bytes()].concat()
+}
+
+fn put_vote(SavedVote { vote, terms }: &SavedVote, out: &mut Vec<u8>) {
+    out.u64(vote.group);
+    out.u64(vote.number);
+    out.flags([vote.accepted]);
+    terms.iter().for_each(|terms| terms.put(out));
 }
 
 /// Decodes a value that must consume all of `bytes`.
@@ -107,7 +161,8 @@ pub(super) struct Index {
 pub(super) struct Indexer {
     own: Option<(u64, Write)>,
     history: Option<(u64, Write)>,
-    members: HashMap<Box<[u8]>, u64>,
+    /// The rows of all other kinds except entries, by tag and key.
+    others: HashMap<(u8, Box<[u8]>), u64>,
     entries: HashMap<u64, u64, BuildHasherDefault<IdentityHasher>>,
     superseded: Vec<u64>,
 }
@@ -132,10 +187,15 @@ impl Indexer {
         let previous_at = match row.tag {
             OWN => self.own.replace((at, row.parse()?)).map(|(at, _)| at),
             HISTORY => self.history.replace((at, row.parse()?)).map(|(at, _)| at),
-            MEMBER => self.members.insert(row.key.into(), at),
-            NO_MEMBER => self.members.remove(row.key),
+            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR => {
+                self.others.insert((row.tag, row.key.into()), at)
+            }
+            NO_MEMBER => self.others.remove(&(MEMBER, row.key.into())),
+            NO_VOTE => self.others.remove(&(VOTE, row.key.into())),
+            NO_SURVIVOR => self.others.remove(&(SURVIVOR, row.key.into())),
             ENTRY => self.entries.insert(key_hash(row.key)?, at),
             NO_ENTRY => self.entries.remove(&key_hash(row.key)?),
+            FIRST_OPTIONAL.. => None,
             _ => return None,
         };
         self.superseded.extend(previous_at);
@@ -157,7 +217,8 @@ impl Index {
 
     /// Whether the row at offset `at` is the current one for its key.
     pub(super) fn is_valid(&self, at: u64, row: &Row<'_>) -> bool {
-        !matches!(row.tag, NO_MEMBER | NO_ENTRY) && self.superseded.binary_search(&at).is_err()
+        !matches!(row.tag, NO_MEMBER | NO_ENTRY | NO_VOTE | NO_SURVIVOR | FIRST_OPTIONAL..)
+            && self.superseded.binary_search(&at).is_err()
     }
 }
 
@@ -183,6 +244,17 @@ pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
             put_row(ENTRY, &key_hash.to_le_bytes(), &**entry, Saved::put, out)
         }
         Write::NoEntry { key_hash } => put_row(NO_ENTRY, &key_hash.to_le_bytes(), &(), |(), _| {}, out),
+        Write::Clusters(ids) => put_row(CLUSTERS, &[], ids, <Rest>::put, out),
+        Write::Vote { directory, saved } => {
+            put_row(VOTE, &vote_key(*directory, saved.vote.id), &**saved, put_vote, out)
+        }
+        Write::NoVote { directory, id } => put_row(NO_VOTE, &vote_key(*directory, *id), &(), |(), _| {}, out),
+        Write::Voters(voters) => put_row(VOTERS, &[], voters, VoterList::put, out),
+        Write::FormerIds(ids) => put_row(FORMER_IDS, &[], ids, <Rest>::put, out),
+        Write::Survivor(SavedVoter { id, name }) => {
+            put_row(SURVIVOR, &id.0.to_le_bytes(), name, <Rest>::put, out)
+        }
+        Write::NoSurvivor(id) => put_row(NO_SURVIVOR, &id.0.to_le_bytes(), &(), |(), _| {}, out),
     }
 }
 
@@ -201,7 +273,7 @@ fn put_row<T>(tag: u8, key: &[u8], value: &T, put: impl FnOnce(&T, &mut Vec<u8>)
 #[cfg(test)]
 mod tests {
     use hearsay_proto::entry::Version;
-    use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId};
+    use hearsay_proto::member::{Generation, Incarnation, Liveness};
     use hearsay_proto::time::{Second, Stamp, Wall};
 
     use super::*;
@@ -245,13 +317,30 @@ mod tests {
             ),
             (Write::NoMember("api-2".into()), "050500000000006170692d32"),
             (Write::NoEntry { key_hash: 9 }, "060800000000000900000000000000"),
+            (Write::Clusters(vec![7]), "070000080000000700000000000000"),
+            (
+                vote_with_terms(1, LastVote { id, group: 3, number: 4, accepted: true }, &[]),
+                "08100011000000010000000000000002000000000000000300000000000000040000000000000001",
+            ),
+            (Write::NoVote { directory: 1, id }, "0910000000000001000000000000000200000000000000"),
+            (
+                Write::Voters(VoterList {
+                    group: 3,
+                    base: 4,
+                    list: vec![SavedVoter { id, name: "a".into() }],
+                }),
+                "0a00001b000000030000000000000004000000000000000102000000000000000161",
+            ),
+            (Write::FormerIds(vec![id]), "0b0000080000000200000000000000"),
+            (Write::Survivor(SavedVoter { id, name: "a".into() }), "0c080001000000020000000000000061"),
+            (Write::NoSurvivor(id), "0d0800000000000200000000000000"),
         ];
         for (write, bytes) in rows {
             let mut body = Vec::new();
             put(&write, &mut body);
             let hex: String = body.iter().map(|byte| format!("{byte:02x}")).collect();
             assert_eq!(hex, bytes, "{write:?}");
-            let is_removal = matches!(write, Write::NoMember(_) | Write::NoEntry { .. });
+            let is_removal = write.is_removal();
             assert_eq!(Row::take(&mut &*body).unwrap().parse(), Some(write).filter(|_| !is_removal));
         }
     }

@@ -145,7 +145,8 @@ impl WriterThread {
         let votes = self.shared.with_while_stopping(|gossip, _| gossip.take_votes()).unwrap_or_default();
         let has_votes = !votes.is_empty();
         for vote in votes {
-            batch.writes.retain(|row| row.vote_name().is_none_or(|name| Some(name) != vote.vote_name()));
+            let key = vote.key();
+            batch.writes.retain(|row| row.key() != key);
             batch.writes.push(vote);
         }
         has_votes
@@ -154,12 +155,12 @@ impl WriterThread {
     /// Saves the lock votes of a failed batch separately. On success, removes them from the batch, so that
     /// its retry cannot overwrite later votes.
     fn save_votes(&mut self, batch: &mut Batch) {
-        let is_vote = |row: &Write| row.vote_name().is_some();
-        let votes: Vec<Write> = batch.writes.iter().filter(|row| is_vote(row)).cloned().collect();
+        let votes: Vec<Write> =
+            batch.writes.iter().filter(|row| row.is_saved_with_votes()).cloned().collect();
         // An error needs no handling: the batch's failure is already reported, and its retry includes the
         // votes.
         if !votes.is_empty() && self.store.write_votes(&votes).is_ok() {
-            batch.writes.retain(|row| !is_vote(row));
+            batch.writes.retain(|row| !row.is_saved_with_votes());
             self.shared.with_while_stopping(|gossip, _| gossip.handle_votes_persisted());
             self.shared.wake.set();
         }

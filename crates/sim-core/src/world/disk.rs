@@ -8,7 +8,7 @@ use std::time::Duration;
 use hearsay_proto::Gossip;
 use hearsay_proto::entry::Entry;
 use hearsay_proto::member::{Generation, MemberId};
-use hearsay_proto::persistence::rows::{Batch, Own, SavedPeer, Write};
+use hearsay_proto::persistence::rows::{Batch, Own, RowKey, Write};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Now, Second};
 
@@ -28,7 +28,8 @@ pub struct Disk {
     pub is_full: bool,
     own: Option<Own>,
     history: Vec<(MemberId, Second)>,
-    members: BTreeMap<Arc<str>, SavedPeer>,
+    /// The rows of all other kinds.
+    others: BTreeMap<RowKey, Write>,
     entries: BTreeMap<u64, Arc<Entry>>,
     under_way: Option<Batch>,
     /// Identity of the folder, which a copy of it does not have.
@@ -43,7 +44,7 @@ impl Disk {
             is_full: false,
             own: None,
             history: Vec::new(),
-            members: BTreeMap::new(),
+            others: BTreeMap::new(),
             entries: BTreeMap::new(),
             under_way: None,
             folder: seed,
@@ -66,18 +67,14 @@ impl Disk {
             match write {
                 Write::Own(own) => self.own = Some(own),
                 Write::History(table) => self.history = table,
-                Write::Member(member) => {
-                    self.members.insert(member.name.clone(), member);
-                }
-                Write::NoMember(name) => {
-                    self.members.remove(&name);
-                }
                 Write::Entry { key_hash, entry } => {
                     self.entries.insert(key_hash, entry);
                 }
                 Write::NoEntry { key_hash } => {
                     self.entries.remove(&key_hash);
                 }
+                row if row.is_removal() => drop(self.others.remove(&row.key())),
+                row => drop(self.others.insert(row.key(), row)),
             }
         }
     }
@@ -96,10 +93,10 @@ impl Disk {
     /// All rows, in the order in which a start reads them.
     fn rows(&self) -> Vec<Write> {
         let own = self.own.iter().cloned().map(Write::Own);
-        let members = self.members.values().cloned().map(Write::Member);
+        let others = self.others.values().cloned();
         let entries =
             self.entries.iter().map(|(&key_hash, entry)| Write::Entry { key_hash, entry: entry.clone() });
-        own.chain([Write::History(self.history.clone())]).chain(members).chain(entries).collect()
+        own.chain([Write::History(self.history.clone())]).chain(others).chain(entries).collect()
     }
 
     pub(super) fn restore(&self, gossip: &mut Gossip, now: Now) {
@@ -160,7 +157,7 @@ impl World {
             disk.apply(batch.writes);
             return self.with(host, |g, _| g.handle_persisted(seq));
         }
-        let mut votes: Vec<Write> = batch.writes.extract_if(.., |row| row.vote_name().is_some()).collect();
+        let mut votes: Vec<Write> = batch.writes.extract_if(.., |row| row.is_saved_with_votes()).collect();
         votes.extend(h.gossip.iter_mut().flat_map(Gossip::take_votes));
         disk.under_way = Some(batch);
         self.queue.push(self.now + RETRY_DELAY, SimEvent::Saved { host: host as u32, runs, seq });

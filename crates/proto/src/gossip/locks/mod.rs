@@ -9,7 +9,9 @@ mod split_brain;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_locks::types::{LockEvent, LockKey, Presence, REQUESTS_MAX, Refusal, Term, Time};
+use hearsay_locks::types::{
+    LockEvent, LockKey, Presence, REQUESTS_MAX, Refusal, SavedVote, Term, Time, VoteRow,
+};
 use hearsay_locks::{Body, LockMessage, Locks, LocksState, VoterState};
 
 use super::Gossip;
@@ -17,9 +19,7 @@ use crate::budget::Class;
 use crate::exits::SeedChecks;
 use crate::member::{EXTENDS_AGREEMENTS, Liveness, MemberId};
 use crate::output::{CallError, Event, LockRefusal};
-use crate::persistence::rows::{SavedPeer, Write};
-use crate::persistence::votes;
-use crate::persistence::votes::Restored;
+use crate::persistence::rows::Write;
 use crate::time::{Mono, Now};
 use crate::wire::{self, Message};
 pub use bootstrap::BootstrapProblem;
@@ -63,8 +63,6 @@ pub(super) struct Locking {
     split_brain: SplitBrain,
     /// The ID of the storage directory in which this member saves its lock votes (`L22`).
     directory: Option<u64>,
-    /// The lock votes that earlier processes saved to disk, buffered until all rows are restored.
-    restored: Restored,
     /// The member ID of the process that last used the storage directory.
     pub(super) previous_instance: Option<MemberId>,
     /// The number of changes to lock votes that will be on disk once the current storage batch is saved.
@@ -84,7 +82,6 @@ impl Locking {
             skips_bootstrap_wait: false,
             split_brain: SplitBrain::default(),
             directory: None,
-            restored: Restored::default(),
             previous_instance: None,
             saving: 0,
         }
@@ -124,23 +121,25 @@ impl Gossip {
         self.locking.locks.persist_votes();
     }
 
-    pub(crate) fn restore_vote_row(&mut self, row: &SavedPeer) {
-        if let Some(directory) = self.locking.directory {
-            self.locking.restored.add(row, directory);
+    /// Restores a saved vote, unless it was written in another storage directory and copied here.
+    pub(crate) fn restore_vote(&mut self, directory: u64, saved: &SavedVote) {
+        if self.locking.directory == Some(directory) {
+            self.locking.locks.restore_vote(saved.clone());
         }
     }
 
-    /// Adds the changed lock votes to a storage batch. The first call also passes the votes restored from
-    /// disk to the locks, because all rows have been read by then.
+    /// Adds the changed lock votes to a storage batch. The first call also finishes restoring votes, because
+    /// all rows have been read by then.
     pub(crate) fn append_unsaved_votes(&mut self, writes: &mut Vec<Write>) {
         let Some(directory) = self.locking.directory else { return };
-        self.locking.restored.take().into_iter().for_each(|vote| self.locking.locks.restore_vote(vote));
         if let Some(id) = self.locking.previous_instance.take() {
             self.locking.locks.end_restore(id);
         }
-        let own = self.roster.me().address();
         let rows = self.locking.locks.take_unsaved_votes();
-        writes.extend(rows.into_iter().flat_map(|row| votes::write(row, directory, own)));
+        writes.extend(rows.into_iter().map(|row| match row {
+            VoteRow::Put(saved) => Write::Vote { directory, saved: Box::new(saved) },
+            VoteRow::Remove(id) => Write::NoVote { directory, id },
+        }));
         self.locking.saving = self.locking.locks.unsaved_votes().1;
     }
 

@@ -122,6 +122,7 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<Cluster>(),
         part::<SavedVoter>(),
         part::<SavedVoters>(),
+        part::<Survivors>(),
         part::<LockMessage>(),
         part::<Holders>(),
         part::<SyncEntry>(),

@@ -169,6 +169,12 @@ fn messages() -> Vec<Message> {
         }]),
         Message::Awaits(vec![id]),
         Message::NoRoom { key_hash: 7, version: Version { stamp: Stamp(9 << 16), writer: id } },
+        Message::Survivors(Survivors {
+            base: 8,
+            members: vec![SavedVoter { id, name: "api-1".into() }],
+            given_up: vec![id],
+            former_ids: vec![id],
+        }),
         Message::SavedVoters(SavedVoters {
             is_request: true,
             is_current: false,

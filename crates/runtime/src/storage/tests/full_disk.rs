@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hearsay_proto::Gossip;
-use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId};
-use hearsay_proto::persistence::rows::SavedPeer;
 use hearsay_proto::time::Now;
 
 use super::crashes::{TestRng, kill};
@@ -197,24 +195,13 @@ async fn slow_a_member_with_a_full_disk_votes_and_its_newest_vote_outlasts_the_r
     for other in others {
         other.stop().await;
     }
-    let is_newest = |row: &Write| {
-        matches!(row, Write::Member(vote) if row.is_cast_vote()
-            && (vote.incarnation.0, vote.generation.0) == (term.group, term.number))
-    };
+    let is_newest = |row: &Write| matches!(row, Write::Vote { saved, .. } if (saved.vote.group, saved.vote.number) == (term.group, term.number));
     assert!(rows(&mut store_on(&disk)).iter().any(is_newest));
 }
 
-/// Builds the rows of a vote in term `number`.
+/// A batch with the largest possible vote in term `number`.
 fn vote(number: u64) -> Vec<Write> {
-    let row = |part| SavedPeer {
-        name: format!("\u{2}{part:034x}").into(),
-        generation: Generation(number),
-        id: MemberId(1),
-        incarnation: Incarnation(1),
-        liveness: Liveness::Left,
-        address: "127.0.0.1:7946".parse().unwrap(),
-    };
-    (0..8).map(|part| Write::Member(row(part))).collect()
+    vec![super::formats::vote(1, number + 1, true)]
 }
 
 #[test]
@@ -222,11 +209,11 @@ fn slow_votes_never_use_up_the_compaction_reserve() {
     let (_disk, mut store, batch) = nearly_full();
     store.write_within_reserve(&batch, &|_| Some(Vec::new())).unwrap_err();
     // Together they are larger than the disk.
-    (0..3_000).for_each(|number| store.write_votes(&vote(number)).unwrap());
+    (0..8_000).for_each(|number| store.write_votes(&vote(number)).unwrap());
     let deletes: Vec<Write> = (0..12).map(|key_hash| Write::NoEntry { key_hash }).collect();
     store.write_within_reserve(&batch, &|from| Some(deletes[from..].to_vec())).unwrap();
     let found = rows(&mut store);
-    assert!(vote(2_999).iter().chain(&values(12..100)).all(|row| found.contains(row)));
+    assert!(vote(7_999).iter().chain(&values(12..100)).all(|row| found.contains(row)));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests of the store: round trips, rejected files and disk failures.
 
 mod crashes;
+mod formats;
 mod full_disk;
 mod histories;
 
@@ -172,10 +173,10 @@ fn open_rejects_foreign_files_without_modifying_them() {
     let bytes = fs::read(directory.file()).unwrap();
 
     let mut newer = bytes.clone();
-    newer[8] = 2;
+    newer[8] = 3;
     fs::write(directory.file(), newer).unwrap();
     let text = open_error(&directory, "test");
-    assert!(text.contains("written by another version (format 2, this one has 1)"), "{text}");
+    assert!(text.contains("written by another version (format 3, this one has 2)"), "{text}");
 
     for garbage in
         [&b"no store at all"[..], &[0; 100_000], &bytes[..bytes.len() / 2], &bytes[..FIRST_BATCH_AT]]
@@ -383,7 +384,11 @@ fn malformed_rows_are_reported_as_corruption() {
         row(6, &key_hash, &[]),
     ];
     let bad = [
-        ("a tag", row(7, &key_hash, &[])),
+        ("a tag", row(0, &key_hash, &[])),
+        ("half a cluster ID", row(7, &[], &[1; 4])),
+        ("a vote cut short", row(8, &[1; 16], &[0; 16])),
+        ("a voter list cut short", row(10, &[], &[1; 17])),
+        ("a survivor without a name", row(12, &key_hash, &[])),
         ("a key's length", row(4, &key_hash[..7], &entry(0, b"\x01\0kv"))),
         ("an own row with a key", row(1, b"x", &[0; 41])),
         ("an own row without a name", row(1, &[], &[0; 40])),

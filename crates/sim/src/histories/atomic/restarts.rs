@@ -171,6 +171,40 @@ mod tests {
     }
 
     #[test]
+    fn updates_wait_for_members_that_outlived_all_voters() {
+        let mut deployment = Deployment::new(1, 7, 7, Config::lan());
+        let (voters, others): (Vec<usize>, Vec<usize>) = (0..7).partition(|host| {
+            let gossip = deployment.users.world.gossip(*host).unwrap();
+            gossip.locks_term().unwrap().voters.contains(&gossip.me().unwrap().id())
+        });
+        voters.iter().for_each(|host| deployment.stop(*host, false));
+        assert!(deployment.update(others[0], SECOND * 30));
+        others.iter().for_each(|host| deployment.stop(*host, true));
+        voters.iter().for_each(|host| deployment.start(*host));
+        assert!(!deployment.update(voters[0], SECOND * 40));
+        assert_eq!(awaited(&deployment, voters[0]), [0, 1].map(|n| format!("m{}", others[n])));
+        others.iter().for_each(|host| deployment.start(*host));
+        assert!(deployment.update(voters[0], SECOND * 15));
+        assert_eq!(deployment.users.failure, None);
+    }
+
+    #[test]
+    fn updates_that_have_resumed_continue_when_a_member_stops() {
+        for (seed, is_together) in (0..6).flat_map(|seed| [(seed, false), (seed, true)]) {
+            let mut deployment = Deployment::new(seed, 3, 3, Config::lan());
+            (0..3).for_each(|host| deployment.stop(host, !is_together));
+            (0..3).for_each(|host| deployment.start(host));
+            deployment.update(0, Duration::ZERO);
+            while !deployment.users.calls.is_empty() && deployment.users.failure.is_none() {
+                deployment.users.run_for(SECOND / 100);
+            }
+            deployment.stop(2, seed % 2 == 0);
+            assert!(deployment.update(0, SECOND * 15), "seed {seed}, together: {is_together}");
+            assert_eq!(deployment.users.failure, None);
+        }
+    }
+
+    #[test]
     fn force_leave_on_one_member_ends_the_wait_on_all() {
         let mut deployment = without_the_newest_disk(Config::lan());
         deployment.users.run_for(SECOND * 20);

@@ -1,0 +1,109 @@
+// Opens storage directories and a backup that the previous release (commit 391822dd) wrote with
+// `__test__/system/upgrade/write-fixtures.ts`. Never replace them by files of a later release.
+
+import { cp, mkdtemp, readFile, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { promisify } from 'node:util'
+import test, { type ExecutionContext } from 'ava'
+import { counters } from '../../ts/counters/index.js'
+import { Cluster } from '../../ts/index.js'
+import { HearsaySessions } from '../../ts/integrations/express-session.js'
+import { hearsay } from '../support/cli.js'
+import { until } from '../support/until.js'
+
+const FIXTURES = fileURLToPath(new URL('fixtures/format-1', import.meta.url))
+
+/** Copies the directories of these members to one storage path, as if they had shared it. */
+async function copyOf(t: ExecutionContext, ...names: string[]): Promise<string> {
+  const path = await mkdtemp(join(tmpdir(), 'hearsay-stored-'))
+  t.teardown(() => rm(path, { recursive: true, force: true }))
+  for (const [index, name] of names.entries()) {
+    await cp(join(FIXTURES, name), index === 0 ? path : join(path, String(index + 1)), { recursive: true })
+  }
+  return path
+}
+
+const start = (name: string, path: string, seeds: string[] = []) =>
+  Cluster.start({ name, cluster: 'fixture', storage: { path }, seeds, logger: {} })
+const formatOf = async (path: string) => (await readFile(join(path, 'hearsay.log'))).readUInt32LE(8)
+const nextOrder = (cluster: Cluster) =>
+  cluster.state.update('orders', (count) => Number(count) + 1, { timeoutMs: 60_000 })
+
+async function assertData(t: ExecutionContext, cluster: Cluster, orders: number) {
+  t.deepEqual(Object.fromEntries(cluster.state.entries()), {
+    config: { limit: 10, text: 'größe' },
+    expiring: true,
+    orders,
+  })
+  t.deepEqual([...(cluster.namespace('files', { codec: 'bytes' }).state.get('logo') ?? [])], [0, 255, 7])
+  t.is(counters(cluster, 'views').get('home'), 60)
+  const sessions = new HearsaySessions(cluster)
+  const get = promisify(sessions.get.bind(sessions))
+  const session = await get('active')
+  t.like(session, { user: 'active' })
+  await promisify(sessions.set.bind(sessions))('logged-out', session as never)
+  t.is(await get('logged-out'), null)
+}
+
+test('directories of the previous release open whole, and updates wait for the voter that they name', async (t) => {
+  const path = await copyOf(t, 'a')
+  t.is(await formatOf(path), 1)
+  await using a = await start('a', path)
+  t.is(await formatOf(path), 2)
+  await assertData(t, a, 6)
+  await using _b = await start('b', await copyOf(t, 'b'), [a.self.address])
+  const order = nextOrder(a)
+  await until(() =>
+    a.health().problems.some(({ code, member }) => code === 'updates-waiting' && member === 'c'),
+  )
+  await using c = await start('c', await copyOf(t, 'c'), [a.self.address])
+  t.is(await order, 8)
+  await assertData(t, c, 8)
+})
+
+test('directories of the previous release under one path are merged', async (t) => {
+  await using member = await start('a', await copyOf(t, 'a', 'b', 'c'))
+  await assertData(t, member, 7)
+  t.is(await nextOrder(member), 8)
+})
+
+test('a backup of the previous release is restored whole', async (t) => {
+  await using member = await Cluster.start({ cluster: 'fixture' })
+  const token = 'token-of-the-restore'
+  const { url } = await member.listen({ port: 0, token, allowBackup: true })
+  const { code, stderr } = await hearsay(['restore', join(FIXTURES, 'state.backup'), '--http', url], {
+    HEARSAY_TOKEN: token,
+  })
+  t.is(code, 0, stderr)
+  await assertData(t, member, 7)
+})
+
+test('storage downgrade converts all directories of a path, and none while one is in use', async (t) => {
+  const path = await copyOf(t, 'a')
+  const second = join(path, '2')
+  const formats = () => Promise.all([path, second].map(formatOf))
+  await (await start('a', path)).stop()
+  await cp(join(FIXTURES, 'c'), second, { recursive: true })
+  await using running = await start('c', second)
+  const refused = await hearsay(['storage', 'downgrade', path])
+  t.regex(refused.stderr, /in use by another member/)
+  t.deepEqual([refused.code, await formats()], [1, [2, 2]])
+
+  running.state.set('orders', 20)
+  await running.stop()
+  const files = [path, second].map((directory) => join(directory, 'hearsay.log'))
+  for (const attempt of ['first', 'repeated']) {
+    const { stdout } = await hearsay(['storage', 'downgrade', path, '--json'])
+    t.deepEqual([JSON.parse(stdout), await formats()], [{ files }, [1, 1]], attempt)
+  }
+  await using again = await start('a', path)
+  await assertData(t, again, 20)
+})
+
+test('storage downgrade fails for a path without a store', async (t) => {
+  const { code, stderr } = await hearsay(['storage', 'downgrade', await copyOf(t)])
+  t.is(code, 1)
+  t.regex(stderr, /is not a storage directory/)
+})
