@@ -80,6 +80,28 @@ jobs:
           path: /tmp/hearsay-whole-*/*/history.json
       - if: ${{ !cancelled() }}
         run: npm run test:system -- scenes
+  upgrade:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    env:
+      PREVIOUS_RELEASE: 391822dd8b601e824eaf3d92c583dc5e82b01e9d
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          package-manager-cache: false
+      - uses: ./.github/actions/rust
+      - name: Build the previous release
+        run: |
+          git worktree add --detach .cache/previous "$PREVIOUS_RELEASE"
+          cd .cache/previous
+          npm run setup
+      - run: npm run setup
+      - run: npm run test:system -- upgrade .cache/previous
   rumors:
     runs-on: ubuntu-24.04
     timeout-minutes: 330

@@ -1,4 +1,4 @@
-// Bursts of writes in a cluster with older members, which know neither batches nor anti-entropy over streams.
+// Bursts of writes in a cluster with older members.
 import { until } from '../../support/until.mjs'
 
 /** More than a writer queues for datagrams, so that a mixed cluster needs anti-entropy for the rest. */

@@ -1,8 +1,10 @@
-// `npm run test:system -- upgrade FOLDER [--members N]`: a rolling upgrade on loopback, from the package in FOLDER (an older version with `dist/`
-// and `native/`) to this one. One member after the other is replaced; at each step members of both versions write, broadcast and
-// ask, and everybody must have it all; the calls that only this version has work towards both. Prints one line for each step and ends
-// with 1 if anything is missing.
+// `npm run test:system -- upgrade FOLDER [--members N]`: a rolling upgrade on loopback from the previous release, which is built in FOLDER,
+// and a rolling rollback. One member after the other is replaced, and keeps its storage directory. At each step, members of both releases
+// write, broadcast, request, lock and update. In between, all members change the release at once. Exits with 1 if anything is missing.
 
+import { deepStrictEqual, rejects } from 'node:assert'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
@@ -10,6 +12,7 @@ import { parseArgs } from 'node:util'
 import { setup } from '../../../scripts/build/setup.mjs'
 import { until as wait } from '../../support/until.mjs'
 import { tryBursts } from './bursts.mjs'
+import { downgrade } from './downgrade.mjs'
 import { checkKeys } from './keys.mjs'
 import { checkRealtime } from './realtime.mjs'
 import { checkStores } from './stores.mjs'
@@ -40,6 +43,7 @@ await setup()
 const older = await import(pathToFileURL(join(resolve(folder), 'dist/index.js')).href)
 const newer = await import('../../../dist/index.js')
 
+const data = mkdtempSync(join(tmpdir(), 'hearsay-upgrade-'))
 let lastToken = 0
 /** Slow requests that have run. */
 const ran = new Set()
@@ -47,14 +51,14 @@ let slowRequests = 0
 /** @type {{ cluster: any, isNew: boolean, heard: Set<string> }[]} */
 const members = []
 
-async function start({ Cluster }, name, isNew) {
+async function start({ Cluster }, name, isNew, bind = '127.0.0.1:0') {
   const seeds = members.map(({ cluster }) => cluster.self.address)
   const cluster = await Cluster.start({
     name,
     cluster: 'upgrade',
-    bind: '127.0.0.1:0',
-    profile: 'local',
+    bind,
     seeds,
+    storage: { path: join(data, name) },
   })
   const heard = new Set()
   cluster.subscribe('news', (payload) => heard.add(String(payload)))
@@ -96,20 +100,18 @@ async function askEachOther(step) {
   await Promise.all(asked)
 }
 
-/** Tests calls that only this version has, in a cluster with older members, and checks that older members can still read the state. */
-async function tryNewCalls(step) {
-  const news = members.filter(({ isNew }) => isNew).map(({ cluster }) => cluster)
-  if (news.length === 0) return
+/** Tests namespaces, claims and locks on members of both releases. */
+async function tryCoordination(step) {
+  const all = members.map(({ cluster }) => cluster)
   const bytes = Uint8Array.of(0, 255, step)
-  news[0].namespace('upgrade', { codec: 'bytes' }).state.set('bytes', bytes)
-  const { state } = news.at(-1).namespace('upgrade', { codec: 'bytes' })
+  all[0].namespace('upgrade', { codec: 'bytes' }).state.set('bytes', bytes)
+  const { state } = all.at(-1).namespace('upgrade', { codec: 'bytes' })
   await until(() => state.get('bytes')?.[2] === step, 'a value of a namespace')
-  const claiming = members.map(({ cluster }) => cluster).filter((cluster) => 'claim' in cluster)
   for (let i = 0; i < CLAIMS; i++) {
-    const granted = await Promise.all(claiming.map((cluster) => cluster.claim(`step ${step}/${i}`)))
+    const granted = await Promise.all(all.map((cluster) => cluster.claim(`step ${step}/${i}`)))
     if (granted.filter(Boolean).length !== 1) throw new Error(`a claim was granted to ${granted}`)
   }
-  for (const cluster of news) {
+  for (const cluster of all) {
     const token = await cluster.lock('upgrade', (held) => held.token)
     if (token <= lastToken) throw new Error(`a lock got token ${token} after ${lastToken}`)
     lastToken = token
@@ -137,7 +139,7 @@ async function exchange(step) {
     if (answers.length !== count) throw new Error(`${answers.length} of ${count} members answered a query`)
   }
   await askEachOther(step)
-  await tryNewCalls(step)
+  await tryCoordination(step)
   await tryUpdates(members)
   await tryBursts(members, step)
   await until(() => new Set(members.map(({ cluster }) => cluster.root())).size === 1, 'equal roots')
@@ -149,24 +151,58 @@ async function exchange(step) {
   )
 }
 
+/** Replaces a member by one of the other release. */
+async function replace(i, isNew) {
+  const leaving = members[i].cluster
+  const { name } = leaving.self
+  // A member that leaves answers what it has accepted.
+  const running = ran.size + members.length - 1
+  const asked = members
+    .filter(({ cluster }) => cluster !== leaving)
+    .map(({ cluster }) => askSlowly(cluster, name))
+  await until(() => ran.size === running, `the requests to ${name}`)
+  await Promise.all([leaving.leave({ timeoutMs: AT_MOST_MS }), ...asked])
+  members.splice(i, 1)
+  await leaving.stop()
+  if (!isNew) {
+    await rejects(start(older, name, false), { code: 'ERR_HEARSAY_STORAGE', message: /another version/ })
+    await downgrade(join(data, name))
+  }
+  members.splice(i, 0, await start(isNew ? newer : older, name, isNew))
+  await members[i].cluster.ready({ timeoutMs: 60_000 })
+}
+
+/** Stops all members and starts the other release, so that only the directories have the state. */
+async function restartAll(isNew) {
+  const stopped = members.splice(0).map(({ cluster }) => cluster)
+  const [entries, selves] = [stopped[0].state.entries(), stopped.map((cluster) => cluster.self)]
+  await Promise.all(stopped.map((cluster) => cluster.stop()))
+  if (!isNew) for (const { name } of selves) await downgrade(join(data, name))
+  for (const { name, address } of selves) {
+    members.push(await start(isNew ? newer : older, name, isNew, address))
+    deepStrictEqual(members.at(-1).cluster.state.entries(), entries)
+  }
+  await Promise.all(members.map(({ cluster }) => cluster.ready({ members: count, timeoutMs: 60_000 })))
+  await tryUpdates(members)
+  console.log(
+    `all members restarted as ${isNew ? 'new' : 'older'} ones with ${entries.length} keys, and updates continue`,
+  )
+}
+
 let failed = false
 try {
   await checkKeys(older, newer)
   for (let i = 0; i < count; i++) members.push(await start(older, `m${i}`, false))
   await exchange(0)
   for (let i = 0; i < count; i++) {
-    const leaving = members[i].cluster
-    // A member that leaves answers what it has accepted.
-    const running = ran.size + members.length - 1
-    const asked = members
-      .filter(({ cluster }) => cluster !== leaving)
-      .map(({ cluster }) => askSlowly(cluster, leaving.self.name))
-    await until(() => ran.size === running, `the requests to ${leaving.self.name}`)
-    await Promise.all([leaving.leave({ timeoutMs: AT_MOST_MS }), ...asked])
-    const [old] = members.splice(i, 1)
-    await old.cluster.stop()
-    members.splice(i, 0, await start(newer, `m${i}`, true))
+    await replace(i, true)
     await exchange(i + 1)
+  }
+  await restartAll(false)
+  await restartAll(true)
+  for (let i = 0; i < count; i++) {
+    await replace(i, false)
+    await exchange(count + i + 1)
   }
   await checkSavedVotes(folder, older, newer)
   await checkTracing(older, newer)
@@ -178,4 +214,5 @@ try {
   console.error(`FAILED: ${error.message}`)
 }
 await Promise.all(members.map(({ cluster }) => cluster.stop()))
+rmSync(data, { recursive: true, force: true })
 process.exit(failed ? 1 : 0)

@@ -142,10 +142,7 @@ const CHECKS = {
 /** `older` is the directory of the older package. */
 export async function checkRealtime(older) {
   if (!existsSync(join(older, 'node_modules/socket.io-adapter'))) {
-    console.log(
-      `real-time integrations: not checked, because their host libraries are not installed in ${older}`,
-    )
-    return
+    throw new Error(`the host libraries of the integrations are missing: run npm run setup in ${older}`)
   }
   const old = await start(resolve(older), 'old', [])
   const current = await start(resolve(import.meta.dirname, '../../..'), 'new', [old.cluster.self.address])

@@ -1,15 +1,15 @@
-// `state.update` and fenced writes in a cluster with older members, which store and acknowledge the values but reserve no stamps.
+// `state.update` and fenced writes on members of both releases.
 
 const CALLS = 5
 let count = 0
 
 /**
- * Lets all upgraded members increment one key concurrently. Every member must have the result as soon as the calls have resolved.
+ * Lets all members increment one key concurrently. Every member must have the result as soon as the calls have resolved.
  *
  * @param {{ cluster: any, isNew: boolean }[]} members
  */
 export async function tryUpdates(members) {
-  const upgraded = members.filter(({ isNew }) => isNew).map(({ cluster }) => cluster)
+  const clusters = members.map(({ cluster }) => cluster)
   const increment = (n = 0) => n + 1
   const run = async (cluster) => {
     const numbers = []
@@ -17,7 +17,7 @@ export async function tryUpdates(members) {
     numbers.push(await cluster.lock('fence', (lock) => cluster.state.update('updated', increment, { lock })))
     return numbers
   }
-  const numbers = (await Promise.all(upgraded.map(run))).flat().sort((a, b) => a - b)
+  const numbers = (await Promise.all(clusters.map(run))).flat().sort((a, b) => a - b)
   if (numbers.some((number, i) => number !== count + i + 1)) {
     throw new Error(`updates after ${count} returned ${numbers}`)
   }

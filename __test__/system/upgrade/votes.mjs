@@ -1,11 +1,12 @@
 // Saved lock votes across releases: two of three voters crash during a partition, and restart with their storage directories as members of
-// this release. The third voter, of the older release, must get a lock again.
+// either release. The third voter, of the older release, must get a lock again.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
+import { downgrade } from './downgrade.mjs'
 
 const timeoutMs = 60_000
 /** After this time a silent voter has been replaced, and is no longer certain of the voters. */
@@ -18,8 +19,9 @@ const tokenOf = (cluster) => cluster.lock('votes', (/** @type {any} */ held) => 
  * @param {{ older: any, newer: any, faults: any }} releases `faults` is that of the older release.
  * @param {boolean} isReplaced The two run this release from the start, and replace the third voter before they crash. Otherwise the older
  * release writes their directories.
+ * @param {boolean} isRollback The two restart as members of the older release.
  */
-async function recover({ older, newer, faults }, isReplaced) {
+async function recover({ older, newer, faults }, isReplaced, isRollback) {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-upgrade-'))
   /** @type {any[]} */
   const started = []
@@ -42,10 +44,12 @@ async function recover({ older, newer, faults }, isReplaced) {
     const last = await tokenOf(b)
     await Promise.all([a.stop(), b.stop()])
     if (!isReplaced) await sleep(REPLACED_MS)
-    await start(newer, 'a', { bind: seeds[0], seeds })
+    if (isRollback) for (const name of ['a', 'b']) await downgrade(join(directory, name))
+    const after = isRollback ? older : newer
+    await start(after, 'a', { bind: seeds[0], seeds })
     faults(survivor).heal()
     await survivor.waitFor({ members: 2, timeoutMs })
-    await start(newer, 'b', { bind: seeds[1], seeds })
+    await start(after, 'b', { bind: seeds[1], seeds })
     const token = await tokenOf(survivor)
     if (token <= last) throw new Error(`a lock got token ${token} after ${last}`)
   } finally {
@@ -57,6 +61,11 @@ async function recover({ older, newer, faults }, isReplaced) {
 /** @param {string} directory The package of the older release. @param {any} older @param {any} newer */
 export async function checkSavedVotes(directory, older, newer) {
   const { faults } = await import(pathToFileURL(join(resolve(directory), 'dist/testing.js')).href)
-  await Promise.all([false, true].map((isReplaced) => recover({ older, newer, faults }, isReplaced)))
-  console.log('locks return after two voters restart with directories of either release')
+  const releases = { older, newer, faults }
+  await Promise.all([
+    recover(releases, false, false),
+    recover(releases, true, false),
+    recover(releases, true, true),
+  ])
+  console.log('locks return after two voters restart with directories of either release, also in a rollback')
 }
