@@ -107,6 +107,8 @@ export class Components {
     this.observers = new Observers(native)
     this.joining = new Joining({
       begin: (seeds, retained) => host.call((addon) => addon.join(seeds, retained)),
+      refresh: (seeds) => host.call((addon) => addon.refreshSeeds(seeds)),
+      census: () => host.callOr(undefined, (addon) => addon.seedCensus()),
       check: () => {
         if (host.phase !== 'running') throw stoppedError(host.stopReason)
       },
@@ -119,6 +121,7 @@ export class Components {
     })
     this.waiters = new Waiters({
       size: () => host.callOr(0, (addon) => addon.liveCount()),
+      isAlone: () => host.callOr(false, (addon) => addon.seedCensus().isAlone),
       ready: () => host.callOr(false, (addon) => addon.isReady()),
       synced: () => host.callOr(true, (addon) => addon.mayLock()),
       describeCatchUp: () => host.callOr(null, (addon) => addon.describeLockCatchUp()),

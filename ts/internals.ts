@@ -1,6 +1,6 @@
 import type { Finding } from './addon/reader.js'
 import type { CacheMetrics } from './common/cache-metrics.js'
-import { HearsayError } from './common/errors.js'
+import { callAddon, HearsayError } from './common/errors.js'
 import { Fallbacks } from './common/fallbacks.js'
 import type { Log } from './common/log.js'
 import { getOrMake } from './common/maps.js'
@@ -9,7 +9,7 @@ import { NO_DELAY, type RoundTrips } from './common/round-trips.js'
 import type { Telemetry } from './common/telemetry.js'
 import type { Locks } from './coordination/lock.js'
 import type { UnprotectedHandlers } from './health/unprotected.js'
-import type { NativeCluster } from './native.js'
+import type { NativeCluster, SeedCensus } from './native.js'
 import type { Keyring } from './operation/operator/keyring.js'
 
 /**
@@ -121,6 +121,13 @@ export const roundTripsOf = (cluster: object): RoundTrips => internalsOf(cluster
 
 /** Returns the record of the times that a cluster's features have given up on a peer. */
 export const fallbacksOf = (cluster: object): Fallbacks => internalsOf(cluster).fallbacks
+
+/** Returns what a member knows about its seeds. Throws `ERR_HEARSAY_STOPPED` once it has stopped. */
+export function seedCensusOf(cluster: object): SeedCensus {
+  const native = findInternals(cluster)?.native
+  if (native === undefined) throw new HearsayError('ERR_HEARSAY_STOPPED', 'the member has stopped')
+  return callAddon(native, (addon) => addon.seedCensus())
+}
 
 /** Returns a cluster's encryption keys. Throws `ERR_HEARSAY_ARGUMENT` for anything but a cluster. */
 export function keyringOf(cluster: object): Keyring {

@@ -27,6 +27,7 @@ export type {
   RingEntry,
   RingTable,
   RoundStatus,
+  SeedCensus,
   SimulationSettings,
   StartOptions,
 } from '../native/hearsay.cjs'

@@ -56,6 +56,20 @@ jobs:
       - run: sudo "$(command -v node)" __test__/system/netns/main.mjs --built --long
       - run: sudo apt-get update && sudo apt-get install -y vde-switch vde-wirefilter
       - run: sudo env "PATH=$PATH" npx ava __test__/system/regions/regions.spec.ts
+  starts:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          package-manager-cache: false
+      - uses: ./.github/actions/rust
+      - run: npm run setup
+      - run: sudo "$(command -v node)" __test__/system/main.mjs starts
   whole:
     runs-on: ubuntu-24.04
     timeout-minutes: 240

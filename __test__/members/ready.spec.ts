@@ -99,6 +99,8 @@ test('a later join() keeps the seeds given to start()', async (t) => {
   const begun: string[][][] = []
   const host = {
     begin: (...seeds: string[][]) => void begun.push(seeds),
+    refresh() {},
+    census: () => undefined,
     check() {},
     size: () => 1,
     failed() {},

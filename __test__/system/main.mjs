@@ -6,6 +6,7 @@ await dispatch('test:system', import.meta.url, {
   scenes: ['./trials/scenes/main.ts', 'races of locks, claims and messages that random faults rarely cause'],
   deployed: ['./deployed/main.mjs', "the manual's listings, through a crash and a rolling update"],
   upgrade: ['./upgrade/main.mjs', 'a rolling upgrade from the older package in a directory'],
+  starts: ['./starts/main.ts', 'every pair of the ways to start and restart members (Linux)'],
   netns: ['./netns/main.mjs', 'processes in network namespaces (Linux, root)'],
   soak: ['./soak.mjs', 'leaks of memory, descriptors and threads over a million events'],
   loopback: ['./loopback.mjs', 'how 200 members in one process join and restart'],

@@ -2,6 +2,7 @@ import { Backoff } from '../common/backoff.js'
 import { HearsayError, messageOf } from '../common/errors.js'
 import { clearTimeout, performance, setTimeout, sleep } from '../common/timers.js'
 import type { SeedTrouble } from '../health/health.js'
+import type { SeedCensus } from '../native.js'
 import { SEEDS_MAX, type SeedFunction, seed, seedList } from '../options/check.js'
 import type { SeedFailed } from './events.js'
 
@@ -17,6 +18,13 @@ const ALONE_INTERVAL_MAX_MS = 30_000
  */
 const DISCOVERY_INTERVAL_MS = 10_000
 const INTERVAL_PER_MEMBER_MS = 250
+/**
+ * While no seed is live, one member calls the seed function at this interval. Seeds that restart at new
+ * addresses wait only about a second to be contacted before they act as a new cluster.
+ */
+const LOST_SEEDS_INTERVAL_MS = 400
+/** The other members stand in for a blocked first caller, and use the rest of the four calls per second. */
+const LOST_SEEDS_INTERVAL_PER_MEMBER_MS = 700
 /** Minimum delay between a member's departure and the resulting call of the seed function. */
 const REDISCOVERY_DELAY_MS = 1_000
 /**
@@ -37,6 +45,10 @@ export interface JoinHost {
    * join does not wait for those. Throws once the cluster has stopped.
    */
   begin(seeds: string[], retained: string[]): void
+  /** Replaces all seeds without starting a join. Throws once the cluster has stopped. */
+  refresh(seeds: string[]): void
+  /** What this member knows about its seeds; undefined once it has stopped. */
+  census(): Pick<SeedCensus, 'isAlone' | 'hasLostSeeds' | 'isFirstCaller'> | undefined
   /** Throws once the cluster is leaving or stopping. */
   check(): void
   /** The number of live members, including this one; undefined unless this member is running. */
@@ -189,18 +201,19 @@ export class Joining {
       answered()
     }
     this.#lastSeedResult = list.join()
-    const size = this.#host.size()
-    // The addon keeps retrying known seeds, so an unchanged list needs no new join unless this member is
-    // alone.
+    // The addon keeps retrying known seeds, so it needs an unchanged list only while this member is alone.
     const isNew = this.#lastSeedResult !== before
-    const mustJoin = list.length > 0 ? size === 1 || isNew : !this.#hasStartedJoin
-    if (size === undefined || !mustJoin) return
-    await this.#enqueueJoin(() => {
+    const isNeeded = list.length > 0 ? isNew || this.#isAlone() : !this.#hasStartedJoin
+    if (this.#host.size() === undefined || !isNeeded) return
+    await this.#enqueueJoin(async () => {
       this.#optionSeeds = list
-      // Pass an unchanged list as background seeds, so that their failures are not reported again on every
-      // poll.
-      return isNew ? this.#join(list, this.#joinSeeds) : this.#join([], [...list, ...this.#joinSeeds])
+      if (!this.#hasStartedJoin) return await this.#join(list, this.#joinSeeds)
+      this.#host.refresh([...new Set([...list, ...this.#joinSeeds])].slice(0, SEEDS_MAX))
     })
+  }
+
+  #isAlone(): boolean {
+    return this.#host.census()?.isAlone ?? false
   }
 
   /**
@@ -235,9 +248,9 @@ export class Joining {
    * alone.
    */
   trouble(): SeedTrouble | undefined {
-    const alone = this.#host.size() === 1
-    if (this.#seedProblem === undefined || (this.#seedProblem.code === 'seeds-empty' && !alone))
-      return undefined
+    if (this.#seedProblem === undefined) return undefined
+    const alone = this.#host.size() !== undefined && this.#isAlone()
+    if (this.#seedProblem.code === 'seeds-empty' && !alone) return undefined
     return { ...this.#seedProblem, alone }
   }
 
@@ -268,14 +281,27 @@ export class Joining {
    * address.
    */
   departed(): void {
-    if (this.#seedFunction !== undefined)
-      this.#schedulePoll(REDISCOVERY_DELAY_MS + (Math.random() * this.#pollIntervalMs()) / 4)
+    if (this.#seedFunction === undefined) return
+    const intervalMs = this.#pollIntervalMs()
+    if (!this.#host.census()?.hasLostSeeds) {
+      this.#schedulePoll(REDISCOVERY_DELAY_MS + (Math.random() * intervalMs) / 4)
+      return
+    }
+    // Cancel a distant regular call, so that the two schedules do not add up.
+    if (this.#nextPollAt > performance.now() + DISCOVERY_INTERVAL_MS)
+      this.#nextPollAt = Number.POSITIVE_INFINITY
+    this.#schedulePoll(intervalMs)
   }
 
   /** Milliseconds until the next regular call of the seed function. */
   #pollIntervalMs(): number {
     const size = this.#host.size() ?? 1
-    if (size === 1) return this.#aloneBackoff.delayMs
+    const census = this.#host.census()
+    if (census?.hasLostSeeds) {
+      if (census.isFirstCaller) return LOST_SEEDS_INTERVAL_MS
+      return size * LOST_SEEDS_INTERVAL_PER_MEMBER_MS * (0.5 + Math.random())
+    }
+    if (census?.isAlone) return Math.max(this.#aloneBackoff.delayMs, size * INTERVAL_PER_MEMBER_MS)
     this.#aloneBackoff.reset()
     return Math.max(DISCOVERY_INTERVAL_MS, size * INTERVAL_PER_MEMBER_MS) * (0.9 + Math.random() / 5)
   }
@@ -298,7 +324,7 @@ export class Joining {
       performance.now() < this.#lastSeedCallAt + DISCOVERY_TIMEOUT_MS
     // This throws only if the cluster stops meanwhile.
     if (!isPending) await this.discover(seeds).catch(() => {})
-    if (size === 1) this.#aloneBackoff.next()
+    if (this.#isAlone()) this.#aloneBackoff.next()
     this.#nextPollAt = Number.POSITIVE_INFINITY
     if (this.#seedFunction !== undefined) this.#schedulePoll(this.#pollIntervalMs())
   }

@@ -11,6 +11,8 @@ const POLL_INTERVAL_MS = 250
 export interface WaitHost {
   /** The number of live members, including this one; 0 unless this member is running. */
   size(): number
+  /** Whether this member has no peers, other than processes that have found no seed either. */
+  isAlone(): boolean
   /** Whether this member has joined and received the state. */
   ready(): boolean
   /**
@@ -112,8 +114,9 @@ export class Waiters {
   #describeTimeout({ members, ready, timeoutMs }: Goal): string {
     const size = this.#host.size()
     if (size < members) return `waited ${timeoutMs} ms for ${members} members, there are ${size}`
-    const why =
-      size === 1 ? 'no seed has accepted this member yet' : 'the initial state transfer has not finished'
+    const why = this.#host.isAlone()
+      ? 'no seed has accepted this member yet'
+      : 'the initial state transfer has not finished'
     const causes = [why, ...this.#host.problems()].join('; ')
     // A lock call passes only the remainder of its timeout, which would mislead in the message.
     if (ready === 'synced') return this.#host.describeCatchUp() ?? causes

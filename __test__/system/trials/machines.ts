@@ -5,13 +5,13 @@ import { mkdirSync, renameSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { slotsOf, type Topology } from './plan.js'
 
-interface Lab {
+export interface Lab {
   connect(machines: Record<string, { lan: string[] }>): void
   ip(name: string, command: string): void
   launcher(name: string): string[]
   filter(name: string, ...rules: string[]): void
 }
-const { Lab } = (await import('../netns/lab.mjs' as string)) as { Lab: new () => Lab }
+export const { Lab } = (await import('../netns/lab.mjs' as string)) as { Lab: new () => Lab }
 const { sh } = (await import('../netns/namespaces.mjs' as string)) as { sh(line: string[]): void }
 
 const PORT = 7946

@@ -56,7 +56,11 @@ export function obstacle(): string | undefined {
  * Installs the application in `directory`, with the packed library in `tarball` or else with this
  * repository's build. Returns its program.
  */
-export async function install(directory: string, tarball?: string): Promise<string> {
+export async function install(
+  directory: string,
+  tarball?: string,
+  source = path('./app/member.ts'),
+): Promise<string> {
   const library = join(directory, 'node_modules', 'hearsay')
   mkdirSync(tarball === undefined ? join(library, '..') : library, { recursive: true })
   if (tarball === undefined) symlinkSync(ROOT, library)
@@ -64,7 +68,7 @@ export async function install(directory: string, tarball?: string): Promise<stri
   // Members start often, and a bundle starts faster than the TypeScript loader.
   const outfile = join(directory, 'member.mjs')
   await build({
-    entryPoints: [path('./app/member.ts')],
+    entryPoints: [source],
     outfile,
     bundle: true,
     platform: 'node',
@@ -74,15 +78,21 @@ export async function install(directory: string, tarball?: string): Promise<stri
   return outfile
 }
 
-export async function runSandboxed(job: Job): Promise<Result> {
+/** Runs a script with `argument` as JSON. Returns its exit code, or the signal that killed it. */
+export async function runInSandbox(script: string, argument: object): Promise<number | string> {
   const loader = ['--disable-warning=DEP0205', '--import=@oxc-node/core/register']
-  const line = [...UNSHARE, process.execPath, ...loader, path('./sandboxed.ts'), JSON.stringify(job)]
+  const line = [...UNSHARE, process.execPath, ...loader, script, JSON.stringify(argument)]
   const child = spawn('setpriv', ['--pdeathsig', 'KILL', 'unshare', ...line], {
     cwd: ROOT,
     env,
     stdio: ['ignore', 2, 2],
   })
   const [code, signal] = await once(child, 'exit')
-  if (code !== 0) throw new Error(`the run of seed ${job.plan.seed} exited with ${code ?? signal}`)
+  return code ?? signal
+}
+
+export async function runSandboxed(job: Job): Promise<Result> {
+  const code = await runInSandbox(path('./sandboxed.ts'), job)
+  if (code !== 0) throw new Error(`the run of seed ${job.plan.seed} exited with ${code}`)
   return JSON.parse(readFileSync(join(job.directory, 'result.json'), 'utf8')) as Result
 }

@@ -1,12 +1,45 @@
-//! The methods of [`NativeCluster`] that control how the group of lock voters is bootstrapped.
+//! The methods of [`NativeCluster`] for the seed census and for bootstrapping a group of lock voters.
 
 use napi_derive::napi;
 
 use crate::cluster::NativeCluster;
 use crate::convert::{JsError, js_error, millis};
 
+/// What a member knows about its seeds.
+#[napi(object)]
+pub struct SeedCensus {
+    /// Whether the member has seen more than half of its seeds, or knows a group of voters.
+    pub has_reached_cluster: bool,
+    /// The number of seeds that are live members, including this member.
+    pub reached: u32,
+    /// The seeds at which an unreachable member may be running.
+    pub missing: Vec<String>,
+    /// Whether the member has no peers, or has found only processes on its own machine and no other seed.
+    pub is_alone: bool,
+    /// Whether the member has been in a cluster, and none of its seeds is live.
+    pub has_lost_seeds: bool,
+    /// Whether this is the one member that looks up lost seeds at the highest rate.
+    pub is_first_caller: bool,
+}
+
 #[napi]
 impl NativeCluster {
+    /// Takes the seed census.
+    #[napi]
+    pub fn seed_census(&self) -> Result<SeedCensus, JsError> {
+        self.read(|gossip, _| {
+            let census = gossip.seed_census();
+            SeedCensus {
+                has_reached_cluster: gossip.has_reached_cluster(),
+                reached: u32::try_from(census.reached()).unwrap_or(u32::MAX),
+                missing: census.missing(),
+                is_alone: gossip.lacks_cluster(),
+                has_lost_seeds: gossip.has_lost_seeds(),
+                is_first_caller: gossip.is_first_caller(),
+            }
+        })
+    }
+
     /// Permits this member to bootstrap one group within `timeout_ms`, although `locks.bootstrap` is
     /// `'manual'`. Zero revokes the permission. Returns whether this member has no group yet.
     #[napi]

@@ -81,6 +81,6 @@ impl NativeCluster {
     /// Whether this member has made contact with the rest of the cluster, so that claims can be decided.
     #[napi]
     pub fn has_met(&self) -> Result<bool, JsError> {
-        self.update(|gossip, now| gossip.has_met(now))
+        self.update(|gossip, now| gossip.may_claim(now))
     }
 }

@@ -9,8 +9,10 @@
 
 mod acks;
 pub mod address;
+mod bootstrap;
 pub mod budget;
 pub mod bulk;
+pub mod census;
 mod cold_start;
 pub mod config;
 mod detector;

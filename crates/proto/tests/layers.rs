@@ -8,7 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of `crates/proto` that components share, lowest first. Each may import only earlier ones.
-const SHARED: [&str; 19] = [
+const SHARED: [&str; 20] = [
+    "census",
     "phi",
     "merkle",
     "ring",
@@ -32,7 +33,8 @@ const SHARED: [&str; 19] = [
 /// Modules of `hearsay-base` that `lib.rs` re-exports. Any module may import them.
 const BASE: [&str; 4] = ["bucket", "rng", "tables", "time"];
 /// The engine's components, which must not import each other.
-const COMPONENTS: [&str; 15] = [
+const COMPONENTS: [&str; 16] = [
+    "bootstrap",
     "health",
     "exits",
     "updates",

@@ -78,7 +78,8 @@ pub(crate) struct SeedNames {
     pub(crate) names: Vec<String>,
     /// How many of the first `names` came from the latest `set_seeds` call. The remaining names were kept
     /// from earlier calls.
-    pub(crate) requested: usize,
+    /// `None` if the names only replace an earlier result of the seed function, without a new join.
+    pub(crate) requested: Option<usize>,
 }
 
 /// The arguments of [`Shared::new`].

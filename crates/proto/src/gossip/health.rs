@@ -34,11 +34,13 @@ pub struct HealthSignals {
     pub late: Duration,
     /// Wall clocks that differ too much from the others, each with its member's name.
     pub clocks: Vec<(ClockOff, Option<Arc<str>>)>,
-    /// The addresses of unresponsive seeds. Reported only if this member has no live peer, or if there are
+    /// The addresses of unresponsive seeds. Reported only if this member is alone, or if there are
     /// more unresponsive seeds than live members.
     pub silent_seeds: Vec<SocketAddr>,
-    /// Seeds that failed to resolve, each with the reason. Reported only while there is no live peer.
+    /// Seeds that failed to resolve, each with the reason. Reported only while this member is alone.
     pub unresolved_seeds: Vec<(String, String)>,
+    /// See [`Gossip::lacks_cluster`].
+    pub is_alone: bool,
     /// Whether this member waits indefinitely for a seed to respond.
     pub waits: bool,
     /// Live members that respond to pings through other members but not directly (`D18`), and for how long.
@@ -79,7 +81,9 @@ impl Gossip {
         let silence = self.detector.isolated_for(now).filter(|_| may_be_running());
         let health = &self.health;
         let findings = health.reports.findings(now, &self.roster, |at| health.is_unjoinable(now.mono, at));
+        let is_alone = self.lacks_cluster();
         HealthSignals {
+            is_alone,
             silence,
             others,
             dead,
@@ -88,8 +92,13 @@ impl Gossip {
             joined: self.may_serve(),
             late: now.mono.since(self.wait_deadline.min(now.mono)),
             clocks: health.clocks.named_wrong_clocks(now.mono, &self.roster),
-            silent_seeds: health.silent_seeds(now.mono, self.join.silent_seeds(&self.roster), &self.roster),
-            unresolved_seeds: if others == 0 { self.join.unresolved_seeds() } else { Vec::new() },
+            silent_seeds: health.silent_seeds(
+                now.mono,
+                self.join.silent_seeds(&self.roster),
+                is_alone,
+                &self.roster,
+            ),
+            unresolved_seeds: if is_alone { self.join.unresolved_seeds() } else { Vec::new() },
             waits: self.join.waits_for_seeds(),
             unreachable: (self.detector.unreachable(now))
                 .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))

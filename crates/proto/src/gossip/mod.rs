@@ -10,6 +10,7 @@ mod address;
 mod beats;
 mod bulk;
 mod capacity;
+mod census;
 mod claims;
 mod clock;
 mod cold_start;
@@ -48,6 +49,7 @@ use hearsay_locks::Locks;
 
 use crate::acks::ReplicationAcks;
 use crate::address::{OBSERVED_MAX, ObservedAddresses, OwnAddress};
+use crate::bootstrap::{BootstrapPolicy, DiskWait};
 use crate::budget::Budget;
 use crate::cold_start::ColdStart;
 use crate::config::Config;
@@ -150,6 +152,8 @@ pub struct Gossip {
     /// downloaded again yet.
     dropped: BTreeMap<Key, Version>,
     join: Join,
+    bootstrap: BootstrapPolicy,
+    disk_wait: DiskWait,
     own_address: OwnAddress,
     observed_addresses: ObservedAddresses,
     mtu: MtuDiscovery,
@@ -245,6 +249,8 @@ impl Gossip {
             transfer: Transfer::new(&config, now),
             acks: ReplicationAcks::new(now),
             updates: Updates::new(&config),
+            bootstrap: BootstrapPolicy::default(),
+            disk_wait: DiskWait::new(now),
             cold_start: ColdStart::default(),
             persistence: Persistence::new(now, &config),
             messenger: messages::MessengerLink::default(),

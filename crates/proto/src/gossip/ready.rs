@@ -21,6 +21,8 @@ impl Gossip {
         let has_met = self.has_met(now);
         self.send_hello_to_open_seeds(now);
         self.join.set_awaits_dead_source(!self.awaited_members(now).is_empty());
+        let census = self.seed_census();
+        self.join.apply_census(now.mono, &census, &self.roster);
         for id in self.join.take_comparisons(now.mono, has_met, &self.roster, &mut self.rng) {
             self.detector.confirm(now, id);
         }

@@ -20,6 +20,7 @@ impl Gossip {
         if self.vouches_for_updates(peer) {
             self.health.heal.record_voter_match(settled);
         }
+        self.disk_wait.record_match(now.mono, peer, settled);
         self.cold_start.record_match(peer, settled);
         self.health.capacity.end_pause(peer);
         // Count the match towards readiness only if its time is not far in the future. A member whose clock

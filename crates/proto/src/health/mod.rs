@@ -49,12 +49,18 @@ impl Health {
 
     /// Returns the unresponsive `seeds` if they suggest that this member is misconfigured, and an empty list
     /// otherwise.
-    pub fn silent_seeds(&self, now: Mono, mut seeds: Vec<SocketAddr>, roster: &Roster) -> Vec<SocketAddr> {
+    pub fn silent_seeds(
+        &self,
+        now: Mono,
+        mut seeds: Vec<SocketAddr>,
+        is_alone: bool,
+        roster: &Roster,
+    ) -> Vec<SocketAddr> {
         let others = live_peers(roster);
         seeds.retain(|address| !self.is_unjoinable(now, address));
         // Members that share the same wrong encryption keys still find each other, so having peers is not
         // enough. Report the unresponsive seeds if they outnumber the live members.
-        let outnumber = |seeds: &[SocketAddr]| others == 0 || seeds.len() > others + 1;
+        let outnumber = |seeds: &[SocketAddr]| is_alone || seeds.len() > others + 1;
         if others > 0 && outnumber(&seeds) {
             seeds.retain(|&address| !roster.live_profiles().any(|profile| profile.address == address));
         }

@@ -1,10 +1,11 @@
 //! *Calls* are periodic HELLOs to seed addresses that have no live member (`L17`). A process that restarts at
 //! such an address does not know the running members, so it waits for a call before it bootstraps a group of
-//! lock voters.
+//! lock voters or grants a claim.
 
 use std::time::Duration;
 
-use super::{HelloReason, Join};
+use super::{HelloReason, Join, Phase};
+use crate::census::SeedState;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
@@ -18,10 +19,10 @@ const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(125);
 /// chosen.
 const VACANT_SEEDS_PER_CALL_MAX: usize = 8;
 
-fn seed_call_interval(roster: &Roster, is_coordinator: bool) -> Duration {
-    // The lock coordinator always uses the minimum interval. The other members send at random times, which
+fn seed_call_interval(roster: &Roster, is_first: bool) -> Duration {
+    // One member always uses the minimum interval. The other members send at random times, which
     // can leave long gaps in a large cluster.
-    let members = if is_coordinator { 0 } else { u32::try_from(roster.live_count()).unwrap_or(u32::MAX) };
+    let members = if is_first { 0 } else { u32::try_from(roster.live_count()).unwrap_or(u32::MAX) };
     SEED_CALL_INTERVAL_MIN.max(INTERVAL_PER_MEMBER * members)
 }
 
@@ -37,9 +38,9 @@ impl Join {
 
     /// When [`Join::call_seeds`] is due. The interval depends on the current cluster size, so that the
     /// survivors of a mass exit contact the vacant seed addresses soon.
-    pub fn next_seed_call_at(&self, roster: &Roster, is_coordinator: bool) -> Mono {
+    pub fn next_seed_call_at(&self, roster: &Roster, is_first: impl FnOnce() -> bool) -> Mono {
         let seeds_called_at = self.seeds_called_at.filter(|_| self.has_joined_or_bootstrapped());
-        seeds_called_at.map_or(Mono::FAR, |at| at + seed_call_interval(roster, is_coordinator))
+        seeds_called_at.map_or(Mono::FAR, |at| at + seed_call_interval(roster, is_first()))
     }
 
     /// Sends HELLO to the seed addresses without a live member, so that a process that restarts there finds
@@ -57,6 +58,11 @@ impl Join {
     /// Whether this member has seeds, but none of them is a live member or this member itself.
     pub fn has_lost_seeds(&self, roster: &Roster) -> bool {
         !self.seeds.includes_me(roster.me().address())
-            && self.seeds.count_live_seeds(roster, false, &|_| false).0 == 0
+            && self.seeds.census(roster, false, &|_| SeedState::Silent).reached() == 0
+    }
+
+    /// Whether this member has joined other members, or has been found by them.
+    pub fn has_had_peers(&self, roster: &Roster) -> bool {
+        self.phase == Phase::Joined || roster.live_count() > 1 || self.seeds.has_found_peer(roster)
     }
 }

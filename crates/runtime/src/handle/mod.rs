@@ -106,6 +106,16 @@ impl Handle {
         Ok(health::check(&self.shared)?.0)
     }
 
+    /// Replaces the seeds as a new DNS result would. Starts no join, so no `JoinEnded` follows.
+    ///
+    /// # Errors
+    /// [`Error::Option`] for a seed that is not `host:port`.
+    pub fn refresh_seeds(&self, names: Vec<String>) -> Result<(), Error> {
+        check_seeds(&names)?;
+        self.shared.seeds.send_replace(SeedNames { names, requested: None });
+        Ok(())
+    }
+
     /// Replaces the seeds, then resolves and joins them in the background. `kept` lists seeds from earlier
     /// calls, which are contacted too, but which this join does not wait for.
     ///
@@ -115,7 +125,7 @@ impl Handle {
         if self.is_stopped() {
             return Err(self.shared.stopped_error());
         }
-        let requested = seeds.len();
+        let requested = Some(seeds.len());
         seeds.extend(kept);
         check_seeds(&seeds)?;
         self.shared.seeds.send_replace(SeedNames { names: seeds, requested });

@@ -160,7 +160,7 @@ async fn start_on_runtime(
         (gossip, store) = (restored, Some(opened));
     }
     // Until the seeds are looked up, this member cannot know that it is alone.
-    if seeds_follow || !seeds.is_empty() {
+    if seeds_follow || !seeds.is_empty() || port_owner.is_some() {
         gossip.await_seeds(now_since(origin));
     }
     let forwarded = if interfaces::is_own(address, local) { 0 } else { IS_FORWARDED };
@@ -178,7 +178,7 @@ async fn start_on_runtime(
     let udp = test_parts.udp.unwrap_or(udp);
     let has_storage = store.is_some();
     let process_of = Arc::clone(&process);
-    let seeds = SeedNames { requested: seeds.len(), names: seeds };
+    let seeds = SeedNames { requested: Some(seeds.len()), names: seeds };
     let parts =
         SharedParts { gossip: *gossip, origin, seeds, sealer, local, process: process_of, has_storage };
     let shared = Arc::new(Shared::new(parts));

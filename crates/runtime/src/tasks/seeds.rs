@@ -68,11 +68,10 @@ async fn resolve_periodically(
         join_through(&shared, address).await;
     }
     let mut look_up = async |names: &[String], timeout| {
-        let mut found = match resolved.take() {
+        let found = match resolved.take() {
             Some(found) => found,
             None => resolve_seeds(names, timeout, shared.local).await,
         };
-        found.extend(port_owner.map(seed_of));
         shared.resolved.send_replace(found.clone());
         found
     };
@@ -95,10 +94,11 @@ async fn resolve_periodically(
                 // No seed is alive, so resolve more often. Seeds that restart at new addresses wait only
                 // about a second to be contacted before they bootstrap a second group of lock voters (`L17`).
                 let members = u32::try_from(live_members(&shared)).unwrap_or(u32::MAX);
-                let is_coordinator = |gossip: &mut Gossip, _| {
-                    gossip.locks_term().is_some_and(|t| t.coordinator == gossip.id())
+                let share = if shared.with(|gossip, _| gossip.is_first_caller()).unwrap_or(false) {
+                    0.0
+                } else {
+                    jitter()
                 };
-                let share = if shared.with(is_coordinator).unwrap_or(false) { 0.0 } else { jitter() };
                 sleep(
                     RESOLVE_INTERVAL_PER_MEMBER.max((RESOLVE_INTERVAL_PER_MEMBER * members).mul_f64(share)),
                 )
@@ -118,7 +118,10 @@ async fn resolve_periodically(
                 // have just appeared.
                 let is_missing =
                     found.iter().any(|seed| seed.addresses.is_err()) || has_name_without_address(&found);
-                update_engine(&shared, |gossip, now| gossip.join_with_requested(now, found, requested));
+                update_engine(&shared, |gossip, now| match requested {
+                    Some(requested) => gossip.join_with_requested(now, found, requested),
+                    None => gossip.refresh_seeds(now, found),
+                });
                 pause = ALONE_RESOLVE_DELAY;
                 seeds_at = if is_missing { Instant::now() } else { Instant::now() + pause };
             }
@@ -129,14 +132,15 @@ async fn resolve_periodically(
             () = due => {
                 let SeedNames { names, .. } = seeds.borrow().clone();
                 let mut max_pause = ALONE_RESOLVE_INTERVAL_MAX;
-                if !names.is_empty() || port_owner.is_some() {
+                if !names.is_empty() {
                     let found = look_up(&names, RESOLVE_TIMEOUT).await;
                     if has_name_without_address(&found) {
                         max_pause = NO_ADDRESS_RESOLVE_INTERVAL;
                     }
                     update_engine(&shared, |gossip, now| gossip.refresh_seeds(now, found));
                 }
-                let live_members = live_members(&shared);
+                let is_alone = shared.with(|gossip, _| gossip.lacks_cluster()).unwrap_or(true);
+                let live_members = if is_alone { 1 } else { live_members(&shared) };
                 pause = if live_members > 1 { ALONE_RESOLVE_DELAY } else { (pause + pause / 2).min(max_pause) };
                 let next = if live_members > 1 { resolve_interval(live_members).mul_f64(0.9 + jitter() / 5.0) } else { pause };
                 seeds_at = Instant::now() + next;
@@ -156,7 +160,7 @@ async fn wait_until(shared: &Shared, at: Instant) {
 /// Joins the cluster through the local member that owns the configured port. Resolves when a peer is known,
 /// the join has failed, or [`OWNER_JOIN_TIMEOUT`] has passed.
 async fn join_through(shared: &Shared, port_owner: SocketAddr) {
-    update_engine(shared, |gossip, now| gossip.join(now, vec![seed_of(port_owner)]));
+    update_engine(shared, |gossip, now| gossip.join_through_port_owner(now, port_owner));
     let end = Instant::now() + OWNER_JOIN_TIMEOUT;
     let is_joining = || shared.with(|gossip, _| gossip.is_joining()).unwrap_or(false);
     while Instant::now() < end && !shared.is_stopping() && live_members(shared) < 2 && is_joining() {
@@ -167,10 +171,6 @@ async fn join_through(shared: &Shared, port_owner: SocketAddr) {
 /// Whether any seed's name resolved to no address.
 fn has_name_without_address(seeds: &[Seed]) -> bool {
     seeds.iter().any(|seed| seed.addresses.as_ref().is_ok_and(Vec::is_empty))
-}
-
-fn seed_of(address: SocketAddr) -> Seed {
-    Seed { name: address.to_string(), addresses: Ok(vec![address]) }
 }
 
 fn update_engine(shared: &Shared, act: impl FnOnce(&mut Gossip, Now)) {
@@ -210,7 +210,7 @@ mod tests {
         let lookup = SeedLookup { port_owner: None, resolved: None, first_timeout, seeds_follow: true };
         let task = run(Arc::clone(&shared), lookup);
         let seed = sockets.local.to_string();
-        shared.seeds.send_replace(SeedNames { names: vec![seed.clone()], requested: 1 });
+        shared.seeds.send_replace(SeedNames { names: vec![seed.clone()], requested: Some(1) });
         let task = tokio::spawn(task);
         let mut resolved = shared.resolved.subscribe();
         let found =

@@ -6,16 +6,12 @@ use std::time::Duration;
 
 use hearsay_locks::types::{LockRule, Term, Time};
 
+use crate::bootstrap::call_wait;
 use crate::gossip::Gossip;
 use crate::join::SEED_CALL_INTERVAL_MIN;
 use crate::member::MemberId;
 use crate::output::CallError;
-use crate::time::{Mono, Now};
-
-/// Before it bootstraps a group of voters, a new member waits for running members to contact it, for this
-/// multiple of [`SEED_CALL_INTERVAL_MIN`]. Some contact attempts may be lost, or arrive before the process
-/// listens.
-const CALLS_AWAITED: u32 = 4;
+use crate::time::Now;
 
 /// Why a member that needs a lock has no group of voters.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,25 +26,15 @@ impl Gossip {
     /// Lets this member bootstrap a group of voters without first waiting to be contacted by running members.
     /// Use it only if every member's seed knows all running members.
     pub fn skip_bootstrap_wait(&mut self) {
-        self.locking.skips_bootstrap_wait = true;
+        self.bootstrap.skip_call_wait();
     }
 
     /// Whether this member must still wait before it bootstraps a group of voters, because members of an
     /// existing cluster may not have had time to contact it.
     pub(in crate::gossip) fn awaits_calls(&self, at: Time) -> bool {
-        if self.locking.skips_bootstrap_wait || self.config.locks.lacks(LockRule::AwaitCalls) {
-            return false;
-        }
-        let detector = &self.config.detector;
-        // Without liveness connections, running members do not notice that the previous process at this
-        // address has exited. Their first contact is then a regular heartbeat, so wait for that too.
-        let is_unnoticed = !detector.lines || self.roster.me().profile.is_forwarded();
-        let heartbeat =
-            if is_unnoticed { detector.beat_period.min(Duration::from_secs(2)) } else { Duration::ZERO };
-        let wait = SEED_CALL_INTERVAL_MIN * CALLS_AWAITED + self.config.rtt_initial * 2 + heartbeat;
-        // A paused process cannot be contacted, so the wait starts again when it resumes.
+        let wait = call_wait(&self.config, SEED_CALL_INTERVAL_MIN, self.roster.me().profile.is_forwarded());
         let resumed_at = self.locking.pause.map_or(0, |(resumed, _)| self.locking.clock_at(resumed));
-        at < self.locking.joined_at.max(resumed_at) + wait.as_micros() as Time
+        self.bootstrap.awaits_calls(at, resumed_at, wait) && !self.config.locks.lacks(LockRule::AwaitCalls)
     }
 
     /// Starts contacting lost seeds and checks for missed writes, once this member learns that a group of
@@ -62,28 +48,6 @@ impl Gossip {
         if self.join.is_ready() && bootstrapped_at_ms < self.roster.me().profile.generation.0 {
             self.health.heal.record_considered_absent_by(now.mono, self.advertised_clock(now).second(), from);
         }
-    }
-
-    /// Resumes contacting the seeds that are not live members, so that a seed that restarts finds the
-    /// existing group of voters. Call it when a member may be gone.
-    pub(in crate::gossip) fn resume_seed_calls(&mut self, now: Now) {
-        if self.locks_term().is_some() {
-            self.join.resume_seed_calls(now.mono, &self.roster, &mut self.rng);
-        }
-    }
-
-    pub(in crate::gossip) fn seed_contact_deadline(&self) -> Mono {
-        let is_calling = !self.leave.has_begun() && !self.config.locks.lacks(LockRule::CallSeeds);
-        let term = self.locks_term().filter(|_| is_calling);
-        term.map_or(Mono::FAR, |term| {
-            self.join.next_seed_call_at(&self.roster, term.coordinator == self.roster.my_id())
-        })
-    }
-
-    /// Whether this member knows a group of voters and none of its seeds is live. The host must then resolve
-    /// the seeds often, because they may restart at new addresses.
-    pub fn has_lost_seeds(&self) -> bool {
-        self.locks_term().is_some() && self.join.has_lost_seeds(&self.roster)
     }
 
     /// Permits this member to bootstrap one group of voters within `time`, although `locks.bootstrap` is

@@ -32,10 +32,6 @@ const LOCK_CLOCK_START: Time = 3_600_000_000;
 /// Maximum number of dead members that are listed by name when locks are unavailable.
 const LISTED_DEAD_MEMBERS_MAX: usize = 20;
 
-/// Maximum time after the join for which a member waits to learn whether its remaining seeds are running, in
-/// microseconds; see [`Gossip::has_met`].
-const SEED_DISCOVERY_TIMEOUT: Time = 5_250_000;
-
 /// If this process was paused for at least this long, lock errors name the pause as their cause.
 const REPORTED_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// How long after a pause of this process lock errors still name the pause as their cause.
@@ -53,13 +49,7 @@ pub(super) struct Locking {
     slept: Time,
     /// When this process last resumed, and how long it had been paused or asleep.
     pause: Option<(Mono, Duration)>,
-    /// When this member first finished contacting its seeds; 0 until then.
-    joined_at: Time,
     seed_checks: SeedChecks,
-    /// Whether this member has ever seen more than half of its seeds (`L17`).
-    has_seen_majority: bool,
-    has_met: bool,
-    skips_bootstrap_wait: bool,
     split_brain: SplitBrain,
     /// The ID of the storage directory in which this member saves its lock votes (`L22`).
     directory: Option<u64>,
@@ -75,11 +65,7 @@ impl Locking {
             locks,
             slept: 0,
             pause: None,
-            joined_at: 0,
             seed_checks: SeedChecks::default(),
-            has_seen_majority: false,
-            has_met: false,
-            skips_bootstrap_wait: false,
             split_brain: SplitBrain::default(),
             directory: None,
             previous_instance: None,
@@ -187,25 +173,17 @@ impl Gossip {
     /// Whether `locks.presumeDeadAfterMs` has passed since the join. From then on, seeds that have never
     /// responded are presumed dead (`L14`).
     pub(crate) fn presumes_unknown_seeds_dead(&self, at: Time) -> bool {
-        let after = self.config.locks.presume_dead_after;
-        after.is_some_and(|after| at >= self.locking.joined_at.saturating_add(after))
+        self.bootstrap.presumes_seeds_dead(at, self.config.locks.presume_dead_after)
     }
 
     /// The seeds that this member has never seen as members, but at which a process may be running.
     pub(crate) fn unknown_seeds(&self) -> Vec<String> {
-        let mut unknown_seeds = self.seed_census().1;
+        let mut unknown_seeds = self.seed_census().missing();
         if !unknown_seeds.is_empty() {
             let known = self.exits.addresses().collect();
             unknown_seeds.retain(|seed| !self.join.knows_seed(&self.roster, seed, &known));
         }
         unknown_seeds
-    }
-
-    /// Records that the join has finished, so this member has contacted all its seeds.
-    pub(crate) fn record_join_end_for_locks(&mut self, now: Now) {
-        if self.locking.joined_at == 0 {
-            self.locking.joined_at = self.locking.clock(now);
-        }
     }
 
     /// Releases a lock, or cancels a pending request.
@@ -226,24 +204,6 @@ impl Gossip {
     pub fn attend_locks(&mut self, now: Now) -> Duration {
         let at = self.locking.time(now);
         Duration::from_micros(self.locking.locks.report_event_loop(at))
-    }
-
-    /// Whether this member has probably found the whole cluster: since the join, each seed has been a live
-    /// member or has had its ports closed. Members that start together may at first see only some of the
-    /// others.
-    ///
-    /// This is a heuristic. It becomes true after [`SEED_DISCOVERY_TIMEOUT`] in any case, because a seed may
-    /// never return. Unlike the locks, it also trusts closed ports on other machines.
-    pub fn has_met(&mut self, now: Now) -> bool {
-        if !self.locking.has_met {
-            let at = self.locking.time(now);
-            self.locking.locks.request_seed_check(at);
-            let joined_at = self.check_unseen_seeds(at).at;
-            let has_checked_rest =
-                self.seeds_refused_at() > joined_at || at >= joined_at + SEED_DISCOVERY_TIMEOUT;
-            self.locking.has_met = self.locking.seed_checks.is_empty() || joined_at > 0 && has_checked_rest;
-        }
-        self.locking.has_met
     }
 
     /// The lock coordinator and the voters. `None` if no member has ever requested a lock, or if too few
@@ -269,8 +229,9 @@ impl Gossip {
                     "this member has not joined a cluster yet, because no seed has answered".to_owned(),
                 );
             }
-            let (here, unseen) = self.seed_census();
-            if !self.locking.has_seen_majority && !unseen.is_empty() {
+            let census = self.seed_census();
+            let (here, unseen) = (census.reached(), census.missing());
+            if !self.bootstrap.has_seen_majority() && !unseen.is_empty() {
                 let (all, unseen) = (here + unseen.len(), unseen.join(", "));
                 return Some(format!(
                     "before the first lock, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"

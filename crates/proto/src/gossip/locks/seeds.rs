@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use hearsay_locks::Joined;
 use hearsay_locks::types::{LockRule, Time};
 
+use crate::census::SeedState;
 use crate::exits::is_port_refusal_trusted;
 use crate::gossip::Gossip;
 use crate::member::HAS_LOCKS;
@@ -13,31 +14,37 @@ use crate::output::SeedCheck;
 use crate::time::Now;
 
 impl Gossip {
-    /// Returns the number of seeds that are live members (including this one), and the other seeds at which a
-    /// process may be running. A seed on this machine is left out if its ports were just found closed.
-    pub(super) fn seed_census(&self) -> (usize, Vec<String>) {
-        let is_vacant = |at| self.locking.seed_checks.is_vacant_for_locks(at) && self.trusts_refusal(at);
-        self.join.count_live_seeds(&self.roster, &is_vacant)
+    /// What the port checks have shown about a seed address without a live member.
+    pub(in crate::gossip) fn seed_port_state(&self, at: SocketAddr) -> SeedState {
+        let checks = &self.locking.seed_checks;
+        if checks.is_vacant_for_locks(at) && self.trusts_refusal(at) {
+            SeedState::Stopped
+        } else if checks.is_vacant_for_readiness(at) {
+            SeedState::Refusing
+        } else {
+            SeedState::Silent
+        }
     }
 
-    fn trusts_refusal(&self, seed: SocketAddr) -> bool {
+    pub(in crate::gossip) fn trusts_refusal(&self, seed: SocketAddr) -> bool {
         is_port_refusal_trusted(seed, &self.roster.me().profile, self.own_address.has_interface(seed.ip()))
             || self.config.locks.lacks(LockRule::LocalRefusal)
     }
 
-    /// The time since which every seed that is not a live member has been found with closed ports, on any
-    /// machine. 0 if one of them has never been found closed.
-    pub(super) fn seeds_refused_at(&self) -> Time {
-        self.locking.seed_checks.all_refused_at(|at| self.join.live_at(at, &self.roster).is_some())
-    }
-
-    /// Records whether this member has ever seen more than half of its seeds as members. From then on, its
-    /// member table is complete enough to show whether it is on the majority side of a partition.
-    pub(crate) fn record_seed_majority(&mut self) {
-        if !self.locking.has_seen_majority {
-            let (here, unseen) = self.seed_census();
-            self.locking.has_seen_majority = here > unseen.len() || unseen.is_empty() && self.join.is_ready();
+    /// Whether this member has probably found the members at all its seeds. Until then, it keeps checking
+    /// their ports.
+    pub(in crate::gossip) fn has_met(&mut self, now: Now) -> bool {
+        if !self.bootstrap.has_met() {
+            let at = self.locking.time(now);
+            self.locking.locks.request_seed_check(at);
+            self.check_unseen_seeds(at);
+            let checks = Some(&self.locking.seed_checks).filter(|checks| !checks.is_empty());
+            let is_member = |seed| self.join.live_at(seed, &self.roster).is_some();
+            let refused_at = checks.map(|checks| checks.all_refused_at(is_member));
+            let census = self.seed_census();
+            self.bootstrap.record_search(at, &census, refused_at);
         }
+        self.bootstrap.has_met()
     }
 
     /// Whether this member may bootstrap a group of voters with the members that it sees. It must first have
@@ -48,7 +55,7 @@ impl Gossip {
             return true;
         }
         self.record_seed_majority();
-        self.locking.has_seen_majority || self.join.is_ready() && self.presumes_unknown_seeds_dead(at)
+        self.bootstrap.has_seen_majority() || self.join.is_ready() && self.presumes_unknown_seeds_dead(at)
     }
 
     /// Updates the list of seeds whose ports are checked. Returns the progress of the join and the results of
@@ -72,12 +79,12 @@ impl Gossip {
         let is_alone = self.roster.live_count() == 1
             && self.join.knows_seeds()
             && (1..Time::MAX).contains(&vacant_at)
-            && vacant_at > self.locking.joined_at;
+            && vacant_at > self.bootstrap.joined_at();
         // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks
         // wait for those themselves before they bootstrap.
         Joined {
             ready: (self.join.is_synced_or_matched() || is_alone) && self.may_bootstrap(at),
-            at: self.locking.joined_at,
+            at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(at),
             sees_all: self.locking.seed_checks.sees_all(),
             vacant_at,
@@ -96,9 +103,9 @@ impl Gossip {
     pub(in crate::gossip) fn take_seed_checks(&mut self, now: Now) -> Vec<SeedCheck> {
         let is_join_waiting = self.join.waits_for_seeds();
         if is_join_waiting && self.locking.locks.term().is_none() {
-            let checks = &mut self.locking.seed_checks;
-            checks.set(self.join.addresses_to_find(&self.roster));
-            self.join.check_seeds_vacant(now.mono, &self.roster, &|at| checks.is_vacant_for_readiness(at));
+            self.locking.seed_checks.set(self.join.addresses_to_find(&self.roster));
+            let census = self.seed_census();
+            self.join.check_seeds_vacant(now.mono, &census);
         }
         let is_lock_waiting = self.locking.locks.needs_seed_check();
         if !is_lock_waiting && !is_join_waiting {

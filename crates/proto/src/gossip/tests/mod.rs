@@ -14,6 +14,7 @@ mod network;
 mod repair;
 mod rewritten;
 mod small_store;
+mod starts;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -139,6 +139,19 @@ impl World {
         host
     }
 
+    /// Replaces a host's engine with a new process at the same address.
+    pub fn restart(&mut self, host: usize, name: &str) {
+        let identity = Identity {
+            name: name.into(),
+            generation_stored: None,
+            address: address(host),
+            tags: Tags::new(),
+        };
+        let seed = std::array::from_fn(|_| self.rng.u32() as u8);
+        self.hosts[host].gossip = Gossip::new(config(), identity, seed, self.now_of(host)).unwrap();
+        self.hosts[host].streams.clear();
+    }
+
     pub fn join(&mut self, host: usize, seed: usize) {
         let addresses = Ok(vec![address(seed)]);
         let seeds = vec![Seed { name: format!("seed-{seed}"), addresses }];

@@ -9,6 +9,8 @@
 //!   permanently;
 //! - otherwise only when a seed responds, because a cluster may be running that it cannot reach yet.
 //!
+//! The same waits apply to members that have found only each other, such as workers that share a port.
+//!
 //! Many platforms add a process to DNS, or start the next one, only after its readiness probe passes. A
 //! waiting member may therefore accept traffic before it is synced, once it knows that no process runs at its
 //! seeds ([`Join::may_serve`]).
@@ -16,10 +18,10 @@
 mod peers;
 mod sources;
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::{Join, JoinAction, Phase};
+use crate::census::{Census, SeedState, SyncWait};
 use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::Roster;
@@ -84,6 +86,12 @@ pub(super) struct Readiness {
     vacant_since: Mono,
     /// Whether this member may accept traffic while it is still waiting for its seeds.
     serves: bool,
+    /// Whether the latest census kept this member from becoming synced with its peers.
+    is_held: bool,
+    /// Whether this member has met another seed or a saved peer.
+    has_found_cluster: bool,
+    /// Whether the port that this member shares has been among its seeds.
+    pub(super) shares_seed_port: bool,
     /// Whether any peer has been able to compare entries with this member, which requires similar clocks.
     comparable: bool,
     /// When to download all entries again if no peer has been able to compare entries by then; [`Mono::FAR`]
@@ -122,6 +130,9 @@ impl Readiness {
             unlisted_since: Mono::FAR,
             vacant_since: Mono::FAR,
             serves: false,
+            is_held: false,
+            has_found_cluster: false,
+            shares_seed_port: false,
             comparable: false,
             pull_at: Mono::FAR,
             unjoinable_until: Mono(0),
@@ -189,18 +200,52 @@ impl Join {
     /// seeds for [`OTHER_SEEDS_TIMEOUT`]. Locks, job claims and other users of the state still wait for
     /// [`Join::is_ready`].
     pub fn may_serve(&self) -> bool {
-        self.is_ready() || self.readiness.serves && self.phase == Phase::Bootstrapped
+        self.is_ready() || self.readiness.serves && self.is_searching()
+    }
+
+    /// Whether this member has met peers, but cannot become synced with them because they have found no seed.
+    pub fn is_held_by_census(&self) -> bool {
+        self.readiness.is_held
+            && self.phase != Phase::Stopped
+            && !self.readiness.peers.knows_of_synced_member()
+    }
+
+    /// Whether this member's join has found no cluster, and the member is not synced yet.
+    pub(super) fn is_searching(&self) -> bool {
+        self.phase == Phase::Bootstrapped && !self.readiness.ready || self.is_held_by_census()
+    }
+
+    /// When members that have found only each other stop waiting for their seeds.
+    fn wait_ends_at(&self, wait: SyncWait) -> Mono {
+        let Readiness { since, unlisted_since, unjoinable_until, .. } = self.readiness;
+        match wait {
+            SyncWait::None => Mono(0),
+            SyncWait::Search => (since + OTHER_SEEDS_TIMEOUT).max(unjoinable_until),
+            SyncWait::Listing => (unlisted_since + SEEDS_MISSING_FROM_DNS_TIMEOUT).max(unjoinable_until),
+            SyncWait::Seed => Mono::FAR,
+        }
+    }
+
+    /// Decides whether this member may become synced by matching peers that are not synced either. Call it
+    /// before [`Join::take_comparisons`].
+    pub fn apply_census(&mut self, now: Mono, census: &Census, roster: &Roster) {
+        let readiness = &mut self.readiness;
+        readiness.has_found_cluster = readiness.has_found_cluster || self.seeds.has_found_peer(roster);
+        if !self.is_seed && census.has(SeedState::Own) && !readiness.shares_seed_port {
+            (readiness.shares_seed_port, readiness.since) = (true, now);
+        }
+        self.readiness.is_held =
+            !self.readiness.has_found_cluster && now < self.wait_ends_at(census.sync_wait());
     }
 
     /// Tracks for how long no process has been running at any seed, and lets this member accept traffic after
-    /// [`OTHER_SEEDS_TIMEOUT`]. `is_vacant` returns whether both the UDP and TCP ports of an address are
-    /// closed.
-    pub fn check_seeds_vacant(&mut self, now: Mono, roster: &Roster, is_vacant: &dyn Fn(SocketAddr) -> bool) {
-        let readiness = &mut self.readiness;
-        if self.phase != Phase::Bootstrapped || self.awaits_seeds || readiness.ready || readiness.serves {
+    /// [`OTHER_SEEDS_TIMEOUT`].
+    pub fn check_seeds_vacant(&mut self, now: Mono, census: &Census) {
+        if !self.is_searching() || self.readiness.serves {
             return;
         }
-        if !self.seeds.are_vacant(roster.me().address(), is_vacant) {
+        let readiness = &mut self.readiness;
+        if !census.is_vacant() {
             readiness.vacant_since = Mono::FAR;
             return;
         }
@@ -424,7 +469,11 @@ impl Join {
         roster: &Roster,
         rng: &mut Rng,
     ) -> Vec<MemberId> {
-        if self.readiness.peers.is_cold_start_complete(now, has_met, roster) {
+        let is_held = self.is_held_by_census();
+        if is_held {
+            self.readiness.peers.blocked_at = now;
+        }
+        if self.readiness.peers.is_cold_start_complete(now, has_met, roster) && !is_held {
             self.become_ready();
             return Vec::new();
         }
@@ -462,7 +511,7 @@ impl Join {
 
     /// Marks this member as synced, and emits `Ready` unless it already has.
     pub(super) fn become_ready(&mut self) {
-        self.readiness.ready = true;
+        (self.readiness.ready, self.readiness.is_held) = (true, false);
         self.readiness.is_store_full = false;
         self.readiness.peers = PeerSyncStatus::default();
         if !std::mem::replace(&mut self.readiness.is_reported, true) {
@@ -479,16 +528,10 @@ impl Join {
 
     /// When a bootstrapped member stops waiting for its seeds and becomes synced.
     pub(super) fn give_up_seeds_at(&self) -> Mono {
-        let Readiness { ready, since, unlisted_since, unjoinable_until, .. } = self.readiness;
-        if ready || self.is_seed_found_by_cluster() || self.phase != Phase::Bootstrapped {
+        if self.readiness.ready || self.is_seed_found_by_cluster() || self.phase != Phase::Bootstrapped {
             return Mono::FAR;
         }
-        let at = if self.is_seed {
-            since + OTHER_SEEDS_TIMEOUT
-        } else {
-            unlisted_since + SEEDS_MISSING_FROM_DNS_TIMEOUT
-        };
-        at.max(unjoinable_until)
+        self.wait_ends_at(if self.is_seed { SyncWait::Search } else { SyncWait::Listing })
     }
 
     /// Marks a member that has bootstrapped alone as synced, if it has no other seeds or has waited long

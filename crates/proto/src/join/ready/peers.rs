@@ -53,7 +53,7 @@ pub(super) struct PeerSyncStatus {
     /// When a comparison of entries with a peer last found a difference.
     pub(super) differed_at: Mono,
     /// The last time at which a member with more entries than this one may have been running.
-    blocked_at: Mono,
+    pub(super) blocked_at: Mono,
     compare_at: Mono,
     /// When to evaluate [`PeerSyncStatus::is_cold_start_complete`] again.
     pub(super) check_at: Mono,

@@ -1,6 +1,8 @@
 //! Tracks seed addresses: which are this member's own, when each was last tried, and which do not respond
 //! (`J1`, `J4`, `J6`).
 
+mod survey;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -106,10 +108,14 @@ pub(super) type SeedFailure = (String, String);
 pub(super) struct Seeds {
     hosts: Vec<SeedHost>,
     /// Peer addresses that were saved to disk before this member restarted. Their failures are not reported,
-    /// because the user did not configure them.
+    /// because the user did not configure them. Also has the address in `port_owner`.
     remembered: Vec<SeedAddress>,
     /// Total addresses passed to [`Seeds::remember`], for reservoir sampling.
     remembered_so_far: usize,
+    /// The address of the worker that owns this member's configured port (`J10`).
+    port_owner: Option<SocketAddr>,
+    /// The member that last responded at `port_owner`.
+    port_owner_id: Option<MemberId>,
     /// Seed addresses that turned out to be this member's own.
     own: BTreeSet<SocketAddr>,
     /// When a HELLO was last sent to each address. Several seeds may share an address.
@@ -126,6 +132,14 @@ impl Seeds {
             self.remembered.push(target);
         } else if let Some(other) = self.remembered.get_mut(rng.below(self.remembered_so_far)) {
             *other = target;
+        }
+    }
+
+    /// Adds the worker that owns this member's configured port. It is a way to join, but not a seed.
+    pub(super) fn set_port_owner(&mut self, address: SocketAddr) {
+        self.port_owner = Some(address);
+        if self.saved_peer_at(address).is_none() {
+            self.remembered.push(SeedAddress::new(address));
         }
     }
 
@@ -167,7 +181,9 @@ impl Seeds {
                         }
                         remaining -= 1;
                         fresh |= !known.contains(&address);
-                        host.targets.push(old_targets.remove(&address).unwrap_or(SeedAddress::new(address)));
+                        let answered_by = self.port_owner_id.filter(|_| self.port_owner == Some(address));
+                        let new = SeedAddress { answered_by, ..SeedAddress::new(address) };
+                        host.targets.push(old_targets.remove(&address).unwrap_or(new));
                     }
                 }
                 Err(error) => {
@@ -228,8 +244,13 @@ impl Seeds {
         target.map(|t| t.loops = true).is_some()
     }
 
-    /// Whether the user configured `address`, directly or through a DNS name.
+    /// Whether the user configured `address`, as a seed or as the port that this member shares.
     pub(super) fn is_configured(&self, address: SocketAddr) -> bool {
+        self.is_seed(address) || self.port_owner == Some(address)
+    }
+
+    /// Whether `address` is a seed, directly or through a DNS name.
+    pub(super) fn is_seed(&self, address: SocketAddr) -> bool {
         self.is_in_first_seeds(address, usize::MAX)
     }
 
@@ -313,14 +334,6 @@ impl Seeds {
         !self.hosts.is_empty() && self.hosts.iter().all(|h| h.vacant)
     }
 
-    /// Whether no other process runs at any seed. Each seed must have no address in DNS, or only addresses
-    /// that are this member's own or for which `is_vacant` is true.
-    pub(super) fn are_vacant(&self, me: SocketAddr, is_vacant: &dyn Fn(SocketAddr) -> bool) -> bool {
-        let mut targets = self.hosts.iter().flat_map(|h| &h.targets);
-        self.hosts.iter().all(|h| h.vacant || !h.unresolved)
-            && targets.all(|t| self.is_mine(me, t) || is_vacant(t.address))
-    }
-
     /// Whether this member is one of its own seeds, or has none.
     pub(super) fn includes_me(&self, me: SocketAddr) -> bool {
         let mut targets = self.hosts.iter().flat_map(|h| &h.targets);
@@ -334,33 +347,8 @@ impl Seeds {
         !self.is_other(me, target) || target.loops || loops_back && !me.ip().is_loopback()
     }
 
-    /// Returns the number of seed addresses with a live member, including this member, and the seeds where an
-    /// unknown member may be running.
-    ///
-    /// An unresolved seed is listed once, by name. If a name has both IPv4 and IPv6 addresses, only IPv4
-    /// counts, because each member would otherwise be counted twice.
-    pub(super) fn count_live_seeds(
-        &self,
-        roster: &Roster,
-        includes_me: bool,
-        is_vacant: &dyn Fn(SocketAddr) -> bool,
-    ) -> (usize, Vec<String>) {
-        let me = roster.me().address();
-        let counted = self.hosts.iter().flat_map(|h| {
-            let has_ipv4 = h.targets.iter().any(|t| t.address.is_ipv4());
-            h.targets.iter().filter(move |t| t.address.is_ipv4() || !has_ipv4)
-        });
-        let others: Vec<&SeedAddress> = counted.filter(|t| !self.is_mine(me, t)).collect();
-        let all: BTreeSet<SocketAddr> = others.iter().map(|t| t.address).collect();
-        let unclaimed: BTreeSet<SocketAddr> =
-            self.filter_unclaimed(others.into_iter(), roster).into_iter().map(|t| t.address).collect();
-        let here = usize::from(includes_me) + all.len() - unclaimed.len();
-        let unseen = unclaimed.into_iter().filter(|at| !is_vacant(*at)).map(|at| at.to_string());
-        (here, unseen.chain(self.unresolved().into_iter().map(|(name, _)| name)).collect())
-    }
-
     /// Whether `seed` is, or last resolved to, this member's own address or an address in `known`. `seed` is
-    /// an address or DNS name returned by [`Seeds::count_live_seeds`].
+    /// an address or DNS name from the census.
     pub(super) fn is_known(&self, me: SocketAddr, seed: &str, known: &BTreeSet<SocketAddr>) -> bool {
         let is_known = |at: SocketAddr| known.contains(&at) || self.is_mine(me, &SeedAddress::new(at));
         let mut former = self.hosts.iter().filter(|h| h.name == seed).flat_map(|h| &h.former);
@@ -488,6 +476,13 @@ impl Seeds {
 
     /// Records that the member `by` at `address` has admitted this member with a WELCOME.
     pub(super) fn record_welcome(&mut self, address: SocketAddr, by: MemberId) {
+        if self.port_owner == Some(address) {
+            self.port_owner_id = Some(by);
+            self.remembered
+                .iter_mut()
+                .filter(|t| t.address == address)
+                .for_each(|t| t.answered_by = Some(by));
+        }
         let Some((target, tried_at)) = self.find(address) else { return };
         target.challenged = false;
         target.answered_by = Some(by);

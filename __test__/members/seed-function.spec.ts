@@ -1,0 +1,42 @@
+import '../support/virtual-time.js'
+import test from 'ava'
+import { Joining } from '../../ts/members/joining.js'
+import { Loop } from '../support/virtual-time.js'
+
+const MINUTE_MS = 60_000
+
+for (const size of [1, 2, 10, 1_000]) {
+  test.serial(
+    `${size} members without a live seed call the seed function two to four times a second`,
+    async (t) => {
+      const loop = new Loop(1)
+      const calledAt = [loop.time]
+      let hasLostSeeds = false
+      const members = Array.from({ length: size }, (_, index) => {
+        const joining: Joining = new Joining({
+          begin: () => joining.ended(),
+          refresh() {},
+          census: () => ({ isAlone: size === 1, hasLostSeeds, isFirstCaller: index === 0 }),
+          check() {},
+          size: () => size,
+          failed() {},
+          troubled() {},
+          joinTimeoutMs: 1_000,
+          seeds: [],
+        })
+        joining.follow(() => {
+          calledAt.push(loop.time)
+          return ['127.0.0.1:7946']
+        })
+        return joining
+      })
+      hasLostSeeds = true
+      for (const member of members) member.departed()
+      await loop.run(20 * MINUTE_MS)
+      for (const member of members) member.end()
+      const gaps = calledAt.map((at, i) => (calledAt[i + 1] ?? loop.time) - at)
+      t.true(Math.max(...gaps) < 500, 'restarted seeds are found before they stop waiting')
+      t.true(calledAt.length <= 4 * 20 * 60, `${calledAt.length} calls`)
+    },
+  )
+}

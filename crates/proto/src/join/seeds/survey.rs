@@ -1,0 +1,106 @@
+//! Matches the seeds and the saved peers with the live members (`J11`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use super::{SeedAddress, Seeds};
+use crate::census::{Census, SeedState};
+use crate::member::MemberId;
+use crate::roster::Roster;
+
+/// Returns a function that finds the live peer at an address.
+fn peer_finder(roster: &Roster) -> impl Fn(&SeedAddress) -> Option<MemberId> + '_ {
+    let by_address = std::cell::LazyCell::new(|| {
+        let peers = roster.live_profiles().filter(|profile| profile.id != roster.my_id());
+        peers.map(|profile| (profile.address, profile.id)).collect::<BTreeMap<_, _>>()
+    });
+    move |target| {
+        target
+            .answered_by
+            .filter(|id| roster.is_live(*id))
+            .or_else(|| by_address.get(&target.address).copied())
+    }
+}
+
+impl Seeds {
+    /// Takes the census. `port_state` classifies an address that has no live member.
+    ///
+    /// A member counts once, however many addresses lead to it. For the same reason, only IPv4 counts if a
+    /// name has both IPv4 and IPv6 addresses.
+    pub(in crate::join) fn census(
+        &self,
+        roster: &Roster,
+        includes_me: bool,
+        port_state: &dyn Fn(SocketAddr) -> SeedState,
+    ) -> Census {
+        let (me, peer_at) = (roster.me().address(), peer_finder(roster));
+        let mut census = Census::default();
+        if includes_me {
+            census.add(me.to_string(), SeedState::Own);
+        }
+        let mut peers: BTreeMap<SocketAddr, Option<MemberId>> = BTreeMap::new();
+        for host in &self.hosts {
+            let has_ipv4 = host.targets.iter().any(|t| t.address.is_ipv4());
+            let counted = host.targets.iter().filter(|t| t.address.is_ipv4() || !has_ipv4);
+            for target in counted.filter(|t| !self.is_mine(me, t)) {
+                let peer = peers.entry(target.address).or_default();
+                *peer = peer.or_else(|| peer_at(target));
+            }
+        }
+        let mut seen = BTreeSet::new();
+        for (address, peer) in peers {
+            let state = match peer {
+                Some(_) if peer == self.port_owner_id => SeedState::Own,
+                Some(id) if seen.insert(id) => SeedState::Live,
+                Some(_) => continue,
+                None => port_state(address),
+            };
+            census.add(address.to_string(), state);
+        }
+        for host in self.hosts.iter().filter(|host| host.unresolved) {
+            census.add(
+                host.name.clone(),
+                if host.vacant { SeedState::Unlisted } else { SeedState::Unresolved },
+            );
+        }
+        census
+    }
+
+    /// The live peers at seed addresses.
+    pub(in crate::join) fn live_seeds(&self, roster: &Roster) -> BTreeSet<MemberId> {
+        self.hosts.iter().flat_map(|host| &host.targets).filter_map(peer_finder(roster)).collect()
+    }
+
+    /// Whether a seed or a saved peer has responded or is live, other than the owner of this member's port.
+    pub(in crate::join) fn has_found_peer(&self, roster: &Roster) -> bool {
+        let peer_at = peer_finder(roster);
+        let mut found =
+            self.other_addresses(roster.me().address()).filter_map(|t| t.answered_by.or(peer_at(t)));
+        found.any(|id| Some(id) != self.port_owner_id)
+    }
+
+    /// For each saved peer, the live member that has replaced it. Empty if a saved peer is still running,
+    /// because the cluster has then not restarted. Peers on this machine are left out unless `includes_local`.
+    pub(in crate::join) fn successors(&self, roster: &Roster, includes_local: bool) -> Vec<Option<MemberId>> {
+        let me = roster.me();
+        let hash = |name: &str| roster.hasher().key_hash(name.as_bytes());
+        let saved: Vec<_> = self.remembered.iter().filter_map(|t| Some((t.address, t.saved_peer?))).collect();
+        if saved.is_empty() || saved.iter().any(|(_, (id, _))| roster.is_live(*id)) {
+            return Vec::new();
+        }
+        let peers = roster.live_profiles().filter(|profile| profile.id != me.id());
+        let mut unmatched: BTreeMap<u64, _> = peers.map(|profile| (hash(&profile.name), profile)).collect();
+        let awaited = saved.iter().filter(|(at, _)| includes_local || at.ip() != me.address().ip());
+        let named: Vec<_> = awaited.map(|(at, (_, name))| (*at, unmatched.remove(name))).collect();
+        // Workers that share a port get new names and ports at each start, so only their IP address is known.
+        let seeds = self.live_seeds(roster);
+        let mut take_at = |at: SocketAddr| {
+            let is_worker = |id| !seeds.contains(&id) || Some(id) == self.port_owner_id;
+            let (&name, _) = unmatched
+                .iter()
+                .find(|(_, p)| p.address == at || p.address.ip() == at.ip() && is_worker(p.id))?;
+            unmatched.remove(&name)
+        };
+        named.into_iter().map(|(at, peer)| Some(peer.or_else(|| take_at(at))?.id)).collect()
+    }
+}
