@@ -1,9 +1,18 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { commandsOn, scratch } from '../support/backups.js'
 import { start } from '../support/cli.js'
+import { freePort, holdPort } from '../support/ports.mjs'
+
+/** An address that refuses TCP and drops UDP, like a seed behind a firewall. */
+async function silentSeed(t: ExecutionContext): Promise<string> {
+  const { port, server, socket } = await holdPort()
+  server.close()
+  t.teardown(() => socket.close())
+  return `127.0.0.1:${port}`
+}
 
 async function backupOf(keys: number): Promise<string> {
   await using source = await Cluster.start()
@@ -84,3 +93,26 @@ test.serial(
     t.like(await onRestarted(['backup', file]), { code: 0 }, 'expired keys are no loss')
   },
 )
+
+test('a seed that has not reached its cluster rejects a backup, and warns of a restore', async (t) => {
+  const bind = `127.0.0.1:${await freePort()}`
+  const seeds = [bind, await silentSeed(t), await silentSeed(t)]
+  await using lone = await Cluster.start({ bind, seeds, logger: {} })
+  await lone.ready({ timeoutMs: 90_000 })
+  const run = await commandsOn(lone)
+  const backup = await run(['backup', '-'])
+  const restore = await run(['restore', '-'], await backupOf(1))
+  t.deepEqual([backup.code, backup.stdout, restore.code], [1, '', 0])
+  for (const { stderr } of [backup, restore])
+    t.regex(stderr, new RegExp(`not reached its cluster.*${seeds[1]}`))
+})
+
+test('a restore on a member whose seeds are down names them, and says what to do', async (t) => {
+  const backup = await backupOf(1)
+  for (const seed of [await silentSeed(t), `127.0.0.1:${await freePort()}`]) {
+    await using waiting = await Cluster.start({ seeds: [seed], joinTimeoutMs: 10, logger: {} })
+    const { code, stderr } = await (await commandsOn(waiting))(['restore', '-'], backup)
+    t.is(code, 1)
+    t.regex(stderr, new RegExp(`${seed}.*a member without seeds`))
+  }
+})

@@ -7,7 +7,7 @@ import { attempt, callAddon, HearsayError, messageOf } from '../../common/errors
 import { plainJson } from '../../common/plain.js'
 import { after, epochMs, setImmediate } from '../../common/timers.js'
 import { writeBuffersOf } from '../../common/write-buffers.js'
-import { internalsOf } from '../../internals.js'
+import { internalsOf, seedCensusOf } from '../../internals.js'
 import type { NativeCluster } from '../../native.js'
 import { hostOf } from '../../state/state.js'
 import { SPACES } from '../../state/watchers.js'
@@ -30,23 +30,40 @@ const PROBLEMS_THAT_BLOCK_REPLICATION: ReadonlySet<string> = new Set([
   'clock-off',
 ])
 
-/** Throws unless this member has the state of its cluster. */
+/** Says that this member has not reached its cluster, and names the seeds. Undefined if it has. */
+function describeUnreachedCluster(cluster: OperatedCluster): string | undefined {
+  const { hasReachedCluster, missing } = seedCensusOf(cluster)
+  if (hasReachedCluster) return undefined
+  return `this member has not reached its cluster: no answer from the seeds ${missing.join(', ')}`.trimEnd()
+}
+
+/**
+ * Throws unless this member has the state of its cluster. A seed that is ready but alone can still restore,
+ * because that is one way to rebuild a lost cluster.
+ */
 export function checkSynced(
   cluster: OperatedCluster,
   native: NativeCluster,
-  _purpose: 'backup' | 'restore',
+  purpose: 'backup' | 'restore',
 ): void {
-  if (callAddon(native, (n) => n.isReady() && n.mayLock())) return
-  const causes = ["this member has not received the cluster's state yet", ...cluster.health().reasons]
-  throw new HttpError(503, `${causes.join('; ')}. Retry, or use another member`)
+  const unreached = describeUnreachedCluster(cluster)
+  const isSynced = callAddon(native, (n) => n.isReady() && n.mayLock())
+  if (isSynced && (unreached === undefined || purpose === 'restore')) return
+  const causes = [
+    unreached ?? "this member has not received the cluster's state yet",
+    ...cluster.health().reasons,
+  ]
+  const rebuild =
+    purpose === 'restore' && cluster.size === 1
+      ? '. If the whole cluster is lost, restore into a member without seeds: hearsay agent --allow-backup'
+      : ''
+  throw new HttpError(503, `${causes.join('; ')}. Retry, or use another member${rebuild}`)
 }
 
 /** Describes the problems that can keep writes from replicating between this member and others. */
 export function replicationWarnings(cluster: OperatedCluster): string[] {
-  const { problems } = cluster.health()
-  return problems
-    .filter(({ code }) => PROBLEMS_THAT_BLOCK_REPLICATION.has(code))
-    .map(({ message }) => message)
+  const problems = cluster.health().problems.filter(({ code }) => PROBLEMS_THAT_BLOCK_REPLICATION.has(code))
+  return problems.map(({ message }) => message).concat(describeUnreachedCluster(cluster) ?? [])
 }
 
 /**
