@@ -1,5 +1,5 @@
 // A caller waits 1 s for a member that has left, unless that member announces an answer. The addon measures
-// that time, so these tests have to let it pass.
+// that time and the timeouts of calls, so these tests have to let them pass.
 import { once } from 'node:events'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -17,7 +17,7 @@ const long = { timeoutMs: 60_000 }
 const failureDetector = { patienceMs: 30_000 }
 
 /** Starts a process that makes `call`, blocks its event loop until `resume()`, and prints the outcome. */
-function startBlockedCaller(t: ExecutionContext, seed: string, call: string) {
+function startBlockedCaller(t: ExecutionContext, seed: string, call: string, options = {}) {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-leave-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
   const flag = join(directory, 'resume')
@@ -25,7 +25,7 @@ function startBlockedCaller(t: ExecutionContext, seed: string, call: string) {
     import { existsSync, rmSync } from 'node:fs'
     import { setImmediate as turn } from 'node:timers/promises'
     const [flag, long, failureDetector] = ${JSON.stringify([flag, long, failureDetector])}
-    const c = await Cluster.start({ seeds: ['${seed}'], failureDetector })
+    const c = await Cluster.start({ seeds: ['${seed}'], failureDetector, ...${JSON.stringify(options)} })
     await c.ready({ members: 2, ...long })
     const outcome = ${call}.catch((error) => error.message)
     await turn()
@@ -73,6 +73,38 @@ test('a blocked sender gets the acknowledgement of a member that has left meanwh
   await caller.resume()
   t.like(await caller.ended, { stdout: 'done\n', code: 0 })
 })
+
+for (const [name, call] of Object.entries({
+  request: `c.request('server', 'work', payload, options)`,
+  query: `c.query('work', payload, options).next().then(({ value }) => value.error?.message ?? value.value)`,
+  send: `c.send('server', 'work', payload, options).then(() => 'done')`,
+})) {
+  test(`a caller that is blocked past the timeout of ${name}() gets the answer that had arrived`, async (t) => {
+    // At this rate, 20 kB are first retried after 9 s. A retry would bypass the caller's event loop.
+    const bandwidth = { bytesPerSecondMax: 10_000, messageBytesPerSecondMax: 1e9 }
+    const timeoutMs = 5_000
+    await using server = await Cluster.start({ name: 'server', failureDetector, bandwidth })
+    const asked = gate()
+    server.respond('connect', () => null)
+    server.subscribe('work', () => asked.open())
+    server.respond('work', () => {
+      asked.open()
+      return 'done'.padEnd(20_000)
+    })
+    const connect = `await c.request('server', 'connect', null, long)`
+    const outcome = `((payload, options) => ${call})('x'.repeat(20_000), { timeoutMs: ${timeoutMs} })`
+    const caller = startBlockedCaller(
+      t,
+      server.self.address,
+      `(${connect}, ${outcome}).then((text) => text.trim())`,
+      { bandwidth },
+    )
+    t.is(await Promise.race([asked.opened, caller.ended]), undefined)
+    await sleep(timeoutMs + 500)
+    await caller.resume()
+    t.like(await caller.ended, { stdout: 'done\n', code: 0 })
+  })
+}
 
 // Serial, because the recorder forwards datagrams on this event loop.
 test.serial(

@@ -47,9 +47,9 @@ pub enum ExchangeEvent<'a> {
         load: u32,
         payload: &'a [u8],
     },
-    /// Requests are due for a retry, or the wait for a member that has left is over. The application must first
-    /// read all pending input, which may contain the answers, and then call
-    /// [`Messenger::repeat_requests`](crate::Messenger::repeat_requests).
+    /// Requests are due for a retry, a query or direct message has timed out, or the wait for a member that has
+    /// left is over. The application must first read all pending input, which may contain the answers, and then
+    /// call [`Messenger::repeat_requests`](crate::Messenger::repeat_requests).
     RetryDue,
     /// The request with this number has failed. It stays registered until the caller removes it by
     /// [`Messenger::end_request`](crate::Messenger::end_request).

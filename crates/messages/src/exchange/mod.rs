@@ -106,16 +106,26 @@ impl Exchange {
     pub fn handle_timeout(&mut self, now: Mono) {
         self.outbound.handle_timeout(now, &mut self.common);
         self.inbound.handle_timeout(now, &mut self.common);
-        self.queries.handle_timeout(now, &mut self.common);
+        let mut is_overdue = self.queries.handle_timeout(now);
         while let Some((number, purpose)) = self.reliable.next_timed_out(now, &mut self.common) {
-            self.handle_send_outcome(now, number, purpose, SendOutcome::TimedOut);
+            match purpose {
+                MessagePurpose::User => is_overdue = true,
+                _ => self.handle_send_outcome(now, number, purpose, SendOutcome::TimedOut),
+            }
+        }
+        if is_overdue {
+            self.common.push_action(Action::Defer(DeferredEvent::RetryDue));
         }
         self.tick_leaving(now);
     }
 
-    /// Retries the unanswered requests, and fails the calls to members that have left without answering. Call
-    /// it once the application has read its streams after a `RetryDue` event.
+    /// Retries the unanswered requests, and fails the calls that have timed out or whose member has left
+    /// without answering. Call it once the application has read its streams after a `RetryDue` event.
     pub fn handle_overdue(&mut self, now: Mono) {
+        self.queries.end_overdue(&mut self.common);
+        for number in self.reliable.take_overdue() {
+            self.handle_send_outcome(now, number, MessagePurpose::User, SendOutcome::TimedOut);
+        }
         for id in self.leaving.confirm_expired(now) {
             self.fail_pending_calls(now, id, now);
         }

@@ -54,6 +54,8 @@ pub struct Queries {
     topics: BTreeSet<Arc<str>>,
     next: u32,
     outbound: Timed<u32, OutboundQuery>,
+    /// The outbound queries that have timed out, but whose answers may wait unread in a stream.
+    overdue: Vec<u32>,
     next_inbound: u64,
     inbound: Timed<u64, InboundQuery>,
 }
@@ -69,6 +71,7 @@ impl Queries {
             topics: BTreeSet::new(),
             next: first,
             outbound: Timed::default(),
+            overdue: Vec::new(),
             next_inbound: 0,
             inbound: Timed::default(),
         }
@@ -285,14 +288,22 @@ impl Queries {
         }
     }
 
-    /// Finishes the queries that have timed out.
-    pub fn handle_timeout(&mut self, now: Mono, common: &mut SharedState) {
+    /// Expires queries. Returns true if an outbound query now waits for [`Queries::end_overdue`].
+    pub fn handle_timeout(&mut self, now: Mono) -> bool {
+        let before = self.overdue.len();
         while let Some(number) = self.outbound.next_due(now) {
-            self.end(common, number);
+            self.outbound.set_due(number, Mono::FAR);
+            self.overdue.push(number);
         }
         while let Some(query) = self.inbound.next_due(now) {
             self.inbound.remove(&query);
         }
+        self.overdue.len() > before
+    }
+
+    /// Finishes the queries that have timed out.
+    pub fn end_overdue(&mut self, common: &mut SharedState) {
+        std::mem::take(&mut self.overdue).into_iter().for_each(|number| self.end(common, number));
     }
 
     /// Stops waiting for answers from member `id`, except to the queries in `will_answer`.

@@ -81,6 +81,8 @@ struct InFlightMessage {
 pub struct ReliableChannel {
     last: u32,
     in_flight: Timed<InFlightKey, InFlightMessage>,
+    /// The application's messages that have timed out, but whose acks may wait unread in a stream.
+    overdue: Vec<InFlightKey>,
     bytes: usize,
     /// The expected time for an ack: the longest round-trip time plus a margin.
     pub wait: Duration,
@@ -93,6 +95,7 @@ impl ReliableChannel {
         ReliableChannel {
             last,
             in_flight: Timed::default(),
+            overdue: Vec::new(),
             bytes: 0,
             wait,
             dedup: Dedup::new(is_dedup_disabled),
@@ -225,15 +228,27 @@ impl ReliableChannel {
     }
 
     /// Retries the messages that are due, until it finds one that has timed out. Removes that message, and
-    /// returns its number and purpose.
+    /// returns its number and purpose. A message of the application stays until
+    /// [`ReliableChannel::take_overdue`].
     pub fn next_timed_out(&mut self, now: Mono, common: &mut SharedState) -> Option<(u32, MessagePurpose)> {
         loop {
             let key = self.in_flight.next_due(now)?;
-            if self.in_flight.get(&key).is_none_or(|item| item.until <= now) {
-                return self.remove(key).map(|item| (key.1, item.purpose));
+            match self.in_flight.get(&key) {
+                Some(item) if item.until > now => self.transmit(now, common, key),
+                Some(item) if item.purpose == MessagePurpose::User => {
+                    self.in_flight.set_due(key, Mono::FAR);
+                    self.overdue.push(key);
+                    return Some((key.1, MessagePurpose::User));
+                }
+                _ => return self.remove(key).map(|item| (key.1, item.purpose)),
             }
-            self.transmit(now, common, key);
         }
+    }
+
+    /// Removes the application's messages that have timed out and still have no ack, and returns their numbers.
+    pub fn take_overdue(&mut self) -> Vec<u32> {
+        let overdue = std::mem::take(&mut self.overdue);
+        overdue.into_iter().filter_map(|key| self.remove(key).map(|_| key.1)).collect()
     }
 
     /// Handles an ack, and stops retrying its message. Returns the message's purpose; `None` if no such

@@ -28,7 +28,8 @@ const ENGINE_QUEUE_LEN_MAX: usize = 65_536;
 
 impl Messenger {
     /// Sends a message to the member `to`, retries it until it is acknowledged, and returns its number.
-    /// [`Event::DirectEnded`] reports the result, at the latest after `timeout`.
+    /// [`Event::DirectEnded`] reports the result, at the latest in [`Messenger::repeat_requests`] after
+    /// `timeout`.
     ///
     /// # Errors
     /// [`CallError`]: invalid topic, too large payload, unknown member, too many messages in flight, or this
@@ -77,8 +78,8 @@ impl Messenger {
     }
 
     /// Queries the members `to`, whose tags match `filter`, and returns the number of the query.
-    /// [`Event::AnswerReceived`] for each answer and [`Event::QueryEnded`] follow, at the latest after
-    /// `timeout`.
+    /// [`Event::AnswerReceived`] for each answer and [`Event::QueryEnded`] follow, at the latest in
+    /// [`Messenger::repeat_requests`] after `timeout`.
     ///
     /// # Errors
     /// [`CallError`]: invalid topic, too large payload, too many queries in flight, or this member has left.
@@ -193,8 +194,8 @@ impl Messenger {
         self.exchange.outbound.end(number, &mut self.exchange.reliable);
     }
 
-    /// Retries unanswered requests, and fails the calls to members that have left without answering. Call it
-    /// after `ExchangeEvent::RetryDue`.
+    /// Retries unanswered requests, and fails the calls that have timed out or whose member has left
+    /// without answering. Call it after `ExchangeEvent::RetryDue`.
     pub fn repeat_requests(&mut self, now: Mono) {
         self.exchange.handle_overdue(now);
         self.run_exchange_actions(now);

@@ -119,7 +119,7 @@ impl World {
         self.lock_messenger(host, |messenger, _| messenger.end_request(number));
     }
 
-    /// Retries a host's unanswered requests, and gives up on members that left without answering.
+    /// Retries a host's unanswered requests, and ends the calls that are overdue.
     pub fn repeat_requests(&mut self, host: usize) {
         self.lock_messenger(host, |messenger, now| messenger.repeat_requests(now));
     }
