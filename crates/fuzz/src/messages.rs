@@ -101,7 +101,13 @@ struct Host {
 impl Host {
     fn new() -> Host {
         let (mut messenger, now) = (messenger(), START);
-        assert!(messenger.subscribe("a").and(messenger.subscribe("b")).and(messenger.respond("a")).is_ok());
+        assert!(
+            messenger
+                .subscribe(now, "a")
+                .and(messenger.subscribe(now, "b"))
+                .and(messenger.respond("a"))
+                .is_ok()
+        );
         let mut host = Host {
             messenger,
             now,
@@ -158,7 +164,7 @@ impl Host {
                     ASK => {
                         drop(messenger.request(now, (from, "m".into()), "a", bytes, Duration::from_secs(5)))
                     }
-                    SUBSCRIBE if number.is_multiple_of(2) => drop(messenger.subscribe("c")),
+                    SUBSCRIBE if number.is_multiple_of(2) => drop(messenger.subscribe(now, "c")),
                     SUBSCRIBE => messenger.unsubscribe("c"),
                     CLOSE => self.close(from),
                     VIEW => self.set_view(u64::from(number % 8)),

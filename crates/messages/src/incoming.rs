@@ -3,14 +3,14 @@
 //!
 //! Each subscription has a sequence number, its *turn*, which the sender echoes in its ack.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use hearsay_base::time::Mono;
 
 use crate::frames::Head;
-use crate::log::RemoteLog;
+use crate::pending_topics::PendingTopics;
 
 /// Maximum unacknowledged subscriptions. Further topics are sent later in a batch.
 const UNACKED_SUBSCRIPTIONS_MAX: usize = 256;
@@ -38,9 +38,8 @@ pub struct IncomingStream {
     /// When the last RPC request arrived from the sender.
     pub last_request_at: Option<Mono>,
     reverse_frames: VecDeque<Vec<u8>>,
-    /// Subscriptions that the sender has not acknowledged. Maps the topic's hash to the subscription's
-    /// sequence number and the first message number to deliver.
-    pending: BTreeMap<u32, (u32, u64)>,
+    /// The subscriptions for which the sender has yet to replay chunks.
+    pub pending: PendingTopics,
     /// Since when subscriptions have been waiting for an ack, as first observed by a tick.
     pending_since: Option<Mono>,
     /// Topic hash and sequence number of the latest unacknowledged subscription that has no replay. Until its
@@ -121,44 +120,36 @@ impl IncomingStream {
             || (self.outdated && !self.older.is_empty())
     }
 
-    /// Queues a subscribe or unsubscribe frame. `log` is this member's copy of the sender's log. With
-    /// `replays`, the sender replays its retained chunks of a new topic, starting at this member's position.
-    /// Returns false if no frame was queued.
-    pub fn send_topic(
-        &mut self,
-        topic: u32,
-        wanted: bool,
-        turn: u32,
-        replays: bool,
-        log: Option<&mut RemoteLog>,
-    ) -> bool {
-        if !wanted && self.unsent_topics.remove(&topic) {
-            return false;
-        }
-        if wanted && (self.pending.len() >= UNACKED_SUBSCRIPTIONS_MAX || !self.unsent_topics.is_empty()) {
+    /// Queues a subscription. With `replay_from`, the sender replays its retained chunks of the topic from that
+    /// message number on. Returns false if no frame was queued.
+    pub fn subscribe(&mut self, now: Mono, topic: u32, turn: u32, replay_from: Option<u64>) -> bool {
+        if self.pending.count() >= UNACKED_SUBSCRIPTIONS_MAX || !self.unsent_topics.is_empty() {
             self.unsent_topics.insert(topic);
             return false;
         }
-        self.outdated |= wanted && !self.older.is_empty();
-        let since = log.as_ref().map_or(0, |log| log.position_of(topic));
-        if wanted && replays {
-            self.pending.insert(topic, (turn, since));
-        } else {
-            if let (Some((_, since)), Some(log)) = (self.pending.remove(&topic), log) {
-                // Remember how far the replay got, so that resubscribing does not deliver those messages
-                // again.
-                log.record_replayed(topic, since);
-            }
-            self.unacked_topic = if wanted { Some((topic, turn)) } else { self.unacked_topic };
+        self.outdated |= !self.older.is_empty();
+        match replay_from {
+            Some(_) => self.pending.add(now, topic, turn),
+            None => self.unacked_topic = Some((topic, turn)),
         }
-        let since = if replays { since } else { u64::MAX };
-        self.reverse_frames.push_back(Head::Topic { wanted, topic, turn, since }.encode());
+        let since = replay_from.unwrap_or(u64::MAX);
+        self.reverse_frames.push_back(Head::Topic { wanted: true, topic, turn, since }.encode());
+        true
+    }
+
+    /// Queues the removal of a subscription. Returns false if no frame was queued.
+    pub fn unsubscribe(&mut self, topic: u32, turn: u32) -> bool {
+        if self.unsent_topics.remove(&topic) {
+            return false;
+        }
+        self.pending.remove(topic);
+        self.reverse_frames.push_back(Head::Topic { wanted: false, topic, turn, since: u64::MAX }.encode());
         true
     }
 
     /// Whether subscriptions are waiting for a batch, and enough acks have arrived to send it.
     pub fn can_send_topics(&self) -> bool {
-        !self.unsent_topics.is_empty() && self.pending.len() < UNACKED_SUBSCRIPTIONS_MAX / 2
+        !self.unsent_topics.is_empty() && self.pending.count() < UNACKED_SUBSCRIPTIONS_MAX / 2
     }
 
     /// Queues the batch of deferred subscriptions for the sender. Messages that the sender filters out before
@@ -173,54 +164,34 @@ impl IncomingStream {
         self.unacked_topic = Some((last, turn));
     }
 
-    /// Handles the sender's ack of a subscription. If the sender replayed earlier messages of the topic,
-    /// returns the message number at which the replay ended.
-    pub fn handle_ack(&mut self, topic: u32, turn: u32) -> Option<u64> {
+    /// Handles the sender's ack of a subscription. Returns the ranges of its log that are no longer held.
+    pub fn handle_ack(&mut self, topic: u32, turn: u32) -> Vec<Range<u64>> {
         self.unacked_topic = self.unacked_topic.filter(|unacked_topic| *unacked_topic != (topic, turn));
-        match self.pending.entry(topic) {
-            Entry::Occupied(pending) if pending.get().0 == turn => Some(pending.remove().1),
-            _ => None,
-        }
+        self.pending.handle_ack(topic, turn)
     }
 
     /// Whether any subscription is unacknowledged.
     pub fn has_pending_subscriptions(&self) -> bool {
-        !self.pending.is_empty()
+        self.pending.is_waiting()
     }
 
-    /// Whether the subscription to `topic` is unacknowledged. Until the ack, its messages are delivered only
-    /// from chunks that the sender replays, to avoid duplicates.
-    pub fn awaits_topic_ack(&self, topic: u32) -> bool {
-        self.pending.contains_key(&topic)
-    }
-
-    /// Records that the sender replayed a chunk, ending at `end`, for a new subscription. Returns the first
-    /// message number to deliver from it; `None` if that subscription is no longer pending.
-    pub fn record_replayed(&mut self, (topic, turn): (u32, u32), end: u64) -> Option<u64> {
-        let (_, since) = self.pending.get_mut(&topic).filter(|pending| pending.0 == turn)?;
-        let first = *since;
-        *since = end.max(first);
-        Some(first)
-    }
-
-    /// Records that this member's copy of the log starts at `next`, so that nothing earlier is replayed.
-    pub fn begin(&mut self, next: u64) {
-        self.pending.values_mut().for_each(|(_, since)| *since = next.max(*since));
-    }
-
-    /// Whether the stream has been silent for too long while a subscription is unacknowledged.
+    /// Whether the stream has been silent for too long while a subscription is unacknowledged, or messages
+    /// have waited that long for the ack.
     pub fn is_stalled(&mut self, now: Mono) -> bool {
         self.pending_since = self.has_pending_subscriptions().then_some(self.pending_since.unwrap_or(now));
-        self.pending_since.is_some_and(|since| since.max(self.received_at) + SILENCE_TIMEOUT <= now)
+        let silent_since = self.pending_since.map(|since| since.max(self.received_at));
+        self.pending.held_since().or(silent_since).is_some_and(|since| since + SILENCE_TIMEOUT <= now)
     }
 
-    /// Stops waiting for the acks of pending subscriptions. Returns their topics, each with the first message
-    /// number that has yet to be delivered.
-    pub fn abandon_pending_subscriptions(&mut self) -> Vec<(u32, u64)> {
+    /// Stops waiting for the acks of pending subscriptions. Returns the end of the messages that were held.
+    pub fn abandon_pending_subscriptions(&mut self) -> Option<u64> {
         let pending = std::mem::take(&mut self.pending);
-        let last = pending.iter().max_by_key(|(_, (turn, _))| *turn);
-        self.unacked_topic = last.map(|(&topic, &(turn, _))| (topic, turn)).or(self.unacked_topic);
-        pending.into_iter().map(|(topic, (_, since))| (topic, since)).collect()
+        // Acks arrive in order, so the ack of the later subscription covers both.
+        self.unacked_topic = match (pending.newest(), self.unacked_topic) {
+            (Some(one), Some(other)) if one.1.wrapping_sub(other.1) > u32::MAX / 2 => Some(other),
+            (one, other) => one.or(other),
+        };
+        pending.held_end()
     }
 
     /// Records that the sender has polled for this member's position in its log.

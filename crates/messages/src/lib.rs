@@ -37,6 +37,7 @@ mod link;
 mod log;
 mod messenger;
 mod peer_topics;
+mod pending_topics;
 mod queue;
 mod ring;
 mod settings;

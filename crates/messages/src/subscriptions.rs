@@ -85,13 +85,12 @@ impl Subscriptions {
         self.turn
     }
 
-    /// Delivers a chunk's messages of subscribed topics, from the number `since` on. A message is omitted if
-    /// `is_due` returns false for its number and topic hash. Returns how many were delivered.
+    /// Delivers a chunk's messages of subscribed topics, from the number `since` on. Returns how many were
+    /// delivered.
     pub fn deliver(
         &mut self,
         (from, messages): (&str, &[ChunkMessage<'_>]),
         since: u64,
-        is_due: impl Fn(u64, u32) -> bool,
         sink: &mut dyn Sink,
     ) -> u64 {
         let mut delivered = 0;
@@ -102,10 +101,7 @@ impl Subscriptions {
                 next_context = choose_full_context(context, truncate_oversized(message.payload));
                 continue;
             }
-            if message.number < since
-                || !self.topics.contains(message.topic)
-                || !is_due(message.number, topic_hash(message.topic))
-            {
+            if message.number < since || !self.topics.contains(message.topic) {
                 continue;
             }
             delivered += 1;

@@ -2,6 +2,7 @@
 //! *early* chunks that arrived out of order.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,15 +109,6 @@ pub struct RemoteLog {
     last: u64,
     /// When data of this log last arrived.
     pub received_at: Mono,
-    /// The position that the log had reached before it was rewound to deliver earlier messages of newly
-    /// subscribed topics (`M10`).
-    read: u64,
-    /// The newly subscribed topics for which the log was rewound, each with the first message number to
-    /// deliver.
-    again: BTreeMap<u32, u64>,
-    /// Topics whose delivery is ahead of `next`, because the sender replayed them while other messages were
-    /// missing. Maps the topic's hash to the number up to which it was delivered.
-    ahead: BTreeMap<u32, u64>,
 }
 
 impl RemoteLog {
@@ -150,16 +142,6 @@ impl RemoteLog {
         self.next = self.next.max(Some(next));
     }
 
-    /// The number before which all messages of this topic were delivered, or were not wanted.
-    pub fn position_of(&self, topic: u32) -> u64 {
-        self.ahead.get(&topic).copied().unwrap_or(0).max(self.highest_position())
-    }
-
-    /// The highest position reached so far, even if `next` was since rewound for a new subscription.
-    fn highest_position(&self) -> u64 {
-        self.next.unwrap_or(0).max(self.read)
-    }
-
     /// Whether this member holds any chunk of this log, retained or buffered out of order.
     pub fn has_chunks(&self) -> bool {
         !self.retained.is_empty() || !self.early.is_empty()
@@ -183,20 +165,10 @@ impl RemoteLog {
         self.next.map_or(0, |next| self.advertised_end.saturating_sub(next).saturating_sub(early))
     }
 
-    /// Records that the sender has replayed this topic up to `until`.
-    pub fn record_replayed(&mut self, topic: u32, until: u64) {
-        let next = self.next.unwrap_or(0);
-        self.ahead.retain(|_, until| *until > next);
-        if until > next {
-            self.ahead.insert(topic, until);
-        }
-    }
-
-    /// Whether a message has yet to be delivered. False if it was delivered before the log was rewound, or
-    /// when the sender replayed its topic.
-    pub fn is_new(&self, number: u64, topic: u32) -> bool {
-        let is_first = number >= self.read || self.again.get(&topic).is_some_and(|since| *since <= number);
-        is_first && self.ahead.get(&topic).is_none_or(|until| *until <= number)
+    /// Records that the messages in this range are unwanted, except for the buffered chunks.
+    pub fn record_filtered(&mut self, messages: &Range<u64>) {
+        let within = self.early.range_mut(messages.start..).take_while(|(first, _)| **first < messages.end);
+        within.for_each(|(_, (base, _))| *base = messages.start.min(*base));
     }
 
     /// Starts reading the log at message `next`, because earlier messages were sent before this member
@@ -353,44 +325,6 @@ impl RemoteLogs {
         chunks.into_iter().for_each(|chunk| self.retain(chunk, bytes_max));
     }
 
-    /// Rewinds a sender's log, to deliver earlier messages of newly subscribed topics. `topics` holds each
-    /// topic's hash and first message number. Retained chunks move back to the out-of-order buffer, until the
-    /// messages missing between them have been fetched.
-    pub fn rewind_log(&mut self, now: Mono, sender: MemberId, topics: Vec<(u32, u64)>) {
-        // Remember how far the sender's replay of each topic got, which may be beyond the log's position.
-        let known = self.get_or_create(now, sender);
-        topics.iter().for_each(|(topic, since)| known.record_replayed(*topic, *since));
-        let Some(log) = self.logs.get_mut(&sender) else { return };
-        let Some(next) = log.next else { return };
-        // The messages that were filtered out before a buffered chunk may have one of the new topics, so
-        // treat them as missing.
-        log.early.iter_mut().for_each(|(first, (base, _))| *base = *first);
-        if next >= log.read {
-            log.again.clear();
-        }
-        // If the log was already rewound, do not deliver again what has been delivered since.
-        log.again.values_mut().for_each(|since| *since = next.max(*since));
-        log.read = log.highest_position();
-        log.again.extend(topics.into_iter().filter(|(_, since)| *since < log.read));
-        let Some(&since) = log.again.values().min().filter(|since| **since < next) else { return };
-        while let Some(chunk) = log.retained.pop_since(since) {
-            self.bytes -= chunk.sealed.len();
-            self.out_of_order_bytes += chunk.sealed.len();
-            self.order.remove(&order_key(&chunk));
-            log.early.insert(chunk.name.first, (chunk.name.first, chunk));
-        }
-        log.next = Some(since);
-        let read = log.read;
-        self.record_gap(now, sender, sender, read, Duration::ZERO);
-    }
-
-    /// Stops delivering a topic's earlier messages from rewound logs, because this member has unsubscribed.
-    pub fn forget_topic(&mut self, topic: u32) {
-        for log in self.logs.values_mut() {
-            log.again.remove(&topic);
-        }
-    }
-
     /// Records that messages of `sender` are missing, up to number `until` if that is known. `holder` is a
     /// peer that probably has them. The first request for them is sent after `wait`.
     pub fn record_gap(&mut self, now: Mono, sender: MemberId, holder: MemberId, until: u64, wait: Duration) {
@@ -523,7 +457,8 @@ impl RemoteLogs {
         let Some(log) = self.logs.get_mut(&chunk.name.sender) else { return false };
         let first = chunk.name.first;
         log.late += u64::from(log.early.last_key_value().is_some_and(|(last, _)| first < *last));
-        let known = log.early.remove(&first).map(|(_, known)| known);
+        let (known_base, known) = log.early.remove(&first).unzip();
+        let base = base.min(known_base.unwrap_or(base));
         self.out_of_order_bytes -= known.as_ref().map_or(0, |known| known.sealed.len());
         // Keep the copy with the older timestamp. Time in flight makes a copy look younger, and members could
         // otherwise keep a chunk alive by exchanging it.

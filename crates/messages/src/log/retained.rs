@@ -117,12 +117,6 @@ impl RetainedChunks {
         Some(is_late)
     }
 
-    /// Removes and returns the last chunk, if it ends after `number`.
-    pub fn pop_since(&mut self, number: u64) -> Option<Arc<Chunk>> {
-        let ends_after = self.chunks.back().is_some_and(|chunk| chunk.name.end() > number);
-        ends_after.then(|| self.chunks.pop_back()).flatten()
-    }
-
     /// Evicts the chunk that starts at `first`, and returns its length in bytes.
     pub fn evict(&mut self, first: u64) -> usize {
         let Some(gone) = self.chunk_index(first).ok().and_then(|at| self.chunks.remove(at)) else { return 0 };

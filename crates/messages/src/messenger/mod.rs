@@ -127,7 +127,7 @@ impl Messenger {
             rng,
         };
         // The first subscription cannot exceed the limit.
-        let _ = messenger.subscribe(QUERY_TOPIC);
+        let _ = messenger.subscribe(now, QUERY_TOPIC);
         messenger
     }
 
@@ -254,7 +254,7 @@ impl Messenger {
         let since = Mono(now.0.saturating_sub(retention));
         self.remote.expire(since);
         self.local.expire(since);
-        self.rewind_stalled_logs(now);
+        self.abandon_stalled_replays(now);
         self.send_remaining_topics();
         self.tick_relay_topics(now);
         self.tick_links(now);

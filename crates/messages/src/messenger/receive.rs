@@ -2,6 +2,7 @@
 //! messages in order.
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ impl Messenger {
         if Head::decode(frame) != Some(Head::Hello) || from == self.me {
             return Err(Malformed);
         }
-        self.rewind_log(now, from);
+        self.abandon_replays(now, from);
         self.streams += 1;
         let incoming = self.incoming.entry(from).or_default();
         let (topics, has_more) = incoming.reopen(now, self.streams, self.topics.turn, self.topics.hashes());
@@ -52,7 +53,7 @@ impl Messenger {
     /// Handles the close of an accepted stream.
     pub fn handle_incoming_closed(&mut self, now: Mono, from: MemberId, stream: u64) {
         if self.incoming.get_mut(&from).is_some_and(|incoming| incoming.record_stream_closed(stream)) {
-            self.rewind_log(now, from);
+            self.abandon_replays(now, from);
             self.repair_tail(now, from);
             let older = self.incoming.remove(&from).map_or(Vec::new(), |incoming| incoming.older);
             // Close the older streams too, so that the peer reconnects. It may have abandoned the newest
@@ -97,6 +98,10 @@ impl Messenger {
             Head::Lost { sender, until, mut lost } if sender == from => {
                 let next = self.remote.get_or_create(now, sender).next;
                 let is_new = until > 0 && next.is_none_or(|next| next < until);
+                if is_new && self.incoming.get(&from).is_some_and(IncomingStream::has_pending_subscriptions) {
+                    // The replay of a new topic will come too late for the messages that were filtered out.
+                    lost = next.map_or(lost, |next| lost.max(until - next));
+                }
                 // Deliver the chunks that are buffered before `until` first. The sender's count of lost
                 // messages may not include the gaps between these chunks, so count the missing messages here.
                 // Use the sender's count only if this member has no position in the log yet.
@@ -118,11 +123,12 @@ impl Messenger {
                 if next.is_none_or(|next| next >= until) {
                     return Ok(None);
                 }
-                if self.incoming.get(&from).is_some_and(IncomingStream::may_skip_wanted) {
+                if self.knows_all_topics(from) {
+                    if next.is_some_and(|next| base <= next) {
+                        self.pass_filtered(from, base..until, to)?;
+                    }
+                } else if !self.hold(now, from, base..until) {
                     self.remote.record_gap(now, from, from, until, Duration::ZERO);
-                } else if next.is_some_and(|next| base <= next) {
-                    self.advance_to(from, until, to)?;
-                    self.report_position(from);
                 }
             }
             Head::Skipped { sender, base, until, topics, span } => {
@@ -132,9 +138,6 @@ impl Messenger {
             }
             Head::Begin { sender, next } => {
                 if self.remote.get_or_create(now, sender).begin(next) {
-                    if let Some(incoming) = self.incoming.get_mut(&sender) {
-                        incoming.begin(next);
-                    }
                     self.deliver_buffered(sender, to)?;
                 }
             }
@@ -145,11 +148,9 @@ impl Messenger {
                 }
             }
             Head::Answered { topic, turn } => {
-                let answered =
-                    self.incoming.get_mut(&from).and_then(|incoming| incoming.handle_ack(topic, turn));
-                if let Some(since) = answered {
-                    self.remote.get_or_create(now, from).record_replayed(topic, since);
-                    self.deliver_held_back(from, topic, since, to)?;
+                let released = self.incoming.get_mut(&from).map(|incoming| incoming.handle_ack(topic, turn));
+                for messages in released.unwrap_or_default() {
+                    self.pass_filtered(from, messages, to)?;
                 }
             }
             Head::Lost { .. }
@@ -180,7 +181,7 @@ impl Messenger {
         let log = self.remote.get(name.sender);
         let is_read = log.is_some_and(|log| log.next >= Some(name.end()));
         let is_retained = is_read && log.is_some_and(|log| !log.lacks(&name));
-        if name.sender == self.me || (again.is_none() && span.is_none() && is_retained) {
+        if name.sender == self.me || (span.is_none() && is_retained) {
             return Ok(());
         }
         let mut space = Vec::new();
@@ -190,11 +191,12 @@ impl Messenger {
         let topics = if has_topics { topics_of(&messages) } else { Vec::new() };
         let created_at = Mono(now.0.saturating_sub(u64::from(announced.head.age_ms) * 1_000_000));
         let chunk = |sealed, topics| Arc::new(Chunk { name, sealed, created_at, topics });
-        if let Some(again) = again {
-            self.handle_replayed(from, again, &announced.head, (sender_name, &messages), sink);
-            if is_read && !is_retained {
-                self.retain_skipped(chunk(sealed.into_owned(), topics));
-            }
+        let age = Duration::from_millis(announced.head.age_ms.into());
+        if let Some(replay) = again
+            && self.incoming.get(&from).is_some_and(|incoming| incoming.pending.predates(now, replay, age))
+        {
+            // The sender counts on this copy if this member becomes its backup replica.
+            self.retain_skipped(chunk(sealed.into_owned(), topics));
             return Ok(());
         }
         let mut retained = None;
@@ -215,9 +217,9 @@ impl Messenger {
         }
         self.metrics.chunks_received += 1;
         // The sender filtered out the messages between `base` and the chunk. Trust that only if the sender
-        // knows all of this member's subscriptions; otherwise treat those messages as missing.
-        let may_skip_wanted = self.incoming.get(&from).is_some_and(IncomingStream::may_skip_wanted);
-        let base = if may_skip_wanted { name.first } else { announced.head.base.min(name.first) };
+        // knows all of this member's subscriptions. A replay says nothing about the preceding messages.
+        let claimed_base = if again.is_some() { name.first } else { announced.head.base.min(name.first) };
+        let base = if self.knows_all_topics(from) { claimed_base } else { name.first };
         let next = next.filter(|next| base <= *next);
         let to = &mut Delivery { now, seal, sink };
         if let Some(next) = next {
@@ -226,31 +228,56 @@ impl Messenger {
         // The messages are no longer borrowed, so an owned buffer need not be copied.
         let chunk = retained.unwrap_or_else(|| chunk(sealed.into_owned(), topics));
         if next.is_none() {
-            return self.buffer_out_of_order(from, base, chunk, to);
+            if from != name.sender || !self.hold(now, from, claimed_base..name.end()) {
+                self.remote.record_gap(now, name.sender, from, 0, Duration::ZERO);
+            }
+            return self.buffer_out_of_order(base, chunk, to);
         }
         self.remote.retain(chunk, self.settings.log_bytes_max);
         self.announcer.schedule(name.sender);
-        if self.remote.gaps.contains(&name.sender) {
-            self.deliver_buffered(name.sender, to)?;
-        }
+        self.deliver_buffered(name.sender, to)?;
         self.report_position(name.sender);
         Ok(())
     }
 
-    /// Handles a chunk that a sender replays for a new subscription.
-    fn handle_replayed(
+    /// Whether `sender` knows all subscriptions of this member, and so filters out only unwanted messages.
+    fn knows_all_topics(&self, sender: MemberId) -> bool {
+        let incoming = self.incoming.get(&sender);
+        incoming.is_none_or(|incoming| !incoming.may_skip_wanted() && !incoming.has_pending_subscriptions())
+    }
+
+    /// Holds messages that `sender` has sent or filtered out, until it has replayed the new topics (`M10`).
+    /// Returns false if the caller must start a repair, because no replay will supply all that is missing.
+    fn hold(&mut self, now: Mono, sender: MemberId, messages: Range<u64>) -> bool {
+        let (Some(incoming), Some(next)) = (self.incoming.get_mut(&sender), self.remote.next(sender)) else {
+            return false;
+        };
+        incoming.has_pending_subscriptions()
+            && !incoming.may_skip_wanted()
+            && incoming.pending.hold(now, next, messages)
+    }
+
+    /// Delivers the buffered chunks within a range of a sender's log, and passes over its other messages,
+    /// which are unwanted. If earlier messages are missing, the chunks are delivered after their repair.
+    fn pass_filtered(
         &mut self,
-        from: MemberId,
-        again: (u32, u32),
-        head: &ChunkHead,
-        (sender_name, messages): (&str, &[ChunkMessage<'_>]),
-        sink: &mut dyn Sink,
-    ) {
-        let incoming = self.incoming.get_mut(&head.name.sender).filter(|_| head.name.sender == from);
-        if let Some(since) = incoming.and_then(|incoming| incoming.record_replayed(again, head.name.end())) {
-            let is_due = |_, topic| topic == again.0;
-            self.metrics.delivered += self.topics.deliver((sender_name, messages), since, is_due, sink);
+        sender: MemberId,
+        messages: Range<u64>,
+        to: &mut Delivery<'_>,
+    ) -> Result<(), Malformed> {
+        let log = self.remote.get_or_create(to.now, sender);
+        log.record_filtered(&messages);
+        if log.next.is_none_or(|next| next < messages.start) {
+            self.remote.record_gap(to.now, sender, sender, messages.end, Duration::ZERO);
+            return Ok(());
         }
+        if log.has_out_of_order_before(messages.end) {
+            self.announcer.schedule(sender);
+            self.deliver_buffered(sender, to)?;
+        }
+        self.advance_to(sender, messages.end, to)?;
+        self.report_position(sender);
+        Ok(())
     }
 
     /// Retains a chunk that was filtered out for this member earlier, without delivering it. Such chunks
@@ -261,17 +288,15 @@ impl Messenger {
         self.urgent = true;
     }
 
-    /// Buffers a chunk that arrived out of order, and starts the repair of the gap.
+    /// Buffers a chunk that arrived out of order.
     fn buffer_out_of_order(
         &mut self,
-        from: MemberId,
         base: u64,
         chunk: Arc<Chunk>,
         to: &mut Delivery<'_>,
     ) -> Result<(), Malformed> {
         let sender = chunk.name.sender;
         let is_full = self.remote.put_out_of_order(base, chunk);
-        self.remote.record_gap(to.now, sender, from, 0, Duration::ZERO);
         if !self.ring.has(sender) {
             self.announcer.schedule(sender);
         }
@@ -287,32 +312,10 @@ impl Messenger {
         sink: &mut dyn Sink,
     ) {
         let Some(log) = self.remote.get_mut(sender) else { return };
-        let incoming = self.incoming.get(&sender);
-        let is_due = |number, topic| {
-            log.is_new(number, topic) && incoming.is_none_or(|incoming| !incoming.awaits_topic_ack(topic))
-        };
-        self.metrics.delivered += self.topics.deliver(messages, next, is_due, sink);
+        self.metrics.delivered += self.topics.deliver(messages, next, sink);
         if let Some(last) = messages.1.last() {
             log.advance_to(last.number + 1);
         }
-    }
-
-    /// Delivers a newly subscribed topic's messages from number `since` on, out of the retained chunks. They
-    /// were held back while the sender replayed the topic's earlier messages.
-    fn deliver_held_back(
-        &mut self,
-        sender: MemberId,
-        topic: u32,
-        since: u64,
-        to: &mut Delivery<'_>,
-    ) -> Result<(), Malformed> {
-        for chunk in self.remote.get(sender).into_iter().flat_map(|log| log.retained.since(since)) {
-            let mut space = Vec::new();
-            let (name, messages) = read(&chunk.name, &chunk.sealed, to.seal, &mut space)?;
-            let is_due = |_, other| other == topic;
-            self.metrics.delivered += self.topics.deliver((name, &messages), since, is_due, to.sink);
-        }
-        Ok(())
     }
 
     /// Advances the position in a sender's log, and delivers the buffered chunks that are now in order.

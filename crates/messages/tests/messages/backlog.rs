@@ -54,7 +54,7 @@ fn is_drained(messenger: &mut Messenger) -> bool {
 #[test]
 fn bytes_waiting_for_a_connecting_stream_count_as_backlog() {
     let (mut messenger, mut other) = (member(1, 2), member(2, 1));
-    other.subscribe("t").unwrap();
+    other.subscribe(NOW, "t").unwrap();
     let (stream, backlogged) = broadcast_5_mb(&mut messenger);
     assert!(backlogged);
     let (_, answer) = other.accept(NOW, MemberId(1), &hello()).unwrap();

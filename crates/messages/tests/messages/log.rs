@@ -98,6 +98,11 @@ impl Net {
         self.members[&id].1.0.iter().map(String::as_str).collect()
     }
 
+    fn subscribe(&mut self, id: u64, topic: &str) {
+        let now = self.now;
+        self.messenger(id).subscribe(now, topic).unwrap();
+    }
+
     fn broadcast(&mut self, id: u64, topic: &str, text: &str) {
         let now = self.now;
         self.messenger(id).publish(now, topic, text.as_bytes(), &Plain).unwrap();
@@ -275,19 +280,17 @@ fn query_does_not_wait_for_a_member_that_is_already_gone() {
 fn new_topic_is_delivered_if_the_sender_crashes_before_learning_of_it() {
     for subscriber in [2, 4] {
         let mut net = Net::new(4);
-        net.messenger(subscriber).subscribe("old").unwrap();
+        net.subscribe(subscriber, "old");
         net.broadcast(1, "old", "first");
         net.run(SHORT);
         assert_eq!(net.received(subscriber), ["first"]);
         net.mute.insert(subscriber);
-        net.messenger(subscriber).subscribe("new").unwrap();
+        net.subscribe(subscriber, "new");
         net.broadcast(1, "new", "second");
         net.broadcast(1, "old", "third");
         net.crash(1);
         net.run(LONG);
-        let mut received = net.received(subscriber);
-        received.sort_unstable();
-        assert_eq!(received, ["first", "second", "third"], "member {subscriber}");
+        assert_eq!(net.received(subscriber), ["first", "second", "third"], "member {subscriber}");
         assert_eq!(net.lagged, 0);
     }
 }
@@ -295,11 +298,11 @@ fn new_topic_is_delivered_if_the_sender_crashes_before_learning_of_it() {
 /// The stream from 1 to 4 stalls. Member 4 subscribes to another topic, and times out waiting for the ack.
 fn stalled_subscription() -> Net {
     let mut net = Net::new(4);
-    net.messenger(4).subscribe("old").unwrap();
+    net.subscribe(4, "old");
     net.broadcast(1, "old", "first");
     net.run(SHORT);
     net.stalled.insert((1, 4));
-    net.messenger(4).subscribe("new").unwrap();
+    net.subscribe(4, "new");
     net.run(LONG);
     net.broadcast(1, "new", "second");
     net
@@ -324,68 +327,132 @@ fn subscribing_during_a_gap_delivers_each_message_once() {
     net.stalled.clear();
     net.deliver_frames();
     assert_eq!(net.received(4), ["first"]);
-    net.messenger(4).subscribe("newer").unwrap();
+    net.subscribe(4, "newer");
     net.run(LONG);
-    let mut received = net.received(4);
-    received.sort_unstable();
-    assert_eq!((received, net.lagged), (vec!["first", "fourth", "second", "third"], 0));
+    assert_eq!((net.received(4), net.lagged), (vec!["first", "second", "third", "fourth"], 0));
+}
+
+/// Four members, of which `subscriber` has received one message of the topic "old" from member 1.
+fn subscribed(subscriber: u64) -> Net {
+    let mut net = Net::new(4);
+    net.subscribe(subscriber, "old");
+    net.broadcast(1, "old", "first");
+    net.run(SHORT);
+    net
 }
 
 #[test]
 fn resubscribing_during_a_replay_delivers_each_message_once() {
-    let mut net = stalled_subscription();
-    net.broadcast(1, "newer", "third");
-    net.stalled.clear();
-    net.deliver_frames();
-    net.messenger(4).subscribe("newer").unwrap();
-    net.deliver_frames();
+    let mut net = subscribed(4);
+    net.subscribe(4, "new");
+    net.broadcast(1, "new", "second");
     let stream = net.streams.iter().find(|(from, to, ..)| (*from, *to) == (1, 4)).unwrap().2;
-    while !net.received(4).contains(&"third") {
+    while !net.received(4).contains(&"second") {
         assert!(net.deliver_frame(1, 4, stream));
     }
     // The subscription ack is still in flight.
-    net.messenger(4).unsubscribe("newer");
-    net.messenger(4).subscribe("newer").unwrap();
+    net.messenger(4).unsubscribe("new");
+    net.subscribe(4, "new");
+    net.broadcast(1, "new", "third");
     net.run(LONG);
-    let mut received = net.received(4);
-    received.sort_unstable();
-    assert_eq!((received, net.lagged), (vec!["first", "second", "third"], 0));
+    assert_eq!((net.received(4), net.lagged), (vec!["first", "second", "third"], 0));
 }
 
-/// Member 4 rereads the log for a new topic, and its stream breaks again while the reread still has a gap.
+/// Member 2 is a backup replica and gets every chunk. Member 4 gets only its topics.
 #[test]
-fn interrupted_reread_delivers_each_message_once() {
-    let mut net = Net::new(4);
-    net.messenger(4).subscribe("old").unwrap();
-    net.broadcast(1, "old", "first");
-    net.run(SHORT);
+fn new_topic_keeps_the_order_of_its_sender() {
+    for subscriber in [2, 4] {
+        let mut net = subscribed(subscriber);
+        net.mute.insert(subscriber);
+        net.subscribe(subscriber, "a");
+        net.subscribe(subscriber, "b");
+        for (topic, text) in [("other", "0"), ("b", "1"), ("old", "2"), ("a", "3"), ("b", "4"), ("old", "5")]
+        {
+            net.broadcast(1, topic, text);
+        }
+        net.mute.clear();
+        (0..2).for_each(|_| net.deliver_frames());
+        assert_eq!(net.received(subscriber), ["first", "1", "2", "3", "4", "5"]);
+    }
+}
+
+/// A subscription is pending at all times, and the sender filters out every second chunk.
+#[test]
+fn constant_subscribing_delays_a_message_by_one_round_trip_and_needs_no_repair() {
+    let mut net = subscribed(4);
+    for round in 0..300 {
+        net.subscribe(4, &format!("job/{round}"));
+        let now = net.now;
+        for topic in ["other", "old"] {
+            net.messenger(1).publish(now, topic, b"", &Plain).unwrap();
+            net.messenger(1).flush(now, &Plain);
+        }
+        net.run(Duration::from_millis(20));
+        assert!(net.received(4).len() > round);
+    }
+    net.run(LONG);
+    assert_eq!((net.received(4).len(), net.lagged), (301, 0));
+    assert_eq!(net.messenger(4).metrics().asked, 0);
+}
+
+#[test]
+fn new_topic_is_fetched_from_peers_if_an_active_sender_never_confirms_it() {
+    let mut net = subscribed(4);
     net.mute.insert(4);
-    net.messenger(4).subscribe("new").unwrap();
+    net.subscribe(4, "new");
+    net.broadcast(1, "new", "second");
+    for _ in 0..10 {
+        net.broadcast(1, "old", "later");
+        net.run(SHORT);
+    }
+    assert_eq!(net.received(4)[..3], ["first", "second", "later"]);
+}
+
+/// The sender has not yet told member 4 that it filtered out the early message.
+#[test]
+fn new_subscriber_gets_no_replay_of_earlier_messages() {
+    let mut net = subscribed(4);
+    net.broadcast(1, "new", "early");
+    net.now = net.now + Duration::from_millis(10);
+    net.mute.insert(4);
+    net.subscribe(4, "new");
+    net.broadcast(1, "new", "second");
+    net.now = net.now + Duration::from_millis(40);
+    net.mute.clear();
+    (0..2).for_each(|_| net.deliver_frames());
+    net.run(LONG);
+    assert_eq!((net.received(4), net.lagged), (vec!["first", "second"], 0));
+}
+
+#[test]
+fn new_topic_keeps_its_order_if_the_stream_breaks_repeatedly() {
+    let mut net = subscribed(4);
+    net.mute.insert(4);
+    net.subscribe(4, "new");
     let now = net.now;
     net.messenger(1).publish(now, "old", b"second", &Plain).unwrap();
     net.broadcast(1, "new", "third");
     net.broadcast(1, "new", "fourth");
     net.broadcast(1, "old", "fifth");
-    assert_eq!(net.received(4), ["first", "second", "fifth"]);
     net.stalled.extend([(1, 4), (2, 4), (3, 4)]);
     for topic in ["newer", "newest"] {
         net.break_streams(1);
         net.run(SHORT);
-        assert_eq!(net.received(4), ["first", "second", "fifth", "third"]);
-        net.messenger(4).subscribe(topic).unwrap();
+        assert_eq!(net.received(4), ["first", "second", "third"]);
+        net.subscribe(4, topic);
     }
     net.mute.clear();
     net.stalled.clear();
     net.run(LONG);
-    assert_eq!((net.received(4), net.lagged), (vec!["first", "second", "fifth", "third", "fourth"], 0));
+    assert_eq!((net.received(4), net.lagged), (vec!["first", "second", "third", "fourth", "fifth"], 0));
 }
 
 /// Members 2 and 3 are the backup replicas of member 1. When they crash, member 4 takes over.
 #[test]
 fn new_backup_replica_receives_topics_it_does_not_subscribe_to() {
     let mut net = Net::new(5);
-    net.messenger(4).subscribe("b").unwrap();
-    net.messenger(5).subscribe("a").unwrap();
+    net.subscribe(4, "b");
+    net.subscribe(5, "a");
     let five = net.members.remove(&5).unwrap();
     net.update_views();
     for (topic, text) in [("b", "first"), ("a", "second"), ("b", "third"), ("a", "fourth")] {
@@ -411,13 +478,13 @@ fn new_backup_replica_receives_topics_it_does_not_subscribe_to() {
 #[test]
 fn backfill_resumes_after_the_stream_breaks() {
     let mut net = Net::new(5);
-    net.messenger(5).subscribe("a").unwrap();
+    net.subscribe(5, "a");
     let five = net.members.remove(&5).unwrap();
     net.update_views();
     net.broadcast(1, "a", "first");
     net.broadcast(1, "b", "second");
     net.run(SHORT);
-    net.messenger(4).subscribe("a").unwrap();
+    net.subscribe(4, "a");
     net.run(SHORT);
     net.stalled.insert((1, 4));
     [2, 3].into_iter().for_each(|id| net.crash(id));
@@ -435,7 +502,7 @@ fn backfill_resumes_after_the_stream_breaks() {
 #[test]
 fn unflushed_messages_survive_a_change_of_member_id() {
     let mut net = Net::new(2);
-    net.messenger(2).subscribe("a").unwrap();
+    net.subscribe(2, "a");
     net.broadcast(1, "a", "first");
     net.run(SHORT);
     let now = net.now;
@@ -456,7 +523,7 @@ fn idle_streams_are_closed_in_direct_and_relayed_mode() {
         net.fanout = fanout;
         (1..=5).for_each(|id| net.start(id));
         for id in 1..=5 {
-            net.messenger(id).subscribe("a").unwrap();
+            net.subscribe(id, "a");
         }
         net.broadcast(1, "a", "first");
         net.run(SHORT);
@@ -477,7 +544,7 @@ fn slow_a_member_may_subscribe_to_100_000_topics() {
             net.run(SHORT);
         }
         for topic in 0..100_000 {
-            net.messenger(5).subscribe(&format!("user/{topic}")).unwrap();
+            net.subscribe(5, &format!("user/{topic}"));
         }
         for topic in [0, 7_999, 99_999] {
             net.broadcast(1, &format!("user/{topic}"), "early");
@@ -504,7 +571,7 @@ fn slow_a_member_may_subscribe_to_100_000_topics() {
 #[test]
 fn delivery_wait_completes_as_soon_as_all_members_have_the_message() {
     let mut net = Net::new(5);
-    net.messenger(5).subscribe("a").unwrap();
+    net.subscribe(5, "a");
     net.broadcast(1, "a", "first");
     net.run(SHORT);
     let now = net.now;
@@ -522,7 +589,7 @@ fn delivery_wait_completes_as_soon_as_all_members_have_the_message() {
 fn partitioned_member_recovers_the_messages_of_a_crashed_sender() {
     for (noticed_after, silence) in [(Duration::ZERO, SHORT), (LONG, SHORT), (LONG, LONG * 3)] {
         let mut net = Net::new(5);
-        net.messenger(5).subscribe("a").unwrap();
+        net.subscribe(5, "a");
         net.broadcast(1, "a", "first");
         net.run(SHORT);
         let five = net.members.remove(&5).unwrap();
@@ -558,7 +625,7 @@ fn slow_member_reports_its_losses_after_a_long_partition() {
         let mut net = Net::new(0);
         net.fanout = fanout;
         (1..=5).for_each(|id| net.start(id));
-        net.messenger(5).subscribe("a").unwrap();
+        net.subscribe(5, "a");
         if knows_sender {
             net.broadcast(1, "a", "first");
         }
@@ -591,7 +658,7 @@ fn slow_broadcast_during_a_long_isolation_is_delivered_or_reported_lost() {
             let mut net = Net::new(0);
             net.fanout = fanout;
             (1..=members).for_each(|id| net.start(id));
-            (2..=members).for_each(|id| net.messenger(id).subscribe("a").unwrap());
+            (2..=members).for_each(|id| net.subscribe(id, "a"));
             net.run(SHORT);
             let mut others = net.members.split_off(&2);
             net.update_views();
@@ -641,7 +708,7 @@ fn member_requests_a_catch_up_after_a_one_way_partition() {
 #[test]
 fn stream_that_breaks_after_the_retention_time_reconnects_to_report_the_loss() {
     let mut net = Net::new(2);
-    net.messenger(2).subscribe("a").unwrap();
+    net.subscribe(2, "a");
     net.broadcast(1, "a", "first");
     net.run(SHORT);
     net.slow = Some(1);
@@ -682,7 +749,7 @@ fn new_member_does_not_report_messages_from_before_its_start() {
 #[test]
 fn control_frames_do_not_delay_a_repair_from_other_members() {
     let mut net = Net::new(3);
-    net.messenger(3).subscribe("a").unwrap();
+    net.subscribe(3, "a");
     net.broadcast(1, "a", "first");
     net.run(LONG);
     net.stalled.insert((1, 3));
@@ -721,10 +788,10 @@ fn new_member_does_not_report_messages_that_its_repair_source_lost_earlier() {
 fn starting_point_from_a_partial_copy_hides_no_loss() {
     for topics in [["a", "b"], ["b", "a"]] {
         let mut net = Net::new(4);
-        net.messenger(4).subscribe("b").unwrap();
+        net.subscribe(4, "b");
         net.start(5);
-        net.messenger(5).subscribe("a").unwrap();
-        net.messenger(5).subscribe("b").unwrap();
+        net.subscribe(5, "a");
+        net.subscribe(5, "b");
         // Member 5 will only ever reach member 4.
         let five = net.members.remove(&5).unwrap();
         net.update_views();
@@ -744,7 +811,7 @@ fn starting_point_from_a_partial_copy_hides_no_loss() {
 fn member_older_than_all_repair_sources_receives_what_they_have() {
     let mut net = Net::new(0);
     net.start(5);
-    net.messenger(5).subscribe("a").unwrap();
+    net.subscribe(5, "a");
     let five = net.members.remove(&5).unwrap();
     net.run(SHORT);
     net.start(1);
@@ -764,8 +831,8 @@ fn member_older_than_all_repair_sources_receives_what_they_have() {
 #[test]
 fn expired_gaps_are_skipped_together() {
     let mut net = Net::new(5);
-    net.messenger(4).subscribe("b").unwrap();
-    ["a", "b"].into_iter().for_each(|topic| net.messenger(5).subscribe(topic).unwrap());
+    net.subscribe(4, "b");
+    ["a", "b"].into_iter().for_each(|topic| net.subscribe(5, topic));
     net.broadcast(1, "b", "first");
     net.run(SHORT);
     let five = net.members.remove(&5).unwrap();
@@ -792,7 +859,7 @@ fn delayed_repair_request_does_not_move_the_starting_point() {
     net.run(SHORT);
     net.stalled.insert((1, 5));
     net.start(5);
-    net.messenger(5).subscribe("a").unwrap();
+    net.subscribe(5, "a");
     // Open a stream from member 2 to member 5, so that member 2 can respond to the first request.
     net.broadcast(2, "a", "hello");
     net.run(SHORT);
@@ -812,7 +879,7 @@ fn delayed_repair_request_does_not_move_the_starting_point() {
 #[test]
 fn messages_behind_a_gap_are_delivered_when_later_ones_are_lost() {
     let mut net = Net::new(2);
-    net.messenger(2).subscribe("a").unwrap();
+    net.subscribe(2, "a");
     net.broadcast(1, "a", "0");
     net.run(SHORT);
     let now = net.now;
@@ -848,7 +915,7 @@ fn is_draining(net: &mut Net, id: u64) -> Option<bool> {
 #[test]
 fn leave_waits_until_peers_have_all_broadcasts() {
     let mut net = Net::new(3);
-    net.messenger(3).subscribe("a").unwrap();
+    net.subscribe(3, "a");
     net.broadcast(1, "a", "first");
     net.run(SHORT);
     net.stalled.insert((1, 3));
@@ -876,7 +943,7 @@ fn leave_does_not_wait_without_recent_broadcasts() {
 fn broadcast_after_the_leave_is_delivered_or_reported_lost() {
     for (is_read, sent) in [(true, 1), (false, 1), (false, 0)] {
         let mut net = Net::new(2);
-        net.messenger(2).subscribe("a").unwrap();
+        net.subscribe(2, "a");
         let now = net.now;
         net.messenger(2).request(now, (MemberId(1), Arc::from("m1")), "t", b"", LONG).unwrap();
         (0..sent).for_each(|_| net.broadcast(1, "a", "first"));
@@ -909,7 +976,7 @@ fn broadcast_after_the_leave_is_delivered_or_reported_lost() {
 fn undelivered_broadcasts_of_a_leaving_member_are_repaired_or_reported_lost() {
     for (count, stuck) in [(2, vec![2]), (3, vec![2, 3]), (3, vec![3])] {
         let mut net = Net::new(count);
-        (2..=count).for_each(|id| net.messenger(id).subscribe("a").unwrap());
+        (2..=count).for_each(|id| net.subscribe(id, "a"));
         net.broadcast(1, "a", "first");
         net.run(SHORT);
         net.stalled = stuck.iter().map(|id| (1, *id)).collect();

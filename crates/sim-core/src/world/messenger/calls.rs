@@ -32,7 +32,7 @@ impl World {
 
     /// Lets a host subscribe to a topic.
     pub fn subscribe(&mut self, host: usize, topic: &str) {
-        self.lock_messenger(host, |messenger, _| messenger.subscribe(topic).is_ok());
+        self.lock_messenger(host, |messenger, now| messenger.subscribe(now, topic).is_ok());
     }
 
     /// Reverses [`World::subscribe`].

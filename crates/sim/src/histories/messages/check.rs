@@ -56,8 +56,8 @@ pub(super) struct Check {
     /// Processes with a responder.
     pub responders: BTreeSet<Run>,
     pub broadcasts: Vec<Broadcast>,
-    /// The last broadcast of a sender and topic that a process got.
-    last: BTreeMap<(Run, Run, &'static str), usize>,
+    /// The last broadcast of a sender that a process got, on any topic.
+    last: BTreeMap<(Run, Run), usize>,
     pub sends: Vec<Sent>,
     pub queries: Vec<Query>,
     /// Calls that have not ended, by process, kind, and the number that the process got for the call.
@@ -119,7 +119,7 @@ impl Check {
         self.figures.count("delivered", 1);
         broadcast.got.insert(by);
         let (sender, topic) = (broadcast.sender, broadcast.topic);
-        let last = self.last.insert((by, sender, topic), number);
+        let last = self.last.insert((by, sender), number);
         if let Some(last) = last.filter(|last| *last >= number) {
             let how = if last == number { "twice".to_owned() } else { format!("after {last}") };
             self.fail(format!("{by:?} got broadcast {number} of {sender:?} {how}"));

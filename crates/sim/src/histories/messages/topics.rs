@@ -19,8 +19,8 @@ pub fn spread(seed: u64, members: usize, subscribers: usize, topics_each: usize,
     world.start_whole(members);
     for host in 0..members {
         for topic in 0..topics_each {
-            world.lock_messenger(host, |messenger, _| {
-                messenger.subscribe(&format!("user {host} {topic}")).is_ok()
+            world.lock_messenger(host, |messenger, now| {
+                messenger.subscribe(now, &format!("user {host} {topic}")).is_ok()
             });
         }
     }
