@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { createServer, get, type ServerResponse } from 'node:http'
+import http2 from 'node:http2'
 import { createServer as createSecureServer, get as getSecurely } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -165,3 +166,35 @@ test('shutdown() closes WebSockets even if another listed server waits for the H
   await closed
   t.throws(() => cluster.size, { code: 'ERR_HEARSAY_STOPPED' })
 })
+
+for (const kind of ['h2c', 'TLS', 'TLS with HTTP/1'] as const) {
+  test(`shutdown() sends GOAWAY and lets HTTP/2 requests finish over ${kind}`, async (t) => {
+    const cluster = await Cluster.start()
+    const server =
+      kind === 'h2c'
+        ? http2.createServer()
+        : http2.createSecureServer({ ...SHARED, pskCallback: () => psk, allowHTTP1: kind !== 'TLS' })
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const url = `${kind === 'h2c' ? 'http' : 'https'}://127.0.0.1:${(server.address() as AddressInfo).port}`
+    const tls = {
+      ...SHARED,
+      pskCallback: () => ({ psk, identity: 'a' }),
+      checkServerIdentity: () => undefined,
+    }
+    const [idle, busy] = [http2.connect(url, tls), http2.connect(url, tls)]
+    await Promise.all([once(idle, 'remoteSettings'), once(busy, 'remoteSettings')])
+    const notified = new Set()
+    for (const session of [idle, busy]) session.on('goaway', () => notified.add(session))
+    const body = busy.request().setEncoding('utf8').toArray()
+    const [stream] = await once(server, 'stream')
+
+    const ended = cluster.shutdown({ server, delayMs: 0, timeoutMs: 600_000 })
+    await until(() => notified.size === 2)
+    // Outlast several sweeps of idle connections.
+    await sleep(500)
+    stream.respond()
+    stream.end('done')
+    t.deepEqual(await body, ['done'])
+    await ended
+  })
+}

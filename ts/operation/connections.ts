@@ -6,7 +6,7 @@ import { setImmediate } from '../common/timers.js'
  * Lists a server's open sockets, including the WebSockets that `closeAllConnections` misses. It relies on the
  * undocumented `process._getActiveHandles`, and returns an empty list if that function is missing.
  */
-function socketsOf(server: Server): Socket[] {
+export function socketsOf(server: Server): Socket[] {
   const { _getActiveHandles: list } = process as { _getActiveHandles?: () => unknown[] }
   const isOurs = (handle: unknown): handle is Socket =>
     handle instanceof Socket && (handle as { server?: unknown }).server === server
@@ -14,7 +14,7 @@ function socketsOf(server: Server): Socket[] {
 }
 
 /**
- * Whether all of a server's plain HTTP connections have closed. Upgraded connections, such as WebSockets, do
+ * Whether all of a server's HTTP/1 connections have closed. Upgraded connections, such as WebSockets, do
  * not count. Always false if this version of Node.js does not expose the server's connections.
  */
 export function hasNoHttpConnections(server: Server): boolean {

@@ -5,13 +5,14 @@ import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
 import { internalsOf } from '../internals.js'
 import { destroyConnections, hasNoHttpConnections } from './connections.js'
+import { http2SessionsOf } from './http2-sessions.js'
 import type { OperatedCluster } from './operated.js'
 
 /**
  * A server that `cluster.shutdown` can close: anything whose `close` takes a callback or returns a promise.
  *
- * Examples are a `node:http` server, `app.server` of Fastify, `app.getHttpServer()` of NestJS, Socket.IO's
- * `io` and a `WebSocketServer` of `ws`.
+ * Examples are a server of `node:http` or `node:http2`, `app.server` of Fastify, `app.getHttpServer()` of
+ * NestJS, Socket.IO's `io` and a `WebSocketServer` of `ws`.
  */
 export interface ClosableServer
   extends Partial<Pick<HttpServer, 'closeIdleConnections' | 'closeAllConnections'>> {
@@ -78,6 +79,8 @@ export function withShutdownReadiness(cluster: object, health: Health): Health {
  */
 function disableKeepAlive(server: ClosableServer): void {
   if (!(server instanceof NetServer)) return
+  // A `request` listener would switch an HTTP/2 server that handles streams to the compatibility API.
+  if (http2SessionsOf(server) !== undefined && server.listenerCount('request') === 0) return
   // Prepend the listener, so that it runs before the application responds.
   server.prependListener('request', (_request: IncomingMessage, response: ServerResponse) => {
     response.shouldKeepAlive = false
@@ -112,6 +115,8 @@ async function close(
   void gracefulClose.then(() => {
     mayCut = true
   })
+  const sessions = server instanceof NetServer ? http2SessionsOf(server) : undefined
+  sessions?.close()
   const cuts: Promise<void>[] = []
   const cut = (): void => {
     if (server instanceof NetServer) cuts.push(destroyConnections(server))
@@ -121,7 +126,8 @@ async function close(
       // Requests that started before keep-alive was disabled leave their connections open, so close those
       // when idle.
       server.closeIdleConnections?.()
-      if (!mayCut || !(server instanceof NetServer && hasNoHttpConnections(server))) return
+      if (!mayCut || sessions?.mayBeOpen || !(server instanceof NetServer && hasNoHttpConnections(server)))
+        return
       mayCut = false
       cut()
     }

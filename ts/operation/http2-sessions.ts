@@ -1,0 +1,76 @@
+// Before Node.js 24, closing an HTTP/2 server leaves its sessions open, and the server does not list them.
+import { subscribe } from 'node:diagnostics_channel'
+import type { Http2Session, Http2Stream } from 'node:http2'
+import type { Server, Socket } from 'node:net'
+import { getOrMake } from '../common/maps.js'
+import { perProcess } from '../common/per-process.js'
+import { socketsOf } from './connections.js'
+
+const isSession = (value: unknown): value is Http2Session =>
+  typeof value === 'object' && value?.constructor?.name === 'ServerHttp2Session'
+
+/** The open sessions of one HTTP/2 server. */
+export class Http2Sessions {
+  readonly #sessions = new Set<Http2Session>()
+  /** The connections that are older than this object. Their sessions may be unknown. */
+  readonly #earlierSockets = new Set<Socket>()
+  #isClosing = false
+
+  constructor(server: Server, accepted?: Socket) {
+    server.on('session', (session: Http2Session) => this.#add(session))
+    server.on('stream', ({ session }: Http2Stream) => session && this.#add(session))
+    for (const socket of socketsOf(server)) {
+      // Without TLS, a socket has its session in a private property.
+      const session = Reflect.ownKeys(socket)
+        .map((key) => Reflect.get(socket, key))
+        .find(isSession)
+      if (session !== undefined) this.#add(session)
+      else if (socket !== accepted)
+        this.#earlierSockets.add(socket.once('close', () => this.#earlierSockets.delete(socket)))
+    }
+  }
+
+  /** Whether the server may have an open session. */
+  get mayBeOpen(): boolean {
+    return this.#sessions.size + this.#earlierSockets.size > 0
+  }
+
+  /** Sends GOAWAY on all present and future sessions. Each closes after its last response. */
+  close(): void {
+    this.#isClosing = true
+    for (const session of this.#sessions) session.close()
+  }
+
+  #add(session: Http2Session): void {
+    if (session.destroyed || this.#sessions.has(session)) return
+    this.#sessions.add(session.once('close', () => this.#sessions.delete(session)))
+    if (this.#isClosing) session.close()
+  }
+}
+
+const tracked = perProcess('HTTP/2 sessions', () => ({
+  byServer: new WeakMap<Server, Http2Sessions>(),
+  isSubscribed: false,
+}))
+
+/**
+ * Returns a server's sessions, or undefined if it is not an HTTP/2 server. `accepted` is a connection whose
+ * TLS handshake has not finished yet.
+ */
+export function http2SessionsOf(server: Server, accepted?: Socket): Http2Sessions | undefined {
+  if (!('updateSettings' in server)) return undefined
+  return getOrMake(tracked.byServer, server, () => new Http2Sessions(server, accepted))
+}
+
+/**
+ * Tracks the sessions of each HTTP/2 server from its next connection on. This cannot wait for `shutdown`,
+ * because nothing leads from a server to an idle TLS session.
+ */
+export function trackHttp2Sessions(): void {
+  if (tracked.isSubscribed) return
+  tracked.isSubscribed = true
+  subscribe('net.server.socket', (message) => {
+    const { socket } = message as { socket: Socket & { server?: Server | null } }
+    if (socket.server) http2SessionsOf(socket.server, socket)
+  })
+}
