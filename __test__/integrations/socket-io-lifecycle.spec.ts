@@ -122,3 +122,47 @@ test.serial(
     t.is(turns.size, clients.length)
   },
 )
+
+test('requests of disconnect handlers are answered during and after close()', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  const start = (cluster: Cluster) =>
+    server(t, createAdapter(cluster, { ...PATIENT, requestsTimeout: 20_000 }))
+  const [stays, closes, closesLater] = await Promise.all([start(a), start(b), start(c)])
+  const { io } = closes
+  const fetchIds = async () => (await io.fetchSockets()).map(({ id }) => id)
+  const fetched: unknown[] = []
+  io.on('connection', (socket) =>
+    socket.on('disconnect', async () => {
+      fetched.push(await fetchIds().catch(String))
+      fetched.push(await fetchIds().catch(String))
+    }),
+  )
+  stays.io.on('name', (answer) => answer('stays'))
+  const remote = (await client(t, stays.url)).on('name', (answer) => answer('client'))
+  await client(t, closes.url)
+  await until(async () => (await countOf(io)) === 3)
+  await new Promise((closed) => io.close(closed))
+  t.deepEqual(fetched, [[remote.id], [remote.id]])
+
+  // A handler that first awaits its database makes its requests this late.
+  await new Promise((closed) => closesLater.io.close(closed))
+  await until(async () => (await countOf(stays.io)) === 1 && (await countOf(io)) === 2)
+  t.deepEqual(await fetchIds(), [remote.id])
+  t.deepEqual(await io.serverSideEmitWithAck('name'), ['stays'])
+  t.deepEqual(await io.timeout(20_000).emitWithAck('name'), ['client'])
+  t.is(await countOf(stays.io), 1)
+})
+
+test('a pending request settles when its member stops', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const { io } = await server(t, createAdapter(a, { ...PATIENT, requestsTimeout: 20_000 }))
+  const other = await server(t, createAdapter(b, PATIENT))
+  await until(async () => (await countOf(io)) === 2)
+  const received = new Promise((resolve) => other.io.on('unanswered', resolve))
+  const answers = io.serverSideEmitWithAck('unanswered')
+  await received
+  await a.stop()
+  t.deepEqual(await answers, [])
+})

@@ -89,3 +89,11 @@ export function after(ms: number, act: () => void): Timer {
     },
   }
 }
+
+/**
+ * Defers a retry or a rejection, so that answers that arrived while this thread was busy are read first. That
+ * takes two turns of the event loop: a stream that the addon hands over in this turn is first read in the next.
+ */
+export function afterPendingReads(act: () => void): void {
+  setImmediate(() => setImmediate(act))
+}

@@ -23,7 +23,7 @@ import { getOrMake } from '../common/maps.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
 import { either, isList, oneOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
-import { clearInterval, performance, queueMicrotask, setInterval } from '../common/timers.js'
+import { after, clearInterval, performance, queueMicrotask, setInterval, sleep } from '../common/timers.js'
 import { FirstUse } from '../first-use.js'
 import type { Sent } from '../messages/publisher.js'
 import { isTooLarge } from './common/parts.js'
@@ -75,6 +75,13 @@ const JOIN_GRACE_MS = 2_000
 const SEEN_PACKET_IDS_MAX = 10_000
 /** Maximum number of closed servers that an adapter remembers, to recognise their late messages. */
 const CLOSED_SERVERS_MAX = 100
+/** How often a closing adapter checks whether its requests have been answered. */
+const DRAIN_CHECK_INTERVAL_MS = 5
+/**
+ * How long a closed adapter can still make requests. Closing a server runs its `disconnect` handlers, which may
+ * await other work before they call `fetchSockets`.
+ */
+const CLOSE_LINGER_MS = 30_000
 /** Interval between checks for missed heartbeats, while requests are pending. */
 const HEARTBEAT_CHECK_INTERVAL_MS = 1_000
 /** Maximum number of sockets in one part of a `fetchSockets` response. */
@@ -174,14 +181,16 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   #joining: Promise<void> | undefined
   #stopRetrying: (() => void) | undefined
   #closing: Promise<void> | undefined
+  isClosed = false
+  #hasHadClients = false
   /** Whether Socket.IO has called `init`, as it does from 4.8.2. */
   #isInitialised = false
   readonly #topic: string
   readonly #cleanups: (() => void)[]
   /** Other servers by their uid. */
   readonly #servers = new Map<string, RemoteServer>()
-  /** The uids of servers that have closed. */
-  readonly #closedServers = new BoundedMap<string, true>(CLOSED_SERVERS_MAX)
+  /** The member of each server that has closed, by the server's uid. */
+  readonly #closedServers = new BoundedMap<string, string>(CLOSED_SERVERS_MAX)
   readonly #requests = new PendingRequests()
   readonly #requestsTimeoutMs: number
   readonly #heartbeatTimeoutMs: number
@@ -245,7 +254,9 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const cleanups = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
     if (this.#recovery) {
       this.#roomInterest = 'all'
-      const acceptHandover = (handover: SessionHandover): void => this.#recovery?.acceptHandover(handover)
+      const acceptHandover = (handover: SessionHandover): void => {
+        if (!this.isClosed) this.#recovery?.acceptHandover(handover)
+      }
       cleanups.push(
         hub.inbound.subscribe(HANDOVER_TOPIC_PREFIX + this.#topic, isSessionHandover, acceptHandover),
       )
@@ -254,7 +265,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.startJoinGrace()
     hub.add(this, heartbeatMs)
     // Announce this server here instead of in `init`, because Socket.IO before 4.8.2 does not call `init`.
-    this.publish({ type: MessageType.INITIAL_HEARTBEAT })
+    if (!this.isClosed) this.publish({ type: MessageType.INITIAL_HEARTBEAT })
     return () => {
       for (const cleanup of cleanups) cleanup()
       this.off('create-room', enter).off('delete-room', leave)
@@ -298,6 +309,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#stopRetrying?.()
       this.#stopRetrying = this.#hubs.listen(() => () => {})
     }
+    this.#hasHadClients = true
     super.addAll(id, rooms)
   }
 
@@ -307,14 +319,33 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   async #close(): Promise<void> {
-    const isAttached = this.#hubs.running !== undefined
-    const left = isAttached && this.#handOverSessions()
-    if (isAttached) this.publish({ type: MessageType.ADAPTER_CLOSE })
-    clearInterval(this.#heartbeatCheckTimer)
     this.#stopRetrying?.()
-    for (const cleanup of this.#cleanups) cleanup()
-    await left
+    const isAttached = this.#hubs.running !== undefined
+    const handedOver = isAttached && this.#handOverSessions()
+    // Servers of the previous release do not answer a closed server, so announce the close last.
+    if (isAttached) await this.#drainRequests()
+    this.isClosed = true
+    const hub = this.#hubs.running
+    if (hub !== undefined) this.publish({ type: MessageType.ADAPTER_CLOSE })
+    // Handlers of disconnected clients, or of HTTP requests that are being drained, may still be running.
+    if (hub !== undefined && (this.#hasHadClients || hub.isShuttingDown)) {
+      after(CLOSE_LINGER_MS, () => void this.#drainRequests().then(() => this.#detach())).unref()
+    } else this.#detach()
+    await handedOver
     this.#recovery?.close()
+  }
+
+  /** Waits up to `requestsTimeout` for the answers to pending requests, and to the requests that follow them. */
+  async #drainRequests(): Promise<void> {
+    const deadline = performance.now() + this.#requestsTimeoutMs
+    do await sleep(DRAIN_CHECK_INTERVAL_MS)
+    while (this.#requests.awaitsServers && performance.now() < deadline)
+  }
+
+  /** Disconnects from the other servers. Pending and later requests no longer wait for them. */
+  #detach(): void {
+    for (const cleanup of this.#cleanups) cleanup()
+    this.removeServers(() => true)
   }
 
   /**
@@ -373,6 +404,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** Checks for missed heartbeats until no request is pending. */
   #startHeartbeatChecks(): void {
     this.#heartbeatCheckTimer ??= setInterval(() => {
+      if (this.#hub.isStopped) this.removeServers(() => true)
       this.#liveServers()
       if (this.#requests.size > 0) return
       clearInterval(this.#heartbeatCheckTimer)
@@ -541,6 +573,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   takeSession(request: ResumeRequest): DisconnectedSession | undefined {
+    // A closing server has handed its sessions over.
+    if (this.#closing !== undefined) return undefined
     const found = this.#recovery?.take(request)
     if (found !== undefined || !this.#recovery?.mayHave(request)) return found
     // The client's old connection may still be open here, if this server has not noticed the disconnect yet.
@@ -649,14 +683,13 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   protected override async doPublishResponse(to: string, response: ClusterResponse): Promise<void> {
-    const server = this.#servers.get(to)
+    const member = this.#servers.get(to)?.from ?? this.#closedServers.get(to)
     // The requesting server is gone.
-    if (server === undefined) return
+    if (member === undefined) return
     try {
       if (response.type === MessageType.FETCH_SOCKETS_RESPONSE) {
-        await this.#respondInParts(server.from, to, response)
-      } else
-        await this.#hub.space.send(server.from, RESPONSES_TOPIC, { to, response } satisfies AddressedResponse)
+        await this.#respondInParts(member, to, response)
+      } else await this.#hub.space.send(member, RESPONSES_TOPIC, { to, response } satisfies AddressedResponse)
     } catch (error) {
       this.#warn(error)
       throw error
@@ -700,7 +733,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const { uid, type, copy } = message
     if (uid === this.uid) return
     if (type === MessageType.ADAPTER_CLOSE) {
-      this.#closedServers.set(uid, true)
+      this.#closedServers.set(uid, from)
       this.#removeServer(uid)
       return
     }
@@ -710,6 +743,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.announce(from, [this])
       return
     }
+    if (this.isClosed) return
     if (copy !== undefined) {
       if (server.copies.has(copy)) return
       server.copies.set(copy, true)

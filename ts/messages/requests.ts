@@ -3,7 +3,7 @@ import type { MemberEvent } from '../addon/packed.js'
 import { offAbort, onAbort } from '../common/abort.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { AbortError, attempt, callAddon, fromNative, HearsayError, stoppedError } from '../common/errors.js'
-import { performance, setImmediate } from '../common/timers.js'
+import { afterPendingReads, performance } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Incoming } from './envelope.js'
 import type { AnswerMessage, RequestMessage } from './transport.js'
@@ -229,14 +229,6 @@ export class Requests {
     for (const id of [...this.#pending.keys()]) this.#takePending(id)?.reject(stoppedError(undefined, true))
     this.#peers.clear()
   }
-}
-
-/**
- * Defers a retry or a rejection, so that answers that arrived while this thread was busy are read first. That
- * takes two turns of the event loop: a stream that the addon hands over in this turn is first read in the next.
- */
-function afterPendingReads(act: () => void): void {
-  setImmediate(() => setImmediate(act))
 }
 
 /** Records the load that a member reported in its answer to this request. */

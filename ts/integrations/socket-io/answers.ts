@@ -1,4 +1,4 @@
-import { after, type Timer } from '../../common/timers.js'
+import { after, afterPendingReads, type Timer } from '../../common/timers.js'
 
 /** Callbacks for the responses to one request. */
 interface ResponseHandlers {
@@ -34,6 +34,11 @@ export class PendingRequests {
     return this.#pending.size
   }
 
+  /** Whether a request waits for other servers themselves, and not for their clients. */
+  get awaitsServers(): boolean {
+    return [...this.#pending.values()].some(({ onTimeout }) => onTimeout !== undefined)
+  }
+
   /**
    * Starts waiting for responses from `servers`. Returns the callback for the acknowledgements of local
    * clients.
@@ -51,10 +56,10 @@ export class PendingRequests {
       // The only client has responded, so stop waiting for the other servers.
       if (handlers.single) for (const server of [...unfinished.keys()]) this.#markServerFinished(id, server)
     }
-    const timer = after(timeoutMs, () => {
-      this.#pending.delete(id)
-      handlers.onTimeout?.()
-    })
+    const timeOut = (): void => {
+      if (this.#pending.delete(id)) handlers.onTimeout?.()
+    }
+    const timer = after(timeoutMs, () => afterPendingReads(timeOut))
     // For a broadcast this timer only cleans up. Socket.IO's own timer reports the timeout to the caller.
     if (handlers.onTimeout === undefined) timer.unref()
     this.#pending.set(id, { ...handlers, onResponse, unfinished, timer })

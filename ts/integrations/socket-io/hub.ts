@@ -5,7 +5,7 @@ import type { Member } from '../../common/member.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything } from '../../common/shapes.js'
 import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
-import { fallbacksOf, roundTripsOf } from '../../internals.js'
+import { fallbacksOf, internalsOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
@@ -41,6 +41,8 @@ const SERVERS_PER_MESSAGE = 1_000
  */
 export interface HubAdapter {
   readonly announcement: Announcement
+  /** A closed adapter still receives the responses to its own requests, but is not announced. */
+  readonly isClosed: boolean
   /** Records that the member `from` runs the server `uid`. */
   addServer(uid: string, from: string, takes: RoomInterest): void
   /** Handles a response that this member received. Ignores it if it is for another adapter. */
@@ -119,6 +121,16 @@ export class Hub {
     this.#unsubscribe = undefined
   }
 
+  /** Whether `cluster.shutdown` has been called. */
+  get isShuttingDown(): boolean {
+    return internalsOf(this.#cluster).shutdown !== undefined
+  }
+
+  /** Whether the local member has stopped. */
+  get isStopped(): boolean {
+    return attempt(() => this.#cluster.member(this.#cluster.self.name)) === undefined
+  }
+
   /** Returns a member's instance ID, which changes at each restart; undefined for an unknown member. */
   idOf(name: string): string | undefined {
     return this.#cluster.member(name)?.id
@@ -165,7 +177,7 @@ export class Hub {
   /** Omits adapters that have closed while their announcement waited for a batch or a retry. */
   #announcementsOf(adapters: HubAdapter[]): Announcement[] {
     return adapters
-      .filter((adapter) => this.#adapters.get(adapter.announcement[0])?.has(adapter))
+      .filter((adapter) => !adapter.isClosed && this.#adapters.get(adapter.announcement[0])?.has(adapter))
       .map(({ announcement }) => announcement)
   }
 
@@ -204,7 +216,7 @@ export class Hub {
   #localAnnouncements(announcements: readonly Announcement[]): Announcement[] {
     const namespaces = new Set(announcements.map(([namespace]) => namespace))
     return [...namespaces].flatMap((namespace) =>
-      [...(this.#adapters.get(namespace) ?? [])].map(({ announcement }) => announcement),
+      this.#announcementsOf([...(this.#adapters.get(namespace) ?? [])]),
     )
   }
 
@@ -247,7 +259,7 @@ export class Hub {
   }
 
   async #takeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | null> {
-    const adapters = [...this.#allAdapters()]
+    const adapters = [...this.#allAdapters()].filter(({ isClosed }) => !isClosed)
     let found: DisconnectedSession | undefined
     for (const adapter of adapters) found ??= adapter.takeSession(request)
     // If no local server has the session, ask the member that it has moved to. Passing this member's name
