@@ -157,7 +157,7 @@ export class Components {
       native,
       codec,
       watchers: this.watchers,
-      lagged: (count: number) => this.announcer.lagged('watch', count),
+      lagged: this.announcer.lagged.bind(this.announcer),
       failed,
       durability: this.durability,
       updates: new Updates(new Rounds({ native, locks: this.locks })),

@@ -61,7 +61,15 @@ export type { ClosableServer, ShutdownOptions } from './operation/shutdown.js'
 export type { ClusterOptions, Limits, PhiModel, RumorInterest } from './options/options.js'
 export type { Fence, FenceOptions } from './state/fence.js'
 export type { OthersOptions, SpreadOptions } from './state/spread.js'
-export type { PrefixOptions, State, WatchOptions, WriteOptions, Written } from './state/state.js'
+export type {
+  DeleteAndSpreadOptions,
+  PrefixOptions,
+  SetAndSpreadOptions,
+  State,
+  WatchOptions,
+  WriteOptions,
+  Written,
+} from './state/state.js'
 export type { CurrentValue, UpdateOptions } from './state/update.js'
 export type { StateChange } from './state/watchers.js'
 export { MerkleTree } from './tools/merkle.js'

@@ -1,6 +1,6 @@
 import { types } from 'node:util'
 import { boolean, type Check, integer, object, show } from './common/check.js'
-import { type Codec, codec, decode, encodeBytes } from './common/codec.js'
+import { type Codec, codec, decode, encodeBytes, isJsonCodec } from './common/codec.js'
 import { attempt, callAddon, HearsayError } from './common/errors.js'
 import { countMalformed, malformedIn } from './common/malformed.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
@@ -166,7 +166,7 @@ export interface Coordination extends Pick<Claiming, 'claim'>, Pick<Locks, 'lock
 }
 
 /** @internal The part of {@link StateHost} that the application's state and all namespaces share. */
-export type SharedStateHost = Omit<StateHost, 'space'>
+export type SharedStateHost = Omit<StateHost, 'space' | 'isBase64'>
 
 /** @internal Owns `cluster.state` and all namespaces that have been opened on one cluster. */
 export class Namespaces {
@@ -251,7 +251,8 @@ export class Namespaces {
     const failed = (error: HearsayError): void => {
       if (!undecodable?.()) this.#host.failed(error)
     }
-    return new State({ ...this.#host, space, codec, failed })
+    const isBase64 = isJsonCodec(this.#host.codec) && !isJsonCodec(codec)
+    return new State({ ...this.#host, space, codec, isBase64, failed })
   }
 }
 
@@ -270,9 +271,9 @@ function checkNamespaceName(name: unknown): asserts name is string {
  * value with the cluster's codec.
  */
 function storageCodec(own: Codec, cluster: Codec): Codec {
-  if (own === cluster || cluster === 'bytes') return own
+  if (own === cluster || cluster === 'bytes' || (isJsonCodec(own) && isJsonCodec(cluster))) return own
   const what = 'a value of a namespace'
-  if (cluster === 'json') {
+  if (isJsonCodec(cluster)) {
     return {
       encode: (value) => Buffer.from(`"${Buffer.from(encodeBytes(own, what, value)).toString('base64')}"`),
       decode: (bytes) => {

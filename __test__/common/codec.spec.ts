@@ -2,6 +2,7 @@ import { errorMonitor, once } from 'node:events'
 import { runInNewContext } from 'node:vm'
 import test from 'ava'
 import { decode, encode } from '../../ts/common/codec.js'
+import { attempt } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -83,7 +84,11 @@ test('the JSON codec rejects values that JSON would drop or change, and names th
     [{ account: new Account() }, 'Account at account'],
   ]
   for (const [value, what] of refused) {
-    const message = `the value cannot be encoded: JSON cannot represent ${what}`
+    const text = attempt(() => JSON.stringify(value))
+    const hint = "; convert it, or use the codec 'json-lenient', which encodes as JSON.stringify does"
+    const message = `the value cannot be encoded: JSON cannot represent ${what}${text === undefined ? '' : hint}`
+    if (text === undefined) t.throws(() => encode('json-lenient', 'the value', value), { message })
+    else t.is(encode('json-lenient', 'the value', value), text)
     t.throws(() => encode('json', 'the value', value), { code: 'ERR_HEARSAY_CODEC', message })
   }
   const cycle: unknown[] = []
@@ -138,4 +143,36 @@ test.serial('encoding a valid value creates no Error object', (t) => {
     globalThis.Error = original
   }
   t.is(made, 0)
+})
+
+test('members with json and json-lenient read each other, in the cluster and in namespaces', async (t) => {
+  await using tc = await createTestCluster(2, (i) => ({
+    codec: i === 0 ? 'json-lenient' : 'json',
+    failureDetector: { patienceMs: 30_000 },
+  }))
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  for (const [writer, reader] of [
+    [a, b],
+    [b.namespace('n', { codec: 'json-lenient' }), a.namespace('n', { codec: 'json' })],
+  ] as const) {
+    const heard = new Promise((resolve) => reader.subscribe('t', resolve))
+    await writer.state.setAndSpread('k', [Number.NaN, undefined, new Map()])
+    writer.broadcast('t', { at: Number.NaN })
+    t.deepEqual([reader.state.get('k'), await heard], [[null, null, {}], { at: null }])
+  }
+  await a.namespace('raw', { codec: 'bytes' }).state.setAndSpread('k', Uint8Array.of(255))
+  t.deepEqual(b.namespace('raw', { codec: 'bytes' }).state.get('k'), Uint8Array.of(255))
+})
+
+test('the size error of a namespace with its own codec explains the base64 overhead', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const { state } = (tc.clusters[0] as Cluster).namespace('raw', { codec: 'bytes' })
+  const error = { code: 'ERR_HEARSAY_VALUE', message: /got 1066670 as base64.* 786429 bytes/ }
+  t.throws(() => state.set('k', new Uint8Array(800_000)), error)
+  await t.throwsAsync(
+    state.update('k', () => new Uint8Array(800_000)),
+    error,
+  )
+  state.set('k', new Uint8Array(786_429))
+  t.throws(() => state.set('k', new Uint8Array(786_430)), { code: error.code })
 })

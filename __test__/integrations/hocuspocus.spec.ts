@@ -145,7 +145,7 @@ test('both sides of a partition have all changes after the heal', async (t) => {
   t.is(textOf(a), textOf(b))
 })
 
-test('a lagged event during a fetch triggers exactly one more fetch', async (t) => {
+test('a lagged event during a fetch triggers exactly one more fetch, and a slow watcher none', async (t) => {
   const queries: (() => void)[] = []
   const space = {
     name: 'hocuspocus',
@@ -165,6 +165,7 @@ test('a lagged event during a fetch triggers exactly one more fetch', async (t) 
   await opening
   await until(() => queries.length >= 2)
   for (const respond of queries.splice(0)) respond()
+  cluster.emit('lagged', { source: 'watch', dropped: 1 })
   // The fake cluster uses no timers, so a third fetch would start in this turn of the event loop.
   await setImmediate()
   t.is(queries.length, 0)

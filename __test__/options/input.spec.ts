@@ -20,7 +20,7 @@ test('an object that keeps all its data in private fields is rejected', (t) => {
   for (const value of [money, price]) {
     t.throws(() => encode('json', 'it', { value }), {
       code: 'ERR_HEARSAY_CODEC',
-      message: `it cannot be encoded: JSON cannot represent ${value.constructor.name} at value`,
+      message: new RegExp(`^it cannot be encoded: JSON cannot represent ${value.constructor.name} at value;`),
     })
   }
   t.is(encode('json', 'it', [tick, empty]), '[{},{}]')

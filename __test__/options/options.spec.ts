@@ -293,7 +293,7 @@ test(
   refused,
   { codec: 'xml' },
   O,
-  "codec must be 'json' or 'bytes' or { encode, decode }, got 'xml'",
+  "codec must be 'json', 'json-lenient', 'bytes' or { encode, decode }, got 'xml'",
 )
 test('rejects a codec without decode', refused, { codec: { encode() {} } }, O, /^codec must be/)
 test(

@@ -229,6 +229,12 @@ const state = async (is: Is, typed: State<Schema>, plain: State): Promise<void> 
   await plain.spread('k', { all: true })
   // @ts-expect-error no such key
   await typed.spread('follower', { members: 1 })
+  is<Written>()(await typed.setAndSpread('leader', 'a', { ttlMs: 1, timeoutMs: 1 }))
+  is<void>()(await typed.deleteAndSpread('leader', { signal: AbortSignal.timeout(1) }))
+  // @ts-expect-error wrong type of value
+  await typed.setAndSpread('leader', 1)
+  // @ts-expect-error no such key
+  await typed.deleteAndSpread('follower')
 }
 
 const talk = async (is: Is, typed: Cluster<Schema>, plain: Cluster): Promise<void> => {

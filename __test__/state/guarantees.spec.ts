@@ -2,10 +2,11 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import test from 'ava'
 import { Cluster, type StateChange } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
+import { createTestCluster, faults } from '../../ts/testing.js'
 import { until } from '../support/until.mjs'
 
 /** Test clusters default to the `local` profile, so select the production default. */
@@ -129,4 +130,65 @@ test('a restart from disk has values, deletes and TTLs, and no expired or epheme
   const entries = second.state.entries()
   await second.stop()
   t.deepEqual(Object.fromEntries(entries), { expiring: 2, kept: 1 })
+})
+
+test('every member reads the result of setAndSpread and deleteAndSpread, also if the key had not arrived', async (t) => {
+  await using tc = await createTestCluster(3, DEFAULTS)
+  for (const states of [
+    tc.clusters.map(({ state }) => state),
+    tc.clusters.map((c) => c.namespace('n', { shortTombstones: true }).state),
+  ]) {
+    const read = (key: string) => states.map((state) => state.get(key))
+    for (let n = 0; n < 12; n++) {
+      const [writer, deleter] = [states[n % 3], states[(n + 1) % 3]]
+      const value = 'x'.repeat(n % 2 === 0 ? 50 : 5_000)
+      await writer?.setAndSpread(`known/${n}`, value, { ttlMs: 600_000, ...PATIENT })
+      t.deepEqual(read(`known/${n}`), [value, value, value])
+      // This key has no version on the deleter, and in later rounds an old tombstone.
+      writer?.set('new', value)
+      await Promise.all(['new', `known/${n}`].map((key) => deleter?.deleteAndSpread(key, PATIENT)))
+      t.deepEqual(
+        states.flatMap((state) => state.keys()),
+        [],
+      )
+      // A delete is stamped with the next millisecond, which the next write must not share.
+      await sleep(2)
+    }
+  }
+})
+
+test('an error of setAndSpread or deleteAndSpread tells whether the write was applied', async (t) => {
+  await using tc = await createTestCluster(2, { failureDetector: { patienceMs: 60_000 } })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const { state } = a
+  const lock = await a.lock('l', PATIENT)
+  await state.deleteAndSpread('k', { lock })
+  await state.setAndSpread('k', 1, { lock })
+  await lock.release()
+  for (const [options, code] of [
+    [{ lock }, 'ERR_HEARSAY_LOCK_LOST'],
+    [{ signal: AbortSignal.abort() }, 'ABORT_ERR'],
+    [{ timeoutMs: -1 }, 'ERR_HEARSAY_ARGUMENT'],
+  ] as const) {
+    await t.throwsAsync(state.setAndSpread('k', 2, options), { code })
+    await t.throwsAsync(state.deleteAndSpread('k', options), { code })
+  }
+  t.is(state.get('k'), 1)
+  await t.throwsAsync(state.spread('absent'), {
+    code: 'ERR_HEARSAY_KEY',
+    message: /'absent'.*deleteAndSpread/,
+  })
+
+  faults(a).cut([b.self.address])
+  const late = { code: 'ERR_HEARSAY_TIMEOUT', mayHaveRun: true }
+  t.like(await t.throwsAsync(state.setAndSpread('late', 2, { timeoutMs: 20 })), late)
+  t.like(await t.throwsAsync(state.deleteAndSpread('k', { timeoutMs: 20 })), late)
+  t.deepEqual(state.entries(), [['late', 2]])
+  const abort = new AbortController()
+  const calls = Array.from({ length: 1_025 }, (_, n) =>
+    t.throwsAsync(state.setAndSpread('late', n, { signal: abort.signal })),
+  )
+  t.like(await calls.at(-1), { code: 'ERR_HEARSAY_BUSY', mayHaveRun: true })
+  abort.abort()
+  t.like((await Promise.all(calls))[0], { name: 'AbortError', mayHaveRun: true })
 })

@@ -272,6 +272,30 @@ test('a slow watcher gets the newest value of every key, and a lagged event', as
   t.true(lag.dropped > 0 && count + lag.dropped <= writes)
 })
 
+test('a watcher that stays behind is named, and reported at most once a second', async (t) => {
+  let warnings = 0
+  const warn = (_fields: object, message: string) => {
+    if (message === 'lagged') warnings++
+  }
+  await using cluster = await Cluster.start({ logger: { warn } })
+  const { state } = cluster.namespace('shop')
+  const lags: { dropped: number }[] = []
+  cluster.on('lagged', (lag) => lags.push(lag))
+  state.watch('price/')
+  const prompt = state.watch()
+  const start = performance.now()
+  // The queue has room for 1,024 changes, and one more for each key.
+  for (let n = 0; n < 1_025 + 200; n++) {
+    state.set('price/tea', n)
+    await prompt.next()
+  }
+  await until(() => lags.reduce((sum, { dropped }) => sum + dropped, 0) === 200)
+  const seconds = (performance.now() - start) / 1_000
+  t.true(lags.length <= 2 + seconds, `${lags.length} events`)
+  t.true(warnings >= 1 && warnings <= 1 + seconds / 9, `${warnings} warnings`)
+  t.like(lags[0], { source: 'watch', namespace: 'shop', prefix: 'price/' })
+})
+
 test('watch() rejects on abort and ends when the member stops', async (t) => {
   const cluster = await Cluster.start()
   const control = new AbortController()
@@ -423,4 +447,21 @@ test('defaults have the types of the schema, belong to namespaces, and survive r
   again.state.set('flags/beta', true)
   t.false(again.state.setDefault('flags/beta', false))
   t.true(again.state.get('flags/beta'))
+})
+
+test('ttlMs: Infinity means no expiry, so each result of ttlMs() can be written back', async (t) => {
+  await using cluster = await Cluster.start()
+  const { state } = cluster
+  const ttlMs = Number.POSITIVE_INFINITY
+  for (const write of [
+    () => state.set('k', 2, { ttlMs }),
+    () => state.set('k', 2, { ttlMs, ephemeral: true }),
+    () => state.setAndSpread('k', 2, { ttlMs }),
+    () => state.update('k', () => 2, { ttlMs, keepTtl: false }),
+  ]) {
+    state.set('k', 1, { ttlMs: 600_000 })
+    await write()
+    t.deepEqual([state.get('k'), state.ttlMs('k')], [2, ttlMs])
+  }
+  t.throws(() => state.set('k', 3, { ttlMs: -ttlMs }), { code: 'ERR_HEARSAY_ARGUMENT' })
 })

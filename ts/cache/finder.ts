@@ -1,5 +1,5 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { encode } from '../common/codec.js'
+import { encodeJson } from '../common/codec.js'
 import { codeOf, HearsayError, messageOf } from '../common/errors.js'
 import { clampTtlMs, tagList } from './check.js'
 import type { Clock } from './clock.js'
@@ -279,5 +279,5 @@ export class MissHandler {
  * drop or replace, as `state.set` does.
  */
 export function encodeValue(key: string, value: unknown): string | undefined {
-  return value === undefined ? undefined : (encode('json', `the value of '${key}'`, value) as string)
+  return value === undefined ? undefined : encodeJson(`the value of '${key}'`, value)
 }

@@ -1,15 +1,15 @@
 import { types } from 'node:util'
 import { type Check, show, wrong } from './check.js'
-import { HearsayError, isError, messageOf } from './errors.js'
+import { attempt, HearsayError, isError, messageOf } from './errors.js'
 import { perProcess } from './per-process.js'
 
-/** Validates a `codec` option: `'json'`, `'bytes'`, or an object with `encode` and `decode`. */
+/** Validates a `codec` option: the name of a built-in codec, or an object with `encode` and `decode`. */
 export const codec: Check<Codec> = (value, path) => {
-  if (value === 'json' || value === 'bytes') return value
+  if (isJsonCodec(value) || value === 'bytes') return value
   if (typeof value === 'object' && value !== null && 'encode' in value && 'decode' in value) {
     if (typeof value.encode === 'function' && typeof value.decode === 'function') return value as Codec
   }
-  throw wrong(path, "'json' or 'bytes' or { encode, decode }", value)
+  throw wrong(path, "'json', 'json-lenient', 'bytes' or { encode, decode }", value)
 }
 
 /** A custom encoding for state values and message payloads. */
@@ -20,8 +20,19 @@ export interface ValueCodec {
   decode(bytes: Uint8Array): unknown
 }
 
-/** The encoding of values and payloads: JSON (the default), raw `Uint8Array` bytes, or a custom codec. */
-export type Codec = 'json' | 'bytes' | ValueCodec
+/**
+ * The encoding of values and payloads: JSON (the default), raw `Uint8Array` bytes, or a custom codec.
+ *
+ * `'json'` rejects a value that JSON would change, such as `NaN` or a `Map`. `'json-lenient'` encodes it
+ * exactly as `JSON.stringify` does. Each decodes what the other has encoded.
+ */
+export type Codec = 'json' | 'json-lenient' | 'bytes' | ValueCodec
+
+/** Whether a codec encodes to JSON text. */
+export const isJsonCodec = (codec: unknown): codec is 'json' | 'json-lenient' =>
+  codec === 'json' || codec === 'json-lenient'
+
+const LENIENT_HINT = "; convert it, or use the codec 'json-lenient', which encodes as JSON.stringify does"
 
 /** Whether a class defines getters. Returns false for `Object.prototype`, despite its `__proto__` getter. */
 function hasGetters(prototype: object): boolean {
@@ -119,11 +130,21 @@ function codecError(what: string, verb: 'encoded' | 'decoded', cause: unknown): 
   return new HearsayError('ERR_HEARSAY_CODEC', `${what} cannot be ${verb}: ${messageOf(cause)}`, { cause })
 }
 
-function encodeJson(what: string, value: unknown): string {
+function encodeLenientJson(what: string, value: unknown): string {
+  // If JSON has no text for the value, the strict encoder throws an error that says why.
+  return attempt(() => JSON.stringify(value)) ?? encodeJson(what, value)
+}
+
+/**
+ * Encodes a value as the codec `json` does. `hint` is appended to the error if `JSON.stringify` would accept
+ * the value.
+ */
+export function encodeJson(what: string, value: unknown, hint = ''): string {
+  let text: string | undefined
   let cause: unknown
   let loss: ReturnType<typeof findJsonLoss>
   try {
-    const text: string | undefined = JSON.stringify(value)
+    text = JSON.stringify(value)
     loss = findJsonLoss(value)
     if (text !== undefined && loss === undefined) return text
   } catch (error) {
@@ -131,14 +152,16 @@ function encodeJson(what: string, value: unknown): string {
     loss = findBigint(value, error)
   }
   if (loss !== undefined) {
-    cause = new Error(`JSON cannot represent ${loss.what}${loss.path === '' ? '' : ` at ${loss.path}`}`)
+    const where = loss.path === '' ? '' : ` at ${loss.path}`
+    cause = new Error(`JSON cannot represent ${loss.what}${where}${text === undefined ? '' : hint}`)
   }
   throw codecError(what, 'encoded', cause ?? new Error('its toJSON returns nothing'))
 }
 
 /** Encodes a value or payload; `what` names it in an error. Throws `ERR_HEARSAY_CODEC`. */
 export function encode(codec: Codec, what: string, value: unknown): string | Uint8Array {
-  if (codec === 'json') return encodeJson(what, value)
+  if (codec === 'json') return encodeJson(what, value, LENIENT_HINT)
+  if (codec === 'json-lenient') return encodeLenientJson(what, value)
   let bytes: unknown = value
   if (codec !== 'bytes') {
     try {
@@ -158,11 +181,11 @@ export function encodeBytes(codec: Codec, what: string, value: unknown): Uint8Ar
 }
 
 /**
- * Encodes a message payload, which the sender may omit. An omitted payload arrives as `null` with the codec
- * `json`, and as an empty array with `bytes`. A custom codec is passed `undefined` to encode.
+ * Encodes a message payload, which the sender may omit. An omitted payload arrives as `null` with a JSON
+ * codec, and as an empty array with `bytes`. A custom codec is passed `undefined` to encode.
  */
 export function encodePayload(codec: Codec, what: string, payload: unknown): Uint8Array {
-  if (payload === undefined && codec === 'json') return Buffer.from('null')
+  if (payload === undefined && isJsonCodec(codec)) return Buffer.from('null')
   return payload === undefined && codec === 'bytes' ? Buffer.alloc(0) : encodeBytes(codec, what, payload)
 }
 
@@ -187,7 +210,8 @@ function toOwnArrayBuffer(bytes: Buffer): Uint8Array {
 /** Decodes what {@link encode} returned. Throws `ERR_HEARSAY_CODEC`. */
 export function decode(codec: Codec, what: string, encoded: string | Buffer): unknown {
   try {
-    if (codec === 'json') return JSON.parse(typeof encoded === 'string' ? encoded : encoded.toString('utf8'))
+    if (isJsonCodec(codec))
+      return JSON.parse(typeof encoded === 'string' ? encoded : encoded.toString('utf8'))
     const bytes = typeof encoded === 'string' ? Buffer.from(encoded) : encoded
     if (codec === ZERO_COPY_CODEC) return bytes
     const own = toOwnArrayBuffer(bytes)

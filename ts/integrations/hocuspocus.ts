@@ -29,6 +29,7 @@ import { after, performance, type Timer } from '../common/timers.js'
 import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 import { fallbacksOf, roundTripsOf } from '../internals.js'
+import type { Lagged } from '../members/events.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './common/parts.js'
@@ -197,8 +198,12 @@ export class HearsayDocuments implements Extension {
     // Resubscribe the documents that were opened before `lazyCluster` replaced its member.
     for (const open of this.#openDocuments.values()) this.#subscribeToDocument(open)
     this.#syncAllDocuments()
-    cluster.on('memberRevived', this.#syncAllDocuments).on('lagged', this.#syncAllDocuments)
-    return () => cluster.off('memberRevived', this.#syncAllDocuments).off('lagged', this.#syncAllDocuments)
+    // Lost events may include `memberRevived`. Documents do not depend on the state's watchers.
+    const onLagged = ({ source }: Lagged): void => {
+      if (source !== 'watch') this.#syncAllDocuments()
+    }
+    cluster.on('memberRevived', this.#syncAllDocuments).on('lagged', onLagged)
+    return () => cluster.off('memberRevived', this.#syncAllDocuments).off('lagged', onLagged)
   }
 
   /**

@@ -4,13 +4,17 @@ import { MemberEvent } from '../addon/packed.js'
 import { HearsayError, throwLater } from '../common/errors.js'
 import type { Log } from '../common/log.js'
 import { Stream } from '../common/stream.js'
-import { after, setImmediate, type Timer } from '../common/timers.js'
+import { after, type Timer } from '../common/timers.js'
 import type { LoopOptions } from '../common/wait.js'
 import type { Problem, ProblemCode } from '../health/health.js'
 import { type ClusterEvent, type ClusterEvents, EVENTS, type Lagged, toClusterEvent } from './events.js'
+import { LagThrottle } from './lag-throttle.js'
 
 /** Maximum events queued for one iterator. */
 const QUEUED_EVENTS_MAX = 1_024
+/** Minimum time between two `lagged` events for slow iterators, and between two such log lines, per source. */
+const LAG_EVENT_INTERVAL_MS = 1_000
+const LAG_LOG_INTERVAL_MS = 10_000
 
 /**
  * An unresponsive seed is reported on stderr only after this delay, because the first members of a service
@@ -43,8 +47,14 @@ export class Announcer {
    * afterwards.
    */
   #buffered: Published[] | undefined = []
-  /** How many events, state changes and broadcasts slow readers have missed since the last `lagged` event. */
-  readonly #missedCounts = { events: 0, watch: 0, broadcasts: 0 }
+  /** How many events and broadcasts the addon has dropped since the last `lagged` event. */
+  readonly #missedCounts = { events: 0, broadcasts: 0 }
+  readonly #lagEvents = new LagThrottle(LAG_EVENT_INTERVAL_MS, (lagged) =>
+    this.publish([{ type: 'lagged', ...lagged }]),
+  )
+  readonly #lagLog = new LagThrottle(LAG_LOG_INTERVAL_MS, (lagged) =>
+    this.#log.write('warn', lagged, 'lagged'),
+  )
   /** Codes of errors that were printed to stderr. */
   readonly #printedErrorCodes = new Set<string>()
   /** Timers that print a warning about an unresponsive or unresolvable seed, by problem code. */
@@ -63,7 +73,7 @@ export class Announcer {
       timeoutMs,
       map: (event) => event,
       gap: (dropped) => ({ type: 'lagged', source: 'events', dropped }),
-      onDropped: (count) => this.lagged('events', count),
+      onDropped: (dropped) => this.lagged({ source: 'events', dropped }),
       onClosed: (stream) => this.#streams.delete(stream),
     })
     if (!signal?.aborted) this.#streams.add(stream)
@@ -75,8 +85,8 @@ export class Announcer {
    * after all listeners have run.
    */
   publish(batch: Published[], thrown: unknown[] = []): void {
-    if (this.#missedCounts.events + this.#missedCounts.watch + this.#missedCounts.broadcasts > 0) {
-      for (const source of ['events', 'watch', 'broadcasts'] as const) {
+    if (this.#missedCounts.events + this.#missedCounts.broadcasts > 0) {
+      for (const source of ['events', 'broadcasts'] as const) {
         if (this.#missedCounts[source] > 0)
           batch.push({ type: 'lagged', source, dropped: this.#missedCounts[source] })
         this.#missedCounts[source] = 0
@@ -99,22 +109,24 @@ export class Announcer {
     this.publish([{ type: 'error', error }])
   }
 
-  /**
-   * Counts events or state changes that a slow iterator has missed. A `lagged` event reports them with the
-   * next events, or in the next turn of the event loop at the latest.
-   */
-  lagged(source: 'events' | 'watch', count: number): void {
-    if (this.#missedCounts.events + this.#missedCounts.watch === 0) setImmediate(() => this.publish([]))
-    this.#missedCounts[source] += count
+  /** Counts events or state changes that a slow iterator has missed, for the next `lagged` event. */
+  lagged(lagged: Lagged): void {
+    this.#lagEvents.add(lagged)
   }
 
-  /** Counts items that the addon has dropped. The next call of `publish` reports them in a `lagged` event. */
+  /**
+   * Counts items that the addon has dropped. The next call of `publish` reports lost events and broadcasts,
+   * because listeners must resynchronize without delay.
+   */
   dropped(source: Lagged['source'], count: number): void {
-    this.#missedCounts[source] += count
+    if (source !== 'watch') this.#missedCounts[source] += count
+    else if (count > 0) this.lagged({ source, dropped: count })
   }
 
   /** Finishes the iterators and cancels pending warnings. */
   end(): void {
+    this.#lagEvents.end()
+    this.#lagLog.end()
     for (const alarm of this.#seedWarningTimers.values()) alarm.cancel()
     for (const stream of [...this.#streams]) stream.end()
   }
@@ -163,7 +175,8 @@ export class Announcer {
       if (level !== 'none') this.#log.write(level, type === 'ready' ? {} : facts, type)
       emitter.emit(event.type, event.member)
     } else if (event.type !== 'error') {
-      if (level !== 'none') this.#log.write(level, fields, type)
+      if (event.type === 'lagged') this.#lagLog.add(fields as Lagged)
+      else if (level !== 'none') this.#log.write(level, fields, type)
       emitter.emit(event.type, fields as never)
     } else if (emitter.listenerCount('error') > 0) {
       emitter.emit('error', event.error)

@@ -28,6 +28,13 @@ export interface Lagged {
    * never arrived.
    */
   dropped: number
+  /**
+   * For `watch`: the prefix of the loop that last missed a change. Absent if the whole event loop was behind.
+   * Slow loops are reported together, at most once a second.
+   */
+  prefix?: string
+  /** The namespace of that loop, unless it watches `cluster.state`. */
+  namespace?: string
 }
 
 /**

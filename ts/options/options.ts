@@ -177,8 +177,9 @@ export interface ClusterOptions {
       }
     | undefined
   /**
-   * The encoding of values and payloads: `'json'`, `'bytes'` (`Uint8Array`) or `{ encode, decode }`. It must
-   * be the same on all members. A namespace can have its own (docs/namespaces.md). Default `'json'`.
+   * The encoding of values and payloads: `'json'`, `'json-lenient'` (as `JSON.stringify`), `'bytes'`
+   * (`Uint8Array`) or `{ encode, decode }`. It must be the same on all members. A namespace can have its own
+   * (docs/namespaces.md). Default `'json'`.
    */
   codec?: Codec | undefined
   /**

@@ -1,5 +1,5 @@
 import { fitsUtf8, show } from '../common/check.js'
-import { encodeBytes } from '../common/codec.js'
+import { encodeJson } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 
 /** Maximum size of a room name or a person's id, in bytes. */
@@ -19,8 +19,8 @@ export function checkText(what: string, text: unknown): asserts text is string {
  * `ERR_HEARSAY_VALUE`.
  */
 export function checkMeta(meta: unknown): unknown {
-  const bytes = encodeBytes('json', 'meta', meta)
-  if (bytes.byteLength <= META_BYTES_MAX) return JSON.parse(Buffer.from(bytes).toString())
+  const bytes = Buffer.from(encodeJson('meta', meta))
+  if (bytes.byteLength <= META_BYTES_MAX) return JSON.parse(bytes.toString())
   const found = `meta has ${bytes.byteLength} bytes of JSON`
   throw new HearsayError('ERR_HEARSAY_VALUE', `${found}, at most ${META_BYTES_MAX}`)
 }

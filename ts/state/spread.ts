@@ -1,6 +1,6 @@
 import type { Acknowledged } from '../addon/pending.js'
 import { object, only } from '../common/check.js'
-import { HearsayError } from '../common/errors.js'
+import { HearsayError, messageOf } from '../common/errors.js'
 import { type Wait, type WaitOptions, waitShape } from '../common/wait.js'
 
 /** Options of `state.spread`. Prefer {@link OthersOptions}. */
@@ -58,4 +58,11 @@ export function spreadTimeoutError(
   const text = `replication of '${key}' timed out after ${timeoutMs} ms with ${count} of ${of} acknowledgements: ${why}`
   const state = 'The write was applied and will keep replicating; do not repeat it.'
   return new HearsayError('ERR_HEARSAY_TIMEOUT', `${text}. ${state}`, { mayHaveRun: true })
+}
+
+/** @internal Adds the key and a remedy to the addon's error for a key that it does not know. */
+export function explainUnknownKey(key: string, error: unknown): unknown {
+  if (messageOf(error) !== 'no version of the key is known') return error
+  const remedy = 'To delete a key that may not have arrived yet, use deleteAndSpread.'
+  return new HearsayError('ERR_HEARSAY_KEY', `this member knows no write or delete of '${key}'. ${remedy}`)
 }

@@ -4,6 +4,7 @@ import type { RawChange } from '../addon/reader.js'
 import {
   argument,
   boolean,
+  type Check,
   callable,
   checkKey,
   integer,
@@ -12,17 +13,26 @@ import {
   warnIfOptionsPassed,
   wrongArgument,
 } from '../common/check.js'
-import { type Codec, decode, encode } from '../common/codec.js'
-import { callAddon, codeOf, fromNative, HearsayError, messageOf } from '../common/errors.js'
+import { type Codec, decode, encode, isJsonCodec } from '../common/codec.js'
+import {
+  AbortError,
+  callAddon,
+  codeOf,
+  fromNative,
+  HearsayError,
+  messageOf,
+  throwIfAborted,
+} from '../common/errors.js'
 import { perProcess } from '../common/per-process.js'
 import type { KeyOf, KeyUnder, NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
 import { Stream } from '../common/stream.js'
 import type { Telemetry } from '../common/telemetry.js'
 import { type LoopOptions, signal, timeoutMs, type WaitOptions, waitShape } from '../common/wait.js'
+import type { Lagged } from '../members/events.js'
 import type { NativeCluster } from '../native.js'
 import type { Durability } from './durability.js'
 import { type CheckedFence, type Fence, type FenceOptions, throwFenceLost } from './fence.js'
-import { checkSpread, type OthersOptions, type SpreadOptions } from './spread.js'
+import { checkSpread, explainUnknownKey, type OthersOptions, type SpreadOptions } from './spread.js'
 import type { CurrentValue, UpdateOptions, Updates } from './update.js'
 import { SPACES, type StateChange, type Watcher, type Watchers } from './watchers.js'
 
@@ -52,16 +62,22 @@ export const TTL_MAX_MS = 31_536_000_000_000
 
 /** Options of `state.set`. */
 export interface WriteOptions extends FenceOptions {
-  /** TTL in milliseconds, 1 to 31,536,000,000,000. Default: the key stays until it is deleted. */
+  /** TTL in milliseconds, 1 to 31,536,000,000,000. Default `Infinity`: the key stays until it is deleted. */
   ttlMs?: number | undefined
   /**
    * Removes the value from all members when this member leaves, dies or restarts. Default `false`.
    *
    * Watchers get an `expire` change, and a `set` change if the member was only partitioned and returns.
-   * Cannot be combined with `ttlMs`.
+   * Cannot be combined with a finite `ttlMs`.
    */
   ephemeral?: boolean | undefined
 }
+
+/** Options of `state.deleteAndSpread`. */
+export interface DeleteAndSpreadOptions extends FenceOptions, Pick<SpreadOptions, 'timeoutMs' | 'signal'> {}
+
+/** Options of `state.setAndSpread`. */
+export interface SetAndSpreadOptions extends WriteOptions, DeleteAndSpreadOptions {}
 
 /** Options of `state.keys` and `state.entries`. Keys are sorted by their UTF-8 bytes. */
 export interface PrefixOptions<P extends string = string> {
@@ -81,6 +97,8 @@ export interface StateHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   codec: Codec
+  /** Whether `codec` wraps the output of a namespace's own codec in a JSON string of base64. */
+  isBase64: boolean
   /**
    * Prefix of this namespace's keys: {@link SPACES}, the namespace's name and U+0000. Empty for
    * `cluster.state`.
@@ -89,7 +107,7 @@ export interface StateHost {
   /** The watchers of all namespaces. */
   watchers: Watchers
   /** Counts changes that a slow watcher has skipped. */
-  lagged(count: number): void
+  lagged(lagged: Lagged): void
   /** Reports an error that has no caller to throw to. */
   failed(error: HearsayError): void
   durability: Durability
@@ -121,7 +139,8 @@ export class State<S extends SchemaShape = NoSchema> {
   /**
    * Writes a value to the local replica and starts replicating it.
    *
-   * By default a key has at most 512 bytes and an encoded value at most 1 MiB.
+   * By default a key has at most 512 bytes and an encoded value at most 1 MiB. A later message can overtake
+   * the write; {@link State.setAndSpread} waits until all members have it.
    *
    * @throws `ERR_HEARSAY_KEY` or `ERR_HEARSAY_VALUE` for an invalid key or an oversized value,
    * `ERR_HEARSAY_CODEC` if the value cannot be encoded, `ERR_HEARSAY_STORE_FULL`, `ERR_HEARSAY_QUOTA` or
@@ -183,7 +202,7 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   get<K extends KeyOf<S>>(key: K): ValueOf<S, K> | undefined {
     const full = this.#fullKey(key)
-    const json = this.#host.codec === 'json'
+    const json = isJsonCodec(this.#host.codec)
     const encoded = this.#callAddon((native) => (json ? native.getText(full) : native.getBytes(full)))
     return encoded === null ? undefined : (this.#decode(key, encoded) as ValueOf<S, K>)
   }
@@ -213,6 +232,8 @@ export class State<S extends SchemaShape = NoSchema> {
 
   /**
    * Deletes a key, starts replicating the delete, and returns whether the key had a value.
+   *
+   * It does nothing to a key that has not reached this member yet; {@link State.deleteAndSpread} deletes it too.
    *
    * @throws `ERR_HEARSAY_KEY` or `ERR_HEARSAY_STOPPED`. With the `lock` option, also `ERR_HEARSAY_LOCK_LOST`.
    * @example
@@ -270,7 +291,7 @@ export class State<S extends SchemaShape = NoSchema> {
     }
     const run = (): Promise<unknown> =>
       this.#host.updates.run(full, { shortKey: key, apply, ttlMs, keepTtl, timeoutMs, signal, fence })
-    return (await this.#host.telemetry.trace('update', this.#host.space.slice(SPACES.length, -1), run)) as R
+    return (await this.#host.telemetry.trace('update', this.#namespace, run)) as R
   }
 
   /**
@@ -350,13 +371,14 @@ export class State<S extends SchemaShape = NoSchema> {
     const full = this.#fullPrefix(prefix)
     const { signal, timeoutMs } = argument(watchOptions, options, '')
     const native = this.#host.native()
+    const watched = this.#host.space === '' ? { prefix } : { prefix, namespace: this.#namespace }
     const watcher: Watcher = new Stream({
       max: WATCH_BUFFER_MAX,
       signal,
       timeoutMs,
       keyOf: (raw) => raw.key,
       map: (raw) => this.#decodeChange(raw),
-      onDropped: (count) => this.#host.lagged(count),
+      onDropped: (dropped) => this.#host.lagged({ source: 'watch', dropped, ...watched }),
       onClosed: (watcher) => {
         if (this.#host.watchers.delete(full, watcher)) native.unwatch(full)
       },
@@ -372,8 +394,8 @@ export class State<S extends SchemaShape = NoSchema> {
    * delete.
    *
    * @throws `ERR_HEARSAY_TIMEOUT` after `timeoutMs`, naming the missing members. The write was applied and
-   * keeps replicating. Also `ERR_HEARSAY_KEY` if the key was never written, `ERR_HEARSAY_STOPPED` or an
-   * `AbortError`.
+   * keeps replicating. Also `ERR_HEARSAY_KEY` if this member knows no write of the key, `ERR_HEARSAY_BUSY`
+   * above 1,024 waiting calls, `ERR_HEARSAY_STOPPED` or an `AbortError`.
    * @example
    * ```ts
    * const { version } = cluster.state.set('config', { retries: 5 })
@@ -387,7 +409,72 @@ export class State<S extends SchemaShape = NoSchema> {
     const full = this.#fullKey(key)
     const checked = checkSpread(options, 'spread')
     const timeoutMs = checked.timeoutMs ?? this.#callAddon((native) => native.detectionMs())
-    await this.#host.durability.spread(full, key, { ...checked, timeoutMs })
+    try {
+      await this.#host.durability.spread(full, key, { ...checked, timeoutMs })
+    } catch (error) {
+      throw explainUnknownKey(key, error)
+    }
+  }
+
+  /**
+   * Writes a value, and resolves once every live member reads it or a newer one, like `SET` in Redis.
+   *
+   * It is {@link State.set} followed by {@link State.spread}. The last writer wins, and no quorum is needed.
+   *
+   * @throws The errors of `set`, after which nothing was written. Also the errors of `spread`: if `mayHaveRun`
+   * is true, the write was applied and keeps replicating.
+   * @example
+   * ```ts
+   * await cluster.state.setAndSpread('config', { retries: 5 })
+   * cluster.broadcast('reload', 'config') // every subscriber finds the new value
+   * ```
+   */
+  async setAndSpread<K extends KeyOf<S>>(
+    key: K,
+    value: ValueOf<S, K>,
+    options?: SetAndSpreadOptions,
+  ): Promise<Written> {
+    const { timeoutMs, signal, ...write } = argument(setAndSpreadOptions, options ?? {}, '')
+    throwIfAborted(signal)
+    const written = this.set(key, value, write as WriteOptions)
+    await this.#spreadOwnWrite(key, { version: written.version, timeoutMs, signal })
+    return written
+  }
+
+  /**
+   * Deletes a key, and resolves once every live member has the delete or a newer write, like `DEL` in Redis.
+   *
+   * It also deletes a value that has not reached this member yet, unless that value has a later timestamp. It
+   * therefore leaves a tombstone even if the key never existed.
+   *
+   * @throws The errors of `delete` or `ERR_HEARSAY_STORE_FULL`, after which nothing was deleted. Also the errors
+   * of `spread`: if `mayHaveRun` is true, the delete was applied and keeps replicating.
+   * @example
+   * ```ts
+   * await cluster.state.deleteAndSpread('flags/beta')
+   * ```
+   */
+  async deleteAndSpread(key: KeyOf<S>, options?: DeleteAndSpreadOptions): Promise<void> {
+    const full = this.#fullKey(key)
+    const { lock, ...wait } = argument(deleteAndSpreadOptions, options ?? {}, '')
+    const fence = this.#checkLockOption(lock)
+    throwIfAborted(wait.signal)
+    const written =
+      this.#callAddon((native) => native.forceDelete(full, fence?.request)) ??
+      throwFenceLost(key, fence as CheckedFence)
+    await this.#spreadOwnWrite(key, { version: written.slice(0, 32), ...wait })
+  }
+
+  /** Waits for the replication of a write that was just applied, so each error has `mayHaveRun`. */
+  async #spreadOwnWrite(key: KeyOf<S>, options: Omit<SpreadOptions, 'members'>): Promise<void> {
+    try {
+      await this.spread(key, options)
+    } catch (error) {
+      if (error instanceof AbortError) throw new AbortError(error.cause, true)
+      if (!(error instanceof HearsayError) || error.mayHaveRun) throw error
+      const text = `${error.message}. The write of '${key}' was applied, but its replication is unconfirmed.`
+      throw new HearsayError(error.code, text, { cause: error, mayHaveRun: true })
+    }
   }
 
   /**
@@ -398,6 +485,11 @@ export class State<S extends SchemaShape = NoSchema> {
    */
   async flush(options?: WaitOptions): Promise<void> {
     await this.#host.durability.flush(options)
+  }
+
+  /** The name of the namespace; empty for `cluster.state`. */
+  get #namespace(): string {
+    return this.#host.space.slice(SPACES.length, -1)
   }
 
   #checkLockOption(lock: unknown): CheckedFence | undefined {
@@ -411,7 +503,8 @@ export class State<S extends SchemaShape = NoSchema> {
     try {
       return callAddon(this.#host.native(), call)
     } catch (error) {
-      const { space } = this.#host
+      const { space, isBase64 } = this.#host
+      if (isBase64 && codeOf(error) === 'ERR_HEARSAY_VALUE') throw explainBase64(error)
       // The key length in the addon's error includes the namespace prefix, which the caller cannot see. Add
       // the length of that prefix to the message.
       if (space === '' || codeOf(error) !== 'ERR_HEARSAY_KEY' || / got 0$/.test(messageOf(error))) throw error
@@ -481,6 +574,16 @@ export class State<S extends SchemaShape = NoSchema> {
   }
 }
 
+/** Extends the addon's error for an oversized value, which counts the bytes after their base64 encoding. */
+function explainBase64(error: unknown): unknown {
+  const limit = /at most (\d+) bytes/.exec(messageOf(error))?.[1]
+  if (limit === undefined) return error
+  const room = 3 * Math.floor((Number(limit) - '""'.length) / 4)
+  const why = `a namespace with its own codec stores base64, which leaves room for ${room} bytes`
+  const remedy = 'Split the value, or raise limits.valueBytesMax.'
+  return new HearsayError('ERR_HEARSAY_VALUE', `${messageOf(error)} as base64: ${why}. ${remedy}`)
+}
+
 /** The number of records in a packed page, and the offset of the last one. */
 function countRecords(page: Buffer): { last: number; count: number } {
   for (let last = 0, count = 1; ; count++) {
@@ -495,7 +598,9 @@ const watchOptions = object({
   signal: (value) => signal(value, 'watch.signal'),
   timeoutMs: (value) => timeoutMs(value, 'watch.timeoutMs'),
 })
-const ttlMs = integer(1, TTL_MAX_MS)
+const finiteTtlMs = integer(1, TTL_MAX_MS)
+const ttlMs: Check<number | undefined> = (value, path) =>
+  value === Number.POSITIVE_INFINITY ? undefined : finiteTtlMs(value, path)
 /**
  * Accepts any value for the option `lock`. `State` validates it later, because only the member can recognize
  * its own locks.
@@ -503,6 +608,8 @@ const ttlMs = integer(1, TTL_MAX_MS)
 const lock = (value: unknown): unknown => value
 const writeOptions = object({ ttlMs, ephemeral: boolean, lock })
 const deleteOptions = object({ lock })
+const setAndSpreadOptions = object({ ttlMs, ephemeral: boolean, lock, timeoutMs, signal })
+const deleteAndSpreadOptions = object({ lock, timeoutMs, signal })
 const updateOptions = object({
   ...waitShape,
   timeoutMs: integer(1, 2_147_483_647),

@@ -18,8 +18,8 @@ const CONCURRENT_KEYS_MAX = 256
 /** Options of `state.update`. */
 export interface UpdateOptions extends WaitOptions, FenceOptions {
   /**
-   * TTL in milliseconds if this call creates the key, 1 to 31,536,000,000,000. For an existing key, see
-   * `keepTtl`.
+   * TTL in milliseconds if this call creates the key, 1 to 31,536,000,000,000, or `Infinity` for none. For an
+   * existing key, see `keepTtl`.
    */
   ttlMs?: number | undefined
   /**

@@ -139,6 +139,17 @@ impl NativeCluster {
         Ok(deleted.transpose().map_err(js_error)?.map(|written| written.is_some()))
     }
 
+    /// Deletes a key even if it has no local value, and returns the version of the delete. Returns null
+    /// without deleting if the lock request `fence` is given and not held.
+    #[napi(ts_return_type = "string | null")]
+    pub fn force_delete(&self, key: String, fence: Option<f64>) -> Result<Option<VersionText>, JsError> {
+        let written = self.update(|gossip, now| {
+            let may_write = fence.is_none_or(|fence| gossip.holds_lock(now, fence as u64));
+            may_write.then(|| gossip.force_delete(now, key.as_bytes()))
+        })?;
+        Ok(written.transpose().map_err(js_error)?.map(VersionText))
+    }
+
     /// Describes the missing voters, if their absence blocks updates.
     #[napi]
     pub fn missing_quorum(&self) -> Result<Option<String>, JsError> {

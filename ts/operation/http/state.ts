@@ -1,5 +1,7 @@
 // The endpoints for the shared state, exposed namespaces and exposed counters.
+
 import { isDeepStrictEqual } from 'node:util'
+import { isJsonCodec } from '../../common/codec.js'
 import { attempt, HearsayError } from '../../common/errors.js'
 import { exposedBy } from '../../state/exposed.js'
 import { hostOf, type State, type WriteOptions } from '../../state/state.js'
@@ -54,7 +56,7 @@ function readEntry(state: State, key: string): { key: string; value?: unknown } 
   const [value, ttlMs] = [state.get(key), native().ttlMs(space + key)]
   // Check both results, because the key can be written or deleted between the two reads. With JSON,
   // `undefined` means that there is no value, but a custom codec can decode a value to `undefined`.
-  if (ttlMs === null || (value === undefined && hostOf(state).codec === 'json')) return undefined
+  if (ttlMs === null || (value === undefined && isJsonCodec(hostOf(state).codec))) return undefined
   const life = ttlMs < 0 ? { ephemeral: true } : Number.isFinite(ttlMs) ? { ttlMs } : {}
   return { key, ...valueToJson(value), ...life }
 }
@@ -66,7 +68,7 @@ function readEntry(state: State, key: string): { key: string; value?: unknown } 
 function readEntryForListing(state: State, key: string): object | undefined {
   try {
     const entry = readEntry(state, key)
-    if (entry === undefined || !('value' in entry) || hostOf(state).codec === 'json') return entry
+    if (entry === undefined || !('value' in entry) || isJsonCodec(hostOf(state).codec)) return entry
     // A custom codec can return values that JSON changes, such as a `Map`.
     const copy: unknown = attempt(() => JSON.parse(JSON.stringify(entry.value)))
     return copy !== undefined && isDeepStrictEqual(copy, entry.value)
