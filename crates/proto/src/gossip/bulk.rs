@@ -117,10 +117,14 @@ impl Gossip {
                 BatchTask::Forward { entries, count, span }
             }
         };
-        self.relay.handle_batch(now.mono, &self.roster, stream, task);
-        for entry in entries {
-            self.handle_record(now, from, &Record::Entry(entry), Source::Quiet);
+        let mut lacks_room = false;
+        for entry in &entries {
+            let is_stored = self.handle_record(now, from, &Record::Entry(entry.clone()), Source::Quiet);
+            lacks_room |= !is_stored && span.is_none() && !self.store.can_accept(entry);
         }
+        // The batch may be a backup, which its writer must then send elsewhere (`T19`).
+        let task = if lacks_room { BatchTask::Refuse } else { task };
+        self.relay.handle_batch(now.mono, &self.roster, stream, task);
         acknowledge_batches(now, &mut self.relay, &mut self.transfer, &self.roster);
     }
 

@@ -60,7 +60,7 @@ impl Gossip {
                     self.handle_batch(now, stream, sender, span, entries);
                 }
                 Delivered::Message(Message::BatchAck { refused }) => {
-                    self.relay.handle_batch_ack(now.mono, sender, stream, refused);
+                    self.relay.handle_batch_ack(now.mono, self.roster.my_id(), sender, stream, refused);
                 }
                 Delivered::Message(Message::Repair) => {
                     self.sync.count_received(plain.len());

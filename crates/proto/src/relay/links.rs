@@ -59,9 +59,15 @@ pub(super) struct BatchCopy {
     /// The range of members to which the receiver should forward the batch.
     pub span: Option<Span>,
     pub may_bypass: bool,
+    /// Whether this copy is the backup of a batch whose collector is late (`T19`).
+    pub is_backup: bool,
 }
 
 impl BatchCopy {
+    pub fn new(batch: Arc<Batch>, span: Option<Span>, may_bypass: bool) -> BatchCopy {
+        BatchCopy { batch, span, may_bypass, is_backup: false }
+    }
+
     pub fn take_forwarding(&mut self) -> Option<BatchDelivery> {
         let span = self.span.take()?;
         Some(BatchDelivery { batch: self.batch.clone(), span, may_bypass: self.may_bypass })
@@ -80,8 +86,8 @@ struct SentMessage {
 pub(super) enum LinkHealth {
     #[default]
     Good,
-    /// The peer is slow or still joining. It gets batches, but is asked to forward them only if no other peer
-    /// can.
+    /// The peer is slow, full or still joining. It gets batches, but is asked to forward them only if no other
+    /// peer can.
     Lagging,
     /// The stream failed. The peer gets entries by datagram until it acknowledges a probe, which is an empty
     /// batch.
@@ -113,7 +119,7 @@ impl BatchLink {
     pub fn push_for_collector(&mut self, batch: Arc<Batch>, span: Span) {
         self.collector_span = Some(span);
         self.without_backup.push_back(batch.clone());
-        self.push(BatchCopy { batch, span: Some(span), may_bypass: true });
+        self.push(BatchCopy::new(batch, Some(span), true));
     }
 
     fn next_backup_at(&self) -> Mono {
@@ -129,7 +135,7 @@ impl BatchLink {
     pub fn probe(&mut self, now: Mono) {
         if self.health != LinkHealth::Good && self.is_idle() && self.probe_at <= now {
             self.probe_at = now + PROBE_INTERVAL;
-            self.push(BatchCopy { batch: Arc::default(), span: None, may_bypass: false });
+            self.push(BatchCopy::new(Arc::default(), None, false));
         }
     }
 
@@ -302,7 +308,7 @@ mod tests {
         let (mut link, mut sizes) =
             (BatchLink { stream: Some(STREAM), ..BatchLink::default() }, Sizes(vec![]));
         for (bytes, span) in [(10, None), (20, None), (BATCH_BYTES_MAX, None), (1, None), (2, Some(SPAN))] {
-            link.push(BatchCopy { batch: batch(bytes), span, may_bypass: true });
+            link.push(BatchCopy::new(batch(bytes), span, true));
         }
         while link.send(Mono(0), &mut sizes).is_some() {}
         assert_eq!(sizes.0, [30, BATCH_BYTES_MAX, 1, 2]);

@@ -588,7 +588,7 @@ messages! {
         },
         /// Acknowledges the oldest unacknowledged BATCH of its stream.
         54 "batch_ack" BatchAck {
-            /// Whether the sender stored the entries but will not forward them, because it is joining.
+            /// Whether the sender will not forward the entries, or had no room to store them.
             refused: bool,
         },
         /// Begins a frame whose other messages belong to an anti-entropy session (`S9`).

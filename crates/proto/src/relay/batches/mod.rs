@@ -52,7 +52,7 @@ pub enum BatchTask {
         count: usize,
         span: Span,
     },
-    /// Tell the sender that this member does not forward batches yet (`T12`).
+    /// Tell the sender that this member does not forward batches yet (`T12`), or has no room for the entries.
     Refuse,
 }
 
@@ -163,7 +163,12 @@ impl Batches {
                 next_on_ring(roster).find(|id| *id != collector && self.health(roster, *id) == health)
             };
             if let Some(id) = first_with(LinkHealth::Good).or_else(|| first_with(LinkHealth::Lagging)) {
-                self.links.entry(id).or_default().push(BatchCopy { batch, span: None, may_bypass: false });
+                self.links.entry(id).or_default().push(BatchCopy {
+                    batch,
+                    span: None,
+                    may_bypass: false,
+                    is_backup: true,
+                });
             }
         }
     }
@@ -214,7 +219,7 @@ impl Batches {
             // Do not ask it to forward, because its range would wrap around the ring.
             let has_rest = place.wrapping_sub(half.span.first) < last.wrapping_sub(half.span.first);
             let span = (index == head && has_rest).then(|| Span { first: place.wrapping_add(1), last });
-            let copy = BatchCopy { batch: half.batch.clone(), span, may_bypass: half.may_bypass };
+            let copy = BatchCopy::new(half.batch.clone(), span, half.may_bypass);
             self.links.entry(id).or_default().push(copy);
         }
     }
@@ -333,8 +338,16 @@ impl Relay {
     }
 
     /// Handles a peer's confirmation that it has merged the oldest unacknowledged BATCH on this stream. If
-    /// `is_refused`, the peer will not forward the batch, so another forwarder is chosen (`T12`).
-    pub fn handle_batch_ack(&mut self, now: Mono, from: MemberId, stream: StreamId, is_refused: bool) {
+    /// `is_refused`, the peer will not forward the batch, so another forwarder is chosen (`T12`). A refused
+    /// backup may not have been stored, so this member sends it along the tree (`T19`).
+    pub fn handle_batch_ack(
+        &mut self,
+        now: Mono,
+        me: MemberId,
+        from: MemberId,
+        stream: StreamId,
+        is_refused: bool,
+    ) {
         let Batches { links, to_route, by_datagram, .. } = &mut self.batches;
         let Some(link) = links.get_mut(&from) else { return };
         let was_blocked = link.health == LinkHealth::Blocked;
@@ -342,6 +355,9 @@ impl Relay {
         for delivery in copies.iter_mut().filter(|_| is_refused).filter_map(BatchCopy::take_forwarding) {
             self.metrics.spans_refused += 1;
             to_route.push_back(delivery);
+        }
+        for BatchCopy { batch, .. } in copies.into_iter().filter(|copy| is_refused && copy.is_backup) {
+            to_route.push_back(BatchDelivery { batch, span: span_of_all_except(me), may_bypass: true });
         }
         if was_blocked {
             to_route.append(by_datagram);
