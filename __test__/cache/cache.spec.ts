@@ -18,12 +18,13 @@ import { Lists } from '../../ts/cache/lists.js'
 import { Memory } from '../../ts/cache/memory.js'
 import { Owner } from '../../ts/cache/owner.js'
 import type { Peers } from '../../ts/cache/peers.js'
-import { parts, type Stamp, toBytes } from '../../ts/cache/wire.js'
+import { parts, readRequest, type Stamp, toBytes } from '../../ts/cache/wire.js'
 import { attach } from '../../ts/common/attached.js'
 import { type Cluster, HashRing } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { gate } from '../support/gate.js'
 import { until } from '../support/until.js'
 
 // These tests are serial: on a busy event loop, members declare each other dead and reload their values.
@@ -800,3 +801,57 @@ test('a pending cache call keeps the process alive, but background timers do not
     console.log('waited', await clock.within(new Promise(() => {}), 100))`)
   t.deepEqual([code, stdout.trim()], [0, 'waited undefined'])
 })
+
+test.serial(
+  'deletePrefix() removes matching values, copies and running loads everywhere, and nothing else',
+  async (t) => {
+    await using tc = await createTestCluster(3, { profile: 'lan' })
+    const caches = await settled(tc.clusters.map((cluster) => cache<string>(cluster, 'prefixes')))
+    const [a, b] = caches as [Cache<string>, Cache<string>]
+    const keys = ['a:', 'a:1', 'a:2', 'a:3', 'bb*1', 'a', 'ab:1', 'bb1', 'xa:1']
+    const read = (one: Cache<string | undefined>) => Promise.all(keys.map((key) => one.get(key)))
+    await Promise.all(keys.map((key) => a.set(key, key)))
+    await Promise.all(caches.map(read))
+    const [started, finish] = [gate(), gate()]
+    const load = async () => {
+      started.open()
+      await finish.opened
+      return 'old'
+    }
+    const loading = b.get('a:slow', { load })
+    await started.opened
+    await Promise.all([a.set('a:before', 'old'), a.deletePrefix(['a:', 'bb*']), a.set('a:after', 'new')])
+    finish.open()
+    await loading
+    for (const one of caches) {
+      t.deepEqual((await read(one)).filter(Boolean), ['a', 'ab:1', 'bb1', 'xa:1'])
+      t.deepEqual(await Promise.all(['a:slow', 'a:before', 'a:after'].map((key) => one.get(key))), [
+        undefined,
+        undefined,
+        'new',
+      ])
+    }
+    await t.throwsAsync(a.deletePrefix(''), { code: 'ERR_HEARSAY_KEY', message: /use 'clear'/ })
+  },
+)
+
+test.serial(
+  'a deleted prefix is logged for returning members, and is a clear for the previous release',
+  (t) => {
+    const log = new DropLog()
+    log.record({ keys: [], prefixes: ['a:'], tags: [], all: false }, 1, { run: 'r', number: 1 })
+    const isOld = (key: string) => log.mayBeOld({ key, tags: [], leftMs: 1, staleMs: 0 }, 2)
+    t.deepEqual([isOld('a:1'), isOld('b:1')], [true, false])
+    for (const all of [false, true]) {
+      const bytes = toBytes({
+        ask: 'missed',
+        drop: { ...log.since(0), all },
+        isLast: true,
+        run: 'r',
+        number: 2,
+      })
+      t.true(JSON.parse(Buffer.from(bytes).toString('utf8', 4)).drop.all)
+      t.like(readRequest(bytes), { drop: { all, prefixes: all ? undefined : ['a:'] } })
+    }
+  },
+)

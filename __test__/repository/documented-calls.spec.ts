@@ -185,6 +185,7 @@ const cancellable: Record<string, (signal: AbortSignal) => Promise<unknown>> = {
   'cache.get': (signal) => pages.get('key', { load: () => 1, signal }),
   'cache.set': (signal) => pages.set('key', 1, { signal }),
   'cache.delete': (signal) => pages.delete('key', { signal }),
+  'cache.deletePrefix': (signal) => pages.deletePrefix('k', { signal }),
   'cache.deleteTag': (signal) => pages.deleteTag('tag', { signal }),
   'cache.clear': (signal) => pages.clear({ signal }),
 }
@@ -201,6 +202,9 @@ for (const [scope, here] of [
   cancellable[`${scope}.broadcast().reached`] = (signal) => here.broadcast('aborted', 1).reached({ signal })
   cancellable[`${scope}.state.update`] = (signal) => here.state.update('aborted', increment, { signal })
   cancellable[`${scope}.state.spread`] = (signal) => here.state.spread('written', { signal })
+  cancellable[`${scope}.state.setAndSpread`] = (signal) => here.state.setAndSpread('aborted', 1, { signal })
+  cancellable[`${scope}.state.deleteAndSpread`] = (signal) =>
+    here.state.deleteAndSpread('aborted', { signal })
   cancellable[`${scope}.state.watch`] = (signal) => collect(here.state.watch('aborted', { signal }))
   cancellable[`${scope}.watchLeader`] = (signal) => collect(here.watchLeader('aborted', { signal }))
 }

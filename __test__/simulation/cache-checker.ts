@@ -5,8 +5,9 @@ import { Regions } from './regions.js'
 
 const KEYS = 12
 const TAGS = 3
-/** One of eight kinds of write. */
+/** Two of eight kinds of write. */
 const SET = 1
+const DELETE_PREFIX = 2
 /** After a partition has healed, so long until every member has noticed it and told what it deleted. */
 const HEALED_MS = 3_000
 /** Every delete must have ended by then, even if several members in turn are blocked meanwhile. */
@@ -141,7 +142,9 @@ export async function check(
           ? host.cache.deleteTag(`t${id % TAGS}`, wait)
           : how === SET
             ? host.cache.set(String(id), { version, key: String(id) }, { tags: [`t${id % TAGS}`], ...wait })
-            : host.cache.delete(String(id), wait)
+            : how === DELETE_PREFIX
+              ? host.cache.deletePrefix(String(id).slice(0, 1), wait)
+              : host.cache.delete(String(id), wait)
       const ended = (): void => {
         writing[id] = (writing[id] ?? 0) - 1
         if (how === SET) setting.delete(id)

@@ -14,6 +14,7 @@ import {
   getOptions,
   keyList,
   listOptions,
+  prefixList,
   setOptions,
   tagList,
   waitOptions,
@@ -219,6 +220,13 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
     const list = keyList(keys)
     await this.#invalidate(waitOptions(options ?? {}, 'delete'), (batch) => {
       for (const key of list) batch.delete(key)
+    })
+  }
+
+  async deletePrefix(prefixes: string | readonly string[], options?: CacheWait): Promise<void> {
+    const list = prefixList(prefixes)
+    await this.#invalidate(waitOptions(options ?? {}, 'deletePrefix'), (batch) => {
+      for (const prefix of list) batch.deletePrefix(prefix)
     })
   }
 

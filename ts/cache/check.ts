@@ -38,6 +38,20 @@ export function keyList(keys: unknown): readonly string[] {
   return list as readonly string[]
 }
 
+/** Validates one key prefix or an array of them, and returns an array. Throws `ERR_HEARSAY_KEY`. */
+export function prefixList(prefixes: unknown): readonly string[] {
+  const list: readonly unknown[] = Array.isArray(prefixes) ? prefixes : [prefixes]
+  for (const prefix of list) {
+    if (prefix === '')
+      throw new HearsayError(
+        'ERR_HEARSAY_KEY',
+        "a prefix must not be empty: use 'clear' to delete all values",
+      )
+    checkKey(prefix)
+  }
+  return list as readonly string[]
+}
+
 /** Validates one tag or an array of tags, and returns an array. Throws `ERR_HEARSAY_TAGS`. */
 export function tagList(tags: unknown): readonly string[] {
   const list: readonly unknown[] = Array.isArray(tags) ? tags : [tags]
@@ -79,7 +93,7 @@ export const cacheOptions: Check<CacheOptions & { load?: Load<unknown> }> = obje
 })
 /** Checks the options of `get`. */
 export const getOptions: Check<GetOptions<unknown>> = object({ load, signal })
-/** Checks the options of `delete`, `deleteTag` and `clear`. */
+/** Checks the options of `delete`, `deletePrefix`, `deleteTag` and `clear`. */
 export const waitOptions: Check<CacheWait> = object({ timeoutMs: wait, signal })
 /** Checks the options of `entries`. */
 export const listOptions: Check<{ prefix?: string }> = object({ prefix: string })

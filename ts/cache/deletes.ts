@@ -2,6 +2,7 @@ import { codeOf, HearsayError, stoppedError } from '../common/errors.js'
 import type { Clock } from './clock.js'
 import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
+import { Prefixes } from './prefixes.js'
 import { type CacheRequest, type Drop, type Put, parts } from './wire.js'
 
 /**
@@ -13,6 +14,7 @@ const BATCH_DELAY_MS = 5
 /** Deletes that are sent together, and the new values to store after them. */
 export class Batch {
   readonly keys: Set<string> = new Set()
+  readonly prefixes: Prefixes = new Prefixes()
   readonly tags: Set<string> = new Set()
   all = false
   readonly puts: Map<string, Put> = new Map()
@@ -32,6 +34,11 @@ export class Batch {
   delete(key: string): void {
     this.keys.add(key)
     this.puts.delete(key)
+  }
+
+  deletePrefix(prefix: string): void {
+    this.prefixes.add(prefix)
+    for (const key of this.puts.keys()) if (key.startsWith(prefix)) this.puts.delete(key)
   }
 
   deleteTag(tag: string): void {
@@ -90,7 +97,8 @@ export class Deletes {
    */
   unsentWrite(key: string): string | null | undefined {
     const batch = this.#queuedBatch
-    if (batch === undefined || !(batch.all || batch.keys.has(key))) return undefined
+    if (batch === undefined || !(batch.all || batch.keys.has(key) || batch.prefixes.covers(key)))
+      return undefined
     return batch.puts.get(key)?.text ?? null
   }
 
@@ -124,7 +132,12 @@ export class Deletes {
   }
 
   async #sendToAllMembers(batch: Batch): Promise<void> {
-    const drop: Drop = { keys: [...batch.keys], tags: [...batch.tags], all: batch.all }
+    const drop: Drop = {
+      keys: [...batch.keys],
+      prefixes: batch.prefixes.toArray(),
+      tags: [...batch.tags],
+      all: batch.all,
+    }
     const now = (): number => this.#clock.now()
     const began = now()
     // A second round of the delete is needed only if a member sent an old value to a peer during the first.

@@ -22,7 +22,7 @@ const HISTORY_TTL_MS = 2 * DELETE_PROPAGATION_MAX_MS
 
 /**
  * The key under which a `clear` of the whole cache is logged. A deleted cache key is logged with the prefix
- * `k`, and a deleted tag with `t`.
+ * `k`, a deleted prefix with `p`, and a deleted tag with `t`.
  */
 const CLEAR_LOG_KEY = 'a'
 
@@ -52,6 +52,8 @@ export class DropLog {
    * here.
    */
   readonly #recentDeletes = new BoundedMap<string, readonly ReceivedDelete[]>(Number.POSITIVE_INFINITY)
+  /** The lengths of all prefixes that were ever deleted. A prefix has at most 1,024 characters. */
+  readonly #prefixLengths = new Set<number>()
   /** The log is complete only after this time. Earlier deletes may have been evicted. */
   #lastEvictedDeleteAt = Number.NEGATIVE_INFINITY
 
@@ -61,13 +63,25 @@ export class DropLog {
   }
 
   /** Logs a delete. `by` has the sender's process id and sequence number, if the sender included them. */
-  record({ keys, tags, all }: Drop, now: number, by?: Stamp): void {
+  record({ keys, prefixes = [], tags, all }: Drop, now: number, by?: Stamp): void {
     // A delete without a sequence number counts as infinitely new, so no transferred value can claim to be
     // newer.
     const seen = [{ run: by?.run ?? '', number: by?.number ?? Number.POSITIVE_INFINITY, at: now }] as const
     if (all) this.#recordLogKey(CLEAR_LOG_KEY, seen)
     for (const key of keys) this.#recordLogKey(`k${key}`, seen)
     for (const tag of tags) this.#recordLogKey(`t${tag}`, seen)
+    for (const prefix of prefixes) {
+      this.#prefixLengths.add(prefix.length)
+      this.#recordLogKey(`p${prefix}`, seen)
+    }
+  }
+
+  /** The log keys of the prefixes of `key` that may have been deleted. */
+  #prefixLogKeys(key: string): string[] {
+    const logKeys: string[] = []
+    for (const length of this.#prefixLengths)
+      if (length <= key.length) logKeys.push(`p${key.slice(0, length)}`)
+    return logKeys
   }
 
   /** Forgets the senders and sequence numbers of deletes that are older than `HISTORY_TTL_MS`. */
@@ -97,6 +111,8 @@ export class DropLog {
       ...(this.#recentDeletes.get(`k${key}`) ?? NO_DELETES),
     ]
     for (const tag of tags) seen.push(...(this.#recentDeletes.get(`t${tag}`) ?? NO_DELETES))
+    for (const logKey of this.#prefixLogKeys(key))
+      seen.push(...(this.#recentDeletes.get(logKey) ?? NO_DELETES))
     return seen
   }
 
@@ -136,21 +152,26 @@ export class DropLog {
     if (this.#lastEvictedDeleteAt > time) return true
     const isAfter = (logKey: string): boolean =>
       (this.#deletedAt.get(logKey) ?? Number.NEGATIVE_INFINITY) > time
-    return isAfter(CLEAR_LOG_KEY) || isAfter(`k${key}`) || tags.some((tag) => isAfter(`t${tag}`))
+    return (
+      isAfter(CLEAR_LOG_KEY) ||
+      isAfter(`k${key}`) ||
+      tags.some((tag) => isAfter(`t${tag}`)) ||
+      this.#prefixLogKeys(key).some(isAfter)
+    )
   }
 
   /**
-   * Returns the keys and tags that were deleted after `from`, or up to `DELETE_PROPAGATION_MAX_MS` earlier.
+   * Returns what was deleted after `from`, or up to `DELETE_PROPAGATION_MAX_MS` earlier.
    * If the log does not reach back that far, returns an invalidation of the whole cache.
    */
   since(from: number): Drop {
     const since = from - DELETE_PROPAGATION_MAX_MS
     const allAt = this.#deletedAt.get(CLEAR_LOG_KEY) ?? Number.NEGATIVE_INFINITY
     if (allAt > since || this.#lastEvictedDeleteAt > since) return { keys: [], tags: [], all: true }
-    const drop = { keys: [] as string[], tags: [] as string[], all: false }
+    const drop = { keys: [] as string[], prefixes: [] as string[], tags: [] as string[], all: false }
     for (const [logKey, at] of this.#deletedAt) {
       if (at > since && logKey !== CLEAR_LOG_KEY)
-        (logKey[0] === 'k' ? drop.keys : drop.tags).push(logKey.slice(1))
+        (logKey[0] === 'k' ? drop.keys : logKey[0] === 'p' ? drop.prefixes : drop.tags).push(logKey.slice(1))
     }
     return drop
   }

@@ -1,3 +1,4 @@
+import { Prefixes } from './prefixes.js'
 import type { Drop } from './wire.js'
 
 /**
@@ -65,13 +66,14 @@ export class Flights<F extends Flight> {
   }
 
   /** Records a delete in all lookups and loads that it may affect, so that they cache no outdated result. */
-  mark({ keys, tags, all }: Drop): void {
+  mark({ keys, prefixes = [], tags, all }: Drop): void {
     for (const key of keys) for (const flight of this.#byKey.get(key) ?? []) flight.isDropped = true
-    if (!all && tags.length === 0) return
-    for (const flights of this.#byKey.values()) {
+    if (!all && prefixes.length + tags.length === 0) return
+    const deleted = new Prefixes(prefixes)
+    for (const [key, flights] of this.#byKey) {
       for (const flight of flights) {
-        if (all) flight.isDropped = true
-        else flight.markTags(tags)
+        if (all || deleted.covers(key)) flight.isDropped = true
+        else if (tags.length > 0) flight.markTags(tags)
       }
     }
   }

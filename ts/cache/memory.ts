@@ -110,10 +110,10 @@ export class Memory {
 
   /**
    * When this member last sent one of the deleted values to a peer. Returns `now` if that is unknown, which
-   * is the case for deleted tags and for keys that are being loaded.
+   * is the case for deleted prefixes and tags, and for keys that are being loaded.
    */
-  #lastSentToPeerAt({ keys, tags, all }: Drop, now: number): number {
-    if (all || tags.length > 0) return now
+  #lastSentToPeerAt({ keys, prefixes, tags, all }: Drop, now: number): number {
+    if (all || prefixes?.length || tags.length > 0) return now
     let last = Math.max(this.own.sharedAt, this.copies.sharedAt)
     for (const key of keys) {
       if (this.loads.has(key)) return now
@@ -123,8 +123,9 @@ export class Memory {
   }
 }
 
-function removeInvalidated(store: Store, { keys, tags, all }: Drop): void {
+function removeInvalidated(store: Store, { keys, prefixes, tags, all }: Drop): void {
   if (all) store.clear()
+  if (prefixes?.length) store.deletePrefixes(prefixes)
   for (const key of keys) store.delete(key)
   for (const tag of tags) store.deleteTag(tag)
 }

@@ -1,4 +1,5 @@
 import { BoundedMap } from '../common/bounded.js'
+import { Prefixes } from './prefixes.js'
 import type { Value } from './wire.js'
 
 /** A cached value. Times are by `performance.now()`. */
@@ -160,6 +161,14 @@ export class Store {
 
   deleteTag(tag: string): void {
     for (const key of [...(this.#keysByTag.get(tag) ?? [])]) this.delete(key)
+  }
+
+  /** Scans all keys, because an index by prefix would cost memory and time on every write. */
+  deletePrefixes(prefixes: readonly string[]): void {
+    const deleted = new Prefixes(prefixes)
+    const keys: string[] = []
+    for (const [key] of this.#entries) if (deleted.covers(key)) keys.push(key)
+    for (const key of keys) this.delete(key)
   }
 
   clear(): void {

@@ -124,6 +124,18 @@ export interface Cache<V, R = V> {
    */
   delete(keys: string | readonly string[], options?: CacheWait): Promise<void>
   /**
+   * Invalidates all values whose key starts with one of these prefixes, like {@link Cache.delete}.
+   *
+   * A prefix is plain text, not a pattern. Each member scans its keys, so prefer tags for frequent calls.
+   *
+   * @throws `ERR_HEARSAY_KEY` for an empty prefix, and the errors of {@link Cache.delete}.
+   * @example
+   * ```ts
+   * await users.deletePrefix('tenant:7:')
+   * ```
+   */
+  deletePrefix(prefixes: string | readonly string[], options?: CacheWait): Promise<void>
+  /**
    * Invalidates all values that have one of these tags, like {@link Cache.delete}.
    *
    * @example

@@ -26,9 +26,10 @@ export const TEXT_BYTES_MAX: number = 1_000_000
 export const isTooLong = (text: string | undefined): boolean =>
   text !== undefined && 3 * text.length > TEXT_BYTES_MAX && Buffer.byteLength(text) > TEXT_BYTES_MAX
 
-/** An invalidation of keys, of tags, or of the whole cache. */
+/** An invalidation of keys, of key prefixes, of tags, or of the whole cache. */
 export interface Drop {
   keys: readonly string[]
+  prefixes?: readonly string[] | undefined
   tags: readonly string[]
   all: boolean
 }
@@ -138,13 +139,14 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   all: isFlag,
   tags: isTexts,
   keys: isTexts,
+  prefixes: isTexts,
   names: isTexts,
   drop: (value) => hasValidFields(value, ['keys', 'tags', 'all']),
   puts: (value) => Array.isArray(value) && value.every(isPut),
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
-/** Fields that only the first round of a delete, or a transferred value, has. */
-const OPTIONAL_FIELDS = ['batch', 'after']
+/** Fields that only some deletes, or a transferred value, have. */
+const OPTIONAL_FIELDS = ['batch', 'after', 'prefixes']
 
 const VALUE_FIELDS = ['leftMs', 'staleMs', 'tags']
 const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
@@ -208,6 +210,7 @@ export function toBytes(
     return encodeUntaggedValue(message.text, message)
   }
   const { text, puts, ...head } = message
+  if ('drop' in head) head.drop = toWireDrop(head.drop)
   const texts = text === undefined ? [] : [text]
   const sized = puts?.map(({ text = '', ...put }) => {
     texts.push(text)
@@ -220,6 +223,14 @@ export function toBytes(
   let end = 4 + bytes.write(json, 4)
   for (const each of texts) end += bytes.write(each, end)
   return bytes
+}
+
+/**
+ * The previous release ignores `prefixes`, so they are sent with `all`, which makes it clear its cache. A real
+ * clear is sent without prefixes.
+ */
+function toWireDrop({ prefixes = [], ...drop }: Drop): Drop {
+  return drop.all || prefixes.length === 0 ? drop : { ...drop, prefixes, all: true }
 }
 
 function encodeGetRequest({ key, canLoad }: { key: string; canLoad: boolean }): Uint8Array {
@@ -240,8 +251,13 @@ function encodeUntaggedValue(text: string, { leftMs, staleMs }: Value): Uint8Arr
 }
 
 /** Decodes a request. Throws if it is malformed. */
-export const readRequest = (data: unknown): CacheRequest =>
-  decodeMessage(data, 'ask', REQUEST_FIELDS) as unknown as CacheRequest
+export function readRequest(data: unknown): CacheRequest {
+  const request = decodeMessage(data, 'ask', REQUEST_FIELDS) as unknown as CacheRequest
+  // Reverses `toWireDrop`.
+  if ((request.ask === 'drop' || request.ask === 'missed') && request.drop.prefixes?.length)
+    request.drop.all = false
+  return request
+}
 
 /** Decodes a reply. Throws if it is malformed. */
 export const readReply = (data: unknown): Reply => decodeMessage(data, 'is', REPLY_FIELDS) as unknown as Reply
@@ -324,18 +340,25 @@ export function estimatePutBytes({ key, text = '', tags, after }: Put): number {
  * Splits an invalidation and its new values into parts that each fit in a message. Yields at least one part.
  */
 export function* parts(
-  { keys, tags, all }: Drop,
+  { keys, prefixes = [], tags, all }: Drop,
   puts: readonly Put[] = [],
 ): Generator<{ drop: Drop; puts: Put[] }> {
-  let part = { drop: { keys: [] as string[], tags: [] as string[], all }, puts: [] as Put[] }
+  let part = {
+    drop: { keys: [] as string[], prefixes: [] as string[], tags: [] as string[], all },
+    puts: [] as Put[],
+  }
   let bytes = 0
   const isFull = (more: number): boolean => {
     const full = bytes > 0 && bytes + more > PART_BYTES_MAX
     bytes = full ? more : bytes + more
     return full
   }
-  const next = (): typeof part => ({ drop: { keys: [], tags: [], all: false }, puts: [] })
-  for (const [list, what] of [[keys, 'keys'] as const, [tags, 'tags'] as const]) {
+  const next = (): typeof part => ({ drop: { keys: [], prefixes: [], tags: [], all: false }, puts: [] })
+  for (const [list, what] of [
+    [keys, 'keys'],
+    [prefixes, 'prefixes'],
+    [tags, 'tags'],
+  ] as const) {
     for (const text of list) {
       if (isFull(3 * text.length + 3)) {
         yield part

@@ -16,7 +16,7 @@ export interface CacheMetrics {
   loadMs: number
   /** Times that a member waited on this one for a value that another member was loading. */
   waits: number
-  /** Calls of `set`, `delete`, `deleteTag` and `clear`. */
+  /** Calls of `set`, `delete`, `deletePrefix`, `deleteTag` and `clear`. */
   deletes: number
   /** Values that were discarded because their key was invalidated while they were loading or in transit. */
   refusedFills: number
