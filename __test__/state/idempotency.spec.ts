@@ -8,7 +8,7 @@ import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 type Response = { status: number; body?: unknown }
-type Idempotent = (tenant: string, key: string, request: string, work: () => unknown) => Promise<Response>
+type Idempotent = (tenant: string, key: unknown, request: string, work: () => unknown) => Promise<Response>
 
 const page = readFileSync(new URL('../../docs/idempotency.md', import.meta.url), 'utf8')
 const listing = (/```js\r?\n(.*?)```/s.exec(page)?.[1] ?? '').replace(/^import .*|^export /gm, '')
@@ -53,4 +53,22 @@ test('the idempotency recipe runs concurrent retries once, and replays the respo
     state.keys().map((key) => Number.isFinite(state.ttlMs(key))),
     [true, true, true],
   )
+})
+
+test('the idempotency recipe runs each request without a key, and has the documented capacity', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const serve = recipeOn(cluster)
+  let orders = 0
+  const order = () => ({ status: 201, body: { id: ++orders } })
+  for (const key of [undefined, undefined, null, null, '', ''])
+    await serve('acme', key, 'POST /orders', order)
+  t.is(orders, 6)
+
+  const response = await serve('acme', 'k', 'POST /orders', order)
+  const { state } = cluster.namespace('idempotency')
+  const live = cluster.metrics().store.bytes
+  for (const key of state.keys()) state.delete(key)
+  const overhead = live + cluster.metrics().store.bytes - JSON.stringify(response).length
+  t.is(Math.round(overhead / 10) * 10, Number(/about (\d+) bytes plus its response/.exec(page)?.[1]))
 })
