@@ -178,9 +178,8 @@ impl Trial {
                     RequestEvent::Run { run, payload } => {
                         self.world.answer_request(host, run, (run % 4) as u8, &payload)
                     }
-                    RequestEvent::Silent => self.world.repeat_requests(host),
                     RequestEvent::Ended { number, .. } => self.world.end_request(host, number),
-                    RequestEvent::Answered { .. } => {}
+                    RequestEvent::Answered { .. } | RequestEvent::Silent => {}
                 }
             }
         }

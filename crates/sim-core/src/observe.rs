@@ -91,9 +91,6 @@ impl World {
                 }
             }
             self.run(every);
-            if self.now.since(start) >= timeout {
-                self.repeat_requests(host);
-            }
         }
         if answers.ended.is_none() && !self.is_stopped() {
             self.checker.fail(format!("a query of host {host} did not end"));

@@ -17,7 +17,7 @@ use super::checksum::Checksum;
 pub enum RequestEvent {
     /// The responder is to run, and to answer by [`World::answer_request`].
     Run { run: u64, payload: Vec<u8> },
-    /// Answers are overdue: call [`World::repeat_requests`].
+    /// Answers are overdue. The host's event loop retries or ends the calls as soon as it is not busy.
     Silent,
     /// The answer to a request has come.
     Answered { number: u64, status: u8, payload: Vec<u8> },
@@ -120,7 +120,7 @@ impl World {
     }
 
     /// Retries a host's unanswered requests, and ends the calls that are overdue.
-    pub fn repeat_requests(&mut self, host: usize) {
+    pub(super) fn repeat_requests(&mut self, host: usize) {
         self.lock_messenger(host, |messenger, now| messenger.repeat_requests(now));
     }
 

@@ -373,28 +373,31 @@ fn a_write_survives_its_writer_while_the_collector_is_lost() {
 
 #[test]
 fn a_write_survives_its_writer_while_the_collector_is_lost_and_the_backup_member_is_full() {
-    let hosts = by_position(&cluster(16, Config::lan()));
-    let (collector, writer, full) = (hosts[0], hosts[5], hosts[6]);
-    let mut small = Config::lan();
-    small.limits.entries_max = 16;
-    let mut world = World::new(1, 16, Config::lan());
-    world.checker.audit_every_steps(20_000);
-    world.configure(full, small);
-    world.start_whole(16);
-    world.run(Duration::from_secs(5));
-    assert_eq!(by_position(&world), hosts);
-    for round in 0..500 {
-        for host in (0..16).filter(|host| *host != full) {
-            world.write(host, &format!("key/{host}/{round}"), [7; 100]);
+    // The member has long been full, or the last write is the first that does not fit.
+    for entries_max in [16, 15 * 500] {
+        let hosts = by_position(&cluster(16, Config::lan()));
+        let (collector, writer, full) = (hosts[0], hosts[5], hosts[6]);
+        let mut small = Config::lan();
+        small.limits.entries_max = entries_max;
+        let mut world = World::new(1, 16, Config::lan());
+        world.checker.audit_every_steps(20_000);
+        world.configure(full, small);
+        world.start_whole(16);
+        world.run(Duration::from_secs(5));
+        assert_eq!(by_position(&world), hosts);
+        for round in 0..500 {
+            for host in (0..16).filter(|host| *host != full) {
+                world.write(host, &format!("key/{host}/{round}"), [7; 100]);
+            }
+            world.run(MS * 2);
         }
-        world.run(MS * 2);
+        world.run(MS * 45);
+        world.pause(collector);
+        world.write(writer, "last", [7; 100]);
+        world.run(MS * 70);
+        [collector, writer, full].into_iter().for_each(|host| world.vanish(host));
+        assert!(world.run_until(BEFORE_REPAIR * 10, MS * 5, |world| all_have_key(world, "last")).is_some());
     }
-    world.vanish(collector);
-    world.write(writer, "last", [7; 100]);
-    world.run(MS * 70);
-    world.vanish(writer);
-    world.vanish(full);
-    assert!(world.run_until(BEFORE_REPAIR * 10, MS * 5, |world| all_have_key(world, "last")).is_some());
 }
 
 #[test]

@@ -232,9 +232,13 @@ impl World {
         let Some(own) = self.hosts[host].messenger.as_mut() else { return };
         let mut inbox = Inbox::default();
         let actions = own.messenger.tick(now, &Checksum, &mut inbox);
+        let is_overdue = inbox.1.iter().any(|event| matches!(event, RequestEvent::Silent));
         self.hand_out(host, inbox);
         for action in actions {
             self.run_messenger_action(host, action);
+        }
+        if is_overdue && !self.is_busy(host) {
+            self.repeat_requests(host);
         }
         self.follow_messenger(host);
     }

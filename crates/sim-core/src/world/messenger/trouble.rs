@@ -23,8 +23,8 @@ impl World {
     pub fn set_busy(&mut self, host: usize, is_busy: bool) {
         if is_busy {
             self.message_streams.busy.insert(host);
-        } else {
-            self.message_streams.busy.remove(&host);
+        } else if self.message_streams.busy.remove(&host) {
+            self.repeat_requests(host);
         }
     }
 

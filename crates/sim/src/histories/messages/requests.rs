@@ -113,7 +113,7 @@ impl Requests {
     fn take(&mut self, world: &mut World, (at, host, event): (Mono, usize, RequestEvent), check: &mut Check) {
         let by = (host, world.runs(host));
         match event {
-            RequestEvent::Silent => world.repeat_requests(host),
+            RequestEvent::Silent => {}
             RequestEvent::Run { run, payload } => self.run(world, by, run, &payload, check),
             RequestEvent::Answered { number, status, payload } => {
                 match check.waits.remove(&(by, Kind::Request, number)) {
