@@ -64,5 +64,5 @@ export function spreadTimeoutError(
 export function explainUnknownKey(key: string, error: unknown): unknown {
   if (messageOf(error) !== 'no version of the key is known') return error
   const remedy = 'To delete a key that may not have arrived yet, use deleteAndSpread.'
-  return new HearsayError('ERR_HEARSAY_KEY', `this member knows no write or delete of '${key}'. ${remedy}`)
+  return new HearsayError('ERR_HEARSAY_KEY', `no write of '${key}' is known to this member. ${remedy}`)
 }
