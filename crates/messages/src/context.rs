@@ -107,7 +107,7 @@ mod tests {
             (Subscriptions::default(), Received::default(), Vec::new());
         topics.add("a").unwrap();
         let (from, messages) = read(&chunk.name, &chunk.sealed, &Plain, &mut space).unwrap();
-        topics.deliver((from, &messages), since, |_, _| true, &mut received);
+        topics.deliver((from, &messages), since, &mut received);
         received.0
     }
 
