@@ -37,13 +37,16 @@ async function assertData(t: ExecutionContext, cluster: Cluster, orders: number)
     expiring: true,
     orders,
   })
-  t.deepEqual([...(cluster.namespace('files', { codec: 'bytes' }).state.get('logo') ?? [])], [0, 255, 7])
+  t.deepEqual(
+    [...(cluster.namespace('files', { codec: 'bytes' }).state.get('logo') as Uint8Array)],
+    [0, 255, 7],
+  )
   t.is(counters(cluster, 'views').get('home'), 60)
   const sessions = new HearsaySessions(cluster)
   const get = promisify(sessions.get.bind(sessions))
   const session = await get('active')
   t.like(session, { user: 'active' })
-  await promisify(sessions.set.bind(sessions))('logged-out', session as never)
+  t.falsy(await new Promise((done) => sessions.set('logged-out', session as never, done)))
   t.is(await get('logged-out'), null)
 }
 
