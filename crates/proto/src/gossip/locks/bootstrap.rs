@@ -46,7 +46,10 @@ impl Gossip {
         // the group is older than this process, it got its state only from other restarted seeds. It then
         // lacks the writes of lock holders.
         if self.join.is_ready() && bootstrapped_at_ms < self.roster.me().profile.generation.0 {
-            self.health.heal.record_considered_absent_by(now.mono, self.advertised_clock(now).second(), from);
+            let clock = self.advertised_clock(now).second();
+            self.health.heal.record_considered_absent_by(now.mono, clock, from);
+            // That call ignores a peer that was only just contacted, such as another restarted seed.
+            self.health.heal.record_missed_writes(now.mono, clock);
         }
     }
 
