@@ -163,7 +163,7 @@ export class Lifecycle implements ComponentHost {
     try {
       await started.promise
       this.#throwIfStopped()
-      await this.#portSharing.settle(waiters, joinTimeoutMs)
+      await this.#portSharing.admitted(waiters)
       this.#throwIfStopped()
       this.#registerInternalResponders()
       log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
@@ -174,7 +174,9 @@ export class Lifecycle implements ComponentHost {
       warnOfReadableStore(this.#options.storage?.path, log)
       health.update()
       const join = typeof seeds === 'function' ? joining.discover(seeds) : this.#firstJoin
-      Promise.resolve(join).then(joined.resolve, joined.reject)
+      // Workers that start together need their seeds to become synced, so both waits run concurrently.
+      const synced = this.#portSharing.synced(waiters, joinTimeoutMs)
+      Promise.all([join, synced]).then(() => joined.resolve(), joined.reject)
       await joined.promise
       this.#throwIfStopped()
     } finally {

@@ -87,14 +87,21 @@ export class PortSharing {
 
   /**
    * If another member on this machine has the configured port, waits to join through it. The wait lasts until
-   * that member has accepted this one and sent its state, or has rejected this member's name.
+   * that member has accepted this one, or has rejected this member's name.
    */
-  async settle(waits: Waiters, joinTimeoutMs: number): Promise<void> {
+  async admitted(waits: Waiters): Promise<void> {
+    await this.#waitForOwner(waits, false, NAME_CHECK_TIMEOUT_MS)
+  }
+
+  /** Waits for the state of the member that has the configured port, if that is another member. */
+  async synced(waits: Waiters, joinTimeoutMs: number): Promise<void> {
+    await this.#waitForOwner(waits, true, joinTimeoutMs)
+  }
+
+  async #waitForOwner(waits: Waiters, ready: boolean, timeoutMs: number): Promise<void> {
     if (!this.#hasOtherPort) return
-    const goal = { members: 2, ready: false, timeoutMs: NAME_CHECK_TIMEOUT_MS, signal: undefined }
     try {
-      await waits.until(goal)
-      await waits.until({ ...goal, ready: true, timeoutMs: joinTimeoutMs })
+      await waits.until({ members: 2, ready, timeoutMs, signal: undefined })
     } catch {
       // Continue without the member that has the port. If this member has stopped, the caller detects that.
     }
