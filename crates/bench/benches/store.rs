@@ -12,7 +12,7 @@ use hearsay_proto::config::Config;
 use hearsay_proto::entry::Entry;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::merkle::{HashKey, MerkleTree, list_level};
-use hearsay_proto::record::{Record, RecordHasher};
+use hearsay_proto::record::RecordHasher;
 use hearsay_proto::store::Store;
 use hearsay_proto::time::{Mono, Now, Wall};
 
@@ -167,8 +167,8 @@ fn stores(bench: &mut Bench, keys: u64) {
         black_box(store.settled_root(now, now.wall.second().minus(3)));
     });
     let later = Now { mono: Mono(now.mono.0 + 60_000_000_000), wall: Wall(now.wall.0 + 60_000) };
-    let entry_of = |record| if let Record::Entry(entry) = record { Some(entry) } else { None };
-    let pages: Vec<Arc<Entry>> = store.page(0, usize::MAX).records.into_iter().filter_map(entry_of).collect();
+    let pages: Vec<Arc<Entry>> =
+        store.page(0, usize::MAX).records.entries().map(|entry| Arc::new(entry.to_entry())).collect();
     let mut copy = Store::new(&config, RecordHasher::new("bench"));
     let share = pages.len() as u64 / SAMPLES;
     bench.row("store: merge of a page's entry, filling up", None, true, share, |n| {

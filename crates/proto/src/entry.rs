@@ -106,7 +106,29 @@ pub struct Entry {
     pub ttl_ms: Option<u64>,
 }
 
+/// An [`Entry`] whose key and value are borrowed from a message or from the store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct EntryRef<'a> {
+    pub key: &'a [u8],
+    pub value: &'a [u8],
+    pub version: Version,
+    pub tombstone: bool,
+    pub ttl_ms: Option<u64>,
+}
+
+impl EntryRef<'_> {
+    /// Copies the key and value.
+    pub fn to_entry(self) -> Entry {
+        let EntryRef { key, value, version, tombstone, ttl_ms } = self;
+        Entry { key: key.into(), value: value.into(), version, tombstone, ttl_ms }
+    }
+}
+
 impl Entry {
+    pub fn borrowed(&self) -> EntryRef<'_> {
+        let Entry { version, tombstone, ttl_ms, .. } = *self;
+        EntryRef { key: &self.key, value: &self.value, version, tombstone, ttl_ms }
+    }
     /// Whether the entry's key starts with [`RESERVED`].
     pub fn is_reserved(&self) -> bool {
         is_reserved(&self.key)

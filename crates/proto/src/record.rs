@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use hearsay_base::codec::Sink;
 
-use crate::entry::{Entry, Version};
+use crate::entry::{Entry, EntryRef, Version};
 use crate::member::{Member, MemberId, Profile};
 use crate::merkle::HashKey;
 
@@ -144,7 +144,12 @@ impl RecordHasher {
 
     /// The hashes of an entry.
     pub fn entry(&self, entry: &Entry) -> EntryHash {
-        self.version(self.key_hash(&entry.key), &entry.key, entry.version)
+        self.borrowed_entry(entry.borrowed())
+    }
+
+    /// The hashes of a borrowed entry.
+    pub fn borrowed_entry(&self, entry: EntryRef<'_>) -> EntryHash {
+        self.version(self.key_hash(entry.key), entry.key, entry.version)
     }
 
     /// The hashes of version `v` of `key`. `key_hash` must be the key's hash.

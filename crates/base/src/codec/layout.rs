@@ -64,6 +64,10 @@ macro_rules! layout {
         $crate::layout! { @impl $life [$Name<$life>] true [] $($rows)* }
         $crate::layout! { $($more)* }
     };
+    (struct $Name:ident<$life:lifetime> $fields:tt $(if $rule:expr => $error:ident)?; $($more:tt)*) => {
+        $crate::layout! { @impl $life [$Name<$life>] false [#[inline]] 0 $fields $(if $rule => $error)? }
+        $crate::layout! { $($more)* }
+    };
     (struct $Name:ident $fields:tt $(if $rule:expr => $error:ident)?; $($more:tt)*) => {
         $crate::layout! { @impl 'r [$Name] false [#[inline]] 0 $fields $(if $rule => $error)? }
         $crate::layout! { $($more)* }

@@ -7,7 +7,7 @@ use super::Gossip;
 use super::records::{Source, find_for_repair};
 use crate::bulk::{BulkStreams, StreamState};
 use crate::config::Config;
-use crate::entry::Entry;
+use crate::entry::EntryRef;
 use crate::member::{COLLECTS_BATCHES, MemberId, REPAIRS_BY_STREAM, TAKES_BATCHES};
 use crate::output::StreamId;
 use crate::record::{Record, Tree};
@@ -113,15 +113,11 @@ impl Gossip {
             _ if self.join.is_joining() => BatchTask::Refuse,
             None => BatchTask::Store,
             Some(span) => {
-                let (entries, count) = self.filter_batch(now, from, encoded, &entries);
+                let (entries, count) = self.filter_batch(now, from, encoded.clone(), &entries);
                 BatchTask::Forward { entries, count, span }
             }
         };
-        let mut lacks_room = false;
-        for entry in &entries {
-            let is_stored = self.handle_record(now, from, &Record::Entry(entry.clone()), Source::Quiet);
-            lacks_room |= !is_stored && span.is_none() && !self.store.can_accept(entry);
-        }
+        let lacks_room = !self.merge_entries(now, from, &entries, Source::Quiet) && span.is_none();
         // The batch may be a backup, which its writer must then send elsewhere (`T19`).
         let task = if lacks_room { BatchTask::Refuse } else { task };
         self.relay.handle_batch(now.mono, &self.roster, stream, task);
@@ -136,15 +132,16 @@ impl Gossip {
         now: Now,
         from: MemberId,
         encoded: Arc<[u8]>,
-        entries: &[Arc<Entry>],
+        entries: &[EntryRef<'_>],
     ) -> (Arc<[u8]>, usize) {
-        let trusted = || entries.iter().filter(|entry| !self.may_be_deleted(now, from, entry, Source::Quiet));
+        let trusted =
+            || entries.iter().filter(|entry| !self.may_be_deleted(now, from, **entry, Source::Quiet));
         let count = trusted().count();
         if count == entries.len() {
             return (encoded, count);
         }
         let mut part = Vec::new();
-        trusted().for_each(|entry| append_to_batch(entry, &mut part));
+        trusted().for_each(|entry| append_to_batch(&entry.to_entry(), &mut part));
         (part.into(), count)
     }
 }

@@ -654,22 +654,22 @@ impl Gossip {
         self.record_peer_readiness(from, sender.is_ready);
         // Check the timestamps of the entries first, because `handle_page` makes this member ready on the
         // last page, before that page's records are merged.
-        for record in &page.records {
-            match record {
-                Record::Entry(entry) if entry.version.stamp.is_ahead(now.wall) => {
-                    self.join.handle_refused_ahead(entry.version.stamp);
-                }
-                Record::Entry(entry) => self.join.record_entry(entry.version.stamp),
-                _ => {}
+        let entries: Vec<_> = page.records.entries().collect();
+        for stamp in entries.iter().map(|entry| entry.version.stamp) {
+            if stamp.is_ahead(now.wall) {
+                self.join.handle_refused_ahead(stamp);
+            } else {
+                self.join.record_entry(stamp);
             }
         }
         if self.join.handle_page(now, from, page, &self.roster) == PullProgress::Ignored {
             return;
         }
         let refused = self.health.capacity.entries_refused();
-        for record in &page.records {
-            self.handle_record(now, from, record, Source::Page);
+        for member in page.records.members() {
+            self.merge_member(now, member, Source::Page);
         }
+        self.merge_entries(now, from, &entries, Source::Page);
         if self.health.capacity.entries_refused() > refused {
             self.join.handle_store_full(now);
         }

@@ -7,16 +7,13 @@ use crate::output::Output;
 use crate::persistence;
 use crate::persistence::rows::{Batch, Write};
 use crate::record::{EntryHash, RecordHasher};
+use crate::store::PREFETCHED_ENTRIES;
 use crate::time::Now;
 
 /// A member that has restored at least this many entries from disk skips the full state download when it
 /// joins, and lets anti-entropy fetch the differences (`J1`). With fewer entries, the full download is faster
 /// and costs little.
 const ENTRIES_TO_SKIP_PULL: usize = 1_024;
-
-/// Number of entries restored at a time, so that their slots in the store's index can be prefetched into the
-/// CPU cache together.
-const PREFETCHED_ROWS: usize = 16;
 
 /// Rows read from disk, with precomputed hashes of their entries. This lets another thread do the hashing
 /// before [`Gossip::restore_hashed`] is called.
@@ -56,7 +53,7 @@ impl Gossip {
 
     /// Like [`Gossip::restore`], with precomputed hashes.
     pub fn restore_hashed(&mut self, now: Now, rows: &HashedRows) {
-        for rows in rows.0.chunks(PREFETCHED_ROWS) {
+        for rows in rows.0.chunks(PREFETCHED_ENTRIES) {
             rows.iter().flat_map(|(_, hash)| hash).for_each(|hash| self.store.prefetch(hash.key_hash));
             rows.iter().for_each(|(row, hash)| self.restore_row(now, row, hash.as_ref()));
         }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::Gossip;
 use crate::budget::Class;
-use crate::entry::{Entry, Version};
+use crate::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
 use crate::member::{Claim, Liveness, Member, MemberId};
 use crate::output::{Change, ChangeKind, Event};
-use crate::record::{Record, RumorId, Tree};
+use crate::record::{EntryHash, Record, RumorId, Tree};
 use crate::replica::{Replica, Replicas};
 use crate::roster::{Merged, Roster};
-use crate::store::{MergedEntry, RefusedEntry, Retention, Store};
+use crate::store::{MergedEntry, PREFETCHED_ENTRIES, RefusedEntry, Retention, Store};
 use crate::sync::members::MemberIndex;
 use crate::sync::{Arrived, Divergence, Found, MergeOutcome};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
@@ -122,7 +122,7 @@ impl Gossip {
                 }
                 is_new
             }
-            Record::Entry(entry) => self.merge_entry(now, from, entry, source),
+            Record::Entry(entry) => self.merge_entry(now, from, entry, self.hasher().entry(entry), source),
         }
     }
 
@@ -235,9 +235,10 @@ impl Gossip {
 
     /// Whether an entry only extends the TTL of an ephemeral value that this member has. A renewal keeps
     /// almost the original timestamp, so it looks old even if it was just written.
-    fn is_ephemeral_renewal(&self, now: Now, entry: &Entry) -> bool {
-        entry.is_ephemeral()
-            && self.store.get(now, &entry.key).is_some_and(|held| {
+    fn is_ephemeral_renewal(&self, now: Now, entry: EntryRef<'_>) -> bool {
+        !entry.tombstone
+            && is_ephemeral_ttl(entry.ttl_ms)
+            && self.store.get(now, entry.key).is_some_and(|held| {
                 held.is_ephemeral()
                     && held.version.writer == entry.version.writer
                     && held.version.stamp.0.checked_add(1) == Some(entry.version.stamp.0)
@@ -246,17 +247,52 @@ impl Gossip {
 
     /// Whether an entry may resurrect a deleted value (`S7`): it is so old that its tombstone may have
     /// expired, and its sender may have missed the delete.
-    pub(super) fn may_be_deleted(&self, now: Now, from: MemberId, entry: &Entry, source: Source) -> bool {
+    pub(super) fn may_be_deleted(
+        &self,
+        now: Now,
+        from: MemberId,
+        entry: EntryRef<'_>,
+        source: Source,
+    ) -> bool {
         self.staleness.is_old(now, entry.version.stamp)
             && !self.staleness.accepts_old(now, from, source == Source::Page, &self.roster)
             && !self.is_ephemeral_renewal(now, entry)
     }
 
+    /// Merges the entries of a batch or page. Each is copied only for its own merge, so the allocator reuses
+    /// the same few blocks. Returns whether the store had room for all of them.
+    pub(super) fn merge_entries(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        entries: &[EntryRef<'_>],
+        source: Source,
+    ) -> bool {
+        let mut has_room = true;
+        let mut hashes = Vec::with_capacity(PREFETCHED_ENTRIES);
+        for entries in entries.chunks(PREFETCHED_ENTRIES) {
+            hashes.extend(entries.iter().map(|entry| self.hasher().borrowed_entry(*entry)));
+            hashes.iter().for_each(|hash| self.store.prefetch(hash.key_hash));
+            for (entry, hash) in entries.iter().zip(hashes.drain(..)) {
+                let entry = Arc::new(entry.to_entry());
+                has_room &=
+                    self.merge_entry(now, from, &entry, hash, source) || self.store.can_accept(&entry);
+            }
+        }
+        has_room
+    }
+
     /// Merges an entry; the higher version wins. Returns whether the entry was stored.
-    fn merge_entry(&mut self, now: Now, from: MemberId, entry: &Arc<Entry>, source: Source) -> bool {
-        let hash = self.roster.hasher().entry(entry);
+    fn merge_entry(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        entry: &Arc<Entry>,
+        hash: EntryHash,
+        source: Source,
+    ) -> bool {
         let rumor = hash.rumor();
-        if self.may_be_deleted(now, from, entry, source) {
+        if self.may_be_deleted(now, from, entry.borrowed(), source) {
             self.record_arrived(now, rumor, MergeOutcome::Rejected);
             self.traffic.dropped_records_refused += 1;
             return false;

@@ -60,7 +60,7 @@ impl SortedMemberCache {
             from,
             next: u64::MAX,
             last: true,
-            records: Vec::new(),
+            records: Default::default(),
             claims: Vec::new(),
         };
         let mut bytes = PAGE_OVERHEAD_BYTES;

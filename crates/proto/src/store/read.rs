@@ -6,10 +6,10 @@ use super::lifecycle::EntryMeta;
 use super::table::Row;
 use super::{RECORD_OVERHEAD_BYTES, Store};
 use crate::entry::{Entry, NAMESPACED, NAMESPACED_END, Version};
-use crate::record::{Record, RumorId, Tree};
+use crate::record::{RumorId, Tree};
 use crate::replica::Known;
 use crate::time::{Mono, Now, Second, Stamp};
-use crate::wire::Page;
+use crate::wire::{Page, PageRecords};
 
 /// Maximum size of a PAGE message, excluding its entries.
 const PAGE_OVERHEAD_BYTES: usize = 5 + 1 + 8 + 8 + 1 + 3;
@@ -151,7 +151,7 @@ impl Store {
     /// Builds a PAGE message of up to `bytes_max` bytes, starting at the key hash `from`. The first entry is
     /// included even if it exceeds the limit.
     pub fn page(&self, from: u64, bytes_max: usize) -> Page {
-        let (records, claims) = (Vec::new(), Vec::new());
+        let (records, claims) = (PageRecords::default(), Vec::new());
         let mut page = Page { tree: Tree::Entries, from, next: from, last: true, records, claims };
         let mut bytes_left = bytes_max.saturating_sub(PAGE_OVERHEAD_BYTES);
         for row in self.pages.range(from, u64::MAX) {
@@ -162,7 +162,7 @@ impl Store {
             }
             bytes_left = bytes_left.saturating_sub(bytes);
             page.next = row.key_hash.saturating_add(1);
-            page.records.push(Record::Entry(row.entry()));
+            page.records.push_entry(row.borrowed());
         }
         page
     }

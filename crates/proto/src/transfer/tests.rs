@@ -52,7 +52,7 @@ impl StreamSource for FakeSource {
     }
     fn page(&mut self, tree: Tree, from: u64, _: usize) -> Page {
         let last = from + 1 >= self.pages;
-        let records = vec![Record::Entry(entry(from, self.page_bytes))];
+        let records = [Record::Entry(entry(from, self.page_bytes))].into_iter().collect();
         Page { tree, from, next: from + 1, last, records, claims: Vec::new() }
     }
 }
@@ -650,8 +650,14 @@ fn pull_over_the_limit_gets_busy_and_fails_on_the_requester() {
     a.message(2, stream, 2, refused);
     assert_eq!(a.polled(2), [TransferAction::PullFailed { tree: Tree::Entries, busy: true }]);
     // A page that arrives after the BUSY is unrequested, so it is dropped.
-    let late =
-        Page { tree: Tree::Entries, from: 0, next: 1, last: true, records: Vec::new(), claims: Vec::new() };
+    let late = Page {
+        tree: Tree::Entries,
+        from: 0,
+        next: 1,
+        last: true,
+        records: Default::default(),
+        claims: Vec::new(),
+    };
     assert_eq!(a.message(3, stream, 2, Message::Page(late.clone())), Delivered::Nothing);
     a.transfer.pull(at(4), Tree::Entries, address(2), 5, &a.roster);
     assert!(opened(&a.polled(4)).is_empty(), "reused");
@@ -667,8 +673,14 @@ fn idle_streams_close_after_ten_seconds() {
     a.transfer.handle_opened(at(100), stream);
     a.polled(100);
     a.transfer.handle_writable(at(100), stream);
-    let last =
-        Page { tree: Tree::Entries, from: 0, next: 1, last: true, records: Vec::new(), claims: Vec::new() };
+    let last = Page {
+        tree: Tree::Entries,
+        from: 0,
+        next: 1,
+        last: true,
+        records: Default::default(),
+        claims: Vec::new(),
+    };
     a.message(5_000, stream, 2, Message::Page(last));
     assert_eq!(a.transfer.deadline(), at(15_000).mono);
     a.timeout(14_999);

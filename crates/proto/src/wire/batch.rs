@@ -1,11 +1,9 @@
 //! Encodes and decodes the entries of a BATCH message, which replicates many writes over a stream. The
 //! entries stay encoded while they are queued and forwarded.
 
-use std::sync::Arc;
-
 use hearsay_base::codec::{Decode, Field, Limits, Reader};
 
-use crate::entry::Entry;
+use crate::entry::{Entry, EntryRef};
 
 /// Maximum total size of the entries in one BATCH message. This keeps the frame below 64 KiB, a size that
 /// every member accepts.
@@ -20,12 +18,12 @@ pub fn append_to_batch(entry: &Entry, entries: &mut Vec<u8>) {
 ///
 /// # Errors
 /// [`DecodeError`](super::DecodeError) if any entry is malformed.
-pub fn decode_batch(entries: &[u8]) -> Decode<Vec<Arc<Entry>>> {
+pub fn decode_batch(entries: &[u8]) -> Decode<Vec<EntryRef<'_>>> {
     let (mut reader, mut decoded) = (Reader::new(entries), Vec::new());
     while !reader.is_empty() {
-        let entry = Entry::read(&mut reader)?;
+        let entry = EntryRef::read(&mut reader)?;
         entry.check(&Limits { value_bytes_max: BATCH_BYTES_MAX })?;
-        decoded.push(Arc::new(entry));
+        decoded.push(entry);
     }
     Ok(decoded)
 }

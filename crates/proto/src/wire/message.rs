@@ -7,6 +7,7 @@ use hearsay_base::codec::{Flagged, Last, Maybe, Payload, Rest, TOPIC_BYTES_MAX, 
 use hearsay_base::messages;
 use hearsay_locks::LockMessage;
 
+use super::PageRecords;
 use super::batch::BATCH_BYTES_MAX;
 use super::forms::{Padded, Zeros, name_is_valid};
 use crate::entry::{Entry, Version};
@@ -293,7 +294,7 @@ pub struct Page {
     pub next: u64,
     /// Whether this is the last page.
     pub last: bool,
-    pub records: Vec<Record>,
+    pub records: PageRecords,
     /// In a page of members: the liveness claims about members that the sender knows to be suspected.
     pub claims: Vec<Claim>,
 }

@@ -10,6 +10,7 @@ mod count;
 mod datagram;
 mod forms;
 mod message;
+mod page_records;
 mod parts;
 #[cfg(test)]
 mod tests;
@@ -23,4 +24,5 @@ pub use count::{count_kinds, kind_name};
 pub use datagram::*;
 pub use forms::name_is_valid;
 pub use message::*;
+pub use page_records::PageRecords;
 pub use parts::tags_are_valid;

@@ -7,9 +7,10 @@ use hearsay_base::codec::*;
 use hearsay_base::layout;
 use hearsay_locks::types::VOTERS_MAX;
 
+use super::PageRecords;
 use super::forms::name_is_valid;
 use super::message::*;
-use crate::entry::{Entry, KEY_BYTES_MAX, VALUE_BYTES_CEILING, Version};
+use crate::entry::{Entry, EntryRef, KEY_BYTES_MAX, VALUE_BYTES_CEILING, Version};
 use crate::member::{
     Accuser, Claim, Generation, Incarnation, Liveness, Member, MemberId, Profile, TAGS_BYTES_MAX, Tags,
     tags_bytes,
@@ -39,9 +40,9 @@ layout! {
     struct Member { profile: Arc<Profile>, incarnation: Incarnation, liveness: Liveness }
         // A member record never has the status dead. Only a liveness claim can declare a member dead.
         if *liveness != Liveness::Dead => Liveness;
-    struct Entry {
-        key: Arc<[u8]> as Varint<KEY_BYTES_MAX>,
-        value: Arc<[u8]> as Varint,
+    struct EntryRef<'a> {
+        key: &'a [u8] as Varint<KEY_BYTES_MAX>,
+        value: &'a [u8] as Varint,
         version: Version,
         (tombstone, ?ttl_ms),
         [ttl_ms]: u64 as Varint,
@@ -118,6 +119,18 @@ pub(super) fn put_record(record: &Record, out: &mut impl Sink) {
     }
 }
 
+impl Field<'_> for Entry {
+    fn put(&self, out: &mut impl Sink) {
+        self.borrowed().put(out);
+    }
+    fn read(r: &mut Reader<'_>) -> Decode<Entry> {
+        EntryRef::read(r).map(EntryRef::to_entry)
+    }
+    fn check(&self, limits: &Limits) -> Decode<()> {
+        self.borrowed().check(limits)
+    }
+}
+
 /// Maximum value size that the decoder accepts in an entry. The extra 4 KiB date from releases that sent
 /// queries as entries, with the sender, topic and filter in the value.
 pub(super) const ENTRY_BYTES_MAX: usize = VALUE_BYTES_CEILING + 4_096;
@@ -154,30 +167,20 @@ impl Field<'_> for Page {
         self.tree.put(out);
         (self.from, self.next).put(out);
         self.last.put(out);
-        out.varint(self.records.len() as u64);
-        self.records.iter().for_each(|record| put_record(record, out));
+        self.records.put(out);
         if self.tree == Tree::Members {
             <Varint>::put(&self.claims, out);
         }
     }
     fn read(r: &mut Reader<'_>) -> Decode<Page> {
         let (tree, (from, next), last) = (Tree::read(r)?, Field::read(r)?, r.bool()?);
-        let (records, claims) = match tree {
-            Tree::Members => {
-                let members: Vec<Member> = <Varint>::read(r)?;
-                (members.into_iter().map(Record::Member).collect(), <Varint>::read(r)?)
-            }
-            Tree::Entries => {
-                let entries: Vec<Arc<Entry>> = <Varint>::read(r)?;
-                (entries.into_iter().map(Record::Entry).collect(), Vec::new())
-            }
-        };
+        let records = PageRecords::read(tree, r)?;
+        let claims = if tree == Tree::Members { <Varint>::read(r)? } else { Vec::new() };
         Ok(Page { tree, from, next, last, records, claims })
     }
     fn check(&self, limits: &Limits) -> Decode<()> {
-        must(self.records.iter().all(|record| record.tree() == self.tree), DecodeError::Enumeration)?;
+        self.records.check(self.tree, limits)?;
         must(self.tree == Tree::Members || self.claims.is_empty(), DecodeError::Claim)?;
-        self.records.iter().try_for_each(|record| record.check(limits))?;
         <Varint>::check(&self.claims, limits)
     }
 }

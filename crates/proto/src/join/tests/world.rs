@@ -358,14 +358,12 @@ impl World {
             return;
         }
         p.pages.push((page.from, stream));
-        for record in &page.records {
-            match record {
-                Record::Member(m) => drop(self.merge(n, m)),
-                Record::Entry(e) => {
-                    let key_hash = self.peers[n].roster.hasher().key_hash(&e.key);
-                    self.peers[n].entries.insert(key_hash, e.clone());
-                }
-            }
+        for member in page.records.members() {
+            self.merge(n, member);
+        }
+        for entry in page.records.entries() {
+            let key_hash = self.peers[n].roster.hasher().key_hash(entry.key);
+            self.peers[n].entries.insert(key_hash, entry.to_entry().into());
         }
     }
 
@@ -583,7 +581,7 @@ impl transfer::StreamSource for Served<'_> {
             return self.join.members_page(self.now, from, bytes_max, self.roster, &|_| None);
         }
         let mut page =
-            Page { tree, from, next: u64::MAX, last: true, records: Vec::new(), claims: Vec::new() };
+            Page { tree, from, next: u64::MAX, last: true, records: Default::default(), claims: Vec::new() };
         let mut bytes = 0;
         for (&key_hash, entry) in self.entries.range(from..) {
             bytes += entry.key.len() + entry.value.len() + 32;

@@ -433,6 +433,7 @@ impl Relay {
                 continue;
             }
             for entry in decode_batch(&batch.entries).unwrap_or_default() {
+                let entry = Arc::new(entry.to_entry());
                 let (id, record) = (roster.hasher().entry_rumor(&entry), Record::Entry(entry));
                 if self.carries(&record) {
                     self.queue_forward(Arc::new(RelayRecord::new(record, id, false, now)), Some(span));

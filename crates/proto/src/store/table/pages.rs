@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use super::segments::Segments;
 use super::slots::Slots;
-use crate::entry::{Entry, Version};
+use crate::entry::{Entry, EntryRef, Version};
 use crate::member::MemberId;
 use crate::record::{RecordHasher, RumorId};
 use crate::store::unsaved::UnsavedQueue;
@@ -68,6 +68,11 @@ impl<'a> Row<'a> {
 
     pub fn has_value(&self, value: &[u8]) -> bool {
         self.value() == value
+    }
+
+    pub fn borrowed(&self) -> EntryRef<'a> {
+        let Row { key, version, tombstone, ttl_ms, .. } = *self;
+        EntryRef { key, value: self.value(), version, tombstone, ttl_ms }
     }
 
     pub fn entry(&self) -> Arc<Entry> {

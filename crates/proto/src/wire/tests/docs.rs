@@ -6,7 +6,7 @@ use hearsay_locks::{Body, Holders, LockMessage};
 
 use super::super::*;
 use super::{assert_up_to_date, path};
-use crate::entry::{Entry, KEY_BYTES_MAX, Version};
+use crate::entry::{EntryRef, KEY_BYTES_MAX, Version};
 use crate::member::{Accuser, Generation, Incarnation, Liveness, Member, MemberId, Profile};
 use crate::record::{RumorId, Tree};
 use crate::time::{Second, Stamp};
@@ -46,7 +46,13 @@ fn fields(row: &Row) -> String {
     for (name, value) in constants {
         text = text.replace(name, &value.to_string());
     }
-    let aliases = [("Arc<str>", "text"), ("Arc<[u8]>", "bytes"), ("Time", "u64"), ("LockKey", "u128")];
+    let aliases = [
+        ("Arc<str>", "text"),
+        ("Arc<[u8]>", "bytes"),
+        ("&'a [u8]", "bytes"),
+        ("Time", "u64"),
+        ("LockKey", "u128"),
+    ];
     let pointers = [("Arc<Profile>", "Profile"), ("Box<LockMessage>", "LockMessage"), ("Tags as ", "")];
     for (old, new) in [(" :", ":"), (" ,", ","), (", if", " if"), ("? ", "?"), ("! ", "!"), ("|", "\\|")]
         .into_iter()
@@ -113,7 +119,7 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<PolledKey>(),
         part::<Profile>(),
         part::<Member>(),
-        part::<Entry>(),
+        part::<EntryRef<'_>>().replace("<'_>", "").replace("EntryRef", "Entry"),
         part::<Roots>(),
         part::<Beat>(),
         part::<WalkItem>(),

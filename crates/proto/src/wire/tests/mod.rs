@@ -212,7 +212,8 @@ fn records_have_their_documented_sizes() {
     let six = (MemberId(6), "[::1]:1".parse().unwrap());
     assert_eq!(size(Message::Welcome { member: member(), peers: vec![four; 6] }), 3 + member_bytes + 6 * 15);
     assert_eq!(size(Message::Welcome { member: member(), peers: vec![six; 6] }), 3 + member_bytes + 6 * 27);
-    let page = |tree, records, claims| {
+    let page = |tree, records: Vec<Record>, claims| {
+        let records = PageRecords::from_iter(records);
         size(Message::Page(Page { tree, from: 1, next: 2, last: true, records, claims }))
     };
     let suspect = claim(Liveness::Suspect, 200, &[1]);
@@ -429,7 +430,7 @@ fn encode_message_rejects_invalid_messages_and_leaves_the_buffer_unchanged() {
             from: 0,
             next: 0,
             last: true,
-            records: vec![Record::Member(member())],
+            records: PageRecords::from_iter([Record::Member(member())]),
             claims: vec![],
         }),
     ];

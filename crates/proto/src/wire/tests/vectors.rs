@@ -83,7 +83,14 @@ fn messages() -> Vec<Message> {
     let six = (MemberId(6), "[fe80::1]:80".parse().unwrap());
     let tombstone = Entry { value: [].into(), tombstone: true, ttl_ms: Some(86_400_000), ..entry() };
     let entries = vec![Record::Entry(Arc::new(entry())), Record::Entry(Arc::new(tombstone.clone()))];
-    let page = Page { tree: Tree::Members, from: 1, next: 2, last: true, records: vec![], claims: vec![] };
+    let page = Page {
+        tree: Tree::Members,
+        from: 1,
+        next: 2,
+        last: true,
+        records: PageRecords::default(),
+        claims: vec![],
+    };
     let tags = vec![ListTag { bucket: 5, tag: 6, version: 7 }, ListTag { bucket: 300, tag: 8, version: 9 }];
     let one = ListRange { first: 5, last: 5, tags: tags[..1].to_vec() };
     let groups = vec![
@@ -112,8 +119,17 @@ fn messages() -> Vec<Message> {
         Message::Challenge { cookie: 5 },
         Message::Welcome { member: member(), peers: vec![four, six] },
         Message::Pull { tree: Tree::Entries, cursor: 5 },
-        Message::Page(Page { records: vec![Record::Member(member())], claims, ..page.clone() }),
-        Message::Page(Page { tree: Tree::Entries, records: entries, last: false, ..page }),
+        Message::Page(Page {
+            records: PageRecords::from_iter([Record::Member(member())]),
+            claims,
+            ..page.clone()
+        }),
+        Message::Page(Page {
+            tree: Tree::Entries,
+            records: PageRecords::from_iter(entries),
+            last: false,
+            ..page
+        }),
         Message::Walk {
             seq,
             tree: Tree::Members,
