@@ -60,11 +60,11 @@ onGlibc('a binary that asks for a newer glibc, or for glibc where musl is, is re
   t.regex(musl.stdout, /; needs libc\.so\.6/)
 })
 
-test.serial('a file of over 8 MB is refused', async (t) => {
-  const large = await judge('darwin-arm64', Buffer.alloc(8_000_001))
+test.serial('a file of over 12 MB is refused', async (t) => {
+  const large = await judge('darwin-arm64', Buffer.alloc(12_000_001))
   t.is(large.code, 1)
-  t.regex(large.stdout, /has 8000001 B, more than 8000000/)
-  t.notRegex((await judge('darwin-arm64', Buffer.alloc(8_000_000))).stdout, /more than/)
+  t.regex(large.stdout, /has 12000001 B, more than 12000000/)
+  t.notRegex((await judge('darwin-arm64', Buffer.alloc(12_000_000))).stdout, /more than/)
 })
 
 /** The least of a Windows binary that says it needs this library. */

@@ -21,7 +21,7 @@ const WINDOWS = {
 }
 
 /** Largest size of a binary. */
-export const BINARY_BYTES_MAX = 8_000_000
+export const BINARY_BYTES_MAX = 12_000_000
 
 /**
  * `suffix` is the end of the package's name, `triple` the compiler's name of the target. `needs` are the only libraries that the file
