@@ -91,7 +91,7 @@ async function redlock() {
   await installPackages(folder, LIBRARIES)
   const require = createRequire(join(folder, 'package.json'))
   const client = new (require('ioredis'))(server.port, '127.0.0.1')
-  const locks = new (require('redlock'))([client], { retryDelay: 50, retryCount: 1_000 })
+  const locks = new (require('redlock'))([client], { retryDelay: 1, retryJitter: 0, retryCount: 1_000 })
   const print = (what, found) => console.log(`Redlock, one Redis server  ${what.padEnd(32)} ${found}`)
   const free = await times(LOCKS, async (n) => {
     const lock = await locks.lock(`free ${n}`, 10_000)

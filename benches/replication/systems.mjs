@@ -85,11 +85,16 @@ export async function redis(keys) {
   await a.client.wait(2, 0)
   // This process is the Redis client, so its CPU time counts, as that of hearsay's writer does.
   const [written] = await measureWrite(keys, [process.pid, a.pid, b.pid, c.pid], b.pid, async () => {
+    let previous
     for (let first = 1; first <= keys; first += BATCH) {
-      const batch = a.client.pipeline()
-      for (let i = first; i < first + BATCH && i <= keys; i++) batch.set(keyOf(i), JSON.stringify(VALUE))
-      await batch.exec()
+      const pairs = []
+      for (let i = first; i < first + BATCH && i <= keys; i++) pairs.push(keyOf(i), JSON.stringify(VALUE))
+      // The client builds the next batch while the server applies this one.
+      const sent = a.client.mset(pairs)
+      await previous
+      previous = sent
     }
+    await previous
     await Promise.all([has(b, keys), has(c, keys)])
   })
   const copySeconds = await elapsedSeconds(() =>
