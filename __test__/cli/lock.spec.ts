@@ -180,3 +180,15 @@ windows('lock passes the arguments of a batch file literally', async (t) => {
   t.is(ran.code, 0, ran.stderr)
   t.deepEqual(JSON.parse(ran.stdout), words)
 })
+
+test('the temporary member of lock does not vote, even if it requests the first lock', async (t) => {
+  await using a = await Cluster.start()
+  const { url } = await a.listen({ port: 0 })
+  const job = `fetch('${url}/v1/locks').then((response) => response.text()).then(console.log)`
+  const lock = await hearsay(['lock', 'backup', '--', process.execPath, '-e', job], { HEARSAY_HTTP: url })
+  t.is(lock.code, 0, lock.stderr)
+  t.deepEqual(
+    JSON.parse(lock.stdout).voters.map(({ name }: { name: string }) => name),
+    [a.self.name],
+  )
+})

@@ -1,5 +1,5 @@
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
+import { Cluster } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
@@ -51,4 +51,16 @@ test('voters are rebalanced until each of three zones has one', async (t) => {
   await until(() => names(a).join() === 'm0,m3,m4')
   for (const cluster of members.clusters)
     t.true(await cluster.lock('job', ({ valid }) => valid, { timeoutMs }))
+})
+
+test('a manual bootstrap on a member that declines to vote makes a peer the voter', async (t) => {
+  await using a = await Cluster.start({ locks: { bootstrap: 'manual' } })
+  await using b = await Cluster.start({
+    seeds: [a.self.address],
+    locks: { bootstrap: 'manual', voter: false },
+  })
+  await b.ready({ members: 2, timeoutMs })
+  await b.bootstrapLocks({ timeoutMs })
+  t.is(await b.state.update('n', () => 1, { timeoutMs }), 1)
+  t.deepEqual(names(b), [a.self.name])
 })

@@ -161,6 +161,8 @@ const lock: Command = {
       // environment variable.
       ...(keysFile === undefined ? {} : { keys: readKeys(keysFile) }),
       tags: { role: 'lock' },
+      // This machine may vanish with its job, and must not take the quorum along.
+      locks: { voter: false },
     })
     try {
       await cluster.ready({ members: 2, timeoutMs: Math.ceil(joinS * 1_000), signal }).catch((error) => {

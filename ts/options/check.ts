@@ -256,6 +256,7 @@ const cluster = object(
       blockedMaxMs: integer(1_000, 86_400_000),
       presumeDeadAfterMs: integer(10_000, 31_536_000_000),
       bootstrap: oneOf('auto', 'manual'),
+      voter: boolean,
       // </locks>
     }),
     limits: object({

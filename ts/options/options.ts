@@ -238,6 +238,12 @@ export interface ClusterOptions {
          * (docs/quorum.md#bootstrap-manually). Set the same on all members. Default `'auto'`.
          */
         bootstrap?: 'auto' | 'manual' | undefined
+        /**
+         * With `false`, this member uses locks but becomes a voter only while no other member can
+         * (docs/quorum.md#members-that-do-not-vote). Use it for scripts and short-lived machines. Default
+         * true.
+         */
+        voter?: boolean | undefined
         // </locks>
       }
     | undefined

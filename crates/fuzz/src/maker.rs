@@ -253,7 +253,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 50] = [
 ];
 
 /// Most kinds of messages about locks.
-const LOCKS: [fn(&mut Maker) -> Body; 17] = [
+const LOCKS: [fn(&mut Maker) -> Body; 18] = [
     |m| Body::Ask { urgent: m.any(), bootstrap_at: m.one_in(2).then(|| m.time()) },
     |m| Body::Nothing { agrees: m.one_in(2).then(|| m.time()) },
     |m| Body::Term(m.any()),
@@ -283,6 +283,7 @@ const LOCKS: [fn(&mut Maker) -> Body; 17] = [
     },
     |m| Body::Withdraw { asked: m.time() },
     |m| Body::Extend { asked: m.time(), by: m.time() },
+    |m| Body::NeedsGroup { permitted: m.any() },
     |_| Body::Leaves,
 ];
 

@@ -11,11 +11,23 @@ use crate::types::{SECOND, Time};
 /// report must expire, because in a large cluster that member may never send this one another message.
 const UNSYNCED_REPORT_TTL: Time = 5 * SECOND;
 
-/// Where a member runs.
+/// Whether a member wants to be a voter (`locks.voter`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[cfg_attr(feature = "explore", derive(Hash))]
+pub enum Voting {
+    /// A member of the previous release. It votes, but does not bootstrap a group for a peer.
+    #[default]
+    Unstated,
+    Offers,
+    Declines,
+}
+
+/// Where a member runs, and whether it wants to vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Placement {
     pub domains: Domains,
+    pub voting: Voting,
 }
 
 #[derive(Default)]
@@ -53,8 +65,18 @@ impl Eligibility {
         self.placements.get(&id).copied().unwrap_or_default()
     }
 
+    pub fn declines(&self, id: MemberId) -> bool {
+        self.placement(id).voting == Voting::Declines
+    }
+
     pub fn candidate(&self, id: MemberId, since: Time, is_voter: bool) -> VoterCandidate {
-        VoterCandidate { id, domains: self.placement(id).domains, is_voter, since }
+        VoterCandidate {
+            id,
+            domains: self.placement(id).domains,
+            is_voter,
+            since,
+            declines: self.declines(id),
+        }
     }
 
     pub fn forget(&mut self, id: MemberId) {

@@ -26,7 +26,7 @@ mod requests;
 mod token_history;
 pub mod types;
 
-pub use eligibility::Placement;
+pub use eligibility::{Placement, Voting};
 pub use locks::{Joined, Locks, LocksState, VoterState};
 pub use message::{Body, Holders, LockMessage};
 pub use placement::Domains;

@@ -149,6 +149,9 @@ pub enum Body {
         /// Accompanies NOTHING between distant members: the agreement to the request `asked` is valid for
         /// `by` microseconds longer.
         37 Extend { asked: Time as Number, by: Time as Number },
+        /// A member that declines to vote asks the receiver to bootstrap a group (`L12`). With `permitted`, an
+        /// operator has started a manual bootstrap.
+        39 NeedsGroup { permitted: bool },
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct VoterCandidate {
     pub id: MemberId,
     pub domains: Domains,
     pub is_voter: bool,
+    /// The member votes only while no other member can.
+    pub declines: bool,
     /// When the member was first seen alive.
     pub since: Time,
 }
@@ -96,9 +98,22 @@ fn best_superset(voters: Vec<VoterCandidate>, pool: &[VoterCandidate]) -> Vec<Vo
 /// Chooses the voters of the next term, sorted by ID. `pool` contains the live voters, including
 /// `coordinator`, and the members eligible to become voters.
 ///
-/// With `may_retire`, one live voter other than the coordinator may lose its vote, as a step towards a set
-/// that tolerates more failures.
+/// With `may_retire`, one live voter other than the coordinator may lose its vote: because it declines to
+/// vote, or as a step towards a set that tolerates more failures.
 pub(crate) fn next_voters(coordinator: MemberId, pool: &[VoterCandidate], may_retire: bool) -> Vec<MemberId> {
+    if pool.iter().all(|candidate| candidate.declines) {
+        return spread_voters(coordinator, pool, may_retire);
+    }
+    let mut pool: Vec<_> = pool.iter().copied().filter(|c| c.is_voter || !c.declines).collect();
+    let retired = pool.iter().position(|c| may_retire && c.declines && c.id != coordinator);
+    if let Some(at) = retired {
+        pool.remove(at);
+    }
+    spread_voters(coordinator, &pool, may_retire && retired.is_none())
+}
+
+/// [`next_voters`], by failure domains alone.
+fn spread_voters(coordinator: MemberId, pool: &[VoterCandidate], may_retire: bool) -> Vec<MemberId> {
     let mut current: Vec<VoterCandidate> =
         pool.iter().copied().filter(|candidate| candidate.is_voter).collect();
     let mut next = best_superset(current.clone(), pool);
@@ -139,6 +154,7 @@ mod tests {
             id: MemberId(n as u64 + 1),
             domains: Domains { zone, host, address: host },
             is_voter: n < voters,
+            declines: false,
             since: n as Time,
         };
         members.iter().enumerate().map(candidate).collect()

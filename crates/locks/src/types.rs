@@ -72,6 +72,8 @@ pub struct LocksConfig {
     /// Whether only [`Locks::permit_bootstrap`](crate::Locks::permit_bootstrap) lets a member bootstrap a
     /// group; default false (`L17`).
     pub is_bootstrap_manual: bool,
+    /// This member votes only while no other member can (`L12`).
+    pub declines_to_vote: bool,
     /// Number of fencing tokens per term. Tests lower it.
     #[doc(hidden)]
     pub tokens: u64,
@@ -98,6 +100,7 @@ impl LocksConfig {
             blocked_max: 30 * SECOND,
             presume_dead_after: None,
             is_bootstrap_manual: false,
+            declines_to_vote: false,
             tokens: TOKENS_PER_TERM,
             tables: usize::MAX,
             without: None,

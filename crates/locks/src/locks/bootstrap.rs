@@ -168,6 +168,8 @@ pub struct Bootstrap {
     pub group_active_at: Time,
     /// When the operator's permission for a manual bootstrap expires.
     pub permitted_until: Time,
+    /// Until this time, a peer that declines to vote needs this member to bootstrap.
+    pub requested_until: Time,
     /// When this member first and last searched for a group. A gap of [`BOOTSTRAP_STALL_THRESHOLD`] starts a
     /// new search.
     pub group_search_times: Option<(Time, Time)>,
@@ -293,7 +295,7 @@ impl Locks {
             last >= first + BOOTSTRAP_STALL_THRESHOLD && self.now < last + BOOTSTRAP_STALL_THRESHOLD
         };
         self.bootstrap.group_search_times.is_some_and(is_stalled)
-            || self.client.is_waiting() && self.lacks_majority()
+            || self.has_lock_demand() && self.lacks_majority()
     }
 
     /// Whether this member is the coordinator and has finished collecting the locks that earlier coordinators
@@ -342,8 +344,9 @@ impl Locks {
         }
         let bound = self.bootstrap.agreed.as_ref().is_some_and(|a| a.to != from && a.is_binding(self.now));
         let has_priority = self.bootstrap.joined.ready
-            && self.client.is_waiting()
+            && self.has_lock_demand()
             && self.id < from
+            && self.bootstrap_delegate().is_none()
             && !self.awaits_operator();
         // With manual bootstrap, agree only to a bootstrap that an operator started, which `urgent` marks. A
         // member that is configured for automatic bootstrap then cannot create a group.
@@ -472,7 +475,7 @@ impl Locks {
     /// Whether the caller should check for running processes at the seed addresses that have no live member.
     pub fn needs_seed_check(&self) -> bool {
         let wants_group = self.lacks_group()
-            && self.client.is_waiting()
+            && self.has_lock_demand()
             && self.bootstrap.joined.at > 0
             && !self.awaits_operator();
         let recovery = self.coordinator.as_ref().and_then(|coordinator| coordinator.recovery.as_ref());
@@ -513,7 +516,7 @@ impl Locks {
         self.shorten_recovery();
         self.ping_exited_members();
         self.tick_offer();
-        if !self.client.is_waiting() || !self.lacks_group() || self.bootstrap.offered.is_some() {
+        if !self.has_lock_demand() || !self.lacks_group() || self.bootstrap.offered.is_some() {
             return;
         }
         let ongoing = self
@@ -538,7 +541,13 @@ impl Locks {
         let is_vacant = joined.joining_members.is_empty() && joined.vacant_at > joined.at;
         let knows_rest =
             !live.is_empty() && (joined.sees_all || is_vacant) || self.now >= joined.at + SEED_TIMEOUT;
-        let may_bootstrap = joined.ready && !joined.awaits_calls && knows_rest && !bound && first.is_none();
+        let delegate = self.bootstrap_delegate();
+        let may_bootstrap = delegate.is_none()
+            && joined.ready
+            && !joined.awaits_calls
+            && knows_rest
+            && !bound
+            && first.is_none();
         if may_bootstrap {
             self.bootstrap.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
             let agree = |id: &MemberId| self.bootstrap.agreements.contains_key(id);
@@ -549,6 +558,12 @@ impl Locks {
         if self.now >= self.bootstrap.queried_at + GROUP_QUERY_INTERVAL || self.bootstrap.queried_at == 0 {
             self.bootstrap.queried_at = self.now;
             self.bootstrap.rounds += 1;
+            if let Some(delegate) = delegate {
+                self.send(
+                    delegate,
+                    Body::NeedsGroup { permitted: self.now < self.bootstrap.permitted_until },
+                );
+            }
             if let Some((first, _)) = first {
                 return self.send(first, Body::Ask { urgent: false, bootstrap_at: None });
             }
@@ -629,7 +644,7 @@ impl Locks {
     }
 
     pub(super) fn bootstrap_deadline(&self) -> Time {
-        let searches = self.client.is_waiting() && self.lacks_group();
+        let searches = self.has_lock_demand() && self.lacks_group();
         let pings = self.coordinator.is_some() && self.now < self.bootstrap.ping_until;
         match &self.bootstrap.offered {
             Some(offer) => offer.queried_at + GROUP_QUERY_INTERVAL,

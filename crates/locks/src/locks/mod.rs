@@ -7,6 +7,7 @@ mod client;
 mod explore;
 mod leave;
 mod merge;
+mod non_voter;
 mod peers;
 mod probation;
 mod revival;
@@ -183,7 +184,7 @@ impl Locks {
 
     /// Whether this member has no requests and knows no group, so that it has nothing to do.
     pub fn is_idle(&self) -> bool {
-        self.term.is_none() && self.client.is_done() && self.leave_by.is_none()
+        self.term.is_none() && self.client.is_done() && !self.has_lock_demand() && self.leave_by.is_none()
     }
 
     pub fn poll_message(&mut self) -> Option<(MemberId, LockMessage)> {
@@ -292,6 +293,7 @@ impl Locks {
             }
             Body::Nothing { agrees } => return self.handle_nothing(from, agrees),
             Body::Extend { asked, by } => return self.record_agreement(from, asked, by),
+            Body::NeedsGroup { permitted } => return self.handle_needs_group(from, permitted),
             Body::Withdraw { asked } => return self.bootstrap.handle_withdraw(from, asked),
             Body::Term(term) => return self.learn_term(from, group, term, None),
             Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),

@@ -9,6 +9,7 @@ mod common;
 mod idle;
 mod late_acks;
 mod network;
+mod non_voters;
 mod presumed;
 mod succession;
 mod voters;

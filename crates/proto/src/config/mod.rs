@@ -319,6 +319,9 @@ options! {
         /// only `cluster.bootstrapLocks()` does, which rules out a split brain
         /// (docs/quorum.md#bootstrap-manually). Set the same on all members.
         pub bootstrap: Bootstrap = Bootstrap::Auto => "locks.bootstrap",
+        /// With `false`, this member uses locks but becomes a voter only while no other member can
+        /// (docs/quorum.md#members-that-do-not-vote). Use it for scripts and short-lived machines.
+        pub voter: bool = true => "locks.voter",
     }
 }
 
@@ -328,6 +331,7 @@ impl LockTimes {
             blocked_max: Duration::from_micros(config.blocked_max),
             presume_dead_after: config.presume_dead_after.map(Duration::from_micros),
             bootstrap: if config.is_bootstrap_manual { Bootstrap::Manual } else { Bootstrap::Auto },
+            voter: !config.declines_to_vote,
         }
     }
 
@@ -337,6 +341,7 @@ impl LockTimes {
             blocked_max: micros(self.blocked_max),
             presume_dead_after: self.presume_dead_after.map(micros),
             is_bootstrap_manual: self.bootstrap == Bootstrap::Manual,
+            declines_to_vote: !self.voter,
             ..config
         }
     }

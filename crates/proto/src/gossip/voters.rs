@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_locks::types::Presence;
-use hearsay_locks::{Body, Domains, LockMessage, Placement};
+use hearsay_locks::{Body, Domains, LockMessage, Placement, Voting};
 
 use super::Gossip;
 use super::retention::generate_member_id;
 use crate::config::Config;
-use crate::member::{CAN_RETIRE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, Profile};
+use crate::member::{
+    CAN_RETIRE, DECLINES_TO_VOTE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, OFFERS_TO_VOTE, Profile,
+};
 use crate::rng::Rng;
 use crate::time::{Mono, Now};
 use crate::updates::UpdateRule;
@@ -38,7 +40,8 @@ pub(super) fn generate_member_id_with_host(config: &Config, rng: &mut Rng) -> Me
 
 /// The capability bits that peers use when they choose lock voters.
 pub(super) fn capabilities(config: &Config) -> u64 {
-    CAN_RETIRE | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
+    let voting = if config.locks.declines_to_vote { DECLINES_TO_VOTE } else { OFFERS_TO_VOTE };
+    CAN_RETIRE | voting | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
 }
 
 /// Identifies the machine on which a member runs.
@@ -66,6 +69,14 @@ impl Host {
 
 fn zone_of(profile: &Profile) -> Option<&str> {
     profile.tags.get("zone").map(String::as_str).filter(|zone| !zone.is_empty())
+}
+
+fn voting_of(profile: &Profile) -> Voting {
+    match profile.revision & (OFFERS_TO_VOTE | DECLINES_TO_VOTE) {
+        OFFERS_TO_VOTE => Voting::Offers,
+        DECLINES_TO_VOTE => Voting::Declines,
+        _ => Voting::Unstated,
+    }
 }
 
 fn hash_of(value: impl Hash) -> u64 {
@@ -115,7 +126,7 @@ impl Gossip {
             host: hash_of(Host::of(profile)),
             address: hash_of(profile.address.ip()),
         };
-        self.locking.locks.set_placement(id, Placement { domains });
+        self.locking.locks.set_placement(id, Placement { domains, voting: voting_of(profile) });
     }
 
     /// Records whether the sender of a datagram has the complete state, as its header flags say. Returns
@@ -230,7 +241,10 @@ impl Gossip {
         live.iter().filter_map(|profile| domain_of(profile)).find_map(|domain| {
             let is_there = |profile: &&'a Profile| domain_of(profile).as_ref() == Some(&domain);
             let (there, rest): (Vec<&Profile>, Vec<&Profile>) = live.iter().copied().partition(is_there);
-            let is_elsewhere = |profile| domain_of(profile).is_some_and(|other| other != domain);
+            let is_elsewhere = |profile| {
+                voting_of(profile) != Voting::Declines
+                    && domain_of(profile).is_some_and(|other| other != domain)
+            };
             if state.is_quorum(|id| rest.iter().any(|profile| profile.id == id))
                 || !self.roster.live_profiles().any(is_elsewhere)
             {

@@ -65,6 +65,7 @@ fn lock_bodies() -> Vec<Body> {
         Body::Former(LastVote { id: MemberId(5), group: 9, number: 8, accepted: true }),
         Body::Withdraw { asked: at },
         Body::Extend { asked: at, by: 1_200 },
+        Body::NeedsGroup { permitted: true },
     ]
 }
 

@@ -132,3 +132,21 @@ fn voters_follow_the_zone_tags() {
     assert_eq!(voting_machines(&c, &machines), [coordinator, 6, 7]);
     assert_eq!(risk(&mut c), None);
 }
+
+/// The gap that docs/quorum.md states for hosts that are lost in a row.
+#[test]
+fn locks_survive_hosts_that_are_lost_17_seconds_apart() {
+    let machines = [0, 1, 2, 3, 4, 5, 6, 7];
+    let mut c = on_machines(1, &machines);
+    let coordinator = c.coordinator().unwrap();
+    let voters = voting_machines(&c, &machines).into_iter().map(|machine| machine as usize);
+    for host in voters.filter(|host| *host != coordinator).take(3) {
+        bear(&mut c, "host lost", SECOND * 9, |c| {
+            c.check.borrow_mut().crashed(host);
+            c.world.vanish(host);
+            load(c, SECOND * 17);
+            assert!(!voting_machines(c, &machines).contains(&(host as u64)));
+        });
+    }
+    assert!(!c.has_failed(), "{:?}", c.check.borrow().failure);
+}
