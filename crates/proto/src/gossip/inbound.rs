@@ -669,7 +669,9 @@ impl Gossip {
         for member in page.records.members() {
             self.merge_member(now, member, Source::Page);
         }
+        self.store.begin_page();
         self.merge_entries(now, from, &entries, Source::Page);
+        self.store.finish_page(page.last);
         if self.health.capacity.entries_refused() > refused {
             self.join.handle_store_full(now);
         }

@@ -212,7 +212,7 @@ impl Store {
                 self.keys.insert(&entry.key, key_hash, &self.pages);
                 visible.push(entry);
             } else {
-                self.keys.remove(&entry.key, key_hash);
+                self.keys.remove(&entry.key, key_hash, &self.pages);
                 visible.push(tombstone_of(&entry));
             }
         }

@@ -136,7 +136,7 @@ impl Store {
         }
         let lists = self.track_ephemeral(key_hash, held.map(|(held, ..)| held), meta);
         if listed && !lists {
-            self.keys.remove(&entry.key, key_hash);
+            self.keys.remove(&entry.key, key_hash, &self.pages);
         }
         self.pages.put(key_hash, state.tag, entry);
         if !listed && lists {

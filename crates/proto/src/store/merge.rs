@@ -102,6 +102,20 @@ impl Store {
         merged
     }
 
+    /// Announces that the next merges are one page of a state download, so that their keys can be indexed in
+    /// sorted groups. Reads see them immediately.
+    pub fn begin_page(&mut self) {
+        self.keys.defers = true;
+    }
+
+    /// Follows [`Store::begin_page`].
+    pub fn finish_page(&mut self, is_last: bool) {
+        self.keys.defers = false;
+        if is_last {
+            self.keys.insert_deferred(&self.pages);
+        }
+    }
+
     /// Merges an entry whose size and timestamp need no further checks.
     pub(super) fn merge_validated(
         &mut self,

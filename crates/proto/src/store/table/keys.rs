@@ -1,6 +1,7 @@
 //! The sorted index of the keys that have a value: a three-level B+ tree. Its leaves hold only key hashes,
 //! and the keys themselves are read from the pages.
 
+use super::deferred::DeferredKeys;
 use super::heads::{GROWTH_STEP, Heads, insert_at, remove_at};
 use super::pages::{Pages, Row};
 use crate::entry::NAMESPACED;
@@ -14,6 +15,9 @@ const NODE_ITEMS_MAX: usize = if cfg!(test) { 8 } else { 256 };
 #[derive(Default)]
 pub(in crate::store) struct Keys {
     root: Branch<Branch<Leaf>>,
+    deferred: DeferredKeys,
+    /// Whether inserts may wait in `deferred`. Only keys that are not in the index may then be inserted.
+    pub defers: bool,
     pub len: usize,
     /// How many of the keys belong to a namespace.
     pub namespaced: usize,
@@ -114,17 +118,39 @@ impl<T: Default> Branch<T> {
 impl Keys {
     /// Adds a key to the index. `pages` must already contain the key's entry under `key_hash`.
     pub fn insert(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
-        let (branch_at, is_last_branch, branch) = self.root.child_mut(key);
-        let (leaf_at, is_last_leaf, leaf) = branch.child_mut(key);
-        let at = leaf.count_below(key, pages);
-        if leaf.key_hashes.get(at) == Some(&key_hash) {
+        if !self.defers || self.deferred.is_full() {
+            self.insert_deferred(pages);
+        }
+        if self.defers {
+            self.deferred.push(key, key_hash);
+        } else if !self.insert_in_tree(key, key_hash, pages) {
             return;
         }
         self.len += 1;
         self.namespaced += usize::from(key.starts_with(NAMESPACED));
+    }
+
+    /// Moves the deferred keys into the tree. Until then, each scan has to search them.
+    pub fn insert_deferred(&mut self, pages: &Pages) {
+        if !self.deferred.is_empty() {
+            for (key, key_hash) in std::mem::take(&mut self.deferred).sorted(|_| true) {
+                let is_new = self.insert_in_tree(key, key_hash, pages);
+                debug_assert!(is_new);
+            }
+        }
+    }
+
+    /// Returns whether the key is new.
+    fn insert_in_tree(&mut self, key: &[u8], key_hash: u64, pages: &Pages) -> bool {
+        let (branch_at, is_last_branch, branch) = self.root.child_mut(key);
+        let (leaf_at, is_last_leaf, leaf) = branch.child_mut(key);
+        let at = leaf.count_below(key, pages);
+        if leaf.key_hashes.get(at) == Some(&key_hash) {
+            return false;
+        }
         leaf.insert(at, key, key_hash);
         if leaf.key_hashes.len() <= NODE_ITEMS_MAX {
-            return;
+            return true;
         }
         // Split at the end when appending, so that ascending inserts leave full leaves.
         let is_appended = is_last_branch && is_last_leaf && at == NODE_ITEMS_MAX;
@@ -134,10 +160,12 @@ impl Keys {
             let upper = branch.split();
             self.root.insert_after(branch_at, upper);
         }
+        true
     }
 
     /// Removes a key from the index, if it is present.
-    pub fn remove(&mut self, key: &[u8], key_hash: u64) {
+    pub fn remove(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
+        self.insert_deferred(pages);
         let (branch_at, _, branch) = self.root.child_mut(key);
         let (leaf_at, _, leaf) = branch.child_mut(key);
         if let Some(at) = leaf.heads.tied_range(key).find(|&at| leaf.key_hashes[at] == key_hash) {
@@ -163,7 +191,7 @@ impl Keys {
     ) -> impl Iterator<Item = Row<'a>> {
         let from = after.map_or(prefix, |after| after.max(prefix));
         let branches = self.root.children[self.root.index_of(from)..].iter().enumerate();
-        branches
+        let mut indexed = branches
             .flat_map(move |(i, branch)| &branch.children[if i == 0 { branch.index_of(from) } else { 0 }..])
             .enumerate()
             .flat_map(move |(i, leaf)| {
@@ -172,6 +200,13 @@ impl Keys {
             .filter_map(move |&key_hash| pages.get(key_hash))
             .skip_while(move |row| after == Some(row.key))
             .take_while(move |row| row.key.starts_with(prefix))
+            .peekable();
+        let deferred = self.deferred.sorted(|key| key.starts_with(prefix) && Some(key) > after);
+        let mut deferred = deferred.into_iter().filter_map(|(_, key_hash)| pages.get(key_hash)).peekable();
+        std::iter::from_fn(move || {
+            let is_next = |row: &Row<'_>| indexed.peek().is_none_or(|other| row.key < other.key);
+            deferred.next_if(is_next).or_else(|| indexed.next())
+        })
     }
 }
 
@@ -204,9 +239,10 @@ mod tests {
             for step in 0..all.len() {
                 let key = &all[if round == 0 { step } else { step * 7 % all.len() }];
                 if round == 3 || (round > 0 && rng.u64().is_multiple_of(2)) {
-                    keys.remove(key, hasher.key_hash(key));
+                    keys.remove(key, hasher.key_hash(key), &pages);
                     model.remove(&key[..]);
                 } else {
+                    keys.defers = step % 300 > 100 && !model.contains(&key[..]);
                     keys.insert(key, hasher.key_hash(key), &pages);
                     model.insert(&key[..]);
                 }

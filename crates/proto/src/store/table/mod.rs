@@ -1,6 +1,7 @@
 //! The in-memory table behind the store: [`Pages`] holds the entries by key hash, and [`Keys`] lists their
 //! keys in order.
 
+mod deferred;
 mod heads;
 mod keys;
 mod pages;
