@@ -119,6 +119,7 @@ pub(super) fn put_record(record: &Record, out: &mut impl Sink) {
     }
 }
 
+/// The same as `EntryRef`.
 impl Field<'_> for Entry {
     fn put(&self, out: &mut impl Sink) {
         self.borrowed().put(out);

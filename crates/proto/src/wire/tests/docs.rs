@@ -119,7 +119,7 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<PolledKey>(),
         part::<Profile>(),
         part::<Member>(),
-        part::<EntryRef<'_>>().replace("<'_>", "").replace("EntryRef", "Entry"),
+        part::<EntryRef<'_>>().replace("<'_>", ""),
         part::<Roots>(),
         part::<Beat>(),
         part::<WalkItem>(),
