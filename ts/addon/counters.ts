@@ -115,6 +115,10 @@ export interface Counters {
     renewals: number
     /** Initial syncs that were left incomplete, for anti-entropy to finish. */
     pullsGivenUp: number
+    /** Initial syncs from a member at least 40 ms away, because no nearer one responded. */
+    pullsFromFar: number
+    /** Locks acquired after this member stopped waiting for the writes that it missed in a partition. */
+    locksBeforeCatchUp: number
   }
   members: {
     /** Members that are alive and not suspect, including this one. */
@@ -189,6 +193,8 @@ export interface Counters {
     spansRefused: number
     /** Batched entries left to anti-entropy because their receiver was too slow. */
     batchedDropped: number
+    /** Times that a live peer was too slow or unreachable for batches, so that others forwarded them or datagrams replaced them. */
+    peersBypassed: number
     /** Records that are being gossiped. */
     hot: number
     /** Age of this member's oldest unsent write, in milliseconds. */

@@ -72,6 +72,7 @@ export type ProblemCode =
   | 'members-full'
   | 'no-lock-quorum'
   | 'quorum-at-risk'
+  | 'high-latency'
   | 'state-incomplete'
   | 'locks-not-bootstrapped'
   | 'lock-groups-merged'
@@ -268,6 +269,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   'memory-low': ({ own, facts }) => [
     `this container has ${formatMegabytes(facts.leftBytes)} of its ${formatMegabytes(facts.limitBytes)} of memory left${own ? ', so new keys are rejected' : ''}; the state uses ${formatMegabytes(facts.storeBytes)}`,
     'Give the containers of all members more memory, or delete keys. A process that exceeds the memory limit of its container is OOM-killed.',
+  ],
+  'high-latency': ({ member, facts }) => [
+    `a round trip to ${member} takes ${facts.roundTripMs} ms, and hearsay supports up to ${facts.supportedMs} ms; members beyond that: ${facts.members}`,
+    "Check the network path and the CPU load of both members. Calls may time out and locks may expire early, but locks stay exclusive. If the distance is real, set `profile: 'wan'` on all members, or run one cluster per region.",
   ],
   overload: ({ facts }) => [
     `outgoing traffic exceeds the available bandwidth: ${facts.dropped} messages were dropped, and the oldest write has waited ${formatDuration(facts.backlogAgeMs)}`,

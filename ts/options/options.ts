@@ -165,7 +165,7 @@ export interface ClusterOptions {
          * members, because each forwards the others' writes. Unless you set it, UDP uses at most 4 MB/s of it
          * and TCP the rest. Heartbeats count but are never delayed, and a new member's initial sync has a
          * separate 10 MB/s. If set, it is also the default of `messageBytesPerSecondMax`. At least 10000;
-         * default 250000000 (`wan` 256000).
+         * default 250000000.
          */
         bytesPerSecondMax?: number | undefined
         /**

@@ -16,6 +16,9 @@ pub struct RoundTrip {
 impl RoundTrip {
     /// The round trip to a near peer.
     pub const NEAR: RoundTrip = RoundTrip { millis: 0 };
+    /// The longest round trip for which all guarantees are tested. Timers that run before any measurement
+    /// allow for it.
+    pub const SUPPORTED: RoundTrip = RoundTrip { millis: 400 };
     /// A peer is *far* if a round trip takes at least this long.
     pub const FAR_MIN: Duration = Duration::from_millis(40);
     /// Longer round trips count as this long, which bounds every derived timeout.

@@ -126,6 +126,7 @@ impl Host {
         let now = Now { mono: self.now, wall: Wall(WALL_START_MS + self.now.0 / 1_000_000) };
         self.messenger.set_view(View {
             now,
+            round_trips: Default::default(),
             me: ME,
             tags: Tags::new(),
             peers,

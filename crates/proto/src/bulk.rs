@@ -1,6 +1,7 @@
 //! The interface through which the relay tree (`T15`) and anti-entropy (`S9`) send large volumes of state.
 //! They use streams, because datagrams have no congestion control.
 
+use crate::RoundTrip;
 use crate::member::MemberId;
 use crate::output::StreamId;
 use crate::wire::Message;
@@ -20,6 +21,8 @@ pub trait BulkStreams {
     /// Returns this member's stream to `to`, opening it if necessary. Returns `None` if `to` lacks the
     /// `capability` bit, or if too many streams are open.
     fn open(&mut self, to: MemberId, capability: u64) -> Option<StreamId>;
+    /// The round trip to the member `to`.
+    fn round_trip(&self, to: MemberId) -> RoundTrip;
     fn state(&self, stream: StreamId) -> StreamState;
     /// Sends the messages as one frame of less than 64 KiB. The stream must be [`StreamState::Ready`].
     fn send(&mut self, stream: StreamId, messages: Vec<Message>);

@@ -46,6 +46,6 @@ pub mod wire;
 
 pub use config::Config;
 pub use gossip::{Gossip, Identity, Seed};
+pub use hearsay_base::{RoundTrip, RoundTrips, rng, time};
 use hearsay_base::{bucket, tables};
-pub use hearsay_base::{rng, time};
 pub use output::{CallError, Event, Output};

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::RoundTrips;
 use crate::member::{MemberId, Tags};
 use crate::output::Event;
 use crate::time::{Now, Wall};
@@ -49,6 +50,8 @@ pub struct View {
     pub peers: Vec<Peer>,
     /// How long to wait for a response. See [`answer_wait`](crate::time::answer_wait).
     pub wait: Duration,
+    /// The round trips to the peers.
+    pub round_trips: RoundTrips,
 }
 
 /// Whether this event may make the messenger's membership snapshot ([`View`]) stale.

@@ -156,6 +156,9 @@ counters! {
         spans_refused,
         /// Batched entries left to anti-entropy because their receiver was too slow.
         batched_dropped,
+        /// Times that a live peer was too slow or unreachable for batches, so that others forwarded them or
+        /// datagrams replaced them.
+        peers_bypassed,
     }
 }
 
@@ -289,6 +292,10 @@ counters! {
         renewals,
         /// Initial syncs that were left incomplete, for anti-entropy to finish.
         pulls_given_up,
+        /// Initial syncs from a member at least 40 ms away, because no nearer one responded.
+        pulls_from_far,
+        /// Locks acquired after this member stopped waiting for the writes that it missed in a partition.
+        locks_before_catch_up,
     }
 }
 

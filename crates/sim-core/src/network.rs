@@ -25,6 +25,11 @@ const STREAM_BYTES_PER_SECOND: f64 = 50e6;
 /// Most bytes that wait for a limited uplink. Further packets are dropped.
 const UPLINK_QUEUE_BYTES: f64 = 200_000.0;
 
+/// The longest one-way delay between random regions.
+const REGION_DELAY_MAX: Duration = Duration::from_millis(600);
+/// The delay between regions varies by up to this share.
+const REGION_JITTER: f64 = 0.1;
+
 /// The group of hosts that reach all others and are reached by them, whatever their groups.
 pub const BRIDGE: u32 = u32::MAX;
 
@@ -46,6 +51,10 @@ pub struct Network {
     pub refuses: bool,
     /// Hosts whose streams for state never connect, in either direction, although their datagrams pass.
     pub without_streams: BTreeSet<usize>,
+    /// The region of each host; empty if there is only one.
+    regions: Vec<usize>,
+    /// For each region, the one-way delay to a hub through which all regions are connected.
+    hub_delays: Vec<Duration>,
     group: Vec<u32>,
     /// Whether datagrams pass from a group to a higher one.
     upwards: bool,
@@ -76,6 +85,8 @@ impl Network {
             reorder_by: Duration::from_millis(50),
             refuses: false,
             without_streams: BTreeSet::new(),
+            regions: Vec::new(),
+            hub_delays: Vec::new(),
             group: vec![0; hosts],
             upwards: false,
             cut: BTreeSet::new(),
@@ -196,7 +207,40 @@ impl Network {
             && !self.cut.contains(&(from as u32, to as u32))
     }
 
-    /// Draws the delay of a packet.
+    /// Puts each host into a region. A packet between two regions is delayed by the sum of their
+    /// `hub_delays`, in addition to `delay`.
+    pub fn set_regions(&mut self, hub_delays: &[Duration], region_of: impl FnMut(usize) -> usize) {
+        self.regions = (0..self.hosts()).map(region_of).collect();
+        self.hub_delays = hub_delays.to_vec();
+    }
+
+    /// Spreads the hosts over up to three regions, which are 0 to 600 ms apart in each direction.
+    pub fn draw_regions(&mut self, seed: u64) {
+        let mut rng = Rng::from_number(seed ^ 0x7265_6769);
+        let half = rng.up_to(REGION_DELAY_MAX / 2);
+        self.set_regions(&[half, half, rng.up_to(half)], |_| rng.below(3));
+    }
+
+    fn distance(&self, from: usize, to: usize) -> Duration {
+        match (self.regions.get(from), self.regions.get(to)) {
+            (Some(&from), Some(&to)) if from != to => self.hub_delays[from] + self.hub_delays[to],
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// The longest mean one-way delay that regions add between two hosts.
+    pub fn distance_max(&self) -> Duration {
+        let hosts = || 0..self.regions.len();
+        hosts().flat_map(|from| hosts().map(move |to| self.distance(from, to))).max().unwrap_or_default()
+    }
+
+    /// Draws the delay of a packet between two hosts.
+    pub fn draw_path_delay(&self, rng: &mut Rng, from: usize, to: usize) -> Duration {
+        let (local, distance) = (self.draw_delay(rng), self.distance(from, to));
+        if distance.is_zero() { local } else { local + rng.jitter(distance, REGION_JITTER) }
+    }
+
+    /// Draws the delay of a packet within a region.
     pub fn draw_delay(&self, rng: &mut Rng) -> Duration {
         let mean = self.delay.as_secs_f64();
         let deviation = self.delay_deviation.as_secs_f64();

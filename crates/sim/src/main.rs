@@ -84,7 +84,13 @@ fn leaves(args: &Options) -> Result<bool, String> {
 
 fn messages(args: &Options, contexts: bool) -> Result<bool, String> {
     let broken = args.without(&Broken::ALL)?;
-    let options = messages::Options { broken, trace: args.trace, members: args.members, contexts };
+    let options = messages::Options {
+        broken,
+        trace: args.trace,
+        members: args.members,
+        contexts,
+        is_one_region: false,
+    };
     let summary = messages::run_many(args.seeds(), args.threads, options);
     Ok(args.sum_up(&summary, broken.is_some()))
 }

@@ -311,7 +311,9 @@ impl Locks {
 
     fn next_heartbeat_at(&self) -> Time {
         let client = &self.client;
-        let every = if client.holds_any_lock() { self.config.beat } else { self.config.poll };
+        // A failover between far voters takes longer, so the holder keeps more of its lease in reserve.
+        let beat = self.config.beat.saturating_sub(self.voter_timeout(0, 3)).max(self.config.beat / 4);
+        let every = if client.holds_any_lock() { beat } else { self.config.poll };
         let every = if client.is_beat_pending { self.retry_interval() } else { every };
         // Each grant extends the session lease, so a member that takes one lock after another could skip
         // heartbeats forever. It must still send one now and then, because a heartbeat carries the checksum
@@ -320,7 +322,8 @@ impl Locks {
         let next = (client.beat_at + every).min(compare.max(client.beat_at + self.config.retry));
         // Delay the heartbeat while a request or release is in flight, because its checksum would differ from
         // the coordinator's.
-        if client.requests.unacked.is_empty() { next } else { next + self.retry_interval() }
+        let delay = self.coordinator_round_trip().timeout_micros(self.retry_interval(), 1);
+        if client.requests.unacked.is_empty() { next } else { next + delay }
     }
 
     /// Reports to the voters that the coordinator does not respond. The voters may then elect another

@@ -60,3 +60,29 @@ fn lock_lost_while_a_sync_is_in_flight_triggers_another_sync() {
     let syncs: Vec<Vec<SyncEntry>> = member.syncs().into_iter().map(|(_, live)| live).collect();
     assert_eq!(syncs, [[]], "the coordinator can free the lock without waiting for the session to expire");
 }
+
+#[test]
+fn retry_of_a_sync_keeps_the_answers_to_the_first_try_valid() {
+    let began = 60_000 * MS;
+    let mut member = Member::new(began);
+    let request = member.0.lock(began, 5, 60_000 * MS).unwrap();
+    let (at, _) = member.syncs().pop().unwrap();
+    member.0.handle_timeout(began + 200 * MS);
+    assert_eq!(member.syncs().len(), 1);
+    member.receive(began + 210 * MS, Body::Grant { at, request, token: 1, confirm: true });
+    assert_eq!(member.0.poll_event(), Some(LockEvent::Granted { request, token: 1 }));
+}
+
+#[test]
+fn release_between_two_tries_of_a_sync_survives_the_loss_of_the_second() {
+    let began = 60_000 * MS;
+    let mut member = Member::new(began);
+    let request = member.0.lock(began, 5, 60_000 * MS).unwrap();
+    let (at, _) = member.syncs().pop().unwrap();
+    member.0.release(began + 100 * MS, request);
+    member.0.handle_timeout(began + 200 * MS);
+    assert_eq!(member.syncs().pop().unwrap().1, []);
+    member.receive(began + 210 * MS, Body::Answer { at, holds: false, sync: false });
+    let (_, sent) = member.0.poll_message().unwrap();
+    assert!(matches!(sent.body, Body::Done { request: released, .. } if released == request));
+}

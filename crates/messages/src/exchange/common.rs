@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_base::time::Mono;
+use hearsay_proto::RoundTrips;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::messenger_interface::ToEngine;
 use hearsay_proto::metrics::MessagingMetrics;
@@ -73,6 +74,7 @@ pub struct SharedState {
     pub name: Arc<str>,
     pub actions: VecDeque<Action>,
     pub metrics: MessagingMetrics,
+    pub round_trips: RoundTrips,
 }
 
 impl SharedState {

@@ -26,6 +26,7 @@ use std::time::Duration;
 
 use hearsay_base::rng::Rng;
 use hearsay_base::time::{Mono, answer_wait};
+use hearsay_proto::RoundTrips;
 use hearsay_proto::member::{MemberId, Tags};
 use hearsay_proto::messenger_interface::{FromEngine, ToEngine, View};
 use hearsay_proto::metrics::MessagingMetrics;
@@ -69,7 +70,7 @@ impl Exchange {
         let [query, last_seq] = [(); 2].map(|()| rng.u32());
         let (actions, metrics) = (VecDeque::new(), MessagingMetrics::default());
         Exchange {
-            common: SharedState { settings, me, name, actions, metrics },
+            common: SharedState { settings, me, name, actions, metrics, round_trips: RoundTrips::default() },
             reliable: ReliableChannel::new(
                 last_seq,
                 answer_wait(settings.rtt_initial),
@@ -85,6 +86,7 @@ impl Exchange {
     pub fn set_view(&mut self, view: &View) {
         self.common.me = view.me;
         self.reliable.wait = view.wait;
+        self.common.round_trips.clone_from(&view.round_trips);
         self.queries.set_view(view);
     }
 
@@ -366,7 +368,7 @@ impl Exchange {
             has_in_flight || self.outbound.waits_for(id) || self.queries.waits_for(id)
         };
         if left && waits() {
-            self.leaving.wait(id, now + LEAVE_GRACE_DELAY);
+            self.leaving.wait(id, now + self.common.round_trips.to(id).timeout(LEAVE_GRACE_DELAY, 3));
         } else {
             self.fail_pending_calls(now, id, Mono::FAR);
         }

@@ -143,8 +143,9 @@ impl OutboundRequests {
         timeout: Duration,
     ) {
         let (number, until) = (self.next, now + timeout);
+        let round_trip = to.map(|to| common.round_trips.to(to)).unwrap_or_default();
         let retry_at = now
-            + FIRST_RETRY_DELAY
+            + round_trip.timeout(FIRST_RETRY_DELAY, 1)
             + transfer_allowance(payload.len(), common.settings.network_bytes_per_second);
         self.next += 1;
         common.metrics.requests_sent += 1;

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use hearsay_base::Backoff;
 use hearsay_base::tables::Timed;
-use hearsay_base::time::Mono;
+use hearsay_base::time::{Mono, answer_wait};
+use hearsay_proto::RoundTrip;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::output::CallError;
 use hearsay_proto::wire::{Message, message_bytes};
@@ -200,11 +201,16 @@ impl ReliableChannel {
 
     /// The delay after attempt number `tries`: 1, 2 and 4 times `wait`, then at least a second. A message too
     /// large for a datagram waits a second plus its transfer time.
-    fn retry_delay(&self, common: &SharedState, tries: u32, bytes: usize) -> Duration {
+    fn retry_delay(&self, common: &SharedState, to: MemberId, tries: u32, bytes: usize) -> Duration {
         if bytes > common.settings.datagram_bytes {
-            return SLOW_RETRY_INTERVAL + transfer_allowance(bytes, common.settings.engine_bytes_per_second);
+            return common.round_trips.to(to).timeout(SLOW_RETRY_INTERVAL, 4)
+                + transfer_allowance(bytes, common.settings.engine_bytes_per_second);
         }
-        let delay = Backoff::with_doublings(self.wait, BACKOFF_ATTEMPTS - 1).delay(tries - 1);
+        // `self.wait` allows for the farthest peer.
+        let limit =
+            common.round_trips.measured(to).map(|known| answer_wait(known.timeout(RoundTrip::FAR_MIN, 1)));
+        let wait = limit.map_or(self.wait, |limit| limit.min(self.wait));
+        let delay = Backoff::with_doublings(wait, BACKOFF_ATTEMPTS - 1).delay(tries - 1);
         if tries <= BACKOFF_ATTEMPTS { delay } else { delay.max(SLOW_RETRY_INTERVAL) }
     }
 
@@ -216,7 +222,7 @@ impl ReliableChannel {
         let (to, message, tries) = (item.to, item.message.clone(), item.tries);
         let (bytes, until) = (item.bytes, item.until);
         let by_stream = tries == 1 && item.purpose != MessagePurpose::Notice;
-        let delay = self.retry_delay(common, tries, bytes);
+        let delay = self.retry_delay(common, to, tries, bytes);
         self.in_flight.set_due(key, until.min(now + delay));
         if matches!(message, Message::Answer { .. }) {
             common.metrics.answers_sent += 1;

@@ -450,7 +450,14 @@ impl Net {
             let peers = (0..count).filter(|other| *other != n).map(peer).collect();
             let now = Now { mono: Mono(0), wall: Wall(1_700_000_000_000) };
             let tags = Tags::from([("n".into(), n.to_string())]);
-            member.set_view(&View { now, me: id(n), tags, peers, wait: SECOND / 20 });
+            member.set_view(&View {
+                now,
+                round_trips: Default::default(),
+                me: id(n),
+                tags,
+                peers,
+                wait: SECOND / 20,
+            });
             member.queries.respond("q", 1).unwrap();
         }
         net
@@ -667,6 +674,7 @@ fn query_of_maximum_size_is_accepted() {
     let filter = Tags::from([("k".repeat(255), "v".repeat(255))]);
     b.set_view(&View {
         now: Now::default(),
+        round_trips: Default::default(),
         me: MemberId(2),
         tags: filter.clone(),
         peers: Vec::new(),

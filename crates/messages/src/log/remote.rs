@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use hearsay_base::Backoff;
 use hearsay_base::time::Mono;
+use hearsay_proto::RoundTrip;
 use hearsay_proto::member::MemberId;
 
 use super::RetainedChunks;
@@ -248,6 +249,8 @@ impl RemoteLog {
 /// This member's copies of the broadcast logs of all other members.
 #[derive(Default)]
 pub struct RemoteLogs {
+    /// The round trip to the farthest peer. Any peer may forward or repair a log.
+    pub round_trip: RoundTrip,
     logs: BTreeMap<MemberId, RemoteLog>,
     /// Senders whose logs have gaps.
     pub gaps: BTreeSet<MemberId>,
@@ -331,6 +334,8 @@ impl RemoteLogs {
         if let Some(log) = self.logs.get_mut(&sender) {
             log.record_advertised_end(until);
             if log.gap.is_none() {
+                // A caller that waits expects the messages to be on their way.
+                let wait = if wait.is_zero() { wait } else { self.round_trip.timeout(wait, 1) };
                 log.gap = Some(Gap::new(now, wait.max(REPAIR_DELAY), holder));
                 self.gaps.insert(sender);
             }
@@ -368,7 +373,8 @@ impl RemoteLogs {
     ) -> Option<(MemberId, Option<u64>)> {
         let log = self.logs.get_mut(&sender)?;
         let gap = log.gap.as_mut()?;
-        gap.request_at = now + REPAIR_BACKOFF.delay(u32::try_from(gap.requests / 8).unwrap_or(u32::MAX));
+        let delay = REPAIR_BACKOFF.delay(u32::try_from(gap.requests / 8).unwrap_or(u32::MAX));
+        gap.request_at = now + self.round_trip.timeout(delay, 1);
         gap.requests += 1;
         Some((gap.next_peer_to_ask(sender, ring, log.next.is_none())?, log.next))
     }
@@ -408,7 +414,8 @@ impl RemoteLogs {
             (log.gap, log.reported) = (None, 0);
             self.gaps.remove(&sender);
         } else {
-            log.gap = Some(Gap { opened_at: gap.opened_at, ..Gap::new(now, REPAIR_RETRY_DELAY, gap.holder) });
+            let wait = self.round_trip.timeout(REPAIR_RETRY_DELAY, 1);
+            log.gap = Some(Gap { opened_at: gap.opened_at, ..Gap::new(now, wait, gap.holder) });
         }
     }
 

@@ -65,7 +65,9 @@ impl Messenger {
         // them explicitly, because the peer must otherwise assume that they may have run.
         let may_send_request = |(id, incoming): (&MemberId, &IncomingStream)| {
             self.ring.is_awaited(*id)
-                && incoming.last_request_at.is_some_and(|at| now < at + RECENT_REQUEST_TTL)
+                && incoming.last_request_at.is_some_and(|at| {
+                    now < at + self.exchange.common.round_trips.to(*id).timeout(RECENT_REQUEST_TTL, 2)
+                })
         };
         let has_unsent = self.exchange.inbound.has_unsent() || self.links.iter().any(waits);
         let writes = may_write && (has_unsent || self.incoming.iter().any(may_send_request));
@@ -91,6 +93,7 @@ impl Messenger {
         for sender in gaps {
             let is_open = self.incoming.get(&sender).is_some_and(IncomingStream::is_open);
             let pause = if is_open { OPEN_STREAM_LOSS_REPORT_DELAY } else { LOSS_REPORT_DELAY };
+            let pause = self.remote.round_trip.timeout(pause, 4);
             let lost = self.remote.get_mut(sender).map_or(0, |log| log.take_loss_to_report(now, pause));
             self.report_lagged(lost);
         }

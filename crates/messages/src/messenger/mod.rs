@@ -148,6 +148,7 @@ impl Messenger {
             self.restart_as_new_member(now, view.me);
         }
         self.exchange.set_view(&view);
+        self.remote.round_trip = view.round_trips.farthest();
         let Some(change) = self.ring.set_peers(view.peers) else { return };
         for id in change.gone {
             self.handle_member_gone(now, id);

@@ -51,7 +51,14 @@ impl Node {
         let address = SocketAddr::from(([127, 0, 0, 1], other as u16));
         let peers = vec![Peer { id: MemberId(other), address, suspect: false, started: Wall(0) }];
         let now = Now { mono, wall: Wall(mono.0 / 1_000_000) };
-        messenger.set_view(View { now, me: id, tags: Tags::new(), peers, wait: Duration::ZERO });
+        messenger.set_view(View {
+            now,
+            round_trips: Default::default(),
+            me: id,
+            tags: Tags::new(),
+            peers,
+            wait: Duration::ZERO,
+        });
         Node { id, messenger, events: Events::default(), stream: None }
     }
 

@@ -27,7 +27,14 @@ fn member(id: u64, other: u64) -> Messenger {
     let mut messenger = Messenger::new(settings, me, Arc::from(format!("m{id}")), NOW, Rng::from_number(id));
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let peers = vec![Peer { id: MemberId(other), address, suspect: false, started: Wall(0) }];
-    messenger.set_view(View { now, me, tags: Tags::new(), peers, wait: Duration::ZERO });
+    messenger.set_view(View {
+        now,
+        round_trips: Default::default(),
+        me,
+        tags: Tags::new(),
+        peers,
+        wait: Duration::ZERO,
+    });
     messenger
 }
 

@@ -145,7 +145,14 @@ impl Net {
         for (id, (messenger, _)) in &mut self.members {
             let peers = all.iter().filter(|peer| peer.id.0 != *id).copied().collect();
             let (now, wait) = (Now { mono: self.now, wall: Wall(self.now.0 / 1_000_000) }, Duration::ZERO);
-            messenger.set_view(View { now, me: MemberId(*id), tags: Tags::new(), peers, wait });
+            messenger.set_view(View {
+                now,
+                round_trips: Default::default(),
+                me: MemberId(*id),
+                tags: Tags::new(),
+                peers,
+                wait,
+            });
         }
     }
 
@@ -249,7 +256,14 @@ fn alone(others: &[u64]) -> Messenger {
         .iter()
         .map(|id| Peer { id: MemberId(*id), address, suspect: false, started: Wall(0) })
         .collect();
-    messenger.set_view(View { now, me: id, tags: Tags::new(), peers, wait: Duration::ZERO });
+    messenger.set_view(View {
+        now,
+        round_trips: Default::default(),
+        me: id,
+        tags: Tags::new(),
+        peers,
+        wait: Duration::ZERO,
+    });
     messenger
 }
 
@@ -687,6 +701,7 @@ fn member_requests_a_catch_up_after_a_one_way_partition() {
     let now = Now { mono: net.now, wall: Wall(net.now.0 / 1_000_000) };
     three.0.set_view(View {
         now,
+        round_trips: Default::default(),
         me: MemberId(3),
         tags: Tags::new(),
         peers: Vec::new(),
@@ -955,7 +970,14 @@ fn broadcast_after_the_leave_is_delivered_or_reported_lost() {
         net.messenger(2).handle_engine(now, FromEngine::Gone { id: MemberId(1), left: true });
         let view = Now { mono: net.now, wall: Wall(0) };
         let (tags, wait) = (Tags::new(), Duration::ZERO);
-        net.messenger(2).set_view(View { now: view, me: MemberId(2), tags, peers: Vec::new(), wait });
+        net.messenger(2).set_view(View {
+            now: view,
+            round_trips: Default::default(),
+            me: MemberId(2),
+            tags,
+            peers: Vec::new(),
+            wait,
+        });
         if !is_read {
             net.stalled.insert((1, 2));
         }
@@ -1025,7 +1047,14 @@ fn request_that_was_never_written_fails_as_unsent() {
             messenger.repeat_requests(now);
         }
         let (view, wait) = (Now { mono: now, wall: Wall(0) }, Duration::ZERO);
-        messenger.set_view(View { now: view, me: MemberId(1), tags: Tags::new(), peers: Vec::new(), wait });
+        messenger.set_view(View {
+            now: view,
+            round_trips: Default::default(),
+            me: MemberId(1),
+            tags: Tags::new(),
+            peers: Vec::new(),
+            wait,
+        });
         now = now + LONG / 10;
         messenger.tick(now, &Plain, &mut failures);
         messenger.repeat_requests(now);
@@ -1043,7 +1072,14 @@ fn leaving_member_rejects_requests_from_members_it_does_not_know_yet() {
     let mut net = Net::new(1);
     net.start(2);
     let (now, wait) = (Now { mono: net.now, wall: Wall(0) }, Duration::ZERO);
-    let view = View { now, me: MemberId(2), tags: Tags::new(), peers: Vec::new(), wait };
+    let view = View {
+        now,
+        round_trips: Default::default(),
+        me: MemberId(2),
+        tags: Tags::new(),
+        peers: Vec::new(),
+        wait,
+    };
     net.messenger(2).set_view(view);
     let now = net.now;
     net.messenger(2).leave(now, LONG);

@@ -416,7 +416,6 @@ impl Config {
         let mut c = Config::lan();
         c.detector.patience = ms(8_000);
         c.rtt_initial = ms(250);
-        c.bytes_per_second_max = 256_000;
         // Each level of the relay tree adds a trip between regions, so use a wider tree with fewer levels.
         c.gossip.relay_width = 5;
         c.locks = LockTimes::lan().within(LocksConfig::wan());

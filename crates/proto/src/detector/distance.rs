@@ -73,12 +73,23 @@ impl Detector {
         &self.distances.round_trips
     }
 
-    /// How long a call waits for a datagram from any peer before it retries. A slow response from a paused
-    /// peer raises it only within the range of a LAN, or of the farthest peer's jitter.
-    pub fn response_wait(&self) -> Duration {
-        let limit = self.round_trips().farthest().timeout(RoundTrip::FAR_MIN, 1);
+    /// How long a call waits for a datagram from `peer`, or from any peer, before it retries. A slow
+    /// response from a paused peer raises it only within the range of a LAN, or of the path's jitter.
+    pub fn response_wait(&self, peer: Option<MemberId>) -> Duration {
+        let round_trip = peer.map_or(self.round_trips().farthest(), |id| self.round_trips().to(id));
+        let limit = round_trip.timeout(RoundTrip::FAR_MIN, 1);
         let longest = self.rtt_max_recent();
         answer_wait(if self.rtt_max.get().is_some() { longest.min(limit) } else { longest })
+    }
+
+    /// The peers beyond the supported round trip, farthest first. An eighth is allowed for jitter.
+    pub fn peers_out_of_range(&self) -> impl Iterator<Item = (RoundTrip, MemberId)> {
+        // Without a survey, the only estimates are unchecked ones from the join.
+        let is_checked = self.distances.survey.is_some();
+        let limit = RoundTrip::SUPPORTED.duration() * 9 / 8;
+        self.round_trips()
+            .far_peers()
+            .take_while(move |(round_trip, _)| is_checked && round_trip.duration() > limit)
     }
 
     /// Handles the direct response to a request that was sent at `sent_at`.

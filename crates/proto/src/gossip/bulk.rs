@@ -17,11 +17,13 @@ use crate::sync::RepairSource;
 use crate::time::{Mono, Now};
 use crate::transfer::Transfer;
 use crate::wire::{Message, Span, append_to_batch, decode_batch};
+use crate::{RoundTrip, RoundTrips};
 
 struct Streams<'a> {
     now: Mono,
     transfer: &'a mut Transfer,
     roster: &'a Roster,
+    round_trips: &'a RoundTrips,
 }
 
 impl BulkStreams for Streams<'_> {
@@ -29,6 +31,10 @@ impl BulkStreams for Streams<'_> {
         let capable = |id| self.roster.profile(id).filter(|profile| profile.revision & capability != 0);
         capable(self.roster.my_id())?;
         self.transfer.stream_to(self.now, capable(to)?.address)
+    }
+
+    fn round_trip(&self, to: MemberId) -> RoundTrip {
+        self.round_trips.to(to)
     }
 
     fn state(&self, stream: StreamId) -> StreamState {
@@ -81,8 +87,8 @@ impl Gossip {
         if self.leave.has_begun() {
             self.relay.expedite_writes();
         }
-        let Gossip { relay, sync, transfer, roster, store, index, .. } = self;
-        let mut streams = Streams { now: now.mono, transfer, roster };
+        let Gossip { relay, sync, transfer, roster, store, index, detector, .. } = self;
+        let mut streams = Streams { now: now.mono, transfer, roster, round_trips: detector.round_trips() };
         relay.send_batches(now.mono, roster, own_records_from, &mut streams);
         acknowledge_batches(now, relay, streams.transfer, roster);
         let mut find = |id| find_for_repair(store, roster, index, id);

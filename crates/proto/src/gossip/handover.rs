@@ -94,13 +94,21 @@ impl Gossip {
     /// limit allows. These messages count as membership traffic, because the entries themselves use up the
     /// other traffic classes.
     fn drive_handover(&mut self, now: Now) {
-        let wait = self.detector.response_wait();
+        let wait = self.detector.response_wait(self.handover.target());
         let entries = Entries(&self.store, &self.roster);
-        self.handover.review_target(now.mono, wait, &self.roster, &entries, &mut self.rng);
+        self.handover.review_target(
+            now.mono,
+            wait,
+            &self.roster,
+            self.detector.round_trips(),
+            &entries,
+            &mut self.rng,
+        );
+        let wait = self.detector.response_wait(self.handover.target());
         // Require bandwidth for twice the payload, to leave enough for headers and other messages to the same
         // peer.
         let payload = self.config.base_max_payload();
-        while self.handover.has_target()
+        while self.handover.target().is_some()
             && self.budget.allows(now.mono, Class::Members, payload, payload)
             && let Some((to, messages)) =
                 self.handover.poll_request(now.mono, wait, &Entries(&self.store, &self.roster))

@@ -45,6 +45,8 @@ pub struct HealthSignals {
     pub waits: bool,
     /// Live members that respond to pings through other members but not directly (`D18`), and for how long.
     pub unreachable: Vec<(Member, Duration)>,
+    /// Members beyond the supported round trip, farthest first, each with its round trip.
+    pub out_of_range: Vec<(Arc<str>, Duration)>,
     /// Members that cannot open a stream to this one.
     pub no_stream: Vec<Arc<str>>,
     /// The name and address of each process whose streams reach this member but whose datagrams do not.
@@ -102,6 +104,11 @@ impl Gossip {
             waits: self.join.waits_for_seeds(),
             unreachable: (self.detector.unreachable(now))
                 .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))
+                .collect(),
+            out_of_range: self
+                .detector
+                .peers_out_of_range()
+                .filter_map(|(round_trip, id)| Some((self.name_of(id)?, round_trip.duration())))
                 .collect(),
             no_stream: findings.no_stream,
             no_datagram: findings.no_datagram,

@@ -569,6 +569,9 @@ impl Gossip {
             WelcomeVerdict::Join => {
                 self.merge_member(now, member, Source::Quiet);
                 self.detector.assume_round_trip(now.mono, member.id(), round_trip, &self.roster);
+                if from.is_ready {
+                    self.join.offer_source(now.mono, member, round_trip, &self.roster);
+                }
             }
             WelcomeVerdict::Contact => {
                 self.merge_member(now, member, Source::Rumor(0));

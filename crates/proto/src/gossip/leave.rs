@@ -121,7 +121,9 @@ impl Gossip {
 
     fn announcing_phase(&self, now: Now, until: Mono) -> Leave {
         let time = self.rumor_propagation_time();
-        Leave::Running { earliest_end: now.mono + time / 4, spread: Some(now.mono + time), until }
+        // Stay long enough to repeat an announcement that a far peer does not acknowledge.
+        let spread = now.mono + self.detector.round_trips().farthest().timeout(time, 2);
+        Leave::Running { earliest_end: now.mono + time / 4, spread: Some(spread), until }
     }
 
     /// Whether the leave announcement and this member's last writes have been delivered. Members further down

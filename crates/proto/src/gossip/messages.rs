@@ -39,7 +39,8 @@ impl Gossip {
             me: self.id(),
             tags: self.roster.me().profile.tags.clone(),
             peers: self.peers(),
-            wait: self.detector.response_wait(),
+            wait: self.detector.response_wait(None),
+            round_trips: self.detector.round_trips().clone(),
         }
     }
 

@@ -334,6 +334,10 @@ impl Gossip {
                     );
                 }
                 self.join.record_entry(entry.version.stamp);
+                // Defaults and renewed ephemeral values have old stamps, but were not missed.
+                if !entry.version.stamp.is_default() && !entry.is_ephemeral() {
+                    self.health.heal.record_entry(now.mono, entry.version.stamp.second());
+                }
                 self.acknowledge_entry(&entry);
                 self.notify_handover_of_entry(now, &entry, rumor);
                 let hop = match source {

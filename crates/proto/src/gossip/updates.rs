@@ -44,7 +44,7 @@ impl UpdateStore for Store {
 
 impl PeerProbes for Detector {
     fn response_timeout(&self) -> Duration {
-        self.response_wait()
+        self.response_wait(None)
     }
 
     fn is_unreachable(&self, id: MemberId) -> bool {

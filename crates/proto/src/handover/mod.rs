@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::target::HandoverTarget;
+use crate::RoundTrips;
 use crate::config::Config;
 use crate::entry::{Entry, Version};
 use crate::member::MemberId;
@@ -157,13 +158,21 @@ struct ActiveHandover {
 }
 
 impl ActiveHandover {
-    /// Chooses the peer to hand the entries over to. Prefers the peer that last had the same entries, then
-    /// any alive member, then a suspect.
-    fn choose_target(&self, matches: &MatchedPeers, roster: &Roster, rng: &mut Rng) -> Option<MemberId> {
+    /// Chooses the peer to hand the entries over to. Prefers the nearest peer that recently had the same
+    /// entries, then a near member, then any alive member, then a suspect.
+    fn choose_target(
+        &self,
+        matches: &MatchedPeers,
+        roster: &Roster,
+        round_trips: &RoundTrips,
+        rng: &mut Rng,
+    ) -> Option<MemberId> {
         let may_stay = |id| !self.leaving.contains(&id) && !self.silent.contains(&id);
         let is_eligible = |id| roster.is_alive(id) && may_stay(id);
-        let matched = matches.peers.iter().rev().map(|(id, _)| *id).find(|id| is_eligible(*id));
+        let matched = matches.peers.iter().rev().map(|(id, _)| *id).filter(|id| is_eligible(*id));
         matched
+            .min_by_key(|id| round_trips.to(*id))
+            .or_else(|| roster.pick(rng, 1, |id| is_eligible(id) && !round_trips.to(id).is_far()).pop())
             .or_else(|| roster.pick(rng, 1, is_eligible).pop())
             .or_else(|| roster.pick(rng, 1, may_stay).pop())
     }
@@ -201,8 +210,8 @@ impl Handover {
         self.active.is_some()
     }
 
-    pub fn has_target(&self) -> bool {
-        self.active.as_ref().is_some_and(|active| active.target.is_some())
+    pub fn target(&self) -> Option<MemberId> {
+        Some(self.active.as_ref()?.target.as_ref()?.id)
     }
 
     /// Whether the handover target may still lack some of this member's entries.
@@ -353,6 +362,7 @@ impl Handover {
         now: Mono,
         wait: Duration,
         roster: &Roster,
+        round_trips: &RoundTrips,
         entries: &impl HandoverEntries,
         rng: &mut Rng,
     ) {
@@ -368,9 +378,9 @@ impl Handover {
         let mut is_new = false;
         if active.target.as_ref().is_none_or(is_silent) {
             active.silent.extend(active.target.as_ref().map(|target| target.id));
-            let chosen = active.choose_target(&self.matches, roster, rng).or_else(|| {
+            let chosen = active.choose_target(&self.matches, roster, round_trips, rng).or_else(|| {
                 active.silent.clear();
-                active.choose_target(&self.matches, roster, rng)
+                active.choose_target(&self.matches, roster, round_trips, rng)
             });
             match &mut active.target {
                 Some(target) if Some(target.id) == chosen => target.answered_at = now,

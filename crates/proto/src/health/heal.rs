@@ -61,6 +61,8 @@ pub struct Heal {
 }
 
 struct MissedWrites {
+    /// When one of the missed writes last arrived, or else `since`.
+    progress_at: Mono,
     since: Mono,
     /// This member has caught up once its entries match a peer's as of this second or later.
     until: Second,
@@ -125,7 +127,7 @@ impl Heal {
 
     /// Records that this member may have missed writes by lock holders, up to the current second `clock`.
     pub fn record_missed_writes(&mut self, now: Mono, clock: Second) {
-        self.missed = Some(MissedWrites { since: now, until: clock.plus(1) });
+        self.missed = Some(MissedWrites { since: now, progress_at: now, until: clock.plus(1) });
         self.missed_updates_until = Some(clock.plus(1));
     }
 
@@ -148,7 +150,22 @@ impl Heal {
 
     /// Whether this member may lack writes that lock holders made while they could not reach it.
     pub fn may_lack_lock_writes(&self, now: Mono) -> bool {
-        self.missed.as_ref().is_some_and(|missed| missed.since + HEAL_DURATION_MAX > now)
+        self.missed.as_ref().is_some_and(|missed| missed.progress_at + HEAL_DURATION_MAX > now)
+    }
+
+    /// Records the arrival of an entry that was written in the second `written`. Locks keep waiting while
+    /// missed writes arrive, however slow the link is.
+    pub fn record_entry(&mut self, now: Mono, written: Second) {
+        if self.may_lack_lock_writes(now)
+            && let Some(missed) = self.missed.as_mut().filter(|missed| written < missed.until)
+        {
+            missed.progress_at = now;
+        }
+    }
+
+    /// Whether locks have stopped waiting for missed writes, although no comparison has confirmed them.
+    pub fn has_abandoned_catch_up(&self, now: Mono) -> bool {
+        self.missed.is_some() && !self.may_lack_lock_writes(now)
     }
 
     /// Records that this member's entries equal those of a voter as of the second `settled`.
@@ -226,5 +243,21 @@ impl Heal {
             bytes: after.bytes_sent + after.bytes_received - before.bytes_sent - before.bytes_received,
             duration_ms: now.since(since).as_millis() as u64,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locks_wait_for_as_long_as_missed_writes_arrive() {
+        let at = |seconds| Mono(0) + Duration::from_secs(seconds);
+        let mut heal = crate::health::Health::new(&crate::Config::lan()).heal;
+        heal.record_missed_writes(at(0), Second(100));
+        heal.record_entry(at(25), Second(90));
+        heal.record_entry(at(50), Second(150));
+        assert!(heal.may_lack_lock_writes(at(54)));
+        assert!(heal.has_abandoned_catch_up(at(55)), "a new write is no progress");
     }
 }

@@ -4,6 +4,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hearsay_base::RoundTrip;
+
+use super::near::NearSearch;
 use super::pull::{Pull, PullSource, TRIES_PER_SOURCE_MAX};
 use super::ready::PULL_RETRY_INTERVAL;
 use super::{HelloReason, Join, JoinAction, PARTNER_CONTACT_COUNT, Phase, PullProgress, SUGGESTED_PEERS_MAX};
@@ -58,7 +61,8 @@ impl Join {
             .filter(|p| !mine(p) && p.0 != seed.id())
             .copied()
             .collect();
-        let welcomed = PullSource::new((seed.id(), seed.address()), admitted);
+        let round_trip = self.handshake_round_trip(now, seed.address());
+        let welcomed = PullSource { round_trip, ..PullSource::new((seed.id(), seed.address()), admitted) };
         self.welcomed_by = Some(welcomed);
         let source = self.peers.first().map_or(welcomed, |peer| PullSource::new(*peer, false));
         self.pull = Some(Pull::new(Tree::Members, source));
@@ -101,6 +105,7 @@ impl Join {
     /// it a join request (HELLO) instead.
     fn send_pull(&mut self, now: Mono, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
+        pull.near_search = None;
         let (tree, source, cursor) = (pull.tree, pull.source, pull.cursor);
         let streaming = source.admitted && pull.wants_stream();
         pull.record_pull_sent(now, streaming);
@@ -118,7 +123,14 @@ impl Join {
 
     /// Handles admission by a peer that was asked to serve the download. The download uses the first peer
     /// that responds.
-    pub(super) fn handle_admitted(&mut self, now: Mono, from: SocketAddr, by: &Member, roster: &Roster) {
+    pub(super) fn handle_admitted(
+        &mut self,
+        now: Mono,
+        from: SocketAddr,
+        by: &Member,
+        round_trip: RoundTrip,
+        roster: &Roster,
+    ) {
         let Some(pull) = self.pull.as_mut() else { return };
         pull.is_announced = true;
         if pull.source.admitted {
@@ -135,6 +147,7 @@ impl Join {
         } else {
             pull.change_source(PullSource::new((by.id(), by.address()), true));
         }
+        pull.source.round_trip = round_trip;
         self.send_pull(now, roster);
     }
 
@@ -208,8 +221,14 @@ impl Join {
                 }
                 self.phase = Phase::PullingEntries;
                 let source = PullSource { stream_failed: false, ..source };
-                self.pull.insert(Pull::new(Tree::Entries, source)).is_announced = is_announced;
-                self.send_pull(now, roster);
+                let pull = self.pull.insert(Pull::new(Tree::Entries, source));
+                pull.is_announced = is_announced;
+                // A slow source on this machine is busy rather than far.
+                if source.round_trip.is_far() && source.address.ip() != roster.me().address().ip() {
+                    (pull.near_search, pull.retry_at) = (Some(NearSearch::Due), now);
+                } else {
+                    self.send_pull(now, roster);
+                }
             }
             Tree::Entries => {
                 self.finish_join(now);
@@ -266,6 +285,9 @@ impl Join {
     /// Retries a download request that has timed out, switching to another peer if necessary.
     pub(super) fn retry_pull(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         let Some(pull) = self.pull.as_mut().filter(|p| p.retry_at <= now) else { return };
+        if pull.near_search.is_some() {
+            return self.advance_near_search(now, roster, rng);
+        }
         self.metrics.pulls_repeated += 1;
         pull.tries += 1;
         pull.tries_total += 1;
@@ -301,7 +323,7 @@ impl Join {
 
     /// Resends the download request. If the serving peer is no longer live, sends a join request (HELLO)
     /// instead, because a new process at its address must admit this member first.
-    fn resend_pull(&mut self, now: Mono, roster: &Roster) {
+    pub(super) fn resend_pull(&mut self, now: Mono, roster: &Roster) {
         if let Some(pull) = self.pull.as_mut() {
             pull.source.admitted &= roster.is_live(pull.source.id);
         }

@@ -4,6 +4,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hearsay_base::RoundTrip;
+
 use super::{Join, JoinAction, PARTNER_CONTACT_COUNT, Phase};
 use crate::member::{Generation, Liveness, Member, MemberId};
 use crate::rng::Rng;
@@ -51,8 +53,10 @@ pub(super) struct PendingAdmission {
 
 /// The running probes that check whether the owner of a contested name is still running.
 pub(super) struct NameProbes {
-    /// Time between the attempts of a probe.
+    /// Minimum time between the attempts of a probe.
     attempt_interval: Duration,
+    /// The round trip to the farthest peer.
+    round_trip: RoundTrip,
     rival: Option<NameRival>,
     admissions: Vec<PendingAdmission>,
     /// When an unsolicited report that this member's name is taken last triggered a probe.
@@ -64,7 +68,18 @@ impl NameProbes {
         // Keep the probe short, to leave most of the join timeout for the handshake and the download of the
         // state.
         let attempt_interval = ATTEMPT_INTERVAL_MAX.min(join_timeout / (OWNER_PROBE_ATTEMPTS + 6));
-        NameProbes { attempt_interval, rival: None, admissions: Vec::new(), owner_queried_at: None }
+        NameProbes {
+            attempt_interval,
+            round_trip: RoundTrip::NEAR,
+            rival: None,
+            admissions: Vec::new(),
+            owner_queried_at: None,
+        }
+    }
+
+    /// Stretches the probe to two round trips, so that a far owner does not lose its name.
+    fn attempt_interval(&self) -> Duration {
+        self.round_trip.timeout(self.attempt_interval * OWNER_PROBE_ATTEMPTS, 2) / OWNER_PROBE_ATTEMPTS
     }
 
     pub(super) fn deadline(&self) -> Mono {
@@ -84,6 +99,11 @@ pub(super) fn name_taken_message(owner: &Member) -> Message {
 }
 
 impl Join {
+    /// Sets the round trip to the farthest peer.
+    pub fn set_round_trip(&mut self, farthest: RoundTrip) {
+        self.names.round_trip = farthest;
+    }
+
     /// Probes the current owner of a joining member's name. If the owner responds, the joining member is
     /// rejected. Otherwise it is admitted with [`JoinAction::Admit`].
     pub(super) fn probe_owner(&mut self, now: Mono, joiner: &Member, owner: Member, rng: &mut Rng) {
@@ -98,7 +118,7 @@ impl Join {
     }
 
     fn query_owners(&mut self, now: Mono) {
-        let gap = self.names.attempt_interval;
+        let gap = self.names.attempt_interval();
         let mut silent = Vec::new();
         self.names.admissions.retain_mut(|a| {
             if a.probe.next_at > now {
@@ -120,7 +140,7 @@ impl Join {
     }
 
     fn query_rival(&mut self, now: Now, roster: &Roster) {
-        let gap = self.names.attempt_interval;
+        let gap = self.names.attempt_interval();
         let Some(rival) = self.names.rival.as_mut().filter(|o| o.probe.next_at <= now.mono) else { return };
         if rival.probe.attempts_left == 0 {
             let generation = rival.record.profile.generation;
@@ -209,6 +229,10 @@ impl Join {
             self.actions
                 .push_back(JoinAction::SendTo { to: record.address(), message: name_taken_message(&me) });
         } else if !older && (asked || self.may_probe_unsolicited(now.mono)) {
+            // A member that has not been admitted has measured nothing but this handshake.
+            if roster.live_count() == 1 {
+                self.names.round_trip = self.handshake_round_trip(now.mono, from);
+            }
             self.handle_name_rival(now, record, roster);
         }
     }

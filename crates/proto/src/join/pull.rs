@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hearsay_base::Backoff;
+use hearsay_base::{Backoff, RoundTrip};
 
+use super::near::NearSearch;
 use crate::member::MemberId;
 use crate::record::Tree;
 use crate::time::Mono;
@@ -36,11 +37,13 @@ pub(super) struct PullSource {
     pub(super) admitted: bool,
     /// Whether a stream to the peer has failed, so that the member list is downloaded by datagram instead.
     pub(super) stream_failed: bool,
+    /// The faster of the handshake and the first download request.
+    pub(super) round_trip: RoundTrip,
 }
 
 impl PullSource {
     pub(super) fn new((id, address): (MemberId, SocketAddr), admitted: bool) -> PullSource {
-        PullSource { id, address, admitted, stream_failed: false }
+        PullSource { id, address, admitted, stream_failed: false, round_trip: RoundTrip::NEAR }
     }
 }
 
@@ -64,6 +67,10 @@ pub(super) struct Pull {
     /// Number of peers that declined to serve the download, because they are still joining themselves.
     pub(super) refusals: u32,
     pub(super) retry_at: Mono,
+    /// When the first download request was sent, until a page arrives.
+    requested_at: Option<Mono>,
+    /// Set while the download waits for a nearer source.
+    pub(super) near_search: Option<NearSearch>,
     /// Whether a peer has agreed to announce this member to the rest of the cluster.
     pub(super) is_announced: bool,
     /// All records below this key hash have arrived.
@@ -90,6 +97,8 @@ impl Pull {
             streaming: false,
             refusals: 0,
             retry_at: Mono::FAR,
+            requested_at: None,
+            near_search: None,
             is_announced: false,
             cursor: 0,
             complete: false,
@@ -118,6 +127,9 @@ impl Pull {
     pub(super) fn record_pull_sent(&mut self, now: Mono, streaming: bool) {
         self.streaming = streaming;
         self.pages = 0;
+        if self.source.admitted && self.is_empty() {
+            self.requested_at.get_or_insert(now);
+        }
         self.restart_timeout(now);
     }
 
@@ -127,7 +139,7 @@ impl Pull {
             + if self.streaming {
                 STREAM_TIMEOUT
             } else if self.source.admitted {
-                PULL_TIMEOUT_STEP * (1 + self.tries)
+                self.source.round_trip.timeout(PULL_TIMEOUT_STEP, 1) * (1 + self.tries)
             } else {
                 ADMISSION_BACKOFF.delay(self.tries_total)
             };
@@ -154,6 +166,9 @@ impl Pull {
     /// request can be sent immediately.
     pub(super) fn add_page(&mut self, now: Mono, page: &Page) -> bool {
         let before = self.cursor;
+        if let Some(at) = self.requested_at.take() {
+            self.source.round_trip = self.source.round_trip.min(RoundTrip::new(now.since(at)));
+        }
         if self.out_of_order_pages.len() < OUT_OF_ORDER_PAGES_MAX || page.from <= self.cursor {
             let range = ArrivedPage { next: page.next, last: page.last, records: page.records.len() };
             self.out_of_order_pages.insert(page.from, range);

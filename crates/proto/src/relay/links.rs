@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::RoundTrip;
 use crate::bulk::{BulkStreams, StreamState};
 use crate::member::{MemberId, TAKES_BATCHES};
 use crate::output::StreamId;
@@ -108,6 +109,7 @@ pub(super) struct BatchLink {
     /// The span that asks this peer to collect a batch, once it has been used as a collector.
     collector_span: Option<Span>,
     probe_at: Mono,
+    round_trip: RoundTrip,
 }
 
 impl BatchLink {
@@ -120,6 +122,11 @@ impl BatchLink {
         self.collector_span = Some(span);
         self.without_backup.push_back(batch.clone());
         self.push(BatchCopy::new(batch, Some(span), true));
+    }
+
+    /// A new stream needs several round trips for its handshake, and again for TCP's slow start.
+    fn slow_timeout(&self) -> Duration {
+        self.round_trip.timeout(SLOW_LINK_TIMEOUT, 5)
     }
 
     fn next_backup_at(&self) -> Mono {
@@ -151,6 +158,7 @@ impl BatchLink {
     /// Opens the stream if a batch needs it. Returns `false` if the stream has failed; the caller must then
     /// call [`BatchLink::block`].
     pub fn connect(&mut self, now: Mono, to: MemberId, streams: &mut dyn BulkStreams) -> bool {
+        self.round_trip = streams.round_trip(to);
         if self.stream.is_some_and(|stream| streams.state(stream) == StreamState::Closed) {
             self.stream = None;
             // A stream that was closed for being idle has not failed.
@@ -165,7 +173,7 @@ impl BatchLink {
         let Some(stream) = self.stream else { return self.queue.is_empty() };
         self.connecting_since.take_if(|_| streams.state(stream) != StreamState::Connecting);
         self.health == LinkHealth::Blocked
-            || self.connecting_since.is_none_or(|since| now < since + SLOW_LINK_TIMEOUT)
+            || self.connecting_since.is_none_or(|since| now < since + self.slow_timeout())
     }
 
     /// Marks the peer as unreachable by stream. Returns its queued and unacknowledged batches, which must be
@@ -233,7 +241,7 @@ impl BatchLink {
         let SentMessage { sent_at, copies, .. } = self.in_flight.pop_front()?;
         self.without_backup.retain(|batch| copies.iter().all(|copy| copy.batch.number != batch.number));
         let is_behind = self.health == LinkHealth::Lagging && self.queue.len() > WINDOW_BATCHES;
-        let lags = is_refused || is_behind || now >= sent_at + SLOW_LINK_TIMEOUT;
+        let lags = is_refused || is_behind || now >= sent_at + self.slow_timeout();
         self.health = if lags { LinkHealth::Lagging } else { LinkHealth::Good };
         Some(copies)
     }
@@ -242,7 +250,7 @@ impl BatchLink {
     /// forwarded, so that other peers can forward them instead.
     pub fn reassign_if_late(&mut self, now: Mono) -> Vec<BatchDelivery> {
         if self.health != LinkHealth::Good
-            || self.in_flight.front().is_none_or(|sent| now < sent.sent_at + SLOW_LINK_TIMEOUT)
+            || self.in_flight.front().is_none_or(|sent| now < sent.sent_at + self.slow_timeout())
         {
             return Vec::new();
         }
@@ -269,7 +277,7 @@ impl BatchLink {
         let connecting = self.connecting_since.filter(|_| self.health != LinkHealth::Blocked);
         let sent =
             self.in_flight.front().map(|sent| sent.sent_at).filter(|_| self.health == LinkHealth::Good);
-        connecting.or(sent).map_or(Mono::FAR, |since| since + SLOW_LINK_TIMEOUT).min(self.next_backup_at())
+        connecting.or(sent).map_or(Mono::FAR, |since| since + self.slow_timeout()).min(self.next_backup_at())
     }
 }
 
@@ -286,6 +294,10 @@ mod tests {
     impl BulkStreams for Sizes {
         fn open(&mut self, _: MemberId, _: u64) -> Option<StreamId> {
             Some(STREAM)
+        }
+
+        fn round_trip(&self, _: MemberId) -> RoundTrip {
+            RoundTrip::NEAR
         }
 
         fn state(&self, _: StreamId) -> StreamState {

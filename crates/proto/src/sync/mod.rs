@@ -32,6 +32,7 @@ use self::schedule::{Schedule, SessionPlan};
 use self::session::{Session, SessionFindings};
 use self::streams::{SyncStream, record_timeout};
 
+use crate::RoundTrip;
 use crate::budget::Budget;
 use crate::config::Config;
 use crate::member::MemberId;
@@ -169,6 +170,8 @@ pub struct Sync {
     max_payload: usize,
     /// The response timeout for requests sent by datagram.
     datagram_timeout: Duration,
+    /// The round trip to the farthest peer.
+    round_trip: RoundTrip,
     schedule: Schedule,
     /// Tracks how long this member's entries have been behind its peers'. The engine records the results of
     /// comparisons here.
@@ -202,6 +205,7 @@ impl Sync {
         Sync {
             max_payload: config.base_max_payload(),
             datagram_timeout: answer_wait(config.rtt_initial),
+            round_trip: RoundTrip::NEAR,
             schedule: Schedule::new(config.anti_entropy),
             lag: Lag::default(),
             session: None,
@@ -224,6 +228,11 @@ impl Sync {
     /// Sets the longest recent round-trip time, which determines the response timeout ([`answer_wait`]).
     pub fn set_rtt(&mut self, rtt_max: Duration) {
         self.datagram_timeout = answer_wait(rtt_max);
+    }
+
+    /// Sets the round trip to the farthest peer, which the timeouts of streams follow.
+    pub fn set_round_trip(&mut self, farthest: RoundTrip) {
+        self.round_trip = farthest;
     }
 
     /// Sets whether anti-entropy skips the keys that this member lacks, because its store is full (`S12`).
@@ -637,11 +646,11 @@ impl Sync {
         while self.session.is_none() {
             let Some(plan) = self.schedule.take_due(now.mono) else { return };
             let requested = self.last_requester[plan.tree as usize];
-            if let Some((_, at)) =
-                requested.filter(|(by, at)| *by == plan.peer && now.mono < *at + PEER_SESSION_TTL)
-            {
+            if let Some((_, at)) = requested.filter(|(by, at)| {
+                *by == plan.peer && now.mono < *at + self.round_trip.timeout(PEER_SESSION_TTL, 1)
+            }) {
                 // Wait for the peer's own session, which repairs both directions.
-                self.schedule.postpone(plan, at + PEER_SESSION_TTL);
+                self.schedule.postpone(plan, at + self.round_trip.timeout(PEER_SESSION_TTL, 1));
                 continue;
             }
             // Cancel the session if the local root has changed since the comparison, unless the difference is

@@ -93,7 +93,7 @@ impl Sync {
         if self.sync_streams.is_empty() {
             self.datagram_timeout
         } else {
-            self.datagram_timeout.max(STREAM_RESPONSE_TIMEOUT_MIN)
+            self.datagram_timeout.max(self.round_trip.timeout(STREAM_RESPONSE_TIMEOUT_MIN, 3))
         }
     }
 
@@ -125,7 +125,8 @@ impl Sync {
             let is_needed =
                 is_used || !sync_stream.outgoing.is_empty() || self.fetches.outstanding_count(peer) > 0;
             if state == StreamState::Closed
-                || !is_needed && sync_stream.active_at + STREAM_IDLE_TIMEOUT <= now.mono
+                || !is_needed
+                    && sync_stream.active_at + self.round_trip.timeout(STREAM_IDLE_TIMEOUT, 3) <= now.mono
             {
                 if remove_and_shrink(&mut self.sync_streams, &peer)
                     .is_some_and(|sync_stream| !sync_stream.has_received)

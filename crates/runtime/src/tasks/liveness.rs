@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hearsay_base::Backoff;
+use hearsay_proto::RoundTrip;
 use hearsay_proto::gossip::ConnectionPeer;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::output::SeedCheck;
@@ -51,7 +52,7 @@ const INCOMING_CONNECTION_TTL: Duration = Duration::from_secs(600);
 /// Delays in ms before successive checks of whether a peer's ports have closed. Checks are repeated because
 /// the kernel closes an exiting process's sockets one by one, and packets can be lost.
 pub(crate) const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
-/// Timeout of one TCP port check.
+/// Minimum timeout of one TCP port check.
 const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeouts in ms for successive UDP probes, each of which waits for the ICMP error that shows a closed port.
 /// An exiting process may still have the port open during the first probes.
@@ -358,13 +359,16 @@ pub(crate) async fn confirm_exit(shared: Arc<Shared>, id: MemberId) {
 
 /// Checks a member's ports after each of `pauses`, until a result is conclusive.
 async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> PortStatus {
+    let round_trip = shared.with(|gossip, _| gossip.round_trip_to(id)).unwrap_or_default();
     for pause in pauses {
         // Even a zero sleep would wait for tokio's next millisecond tick.
         if *pause > 0 {
             sleep(Duration::from_millis(*pause)).await;
         }
         let Some(at) = address_of(shared, id) else { break };
-        match check_ports_once(shared, id, at).await {
+        // Later checks wait longer, because a dead member has no measured round trip.
+        let wait = round_trip.timeout(PORT_CHECK_TIMEOUT.max(Duration::from_millis(*pause)), 2);
+        match check_ports_once(shared, id, at, wait).await {
             PortStatus::Unknown => {}
             port_status => return port_status,
         }
@@ -378,17 +382,19 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
     if shared.faults.is_cut(check.at) {
         return;
     }
-    match timeout(PORT_CHECK_TIMEOUT, connect_once(check.at)).await {
+    let began = Instant::now();
+    match timeout(RoundTrip::SUPPORTED.timeout(PORT_CHECK_TIMEOUT, 1), connect_once(check.at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-            if matches!(is_datagram_refused(check.at).await, Ok(true)) {
+            if matches!(is_datagram_refused(check.at, RoundTrip::new(began.elapsed())).await, Ok(true)) {
                 let _ = shared.with(|gossip, now| gossip.handle_seed_refused(now, check));
                 shared.wake.set();
             }
         }
         // A member waits for the first byte, whereas a proxy without a backend closes the connection.
         Ok(Ok(socket)) => {
+            let wait = RoundTrip::new(began.elapsed()).timeout(PORT_CHECK_TIMEOUT, 1);
             let is_empty_proxy = shared.diagnostics.is_empty_proxy(Instant::now(), check.at)
-                || matches!(timeout(PORT_CHECK_TIMEOUT, socket.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
+                || matches!(timeout(wait, socket.peek(&mut [0])).await, Ok(Ok(0) | Err(_)));
             if is_empty_proxy {
                 let _ = shared.with(|gossip, _| gossip.handle_empty_proxy(check));
                 shared.wake.set();
@@ -398,28 +404,27 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
     }
 }
 
-async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr) -> PortStatus {
-    match timeout(PORT_CHECK_TIMEOUT, connect_once(at)).await {
+async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr, wait: Duration) -> PortStatus {
+    let began = Instant::now();
+    match timeout(wait, connect_once(at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-            if matches!(is_datagram_refused(at).await, Ok(true)) {
+            if matches!(is_datagram_refused(at, RoundTrip::new(began.elapsed())).await, Ok(true)) {
                 PortStatus::Exited
             } else {
                 PortStatus::Unknown
             }
         }
-        Ok(Ok(mut socket)) => {
-            match timeout(PORT_CHECK_TIMEOUT, identify(shared, &mut socket, IDENTIFY)).await {
-                Ok(Some((end, _))) if end.id == id => PortStatus::Running,
-                Ok(Some(_)) => PortStatus::Exited,
-                _ => PortStatus::Unknown,
-            }
-        }
+        Ok(Ok(mut socket)) => match timeout(wait, identify(shared, &mut socket, IDENTIFY)).await {
+            Ok(Some((end, _))) if end.id == id => PortStatus::Running,
+            Ok(Some(_)) => PortStatus::Exited,
+            _ => PortStatus::Unknown,
+        },
         _ => PortStatus::Unknown,
     }
 }
 
 /// Whether the UDP port is closed. Only a connected socket receives the ICMP error.
-async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
+async fn is_datagram_refused(at: SocketAddr, round_trip: RoundTrip) -> io::Result<bool> {
     let any = if at.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
     socket.connect(at).await?;
@@ -429,7 +434,9 @@ async fn is_datagram_refused(at: SocketAddr) -> io::Result<bool> {
         if let Err(error) = socket.send(&[]).await {
             return Ok(is_refusal(error.kind()));
         }
-        let answered = timeout(Duration::from_millis(time), recv_or_error(&socket)).await;
+        // The error for an earlier probe counts too, so the probes share the wait for a far host.
+        let wait = Duration::from_millis(time).max(round_trip.timeout(Duration::ZERO, 1) / 2);
+        let answered = timeout(wait, recv_or_error(&socket)).await;
         // Wine records the refusal without making the socket ready.
         if let Some(error) = answered.map_or_else(|_| socket.take_error(), |received| Ok(received.err()))? {
             return Ok(is_refusal(error.kind()));
@@ -483,7 +490,7 @@ mod tests {
     }
 
     async fn port_status(id: MemberId, at: SocketAddr) -> PortStatus {
-        check_ports_once(&without_driver(&sockets(), &keys()), id, at).await
+        check_ports_once(&without_driver(&sockets(), &keys()), id, at, PORT_CHECK_TIMEOUT).await
     }
 
     #[cfg_attr(not(target_os = "linux"), ignore = "relies on how Linux refuses a datagram")]
@@ -548,14 +555,18 @@ mod tests {
         let at = theirs.local;
         let answering = tokio::spawn(async move { listening(&shared, theirs.tcp).await });
         let checker = without_driver(&sockets(), &keys());
-        assert_eq!(check_ports_once(&checker, id, at).await, PortStatus::Running);
+        assert_eq!(check_ports_once(&checker, id, at, PORT_CHECK_TIMEOUT).await, PortStatus::Running);
         assert_eq!(
-            check_ports_once(&checker, OTHER, at).await,
+            check_ports_once(&checker, OTHER, at, PORT_CHECK_TIMEOUT).await,
             PortStatus::Exited,
             "another member has the port"
         );
         let outsider = without_driver(&sockets(), &[[4; 32]]);
-        assert_eq!(check_ports_once(&outsider, OTHER, at).await, PortStatus::Unknown, "of another cluster");
+        assert_eq!(
+            check_ports_once(&outsider, OTHER, at, PORT_CHECK_TIMEOUT).await,
+            PortStatus::Unknown,
+            "of another cluster"
+        );
         answering.abort();
     }
 

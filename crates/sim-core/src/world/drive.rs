@@ -157,7 +157,7 @@ impl World {
             1 + u32::from(self.network.duplicate > 0.0 && self.net_rng.chance(self.network.duplicate));
         let source = self.address(from);
         for _ in 0..copies {
-            let mut delay = queueing + self.network.draw_delay(&mut self.net_rng);
+            let mut delay = queueing + self.network.draw_path_delay(&mut self.net_rng, from, target);
             if self.network.reorder > 0.0 && self.net_rng.chance(self.network.reorder) {
                 delay += self.net_rng.up_to(self.network.reorder_by);
             }

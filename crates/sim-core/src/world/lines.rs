@@ -156,7 +156,7 @@ impl World {
             if has_left {
                 self.command(other, |g, now| g.handle_connection(now, id, false));
             } else {
-                let delay = self.network.draw_delay(&mut self.net_rng);
+                let delay = self.network.draw_path_delay(&mut self.net_rng, host, other);
                 self.queue.push(
                     self.now + delay,
                     SimEvent::LineEnd { host: other, from: host, runs, id, tries: 0 },
@@ -305,7 +305,8 @@ impl World {
                 *took += ANSWER;
                 return false;
             }
-            *took += self.network.draw_delay(&mut self.net_rng) + self.network.draw_delay(&mut self.net_rng);
+            *took += self.network.draw_path_delay(&mut self.net_rng, host, other)
+                + self.network.draw_path_delay(&mut self.net_rng, other, host);
         }
         true
     }

@@ -44,7 +44,8 @@ pub(super) struct Conn {
 
 impl World {
     pub(super) fn open_stream(&mut self, host: usize, stream: StreamId, to: SocketAddr) {
-        let delay = self.network.draw_delay(&mut self.net_rng) * 2;
+        let target = self.host_at(to).unwrap_or(host);
+        let delay = self.network.draw_path_delay(&mut self.net_rng, host, target) * 2;
         let runs = self.hosts[host].runs;
         self.queue.push(self.now + delay, SimEvent::Connect { from: host, stream, to, runs });
     }
@@ -103,7 +104,7 @@ impl World {
     /// Draws the time that a frame needs to its receiver, with the repetition of lost segments, but without
     /// the time to send its bytes.
     pub(super) fn frame_delay(&mut self, from: usize, to: usize, bytes: usize) -> Duration {
-        let mut delay = self.network.draw_delay(&mut self.net_rng);
+        let mut delay = self.network.draw_path_delay(&mut self.net_rng, from, to);
         for _ in 0..bytes / SEGMENT_BYTES + 1 {
             if self.network.draw_lost(&mut self.net_rng, from, to) {
                 delay += RETRANSMIT;
@@ -154,7 +155,8 @@ impl World {
     pub(super) fn close_stream(&mut self, host: usize, stream: StreamId) {
         let Some((conn, forward)) = self.by_stream.remove(&(host, stream)) else { return };
         self.conns[conn].ends[usize::from(!forward)].open = false;
-        let delay = self.network.draw_delay(&mut self.net_rng);
+        let peer = self.conns[conn].ends[usize::from(forward)].host;
+        let delay = self.network.draw_path_delay(&mut self.net_rng, host, peer);
         let own = &self.conns[conn].ends[usize::from(!forward)];
         let after = (own.arrives_at + Duration::from_nanos(1)).max(own.free_at.max(self.now) + delay);
         self.queue.push(after, SimEvent::Closed { conn, forward });

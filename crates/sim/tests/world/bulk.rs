@@ -185,10 +185,11 @@ fn a_limit_that_the_user_sets_holds_for_batches_and_datagrams_together() {
 }
 
 #[test]
-fn no_batches_are_sent_in_a_wan_or_beside_a_member_without_the_tree() {
+fn no_batches_are_sent_under_a_low_bandwidth_limit_or_beside_a_member_without_the_tree() {
     let mut push = Config::lan();
     push.gossip.mode = Mode::Push;
-    for (config, other) in [(Config::wan(), Config::wan()), (Config::lan(), push)] {
+    let limited = Config { bytes_per_second_max: 256_000, ..Config::wan() };
+    for (config, other) in [(limited.clone(), limited), (Config::lan(), push)] {
         let mut world = World::new(1, 3, config);
         world.configure(2, other);
         world.start_all(Duration::from_secs(1));

@@ -4,6 +4,7 @@
 mod budget;
 mod bulk;
 mod busy;
+mod distance;
 mod ephemeral;
 mod full;
 mod identity;

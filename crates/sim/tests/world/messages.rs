@@ -20,7 +20,7 @@ fn histories_that_once_failed() {
         25, 6_000_054, 6_000_083, 6_001_004, 6_001_084, 22_006_467, 25_003_974, 28_004_195, 29_000_012,
         30_000_717, 32_001_775, 33_001_974,
     ] {
-        let (_, failures) = run(seed, Options::default());
+        let (_, failures) = run(seed, Options { is_one_region: true, ..Options::default() });
         assert!(failures.is_empty(), "seed {seed}: {failures:?}");
     }
 }

@@ -447,6 +447,8 @@ impl Gossip {
         {
             Some(LockEvent::Granted { request, token }) => {
                 self.record_group_has_granted(now);
+                self.join.metrics.locks_before_catch_up +=
+                    u64::from(self.health.heal.has_abandoned_catch_up(now.mono));
                 self.emit(Event::LockGranted { request, token });
             }
             Some(LockEvent::Lost { request }) => self.emit(Event::LockLost { request }),

@@ -399,7 +399,9 @@ impl Relay {
         let Batches { links, to_route, by_datagram, unsent, .. } = &mut self.batches;
         links.retain(|&id, link| {
             let is_live = roster.is_live(id);
+            let was_good = is_live && link.health == LinkHealth::Good;
             if !is_live || !link.connect(now, id, streams) {
+                self.metrics.peers_bypassed += u64::from(was_good);
                 for mut copy in link.block() {
                     to_route.extend(copy.take_forwarding());
                     let own =
@@ -413,6 +415,7 @@ impl Relay {
                 return is_live;
             }
             to_route.extend(link.reassign_if_late(now));
+            self.metrics.peers_bypassed += u64::from(was_good && link.health != LinkHealth::Good);
             for BatchCopy { batch, .. } in link.send(now, streams).unwrap_or_default() {
                 unsent.remove(&batch.number);
                 self.metrics.records_sent += batch.count as u64;

@@ -246,7 +246,8 @@ impl World {
     fn run_messenger_action(&mut self, host: usize, action: MessengerAction) {
         match action {
             MessengerAction::Open { peer, stream } => {
-                let delay = self.network.draw_delay(&mut self.net_rng) * 3;
+                let target = self.host_at(peer.address).unwrap_or(host);
+                let delay = self.network.draw_path_delay(&mut self.net_rng, host, target) * 3;
                 let runs = self.hosts[host].runs;
                 let dial = SimEvent::MessageDial { host, runs, peer, stream, since: self.now };
                 self.queue.push(self.now + delay, dial);
@@ -390,7 +391,9 @@ impl World {
     }
 
     fn put_back(&mut self, stream: u64, frame: Vec<u8>) {
-        let delay = self.network.draw_delay(&mut self.net_rng);
+        let ends = self.message_streams.all.get(&stream).map(|own| (own.acceptor.host, own.opener.host));
+        let (from, to) = ends.unwrap_or_default();
+        let delay = self.network.draw_path_delay(&mut self.net_rng, from, to);
         let Some(own) = self.message_streams.all.get_mut(&stream).filter(|own| !own.is_orphan) else {
             return;
         };

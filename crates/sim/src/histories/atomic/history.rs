@@ -29,6 +29,10 @@ pub fn run(seed: u64, without: Option<UpdateRule>, trace: bool) -> (Figures, Opt
     config.detector.patience = Duration::from_millis([4_000, 4_000, 2_000, 500, 100][(seed % 5) as usize]);
     let mut users = Users::new(seed, members, members, config);
     (users.without, users.trace) = (without, trace);
+    // The shorter patiences are below the round trips between regions.
+    if seed % 5 == 1 {
+        users.world.network.draw_regions(seed);
+    }
     let gap_ms = [100, 500, 2_000][users.rng.below(3)];
     let mut history = History { users, gap_ms };
     (0..members).for_each(|host| history.set_clock(host));

@@ -188,3 +188,28 @@ fn consecutive_updates_take_at_most_twice_as_long_as_a_single_one() {
         assert!(consecutive <= single * 2, "{members} members: {consecutive:?} against {single:?}");
     }
 }
+
+#[test]
+fn updates_at_a_distance_take_three_round_trips_and_survive_loss() {
+    const ROUND_TRIP: Duration = Duration::from_millis(400);
+    for config in [Config::lan(), Config::wan()] {
+        let mut users = Users::new(1, 6, 6, config);
+        users.world.network.set_regions(&[ROUND_TRIP / 4; 3], |host| host % 3);
+        users.run_for(secs(15));
+        users.call(0, 0, Kind::Change);
+        users.run_for(secs(20));
+        let host = (users.coordinator().unwrap() + 1) % 6;
+        users.call(host, 0, Kind::Change);
+        users.run_for(secs(4));
+        users.call(host, 0, Kind::Change);
+        users.run_for(ROUND_TRIP * 7 / 2);
+        assert_eq!(users.figures.of("resolved"), 3, "one each for the lock, the read and the write");
+
+        users.world.network.loss = crate::Loss::Independent(0.01);
+        for _ in 0..10 {
+            (0..6).for_each(|host| _ = users.call(host, 0, Kind::Change));
+            users.run_for(secs(30));
+        }
+        assert_eq!((users.figures.of("resolved"), users.failure), (63, None));
+    }
+}

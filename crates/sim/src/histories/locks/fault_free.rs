@@ -26,7 +26,9 @@ fn fail(c: &Cluster, text: String) {
 /// which takes a few round trips. Where a term has few tokens, the next one must be on disks first: two
 /// batches, each of which takes up to three times the least.
 fn soon(c: &Cluster) -> Duration {
-    Duration::from_millis(700) + 12 * c.world.network.delay + 6 * c.disk_latency()
+    Duration::from_millis(700)
+        + 12 * (c.world.network.delay + c.world.network.distance_max())
+        + 6 * c.disk_latency()
 }
 
 fn any(c: &mut Cluster) -> usize {

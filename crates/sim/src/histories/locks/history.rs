@@ -366,7 +366,7 @@ pub fn small_tables(config: &mut Config, rng: &mut Rng) {
     }
 }
 
-/// Runs one random history. In every fourth one nothing fails.
+/// Runs one random history. In every fourth one nothing fails, and another fourth spans regions.
 pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     if seed % 4 == 3 {
         return fault_free::run(seed, options);
@@ -384,6 +384,9 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     c.check.borrow_mut().same_seeds = true;
     c.world.network.draw_quality(&mut rng, &[0.0, 0.01, 0.03, 0.2]);
     c.world.network.reorder_by = Duration::from_secs([1, 3, 10][rng.below(3)]);
+    if seed % 4 == 1 {
+        c.world.network.draw_regions(seed);
+    }
     let disks = rng.chance(0.5);
     if disks {
         c.add_disks(Duration::from_millis([1, 20, 300][rng.below(3)]));

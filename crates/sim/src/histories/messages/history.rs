@@ -51,6 +51,8 @@ pub struct Options {
     /// Three of four broadcasts carry their number as trace context. A lost context counts in `lagged`, so
     /// that check is less exact.
     pub contexts: bool,
+    /// Keeps all members in one region. By default every fourth history spans regions.
+    pub is_one_region: bool,
 }
 
 pub(super) fn ms(ms: usize) -> Duration {
@@ -109,8 +111,10 @@ impl History {
             |other: &usize| self.world.gossip(*other).is_some_and(|gossip| view.contains(&gossip.id()));
         let known: BTreeSet<Run> =
             self.living().into_iter().filter(known).map(|other| self.run_of(other)).collect();
-        self.world.leave(host, LEAVE);
-        self.ends.insert((self.world.now + LEAVES_FOR, run, End::Leave));
+        // Like the default timeout of `leave()`, this one grows with distance.
+        let longer = self.world.network.distance_max() * 2 * 16;
+        self.world.leave(host, LEAVE + longer);
+        self.ends.insert((self.world.now + LEAVES_FOR + longer, run, End::Leave));
         // A member that leaves still answers others, and ends its own calls only when it stops.
         self.talk.record_awake(host, Mono::FAR);
         if self.is_fault_free {
@@ -452,6 +456,9 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
     // Some senders are faster than their slowest receivers.
     world.queue_bytes = (!is_fault_free && rng.chance(0.2)).then_some(QUEUE_BYTES);
     world.network.draw_quality(&mut rng, &[0.0, 0.01, 0.2]);
+    if seed % 4 == 1 && !options.is_one_region {
+        world.network.draw_regions(seed);
+    }
     if is_fault_free {
         (world.network.loss, world.network.duplicate) = (Loss::Independent(0.0), 0.0);
     }

@@ -1,5 +1,6 @@
 mod anew;
 mod bootstrap;
+mod distance;
 mod exits;
 mod placement;
 

@@ -1,0 +1,115 @@
+//! Locks and elections between regions.
+
+use std::time::Duration;
+
+use hearsay_proto::Config;
+
+use super::Cluster;
+use crate::Loss;
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+const ROUND_TRIP: Duration = Duration::from_millis(400);
+
+/// A cluster in three regions, whose first member has taken and released a lock.
+fn regions(seed: u64, hosts: usize, config: Config, round_trip: Duration, loss: f64) -> Cluster {
+    let mut c = Cluster::new(seed, hosts, config, true);
+    c.world.network.set_regions(&[round_trip / 4; 3], |host| host % 3);
+    c.world.network.loss = Loss::Independent(loss);
+    (0..hosts).for_each(|host| c.start(host));
+    c.run_for(SECOND * 15);
+    let request = acquire(&mut c, 0, 1, SECOND * 15);
+    c.release(0, request);
+    c.run_for(SECOND * 15);
+    c
+}
+
+#[track_caller]
+fn acquire(c: &mut Cluster, host: usize, key: u128, within: Duration) -> u64 {
+    let request = c.lock(host, key, SECOND * 60).unwrap();
+    let is_granted = |c: &Cluster| c.check.borrow().granted.iter().any(|g| (g.1, g.2) == (host, request));
+    c.run_up_to(within, MS * 10, is_granted);
+    assert_eq!(c.check.borrow().failure, None);
+    assert!(is_granted(c), "host {host} has no lock after {within:?}: {}", c.states());
+    request
+}
+
+fn profiles_and_seeds(seeds: u64) -> impl Iterator<Item = (Config, u64)> {
+    (0..seeds).flat_map(|seed| [(Config::lan(), seed), (Config::wan(), seed)])
+}
+
+#[test]
+fn first_lock_of_an_idle_cluster_takes_three_round_trips_and_the_next_takes_one() {
+    for (config, seed) in profiles_and_seeds(4) {
+        let retry = Duration::from_micros(config.locks.retry);
+        let mut c = regions(seed, 6, config, ROUND_TRIP, 0.0);
+        let far = (c.coordinator().unwrap() + 1) % 6;
+        // The request, the lease and the holder list, which may wait for a renewal that is in flight.
+        acquire(&mut c, far, 2, ROUND_TRIP * 7 / 2 + retry);
+        for key in 3..20 {
+            acquire(&mut c, far, key, ROUND_TRIP * 9 / 8);
+        }
+    }
+}
+
+#[test]
+fn far_voters_replace_a_coordinator_whose_host_fails() {
+    for (config, seed) in profiles_and_seeds(6) {
+        let lease = Duration::from_micros(config.locks.lease);
+        let mut c = regions(seed, 3, config, ROUND_TRIP, 0.01);
+        let coordinator = c.coordinator().unwrap();
+        acquire(&mut c, coordinator, 2, SECOND * 5);
+        c.world.network.partition(|host| u32::from(host == coordinator));
+        acquire(&mut c, (coordinator + 1) % 3, 2, lease + ROUND_TRIP * 12);
+    }
+}
+
+#[test]
+fn far_holders_keep_their_locks_under_loss_and_when_the_coordinator_leaves() {
+    for (config, seed) in profiles_and_seeds(4) {
+        let mut c = regions(seed, 3, config, ROUND_TRIP, 0.01);
+        (0..3).for_each(|host| _ = acquire(&mut c, host, 10 + host as u128, SECOND * 5));
+        c.run_for(SECOND * 120 + MS * 500 * seed as u32);
+        c.leave(c.coordinator().unwrap());
+        c.run_for(SECOND * 20);
+        assert_eq!(c.lost, [], "seed {seed}");
+    }
+}
+
+#[test]
+fn far_holders_keep_their_locks_when_the_coordinator_crashes() {
+    let mut lost = Vec::new();
+    for (config, seed) in profiles_and_seeds(8) {
+        let session = config.locks.session;
+        let mut c = regions(seed, 3, config, ROUND_TRIP, 0.0);
+        let coordinator = c.coordinator().unwrap();
+        (1..3).for_each(|next| _ = acquire(&mut c, (coordinator + next) % 3, 10 + next as u128, SECOND * 5));
+        c.run_for(SECOND * 10 + MS * 250 * seed as u32);
+        c.crash(coordinator);
+        c.run_for(SECOND * 20);
+        lost.extend(c.lost.iter().map(|_| (session, seed)));
+    }
+    assert_eq!(lost, []);
+}
+
+#[test]
+fn far_waiter_keeps_its_place_in_the_queue() {
+    let mut c = regions(1, 3, Config::lan(), ROUND_TRIP, 0.0);
+    let near = c.coordinator().unwrap();
+    for key in 2..10 {
+        let held = acquire(&mut c, near, key, SECOND * 5);
+        for host in [(near + 1) % 3, near] {
+            c.lock(host, key, SECOND * 60);
+            c.run_for(SECOND * 3 / 2);
+        }
+        c.release(near, held);
+        c.run_for(SECOND * 3);
+        assert_eq!(c.check.borrow().held[&key][0].host, (near + 1) % 3);
+    }
+}
+
+#[test]
+fn locks_bootstrap_at_twice_the_supported_distance() {
+    let mut c = regions(1, 6, Config::lan(), ROUND_TRIP * 2, 0.01);
+    acquire(&mut c, 1, 2, SECOND * 10);
+}
