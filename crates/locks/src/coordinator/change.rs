@@ -121,6 +121,12 @@ impl Coordinator {
                     || !lacks_state(id) && self.progress.get(id).is_some_and(|s| s.agrees_to_change)
             };
             if change.voters.iter().all(ready) && self.all_voters_informed(context, |s| s.agrees_to_change) {
+                // A new term makes each holder report its locks again. After a failover, far holders have too
+                // little of their leases left for that, so they are acknowledged first.
+                let awaits_holders = self.recovery.is_some() || !self.pending_acks.is_empty();
+                if awaits_holders && context.now < change.since + context.voter_timeout(0, 2) {
+                    return None;
+                }
                 let voters = if survivor.is_some() { term.voters.clone() } else { change.voters.clone() };
                 return Some(Term { voters, merged_into: survivor.map(Box::new), ..next });
             }

@@ -109,6 +109,16 @@ impl Locks {
         self.random_between(50 * MS, self.voter_timeout(400 * MS, 2))
     }
 
+    /// Postpones this voter's own campaign after it has promised its vote. A far candidate needs two more
+    /// round trips, during which a higher ballot would make it start over.
+    pub(super) fn yield_to_far_candidate(&mut self) {
+        if self.voter_round_trip().is_far() {
+            self.campaign = None;
+            let until = self.now + self.voter_timeout(0, 2);
+            self.vote.campaign_at = self.vote.campaign_at.map(|at| at.max(until));
+        }
+    }
+
     fn begin_campaign(&mut self, term: &Term) {
         let gone = self.lost_voters();
         let heirs = if gone.is_empty() { BTreeSet::new() } else { self.possible_heirs(term) };
@@ -148,8 +158,7 @@ impl Locks {
                 let wait = if counts_as_exited { wait.min(EXIT_SPREAD_DELAY) } else { wait };
                 self.campaign = None;
                 self.vote.highest_ballot = self.vote.highest_ballot.max(ballot.0);
-                self.vote.campaign_at =
-                    Some(self.now + wait + self.random_between(20 * MS, self.voter_timeout(200 * MS, 1)));
+                self.vote.campaign_at = Some(self.now + wait + self.random_between(20 * MS, 200 * MS));
             }
         } else if self.coordinator.is_some() && ballot.0 > 0 {
             self.with_coordinator(|coordinator, _| coordinator.is_preempted = true);

@@ -322,7 +322,8 @@ impl Locks {
         let next = (client.beat_at + every).min(compare.max(client.beat_at + self.config.retry));
         // Delay the heartbeat while a request or release is in flight, because its checksum would differ from
         // the coordinator's.
-        let delay = self.coordinator_round_trip().timeout_micros(self.retry_interval(), 1);
+        let trips = if client.is_beat_pending { 1 } else { 2 };
+        let delay = self.coordinator_round_trip().timeout_micros(self.retry_interval(), trips);
         if client.requests.unacked.is_empty() { next } else { next + delay }
     }
 

@@ -320,7 +320,13 @@ impl Locks {
             Body::Renewed { sent, at, steady, list } => self.with_coordinator(|coordinator, context| {
                 coordinator.handle_renewed(context.now, from, (sent, at), steady, list);
             }),
-            Body::Prepare { ballot, gone } => self.handle_prepare(from, ballot, &gone),
+            Body::Prepare { ballot, gone } => {
+                let before = self.vote.promised;
+                self.handle_prepare(from, ballot, &gone);
+                if from != self.id && self.vote.promised > before {
+                    self.yield_to_far_candidate();
+                }
+            }
             Body::Promise { ballot: Ballot(0, voter), accepted: Some(accepted), .. } => {
                 self.handle_saved_proposal(voter, accepted);
             }

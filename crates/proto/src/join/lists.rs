@@ -147,7 +147,9 @@ impl Join {
         } else {
             pull.change_source(PullSource::new((by.id(), by.address()), true));
         }
-        pull.source.round_trip = round_trip;
+        // This WELCOME may answer a repeated HELLO of the first handshake with the seed.
+        let seed = self.welcomed_by.filter(|seed| seed.id == by.id());
+        pull.source.round_trip = seed.map_or(round_trip, |seed| seed.round_trip.max(round_trip));
         self.send_pull(now, roster);
     }
 

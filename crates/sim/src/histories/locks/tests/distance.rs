@@ -81,7 +81,9 @@ fn far_holders_keep_their_locks_when_the_coordinator_crashes() {
     let mut lost = Vec::new();
     for (config, seed) in profiles_and_seeds(8) {
         let session = config.locks.session;
-        let mut c = regions(seed, 3, config, ROUND_TRIP, 0.0);
+        // The failover must fit into the session lease.
+        let round_trip = if session == Config::wan().locks.session { ROUND_TRIP } else { MS * 250 };
+        let mut c = regions(seed, 3, config, round_trip, 0.0);
         let coordinator = c.coordinator().unwrap();
         (1..3).for_each(|next| _ = acquire(&mut c, (coordinator + next) % 3, 10 + next as u128, SECOND * 5));
         c.run_for(SECOND * 10 + MS * 250 * seed as u32);
