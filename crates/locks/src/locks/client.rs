@@ -456,6 +456,10 @@ impl Locks {
         if at >= self.client.synced_at && self.client.is_sync_pending && self.client.sync_sent_at > 0 {
             (self.client.needs_sync, self.client.is_sync_pending) = (false, false);
             self.client.must_send_history = false;
+            if self.voter_round_trip().is_far() && !self.client.holds_any_lock() {
+                // An immediate heartbeat would cross the grant, and its outdated checksum would cost a resync.
+                self.client.beat_at = self.now;
+            }
             // The ack does not cover requests made after the SYNC was sent.
             let synced_below = if self.config.lacks(LockRule::AckOnlyListed) {
                 u64::MAX
