@@ -1,6 +1,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
+import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { commandsOn, scratch } from '../support/backups.js'
 import { start } from '../support/cli.js'
@@ -65,6 +66,26 @@ test('a restore fails if a live member does not confirm, but writes all keys', a
   t.is(code, 1)
   t.regex(stderr, /not confirmed: no acknowledgement from small/)
   t.is(a.state.size, 3_000)
+})
+
+test('a repeated restore of counters still fails while a live member lacks them', async (t) => {
+  await using source = await Cluster.start()
+  for (let i = 0; i < 250; i++) counters(source, 'usage').add(`user/${i}`, 1)
+  const { stdout: backup } = await (await commandsOn(source))(['backup', '-'])
+  await using a = await Cluster.start({ logger: {} })
+  await using small = await Cluster.start({
+    name: 'small',
+    seeds: [a.self.address],
+    limits: { entriesMax: 100 },
+    logger: {},
+  })
+  await Promise.all([a, small].map((member) => member.ready({ members: 2 })))
+  const run = await commandsOn(a)
+  for (const attempt of ['first', 'second']) {
+    const { code, stderr } = await run(['restore', '-', '--counters', 'usage', '--overwrite'], backup)
+    t.is(code, 1, attempt)
+    t.regex(stderr, /no acknowledgement from small/)
+  }
 })
 
 test.serial(

@@ -27,7 +27,11 @@ export async function confirmReplicated(
   const timeoutMs = callAddon(host.native(), (n) => n.detectionMs()) + Math.ceil(bytes / REPLICATION_RATE_MIN)
   const step = Math.min(AWAITED_KEYS_MAX, Math.ceil(AWAITED_ACKS_MAX / size))
   for (let at = 0; at < keys.length; at += step) {
-    const waits = keys.slice(at, at + step).map((key) => host.durability.acknowledgements(key, timeoutMs))
+    // An entry can be purged during the earlier waits.
+    const waits = keys
+      .slice(at, at + step)
+      .filter((key) => callAddon(host.native(), (n) => n.storedBytes(key)) !== null)
+      .map((key) => host.durability.acknowledgements(key, timeoutMs))
     const failed = (await Promise.all(waits)).find(({ count, of }) => count < of)
     if (failed !== undefined)
       return [`no acknowledgement from ${failed.missing.join(', ') || 'some members'} within ${timeoutMs} ms`]

@@ -37,6 +37,8 @@ export interface RestorePlan extends Pick<RestoreResult, 'action' | 'reason' | '
   readonly write?: StoredValue
   /** A key of the same namespace that would hide the restored value. */
   readonly remove?: string
+  /** Existing keys of the same namespace that other members also need for the restored value. */
+  readonly dependsOn?: readonly string[]
 }
 
 const jsonValue = (key: string, value: unknown, ttlMs: number = Number.POSITIVE_INFINITY): StoredValue => {
@@ -51,10 +53,11 @@ export function planCounter(current: CurrentValues, { key, sum, period }: Counte
   const total = new CounterTotal(parseStored(current.get(FLOOR_KEY)))
   for (const [stateKey, bytes] of entries) total.add(stateKey, parseStored(bytes))
   const [previous, difference] = [String(total.sum), BigInt(sum) - total.sum]
-  if (difference === 0n) return { action: 'unchanged', previous }
+  const dependsOn = entries.map(([stateKey]) => stateKey)
+  if (difference === 0n) return { action: 'unchanged', previous, dependsOn }
   const openPeriod = Math.max(Math.floor(epochMs() / PERIOD_MS), total.upTo + 1)
   const partKey = `${key}\0${openPeriod}\0${randomBytes(8).toString('base64url')}`
-  return { action: 'changed', previous, write: jsonValue(partKey, String(difference)) }
+  return { action: 'changed', previous, dependsOn, write: jsonValue(partKey, String(difference)) }
 }
 
 const isSession = recordOf<{ at: number; data: object }>({ at: isNumber, data: isRecord })

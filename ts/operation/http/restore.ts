@@ -77,13 +77,14 @@ function measure(native: NativeCluster, { space, write }: PlannedEntry): StoreSp
   }
 }
 
-/** Carries out the plans. Returns the changed keys, the size of their values, and the last backlogged key. */
+/** Carries out the plans. Returns the keys to confirm, the bytes written, and the last backlogged key. */
 function apply(
   native: NativeCluster,
   plans: readonly PlannedEntry[],
 ): { keys: string[]; bytes: number; backlogged?: string } {
   const applied: ReturnType<typeof apply> = { keys: [], bytes: 0 }
-  for (const [index, { space, write, remove }] of plans.entries()) {
+  for (const [index, { space, write, remove, dependsOn = [] }] of plans.entries()) {
+    for (const key of dependsOn) applied.keys.push(space + key)
     if (write === undefined) continue
     const [key, ttlMs] = [space + write.key, Number.isFinite(write.ttlMs) ? write.ttlMs : undefined]
     withEntryIndexInErrors(index, () => {
@@ -111,7 +112,7 @@ export async function restore(call: RouteCall): Promise<RestoreAnswer> {
   const results: RestoreResult[] = []
   const { entries, dryRun } = parseBatch(call, (entry) => {
     const planned = plan(entry)
-    const { space: _space, write: _write, remove: _remove, ...outcome } = planned
+    const { space: _space, write: _write, remove: _remove, dependsOn: _dependsOn, ...outcome } = planned
     results.push({ ...outcome, ...callAddon(native, (n) => measure(n, planned)) })
     return planned
   })
