@@ -69,7 +69,9 @@ fn estimates_and_health_follow_a_change_of_distance() {
     let mut world = regions(1, 3, Config::lan(), Duration::ZERO);
     for (round_trip, out_of_range) in [(400, 0), (800, 2), (0, 0)] {
         world.network.set_regions(&[MS * round_trip / 4; 3], |host| host % 3);
-        world.run(SECOND * 6);
+        // When the delay drops, an old report can arrive after a new one. Correcting that takes up to two
+        // periods of the survey.
+        world.run(SECOND * if round_trip == 0 { 11 } else { 6 });
         for (host, gossip) in world.members() {
             assert!(u32::from(estimate(&world, host, None)).abs_diff(round_trip) <= round_trip / 9);
             assert_eq!(gossip.health_signals(world.clock(host)).out_of_range.len(), out_of_range);
