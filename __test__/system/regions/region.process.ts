@@ -1,16 +1,26 @@
 // The members of one region. Each opens every feature with default options, and offers its calls by name.
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
+import { createServer as createHttpServer } from 'node:http'
+import { type AddressInfo, createServer, type Server as TcpServer } from 'node:net'
 import { promisify } from 'node:util'
 import * as hocuspocus from '@hocuspocus/server'
+import { Aedes } from 'aedes'
+import { connectAsync } from 'mqtt'
+import { lastValueFrom, range, toArray } from 'rxjs'
 import { Server } from 'socket.io'
-import { cache } from '../../../ts/cache/index.js'
+import { io as connectSocket } from 'socket.io-client'
+import { cache, nextUseCacheHandler } from '../../../ts/cache/index.js'
 import { counters } from '../../../ts/counters/index.js'
 import { Cluster, type ClusterOptions } from '../../../ts/index.js'
 import { hearsayStorage } from '../../../ts/integrations/better-auth.js'
 import { HearsaySessions } from '../../../ts/integrations/express-session.js'
+import { HearsayPubSub } from '../../../ts/integrations/graphql-subscriptions.js'
 import { HearsayDocuments } from '../../../ts/integrations/hocuspocus.js'
-import { HearsayPersistence } from '../../../ts/integrations/mqemitter.js'
+import { HearsayEmitter, HearsayPersistence } from '../../../ts/integrations/mqemitter.js'
+import { HearsayClient, HearsayServer } from '../../../ts/integrations/nestjs-microservices.js'
+import { runCoordinator } from '../../../ts/integrations/node-cron.js'
 import { HearsayEvents, resumableStream } from '../../../ts/integrations/pubsub.js'
 import { HearsayStore } from '../../../ts/integrations/rate-limit.js'
 import { createAdapter } from '../../../ts/integrations/socket-io.js'
@@ -76,11 +86,10 @@ function coreCalls(cluster: Cluster) {
   }
 }
 
-function integrationCalls(cluster: Cluster) {
+function integrationCalls(cluster: Cluster, io: Server) {
   const sessions = new HearsaySessions(cluster)
   const limiter = new HearsayStore(cluster)
   limiter.init({ windowMs: 3_600_000 })
-  const io = new Server({ adapter: createAdapter(cluster) })
   io.on('name', (reply) => reply(cluster.self.name))
   const items = hearsayDriver({ cluster })
   const auth = hearsayStorage(cluster)
@@ -128,14 +137,79 @@ function integrationCalls(cluster: Cluster) {
   }
 }
 
-export type Calls = ReturnType<typeof coreCalls> & ReturnType<typeof integrationCalls>
+async function listen(server: TcpServer): Promise<string> {
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`
+}
+
+/** Integrations that deliver messages to clients. The benchmark does not connect these clients. */
+function clientCalls(cluster: Cluster, io: Server) {
+  const graphql = new HearsayPubSub(cluster)
+  const received = { socketIo: [] as string[], mqtt: [] as string[], graphql: [] as string[] }
+  let device: Awaited<ReturnType<typeof connectAsync>>
+  return {
+    async connectClients() {
+      await graphql.subscribe('chat', (text) => received.graphql.push(text))
+
+      const http = createHttpServer()
+      io.attach(http).on('connection', (socket) => socket.join('chat'))
+      const browser = connectSocket(`http://${await listen(http)}`, { transports: ['websocket'] })
+      browser.on('chat', (text) => received.socketIo.push(text))
+      await new Promise<void>((resolve) => browser.once('connect', resolve))
+
+      const broker = await Aedes.createBroker({
+        mq: new HearsayEmitter(cluster),
+        persistence: new HearsayPersistence(cluster),
+      })
+      device = await connectAsync(`mqtt://${await listen(createServer(broker.handle))}`, {
+        clientId: cluster.self.name,
+        clean: false,
+      })
+      device.on('message', (_, payload) => received.mqtt.push(String(payload)))
+      await device.subscribeAsync('chat', { qos: 2 })
+    },
+    async publishToClients(text: string) {
+      io.to('chat').emit('chat', text)
+      await graphql.publish('chat', text)
+      await device.publishAsync('chat', text, { qos: 2 })
+    },
+    receivedByClients: () => received,
+  }
+}
+
+function frameworkCalls(cluster: Cluster) {
+  const cron = runCoordinator(cluster, { noOverlap: true })
+  const next = nextUseCacheHandler(async () => ({ cluster, pages: cache(cluster, 'pages') }))
+  const service = new HearsayServer(cluster)
+  service.addHandler(`count on ${cluster.self.name}`, async (count: number) => range(1, count))
+  service.listen(() => {})
+  const client = new HearsayClient(cluster)
+  return {
+    shouldRun: (task: string) => cron.shouldRun(`${task}:2026-01-31T00:00:00.000Z`, 60_000),
+    revalidate: (tag: string) => next.updateTags([tag]),
+    isRevalidated: async (tag: string) => (await next.getExpiration([tag])) > 0,
+    countOn: (member: string, count: number) =>
+      lastValueFrom(client.send(`count on ${member}`, count).pipe(toArray())),
+  }
+}
+
+export type Calls = ReturnType<typeof coreCalls> &
+  ReturnType<typeof clientCalls> &
+  ReturnType<typeof frameworkCalls> &
+  ReturnType<typeof integrationCalls>
 
 const members = new Map<number, Calls>()
 
 answer({
   async start(index: number, options: ClusterOptions) {
     const cluster = await Cluster.start(options)
-    members.set(index, { ...coreCalls(cluster), ...integrationCalls(cluster) })
+    const io = new Server({ adapter: createAdapter(cluster) })
+    members.set(index, {
+      ...coreCalls(cluster),
+      ...integrationCalls(cluster, io),
+      ...clientCalls(cluster, io),
+      ...frameworkCalls(cluster),
+    })
   },
   use: (index: number, name: keyof Calls, args: unknown[]) =>
     Reflect.apply((members.get(index) as Calls)[name], undefined, args),

@@ -65,6 +65,23 @@ const CHECKS: Record<string, Check> = {
     const others = NAMES.filter((_, i) => i !== member)
     t.deepEqual((await cluster.on(member, 'serverSideEmit')).sort(), others, key)
   },
+  async clients(t, cluster, member, key) {
+    t.is(await cluster.on(member, 'fetchSockets'), MEMBERS, key)
+    await cluster.on(member, 'publishToClients', `m${member}`)
+    const inboxes = async () => (await cluster.all('receivedByClients')).flatMap((all) => Object.entries(all))
+    await until(async () => (await inboxes()).every(([, texts]) => texts.length > member), { everyMs: 250 })
+    for (const [client, texts] of await inboxes()) t.deepEqual(texts, NAMES.slice(0, member + 1), client)
+  },
+  async cron(t, cluster, _, key) {
+    t.is((await cluster.all('shouldRun', key)).filter(Boolean).length, 1, key)
+  },
+  async nextTags(t, cluster, member, key) {
+    await cluster.on(member, 'revalidate', key)
+    t.deepEqual(await cluster.all('isRevalidated', key), everywhere(true), key)
+  },
+  async nestjs(t, cluster, member, key) {
+    t.deepEqual(await cluster.all('countOn', `m${member}`, MEMBERS), everywhere(ONE_TO_SIX), key)
+  },
   async unstorage(t, cluster, member, key) {
     await cluster.on(member, 'setItem', key)
     t.deepEqual(await cluster.all('hasItem', key), everywhere(true), key)
@@ -96,6 +113,7 @@ async function checkEveryFeature(t: ExecutionContext, options: ClusterOptions): 
   t.teardown(() => cluster.stop())
   await cluster.start(LINKS, MEMBERS / LINKS.delaysMs.length, options)
   await cluster.all('lead')
+  await cluster.all('connectClients')
   // A cache that is still opening may load a value twice. A delete waits until it has opened.
   await cluster.all('cacheDelete', 'any')
   await Promise.all(
