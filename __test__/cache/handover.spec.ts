@@ -114,3 +114,14 @@ test.serial('the handover skips values that are deleted while they are queued', 
   await new HandOver(clock, memory, peers as unknown as Peers, () => {}).leave(60_000)
   t.deepEqual(sent, KEYS.slice(0, 50))
 })
+
+test.serial('a handover counts as a fallback only if it times out', async (t) => {
+  for (const blockedMs of [500, 5_000]) {
+    const world = new World(1)
+    const [stays, leaves] = (await filled(world, 2)) as [Host, Host]
+    stays.block(blockedMs)
+    await Promise.all([leaves.leave(), world.run(3_000)])
+    t.is(leaves.fallbacks.counts().cache, blockedMs > 2_000 ? 1 : 0)
+    for (const host of world.hosts) host.cache.close()
+  }
+})

@@ -1,8 +1,11 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import test from 'ava'
 import { Fallbacks } from '../../ts/common/fallbacks.js'
 import type { Cluster } from '../../ts/index.js'
+import { values } from '../../ts/integrations/common/values.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
+import { HearsayEvents } from '../../ts/integrations/pubsub.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { fallbacksOf, roundTripsOf } from '../../ts/internals.js'
@@ -71,4 +74,27 @@ test('health() warns of each feature whose fallbacks persist', async (t) => {
     { code: 'degraded', evidence: { feature: 'rateLimit', fallbacks: 3, lastMember: 'web-2' } },
   ])
   t.regex(problems[0]?.message ?? '', /counted per server.*web-2/)
+})
+
+/** Lets a server with three pages of events leave. `take` answers each page on the only other member. */
+async function handOverEvents(timeoutMs: number, take?: () => Promise<boolean>) {
+  await using tc = await createPatientCluster(2, { logger: {} })
+  const [leaves, stays] = tc.clusters as [Cluster, Cluster]
+  if (take) stays.namespace('events', { codec: values }).respond('take', take)
+  const events = new HearsayEvents(leaves)
+  for (let i = 0; i < 3; i++) await events.publish('chat', 'x'.repeat(200_000))
+  await leaves.leave({ timeoutMs })
+  await stays.stop()
+  return leaves.metrics().fallbacks.events
+}
+
+test('the handover of events continues after a late answer', async (t) => {
+  let pages = 0
+  t.is(await handOverEvents(60_000, () => sleep(++pages === 1 ? 800 : 0, true)), 0)
+  t.is(pages, 3)
+})
+
+test('the handover of events is a fallback if it times out, but not if no member keeps events', async (t) => {
+  t.is(await handOverEvents(200, () => new Promise(() => {})), 1)
+  t.is(await handOverEvents(60_000), 0)
 })

@@ -3,6 +3,7 @@ import { ClusterCache } from '../../ts/cache/cache.js'
 import { Clock } from '../../ts/cache/clock.js'
 import type { CacheCluster, CacheOptions, Load } from '../../ts/cache/types.js'
 import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
+import type { Fallbacks } from '../../ts/common/fallbacks.js'
 import type { Timer } from '../../ts/common/timers.js'
 import { internalsOf } from '../../ts/internals.js'
 import type { Namespace } from '../../ts/namespace.js'
@@ -87,6 +88,7 @@ export class Host {
   /** Members of different sides do not reach each other. */
   side = 0
   cache!: ClusterCache
+  fallbacks!: Fallbacks
   #respond: Respond | undefined
   #order = (): void => {}
 
@@ -111,6 +113,7 @@ export class Host {
     }
     Object.defineProperty(cluster, 'size', { get: () => this.view.size })
     internalsOf(cluster).roundTrips = this.world.regions.measuredBy(this.name, () => this.view.keys())
+    this.fallbacks = internalsOf(cluster).fallbacks
     const space = {
       respond: (_topic: string, respond: Respond) => {
         this.#respond = respond

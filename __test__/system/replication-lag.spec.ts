@@ -125,3 +125,16 @@ test('a retained MQTT message stays visible while replication lags, unless its b
   t.deepEqual(await reader.retained(), IDS.toSorted())
   t.true(b.namespace('mqtt', { codec: values }).state.keys().length < IDS.length, 'replication lags')
 })
+
+test('a retained MQTT message stays visible for 10 s if its sender cannot confirm it', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const reader = await brokerOn(t, b)
+  const sentAt = performance.now()
+  // An emitter alone answers no requests about retained messages, like a broker of the previous release.
+  const packet = { cmd: 'publish', topic: 'lamp', payload: Buffer.from('on'), qos: 0, retain: true }
+  new HearsayEmitter(a).emit({ ...packet, brokerId: 'm0', brokerCounter: 1 })
+  await until(async () => (await reader.retained()).length === 1)
+  await until(async () => (await reader.retained()).length === 0, { everyMs: 100 })
+  t.true(performance.now() - sentAt >= 10_000)
+})

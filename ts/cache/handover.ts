@@ -58,6 +58,7 @@ export class HandOver {
   /** Members that reject transferred values for now, because they are still opening the cache. */
   readonly #handshakingMembers = new Set<string>()
   #arrivalCount = 0
+  #hasTimedOut = false
 
   constructor(clock: Clock, memory: Memory, peers: Peers, checkForPause: () => void) {
     this.#clock = clock
@@ -115,6 +116,15 @@ export class HandOver {
       if (!mustWait && (await this.#transferRemaining(end))) passes++
       else await this.#clock.pause(POLL_INTERVAL_MS)
     }
+    const hasGivenUp = this.#hasTimedOut || end - this.#clock.now() < 1
+    if (hasGivenUp && this.#peers.instances.size > 0 && this.#hasValuesLeft()) this.#peers.recordFallback()
+  }
+
+  #hasValuesLeft(): boolean {
+    const now = this.#clock.now()
+    for (const [key, entry] of this.#memory.own.entries())
+      if (!this.#transferred.has(entry) && this.#toTransferable(key, entry, now) !== undefined) return true
+    return false
   }
 
   /** Whether some member has opened the cache but does not accept values yet. */
@@ -218,6 +228,7 @@ export class HandOver {
       const code = codeOf(error)
       // The message is too large for any member, so a retry is pointless.
       if (code === 'ERR_HEARSAY_VALUE') return true
+      if (code === 'ERR_HEARSAY_TIMEOUT') this.#hasTimedOut = true
       if (code !== 'ERR_HEARSAY_BUSY') this.#excludedMembers.add(owner)
     }
     return false

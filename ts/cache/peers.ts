@@ -2,7 +2,7 @@ import { packedMembers } from '../addon/natives.js'
 import { untilReady } from '../any-cluster.js'
 import { Backoff } from '../common/backoff.js'
 import { BoundedMap } from '../common/bounded.js'
-import { codeOf } from '../common/errors.js'
+import { codeOf, HearsayError } from '../common/errors.js'
 import type { Member } from '../common/member.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { HashRing } from '../coordination/ring.js'
@@ -25,8 +25,10 @@ import {
 
 /** The topic of all cache requests. */
 export const TOPIC = 'ask'
-/** Timeout of one attempt to send a member a delete or an announcement. `Peers.notify` then retries. */
+/** After this time, the answer to a delete or an announcement is overdue. `Peers.notify` keeps waiting. */
 const NOTIFY_TIMEOUT_MS = 1_500
+/** How long such a request stays open before it is sent again. The messenger retransmits it meanwhile. */
+const NOTIFY_OPEN_MS = 10_000
 const NOTIFY_TRIPS_MAX = 64
 /** After this many consecutive timeouts of a peer, this member checks whether its event loop is blocked. */
 const TIMEOUTS_BEFORE_BLOCK_CHECK = 2
@@ -42,8 +44,10 @@ const RESEND_DELAY_MS = 1_500
 const TRANSFER_DELAY_MS = 20_000
 /** If a reconnected peer does not report its deletes within this time, this member clears its cache. */
 const MISSED_DELETES_TIMEOUT_MS = 1_000
-/** Timeout of one attempt of a handshake. */
-const HELLO_TIMEOUT_MS = 1_000
+/** Timeout of a handshake, after which this member checks whether the peer's event loop is blocked. */
+const HELLO_TIMEOUT_MS = 2_000
+/** Timeout of later attempts. It exceeds the response time of any peer that has passed that check. */
+const HELLO_RETRY_TIMEOUT_MS = 3_000
 /** First delay before repeating handshakes with peers that do not know each other yet. It then doubles. */
 const HANDSHAKE_BACKOFF_MS = 5
 /** Maximum time that a new member delays caching because some of its peers do not know each other yet. */
@@ -542,7 +546,7 @@ export class Peers {
    * cache, is gone or has a blocked event loop.
    */
   async #sendHello(name: string): Promise<(Reply & { is: 'known' }) | undefined> {
-    for (let [turn, timeouts] = [0, 0]; !this.#hasEnded && !this.#blocked.has(name); turn++) {
+    for (let [turn, lanMs] = [0, HELLO_TIMEOUT_MS]; !this.#hasEnded && !this.#blocked.has(name); turn++) {
       try {
         const member = this.#cluster.member(name)
         if (member === undefined && turn < MEMBER_LOOKUPS_MAX) {
@@ -550,7 +554,7 @@ export class Peers {
           continue
         }
         if (member === undefined || member.liveness === 'dead' || member.liveness === 'left') return undefined
-        const timeoutMs = this.roundTrips.timeoutMs(HELLO_TIMEOUT_MS, { member: name })
+        const timeoutMs = this.roundTrips.timeoutMs(lanMs, { member: name, trips: 5 })
         const reply = await this.request(name, { ask: 'hello', ...this.#introduction() }, timeoutMs)
         if (reply.is !== 'known') return undefined
         // The peer is not new if its own handshake arrived meanwhile, which has already cleared this cache.
@@ -565,7 +569,7 @@ export class Peers {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_STOPPED') return undefined
         if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(50)
-        else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK) await this.#blocked.checkIfBlocked(name)
+        else if (!(await this.#blocked.checkIfBlocked(name))) lanMs = HELLO_RETRY_TIMEOUT_MS
       }
     }
     return undefined
@@ -634,12 +638,13 @@ export class Peers {
    */
   async notify(name: string, run: string, request: CacheRequest): Promise<Reply | undefined> {
     const sentAt = this.#clock.now()
+    const waitForReply = this.#keepOpen(name, request)
     for (let [timeouts, unknown] = [0, 0]; this.instances.get(name) === run; ) {
       try {
-        // Each retry allows more round trips, or a large value might never cross a slow link.
+        // Each wait allows more round trips, because a large value takes long to cross a slow link.
         const trips = Math.min(4 ** timeouts, NOTIFY_TRIPS_MAX)
         const timeoutMs = this.roundTrips.timeoutMs(NOTIFY_TIMEOUT_MS, { member: name, trips })
-        const reply = await this.request(name, request, timeoutMs)
+        const reply = await waitForReply(timeoutMs)
         this.#unansweredSince.delete(name)
         return reply
       } catch (error) {
@@ -661,6 +666,24 @@ export class Peers {
       }
     }
     return undefined
+  }
+
+  /**
+   * Returns a function that waits for the reply to a request, and sends the request unless it is still open.
+   * A second request would discard the late reply to the first, and erase the values that it has stored.
+   */
+  #keepOpen(name: string, request: CacheRequest): (timeoutMs: number) => Promise<Reply> {
+    const openMs = this.roundTrips.timeoutMs(NOTIFY_OPEN_MS, { member: name, trips: NOTIFY_TRIPS_MAX })
+    let open: Promise<Reply> | undefined
+    return async (timeoutMs) => {
+      open ??= this.request(name, request, openMs).catch((error) => {
+        open = undefined
+        throw error
+      })
+      const reply = await this.#clock.within(open, timeoutMs)
+      if (reply === undefined) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${name} has not answered yet`)
+      return reply
+    }
   }
 
   #pauseBeforeLookup(totalLanMs: number): Promise<void> {

@@ -355,9 +355,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   async #handOverSessions(): Promise<void> {
     try {
       const sent = this.#recovery?.createHandover().flatMap((part) => this.#broadcastHandover(part))
-      await sent
+      const reached = await sent
         ?.at(-1)
         ?.reached({ timeoutMs: this.#hub.roundTrips.timeoutMs(HANDOVER_TIMEOUT_MS, { trips: BULK_TRIPS }) })
+      if (reached !== undefined && reached.members < reached.of) this.#hub.recordFallback()
     } catch (error) {
       this.#warn(error)
     }

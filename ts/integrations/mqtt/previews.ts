@@ -9,6 +9,8 @@ import type { Inbound } from '../../messages/inbound.js'
 const STORED_IDS_TOPIC = 'retained'
 /** How often previews that are at least this old are compared with the replica of their sender. */
 const CHECK_INTERVAL_MS = 5_000
+/** Minimum lifetime of a preview whose sender is gone, or runs a release without `STORED_IDS_TOPIC`. */
+const UNVERIFIED_TTL_MS = 10_000
 const KEYS_PER_REQUEST = 500
 /** Capacity for previews: their payloads, plus `PREVIEW_OVERHEAD_BYTES` for each. */
 const PREVIEW_BYTES_MAX = 100_000_000
@@ -112,6 +114,7 @@ export class RetainedPreviews<P extends Retained> {
       } catch (error) {
         // After any other error the sender is gone or cannot answer, so only the replica counts.
         if (['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
+        obsolete = obsolete.filter(({ receivedAt }) => performance.now() - receivedAt >= UNVERIFIED_TTL_MS)
       }
       for (const preview of obsolete)
         if (this.#previews.get(preview.key) === preview) this.delete(preview.key)

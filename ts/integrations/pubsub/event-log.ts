@@ -3,7 +3,7 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { linkedAbortController } from '../../common/abort.js'
 import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
-import { attempt, codeOf, HearsayError, stoppedError } from '../../common/errors.js'
+import { attempt, codeOf, deferred, HearsayError, stoppedError, within } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import { BULK_TRIPS } from '../../common/round-trips.js'
 import {
@@ -32,7 +32,7 @@ const HISTORY_TOPIC = 'history'
 const TRANSFER_TOPIC = 'take'
 /**
  * When this server leaves and hands over its events: how long a server has to accept one page of them, before
- * the next server is tried.
+ * the next server is tried as well.
  */
 const TRANSFER_TIMEOUT_MS = 500
 /** Prefix of the broadcast topics that carry events. The application's topic name follows. */
@@ -474,7 +474,7 @@ export class EventLog {
     try {
       const own = this.#cluster.self.name
       const others = this.#cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== own)
-      const servers = others.map(({ name }) => name)
+      let servers = others.map(({ name }) => name)
       // Loop, because more events may be published during the transfer.
       for (let transferredUpTo = 0; transferredUpTo < this.#lastSequence; ) {
         const events = [...this.#retained.values()]
@@ -482,31 +482,57 @@ export class EventLog {
           .reverse()
         transferredUpTo = this.#lastSequence
         for (const page of splitIntoPages(events)) {
-          while (!(await this.#transferPage(servers[0], page, deadline))) servers.shift()
+          const taker = await this.#transferPage(servers, page, deadline)
+          if (taker === undefined) return
+          servers = [taker, ...servers.filter((server) => server !== taker)]
         }
       }
     } catch {
-      // No server accepts the events, the deadline has passed, or the cluster has stopped.
+      // The cluster has stopped.
     }
   }
 
-  /** Resolves to whether the server accepted the events. Throws if there is no server or no time left. */
+  /**
+   * Offers events to one server after another, and resolves to the first that accepts them, if any. Each offer
+   * stays open until the deadline, because a slow server may be the only one.
+   */
   async #transferPage(
-    server: string | undefined,
+    servers: readonly string[],
     events: readonly RetainedEvent[],
     deadline: number,
-  ): Promise<boolean> {
-    const now = performance.now()
-    if (server === undefined || now >= deadline) throw stoppedError()
-    const batch = events.map(({ topic, wire, at }): TransferredEvent => [topic.name, now - at, ...wire])
-    try {
-      await this.#inbound.request(server, TRANSFER_TOPIC, batch, oneOf(true), {
-        timeoutMs: Math.min(this.#pageTimeoutMs(TRANSFER_TIMEOUT_MS, server), Math.ceil(deadline - now)),
-      })
-      return true
-    } catch {
-      return false
+  ): Promise<string | undefined> {
+    let taker: string | undefined
+    let slowServer: string | undefined
+    const accepted = deferred<void>()
+    const offers: Promise<void>[] = []
+    for (const server of servers) {
+      const offer = this.#offerEvents(server, events, deadline).then(
+        () => {
+          taker ??= server
+          accepted.resolve()
+        },
+        (error) => {
+          if (['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) slowServer ??= server
+        },
+      )
+      offers.push(offer)
+      const timeoutMs = this.#pageTimeoutMs(TRANSFER_TIMEOUT_MS, server)
+      await within(Promise.race([accepted.promise, offer]), timeoutMs, 'the server is slow').catch(() => {})
+      if (taker !== undefined) return taker
     }
+    await Promise.race([accepted.promise, Promise.all(offers)])
+    if (taker === undefined && slowServer !== undefined)
+      fallbacksOf(this.#cluster).record('events', slowServer)
+    return taker
+  }
+
+  async #offerEvents(server: string, events: readonly RetainedEvent[], deadline: number): Promise<void> {
+    const now = performance.now()
+    if (now >= deadline) throw new HearsayError('ERR_HEARSAY_TIMEOUT', 'the handover has timed out')
+    const batch = events.map(({ topic, wire, at }): TransferredEvent => [topic.name, now - at, ...wire])
+    await this.#inbound.request(server, TRANSFER_TOPIC, batch, oneOf(true), {
+      timeoutMs: Math.ceil(deadline - now),
+    })
   }
 
   #historyPage({ topics, from: [first, after] }: HistoryRequest): HistoryPage {
