@@ -4,6 +4,7 @@
 use super::network::{World, address};
 use super::secs;
 use crate::Seed;
+use crate::census::SeedState;
 use crate::member::{HAS_LOCKS, MemberId};
 use crate::rng::Rng;
 
@@ -158,4 +159,56 @@ fn restarted_seeds_meet_a_running_member_before_their_first_claim() {
     });
     assert!(may_claim);
     assert!(world.hosts[0].gossip.roster.is_live(world.id(SURVIVOR)));
+}
+
+/// Starts three workers that share the port of the first and reach no other seed. Then restarts one of them
+/// from a directory in which it has saved the other two.
+fn restart_a_waiting_worker(restarted: usize, seeds: &[Seed]) -> World {
+    let start_worker = |world: &mut World, host| {
+        if host == 0 {
+            return start(world, host, Some(seeds.to_vec()));
+        }
+        world.command(host, |g, now| g.join_through_port_owner(now, address(0)));
+        world.run(secs(1));
+        world.command(host, |g, now| g.refresh_seeds(now, seeds.to_vec()));
+    };
+    let mut world = World::new();
+    for host in 0..3 {
+        world.add(&format!("m{host}"), 0);
+        start_worker(&mut world, host);
+    }
+    restart(&mut world, &[restarted]);
+    for peer in (0..3).filter(|peer| *peer != restarted) {
+        let id = world.id(peer);
+        let gossip = &mut world.hosts[restarted].gossip;
+        let name = gossip.hasher().key_hash(format!("m{peer}").as_bytes());
+        gossip.join.remember(address(peer), id, name, &mut Rng::from_number(1));
+    }
+    start_worker(&mut world, restarted);
+    world.run(secs(20));
+    assert!(world.hosts.iter().all(|host| host.gossip.live_count() == 3));
+    world
+}
+
+#[test]
+fn a_restarted_worker_does_not_take_its_waiting_siblings_for_the_cluster() {
+    for restarted in [0, 2] {
+        let mut world = restart_a_waiting_worker(restarted, &look_up(Form::Dns, Fault::Dns).unwrap());
+        assert!(world.hosts.iter().all(|host| !host.gossip.may_serve()), "worker {restarted} restarted");
+
+        let seed = world.add("seed", 0);
+        start(&mut world, seed, Some(Vec::new()));
+        world.join(0, seed);
+        world.run_until(secs(20), |world| world.hosts.iter().all(|host| host.gossip.is_ready()));
+    }
+}
+
+#[test]
+fn a_restarted_port_owner_is_not_another_seed() {
+    let addresses = Ok(vec![address(0), address(8), address(9)]);
+    let world = restart_a_waiting_worker(0, &[Seed { name: "seeds.internal:7946".to_owned(), addresses }]);
+    for host in &world.hosts {
+        let census = host.gossip.seed_census();
+        assert!(census.has(SeedState::Own) && !census.has(SeedState::Live), "{census:?}");
+    }
 }

@@ -50,7 +50,7 @@ impl Seeds {
         let mut seen = BTreeSet::new();
         for (address, peer) in peers {
             let state = match peer {
-                Some(_) if peer == self.port_owner_id => SeedState::Own,
+                Some(id) if self.is_port_owner(id, roster) => SeedState::Own,
                 Some(id) if seen.insert(id) => SeedState::Live,
                 Some(_) => continue,
                 None => port_state(address),
@@ -71,12 +71,24 @@ impl Seeds {
         self.hosts.iter().flat_map(|host| &host.targets).filter_map(peer_finder(roster)).collect()
     }
 
+    /// Whether the member `id` owns this member's configured port. An owner that has restarted may have
+    /// contacted this member first, and is then known only by its address.
+    fn is_port_owner(&self, id: MemberId, roster: &Roster) -> bool {
+        let port = self.port_owner.map(|owner| SocketAddr::new(roster.me().address().ip(), owner.port()));
+        Some(id) == self.port_owner_id || roster.profile(id).is_some_and(|peer| Some(peer.address) == port)
+    }
+
     /// Whether a seed or a saved peer has responded or is live, other than the owner of this member's port.
+    ///
+    /// A saved peer that kept running on this machine does not count either, because it may be a worker that
+    /// is waiting for the same seeds. If it has the state, this member becomes synced by copying that.
     pub(in crate::join) fn has_found_peer(&self, roster: &Roster) -> bool {
-        let peer_at = peer_finder(roster);
-        let mut found =
-            self.other_addresses(roster.me().address()).filter_map(|t| t.answered_by.or(peer_at(t)));
-        found.any(|id| Some(id) != self.port_owner_id)
+        let (me, peer_at) = (roster.me().address(), peer_finder(roster));
+        self.other_addresses(me).any(|target| {
+            let sibling = target.saved_peer.filter(|_| target.address.ip() == me.ip()).map(|(id, _)| id);
+            let found = target.answered_by.or_else(|| peer_at(target));
+            found.is_some_and(|id| Some(id) != sibling && !self.is_port_owner(id, roster))
+        })
     }
 
     /// For each saved peer, the live member that has replaced it. Empty if a saved peer is still running,
@@ -95,7 +107,7 @@ impl Seeds {
         // Workers that share a port get new names and ports at each start, so only their IP address is known.
         let seeds = self.live_seeds(roster);
         let mut take_at = |at: SocketAddr| {
-            let is_worker = |id| !seeds.contains(&id) || Some(id) == self.port_owner_id;
+            let is_worker = |id| !seeds.contains(&id) || self.is_port_owner(id, roster);
             let (&name, _) = unmatched
                 .iter()
                 .find(|(_, p)| p.address == at || p.address.ip() == at.ip() && is_worker(p.id))?;
