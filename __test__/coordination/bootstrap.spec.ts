@@ -75,3 +75,17 @@ test('forceLeave ends the wait for a member whose directory is lost', async (t) 
   await a.forceLeave('c')
   t.is(await order(b), 5)
 })
+
+test('recovery needs full access and a valid plan, and leaves a working quorum alone', async (t) => {
+  await using members = await createPatientCluster(2)
+  const [a] = members.clusters as [Cluster]
+  await order(a)
+  t.like(await a.recoverQuorum({ confirm: '0'.repeat(16) }), { status: 'not-needed', members: 2 })
+  await t.throwsAsync(a.recoverQuorum({ confirm: 'yes' }), { code: 'ERR_HEARSAY_OPTION' })
+  const [token, readToken] = ['f'.repeat(32), 'r'.repeat(32)]
+  const { port } = await a.listen({ port: 0, token, readToken })
+  const recover = (HEARSAY_TOKEN: string) =>
+    hearsay(['recover'], { HEARSAY_HTTP: `127.0.0.1:${port}`, HEARSAY_TOKEN })
+  t.like(await recover(readToken), { code: 1, stdout: '' })
+  t.like(await recover(token), { code: 0, stdout: 'the quorum is not lost; nothing was changed\n' })
+})

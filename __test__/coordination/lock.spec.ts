@@ -251,8 +251,8 @@ test.serial(
     for (const text of [String(refused), await problem()]) {
       t.regex(text, /2 of 5 voters answer/)
       for (const name of names) t.regex(text, new RegExp(`${name} \\(dead for \\d+ s\\)`))
-      t.regex(text, /call forceLeave for each: m\d, m\d, m\d/)
     }
+    t.regex(String(refused), /restore the network .* `hearsay recover`/)
     for (const name of names) await a.forceLeave(name)
     t.is(await b.lock('key', () => 'locked', { timeoutMs }), 'locked')
     t.is(await problem(), '')

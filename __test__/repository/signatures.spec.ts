@@ -158,6 +158,7 @@ const operations = async (is: Is, cluster: Cluster): Promise<void> => {
   await cluster.shutdown({ server: 8080 })
   is<void>()(await cluster.rotateKeys([new Uint8Array(32), 'base64']))
   is<void>()(await cluster.forceLeave('b'))
+  is<string | undefined>()((await cluster.recoverQuorum({ timeoutMs: 1_000 })).plan)
   is<boolean>()(await cluster.bootstrapLocks({ timeoutMs: 1_000 }))
   // @ts-expect-error a registry of prom-client
   cluster.registerMetrics({})

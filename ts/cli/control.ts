@@ -2,6 +2,7 @@ import { plain } from '../common/plain.js'
 import { CommandFailed, UsageError } from './args.js'
 import { pathWithSegment } from './client.js'
 import type { Command } from './command.js'
+import { recover } from './recover.js'
 
 /** The answer of `/v1/join`. */
 interface JoinResponse {
@@ -69,4 +70,4 @@ const bootstrapLocks: Command = {
   },
 }
 
-export const controlCommands: readonly Command[] = [join, leave, forceLeave, bootstrapLocks]
+export const controlCommands: readonly Command[] = [join, leave, forceLeave, recover, bootstrapLocks]

@@ -10,6 +10,13 @@ const DEFAULT_TIMEOUT_MS = 30_000
  */
 const BOOTSTRAP_SPACE = '\0bootstrap'
 
+/** @internal Resolves once locks can be granted, by taking and releasing the dummy lock. */
+export async function awaitGrant(locks: Locks, timeoutMs: number, signal?: AbortSignal): Promise<void> {
+  const wait = signal === undefined ? { timeoutMs } : { timeoutMs, signal }
+  const held = await locks.acquire(BOOTSTRAP_SPACE, 'bootstrap', wait)
+  await held.release()
+}
+
 /** @internal See `Cluster.bootstrapLocks`. */
 export async function bootstrapLocks(
   native: () => NativeCluster,
@@ -20,9 +27,7 @@ export async function bootstrapLocks(
   const permit = (ms: number): boolean => callAddon(native(), (addon) => addon.permitBootstrap(ms))
   try {
     if (!permit(timeoutMs)) return false
-    const wait = signal === undefined ? { timeoutMs } : { timeoutMs, signal }
-    const held = await locks.acquire(BOOTSTRAP_SPACE, 'bootstrap', wait)
-    await held.release()
+    await awaitGrant(locks, timeoutMs, signal)
     return true
   } finally {
     attempt(() => permit(0))

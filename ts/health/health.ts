@@ -280,7 +280,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   ],
   'no-lock-quorum': ({ detail }) => [
     `no lock can be granted without a quorum: ${detail}`,
-    'Restart the missing members. If you are sure that they have exited, follow the instruction in the message.',
+    'Restore the network or the seeds first. If you have confirmed that the missing processes have stopped, run: hearsay recover',
   ],
   'quorum-at-risk': ({ detail, facts }) => [
     `locks and updates would stop if ${detail} were lost: it runs ${facts.votersThere} of ${facts.voters} voters`,

@@ -26,6 +26,9 @@ export interface WaitHost {
   problems(): readonly string[]
 }
 
+const RECOVERY_ADVICE =
+  'restore the network or the seeds first; if you have confirmed that the missing processes have stopped, run `hearsay recover`'
+
 /** What a call of `waitFor` or `ready` waits for. */
 export interface Goal {
   /** Minimum number of live members, including this one. */
@@ -119,7 +122,8 @@ export class Waiters {
       : 'the initial state transfer has not finished'
     const causes = [why, ...this.#host.problems()].join('; ')
     // A lock call passes only the remainder of its timeout, which would mislead in the message.
-    if (ready === 'synced') return this.#host.describeCatchUp() ?? causes
+    if (ready === 'synced')
+      return this.#host.describeCatchUp() ?? (this.#host.isAlone() ? `${causes}; ${RECOVERY_ADVICE}` : causes)
     return `waited ${timeoutMs} ms to be ready: ${causes}`
   }
 }

@@ -1,6 +1,7 @@
 import type { EventEmitter } from 'node:events'
 import type { Member, MemberFilter } from '../common/member.js'
 import type { WaitOptions } from '../common/wait.js'
+import type { QuorumRecovery, RecoverQuorumOptions } from '../coordination/recovery.js'
 import type { ClusterRing } from '../coordination/ring.js'
 import type { RingOptions } from '../coordination/ring-options.js'
 import type { Voter } from '../coordination/voters.js'
@@ -23,6 +24,7 @@ export interface OperatedCluster extends Messaging, Pick<EventEmitter<ClusterEve
   leave(): Promise<void>
   member(name: string): Member | undefined
   members(filter?: MemberFilter): Member[]
+  recoverQuorum(options?: RecoverQuorumOptions): Promise<QuorumRecovery>
   metrics(): Metrics
   phi(name: string): number | null
   prometheus(): string

@@ -56,16 +56,10 @@ export class Nemesis {
     })
   }
 
-  /**
-   * The documented manual recovery: removes the dead members, then restarts those that have run since before
-   * `since`.
-   */
-  operate(since: number, hasRecovered: () => Promise<boolean>): Promise<void> {
+  /** The documented manual recovery: one `hearsay recover`, on any member. */
+  operate(): Promise<void> {
     return this.#logged({ kind: 'operator', slots: slotsOf(this.#fleet.topology) }, async () => {
-      for (const { process } of this.#fleet.all) await process.call('forceLeaveDead')
-      if (await hasRecovered()) return
-      const old = this.#fleet.all.filter(({ run }) => run.start < since).map(({ run }) => run.slot)
-      await this.#roll({ slots: old, graceful: true })
+      await this.#fleet.at(0).process.call('recoverQuorum')
     })
   }
 

@@ -69,7 +69,7 @@ export async function trial(
       await nemesis.play(episode)
       let defects = await awaitRecovery(fleet, meter)
       if (defects.length > 0 && new Assumptions(schedule()).mayNeedOperator(span)) {
-        await nemesis.operate(span.start, async () => (await awaitRecovery(fleet, meter)).length === 0)
+        await nemesis.operate()
         defects = await awaitRecovery(fleet, meter)
       }
       span.end = now()

@@ -18,6 +18,7 @@ mod locks;
 mod messaging;
 mod metrics;
 mod quotas;
+mod recovery;
 mod simulate;
 mod snapshots;
 mod storage;

@@ -13,9 +13,9 @@ use hearsay_proto::record::{Record, RumorId, Tree};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
-    AckFlags, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, Framing, Header, Limits, ListRange,
-    ListTag, Message, Page, PolledKey, RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem,
-    append_to_batch, begin, encode_message,
+    AckFlags, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, ForcedTerm, Framing, Header, Limits,
+    ListRange, ListTag, LostProcess, Message, Page, PolledKey, ProcessRecord, QuorumReport, RelayGroup,
+    Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem, append_to_batch, begin, encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -154,6 +154,10 @@ made_of! {
     DiffItem { level, index, bitmap, children }
     Span { first, last }
     RelayGroup { records, span }
+    QuorumReport { is_blocked, can_bootstrap, is_synced, lacks_seeds, view, token_floor, term, lost }
+    LostProcess { is_voter, has_exited, id, record }
+    ProcessRecord { name, address }
+    ForcedTerm { term, view }
 }
 
 impl Any for ListTag {
@@ -182,7 +186,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 50] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 52] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -244,6 +248,8 @@ const MESSAGES: [fn(&mut Maker) -> Message; 50] = [
         Message::SavedVoters(report)
     },
     |m| Message::GroupsMerged { confirmed: m.any() },
+    |m| Message::QuorumPoll { asked: m.number(), forced: m.any::<Option<ForcedTerm>>().map(Box::new) },
+    |m| Message::QuorumReport { asked: m.number(), report: Box::new(m.any()) },
     |m| Message::RoundTrip { millis: m.any() },
     |m| {
         let (skips_offers, skips_wants) = (m.any(), m.any());

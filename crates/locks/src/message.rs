@@ -9,7 +9,7 @@ use hearsay_base::{MemberId, layout, messages};
 use crate::types::*;
 
 /// Timestamps, term numbers and request numbers stay below 2^62, so adding them cannot overflow.
-const NUMBER_MAX: u64 = (1 << 62) - 1;
+pub(crate) const NUMBER_MAX: u64 = (1 << 62) - 1;
 type Number = Max<NUMBER_MAX>;
 /// The largest fencing token: JavaScript's `Number.MAX_SAFE_INTEGER`.
 pub(crate) const TOKEN_MAX: u64 = (1 << 53) - 1;

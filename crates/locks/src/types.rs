@@ -282,7 +282,7 @@ impl Term {
 
     /// Whether the voters for which `have` is true are a quorum: more than half, or exactly half with the
     /// coordinator (`L2`). Voters in `gone` do not count.
-    pub(crate) fn is_quorum(&self, gone: &BTreeSet<MemberId>, have: impl Fn(MemberId) -> bool) -> bool {
+    pub fn is_quorum(&self, gone: &BTreeSet<MemberId>, have: impl Fn(MemberId) -> bool) -> bool {
         let rest = || self.voters.iter().copied().filter(|voter| !gone.contains(voter));
         let (all, yes) = (rest().count(), rest().filter(|voter| have(*voter)).count());
         yes * 2 > all

@@ -32,6 +32,7 @@ pub mod output;
 pub mod persistence;
 pub mod phi;
 pub mod record;
+mod recovery;
 pub mod relay;
 mod replica;
 pub mod ring;

@@ -33,7 +33,7 @@ const SHARED: [&str; 20] = [
 /// Modules of `hearsay-base` that `lib.rs` re-exports. Any module may import them.
 const BASE: [&str; 4] = ["bucket", "rng", "tables", "time"];
 /// The engine's components, which must not import each other.
-const COMPONENTS: [&str; 16] = [
+const COMPONENTS: [&str; 17] = [
     "bootstrap",
     "health",
     "exits",
@@ -47,6 +47,7 @@ const COMPONENTS: [&str; 16] = [
     "sync",
     "join",
     "transfer",
+    "recovery",
     "acks",
     "persistence",
     "cold_start",

@@ -260,6 +260,18 @@ async function bootstrapLocks({ cluster, query }: RouteCall): Promise<object> {
   return { bootstrapped: await cluster.bootstrapLocks({ timeoutMs: parseTimeout(query) }) }
 }
 
+function recoverQuorum({ cluster, query, body, response }: RouteCall): Promise<object> {
+  const timeoutMs = query.has('timeoutMs') ? parseTimeout(query) : undefined
+  // A recovery must not begin after the operator has cancelled the command.
+  const closed = new AbortController()
+  response.once('close', () => closed.abort())
+  return cluster.recoverQuorum({
+    confirm: body.confirm as string | undefined,
+    timeoutMs,
+    signal: closed.signal,
+  })
+}
+
 async function leave({ cluster, response }: RouteCall): Promise<void> {
   const { name } = cluster.self
   // Respond first, because leaving closes the HTTP server.
@@ -366,6 +378,14 @@ export const routes: readonly Route[] = [
   },
   { method: 'POST', at: '/v1/bootstrap-locks', query: ['timeoutMs'], answer: bootstrapLocks },
   { method: 'POST', at: '/v1/force-leave/', answer: forceLeave },
+  {
+    method: 'POST',
+    at: '/v1/recover',
+    query: ['timeoutMs'],
+    body: ['confirm'],
+    logged: ({ body }) => ({ confirm: show(body.confirm) }),
+    answer: recoverQuorum,
+  },
   {
     method: 'POST',
     at: '/v1/join',

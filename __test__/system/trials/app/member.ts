@@ -35,7 +35,7 @@ export interface MemberCalls extends LoadCalls, StateCalls {
   status(): Status
   size(): number
   /** Does what `health()` advises when voters have exited without evidence. */
-  forceLeaveDead(): Promise<void>
+  recoverQuorum(): Promise<void>
   /** Stops the application, and waits for its open calls. */
   rest(): Promise<void>
   leave(): Promise<void>
@@ -74,10 +74,12 @@ const calls: Partial<MemberCalls> = {
         view: calls.view?.(),
       }),
       size: () => cluster.size,
-      async forceLeaveDead() {
-        for (const { name, liveness } of cluster.members({ liveness: 'all' }))
-          if (liveness === 'dead')
-            await journal.record({ op: 'forceLeave', key: name }, () => cluster.forceLeave(name))
+      async recoverQuorum() {
+        const { plan } = await cluster.recoverQuorum()
+        if (plan !== undefined)
+          await journal.record({ op: 'recoverQuorum', key: plan }, () =>
+            cluster.recoverQuorum({ confirm: plan }),
+          )
       },
       rest: () => work.stop(),
       leave() {

@@ -274,7 +274,7 @@ impl Locks {
         self.lacks_group()
     }
 
-    fn lacks_group(&self) -> bool {
+    pub(super) fn lacks_group(&self) -> bool {
         self.term.is_none() || self.is_group_abandoned()
     }
 
@@ -318,7 +318,7 @@ impl Locks {
         if ahead <= TOKEN_DELAY_MAX { ahead } else { 0 }
     }
 
-    fn token_from_wall_clock(&self) -> u64 {
+    pub(super) fn token_from_wall_clock(&self) -> u64 {
         (self.wall_ms.saturating_sub(TOKEN_EPOCH_MS) << 12).max(1)
     }
 

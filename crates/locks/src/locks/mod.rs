@@ -5,6 +5,7 @@ mod campaign;
 mod client;
 #[cfg(feature = "explore")]
 mod explore;
+mod forced_term;
 mod leave;
 mod merge;
 mod non_voter;

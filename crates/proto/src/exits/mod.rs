@@ -136,6 +136,7 @@ pub fn is_port_refusal_trusted(seed: SocketAddr, me: &Profile, is_interface: boo
 
 /// What the exit detector tracks about the process of another member that supports locks.
 struct Instance {
+    name: Arc<str>,
     /// The address in the process's latest member record.
     address: SocketAddr,
     /// The newest incarnation number, or `None` once the member has left. It distinguishes a graceful leave,
@@ -280,6 +281,7 @@ impl ExitDetector {
         });
         let is_back = liveness.is_live() && before.is_some_and(|instance| !instance.is_live);
         let instance = Instance {
+            name: profile.name.clone(),
             address,
             incarnation: Some(incarnation).filter(|_| !has_left),
             is_live: liveness.is_live(),
@@ -301,6 +303,11 @@ impl ExitDetector {
             actions.push(ExitAction::Contest { address, new_id: is_new.then_some(id) });
         }
         actions
+    }
+
+    /// The name of a process, also after a newer instance has taken that name.
+    pub fn name_of(&self, id: MemberId) -> Option<Arc<str>> {
+        self.instances.get(&id).map(|instance| instance.name.clone())
     }
 
     /// Records that a newer instance has taken the name of `old`, which therefore counts as dead.

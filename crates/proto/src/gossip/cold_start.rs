@@ -38,10 +38,7 @@ impl Gossip {
         if self.awaits_voters() {
             return Some("after a restart of all members, updates wait until the members have merged their stored data".to_owned());
         }
-        match self.locks_state() {
-            Some(_) => self.locks_problem(),
-            None => self.describe_missing_voters(),
-        }
+        self.describe_missing_quorum()
     }
 
     /// Whether atomic updates are blocked after a restart of all members. If

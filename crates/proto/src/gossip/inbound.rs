@@ -299,6 +299,8 @@ impl Gossip {
                 self.cold_start.handle_survivors(now, from.id, &report, &self.roster)
             }
             Message::SavedVoters(report) => self.handle_saved_voters(now, from.id, &report),
+            Message::QuorumPoll { asked, forced } => self.handle_quorum_poll(now, from.id, asked, forced),
+            Message::QuorumReport { asked, report } => self.handle_quorum_report(from.id, asked, *report),
             Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
             // These messages arrive only on streams, where `transfer` and `handle_frame` handle them.

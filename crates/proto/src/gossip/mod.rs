@@ -62,14 +62,15 @@ pub use crate::health::ClockOff;
 use crate::health::Health;
 use crate::join::Join;
 use crate::member::{
-    EXTENDS_AGREEMENTS, Generation, Incarnation, Liveness, Member, MemberId, Profile, READS_PARTIAL_LISTS,
-    RESERVES_STAMPS, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
+    EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, Incarnation, Liveness, Member, MemberId, Profile,
+    READS_PARTIAL_LISTS, RESERVES_STAMPS, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
 use crate::output::{CallError, Event, Output, StreamId};
 use crate::persistence::Persistence;
 use crate::record::RecordHasher;
+pub use crate::recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
 use crate::relay::Relay;
 use crate::rng::Rng;
 use crate::roster::{GENERATION_AHEAD_MAX, Roster};
@@ -216,6 +217,7 @@ impl Gossip {
             id: voters::generate_member_id_with_host(&config, &mut rng),
             revision: RESERVES_STAMPS
                 | EXTENDS_AGREEMENTS
+                | FOLLOWS_RECOVERY
                 | SHORTENS_TOMBSTONES
                 | READS_PARTIAL_LISTS
                 | voters::capabilities(&config)

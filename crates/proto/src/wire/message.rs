@@ -10,6 +10,7 @@ use hearsay_locks::LockMessage;
 use super::PageRecords;
 use super::batch::BATCH_BYTES_MAX;
 use super::forms::{Padded, Zeros, name_is_valid};
+use super::recovery::{ForcedTerm, QuorumReport};
 use crate::entry::{Entry, Version};
 use crate::member::{Claim, Member, MemberId};
 use crate::record::{Record, RecordHasher, RumorId, Tree};
@@ -631,6 +632,15 @@ messages! {
             /// Whether the surviving group had granted locks too.
             confirmed: bool,
         },
+        /// Requests a QUORUM_REPORT for an operator's recovery of a lost quorum (`L24`).
+        74 "quorum_poll" QuorumPoll {
+            /// The send time on the sender's clock, which the report echoes.
+            asked: u64,
+            /// A term that the receiver must adopt first.
+            forced: Option<Box<ForcedTerm>> as Maybe,
+        },
+        /// Answers QUORUM_POLL with the sender's term and the processes that it cannot reach.
+        75 "quorum_report" QuorumReport { asked: u64, report: Box<QuorumReport> },
         /// Follows SAVED_VOTERS, and names members that may have outlived those voters (`U12`).
         78 "survivors" Survivors(report: Survivors),
         /// Reports the round trip that the sender has measured to the receiver; 0 if the receiver is near.

@@ -12,6 +12,7 @@ mod forms;
 mod message;
 mod page_records;
 mod parts;
+mod recovery;
 #[cfg(test)]
 mod tests;
 
@@ -26,3 +27,4 @@ pub use forms::name_is_valid;
 pub use message::*;
 pub use page_records::PageRecords;
 pub use parts::tags_are_valid;
+pub use recovery::*;

@@ -3,6 +3,7 @@
 
 mod bootstrap;
 mod exits;
+mod recovery;
 mod seeds;
 mod split_brain;
 
@@ -12,14 +13,15 @@ use std::time::Duration;
 use hearsay_locks::types::{
     LockEvent, LockKey, Presence, REQUESTS_MAX, Refusal, SavedVote, Term, Time, VoteRow,
 };
-use hearsay_locks::{Body, LockMessage, Locks, LocksState, VoterState};
+use hearsay_locks::{Body, LockMessage, Locks, LocksState};
 
 use super::Gossip;
 use crate::budget::Class;
 use crate::exits::SeedChecks;
-use crate::member::{EXTENDS_AGREEMENTS, Liveness, MemberId};
+use crate::member::{EXTENDS_AGREEMENTS, MemberId};
 use crate::output::{CallError, Event, LockRefusal};
 use crate::persistence::rows::Write;
+use crate::recovery::Recovery;
 use crate::time::{Mono, Now};
 use crate::wire::{self, Message};
 pub use bootstrap::BootstrapProblem;
@@ -29,17 +31,14 @@ use split_brain::SplitBrain;
 /// before the start of the process are still positive.
 const LOCK_CLOCK_START: Time = 3_600_000_000;
 
-/// Maximum number of dead members that are listed by name when locks are unavailable.
-const LISTED_DEAD_MEMBERS_MAX: usize = 20;
+/// Ends each error about a missing quorum.
+const RECOVERY_ADVICE: &str = "restore the network or the seeds first; if you have confirmed that the missing \
+                               processes have stopped, run `hearsay recover`";
 
 /// If this process was paused for at least this long, lock errors name the pause as their cause.
 const REPORTED_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// How long after a pause of this process lock errors still name the pause as their cause.
 const PAUSE_REASON_TTL: Duration = Duration::from_secs(2);
-
-/// Once the missing voters have been dead or exited for this time, the locks are not expected to recover
-/// without an operator.
-const VOTER_RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The locks of this member, and the state of seeds, storage and system sleep on which they depend.
 pub(super) struct Locking {
@@ -51,6 +50,7 @@ pub(super) struct Locking {
     pause: Option<(Mono, Duration)>,
     seed_checks: SeedChecks,
     split_brain: SplitBrain,
+    recovery: Recovery,
     /// The ID of the storage directory in which this member saves its lock votes (`L22`).
     directory: Option<u64>,
     /// The member ID of the process that last used the storage directory.
@@ -67,6 +67,7 @@ impl Locking {
             pause: None,
             seed_checks: SeedChecks::default(),
             split_brain: SplitBrain::default(),
+            recovery: Recovery::default(),
             directory: None,
             previous_instance: None,
             saving: 0,
@@ -248,16 +249,20 @@ impl Gossip {
             }
             return Some(missing);
         };
-        let missing = state.voters.iter().filter(|v| v.presence != Presence::Alive).map(|v| {
-            let name = self.name_of(v.id).unwrap_or_else(|| format!("{:?}", v.id).into());
+        let absent = state.voters.iter().filter(|v| v.presence != Presence::Alive);
+        let named = absent.clone().filter_map(|v| {
             let how = if v.presence == Presence::Exited { "exited" } else { "dead" };
-            format!("{name} ({how} for {} s)", v.since.as_secs())
+            let which = if self.roster.liveness(v.id).is_some() { "" } else { "an earlier process, " };
+            Some(format!("{} ({which}{how} for {} s)", self.exits.name_of(v.id)?, v.since.as_secs()))
         });
-        let missing: Vec<String> = missing.collect();
-        if missing.is_empty() {
+        let (mut missing, absent): (Vec<String>, usize) = (named.collect(), absent.count());
+        if absent == 0 {
             return None;
         }
-        let (all, answer) = (state.voters.len(), state.voters.len() - missing.len());
+        if absent > missing.len() {
+            missing.push(format!("{} that this member has no record of", absent - missing.len()));
+        }
+        let (all, answer) = (state.voters.len(), state.voters.len() - absent);
         let answers = if answer == 1 { "voters answers" } else { "voters answer" };
         Some(format!("{answer} of {all} {answers}; missing: {}", missing.join(", ")))
     }
@@ -295,39 +300,27 @@ impl Gossip {
             return "no lock coordinator has answered yet".to_owned();
         }
         let (count, all, names) = (silent.len(), voters.len(), silent.join(", "));
-        format!("{count} of {all} voters do not answer: {names}; restart them if they are down")
+        format!("{count} of {all} voters do not answer: {names}; {RECOVERY_ADVICE}")
     }
 
-    /// Why no lock can be granted, and how an operator can recover, as text for the user. `None` if locks can
-    /// be granted, or if no member has ever requested one.
+    /// Why no lock can be granted, as text for the user. `None` if locks can be granted, or if no member has
+    /// ever requested one.
     pub fn locks_problem(&self) -> Option<String> {
-        let state = self.locks_state().filter(|state| !state.can_decide)?;
-        let missing = self.describe_missing_voters()?;
-        let remedy =
-            self.describe_lock_recovery(&state).map_or(String::new(), |remedy| format!("; {remedy}"));
-        Some(missing + &remedy)
+        self.locks_state().filter(|state| !state.can_decide)?;
+        self.describe_missing_voters()
     }
 
-    /// What the user can do if the missing voters do not come back (`L15`).
-    fn describe_lock_recovery(&self, state: &LocksState) -> Option<String> {
-        let list = |ids: &mut dyn Iterator<Item = MemberId>| {
-            let names: Option<Vec<Arc<str>>> = ids.map(|id| self.name_of(id)).collect();
-            names.filter(|names| !names.is_empty()).map(|names| names.join(", "))
-        };
-        let (live, missing): (Vec<&VoterState>, Vec<&VoterState>) =
-            state.voters.iter().partition(|v| v.presence == Presence::Alive);
-        let is_known = |id: &MemberId| self.roster.liveness(*id) == Some(Liveness::Dead);
-        if !state.dead.is_empty() && state.dead.iter().all(is_known) {
-            let (named, more) = state.dead.split_at(state.dead.len().min(LISTED_DEAD_MEMBERS_MAX));
-            let dead = list(&mut named.iter().copied())?;
-            let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-            return Some(format!("if all dead members have exited, call forceLeave for each: {dead}{more}"));
+    /// Why this member has no quorum, and what an operator can do. `None` if it has one.
+    pub(super) fn describe_missing_quorum(&self) -> Option<String> {
+        if self.locks_state().is_some_and(|state| state.can_decide) {
+            return None;
         }
-        // Otherwise suggest restarting the live voters, because `forceLeave` does not work for a member that
-        // has already exited or whose name was taken over.
-        let is_stuck = missing.iter().all(|v| v.since >= VOTER_RECOVERY_TIMEOUT || v.since.is_zero());
-        let live = list(&mut live.iter().map(|v| v.id)).filter(|_| is_stuck)?;
-        Some(format!("if they have exited, restart the remaining voters: {live}"))
+        let missing = self.describe_missing_voters()?;
+        Some(if self.locking.locks.awaits_operator() {
+            missing
+        } else {
+            format!("{missing}; {RECOVERY_ADVICE}")
+        })
     }
 
     pub(crate) fn locks_timeout(&mut self, now: Now) {
@@ -457,7 +450,8 @@ impl Gossip {
                     Refusal::Held(holder) => LockRefusal::Held(holder.and_then(|id| self.name_of(id))),
                     Refusal::Full => LockRefusal::Full,
                     Refusal::NoQuorum => {
-                        let problem = self.locks_problem().or_else(|| self.describe_missing_voters());
+                        let problem =
+                            self.describe_missing_quorum().or_else(|| self.describe_missing_voters());
                         LockRefusal::NoQuorum(problem.unwrap_or_else(|| self.describe_silent_voters(now)))
                     }
                 };

@@ -510,6 +510,14 @@ impl Join {
     }
 
     /// Marks this member as synced, and emits `Ready` unless it already has.
+    /// Stops waiting for a cluster at the seeds, because an operator has confirmed that none runs (`L24`).
+    pub fn give_up_seeds(&mut self, roster: &Roster) {
+        (self.readiness.has_found_cluster, self.readiness.is_held) = (true, false);
+        if self.phase == Phase::Bootstrapped && self.awaits_match() && roster.live_count() == 1 {
+            self.become_ready();
+        }
+    }
+
     pub(super) fn become_ready(&mut self) {
         (self.readiness.ready, self.readiness.is_held) = (true, false);
         self.readiness.is_store_full = false;

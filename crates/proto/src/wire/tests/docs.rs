@@ -40,6 +40,7 @@ fn fields(row: &Row) -> String {
         ("KEY_BYTES_MAX", KEY_BYTES_MAX),
         ("VOTERS_MAX", VOTERS_MAX),
         ("HOLDERS_MAX", HOLDERS_MAX),
+        ("LOST_PROCESSES_MAX", LOST_PROCESSES_MAX),
         ("REQUESTS_MAX", REQUESTS_MAX),
     ];
     let mut text = row.fields.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -53,7 +54,13 @@ fn fields(row: &Row) -> String {
         ("Time", "u64"),
         ("LockKey", "u128"),
     ];
-    let pointers = [("Arc<Profile>", "Profile"), ("Box<LockMessage>", "LockMessage"), ("Tags as ", "")];
+    let pointers = [
+        ("Arc<Profile>", "Profile"),
+        ("Box<LockMessage>", "LockMessage"),
+        ("Box<ForcedTerm>", "ForcedTerm"),
+        ("Box<QuorumReport>", "QuorumReport"),
+        ("Tags as ", ""),
+    ];
     for (old, new) in [(" :", ":"), (" ,", ","), (", if", " if"), ("? ", "?"), ("! ", "!"), ("|", "\\|")]
         .into_iter()
         .chain(aliases)
@@ -129,6 +136,10 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<SavedVoter>(),
         part::<SavedVoters>(),
         part::<Survivors>(),
+        part::<QuorumReport>(),
+        part::<LostProcess>(),
+        part::<ProcessRecord>(),
+        part::<ForcedTerm>(),
         part::<LockMessage>(),
         part::<Holders>(),
         part::<SyncEntry>(),

@@ -8,6 +8,10 @@ use hearsay_locks::{Body, Holders, LockMessage};
 
 use super::*;
 
+fn term_of(id: MemberId) -> Term {
+    Term { group: 9, number: 8, coordinator: id, voters: vec![id], base: 7, merged_into: None }
+}
+
 fn lock_bodies() -> Vec<Body> {
     let (at, request, key, token) = (1_000, 7, 0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10, 9);
     let successor = Term {
@@ -202,6 +206,26 @@ fn messages() -> Vec<Message> {
             former_ids: vec![id],
         }),
         Message::GroupsMerged { confirmed: true },
+        Message::QuorumPoll { asked: 5, forced: Some(Box::new(ForcedTerm { term: term_of(id), view: 6 })) },
+        Message::QuorumReport {
+            asked: 5,
+            report: Box::new(QuorumReport {
+                is_synced: true,
+                view: 6,
+                token_floor: 7,
+                term: Some(term_of(id)),
+                lost: vec![LostProcess {
+                    is_voter: true,
+                    has_exited: false,
+                    id,
+                    record: Some(ProcessRecord {
+                        name: "api-1".into(),
+                        address: ([10, 0, 0, 1], 7946).into(),
+                    }),
+                }],
+                ..QuorumReport::default()
+            }),
+        },
         Message::RoundTrip { millis: 400 },
         Message::PartialList {
             skips_offers: true,

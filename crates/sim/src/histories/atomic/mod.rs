@@ -5,6 +5,8 @@ mod check;
 mod history;
 #[cfg(test)]
 mod joins;
+#[cfg(test)]
+mod recovery_tests;
 mod restarts;
 #[cfg(test)]
 mod stall_tests;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use hearsay_proto::member::Liveness;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::Mono;
 use hearsay_proto::{Config, Event, Gossip};
@@ -18,6 +17,7 @@ use crate::fault::Fault;
 use crate::histories::Figures;
 use crate::histories::atomic::users::{KEYS, Kind, Users};
 use crate::histories::messages::{self, Talk};
+use crate::histories::operator::Operator;
 use crate::histories::swarm::{Case, DISK_LATENCY, WHOLE_WITHIN, check, converge};
 use crate::network::Loss;
 use crate::world::World;
@@ -464,18 +464,9 @@ impl<'a> History<'a> {
             let Some((host, remedy)) = world.members().find_map(remedy) else { break };
             self.users.note(|| format!("REMEDY on {host}: {remedy}"));
             self.figures.count("remedies that an operator followed", 1);
-            let names = remedy.rsplit_once(": ").map_or("", |(_, names)| names);
-            if remedy.contains("restart the remaining voters") {
-                let is_named =
-                    |other: &usize| names.split(", ").any(|name| name == world.running_name(*other));
-                let voters: Vec<usize> = self.hosts().filter(is_named).collect();
-                voters.into_iter().try_for_each(|voter| self.restart(voter))?;
-            } else if remedy.contains("call forceLeave") {
-                self.users.world.command(host, |gossip, now| {
-                    let dead =
-                        gossip.members().into_iter().filter(|member| member.liveness == Liveness::Dead);
-                    dead.for_each(|member| _ = gossip.force_leave(now, member.name()));
-                });
+            let mut operator = Operator::new(&self.users.world, host);
+            while operator.step(&mut self.users.world).is_none() {
+                self.run_to(self.now() + Operator::INTERVAL)?;
             }
         }
         self.assumptions.withdraw(Excuse::LostVoters);

@@ -1,0 +1,216 @@
+//! Decides whether an operator may recover a lost quorum, and what the recovery gives up (`L24`).
+//!
+//! The *initiator* polls all reachable members for a [`QuorumReport`]. It has no timers: the operator's call
+//! repeats [`Recovery::step`], so an abandoned call leaves nothing running.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use hearsay_locks::types::Term;
+
+use crate::member::MemberId;
+use crate::time::Mono;
+use crate::wire::{ForcedTerm, LostProcess, QuorumReport};
+
+/// Minimum time between two requests to one member.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a report counts, from when it was requested.
+const REPORT_TTL: Duration = Duration::from_secs(3);
+/// Maximum requests per step, so that the reports fit in the socket's buffer.
+const REQUESTS_PER_STEP_MAX: usize = 64;
+
+/// One call of an operator.
+#[derive(Clone, Copy, Debug)]
+pub struct RecoveryCall {
+    /// When the call began. Earlier reports do not count.
+    pub since: Mono,
+    /// The ID of the plan that the operator has confirmed; `None` for a preview.
+    pub confirmed: Option<u64>,
+}
+
+/// What a recovery gives up.
+#[derive(Clone, PartialEq, Debug)]
+pub struct RecoveryPlan {
+    /// A checksum of the IDs in `lost`.
+    pub id: u64,
+    /// The missing voters first.
+    pub lost: Vec<LostProcess>,
+    /// The number of members that continue.
+    pub members: usize,
+}
+
+/// How far a [`RecoveryCall`] has got.
+#[derive(Clone, PartialEq, Debug)]
+pub enum RecoveryStatus {
+    /// These members have not reported yet, or reach other members than the initiator does.
+    Polling(Vec<MemberId>),
+    /// These live members run a release without quorum recovery.
+    Unsupported(Vec<MemberId>),
+    /// The reachable members have a quorum, or can bootstrap one.
+    NotNeeded,
+    /// The operator has not confirmed this plan.
+    Unconfirmed(RecoveryPlan),
+    /// The forced term has begun, and these members have not acknowledged it yet.
+    Announcing(Vec<MemberId>),
+    Recovered(RecoveryPlan),
+}
+
+/// What the engine must do after a step.
+#[derive(PartialEq, Debug)]
+pub enum RecoveryAction {
+    /// Request a report from these members, which must first adopt the `forced` term.
+    Poll { to: Vec<MemberId>, forced: Option<ForcedTerm> },
+    /// Force a term, and pass it to [`Recovery::record_forced`].
+    Force { plan: RecoveryPlan, known: Vec<Term>, base: u64, candidates: Vec<MemberId> },
+}
+
+struct Forced {
+    at: Mono,
+    plan: RecoveryPlan,
+    term: Term,
+    view: u64,
+}
+
+/// The initiator's state. Its tables have at most one row for each reachable peer.
+#[derive(Default)]
+pub struct Recovery {
+    polled_at: BTreeMap<MemberId, Mono>,
+    /// Each report with the time of its request.
+    reports: BTreeMap<MemberId, (Mono, QuorumReport)>,
+    forced: Option<Forced>,
+}
+
+/// A checksum of a set of members. Their IDs are random, so a sum is enough.
+pub fn checksum(ids: impl IntoIterator<Item = MemberId>) -> u64 {
+    ids.into_iter().fold(0x9e37_79b9_7f4a_7c15, |sum, id| sum.wrapping_add(id.0))
+}
+
+impl Recovery {
+    pub fn handle_report(&mut self, from: MemberId, asked: Mono, report: QuorumReport) {
+        let was_requested = self.polled_at.get(&from).is_some_and(|at| asked <= *at);
+        if was_requested && self.reports.get(&from).is_none_or(|(known, _)| *known <= asked) {
+            self.reports.insert(from, (asked, report));
+        }
+    }
+
+    /// Whether no peer has answered the call, although they have had time to.
+    pub fn is_unanswered(&self, now: Mono, call: RecoveryCall) -> bool {
+        now >= call.since + REPORT_TTL && self.reports.values().all(|(asked, _)| *asked < call.since)
+    }
+
+    /// Whether the call has already forced a term.
+    pub fn has_forced(&self, call: RecoveryCall) -> bool {
+        self.forced_by(call).is_some()
+    }
+
+    fn forced_by(&self, call: RecoveryCall) -> Option<&Forced> {
+        self.forced.as_ref().filter(|f| f.at >= call.since && call.confirmed == Some(f.plan.id))
+    }
+
+    pub fn record_forced(&mut self, at: Mono, plan: RecoveryPlan, term: Term, view: u64) {
+        self.polled_at.clear();
+        self.forced = Some(Forced { at, plan, term, view });
+    }
+
+    /// Advances a call. `own` is the report of the initiator `me`, which reaches `peers`.
+    pub fn step(
+        &mut self,
+        now: Mono,
+        call: RecoveryCall,
+        (me, own): (MemberId, &QuorumReport),
+        peers: &BTreeSet<MemberId>,
+    ) -> (RecoveryStatus, Option<RecoveryAction>) {
+        self.polled_at.retain(|id, _| peers.contains(id));
+        self.reports.retain(|id, _| peers.contains(id));
+        if let Some(forced) = self.forced_by(call) {
+            let has_followed = |(asked, report): &(Mono, QuorumReport)| {
+                *asked > forced.at && report.term.as_ref().is_some_and(|t| t.number >= forced.term.number)
+            };
+            let awaited = self.peers_without(peers, has_followed);
+            if awaited.is_empty() {
+                return (RecoveryStatus::Recovered(forced.plan.clone()), None);
+            }
+            let forced = Some(ForcedTerm { term: forced.term.clone(), view: forced.view });
+            let to = self.take_due(now, awaited.iter().copied());
+            return (RecoveryStatus::Announcing(awaited), Some(RecoveryAction::Poll { to, forced }));
+        }
+        let is_fresh = |asked: Mono| asked >= call.since && now < asked + REPORT_TTL;
+        let fresh = self.reports.iter().filter(|(_, (asked, _))| is_fresh(*asked));
+        let reports: Reports<'_> = fresh.map(|(id, (_, report))| (*id, report)).chain([(me, own)]).collect();
+        // A peer with another view may reach a quorum that the initiator does not.
+        let awaited =
+            self.peers_without(peers, |(asked, report)| is_fresh(*asked) && report.view == own.view);
+        if !awaited.is_empty() {
+            let to = self.take_due(now, peers.iter().copied());
+            return (RecoveryStatus::Polling(awaited), Some(RecoveryAction::Poll { to, forced: None }));
+        }
+        let (known, plan) = (newest_terms(&reports), plan(&reports));
+        let is_starting =
+            known.is_empty() && plan.lost.is_empty() && reports.values().all(|r| !r.lacks_seeds);
+        if is_starting
+            || known.iter().any(|term| has_quorum(term, &reports))
+            || reports.values().all(|report| report.can_bootstrap)
+        {
+            return (RecoveryStatus::NotNeeded, None);
+        }
+        if call.confirmed != Some(plan.id) {
+            return (RecoveryStatus::Unconfirmed(plan), None);
+        }
+        let base = reports.values().map(|report| report.token_floor).max().unwrap_or(0);
+        let is_any_synced = reports.values().any(|report| report.is_synced);
+        let may_vote = reports.iter().filter(|(id, report)| **id != me && report.is_synced == is_any_synced);
+        let candidates = may_vote.map(|(id, _)| *id).collect();
+        let status = RecoveryStatus::Announcing(peers.iter().copied().collect());
+        (status, Some(RecoveryAction::Force { plan, known, base, candidates }))
+    }
+
+    fn peers_without(
+        &self,
+        peers: &BTreeSet<MemberId>,
+        counts: impl Fn(&(Mono, QuorumReport)) -> bool,
+    ) -> Vec<MemberId> {
+        peers.iter().copied().filter(|id| !self.reports.get(id).is_some_and(&counts)).collect()
+    }
+
+    /// Chooses the peers to poll now, the least recently polled first.
+    fn take_due(&mut self, now: Mono, peers: impl Iterator<Item = MemberId>) -> Vec<MemberId> {
+        let is_due = |id: &MemberId| self.polled_at.get(id).is_none_or(|at| now >= *at + RETRY_INTERVAL);
+        let mut due: Vec<MemberId> = peers.filter(is_due).collect();
+        due.sort_by_key(|id| self.polled_at.get(id).copied());
+        due.truncate(REQUESTS_PER_STEP_MAX);
+        self.polled_at.extend(due.iter().map(|id| (*id, now)));
+        due
+    }
+}
+
+type Reports<'a> = BTreeMap<MemberId, &'a QuorumReport>;
+
+/// The newest term of each group.
+fn newest_terms(reports: &Reports<'_>) -> Vec<Term> {
+    let mut terms: Vec<&Term> = reports.values().filter_map(|report| report.term.as_ref()).collect();
+    terms.sort_by_key(|term| (term.group, std::cmp::Reverse(term.number)));
+    terms.dedup_by_key(|term| term.group);
+    terms.into_iter().cloned().collect()
+}
+
+fn has_quorum(term: &Term, reports: &Reports<'_>) -> bool {
+    let votes = |report: &&QuorumReport| {
+        !report.is_blocked && report.term.as_ref().is_none_or(|known| known.group == term.group)
+    };
+    term.is_quorum(&BTreeSet::new(), |id| reports.get(&id).is_some_and(votes))
+}
+
+/// Merges the reports, because a member has no record of processes that were lost before it joined.
+fn plan(reports: &Reports<'_>) -> RecoveryPlan {
+    let mut lost: BTreeMap<MemberId, LostProcess> = BTreeMap::new();
+    for process in reports.values().flat_map(|report| &report.lost) {
+        let merged = lost.entry(process.id).or_insert_with(|| process.clone());
+        merged.is_voter |= process.is_voter;
+        merged.has_exited |= process.has_exited;
+        merged.record = merged.record.take().or_else(|| process.record.clone());
+    }
+    let id = checksum(lost.keys().copied());
+    let mut lost: Vec<LostProcess> = lost.into_values().collect();
+    lost.sort_by_key(|process| (!process.is_voter, process.record.as_ref().map(|r| r.name.clone())));
+    RecoveryPlan { id, lost, members: reports.len() }
+}

@@ -1,0 +1,40 @@
+//! An operator who runs `hearsay recover` on one host, and confirms its preview.
+
+use std::time::Duration;
+
+use hearsay_proto::gossip::{RecoveryCall, RecoveryStatus};
+use hearsay_proto::time::Mono;
+
+use crate::world::World;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+pub struct Operator {
+    host: usize,
+    call: RecoveryCall,
+    until: Mono,
+}
+
+impl Operator {
+    /// The time between two steps.
+    pub const INTERVAL: Duration = Duration::from_millis(50);
+
+    pub fn new(world: &World, host: usize) -> Operator {
+        let since = world.clock(host).mono;
+        Operator { host, call: RecoveryCall { since, confirmed: None }, until: since + TIMEOUT }
+    }
+
+    /// Returns `None` while the command runs, and then whether it has recovered the quorum.
+    pub fn step(&mut self, world: &mut World) -> Option<bool> {
+        let (call, now) = (self.call, world.clock(self.host).mono);
+        match world.command(self.host, |gossip, now| gossip.recover_quorum(now, call)) {
+            Some(Ok(RecoveryStatus::Recovered(_))) => return Some(true),
+            Some(Ok(RecoveryStatus::Polling(_) | RecoveryStatus::Announcing(_))) => {}
+            Some(Ok(RecoveryStatus::Unconfirmed(plan))) => {
+                self.call = RecoveryCall { since: now, confirmed: Some(plan.id) };
+            }
+            _ => return Some(false),
+        }
+        (now >= self.until).then_some(false)
+    }
+}
