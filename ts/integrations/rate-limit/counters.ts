@@ -241,7 +241,8 @@ export class Counters {
       try {
         const count = await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
           // Even a near owner may first have to query the key's former owner, which can be any member.
-          timeoutMs: timeoutMs ?? this.#roundTrips.timeoutMs(OWNER_TIMEOUT_MS, { trips: 2 }),
+          // That second exchange needs its own allowance for lost packets.
+          timeoutMs: timeoutMs ?? this.#roundTrips.timeoutMs(OWNER_TIMEOUT_MS, { trips: 5 }),
         })
         this.#counts.store(key, count, owner, hit)
         return count
