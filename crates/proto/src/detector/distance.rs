@@ -25,6 +25,13 @@ const PINGS_MAX: u8 = 3;
 const SURVEY_PEERS_MAX: usize = 32;
 /// Also the interval at which the farthest peer is measured again, so that an outdated maximum does not last.
 const SURVEY_PERIOD: Duration = Duration::from_secs(5);
+/// A member that is short of CPU also responds slowly, so a distance is reported only after this time.
+const OUT_OF_RANGE_DELAY: Duration = Duration::from_secs(30);
+
+/// Allows an eighth for jitter.
+fn is_out_of_range(round_trip: RoundTrip) -> bool {
+    round_trip.duration() > RoundTrip::SUPPORTED.duration() * 9 / 8
+}
 
 #[derive(Debug)]
 struct Measurement {
@@ -37,6 +44,8 @@ struct Measurement {
 #[derive(Debug)]
 struct Survey {
     period_ends_at: Mono,
+    /// When the survey began, or last found all peers within the supported round trip.
+    in_range_at: Mono,
     /// How many more peers may be pinged in this period.
     allowance: usize,
     /// The peers that were measured in this period.
@@ -82,14 +91,14 @@ impl Detector {
         answer_wait(if self.rtt_max.get().is_some() { longest.min(limit) } else { longest })
     }
 
-    /// The peers beyond the supported round trip, farthest first. An eighth is allowed for jitter.
-    pub fn peers_out_of_range(&self) -> impl Iterator<Item = (RoundTrip, MemberId)> {
-        // Without a survey, the only estimates are unchecked ones from the join.
-        let is_checked = self.distances.survey.is_some();
-        let limit = RoundTrip::SUPPORTED.duration() * 9 / 8;
+    /// The peers beyond the supported round trip, farthest first, once there have been such peers for
+    /// [`OUT_OF_RANGE_DELAY`].
+    pub fn peers_out_of_range(&self, now: Mono) -> impl Iterator<Item = (RoundTrip, MemberId)> {
+        let survey = self.distances.survey.as_ref();
+        let has_lasted = survey.is_some_and(|survey| survey.in_range_at + OUT_OF_RANGE_DELAY <= now);
         self.round_trips()
             .far_peers()
-            .take_while(move |(round_trip, _)| is_checked && round_trip.duration() > limit)
+            .take_while(move |(round_trip, _)| has_lasted && is_out_of_range(*round_trip))
     }
 
     /// Handles the direct response to a request that was sent at `sent_at`.
@@ -160,7 +169,8 @@ impl Detector {
     fn accept_round_trip(&mut self, now: Mono, id: MemberId, round_trip: RoundTrip) {
         self.set_round_trip(id, Some(round_trip));
         if round_trip.is_far() {
-            let start = || Survey { period_ends_at: now, allowance: 0, fresh: BTreeSet::new() };
+            let start =
+                || Survey { period_ends_at: now, in_range_at: now, allowance: 0, fresh: BTreeSet::new() };
             self.distances.survey.get_or_insert_with(start).fresh.insert(id);
         }
     }
@@ -202,14 +212,19 @@ impl Detector {
     }
 
     fn continue_survey(&mut self, now: Mono, last: &Survey, roster: &Roster, rng: &mut Rng) {
-        let Some((_, farthest)) = self.round_trips().far_peers().next() else { return };
+        let Some((round_trip, farthest)) = self.round_trips().far_peers().next() else { return };
+        let in_range_at = if is_out_of_range(round_trip) { last.in_range_at } else { now };
         let distances = &mut self.distances;
         let peers =
             roster.pick(rng, SURVEY_PEERS_MAX, |id| roster.is_alive(id) && distances.is_unmeasured(id));
         let allowance = SURVEY_PEERS_MAX - peers.len();
         let stale = Some(farthest).filter(|id| !last.fresh.contains(id));
         peers.into_iter().chain(stale).for_each(|id| distances.measure(now, id));
-        distances.survey =
-            Some(Survey { period_ends_at: now + SURVEY_PERIOD, allowance, fresh: BTreeSet::new() });
+        distances.survey = Some(Survey {
+            period_ends_at: now + SURVEY_PERIOD,
+            in_range_at,
+            allowance,
+            fresh: BTreeSet::new(),
+        });
     }
 }

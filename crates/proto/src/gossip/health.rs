@@ -107,7 +107,7 @@ impl Gossip {
                 .collect(),
             out_of_range: self
                 .detector
-                .peers_out_of_range()
+                .peers_out_of_range(now.mono)
                 .filter_map(|(round_trip, id)| Some((self.name_of(id)?, round_trip.duration())))
                 .collect(),
             no_stream: findings.no_stream,
