@@ -9,6 +9,8 @@ use crate::types::*;
 
 /// How long a member tries to bootstrap after a peer's request. The peer repeats it while it waits.
 const GROUP_REQUEST_TTL: Time = SECOND;
+/// After this many requests the next peer is asked, because one may be missing its seeds.
+const REQUESTS_PER_DELEGATE: u32 = 20;
 
 impl Locks {
     /// Whether this member, or a peer that declines to vote, is waiting for a lock.
@@ -22,8 +24,10 @@ impl Locks {
             return None;
         }
         let is_willing = |id: &MemberId| self.eligibility.placement(*id).voting == Voting::Offers;
-        let willing = self.live_peers().into_iter().filter(is_willing);
-        willing.min_by_key(|id| (self.eligibility.is_unsynced(self.now, *id), *id))
+        let mut willing: Vec<_> = self.live_peers().into_iter().filter(is_willing).collect();
+        willing.sort_by_key(|id| self.eligibility.is_unsynced(self.now, *id));
+        let turn = (self.bootstrap.rounds / REQUESTS_PER_DELEGATE) as usize;
+        willing.get(turn.checked_rem(willing.len())?).copied()
     }
 
     /// Handles NEEDS_GROUP. With `permitted`, an operator has started a manual bootstrap on the sender.

@@ -2,7 +2,7 @@
 
 use hearsay_base::MemberId;
 use hearsay_locks::types::Presence;
-use hearsay_locks::{Domains, Placement, Voting};
+use hearsay_locks::{Domains, Joined, Placement, Voting};
 
 use crate::network::{Net, SECOND};
 
@@ -63,5 +63,15 @@ fn the_last_voter_hands_over_to_a_declining_member() {
     net.paused = Some(1);
     [0, 2].into_iter().for_each(|at| net.members[at].handle_peer(net.now, MemberId(2), Presence::Exited));
     net.run(10 * SECOND);
+    assert!(net.members[0].holds_any());
+}
+
+#[test]
+fn a_declining_member_asks_another_peer_if_the_first_cannot_bootstrap() {
+    let mut net = Net::new();
+    place(&mut net, [Voting::Declines, Voting::Offers, Voting::Offers]);
+    net.members[1].set_joined(Joined::default(), 0);
+    net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    net.run(8 * SECOND);
     assert!(net.members[0].holds_any());
 }
