@@ -108,7 +108,10 @@ impl Gossip {
             out_of_range: self
                 .detector
                 .peers_out_of_range(now.mono)
-                .filter_map(|(round_trip, id)| Some((self.name_of(id)?, round_trip.duration())))
+                .filter_map(|(round_trip, id)| Some((self.roster.profile(id)?, round_trip)))
+                // A slow peer on this machine is busy rather than far.
+                .filter(|(peer, _)| peer.address.ip() != self.roster.me().address().ip())
+                .map(|(peer, round_trip)| (peer.name.clone(), round_trip.duration()))
                 .collect(),
             no_stream: findings.no_stream,
             no_datagram: findings.no_datagram,
