@@ -72,6 +72,10 @@ test('updates wait for the member that stopped last, and continue from its value
 
 test('forceLeave ends the wait for a member whose directory is lost', async (t) => {
   const { a, b } = await withoutTheLastMember(t)
+  await a.lock('key', () => {}, wait)
+  const recovery = await a.recoverQuorum()
+  t.like(recovery, { status: 'not-needed', directories: ['c'] })
+  t.regex(recovery.warnings.join(), /hearsay force-leave c/)
   await a.forceLeave('c')
   t.is(await order(b), 5)
 })

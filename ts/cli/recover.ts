@@ -9,8 +9,10 @@ function describeProcess({ id, name, address, voter, exited }: LostProcess): str
   return `${who} (${voter ? 'voter, ' : ''}${exited ? 'has exited' : 'may still be running'})`
 }
 
+const toText = (lines: string[]): string => `${lines.map((line) => plain(line)).join('\n')}\n`
+
 function describe({ status, members, lost, seeds, directories, warnings }: QuorumRecovery): string {
-  if (status === 'not-needed') return 'the quorum is not lost; nothing was changed\n'
+  if (status === 'not-needed') return toText(['the quorum is not lost; nothing was changed', ...warnings])
   if (status === 'recovered') return 'the quorum is recovered, and locks are granted again\n'
   const givenUp = [
     ...lost.map(describeProcess),
@@ -24,7 +26,7 @@ function describe({ status, members, lost, seeds, directories, warnings }: Quoru
     'If you can, restore the network or the seeds instead.',
     ...warnings,
   ]
-  return `${lines.map((line) => plain(line)).join('\n')}\n`
+  return toText(lines)
 }
 
 /** Reads one line from the terminal. The end of input and Ctrl-C count as no. */

@@ -1,6 +1,7 @@
 // An operator's recovery of a lost quorum. The addon decides; this file repeats its steps until it has.
 import { object, only } from '../common/check.js'
 import { callAddon, HearsayError } from '../common/errors.js'
+import { quoteForShell } from '../common/plain.js'
 import { performance, sleep } from '../common/timers.js'
 import { type WaitOptions, waitShape } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
@@ -31,7 +32,7 @@ export interface LostProcess {
 export interface QuorumRecovery {
   /** `'not-needed'` means that the reachable members have a quorum. Only `'recovered'` changed anything. */
   status: 'not-needed' | 'preview' | 'recovered'
-  /** Identifies the `lost` processes; pass it as `confirm`. `undefined` if no recovery is needed. */
+  /** Identifies what is given up; pass it as `confirm`. `undefined` if no recovery is needed. */
   plan: string | undefined
   /** The number of reachable members, which continue. */
   members: number
@@ -41,7 +42,7 @@ export interface QuorumRecovery {
   seeds: string[]
   /** The members for whose storage directories updates wait, after a restart of all members. */
   directories: string[]
-  /** What the recovery can lose, as sentences for the operator. */
+  /** What the recovery can lose or, if none is needed, what else is to do, as sentences for the operator. */
   warnings: string[]
 }
 
@@ -49,6 +50,8 @@ type Step = ReturnType<NativeCluster['recoverQuorum']>
 
 const DEFAULT_TIMEOUT_MS = 60_000
 const STEP_INTERVAL_MS = 50
+/** How long a call keeps announcing new voters, even if it is aborted or times out. */
+const ANNOUNCE_MIN_MS = 3_000
 const NAMES_MAX = 10
 
 const WARNINGS = [
@@ -70,39 +73,61 @@ function listAwaited({ awaited }: Step): string {
   return awaited.toSorted().slice(0, NAMES_MAX).join(', ') + more
 }
 
+function describeDelay(step: Step): string {
+  if (step.status === 'polling' && step.awaited.length === 0)
+    return 'the unreachable processes may still answer. Nothing was changed'
+  return step.status === 'polling'
+    ? `these members do not answer, or see other live members than this one: ${listAwaited(step)}. Nothing was changed; restore the network between the live members, and retry`
+    : `it has begun, but is not acknowledged by: ${listAwaited(step)}. Check health() on those members, and retry`
+}
+
 function timeoutError(step: Step, timeoutMs: number): HearsayError {
-  const cause =
-    step.status === 'polling'
-      ? `these members do not answer, or see other live members than this one: ${listAwaited(step)}. Nothing was changed; restore the network between the live members, and retry`
-      : `it has begun, but is not acknowledged by: ${listAwaited(step)}. Check health() on those members`
+  const cause = describeDelay(step)
   return new HearsayError('ERR_HEARSAY_TIMEOUT', `quorum recovery timed out after ${timeoutMs} ms: ${cause}`)
 }
 
-function toResult(status: QuorumRecovery['status'], step: Step): QuorumRecovery {
+function toResult(status: 'preview' | 'recovered', step: Step): QuorumRecovery {
   const { plan, members, seeds, directories } = step
-  if (status === 'not-needed')
-    return { status, plan, members, lost: [], seeds: [], directories: [], warnings: [] }
+  const warnings = [...WARNINGS]
+  if (step.awaited.length > 0)
+    warnings.push(
+      `The list may omit processes that were lost before this member joined, because these members have lost more than they can report: ${listAwaited(step)}. Preview on the member that has run longest.`,
+    )
   const lost = step.lost.map(({ name = null, address = null, ...rest }) => ({ name, address, ...rest }))
-  return { status, plan, members, lost, seeds, directories, warnings: [...WARNINGS] }
+  return { status, plan, members, lost, seeds, directories, warnings }
+}
+
+function notNeeded({ plan, members, directories }: Step, awaitsBootstrap: boolean): QuorumRecovery {
+  const warnings = directories.map(
+    (name) =>
+      `Updates wait for the storage directory of ${name}. If it is lost, run: hearsay force-leave ${quoteForShell(name)}`,
+  )
+  if (awaitsBootstrap) warnings.push('The locks are not bootstrapped. Run once: hearsay bootstrap-locks')
+  return { status: 'not-needed', plan, members, lost: [], seeds: [], directories, warnings }
 }
 
 /** @internal See `Cluster.recoverQuorum`. */
 export async function recoverQuorum(
   native: () => NativeCluster,
   locks: Locks,
+  awaitsBootstrap: () => boolean,
   options: RecoverQuorumOptions | undefined,
 ): Promise<QuorumRecovery> {
   const { confirm, timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checkOptions(options ?? {}, 'recoverQuorum')
   const deadline = performance.now() + timeoutMs
+  let announceUntil: number | undefined
+  // Members that miss the announcement keep waiting for their seeds and directories.
+  const mayStop = (): boolean => announceUntil === undefined || performance.now() >= announceUntil
   const advance = async (since?: number): Promise<Step> => {
     // Sleeping first keeps an aborted call from taking a step.
-    await sleep(STEP_INTERVAL_MS, signal && { signal })
+    await sleep(STEP_INTERVAL_MS, signal && mayStop() ? { signal } : undefined)
     return callAddon(native(), (addon) => addon.recoverQuorum(since, confirm))
   }
   const first = await advance()
   let step = first
   while (step.status === 'polling' || step.status === 'announcing') {
-    if (step.awaited.length > 0 && performance.now() >= deadline) throw timeoutError(step, timeoutMs)
+    if (step.status === 'announcing') announceUntil ??= performance.now() + ANNOUNCE_MIN_MS
+    if (mayStop() && performance.now() >= deadline) throw timeoutError(step, timeoutMs)
     step = await advance(first.since)
   }
   if (step.status === 'unsupported') {
@@ -111,9 +136,10 @@ export async function recoverQuorum(
     throw new HearsayError('ERR_HEARSAY_VERSION', `${text}. ${remedy}`)
   }
   if (step.status === 'preview' && confirm !== undefined) {
-    const text = `the plan ${confirm} does not match the processes that are unreachable now`
+    const text = `the plan ${confirm} does not match what this member would give up now`
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${text}. Nothing was changed. Check a new preview`)
   }
+  if (step.status === 'not-needed') return notNeeded(step, awaitsBootstrap())
   if (step.status !== 'recovered') return toResult(step.status, step)
   await awaitGrant(locks, Math.max(1, Math.ceil(deadline - performance.now())), signal).catch((error) => {
     if (!(error instanceof HearsayError) || error.code !== 'ERR_HEARSAY_NO_QUORUM') throw error

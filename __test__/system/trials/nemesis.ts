@@ -56,10 +56,11 @@ export class Nemesis {
     })
   }
 
-  /** The documented manual recovery: one `hearsay recover`, on any member. */
+  /** The documented manual recovery: one `hearsay recover`, on any member, and the `force-leave` it advises. */
   operate(): Promise<void> {
     return this.#logged({ kind: 'operator', slots: slotsOf(this.#fleet.topology) }, async () => {
       await this.#fleet.at(0).process.call('recoverQuorum')
+      for (const { process } of this.#fleet.all) await process.call('giveUpDirectories')
     })
   }
 

@@ -23,7 +23,7 @@ pub struct NativeRecovery {
     pub since: f64,
     #[napi(ts_type = "'polling' | 'unsupported' | 'not-needed' | 'preview' | 'announcing' | 'recovered'")]
     pub status: String,
-    /// The members that hold up the recovery.
+    /// The members that hold up the recovery or, in a preview, whose reports are truncated.
     pub awaited: Vec<String>,
     pub plan: Option<String>,
     pub members: u32,
@@ -60,7 +60,7 @@ impl NativeCluster {
                 RecoveryStatus::Polling(ids) => ("polling", ids, None),
                 RecoveryStatus::Unsupported(ids) => ("unsupported", ids, None),
                 RecoveryStatus::NotNeeded => ("not-needed", Vec::new(), None),
-                RecoveryStatus::Unconfirmed(plan) => ("preview", Vec::new(), Some(plan)),
+                RecoveryStatus::Unconfirmed(plan) => ("preview", plan.truncated.clone(), Some(plan)),
                 RecoveryStatus::Announcing(ids) => ("announcing", ids, None),
                 RecoveryStatus::Recovered(plan) => ("recovered", Vec::new(), Some(plan)),
             };

@@ -154,7 +154,7 @@ made_of! {
     DiffItem { level, index, bitmap, children }
     Span { first, last }
     RelayGroup { records, span }
-    QuorumReport { is_blocked, can_bootstrap, is_synced, lacks_seeds, view, token_floor, term, lost }
+    QuorumReport { is_blocked, can_bootstrap, is_synced, lacks_seeds, is_truncated, view, token_floor, term, lost }
     LostProcess { is_voter, has_exited, id, record }
     ProcessRecord { name, address }
     ForcedTerm { term, view }

@@ -4,9 +4,10 @@
 //! repeats [`Recovery::step`], so an abandoned call leaves nothing running.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use hearsay_locks::types::Term;
+use hearsay_locks::types::{Term, key_of};
 
 use crate::member::MemberId;
 use crate::time::Mono;
@@ -17,7 +18,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a report counts, from when it was requested.
 const REPORT_TTL: Duration = Duration::from_secs(3);
 /// Maximum requests per step, so that the reports fit in the socket's buffer.
-const REQUESTS_PER_STEP_MAX: usize = 64;
+pub const REQUESTS_PER_STEP_MAX: usize = 64;
+/// How long lost processes and seeds have to answer. A join request needs two round trips.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long another call can finish an interrupted announcement.
+const RESUME_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// One call of an operator.
 #[derive(Clone, Copy, Debug)]
@@ -31,18 +36,21 @@ pub struct RecoveryCall {
 /// What a recovery gives up.
 #[derive(Clone, PartialEq, Debug)]
 pub struct RecoveryPlan {
-    /// A checksum of the IDs in `lost`.
+    /// A checksum of what is given up, and of the terms that are replaced.
     pub id: u64,
     /// The missing voters first.
     pub lost: Vec<LostProcess>,
     /// The number of members that continue.
     pub members: usize,
+    /// The peers whose reports had no room for all their lost processes.
+    pub truncated: Vec<MemberId>,
 }
 
 /// How far a [`RecoveryCall`] has got.
 #[derive(Clone, PartialEq, Debug)]
 pub enum RecoveryStatus {
-    /// These members have not reported yet, or reach other members than the initiator does.
+    /// These members have not reported yet, or reach other members than the initiator does. Empty while
+    /// the lost processes have time to answer.
     Polling(Vec<MemberId>),
     /// These live members run a release without quorum recovery.
     Unsupported(Vec<MemberId>),
@@ -69,15 +77,28 @@ struct Forced {
     plan: RecoveryPlan,
     term: Term,
     view: u64,
+    is_announced: bool,
 }
 
-/// The initiator's state. Its tables have at most one row for each reachable peer.
+/// A confirmed call's check that the lost processes do not answer. After a partition has healed, they stay
+/// listed as dead for a while.
+struct Probe {
+    started: Mono,
+    until: Mono,
+    ping_at: Mono,
+    /// The processes that were polled or pinged, and whether each has sent anything since.
+    has_answered: BTreeMap<MemberId, bool>,
+}
+
+/// The initiator's state. Its tables have at most one row for each peer or lost process.
 #[derive(Default)]
 pub struct Recovery {
     polled_at: BTreeMap<MemberId, Mono>,
     /// Each report with the time of its request.
     reports: BTreeMap<MemberId, (Mono, QuorumReport)>,
     forced: Option<Forced>,
+    probe: Option<Probe>,
+    pings: Option<Vec<SocketAddr>>,
 }
 
 /// A checksum of a set of members. Their IDs are random, so a sum is enough.
@@ -91,6 +112,18 @@ impl Recovery {
         if was_requested && self.reports.get(&from).is_none_or(|(known, _)| *known <= asked) {
             self.reports.insert(from, (asked, report));
         }
+    }
+
+    /// Records a datagram from any process.
+    pub fn handle_sender(&mut self, id: MemberId) {
+        if let Some(has_answered) = self.probe.as_mut().and_then(|probe| probe.has_answered.get_mut(&id)) {
+            *has_answered = true;
+        }
+    }
+
+    /// The addresses to ping after a step. Unless it is `None`, the engine must also contact the seeds.
+    pub fn take_pings(&mut self) -> Option<Vec<SocketAddr>> {
+        self.pings.take()
     }
 
     /// Whether no peer has answered the call, although they have had time to.
@@ -109,26 +142,40 @@ impl Recovery {
 
     pub fn record_forced(&mut self, at: Mono, plan: RecoveryPlan, term: Term, view: u64) {
         self.polled_at.clear();
-        self.forced = Some(Forced { at, plan, term, view });
+        self.probe = None;
+        self.forced = Some(Forced { at, plan, term, view, is_announced: false });
     }
 
-    /// Advances a call. `own` is the report of the initiator `me`, which reaches `peers`.
+    /// Advances a call. `own` is the report of the initiator `me`, which reaches `peers` and waits for the
+    /// `missing` seeds and storage directories.
     pub fn step(
         &mut self,
         now: Mono,
         call: RecoveryCall,
         (me, own): (MemberId, &QuorumReport),
         peers: &BTreeSet<MemberId>,
+        missing: &[String],
     ) -> (RecoveryStatus, Option<RecoveryAction>) {
         self.polled_at.retain(|id, _| peers.contains(id));
         self.reports.retain(|id, _| peers.contains(id));
+        let is_interrupted = |f: &&mut Forced| {
+            !f.is_announced && f.view == own.view && f.at < call.since && now < f.at + RESUME_TIMEOUT
+        };
+        if let Some(forced) = self.forced.as_mut().filter(is_interrupted) {
+            if call.confirmed != Some(forced.plan.id) {
+                return (RecoveryStatus::Unconfirmed(forced.plan.clone()), None);
+            }
+            forced.at = now;
+        }
         if let Some(forced) = self.forced_by(call) {
             let has_followed = |(asked, report): &(Mono, QuorumReport)| {
                 *asked > forced.at && report.term.as_ref().is_some_and(|t| t.number >= forced.term.number)
             };
             let awaited = self.peers_without(peers, has_followed);
             if awaited.is_empty() {
-                return (RecoveryStatus::Recovered(forced.plan.clone()), None);
+                let plan = forced.plan.clone();
+                self.forced = self.forced.take().map(|forced| Forced { is_announced: true, ..forced });
+                return (RecoveryStatus::Recovered(plan), None);
             }
             let forced = Some(ForcedTerm { term: forced.term.clone(), view: forced.view });
             let to = self.take_due(now, awaited.iter().copied());
@@ -137,6 +184,16 @@ impl Recovery {
         let is_fresh = |asked: Mono| asked >= call.since && now < asked + REPORT_TTL;
         let fresh = self.reports.iter().filter(|(_, (asked, _))| is_fresh(*asked));
         let reports: Reports<'_> = fresh.map(|(id, (_, report))| (*id, report)).chain([(me, own)]).collect();
+        let known = newest_terms(&reports);
+        let plan = plan(&reports, &known, missing);
+        // The probe runs during the poll, so that an isolated member does not wait for one after the other.
+        let mut probing = None;
+        if call.confirmed.is_some() {
+            self.probe.take_if(|probe| probe.started < call.since);
+            let probe = self.probe.get_or_insert_with(|| Probe::new(now));
+            self.pings = probe.step(now, peers, &plan.lost);
+            probing = probe.awaited(now, &plan.lost);
+        }
         // A peer with another view may reach a quorum that the initiator does not.
         let awaited =
             self.peers_without(peers, |(asked, report)| is_fresh(*asked) && report.view == own.view);
@@ -144,20 +201,23 @@ impl Recovery {
             let to = self.take_due(now, peers.iter().copied());
             return (RecoveryStatus::Polling(awaited), Some(RecoveryAction::Poll { to, forced: None }));
         }
-        let (known, plan) = (newest_terms(&reports), plan(&reports));
+        let is_any_synced = reports.values().any(|r| r.is_synced);
         let is_starting =
             known.is_empty() && plan.lost.is_empty() && reports.values().all(|r| !r.lacks_seeds);
         if is_starting
             || known.iter().any(|term| has_quorum(term, &reports))
-            || reports.values().all(|report| report.can_bootstrap)
+            || reports.values().filter(|r| r.is_synced == is_any_synced).all(|r| r.can_bootstrap)
         {
             return (RecoveryStatus::NotNeeded, None);
         }
         if call.confirmed != Some(plan.id) {
             return (RecoveryStatus::Unconfirmed(plan), None);
         }
+        if let Some(answered) = probing {
+            let to = self.take_due(now, peers.iter().copied());
+            return (RecoveryStatus::Polling(answered), Some(RecoveryAction::Poll { to, forced: None }));
+        }
         let base = reports.values().map(|report| report.token_floor).max().unwrap_or(0);
-        let is_any_synced = reports.values().any(|report| report.is_synced);
         let may_vote = reports.iter().filter(|(id, report)| **id != me && report.is_synced == is_any_synced);
         let candidates = may_vote.map(|(id, _)| *id).collect();
         let status = RecoveryStatus::Announcing(peers.iter().copied().collect());
@@ -183,6 +243,40 @@ impl Recovery {
     }
 }
 
+impl Probe {
+    fn new(now: Mono) -> Probe {
+        Probe { started: now, until: now + PROBE_TIMEOUT, ping_at: now, has_answered: BTreeMap::new() }
+    }
+
+    /// Returns the addresses to ping, if a round is due.
+    fn step(
+        &mut self,
+        now: Mono,
+        peers: &BTreeSet<MemberId>,
+        lost: &[LostProcess],
+    ) -> Option<Vec<SocketAddr>> {
+        if lost.iter().any(|process| !self.has_answered.contains_key(&process.id)) {
+            (self.until, self.ping_at) = (now + PROBE_TIMEOUT, now);
+        }
+        for id in lost.iter().map(|process| process.id).chain(peers.iter().copied()) {
+            self.has_answered.entry(id).or_default();
+        }
+        if now < self.ping_at {
+            return None;
+        }
+        self.ping_at = now + RETRY_INTERVAL;
+        let records = lost.iter().filter_map(|process| process.record.as_ref());
+        Some(records.map(|record| record.address).take(REQUESTS_PER_STEP_MAX).collect())
+    }
+
+    /// The lost processes that have answered. `None` once the time is up and none has.
+    fn awaited(&self, now: Mono, lost: &[LostProcess]) -> Option<Vec<MemberId>> {
+        let ids = lost.iter().map(|process| process.id);
+        let answered: Vec<MemberId> = ids.filter(|id| self.has_answered.get(id) == Some(&true)).collect();
+        (now < self.until || !answered.is_empty()).then_some(answered)
+    }
+}
+
 type Reports<'a> = BTreeMap<MemberId, &'a QuorumReport>;
 
 /// The newest term of each group.
@@ -201,7 +295,7 @@ fn has_quorum(term: &Term, reports: &Reports<'_>) -> bool {
 }
 
 /// Merges the reports, because a member has no record of processes that were lost before it joined.
-fn plan(reports: &Reports<'_>) -> RecoveryPlan {
+fn plan(reports: &Reports<'_>, known: &[Term], missing: &[String]) -> RecoveryPlan {
     let mut lost: BTreeMap<MemberId, LostProcess> = BTreeMap::new();
     for process in reports.values().flat_map(|report| &report.lost) {
         let merged = lost.entry(process.id).or_insert_with(|| process.clone());
@@ -209,8 +303,20 @@ fn plan(reports: &Reports<'_>) -> RecoveryPlan {
         merged.has_exited |= process.has_exited;
         merged.record = merged.record.take().or_else(|| process.record.clone());
     }
-    let id = checksum(lost.keys().copied());
+    // Without lost processes, only the live members tell one cluster or side of a partition from another.
+    let ids =
+        if lost.is_empty() { checksum(reports.keys().copied()) } else { checksum(lost.keys().copied()) };
+    // Skip the seeds that are listed as processes, so that members with different seeds agree on the ID.
+    let listed: BTreeSet<SocketAddr> =
+        lost.values().filter_map(|p| Some(p.record.as_ref()?.address)).collect();
+    let unlisted =
+        missing.iter().filter(|name| !name.parse::<SocketAddr>().is_ok_and(|at| listed.contains(&at)));
+    let terms = known.iter().map(|term| format!("{} {}", term.group, term.number));
+    let id = terms
+        .chain(unlisted.cloned())
+        .fold(ids, |sum, text| sum.wrapping_add(key_of(text.as_bytes()) as u64));
+    let truncated = reports.iter().filter(|(_, report)| report.is_truncated).map(|(id, _)| *id).collect();
     let mut lost: Vec<LostProcess> = lost.into_values().collect();
     lost.sort_by_key(|process| (!process.is_voter, process.record.as_ref().map(|r| r.name.clone())));
-    RecoveryPlan { id, lost, members: reports.len() }
+    RecoveryPlan { id, lost, members: reports.len(), truncated }
 }

@@ -36,6 +36,8 @@ export interface MemberCalls extends LoadCalls, StateCalls {
   size(): number
   /** Does what `health()` advises when voters have exited without evidence. */
   recoverQuorum(): Promise<void>
+  /** Ends a wait for lost storage directories while the quorum works. */
+  giveUpDirectories(): Promise<void>
   /** Stops the application, and waits for its open calls. */
   rest(): Promise<void>
   leave(): Promise<void>
@@ -80,6 +82,12 @@ const calls: Partial<MemberCalls> = {
           await journal.record({ op: 'recoverQuorum', key: plan }, () =>
             cluster.recoverQuorum({ confirm: plan }),
           )
+      },
+      async giveUpDirectories() {
+        const { status, directories } = await cluster.recoverQuorum()
+        if (status !== 'not-needed') return
+        for (const name of directories)
+          await journal.record({ op: 'forceLeave', key: name }, () => cluster.forceLeave(name))
       },
       rest: () => work.stop(),
       leave() {

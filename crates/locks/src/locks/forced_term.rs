@@ -65,8 +65,8 @@ impl Locks {
     pub fn adopt_forced_term(&mut self, now: Time, term: Term) {
         self.begin_input(now);
         self.bootstrap.probation = None;
-        self.bootstrap.merged_terms.retain(|merged| merged.group != term.group);
         if self.term.as_ref().is_none_or(|mine| mine.number < term.number) {
+            self.bootstrap.merged_terms.retain(|merged| merged.group != term.group);
             // No voter has waited for the old coordinator's lease, within which it can renew sessions.
             let old_locks_until = self.now + with_drift_margin(self.config.lease + self.config.session);
             let start = TermStart { proposed_at: 0, holders: None, old_locks_until, keeps_state: false };

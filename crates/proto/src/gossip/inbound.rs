@@ -74,6 +74,7 @@ impl Gossip {
             return;
         }
         self.join.handle_sender_alive(now, sender);
+        self.locking.recovery.handle_sender(sender);
         let contents = DatagramSummary::of(&decoded.messages);
         if contents.has_direct_ack {
             self.pass_acks_to_exits(now, from, sender, &decoded.messages);

@@ -24,6 +24,8 @@ pub struct QuorumReport {
     pub is_synced: bool,
     /// A seed has no live member.
     pub lacks_seeds: bool,
+    /// The message had no room for all lost processes.
+    pub is_truncated: bool,
     /// Checksum of the members that it reaches, including itself.
     pub view: u64,
     /// The lowest safe fencing token for a forced term.
@@ -61,7 +63,7 @@ pub struct ForcedTerm {
 
 layout! {
     struct QuorumReport {
-        (is_blocked, can_bootstrap, is_synced, lacks_seeds),
+        (is_blocked, can_bootstrap, is_synced, lacks_seeds, is_truncated),
         view: u64,
         token_floor: u64,
         term: Option<Term> as Maybe,

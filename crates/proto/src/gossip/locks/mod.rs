@@ -50,7 +50,7 @@ pub(super) struct Locking {
     pause: Option<(Mono, Duration)>,
     seed_checks: SeedChecks,
     split_brain: SplitBrain,
-    recovery: Recovery,
+    pub(super) recovery: Recovery,
     /// The ID of the storage directory in which this member saves its lock votes (`L22`).
     directory: Option<u64>,
     /// The member ID of the process that last used the storage directory.

@@ -7,7 +7,7 @@ use crate::budget::Class;
 use crate::gossip::Gossip;
 use crate::member::{Claim, FOLLOWS_RECOVERY, HAS_LOCKS, Liveness, MemberId};
 use crate::output::CallError;
-use crate::recovery::{RecoveryAction, RecoveryCall, RecoveryStatus, checksum};
+use crate::recovery::{REQUESTS_PER_STEP_MAX, RecoveryAction, RecoveryCall, RecoveryStatus, checksum};
 use crate::time::{Mono, Now};
 use crate::wire::{self, ForcedTerm, LOST_PROCESSES_MAX, LostProcess, Message, ProcessRecord, QuorumReport};
 
@@ -23,25 +23,36 @@ impl Gossip {
         let is_old =
             |id: &MemberId| self.roster.profile(*id).is_some_and(|p| p.revision & FOLLOWS_RECOVERY == 0);
         let old: Vec<MemberId> = peers.iter().copied().filter(is_old).collect();
-        if !old.is_empty() && !self.locking.recovery.has_forced(call) {
+        let is_isolated = !peers.iter().any(|id| self.is_heard(now, *id));
+        if self.locking.recovery.has_forced(call) {
+            peers.retain(|id| !is_old(id));
+        } else if !old.is_empty() && !is_isolated {
             return Ok(RecoveryStatus::Unsupported(old));
         }
-        peers.retain(|id| !is_old(id));
         // The only survivor takes a minute to declare its peers dead.
-        if self.locking.recovery.is_unanswered(now.mono, call)
-            && !peers.iter().any(|id| self.is_heard(now, *id))
-        {
+        if is_isolated && self.locking.recovery.is_unanswered(now.mono, call) {
             peers.clear();
         }
         let own = self.quorum_report(now, &peers);
+        let mut missing = self.seed_census().missing();
+        missing.extend(self.cold_start.missing(&self.roster).iter().map(ToString::to_string));
         let (status, action) =
-            self.locking.recovery.step(now.mono, call, (self.roster.my_id(), &own), &peers);
+            self.locking.recovery.step(now.mono, call, (self.roster.my_id(), &own), &peers, &missing);
+        self.probe_lost(now);
+        let poll = |forced: Option<ForcedTerm>| Message::QuorumPoll {
+            asked: now.mono.0,
+            forced: forced.map(Box::new),
+        };
         match action {
             Some(RecoveryAction::Poll { to, forced }) => {
                 for id in to {
-                    let poll =
-                        Message::QuorumPoll { asked: now.mono.0, forced: forced.clone().map(Box::new) };
-                    self.post(id, poll, Class::Detector);
+                    // An older release cannot answer a poll, but can show that it still runs.
+                    let message = if old.contains(&id) {
+                        Message::Ping { seq: self.rng.u32(), origin: None }
+                    } else {
+                        poll(forced.clone())
+                    };
+                    self.post(id, message, Class::Detector);
                 }
             }
             Some(RecoveryAction::Force { plan, known, base, candidates }) => {
@@ -51,12 +62,31 @@ impl Gossip {
                 let started_ms = self.roster.live_profiles().map(|p| p.generation.0).fold(1, u64::max);
                 let new_group = started_ms << 16 | own.view & 0xffff;
                 let term = self.locking.locks.force_term(at, &known, new_group, base, candidates);
+                // The call may end before its next step.
+                for id in peers.into_iter().take(REQUESTS_PER_STEP_MAX) {
+                    self.post(
+                        id,
+                        poll(Some(ForcedTerm { term: term.clone(), view: own.view })),
+                        Class::Detector,
+                    );
+                }
                 self.locking.recovery.record_forced(now.mono, plan, term, own.view);
                 self.give_up_lost(now, &own.lost);
             }
             None => {}
         }
         Ok(status)
+    }
+
+    fn probe_lost(&mut self, now: Now) {
+        let Some(addresses) = self.locking.recovery.take_pings() else { return };
+        for to in addresses {
+            let seq = self.rng.u32();
+            self.post_to(to, Message::Ping { seq, origin: None }, Class::Detector);
+        }
+        for seed in self.join.addresses_to_find(&self.roster).into_iter().take(REQUESTS_PER_STEP_MAX) {
+            self.join.send_hello_if_unseen(now, seed, &self.roster);
+        }
     }
 
     pub(in crate::gossip) fn handle_quorum_poll(
@@ -74,8 +104,10 @@ impl Gossip {
             self.give_up_lost(now, if before.view == view { &before.lost } else { &[] });
         }
         let mut report = self.quorum_report(now, &peers);
+        let count = report.lost.len();
         report.lost.truncate(LOST_PROCESSES_MAX);
         loop {
+            report.is_truncated = report.lost.len() < count;
             let message = Message::QuorumReport { asked, report: Box::new(report.clone()) };
             if self.fits_in_datagram_to(from, wire::message_bytes(&message)) || report.lost.pop().is_none() {
                 return self.post(from, message, Class::Detector);
@@ -122,6 +154,7 @@ impl Gossip {
             can_bootstrap: locks.can_bootstrap_with(&Vec::from_iter(peers.iter().copied())),
             is_synced: self.join.is_ready() && !self.health.heal.may_lack_updates(),
             lacks_seeds: !self.seed_census().missing().is_empty(),
+            is_truncated: false,
             view: checksum(peers.iter().copied().chain([me])),
             token_floor: locks.token_floor(),
             term: locks.term().cloned(),

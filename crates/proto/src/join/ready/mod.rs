@@ -509,7 +509,6 @@ impl Join {
         self.readiness.unjoinable_until = now + UNJOINABLE_CLUSTER_WAIT;
     }
 
-    /// Marks this member as synced, and emits `Ready` unless it already has.
     /// Stops waiting for a cluster at the seeds, because an operator has confirmed that none runs (`L24`).
     pub fn give_up_seeds(&mut self, roster: &Roster) {
         (self.readiness.has_found_cluster, self.readiness.is_held) = (true, false);
@@ -518,6 +517,7 @@ impl Join {
         }
     }
 
+    /// Marks this member as synced, and emits `Ready` unless it already has.
     pub(super) fn become_ready(&mut self) {
         (self.readiness.ready, self.readiness.is_held) = (true, false);
         self.readiness.is_store_full = false;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hearsay_proto::gossip::{RecoveryCall, RecoveryStatus};
-use hearsay_proto::member::Tags;
+use hearsay_proto::member::{FOLLOWS_RECOVERY, Tags};
 use hearsay_proto::{Config, Event};
 
 use super::restarts::Deployment;
@@ -191,12 +191,15 @@ fn leases_expire_first_and_tokens_increase_even_if_the_initiator_crashes() {
         let mut users = cluster(7, Config::lan());
         let (before, _) = take_lock(&mut users, 0);
         lose(&mut users, &[0, 1, 2], 12);
+        // The tokens must not depend on the survivors' wall clocks.
+        (3..7).for_each(|host| users.world.hosts[host].clock_offset_ms = -600_000);
         assert!(operate(&mut users, &[6]));
         if crashes {
             users.world.crash(6);
         }
         let (after, waited) = take_lock(&mut users, 3);
-        assert!(after > before && waited >= SECOND * 5, "{before} {after} {waited:?}");
+        let leases = SECOND * if crashes { 5 } else { 7 };
+        assert!(after > before && waited >= leases, "{before} {after} {waited:?}");
     }
 }
 
@@ -209,4 +212,98 @@ fn given_up_voters_that_were_only_paused_follow_the_new_term() {
     (0..3).for_each(|host| users.world.resume(host));
     users.run_for(SECOND * 20);
     assert!(updates(&mut users, &[0, 1, 2, 3, 4], SECOND * 10));
+}
+
+fn plan_id(users: &mut Users, host: usize) -> u64 {
+    match status(users, host, None) {
+        RecoveryStatus::Unconfirmed(plan) => plan.id,
+        other => panic!("no plan: {other:?}"),
+    }
+}
+
+/// Confirms a plan, and abandons the call as soon as its poll is over.
+fn confirm(users: &mut Users, host: usize, plan: u64) -> RecoveryStatus {
+    let call = RecoveryCall { since: users.world.clock(host).mono, confirmed: Some(plan) };
+    for _ in 0..1200 {
+        match users.world.command(host, |gossip, now| gossip.recover_quorum(now, call)).unwrap().unwrap() {
+            RecoveryStatus::Polling(_) => users.run_for(Operator::INTERVAL),
+            status => return status,
+        }
+    }
+    panic!("still polling");
+}
+
+#[test]
+fn a_confirmation_immediately_after_a_heal_changes_nothing() {
+    for (majority, secs) in [(3, 12), (4, 90)] {
+        let mut users = cluster(5, Config::lan());
+        users.world.network.partition(|host| u32::from(host < majority));
+        users.run_for(SECOND * secs);
+        let plan = plan_id(&mut users, 4);
+        users.world.network.heal();
+        assert_eq!(confirm(&mut users, 4, plan), RecoveryStatus::NotNeeded);
+    }
+}
+
+#[test]
+fn an_interrupted_recovery_reaches_the_peers_and_can_be_finished() {
+    let mut deployment = Deployment::new(1, 5, 5, Config::lan());
+    lose(&mut deployment.users, &[0, 1, 2, 3, 4], 10);
+    (0..2).for_each(|host| deployment.start(host));
+    let users = &mut deployment.users;
+    users.run_for(SECOND * 20);
+    let plan = plan_id(users, 1);
+    assert!(matches!(confirm(users, 1, plan), RecoveryStatus::Announcing(_)));
+    assert!(updates(users, &[0, 1], SECOND * 12));
+    assert!(operate(users, &[1]));
+    assert_eq!(confirm(users, 1, plan), RecoveryStatus::NotNeeded);
+}
+
+#[test]
+fn a_plan_without_lost_processes_is_void_on_another_side_or_with_another_seed() {
+    let mut users = Users::new(1, 5, 0, Config::lan());
+    users.world.network.partition(|host| host as u32);
+    (0..2).for_each(|host| users.world.start(host, &[2, 3]));
+    users.run_for(SECOND * 15);
+    let plan = plan_id(&mut users, 0);
+    assert!(matches!(confirm(&mut users, 1, plan), RecoveryStatus::Unconfirmed(_)));
+    assert_eq!(plan_id(&mut users, 0), plan);
+    users.world.join(0, 4);
+    assert!(matches!(confirm(&mut users, 0, plan), RecoveryStatus::Unconfirmed(_)));
+}
+
+#[test]
+fn members_of_an_older_release_block_a_recovery_only_while_they_run() {
+    let mut users = Users::new(1, 5, 0, Config::lan());
+    for host in 0..5 {
+        users.world.start(host, &[0, 1, 2, 3, 4]);
+        if host < 4 {
+            users.world.command(host, |gossip, _| gossip.remove_capabilities(FOLLOWS_RECOVERY));
+        }
+    }
+    users.run_for(SECOND * 8);
+    assert!(updates(&mut users, &[0], SECOND * 20));
+    users.run_for(SECOND * 5);
+    assert!(matches!(status(&mut users, 4, None), RecoveryStatus::Unsupported(old) if old.len() == 4));
+    lose(&mut users, &[0, 1, 2, 3], 4);
+    assert_recovers(&mut users, &[4], 15);
+}
+
+#[test]
+fn updates_continue_from_a_value_that_survived_on_one_non_voter() {
+    let mut users = cluster(7, Config::lan());
+    users.world.network.partition(|host| u32::from((3..6).contains(&host)));
+    assert!(updates(&mut users, &[6], SECOND * 20));
+    lose(&mut users, &[0, 1, 2], 0);
+    assert_eq!(Vec::from_iter(users.world.up().filter(|host| users.has_all(*host))), [6]);
+    let holder = users.world.gossip(6).unwrap();
+    assert!(!holder.locks_term().unwrap().voters.contains(&holder.id()));
+    users.world.network.heal();
+    // Until the survivors have met again, a preview lists one of them as lost.
+    let until = users.world.now + SECOND * 120;
+    while users.world.members().any(|(_, gossip)| gossip.live_count() != 4) {
+        assert!(users.world.now < until);
+        users.run_for(SECOND);
+    }
+    assert_recovers(&mut users, &[3], 15);
 }
