@@ -71,7 +71,7 @@ test('every documented problem code is a metric, which counts warnings and retur
   await using a = await Cluster.start({ logger: {} })
   const section = readFileSync(new URL('health.md', docs), 'utf8')
     .split(/^## Problems$/m)[1]
-    ?.split(/^## /m)[0]
+    ?.split(/^#/m)[0]
   const codes = [...(section ?? '').matchAll(/^\| `([a-z-]+)`/gm)].map(([, code]) => code)
   const count = (code?: string) => sampleOf(a.prometheus(), `hearsay_problems{code="${code}"}`)
   t.true(codes.length > 30)
