@@ -67,11 +67,11 @@ fn pauses_are_not_distance() {
 #[test]
 fn estimates_and_health_follow_a_change_of_distance() {
     let mut world = regions(1, 3, Config::lan(), Duration::ZERO);
-    for (round_trip, seconds, out_of_range) in [(400, 40, 0), (800, 10, 0), (800, 30, 2), (0, 10, 0)] {
+    for (round_trip, seconds, out_of_range) in [(400, 40, 0), (800, 6, 0), (800, 30, 2), (0, 11, 0)] {
         world.network.set_regions(&[MS * round_trip / 4; 3], |host| host % 3);
         // When the delay drops, an old report can arrive after a new one. Correcting that takes up to two
         // periods of the survey.
-        world.run(SECOND * if round_trip == 0 { 11 } else { 6 });
+        world.run(SECOND * seconds);
         for (host, gossip) in world.members() {
             assert!(u32::from(estimate(&world, host, None)).abs_diff(round_trip) <= round_trip / 9);
             assert_eq!(gossip.health_signals(world.clock(host)).out_of_range.len(), out_of_range);
@@ -84,7 +84,7 @@ fn joiner_copies_the_state_from_its_own_region() {
     for (seed, round_trip) in [(1, 60), (2, 240), (3, 400), (4, 400)] {
         let mut world = regions(seed, 9, Config::lan(), MS * round_trip);
         write(&mut world, 0, 300);
-        world.run(SECOND * seconds);
+        world.run(SECOND * 10);
         for joiner in 9..12 {
             let pages = |world: &World| -> u64 {
                 let near = world.members().filter(|(host, _)| host % 3 == joiner % 3);
