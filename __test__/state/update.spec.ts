@@ -153,7 +153,10 @@ test('an update of a key that never existed leaves no tombstone', async (t) => {
   await using cluster = await createTestCluster(2)
   const [{ state }] = cluster.clusters as [Cluster]
   t.is(await state.update('missing', (old) => old), undefined)
-  await t.throwsAsync(state.spread('missing'), { code: 'ERR_HEARSAY_KEY', message: /no version/ })
+  await t.throwsAsync(state.spread('missing'), {
+    code: 'ERR_HEARSAY_KEY',
+    message: /no write of .* is known/,
+  })
 })
 
 test('values too long for a datagram are updated, and one over the limit fails only its own call', async (t) => {

@@ -2,7 +2,7 @@ import { after, setImmediate, type Timer } from '../common/timers.js'
 import type { Lagged } from './events.js'
 
 /**
- * Combines frequent reports of lag. For each source, the first report is passed on in the next turn of the
+ * Combines frequent reports of lag. For each source, the first report is forwarded in the next turn of the
  * event loop, and later ones once per interval, with the sum of their counts.
  */
 export class LagThrottle {
