@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
+use hearsay_proto::rng::Rng;
 use hearsay_sim::histories::play;
 use hearsay_sim::histories::starts::run;
+use hearsay_sim::network::BRIDGE;
 use hearsay_sim::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -32,14 +34,42 @@ fn a_broken_rule_is_noticed() {
     }
 }
 
-/// In both a member compares its entries with those of one that has just become ready, and has missed a
-/// version as well.
+/// Members 1 and 2 miss two versions of a key, and restart. Member 1 gets only the newest from the writer,
+/// and 2 reaches only 1. Returns whether 2 becomes ready with the value from its disk.
+fn is_ready_with_stale_value(seed: u64, without: Option<RepairRule>) -> bool {
+    let mut rng = Rng::from_number(seed);
+    let mut config = Config::lan();
+    config.anti_entropy.without = without;
+    let mut world = World::new(seed, 3, config);
+    world.checker.audit_every_steps(10_000);
+    world.add_disks(SECOND / 200);
+    world.start_all(SECOND);
+    // With this many keys, a restarted member compares its entries instead of downloading all.
+    (0..1_100).for_each(|key| world.write(0, &format!("k/{key}"), &b"first"[..]));
+    world.run(SECOND * 10);
+    let version = |world: &World| world.gossip(2).and_then(|gossip| gossip.version_of(b"k/0"));
+    let stale = version(&world);
+    (1..3).for_each(|host| world.crash(host));
+    world.write(0, "k/0", &b"second"[..]);
+    world.run(SECOND * 6 + rng.up_to(SECOND));
+    world.network.partition(|host| [0, BRIDGE, 1][host]);
+    world.start(2, &[0, 1, 2]);
+    // By now member 2 compares past states, whereas member 1 will begin with the current one.
+    world.run(SECOND * 3 + rng.up_to(SECOND));
+    world.write(0, "k/0", &b"third"[..]);
+    world.start(1, &[0, 1, 2]);
+    let until = world.now + SECOND * 60;
+    while !world.gossip(2).is_some_and(|gossip| gossip.is_ready()) {
+        assert!(world.step(until), "seed {seed}: not ready");
+    }
+    version(&world) <= stale
+}
+
 #[test]
 fn a_member_that_has_skipped_versions_makes_nobody_ready_without_them() {
-    for seed in [29_001_146, 29_002_131] {
-        assert_eq!(run(seed, None, None).1, None, "seed {seed}");
-        assert!(run(seed, Some(RepairRule::Skipped), None).1.is_some(), "seed {seed}");
-    }
+    let stale = |without| (0..20).filter(|seed| is_ready_with_stale_value(*seed, without)).count();
+    assert_eq!(stale(None), 0);
+    assert!(stale(Some(RepairRule::Skipped)) >= 2);
 }
 
 #[test]
