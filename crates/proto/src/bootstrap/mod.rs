@@ -10,6 +10,7 @@ use hearsay_locks::types::{MS, Time};
 
 use crate::census::{Census, SeedState};
 use crate::config::Config;
+use crate::member::MemberId;
 pub use disks::DiskWait;
 
 /// Maximum time after the join for which a member waits to learn whether its remaining seeds are running.
@@ -19,6 +20,11 @@ const SEED_DISCOVERY_TIMEOUT: Time = 5_250 * MS;
 const CALLS_AWAITED: u32 = 4;
 /// Maximum time that a new member waits for a heartbeat meant for its predecessor.
 const HEARTBEAT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a caller gets to finish its handshake: a few tries at the longest supported round trip. It also
+/// limits the total delay by processes that are never admitted.
+const HANDSHAKE_TIMEOUT: Time = 2_500 * MS;
+/// Maximum number of callers remembered. Further ones are ignored until they call again.
+const CALLERS_MAX: usize = 16;
 
 /// How long running members need to contact a restarted seed, if they call it every `interval`.
 pub fn call_wait(config: &Config, interval: Duration, is_forwarded: bool) -> Time {
@@ -38,6 +44,8 @@ pub struct BootstrapPolicy {
     has_met: bool,
     may_claim: bool,
     skips_call_wait: bool,
+    /// Unknown processes that have contacted this member, and when their handshakes time out.
+    callers: Vec<(MemberId, Time)>,
 }
 
 impl BootstrapPolicy {
@@ -87,6 +95,21 @@ impl BootstrapPolicy {
     /// contacted, so the `wait` starts again at `resumed_at`.
     pub fn awaits_calls(&self, at: Time, resumed_at: Time, wait: Time) -> bool {
         !self.skips_call_wait && at < self.joined_at.max(resumed_at) + wait
+    }
+
+    /// Records a datagram from `caller`, unless it is a known member.
+    pub fn record_caller(&mut self, at: Time, caller: MemberId, is_known: impl Fn(MemberId) -> bool) {
+        self.callers.retain(|(id, until)| *id != caller && at < *until && !is_known(*id));
+        if self.callers.len() < CALLERS_MAX && !is_known(caller) {
+            self.callers.push((caller, at + HANDSHAKE_TIMEOUT));
+        }
+    }
+
+    /// How much longer the wait for calls lasts because a caller has not been admitted yet. A far caller
+    /// needs another round trip for that, and its distance is still unknown.
+    pub fn handshake_wait(&self, at: Time, is_known: impl Fn(MemberId) -> bool) -> Time {
+        let is_pending = self.callers.iter().any(|(id, until)| at < *until && !is_known(*id));
+        if is_pending { HANDSHAKE_TIMEOUT } else { 0 }
     }
 
     /// Whether this member has probably found the members at all its seeds. This is a heuristic: it trusts

@@ -1,6 +1,5 @@
 use super::*;
 use crate::census::SeedState::*;
-use crate::member::MemberId;
 use crate::time::{Mono, Now, Wall};
 
 const SECOND: Time = 1_000 * MS;
@@ -49,6 +48,17 @@ fn a_pause_or_a_late_seed_list_restarts_the_wait_for_calls() {
     assert!(!policy.awaits_calls(later, 0, SECOND));
     policy.record_new_seeds(later, false);
     assert!(policy.awaits_calls(later, 0, SECOND));
+}
+
+#[test]
+fn a_caller_extends_the_wait_until_it_is_admitted_or_falls_silent() {
+    let mut policy = joined();
+    policy.record_caller(JOINED_AT, MemberId(7), |_| false);
+    assert_eq!(policy.handshake_wait(JOINED_AT + SECOND, |_| false), HANDSHAKE_TIMEOUT);
+    assert_eq!(policy.handshake_wait(JOINED_AT + SECOND, |_| true), 0);
+    assert_eq!(policy.handshake_wait(JOINED_AT + HANDSHAKE_TIMEOUT, |_| false), 0);
+    (0..100).for_each(|id| policy.record_caller(JOINED_AT, MemberId(id), |_| false));
+    assert_eq!(policy.callers.len(), CALLERS_MAX);
 }
 
 #[test]

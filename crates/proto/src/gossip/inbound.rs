@@ -179,6 +179,7 @@ impl Gossip {
             return;
         }
         self.traffic.dropped_unknown_sender += 1;
+        self.record_caller(now, sender);
         self.send_challenge(now, from, sender);
     }
 
@@ -191,6 +192,10 @@ impl Gossip {
     pub(super) fn handle_message(&mut self, now: Now, from: Sender<'_>, message: Message) {
         match message {
             Message::Hello { cookie, spread, member } => {
+                // A HELLO without cluster IDs only checks who owns the port.
+                if from.cluster.is_some() {
+                    self.record_caller(now, from.id);
+                }
                 self.handle_hello(now, cookie, spread, &member, from);
             }
             Message::Challenge { cookie } => {

@@ -32,9 +32,16 @@ impl Gossip {
     /// Whether this member must still wait before it bootstraps a group of voters, because members of an
     /// existing cluster may not have had time to contact it.
     pub(in crate::gossip) fn awaits_calls(&self, at: Time) -> bool {
-        let wait = call_wait(&self.config, SEED_CALL_INTERVAL_MIN, self.roster.me().profile.is_forwarded());
+        let wait = call_wait(&self.config, SEED_CALL_INTERVAL_MIN, self.roster.me().profile.is_forwarded())
+            + self.bootstrap.handshake_wait(at, |id| self.roster.liveness(id).is_some());
         let resumed_at = self.locking.pause.map_or(0, |(resumed, _)| self.locking.clock_at(resumed));
         self.bootstrap.awaits_calls(at, resumed_at, wait) && !self.config.locks.lacks(LockRule::AwaitCalls)
+    }
+
+    /// Records a datagram that may come from a running member that this one has yet to admit.
+    pub(in crate::gossip) fn record_caller(&mut self, now: Now, caller: MemberId) {
+        self.bootstrap
+            .record_caller(self.locking.clock(now), caller, |id| self.roster.liveness(id).is_some());
     }
 
     /// Starts contacting lost seeds and checks for missed writes, once this member learns that a group of

@@ -1,5 +1,6 @@
 //! Locks and elections between regions.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hearsay_proto::Config;
@@ -114,4 +115,46 @@ fn far_waiter_keeps_its_place_in_the_queue() {
 fn locks_bootstrap_at_twice_the_supported_distance() {
     let mut c = regions(1, 6, Config::lan(), ROUND_TRIP * 2, 0.01);
     acquire(&mut c, 1, 2, SECOND * 10);
+}
+
+/// All seeds restart in one region and request a lock that a member in another region holds. That member's
+/// datagrams reach them only after `hidden_for`, as when it must first look up their new addresses.
+fn restart_far_seeds(seed: u64, downtime: Duration, hidden_for: Duration) -> Result<(), String> {
+    let survivor = [1, 3][seed as usize % 2];
+    let mut c = Cluster::new(seed, survivor + 1, Config::lan(), true);
+    c.seeds = Some((0..survivor).collect());
+    c.check.borrow_mut().same_seeds = true;
+    c.world.network.set_regions(&[ROUND_TRIP / 4; 2], |host| usize::from(host == survivor));
+    c.world.network.loss = Loss::Independent(0.01);
+    (0..=survivor).for_each(|host| c.start(host));
+    c.run_for(SECOND * 10);
+    acquire(&mut c, survivor, 1, SECOND * 15);
+    c.run_between(8_000, 10_000);
+    (0..survivor).for_each(|host| c.crash(host));
+    c.run_for(downtime);
+    for host in 0..survivor {
+        c.start(host);
+        c.lock(host, 1, SECOND * 10);
+    }
+    if !hidden_for.is_zero() {
+        c.world.network.mute(survivor);
+        c.run_for(hidden_for);
+        c.world.network.heal();
+    }
+    c.run_for(SECOND * 15);
+    let check = c.check.borrow();
+    let groups: BTreeSet<u64> = check.terms().map(|term| term.group).collect();
+    if groups.len() == 1 && check.failure.is_none() && c.world.views_full() {
+        return Ok(());
+    }
+    Err(format!("seed {seed}, {downtime:?}, {hidden_for:?}: {} groups, {:?}", groups.len(), check.failure))
+}
+
+#[test]
+fn seeds_that_restart_far_from_a_running_member_bootstrap_no_second_group() {
+    let mut failures = Vec::new();
+    for (down, hidden) in [(0, 0), (100, 0), (300, 0), (700, 0), (2_000, 0), (20_000, 0), (20_000, 400)] {
+        failures.extend((0..100).filter_map(|seed| restart_far_seeds(seed, MS * down, MS * hidden).err()));
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
 }
