@@ -1,7 +1,8 @@
 //! The interface through which the relay tree (`T15`) and anti-entropy (`S9`) send large volumes of state.
 //! They use streams, because datagrams have no congestion control.
 
-use crate::RoundTrip;
+use hearsay_base::RoundTrip;
+
 use crate::member::MemberId;
 use crate::output::StreamId;
 use crate::wire::Message;

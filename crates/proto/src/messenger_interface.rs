@@ -12,7 +12,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::RoundTrips;
+use hearsay_base::RoundTrips;
+
 use crate::member::{MemberId, Tags};
 use crate::output::Event;
 use crate::time::{Now, Wall};

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use hearsay_base::{RoundTrip, RoundTrips};
+
 use super::Gossip;
 use super::records::{Source, find_for_repair};
 use crate::bulk::{BulkStreams, StreamState};
@@ -17,7 +19,6 @@ use crate::sync::RepairSource;
 use crate::time::{Mono, Now};
 use crate::transfer::Transfer;
 use crate::wire::{Message, Span, append_to_batch, decode_batch};
-use crate::{RoundTrip, RoundTrips};
 
 struct Streams<'a> {
     now: Mono,

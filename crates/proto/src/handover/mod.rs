@@ -10,8 +10,9 @@ mod target;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use hearsay_base::RoundTrips;
+
 use self::target::HandoverTarget;
-use crate::RoundTrips;
 use crate::config::Config;
 use crate::entry::{Entry, Version};
 use crate::member::MemberId;

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::RoundTrip;
+use hearsay_base::RoundTrip;
+
 use crate::bulk::{BulkStreams, StreamState};
 use crate::member::{MemberId, TAKES_BATCHES};
 use crate::output::StreamId;

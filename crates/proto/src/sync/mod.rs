@@ -23,6 +23,8 @@ pub use lag::Lag;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use hearsay_base::RoundTrip;
+
 use self::fetch::{FetchQueue, WantsByMember};
 use self::outgoing::SendQueue;
 use self::passes::ListScope;
@@ -32,7 +34,6 @@ use self::schedule::{Schedule, SessionPlan};
 use self::session::{Session, SessionFindings};
 use self::streams::{SyncStream, record_timeout};
 
-use crate::RoundTrip;
 use crate::budget::Budget;
 use crate::config::Config;
 use crate::member::MemberId;

@@ -278,7 +278,9 @@ impl History {
         world.expect(EQUAL_WITHIN, every, "equal replicas after the end", World::is_whole);
         world.run(Duration::from_secs(10));
         // Tombstones go at the same second of clocks that are off: for a moment some still have them.
-        world.expect(Duration::from_secs(20), every, "still equal replicas", World::is_whole);
+        // That takes up to 7 s for each, and several short tombstones can expire in a row.
+        let within = Duration::from_secs(if style.ttls { 40 } else { 20 });
+        world.expect(within, every, "still equal replicas", World::is_whole);
         let seen = seen.take();
         (seen.figures, [seen.back, world.checker.failures])
     }
