@@ -308,6 +308,9 @@ impl Gossip {
             _ => MergeOutcome::of(is_new),
         };
         let arrived = self.record_arrived(now, rumor, outcome);
+        if arrived.wanted && matches!(source, Source::Repair(_)) {
+            self.sync.uncount_streamed_record();
+        }
         if outcome == MergeOutcome::StoreFull && (arrived.wanted || matches!(source, Source::Repair(_))) {
             self.pause_repair(now, from);
         }

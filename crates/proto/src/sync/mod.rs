@@ -514,6 +514,11 @@ impl Sync {
         Arrived { wanted: true, hot: is_new && self.gossiped <= GOSSIPED_ENTRIES_MAX }
     }
 
+    /// Takes back the count of a requested record that arrived over a stream, because streams have their own.
+    pub fn uncount_streamed_record(&mut self) {
+        self.metrics.records_received = self.metrics.records_received.saturating_sub(1);
+    }
+
     /// Announces the local version `newer` to `from`, which has sent or offered an older one.
     pub fn handle_stale(&mut self, now: Now, from: MemberId, newer: RumorId) {
         self.record_peer_activity(now, from);

@@ -85,8 +85,9 @@ impl Transfer {
             Message::Record { hop, record } => {
                 if let Some(id) = s.take_request(roster.hasher().rumor(&record), &record) {
                     self.metrics.records_received += 1;
-                    let repair = self.wants.remove(&id).is_some_and(|want| want.repair);
-                    if repair {
+                    let want = self.wants.remove(&id);
+                    let repair = want.as_ref().is_some_and(|want| want.repair);
+                    if want.is_some_and(|want| want.is_requested_as_repair) {
                         self.metrics.repair_records_received += 1;
                         self.metrics.repair_bytes_received += wire::record_message_bytes(&record) as u64;
                     }

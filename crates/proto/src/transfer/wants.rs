@@ -46,6 +46,8 @@ pub(super) struct Want {
     last_source: Option<MemberId>,
     /// Whether anti-entropy found the record (`S5`), as opposed to only a rumor announcing it.
     pub(super) repair: bool,
+    /// Whether the latest request was marked as a repair. Both ends count the record by this mark.
+    pub(super) is_requested_as_repair: bool,
     /// The stream on which the record is currently requested.
     stream: Option<StreamId>,
     /// When to request the record next, if no request is in flight.
@@ -199,6 +201,7 @@ impl Transfer {
             return false;
         };
         want.stream = Some(stream);
+        want.is_requested_as_repair = want.repair;
         let want = Message::Want { repair: want.repair, large: true, ids: vec![id] };
         self.queue(now, stream, QueuedItem::Control(want));
         if let Some(s) = self.streams.get_mut(&stream) {

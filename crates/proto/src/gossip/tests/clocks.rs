@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{ClockOff, Gossip, Now, Output, Wall, World, secs, value};
+use super::{
+    Arc, ClockOff, Entry, Gossip, MergedEntry, Now, Output, Stamp, Version, Wall, World, secs, value,
+};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -15,10 +17,13 @@ fn member_repairs_missed_writes_once_its_fast_clock_is_corrected() {
     world.command(ahead, |g, now| g.set(now, b"early", value("1"), None)).unwrap();
     world.hosts[ahead].ahead_ms = 0;
     world.run(Duration::from_secs(30));
-    world.loss = 1.0;
-    world.command(right, |g, now| g.set(now, b"missed", value("2"), None)).unwrap();
-    world.run(Duration::from_secs(5));
-    world.loss = 0.0;
+    // The entry is not gossiped, so only anti-entropy can deliver it.
+    world.command(right, |g, now| {
+        let version = Version { stamp: Stamp::at(now.wall), writer: g.id() };
+        let entry =
+            Entry { key: value("missed"), value: value("2"), version, tombstone: false, ttl_ms: None };
+        assert!(matches!(g.store.merge(now, &Arc::new(entry)), MergedEntry::Accepted { .. }));
+    });
     world.run_until(Duration::from_secs(60), |w| {
         w.hosts[ahead].gossip.get(w.now_of(ahead), b"missed").is_some()
     });
