@@ -77,9 +77,14 @@ impl SendQueue {
         if !self.payloads.is_empty() && self.payload_bytes + bytes > self.queue_bytes_max {
             return false;
         }
+        // The peer limits its work per list, but handles a whole frame under one hold of its mutex.
+        let is_list =
+            |message: &Message| matches!(message, Message::List { .. } | Message::PartialList { .. });
+        let is_streamed_list = self.max_payload == FRAME_PAYLOAD_MAX && messages.iter().any(is_list);
         if let Some(last) = self.payloads.back_mut()
             && last.to == to
             && last.bytes + more <= self.max_payload + self.overhead
+            && !(is_streamed_list && last.messages.iter().any(is_list))
         {
             last.messages.append(&mut messages);
             last.bytes += more;
