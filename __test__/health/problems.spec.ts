@@ -190,7 +190,9 @@ test('a change of severity emits problemEnded before the new problem event', asy
     })
   })
   await until(() => emitted.length > 0)
-  await using _b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
+  // A peer whose only seed is `a` would wait for the cluster together with it.
+  await using b = await Cluster.start({ name: 'b' })
+  await a.join([b.self.address])
   await changed
   t.deepEqual(emitted, ['error begins', 'error ends', 'warning begins'])
 })
