@@ -58,7 +58,7 @@ async function hearsay() {
 async function redis() {
   const require = createRequire(new URL('../peers/node/package.json', import.meta.url))
   const { Redis } = require('ioredis')
-  const client = new Redis(Number(where), { enableAutoPipelining: true })
+  const client = new Redis(Number(where))
   const set = (key, value) => client.set(key, JSON.stringify(value), 'PX', TTL_MS)
   const reader = (load) => async (key) => {
     const found = await client.get(key)

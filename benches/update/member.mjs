@@ -35,42 +35,18 @@ async function redis() {
   return { where, ready: () => {}, increment, datagrams: () => 0 }
 }
 
-/**
- * Writes in a transaction that expects the last value that this client saw, and returns the current value if
- * that has changed. Concurrent calls for one key share a transaction, as they share a round in hearsay.
- */
+/** Reads the value, and writes it back in a transaction that fails if another client has changed it since. */
 async function etcd() {
   const { Etcd3 } = need('etcd3')
   const client = new Etcd3({ hosts: `127.0.0.1:${where}` })
-  const counters = new Map()
-  async function drain(key, counter) {
-    const { calls } = counter
-    while (calls.length > 0) {
-      const count = calls.length
-      const { succeeded, header, responses } = await client
-        .if(key, 'Mod', '==', counter.revision)
-        .then(client.put(key).value(counter.value + count))
-        .else(client.get(key))
-        .commit()
-      if (succeeded) {
-        counter.revision = header.revision
-        for (const { resolve } of calls.splice(0, count)) resolve(++counter.value)
-      } else {
-        const [current] = responses[0].response_range.kvs
-        counter.revision = current.mod_revision
-        counter.value = Number(current.value.toString())
-      }
+  const increment = async (key) => {
+    for (;;) {
+      const [old] = (await client.get(key).exec()).kvs
+      const next = Number(old?.value.toString() ?? 0) + 1
+      const unchanged = client.if(key, 'Mod', '==', old?.mod_revision ?? 0)
+      if ((await unchanged.then(client.put(key).value(next)).commit()).succeeded) return next
     }
   }
-  const increment = (key) =>
-    new Promise((resolve, reject) => {
-      if (!counters.has(key)) counters.set(key, { revision: 0, value: 0, calls: [] })
-      const counter = counters.get(key)
-      if (counter.calls.push({ resolve, reject }) > 1) return
-      drain(key, counter).catch((error) => {
-        for (const call of counter.calls.splice(0)) call.reject(error)
-      })
-    })
   return { where, ready: () => client.get('ready'), increment, datagrams: () => 0 }
 }
 
