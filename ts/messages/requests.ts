@@ -93,9 +93,12 @@ export class Requests {
     timeoutMs: number,
     signal: AbortSignal | undefined,
     context?: string,
+    isConnectionless?: boolean,
   ): Promise<Reply> {
     if (signal?.aborted) throw new AbortError(signal.reason)
-    const id = callAddon(this.#host.native(), (n) => n.request(member, topic, bytes, timeoutMs, context))
+    const id = callAddon(this.#host.native(), (n) =>
+      n.request(member, topic, bytes, timeoutMs, context, isConnectionless),
+    )
     const peer = this.#peers.get(member) ?? {
       name: member,
       inFlight: 0,

@@ -10,6 +10,7 @@ import { performance } from '../common/timers.js'
 import { isInternal, type Operation, type Tracing } from '../common/tracing.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import { type AnyMember, type AnyOptions, LoadBalancer, type SendRequest } from './balancer.js'
+import { isConnectionless } from './connectionless.js'
 import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import { checkHandler, type Handler } from './handlers.js'
 import { Publisher, type PublisherHost, type Sent } from './publisher.js'
@@ -160,7 +161,15 @@ export class MessageRouter {
         const bytes = encodeTopicPayload(topic, payload)
         let reply: Reply
         try {
-          reply = await this.#requests.send(member, full, bytes, timeoutMs, signal, context)
+          reply = await this.#requests.send(
+            member,
+            full,
+            bytes,
+            timeoutMs,
+            signal,
+            context,
+            isConnectionless(options),
+          )
         } catch (error) {
           throw copyWithCurrentStack(error)
         }

@@ -100,6 +100,7 @@ method!(A 0, B 1);
 method!(A 0, B 1, C 2);
 method!(A 0, B 1, C 2, D 3);
 method!(A 0, B 1, C 2, D 3, E 4);
+method!(A 0, B 1, C 2, D 3, E 4, G 5);
 
 /// Converts the argument at index `at`. A missing argument is `undefined`. Not inlined, to keep the binary
 /// small.

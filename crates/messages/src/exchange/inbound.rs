@@ -66,6 +66,8 @@ struct InboundRequest {
     /// The request arrived as a reliable message, so the answer is sent as one too, because streams may be
     /// broken.
     is_reliable: bool,
+    /// Its first copy was a reliable message, so the requester has no working stream, or wants to open none.
+    is_connectionless: bool,
     state: State,
 }
 
@@ -282,7 +284,8 @@ impl InboundRequests {
         let ticket = self.next_id();
         let (is_leaving, is_full) = (leaves_in.is_some(), self.running.len() >= RUNNING_REQUESTS_MAX);
         if let Some(requester) = self.requesters.get_mut(&requester) {
-            requester.requests.insert(number, InboundRequest { is_reliable, state: State::Running });
+            let entry = InboundRequest { is_reliable, is_connectionless: is_reliable, state: State::Running };
+            requester.requests.insert(number, entry);
         }
         if is_leaving || is_full {
             let status = if is_leaving { status::LEFT } else { status::BUSY };
@@ -345,7 +348,12 @@ impl InboundRequests {
             State::Cached(reply, _) if entry.is_reliable => {
                 let kind = ANSWER.saturating_add(reply.status);
                 let plain = RequestEnvelope { kind, number, topic: "", payload: &reply.payload };
-                if !send_reliably(now, (common, reliable), to, &plain, MessagePurpose::Answer(request)) {
+                let purpose = if entry.is_connectionless {
+                    MessagePurpose::ConnectionlessAnswer(request)
+                } else {
+                    MessagePurpose::Answer(request)
+                };
+                if !send_reliably(now, (common, reliable), to, &plain, purpose) {
                     // Too many reliable messages are in flight, or the answer is too large for one.
                     send_by_stream(now, common, (to, number), reply);
                 }

@@ -168,13 +168,15 @@ impl Exchange {
                 common.emit(Event::DirectEnded { number, delivered, gone });
             }
             MessagePurpose::Query | MessagePurpose::Notice => {}
-            MessagePurpose::Request(request) => {
+            MessagePurpose::Request(request) | MessagePurpose::ConnectionlessRequest(request) => {
                 self.outbound.handle_send_outcome(now, common, request, result)
             }
-            MessagePurpose::Answer(request) if result == SendOutcome::TimedOut => {
+            MessagePurpose::Answer(request) | MessagePurpose::ConnectionlessAnswer(request)
+                if result == SendOutcome::TimedOut =>
+            {
                 self.inbound.send_reply(now, common, &mut self.reliable, request);
             }
-            MessagePurpose::Answer(_) => {}
+            MessagePurpose::Answer(_) | MessagePurpose::ConnectionlessAnswer(_) => {}
         }
     }
 

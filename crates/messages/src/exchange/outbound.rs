@@ -54,6 +54,8 @@ struct PendingRequest {
     retry_seq: Option<u32>,
     /// Whether the request has ever been sent as a reliable message.
     was_sent_reliably: bool,
+    /// Whether the caller wants to open no stream for this request.
+    is_connectionless: bool,
     /// Whether the request's failure has been reported to the application.
     has_failed: bool,
 }
@@ -160,12 +162,18 @@ impl OutboundRequests {
             backoff: RETRY_DELAY,
             retry_seq: None,
             was_sent_reliably: false,
+            is_connectionless: false,
             has_failed: false,
         };
         self.pending.insert(number, request.deadline(), request);
         if let Some(to) = to {
             self.peers.entry(to).or_default().pending.insert(number);
         }
+    }
+
+    /// Makes a request use datagrams where possible. [`OutboundRequests::send_reliably_now`] then sends it.
+    pub fn set_connectionless(&mut self, number: u64) {
+        self.update(number, |request| request.is_connectionless = true);
     }
 
     /// Removes a request, and cancels its retry.
@@ -297,8 +305,9 @@ impl OutboundRequests {
         }
     }
 
-    /// Sends a request as a reliable message immediately, because this member is leaving. Peers close their
-    /// streams to a leaving member, and answer by datagram only if the request was a reliable message.
+    /// Sends a request as a reliable message immediately, because it is connectionless or this member is
+    /// leaving. Peers close their streams to a leaving member, and answer by datagram only if the request was
+    /// a reliable message.
     /// Returns false in the same cases as [`OutboundRequests::send_reliably`].
     pub fn send_reliably_now(
         &mut self,
@@ -346,8 +355,12 @@ impl OutboundRequests {
             RequestEnvelope { kind: REQUEST, number, topic: &request.topic, payload: &request.payload };
         let (payload, timeout) =
             (Arc::from(plain.encode()), request.timeout_at.since(now).min(RELIABLE_TIMEOUT));
-        let sent =
-            reliable.send(now, common, to, REQUEST_TOPIC, payload, timeout, MessagePurpose::Request(number));
+        let purpose = if request.is_connectionless {
+            MessagePurpose::ConnectionlessRequest(number)
+        } else {
+            MessagePurpose::Request(number)
+        };
+        let sent = reliable.send(now, common, to, REQUEST_TOPIC, payload, timeout, purpose);
         let Ok(seq) = sent else { return false };
         self.update(number, |request| (request.retry_seq, request.was_sent_reliably) = (Some(seq), true));
         self.retrying += 1;

@@ -29,6 +29,9 @@ const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// follow every [`SLOW_RETRY_INTERVAL`].
 const BACKOFF_ATTEMPTS: u32 = 3;
 const SLOW_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The attempt, after about a second, in which a connectionless message uses the stream after all. The path may
+/// drop all datagrams.
+const CONNECTIONLESS_STREAM_ATTEMPT: u32 = BACKOFF_ATTEMPTS + 2;
 /// Minimum time for which a message's first attempt stays queued while its stream is being opened.
 const STREAM_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 /// Delay before retrying a message that the gossip engine could not send.
@@ -45,6 +48,9 @@ pub enum MessagePurpose {
     Request(u64),
     /// The answer to an inbound request.
     Answer(Request),
+    /// As `Request` and `Answer`, but a message that fits in a datagram opens no stream.
+    ConnectionlessRequest(u64),
+    ConnectionlessAnswer(Request),
     /// A leaving member's notice that it will still answer a request. It never uses the stream, which has its
     /// own copy. The result is ignored.
     Notice,
@@ -214,14 +220,24 @@ impl ReliableChannel {
         if tries <= BACKOFF_ATTEMPTS { delay } else { delay.max(SLOW_RETRY_INTERVAL) }
     }
 
-    /// Sends a message once, and schedules its next retry. Only the first attempt uses the message stream;
-    /// retries go through the gossip engine.
+    /// Sends a message once, and schedules its next retry. At most one attempt uses the message stream,
+    /// normally the first. The others go through the gossip engine.
     fn transmit(&mut self, now: Mono, common: &mut SharedState, key: InFlightKey) {
         let Some(item) = self.in_flight.get_mut(&key) else { return };
         item.tries += 1;
         let (to, message, tries) = (item.to, item.message.clone(), item.tries);
         let (bytes, until) = (item.bytes, item.until);
-        let by_stream = tries == 1 && item.purpose != MessagePurpose::Notice;
+        // The gossip engine adds the receiver's ID.
+        let fits_in_datagram = bytes + size_of::<MemberId>() <= common.settings.datagram_bytes;
+        let by_stream = match item.purpose {
+            MessagePurpose::Notice => false,
+            MessagePurpose::ConnectionlessRequest(_) | MessagePurpose::ConnectionlessAnswer(_)
+                if fits_in_datagram =>
+            {
+                tries == CONNECTIONLESS_STREAM_ATTEMPT
+            }
+            _ => tries == 1,
+        };
         let delay = self.retry_delay(common, to, tries, bytes);
         self.in_flight.set_due(key, until.min(now + delay));
         if matches!(message, Message::Answer { .. }) {

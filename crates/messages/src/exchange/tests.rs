@@ -777,3 +777,39 @@ fn query_waits_for_a_leaving_member_only_while_it_sends_leaving() {
         assert!(expected.contains(&waited), "{waited}");
     }
 }
+
+/// For each reliable message sent in the first two seconds, whether it uses the stream.
+fn stream_attempts(exchange: &mut Exchange) -> Vec<bool> {
+    let mut attempts = Vec::new();
+    for ms in 0..2_000 {
+        exchange.handle_timeout(Mono(0) + Duration::from_millis(ms));
+        while let Some(action) = exchange.poll() {
+            if let Action::Send { waits, .. } = action {
+                attempts.push(waits.is_some());
+            }
+        }
+    }
+    attempts
+}
+
+#[test]
+fn connectionless_request_and_its_answer_use_the_stream_only_if_datagrams_fail_or_are_too_small() {
+    let now = Mono(0);
+    let fallback = [false, false, false, false, true];
+
+    let mut a = exchange();
+    a.reliable.wait = Duration::from_millis(20);
+    let number = request(&mut a, now, 2, SECOND * 5);
+    a.outbound.set_connectionless(number);
+    assert!(a.outbound.send_reliably_now(now, &mut a.common, &mut a.reliable, number));
+    assert_eq!(stream_attempts(&mut a), fallback);
+
+    for (bytes, expected) in [(100, &fallback[..]), (2_000, &[true, false][..])] {
+        let mut b = exchange();
+        b.reliable.wait = Duration::from_millis(20);
+        let outcome = b.handle_direct(now, (MemberId(2), "a"), (REQUEST, 1), "t", b"x", true);
+        let ReceiveOutcome::Request(ticket) = outcome else { panic!("the request was rejected") };
+        answer(&mut b, now, ticket, (status::OK, 0), &vec![0; bytes]);
+        assert_eq!(stream_attempts(&mut b), expected);
+    }
+}

@@ -161,15 +161,44 @@ impl Messenger {
     pub fn request(
         &mut self,
         now: Mono,
-        (to, name): (MemberId, Arc<str>),
+        to: (MemberId, Arc<str>),
         topic: &str,
         payload: &[u8],
         timeout: Duration,
     ) -> Result<u64, CallError> {
+        self.start_request(now, to, topic, payload, timeout, false)
+    }
+
+    /// As [`Messenger::request`], but the request and its answer open no stream if each fits in a datagram.
+    /// It suits a handshake with every member, which would otherwise connect all pairs.
+    ///
+    /// # Errors
+    /// As [`Messenger::request`].
+    pub fn request_connectionless(
+        &mut self,
+        now: Mono,
+        to: (MemberId, Arc<str>),
+        topic: &str,
+        payload: &[u8],
+        timeout: Duration,
+    ) -> Result<u64, CallError> {
+        self.start_request(now, to, topic, payload, timeout, true)
+    }
+
+    fn start_request(
+        &mut self,
+        now: Mono,
+        (to, name): (MemberId, Arc<str>),
+        topic: &str,
+        payload: &[u8],
+        timeout: Duration,
+        is_connectionless: bool,
+    ) -> Result<u64, CallError> {
         let too_many = CallError::TooMany { what: "pending requests", max: REQUESTS_MAX };
         let number = self.exchange.outbound.next_number().ok_or(too_many)?;
         let to = (to != self.me).then_some(to);
-        let reliable_to = to.filter(|to| self.exchange.leaving.is_self_leaving() && self.ring.has(*to));
+        let is_reliable = is_connectionless || self.exchange.leaving.is_self_leaving();
+        let reliable_to = to.filter(|to| is_reliable && self.ring.has(*to));
         let direct =
             |this: &mut Self, to| this.send_direct(now, to, (REQUEST, number), topic, payload, now + timeout);
         if let Some(to) = to {
@@ -180,6 +209,9 @@ impl Messenger {
         }
         let Exchange { common, reliable, outbound, .. } = &mut self.exchange;
         outbound.register(now, common, to, name, topic, payload, timeout);
+        if is_connectionless {
+            outbound.set_connectionless(number);
+        }
         if let Some(to) = reliable_to {
             if !outbound.send_reliably_now(now, common, reliable, number) {
                 direct(self, to).inspect_err(|_| self.end_request(number))?;
