@@ -49,6 +49,7 @@ pub fn replace_methods(exports: Object<'_>) -> napi::Result<()> {
         function("flushMessages", NativeCluster::flush_messages)?,
         function("received", NativeCluster::received)?,
         function("drainMessages", NativeCluster::drain_messages)?,
+        function("checkEventLoop", NativeCluster::check_event_loop)?,
         function("holdsLock", NativeCluster::holds_lock)?,
     ])
 }

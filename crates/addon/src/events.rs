@@ -286,7 +286,7 @@ impl EventQueue {
                 };
                 w.number(request as f64).text(code).text(&message)
             }),
-            Event::LockTerm(_) => Wake::No,
+            Event::LockTerm(_) | Event::BlockedChanged => Wake::No,
         }
     }
 

@@ -7,6 +7,7 @@
 //! promise can neither keep a thread alive nor outlive it.
 #![deny(clippy::indexing_slicing)]
 
+mod blocked;
 mod bootstrap;
 mod calls;
 mod cluster;

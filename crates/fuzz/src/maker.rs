@@ -14,8 +14,9 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
     AckFlags, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, ForcedTerm, Framing, Header, Limits,
-    ListRange, ListTag, LostProcess, Message, Page, PolledKey, ProcessRecord, QuorumReport, RelayGroup,
-    Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem, append_to_batch, begin, encode_message,
+    ListRange, ListTag, LoopStatus, LostProcess, Message, Page, PolledKey, ProcessRecord, QuorumReport,
+    RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem, append_to_batch, begin,
+    encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -186,7 +187,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 52] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 53] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -251,6 +252,11 @@ const MESSAGES: [fn(&mut Maker) -> Message; 52] = [
     |m| Message::QuorumPoll { asked: m.number(), forced: m.any::<Option<ForcedTerm>>().map(Box::new) },
     |m| Message::QuorumReport { asked: m.number(), report: Box::new(m.any()) },
     |m| Message::RoundTrip { millis: m.any() },
+    |m| {
+        let (phase, seen) = (m.below(6) as u32, m.below(2) as u32);
+        let (wants_ack, blocked_ms, features) = (m.any(), m.any(), m.any());
+        Message::EventLoop(LoopStatus { wants_ack, phase, seen, blocked_ms, features })
+    },
     |m| {
         let (skips_offers, skips_wants) = (m.any(), m.any());
         Message::PartialList { skips_offers, skips_wants, seq: m.any(), settled: m.any(), ranges: m.any() }

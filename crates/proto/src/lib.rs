@@ -9,6 +9,7 @@
 
 mod acks;
 pub mod address;
+mod blocked;
 mod bootstrap;
 pub mod budget;
 pub mod bulk;

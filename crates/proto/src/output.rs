@@ -294,6 +294,8 @@ pub enum Event {
     },
     /// The voters elected a new lock coordinator. Emitted only on the member that proposed the election.
     LockTerm(Box<Term>),
+    /// The result of `Gossip::blocked_peers` or `Gossip::own_blocks` has changed.
+    BlockedChanged,
 }
 
 /// Why a lock was not granted.

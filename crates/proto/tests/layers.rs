@@ -33,7 +33,8 @@ const SHARED: [&str; 20] = [
 /// Modules of `hearsay-base` that `lib.rs` re-exports. Any module may import them.
 const BASE: [&str; 4] = ["bucket", "rng", "tables", "time"];
 /// The engine's components, which must not import each other.
-const COMPONENTS: [&str; 17] = [
+const COMPONENTS: [&str; 18] = [
+    "blocked",
     "bootstrap",
     "health",
     "exits",

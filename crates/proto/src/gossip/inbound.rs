@@ -225,6 +225,7 @@ impl Gossip {
             Message::RoundTrip { millis } => {
                 self.detector.handle_round_trip(now.mono, from.id, millis, &self.roster)
             }
+            Message::EventLoop(status) => self.handle_loop_status(now, from.id, status),
             Message::Claims(claims) => {
                 for claim in &claims {
                     self.handle_claim_from(now, from, claim);

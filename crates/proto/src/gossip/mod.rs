@@ -8,6 +8,7 @@ mod acks;
 mod actions;
 mod address;
 mod beats;
+mod blocked;
 mod bulk;
 mod capacity;
 mod census;
@@ -49,6 +50,8 @@ use hearsay_locks::Locks;
 
 use crate::acks::ReplicationAcks;
 use crate::address::{OBSERVED_MAX, ObservedAddresses, OwnAddress};
+use crate::blocked::BlockedLoops;
+pub use crate::blocked::{BlockReport, OwnBlocks};
 use crate::bootstrap::{BootstrapPolicy, DiskWait};
 use crate::budget::Budget;
 use crate::cold_start::ColdStart;
@@ -63,7 +66,8 @@ use crate::health::Health;
 use crate::join::Join;
 use crate::member::{
     EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, Incarnation, Liveness, Member, MemberId, Profile,
-    READS_PARTIAL_LISTS, RESERVES_STAMPS, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
+    READS_PARTIAL_LISTS, REPORTS_BLOCKED_LOOP, RESERVES_STAMPS, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags,
+    tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
@@ -184,6 +188,7 @@ pub struct Gossip {
     is_watched: bool,
     notice_limiter: NoticeLimiter,
     beats: PendingBeats,
+    blocked: BlockedLoops,
     health: Health,
     leave: Leave,
     handover: Handover,
@@ -220,6 +225,7 @@ impl Gossip {
                 | FOLLOWS_RECOVERY
                 | SHORTENS_TOMBSTONES
                 | READS_PARTIAL_LISTS
+                | REPORTS_BLOCKED_LOOP
                 | voters::capabilities(&config)
                 | bulk::capabilities(&config),
             address: identity.address,
@@ -270,6 +276,7 @@ impl Gossip {
             is_watched: true,
             notice_limiter: NoticeLimiter::new(),
             beats: PendingBeats::default(),
+            blocked: BlockedLoops::new(),
             health: Health::new(&config),
             leave: Leave::No,
             handover: Handover::new(&config),
@@ -308,6 +315,7 @@ impl Gossip {
         self.seed_contact_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
         self.split_brain_deadline() => self.split_brain_timeout(now),
         self.cold_start_deadline() => self.cold_start_timeout(now),
+        self.blocked.deadline() => self.blocked_timeout(now),
         self.handover.deadline() => self.handover_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),
         // These timers need no handler. They only make the host call `poll_output`, which sends the relay

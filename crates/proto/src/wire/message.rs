@@ -9,6 +9,7 @@ use hearsay_locks::LockMessage;
 
 use super::PageRecords;
 use super::batch::BATCH_BYTES_MAX;
+use super::event_loop::LoopStatus;
 use super::forms::{Padded, Zeros, name_is_valid};
 use super::recovery::{ForcedTerm, QuorumReport};
 use crate::entry::{Entry, Version};
@@ -645,6 +646,8 @@ messages! {
         78 "survivors" Survivors(report: Survivors),
         /// Reports the round trip that the sender has measured to the receiver; 0 if the receiver is near.
         82 "round_trip" RoundTrip { millis: u16 },
+        /// Reports that the sender's event loop is blocked or has resumed, or acknowledges such a report (`E2`).
+        86 "event_loop" EventLoop(status: LoopStatus),
     }
 }
 

@@ -8,6 +8,7 @@
 mod batch;
 mod count;
 mod datagram;
+mod event_loop;
 mod forms;
 mod message;
 mod page_records;
@@ -23,6 +24,7 @@ pub use hearsay_base::codec::{
 pub use batch::{BATCH_BYTES_MAX, append_to_batch, decode_batch};
 pub use count::{count_kinds, kind_name};
 pub use datagram::*;
+pub use event_loop::LoopStatus;
 pub use forms::name_is_valid;
 pub use message::*;
 pub use page_records::PageRecords;

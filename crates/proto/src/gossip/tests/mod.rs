@@ -3,6 +3,7 @@
 mod acks;
 mod alone;
 mod batches;
+mod blocked;
 mod bulk;
 mod capacity;
 mod clocks;

@@ -140,6 +140,7 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<LostProcess>(),
         part::<ProcessRecord>(),
         part::<ForcedTerm>(),
+        part::<LoopStatus>(),
         part::<LockMessage>(),
         part::<Holders>(),
         part::<SyncEntry>(),

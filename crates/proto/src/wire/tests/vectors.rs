@@ -227,6 +227,7 @@ fn messages() -> Vec<Message> {
             }),
         },
         Message::RoundTrip { millis: 400 },
+        Message::EventLoop(LoopStatus { wants_ack: true, phase: 3, seen: 2, blocked_ms: 900, features: 5 }),
         Message::PartialList {
             skips_offers: true,
             skips_wants: false,

@@ -1,0 +1,117 @@
+//! The methods of [`NativeCluster`] for blocked event loops.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+
+use hearsay_proto::Gossip;
+use hearsay_proto::time::millis;
+use hearsay_runtime::EventLoopWatch;
+use napi::bindgen_prelude::Function;
+use napi::threadsafe_function::ThreadsafeFunctionCallMode;
+use napi_derive::napi;
+
+use crate::cluster::{NativeCluster, Waker, lock, waker_of};
+use crate::convert::{JsError, js_error};
+
+/// Calls JavaScript to test its event loop, and when the reports of blocked event loops have changed.
+#[derive(Default)]
+pub(crate) struct LoopMonitor {
+    watch: EventLoopWatch,
+    waker: Mutex<Option<Waker>>,
+    /// Counts the changes, so that JavaScript can check its copy without the engine's lock.
+    version: AtomicU32,
+}
+
+impl LoopMonitor {
+    fn ping(&self) {
+        if let Some(waker) = &*lock(&self.waker) {
+            // A full queue already contains a call.
+            let _ = waker.call((), ThreadsafeFunctionCallMode::NonBlocking);
+        }
+    }
+
+    pub(crate) fn handle_change(&self) {
+        self.version.fetch_add(1, Ordering::SeqCst);
+        self.ping();
+    }
+
+    pub(crate) fn close(&self) {
+        drop(lock(&self.waker).take());
+    }
+}
+
+/// A peer that has reported a blocked event loop.
+#[napi(object, object_from_js = false)]
+pub struct BlockedPeer {
+    pub name: String,
+    pub id: String,
+    pub episode: u32,
+    pub for_ms: u32,
+    /// How long ago the report arrived.
+    pub age_ms: f64,
+    pub features: u32,
+}
+
+/// The blocked peers, and this member's own blocks.
+#[napi(object, object_from_js = false)]
+pub struct BlockedLoops {
+    pub peers: Vec<BlockedPeer>,
+    /// The number of this member's blocks that are over.
+    pub episode: u32,
+    /// The length of the last one.
+    pub for_ms: u32,
+    /// Whether no peer can still hold a report about this member.
+    pub is_resume_known: bool,
+}
+
+#[napi]
+impl NativeCluster {
+    /// Starts to watch the event loop. `ping` is called periodically and after changes, and must call
+    /// `checkEventLoop`.
+    #[napi]
+    pub fn watch_event_loop(&self, ping: Function<'_, (), ()>) -> Result<(), JsError> {
+        let (handle, monitor) = (self.handle()?, Arc::clone(self.loop_monitor()));
+        *lock(&monitor.waker) = Some(waker_of(&ping)?);
+        self.loop_monitor().watch.start(&handle, move || monitor.ping()).map_err(js_error)
+    }
+
+    /// Records that the event loop is running. Returns a number that changes with the result of
+    /// `blockedLoops`.
+    #[napi]
+    pub fn check_event_loop(&self) -> Result<u32, JsError> {
+        let monitor = self.loop_monitor();
+        if monitor.watch.answer() {
+            let _ = self.update(Gossip::handle_loop_resumed);
+            monitor.version.fetch_add(1, Ordering::SeqCst);
+        }
+        Ok(monitor.version.load(Ordering::SeqCst))
+    }
+
+    /// Returns what this member knows about blocked event loops.
+    #[napi]
+    pub fn blocked_loops(&self) -> Result<BlockedLoops, JsError> {
+        self.read(|gossip, now| {
+            let peers = gossip.blocked_peers().map(|(peer, report)| BlockedPeer {
+                name: peer.name.to_string(),
+                id: format!("{:?}", peer.id),
+                episode: report.episode,
+                for_ms: report.blocked_ms,
+                age_ms: millis(now.mono.since(report.received_at)) as f64,
+                features: report.features.into(),
+            });
+            let own = gossip.own_blocks();
+            BlockedLoops {
+                peers: peers.collect(),
+                episode: own.episode,
+                for_ms: own.blocked_ms,
+                is_resume_known: own.is_resume_known,
+            }
+        })
+    }
+
+    /// Adds to the feature bits that this member's reports carry.
+    #[napi]
+    pub fn add_features(&self, features: u8) -> Result<(), JsError> {
+        self.update(|gossip, _| gossip.add_features(features))
+    }
+}
