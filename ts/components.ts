@@ -2,11 +2,12 @@ import type { EventEmitter } from 'node:events'
 import { PendingCalls } from './addon/pending.js'
 import { measuredRoundTrips } from './addon/round-trips.js'
 import { attachedCaches } from './common/attached.js'
-import { stoppedError } from './common/errors.js'
+import { attempt, stoppedError } from './common/errors.js'
 import { Log } from './common/log.js'
 import { countMalformed } from './common/malformed.js'
 import type { Member, MemberFilter } from './common/member.js'
 import { Telemetry } from './common/telemetry.js'
+import { after, performance, setImmediate } from './common/timers.js'
 import { outsideTrace } from './common/untraced.js'
 import type { WaitOptions } from './common/wait.js'
 import { Claiming } from './coordination/claim-host.js'
@@ -21,6 +22,7 @@ import { Announcer } from './members/announcer.js'
 import type { ClusterEvents } from './members/events.js'
 import { Joining } from './members/joining.js'
 import { Observers } from './members/observers.js'
+import { PeerView } from './members/peer-view.js'
 import { SYNCED, Waiters } from './members/ready.js'
 import { MessageRouter } from './messages/router.js'
 import { Namespaces } from './namespace.js'
@@ -79,6 +81,7 @@ export class Components {
   readonly log: Log
   readonly namespaces: Namespaces
   readonly observers: Observers
+  readonly peerView: PeerView
   readonly pending: PendingCalls
   readonly rings: Rings
   readonly router: MessageRouter
@@ -172,8 +175,21 @@ export class Components {
     })
 
     this.rings = new Rings(() => cluster.members(), failed)
+    this.peerView = new PeerView({
+      roundTrips,
+      now: () => performance.now(),
+      later: (ms, act) => void after(ms, () => attempt(act)).unref(),
+      // Only the second callback is certain to follow a poll for input.
+      readInput: () => new Promise((resolve) => setImmediate(() => setImmediate(resolve))),
+      check: () => (host.phase === 'stopped' ? -1 : host.native.checkEventLoop()),
+      read: () => host.callOr(undefined, (addon) => addon.blockedLoops()),
+      addFeatures: (bits) => host.callOr(undefined, (addon) => addon.addFeatures(bits)),
+      probe: (member) => this.claiming.routes.probe(member),
+      probeDirectly: (member) => this.claiming.routes.probeDirectly(member),
+    })
     this.claiming = new Claiming({
       name,
+      view: this.peerView,
       native,
       roundTrips,
       fallbacks: fallbacksOf(cluster),
@@ -196,6 +212,7 @@ export class Components {
     internals.log = this.log
     internals.telemetry = telemetry
     internals.roundTrips = roundTrips
+    internals.responsiveness = this.peerView
     internals.locks = this.locks
     internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
     internals.valueBytesMax = options.limits?.valueBytesMax

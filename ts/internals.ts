@@ -5,6 +5,7 @@ import { Fallbacks } from './common/fallbacks.js'
 import type { Log } from './common/log.js'
 import { getOrMake } from './common/maps.js'
 import { perProcess } from './common/per-process.js'
+import { ALL_RESPONSIVE, type Responsiveness } from './common/responsiveness.js'
 import { NO_DELAY, type RoundTrips } from './common/round-trips.js'
 import type { Telemetry } from './common/telemetry.js'
 import type { Locks } from './coordination/lock.js'
@@ -28,6 +29,7 @@ export interface ClusterInternals {
   locks?: Locks
   keyring?: Keyring
   roundTrips?: RoundTrips
+  responsiveness?: Responsiveness
   /** The option `limits.valueBytesMax`. */
   valueBytesMax?: number | undefined
   /** The option `cluster`. */
@@ -118,6 +120,10 @@ export function findInternals(cluster: object): ClusterInternals | undefined {
 
 /** Returns the source of a cluster's retry delays and response timeouts. */
 export const roundTripsOf = (cluster: object): RoundTrips => internalsOf(cluster).roundTrips ?? NO_DELAY
+
+/** Returns a cluster's view of the members that do not respond. */
+export const responsivenessOf = (cluster: object): Responsiveness =>
+  internalsOf(cluster).responsiveness ?? ALL_RESPONSIVE
 
 /** Returns the record of the times that a cluster's features have given up on a peer. */
 export const fallbacksOf = (cluster: object): Fallbacks => internalsOf(cluster).fallbacks

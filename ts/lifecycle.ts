@@ -166,6 +166,7 @@ export class Lifecycle implements ComponentHost {
       await this.#portSharing.admitted(waiters)
       this.#throwIfStopped()
       this.#registerInternalResponders()
+      this.callOr(undefined, (native) => native.watchEventLoop(() => outsideTrace(this.#answerPing)))
       log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
       const joined = deferred<void>()
       this.#pendingStartStep = joined
@@ -258,6 +259,8 @@ export class Lifecycle implements ComponentHost {
     router.deliverBuffered(thrown)
     announcer.publish([], thrown)
   }
+
+  readonly #answerPing = (): void => this.components.peerView.handlePing()
 
   /** Handles the events and messages that the addon has queued. The addon calls it once per burst. */
   readonly #drainEvents = (): void => {

@@ -18,6 +18,7 @@ import { attempt, HearsayError } from './common/errors.js'
 import { version } from './common/version.js'
 
 export type {
+  BlockedLoops,
   NativeCluster,
   NativeMerkle,
   NativePhi,

@@ -53,11 +53,25 @@ test('servers share their counts, and continue from them when an owner dies', as
   t.true((await hits(a, key)) > 3)
 })
 
+test('creating limiters does not connect the members', async (t) => {
+  await using tc = await createPatientCluster(10)
+  const metrics = () => tc.clusters.map((cluster) => cluster.metrics())
+  stores(tc.clusters)
+  await until(() => metrics().every((m) => m.talk.requestsReceived >= 9 || m.messages.streamsOpen >= 9))
+  // An announcement to a member that stalls for a second is retried over a stream.
+  const streams = metrics().reduce((sum, { messages }) => sum + messages.streamsOpen, 0)
+  t.true(streams < 45, `${streams} streams`)
+})
+
 test('a member owns no keys until it creates a limiter', async (t) => {
   await using tc = await createPatientCluster(3)
   const [a, b] = stores(tc.clusters.slice(0, 2), { prefix: 'login ' }) as [Store, Store]
   for (const key of KEYS) t.deepEqual([await hits(a, key), await hits(b, key)], [1, 2])
+  const requests = (): number[] => tc.clusters.map((cluster) => cluster.metrics().talk.requestsReceived)
+  const before = requests()
   const [c] = stores(tc.clusters.slice(2), { prefix: 'login ' }) as [Store]
+  // All three get a request: the others its announcement, and the new owner their counts.
+  await until(() => requests().every((count, i) => count > (before[i] ?? 0)))
   await tc.clusters[2]?.broadcast('are you there', 1).reached()
   // The new owner fetches each count from the former owner only once, so a reset is not undone.
   for (const key of KEYS) {

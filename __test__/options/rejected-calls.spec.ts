@@ -50,13 +50,14 @@ test('errors show the keys of a namespace without its prefix', async (t) => {
     size: () => 2,
     hasMet: () => true,
     owners: () => ['m1'],
-    oldest: () => 'm1',
+    oldest: () => ['m1'],
     fate: () => undefined,
     request: async () => 'later' as const,
     silent: () => 0,
     doubt: () => {},
     read: () => undefined,
     write: () => {},
+    replicated: async () => {},
   }
   const call = { ttlMs: 1_000, minMembers: 1, timeoutMs: 100, signal: undefined }
   await t.throwsAsync(new Claims(undecided).claim('library\0job', call), {

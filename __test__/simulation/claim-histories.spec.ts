@@ -45,6 +45,57 @@ for (const [where, regionsOf] of NETWORKS) {
   })
 }
 
+/** Returns a world of members that have met, and whose reports are prompt. */
+function settled(seed: number, count: number): World {
+  const world = new World(seed)
+  world.staleReportMs = 20
+  for (let n = 0; n < count; n++) world.start()
+  return world
+}
+
+test('new claims do not wait for a member that has been blocked for 2 s', async (t) => {
+  for (const count of [2, 3, 8]) {
+    for (let blocked = 0; blocked < count; blocked++) {
+      const world = settled(blocked + 1, count)
+      world.at(5_000, () => world.block(world.members[blocked], 20_000))
+      world.at(7_000, () => {
+        for (const member of world.members)
+          for (let n = 0; n < 8; n++) world.claim(member, `${member.name} ${n}`)
+      })
+      await world.run()
+      t.is(world.trues.size, 8 * (count - 1))
+      t.true(world.longest < 600, `${count} members: a claim took ${world.longest} ms`)
+    }
+  }
+})
+
+test('a short block does not make a claim fall below minMembers', async (t) => {
+  const world = settled(1, 3)
+  world.at(5_000, () => world.block(world.members[2], 3_000))
+  world.at(7_000, () => world.claim(world.members[0] as Member, 'job', { minMembers: 3 }))
+  await world.run()
+  t.deepEqual(world.trues.get('job'), ['m0'])
+})
+
+test('a key is granted once while most members are blocked briefly, and reports are stale', async (t) => {
+  t.timeout(SEEDS * 2_000 + 60_000)
+  for (let seed = FROM; seed < FROM + SEEDS + 20; seed++) {
+    const world = settled(seed, 2 + (seed % 7))
+    world.staleReportMs = 2_000
+    // Half of the members block while the other half resumes.
+    for (const [i, member] of world.members.entries()) {
+      const phase = i % 2 === 0 ? 0 : 2_000 * (seed % 2)
+      for (let at = 5_000 + phase; at < 16_000; at += 4_000)
+        world.at(at + world.upTo(100), () => world.block(member, 1_800 + world.upTo(400)))
+      for (let at = 5_000; at < 18_000; at += 250)
+        world.at(at, () => world.claim(member, `job ${Math.floor(at / 500)}`))
+    }
+    await world.run()
+    t.deepEqual(world.failed, [], `seed ${seed}`)
+    for (const [key, trues] of world.trues) t.is(trues.length, 1, `seed ${seed}: ${trues} got '${key}'`)
+  }
+})
+
 test('an uncontended claim between regions takes one attempt, even with a short TTL', async (t) => {
   const world = new World(1)
   world.regions = new Regions(1)

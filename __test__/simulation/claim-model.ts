@@ -7,8 +7,10 @@ import {
   type ClaimsHost,
   type Verdict,
 } from '../../ts/coordination/claim.js'
-import { SilentMembers } from '../../ts/coordination/silent.js'
+import { ClaimVoters } from '../../ts/coordination/claim-voters.js'
+import { PeerView } from '../../ts/members/peer-view.js'
 import { Scheduler } from '../support/scheduler.js'
+import { BlockReports } from './block-reports.js'
 import { Regions } from './regions.js'
 
 /** Longest time for which a member waits to meet its seeds (C0). */
@@ -32,7 +34,11 @@ export class Member implements ClaimsHost {
   readonly claims = new Claims(this)
   readonly fallbacks = new Fallbacks()
   readonly roundTrips: RoundTrips
-  readonly #silent: SilentMembers
+  readonly reports = new BlockReports()
+  readonly #peers: PeerView
+  readonly #voters: ClaimVoters
+  /** When this member last learned of a new member. */
+  #joinedAt = 0
   readonly view = new Set<Member>()
   readonly state = new Map<string, Entry>()
   readonly waits = new Map<Member, Set<() => void>>()
@@ -69,7 +75,30 @@ export class Member implements ClaimsHost {
     this.order = world.members.length
     this.view.add(this)
     this.roundTrips = world.regions.measuredBy(name, () => [...this.view].map((other) => other.name))
-    this.#silent = new SilentMembers((name) => this.#probe(name), this.later, this.roundTrips)
+    const probe = (name: string): Promise<boolean> => this.#probe(name)
+    this.#peers = new PeerView({
+      roundTrips: this.roundTrips,
+      now: this.now,
+      later: this.later,
+      readInput: () => this.wait(0),
+      check: () => this.reports.version,
+      read: () => this.reports.read(),
+      addFeatures: () => {},
+      probe,
+      probeDirectly: probe,
+    })
+    const names = (): string[] => [...this.view].sort((a, b) => a.order - b.order).map(({ name }) => name)
+    this.#voters = new ClaimVoters(
+      {
+        owners: (key, count) =>
+          names()
+            .sort((a, b) => hash(key + a) - hash(key + b))
+            .slice(0, count),
+        byAge: names,
+        sinceJoinMs: () => world.time - this.#joinedAt,
+      },
+      this.#peers,
+    )
   }
 
   /** Something happens to this member, after a pause if it stands still. */
@@ -129,18 +158,21 @@ export class Member implements ClaimsHost {
     return answer !== undefined || this.world.time < until
   }
   #answering(): Member[] {
-    return [...this.view].filter(({ name }) => !this.#silent.has(name))
+    return [...this.view].filter(({ name }) => !this.#peers.probes.has(name))
   }
   isLiving = (name: string): boolean => this.#answering().some((other) => other.name === name)
   fate = (name: string): 'left' | 'dead' | undefined =>
     this.isLiving(name) ? undefined : (this.gone.get(name) ?? 'dead')
-  oldest = (): string => this.#answering().reduce((a, b) => (a.order < b.order ? a : b)).name
-  owners = (key: string, count: number): string[] => {
-    const names = this.#answering().map(({ name }) => name)
-    return names.sort((a, b) => hash(key + a) - hash(key + b)).slice(0, count)
+  oldest = (): string[] => this.#voters.oldest()
+  owners = (key: string, count: number): string[] => this.#voters.owners(key, count)
+  silent = (): number => this.#peers.probes.size + this.#peers.reports().size
+  doubt = (name: string): void => this.#peers.probe(name)
+  ping = (): void => this.turn(() => this.#peers.handlePing())
+  replicated = async (key: string, timeoutMs: number): Promise<void> => {
+    const until = this.world.time + timeoutMs
+    while (this.world.time < until && [...this.view].some((other) => other.read(key) === undefined))
+      await this.wait(10)
   }
-  silent = (): number => this.#silent.size
-  doubt = (name: string): void => this.#silent.doubt(name)
   read = (key: string): string | undefined => {
     const entry = this.state.get(key)
     return entry === undefined || entry.until <= this.world.time ? undefined : entry.id
@@ -177,7 +209,7 @@ export class Member implements ClaimsHost {
    * A message takes up to 20 ms each way. Who asks a member that is gone hears of it when it leaves the view.
    */
   request = (name: string, asked: ClaimRequest, timeoutMs: number): Promise<Verdict> =>
-    this.#silent.until(name, this.#send(name, asked, timeoutMs))
+    this.#peers.probes.until(name, this.#send(name, asked, timeoutMs))
 
   #send = (name: string, asked: ClaimRequest, timeoutMs: number): Promise<Verdict> =>
     new Promise((resolve, reject) => {
@@ -206,11 +238,13 @@ export class Member implements ClaimsHost {
   /** Sees a member, which takes the place of an earlier one of its name. */
   meet(member: Member): void {
     for (const other of this.view) if (other !== member && other.name === member.name) this.forget(other)
+    if (member.isRunning && !this.view.has(member)) this.#joinedAt = this.world.time
     if (member.isRunning) this.view.add(member)
   }
 
   forget(member: Member, as: 'left' | 'dead' = 'dead'): void {
     this.view.delete(member)
+    this.reports.forget(member.name)
     this.gone.set(member.name, as)
     for (const gone of this.waits.get(member) ?? []) gone()
     this.waits.delete(member)
@@ -227,6 +261,8 @@ export class World extends Scheduler {
   readonly failed: unknown[] = []
   /** How long a message between members takes at most. */
   latencyMs = 20
+  /** How long a report of a blocked event loop, or its withdrawal, takes at most. */
+  staleReportMs = 700
   /** Adds the delay between regions. Set it before the first member starts. */
   regions = new Regions()
   /** How long a member works on each message. */
@@ -292,10 +328,31 @@ export class World extends Scheduler {
     if (member === undefined || !member.isRunning || member.isPaused) return
     member.pause()
     member.isBlocked = true
+    for (let at = 900 + this.upTo(900); at < ms; at += 1_500)
+      this.at(at, () => {
+        member.reports.block()
+        this.#report(member)
+      })
     this.at(ms, () => {
       member.isBlocked = false
+      const wasReported = member.reports.resume()
       member.resume()
+      member.ping()
+      if (wasReported) this.#report(member)
     })
+  }
+
+  /** Sends the state of a member's event loop to its peers. One message in five needs a slow retry. */
+  #report(from: Member): void {
+    const status = from.reports.status
+    for (const to of from.isRunning ? from.view : []) {
+      if (to === from) continue
+      const seen = to.reports.status
+      this.carry(this.upTo(this.upTo(5) < 1 ? this.staleReportMs : this.latencyMs), from, to, () => {
+        if (to.view.has(from)) to.reports.receive(from.name, status, seen)
+        to.ping()
+      })
+    }
   }
 
   /**

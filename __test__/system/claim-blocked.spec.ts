@@ -1,8 +1,8 @@
 import { setTimeout } from 'node:timers'
 import test from 'ava'
 import { NO_DELAY } from '../../ts/common/round-trips.js'
-import { SilentMembers } from '../../ts/coordination/silent.js'
 import { Cluster } from '../../ts/index.js'
+import { Probes } from '../../ts/members/probes.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
@@ -38,7 +38,7 @@ test('claims are decided without a member whose event loop is blocked', async (t
 test('a member that answers nothing is left out until it answers', async (t) => {
   const answers: ((isOver: boolean) => void)[] = []
   const probe = (): Promise<boolean> => new Promise((resolve) => answers.push(resolve))
-  const silent = new SilentMembers(probe, (ms, act) => void setTimeout(act, ms), NO_DELAY)
+  const silent = new Probes(probe, (ms, act) => void setTimeout(act, ms), NO_DELAY)
   t.is(await silent.until('busy', Promise.resolve(1)), 1)
   await t.throwsAsync(silent.until('blocked', new Promise(() => {})), { message: /is unresponsive/ })
   t.deepEqual([silent.has('blocked'), silent.has('busy'), silent.size], [true, false, 1])
@@ -49,7 +49,7 @@ test('a member that answers nothing is left out until it answers', async (t) => 
   answers[1]?.(true)
   await new Promise(setImmediate)
   t.deepEqual([silent.has('blocked'), silent.size], [false, 0])
-  silent.doubt('doubted')
+  silent.start('doubted')
   t.is(answers.length, 3)
   await until(() => silent.has('doubted'))
   answers[2]?.(true)

@@ -7,6 +7,7 @@ import type { Member } from '../common/member.js'
 import { either, isAnything, isString, listOf, oneOf, recordOf } from '../common/shapes.js'
 import { after, performance, sleep } from '../common/timers.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
+import type { PeerView } from '../members/peer-view.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Messaging } from '../messages/messaging.js'
 import type { NativeCluster } from '../native.js'
@@ -14,9 +15,9 @@ import type { State } from '../state/state.js'
 import { type ClaimRequest, Claims, type ClaimsHost, type Verdict } from './claim.js'
 import { ClaimBatcher } from './claim-batch.js'
 import { CLAIM_TOPIC, ClaimRoutes } from './claim-routes.js'
+import { ClaimVoters } from './claim-voters.js'
 import { checkKey } from './lock.js'
 import type { ClusterRing } from './ring.js'
-import { SilentMembers } from './silent.js'
 
 const claimOptions = object({
   ttlMs: integer(1, 31_536_000_000_000),
@@ -49,6 +50,7 @@ export interface ClaimOptions extends WaitOptions {
 
 /** The parts of a cluster that claims need. */
 export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fallbacks'> {
+  view: PeerView
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   /** Creates a consistent-hash ring of all live members. */
@@ -61,16 +63,17 @@ export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fa
 
 /** Implements `claim` for one cluster and its namespaces. */
 export class Claiming {
+  /** Carries the requests about claims, and the probes of {@link PeerView}. */
+  readonly routes: ClaimRoutes
   readonly #parts: ClaimParts
   readonly #inbound: Inbound
-  readonly #routes: ClaimRoutes
   readonly #batcher: ClaimBatcher
   readonly #claims: Claims
 
   constructor(parts: ClaimParts) {
     this.#parts = parts
     this.#inbound = new Inbound(parts.namespace)
-    this.#routes = new ClaimRoutes({
+    this.routes = new ClaimRoutes({
       inbound: this.#inbound,
       roundTrips: parts.roundTrips,
       probe: { ask: 'wants', key: '', id: `${parts.name} /0` } satisfies ClaimRequest,
@@ -80,9 +83,9 @@ export class Claiming {
           .map(({ name }) => name),
     })
     this.#batcher = new ClaimBatcher((member, request, timeoutMs) =>
-      this.#routes.request(member, request, listOf(isVerdict), { timeoutMs }),
+      this.routes.request(member, request, listOf(isVerdict), { timeoutMs }),
     )
-    this.#claims = new Claims(createClaimsHost(parts, this.#inbound, this.#routes, this.#batcher))
+    this.#claims = new Claims(createClaimsHost(parts, this.#inbound, this.routes, this.#batcher))
   }
 
   /** Answers the requests of other members about claims. */
@@ -90,7 +93,7 @@ export class Claiming {
     callAddon(this.#parts.native(), (native) => native.shortenTombstones(this.#parts.namespace.name))
     const answer = (request: unknown): Promise<Verdict> | Verdict =>
       this.#inbound.accepts(request, isClaimRequest) ? this.#claims.answer(request) : 'later'
-    this.#routes.serve()
+    this.routes.serve()
     this.#inbound.respond(CLAIM_TOPIC, isAnything, (request) =>
       Array.isArray(request) ? Promise.all(request.map(answer)) : answer(request),
     )
@@ -130,22 +133,32 @@ function createClaimsHost(
   routes: ClaimRoutes,
   batcher: ClaimBatcher,
 ): ClaimsHost {
-  const { name, namespace, roundTrips, fallbacks } = parts
+  const { name, namespace, roundTrips, fallbacks, view } = parts
+  const { probes } = view
   let ring: ClusterRing | undefined
   /** The cached live members, oldest first. */
-  let known: { members: readonly Member[]; at: number } | undefined
-  const liveMembers = (): readonly Member[] => {
+  let known: { names: readonly string[]; ids: ReadonlySet<string>; at: number } | undefined
+  /** When a new member first appeared in that list. */
+  let joinedAt = Number.NEGATIVE_INFINITY
+  const liveNames = (): readonly string[] => {
     const at = performance.now()
     if (known === undefined || at - known.at >= MEMBER_LIST_TTL_MS) {
       const members = readMembers(parts.native().members()).filter(isLive)
       members.sort((a, b) => a.generation - b.generation || (a.name < b.name ? -1 : 1))
-      known = { members, at }
+      if (members.some(({ id }) => !known?.ids.has(id))) joinedAt = at
+      known = { names: members.map(({ name }) => name), ids: new Set(members.map(({ id }) => id)), at }
       ring?.update(members)
     }
-    return known.members
+    return known.names
   }
   const later = (ms: number, act: () => void): (() => void) => after(ms, () => attempt(act)).unref().cancel
-  const silent = new SilentMembers((member) => routes.probe(member), later, roundTrips)
+  const owners = (key: string, count: number): string[] => {
+    ring ??= parts.ring()
+    liveNames()
+    return ring.owners(key, count)
+  }
+  const sinceJoinMs = (): number => performance.now() - joinedAt
+  const voters = new ClaimVoters({ owners, byAge: liveNames, sinceJoinMs }, view)
   const isLiveNow = (name: string): boolean => {
     const member = readMember(parts.native().member(name))
     return member !== undefined && isLive(member)
@@ -159,29 +172,23 @@ function createClaimsHost(
     later,
     hasMet: () => callAddon(parts.native(), (native) => native.hasMet()),
     // Membership can change between the two reads, but this member always counts.
-    size: () => Math.max(1, parts.native().liveCount() - silent.names().filter(isLiveNow).length),
-    owners(key, count) {
-      ring ??= parts.ring()
-      liveMembers()
-      if (silent.size === 0) return ring.owners(key, count)
-      const owners = ring.owners(key, count + silent.size)
-      return owners.filter((owner) => !silent.has(owner)).slice(0, count)
-    },
-    oldest: () => liveMembers().find((member) => !silent.has(member.name))?.name,
+    size: () => Math.max(1, parts.native().liveCount() - probes.names().filter(isLiveNow).length),
+    owners: (key, count) => voters.owners(key, count),
+    oldest: () => voters.oldest(),
     fate(name) {
       const member = readMember(parts.native().member(name))
-      if (member !== undefined && isLive(member)) return silent.has(name) ? 'dead' : undefined
+      if (member !== undefined && isLive(member)) return probes.has(name) ? 'dead' : undefined
       return member?.liveness === 'left' ? 'left' : 'dead'
     },
     request(member, request, timeoutMs, signal) {
-      if (request.ask !== 'claim') return silent.until(member, batcher.request(member, request, timeoutMs))
+      if (request.ask !== 'claim') return probes.until(member, batcher.request(member, request, timeoutMs))
       // Send a `claim` request on its own. Its answer waits for other members' votes, and would delay a whole
       // batch.
       const answer = routes.request(member, request, isVerdict, { timeoutMs, signal })
-      return silent.until(member, answer)
+      return probes.until(member, answer)
     },
-    silent: () => silent.size,
-    doubt: (member) => silent.doubt(member),
+    silent: () => new Set([...probes.names(), ...view.reports().keys()]).size,
+    doubt: (member) => probes.start(member),
     read(key) {
       const held = inbound.get(key, isAnything)
       // A record of an unknown shape still means that the key is taken.
@@ -191,6 +198,9 @@ function createClaimsHost(
       const write = (): void => void namespace.state.set(key, id, { ttlMs })
       if (isBackup) withoutQuotas(parts.native(), write)
       else write()
+    },
+    async replicated(key, timeoutMs) {
+      await namespace.state.spread(key, { timeoutMs }).catch(() => {})
     },
   }
 }

@@ -2,8 +2,8 @@ import { codeOf, deferred } from '../common/errors.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { isAnything, isCount, isString, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { after } from '../common/timers.js'
+import { PROBE_TRIPS } from '../members/probes.js'
 import type { Inbound } from '../messages/inbound.js'
-import { PROBE_TRIPS } from './silent.js'
 
 /** Topic of the requests that members send each other about claims. */
 export const CLAIM_TOPIC = 'claim'
@@ -137,6 +137,14 @@ export class ClaimRoutes {
     return result.promise.finally(timer.cancel)
   }
 
+  /** Like `probe`, but only over the direct link. */
+  probeDirectly(member: string): Promise<boolean> {
+    return this.#probeVia(member, undefined).then(
+      () => true,
+      (error) => codeOf(error) !== 'ERR_HEARSAY_TIMEOUT',
+    )
+  }
+
   /**
    * Picks members to try as relays. They are random, so that repeated probes get past members that cannot
    * forward.
@@ -165,15 +173,10 @@ export class ClaimRoutes {
   #recheckDirectLink(member: string): void {
     if (this.#rechecking.has(member)) return
     this.#rechecking.add(member)
-    void this.#probeVia(member, undefined)
-      .then(
-        () => true,
-        (error) => codeOf(error) !== 'ERR_HEARSAY_TIMEOUT',
-      )
-      .then((isOver) => {
-        this.#rechecking.delete(member)
-        if (isOver) this.#reroute(member, undefined)
-      })
+    void this.probeDirectly(member).then((isOver) => {
+      this.#rechecking.delete(member)
+      if (isOver) this.#reroute(member, undefined)
+    })
   }
 
   #probeVia(member: string, relay: string | undefined): Promise<unknown> {

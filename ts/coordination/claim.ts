@@ -13,9 +13,8 @@ import {
 import type { Fallbacks } from '../common/fallbacks.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { Semaphore } from '../common/semaphore.js'
+import { RING_VOTER_COUNT } from './claim-voters.js'
 
-/** Number of members on the ring that must agree to a claim: the key's owner and its successors. */
-const RING_VOTER_COUNT = 3
 /** First delay before a claim is retried. It doubles up to the maximum. */
 const RETRY_DELAY_MS = 20
 const RETRY_DELAY_MAX_MS = 500
@@ -43,10 +42,10 @@ const GRANT_CHECK_DELAY_MS = 500
 /** How long the winner of a claim waits for another member to write a backup of the claim. */
 const BACKUP_TIMEOUT_MS = 2_000
 /**
- * If no other member can write a backup of a claim because all are blocked, the winner waits this long
- * instead. The shared state replicates even to members whose event loop is blocked.
+ * If no other member can write a backup of a claim because all are blocked, the winner waits this long for
+ * the claim to replicate. The shared state replicates even to members whose event loop is blocked.
  */
-const REPLICATION_DELAY_MS = 500
+const REPLICATION_TIMEOUT_MS = 500
 /**
  * Maximum claims that one member has in progress. Thousands of concurrent claims would advance in lockstep.
  * On a busy machine their votes would then expire before any is decided, or members would time out and each
@@ -119,20 +118,20 @@ export interface ClaimsHost {
   later(ms: number, act: () => void): () => void
   /** Whether this member has met the rest of the cluster. */
   hasMet(): boolean
-  /** The number of live, responsive members, including this one. */
+  /** The number of live members, including this one, but without those that answer no probes. */
   size(): number
   /** The first `count` responsive owners of a key on the ring. */
   owners(key: string, count: number): string[]
-  /** The responsive member that has been running longest. */
-  oldest(): string | undefined
+  /** The one or two responsive members that have been running longest. */
+  oldest(): string[]
   /**
-   * Returns why a member no longer takes part in claims, or undefined if it still does. Unknown and
-   * unresponsive members count as dead.
+   * Returns why a member no longer takes part in claims, or undefined if it still does. Unknown members,
+   * and those that answer no probes, count as dead.
    */
   fate(member: string): 'left' | 'dead' | undefined
   /** Sends a request. Rejects if the member dies, leaves or times out, or if the signal is aborted. */
   request(member: string, request: ClaimRequest, timeoutMs: number, signal?: AbortSignal): Promise<Verdict>
-  /** The number of members that are live but unresponsive. */
+  /** The number of members that are live but blocked or silent. */
   silent(): number
   /** Starts to probe a member that another member has excluded from a claim, since it may be unresponsive. */
   doubt(member: string): void
@@ -143,6 +142,8 @@ export interface ClaimsHost {
    * (`isBackup`) is exempt from quotas.
    */
   write(key: string, id: string, ttlMs: number, isBackup?: boolean): void
+  /** Resolves when all live members have a claim in their state, or after `timeoutMs`. Never rejects. */
+  replicated(key: string, timeoutMs: number): Promise<void>
 }
 
 /** Parses the id of an attempt, which has the form `MEMBER CALL/ATTEMPT`. */
@@ -431,8 +432,7 @@ export class Claims {
   #votersOf(key: string, count: number): Set<string> {
     const host = this.#host
     const members = new Set(host.owners(key, Math.max(RING_VOTER_COUNT, count)))
-    const oldest = host.oldest()
-    if (oldest !== undefined) members.add(oldest)
+    for (const oldest of host.oldest()) members.add(oldest)
     members.delete(host.name)
     return members
   }
@@ -605,14 +605,17 @@ export class Claims {
     const { roundTrips, fallbacks } = this.#host
     const keep = { ask: 'keep', key, id, ttlMs } as const
     const others = [...this.#votersOf(key, RING_VOTER_COUNT)].slice(0, 2)
-    if (others.length === 0 && this.#host.silent() > 0)
-      await this.#host.wait(roundTrips.timeoutMs(REPLICATION_DELAY_MS))
     const writtenBy = async (other: string): Promise<void> => {
       const verdict = await this.#host.request(other, keep, roundTrips.timeoutMs(BACKUP_TIMEOUT_MS))
       if (verdict !== 'yes') throw new Error(`${other} has not written the claim`)
     }
-    if (others.length > 0)
-      await Promise.any(others.map(writtenBy)).catch(() => fallbacks.record('claims', others[0]))
+    try {
+      await Promise.any(others.map(writtenBy))
+    } catch {
+      if (others.length > 0) fallbacks.record('claims', others[0])
+      if (this.#host.silent() > 0)
+        await this.#host.replicated(key, roundTrips.timeoutMs(REPLICATION_TIMEOUT_MS))
+    }
   }
 
   /** Whether no other call has the key. The other side of a healed partition may have granted it too. */

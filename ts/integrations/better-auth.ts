@@ -158,6 +158,7 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
     async get(key) {
       await untilSynced(cluster)
       if (isApiKey(key)) return apiKeys.get(key)
+      await sessions.untilCurrent()
       const id = hashKey(key)
       return (
         (sessions.get(id) as Session | undefined)?.text ?? inbound.get(VALUE_PREFIX + id, isString) ?? null
@@ -171,6 +172,7 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
       const ttlMs = ttl !== undefined && ttl > 0 ? secondsToMs(ttl) : undefined
       if (isApiKey(key)) return apiKeys.set(key, value, ttlMs)
       if (isSession(key, value)) {
+        await sessions.untilCurrent()
         // better-auth rounds the TTL down, so a TTL of 0 means that the session is in its last second.
         return setSession(id, value, ttlMs ?? (ttl === undefined ? TTL_MAX_MS : 1_000))
       }

@@ -167,7 +167,7 @@ export class HearsaySessions extends Store {
   ): void {
     const done = callback ?? warnOnError
     const pending = this.#store.use(({ cluster, sessions }) => {
-      const wait = untilSynced(cluster)
+      const wait = untilSynced(cluster) ?? sessions.untilCurrent()
       return wait === undefined ? work(sessions) : wait.then(() => work(sessions))
     })
     pending.then(

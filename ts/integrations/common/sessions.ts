@@ -3,9 +3,11 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
+import type { Member } from '../../common/member.js'
+import type { Responsiveness } from '../../common/responsiveness.js'
 import { isAnything, isString, listOf } from '../../common/shapes.js'
 import { after, epochMs, performance, type Timer } from '../../common/timers.js'
-import { fallbacksOf, roundTripsOf } from '../../internals.js'
+import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from './shared.js'
@@ -35,10 +37,6 @@ const LOGOUT_TAKEOVER_MS = 60_000
 const SWEEP_INTERVAL_MS = 1_000
 /** Capacity of the cache of session changes from other servers, in characters. */
 const CHANGE_CACHE_CHARS_MAX = 16_000_000
-/**
- * After a server has failed to acknowledge a session change in time, how long it is sent no further changes.
- */
-const PEER_BACKOFF_MS = 1_000
 /** Errors that leave no server behind: the member has no session store, or one of the two is gone. */
 const NO_SERVER_ERRORS = ['ERR_HEARSAY_NO_ANSWER', 'ERR_HEARSAY_UNKNOWN_MEMBER', 'ERR_HEARSAY_STOPPED']
 /** Maximum number of sessions destroyed by one message. */
@@ -120,6 +118,7 @@ export class Sessions {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
+  readonly #view: Responsiveness
   /**
    * Session changes that were received directly and may not have replicated yet, by session ID, oldest first.
    */
@@ -133,7 +132,6 @@ export class Sessions {
    * state only if the session arrives later.
    */
   readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX)
-  readonly #skippedUntil = new Map<string, number>()
   #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -142,7 +140,19 @@ export class Sessions {
     shortenTombstones(cluster, name)
     this.#inbound = new Inbound(this.#space)
     this.#inbound.respond(CHANGE_TOPIC, isAnything, (change) => this.#applyChange(change as SessionChange))
+    this.#view = responsivenessOf(cluster)
+    this.#view.use('sessions')
     void this.#watchMarkers()
+  }
+
+  /**
+   * Returns a promise that callers must await before they use the sessions, or undefined if there is no need.
+   * Other servers do not wait for this one while it is blocked, so after a block it first reads their changes.
+   */
+  untilCurrent(): Promise<void> | undefined {
+    return this.#view.untilResumeKnown()?.then((isKnown) => {
+      if (!isKnown) fallbacksOf(this.#cluster).record('sessions')
+    })
   }
 
   /** Returns a copy of a session, or undefined if there is none. */
@@ -305,27 +315,33 @@ export class Sessions {
    * Sends a change to all other servers. Servers that do not answer get it later through the shared state.
    */
   async #notifyAll(change: SessionChange, timeoutMs?: number): Promise<void> {
-    const now = performance.now()
-    for (const [name, expiresAt] of this.#skippedUntil) if (expiresAt <= now) this.#skippedUntil.delete(name)
     const own = this.#cluster.self.name
-    const [fallbacks, roundTrips] = [fallbacksOf(this.#cluster), roundTripsOf(this.#cluster)]
     const others = this.#cluster.members().filter(({ name }) => name !== own)
-    await Promise.all(
-      others.map(async ({ name, liveness }) => {
-        if (liveness !== 'alive' || this.#skippedUntil.has(name)) return fallbacks.record('sessions', name)
-        try {
-          await this.#space.request(name, CHANGE_TOPIC, change, {
-            // A session can span several TCP segments, which take longer after a packet loss.
-            timeoutMs: timeoutMs ?? roundTrips.timeoutMs(ACK_TIMEOUT_MS, { member: name, trips: 3 }),
-          })
-        } catch (error) {
-          const code = codeOf(error)
-          if (code === 'ERR_HEARSAY_TIMEOUT')
-            this.#skippedUntil.set(name, performance.now() + PEER_BACKOFF_MS)
-          if (!NO_SERVER_ERRORS.includes(code)) fallbacks.record('sessions', name)
-        }
-      }),
-    )
+    await Promise.all(others.map((member) => this.#notify(member, change, timeoutMs)))
+  }
+
+  async #notify({ name, liveness }: Member, change: SessionChange, timeoutMs?: number): Promise<void> {
+    const fallbacks = fallbacksOf(this.#cluster)
+    const report = this.#view.report(name)
+    if (report?.uses('sessions') === false) return
+    if (liveness !== 'alive') return fallbacks.record('sessions', name)
+    const acknowledged = this.#space.request(name, CHANGE_TOPIC, change, {
+      // A session can span several TCP segments, which take longer after a packet loss.
+      timeoutMs:
+        timeoutMs ?? roundTripsOf(this.#cluster).timeoutMs(ACK_TIMEOUT_MS, { member: name, trips: 3 }),
+    })
+    // An unresponsive server is sent the change too, and reads it when it resumes.
+    if (report !== undefined || this.#view.isOverdue('sessions', name)) {
+      acknowledged.catch(() => {})
+      return fallbacks.record('sessions', name)
+    }
+    try {
+      await acknowledged
+    } catch (error) {
+      const code = codeOf(error)
+      if (code === 'ERR_HEARSAY_TIMEOUT') this.#view.markOverdue('sessions', name)
+      if (!NO_SERVER_ERRORS.includes(code)) fallbacks.record('sessions', name)
+    }
   }
 
   /**

@@ -5,16 +5,18 @@ import { BoundedMap } from '../../common/bounded.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import type { Fallbacks } from '../../common/fallbacks.js'
 import { getOrMake } from '../../common/maps.js'
+import type { Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything, isString, recordOf } from '../../common/shapes.js'
 import { performance, setImmediate, sleep } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
 import { FirstUse } from '../../first-use.js'
 import { addProbe } from '../../health/probes.js'
-import { fallbacksOf, roundTripsOf } from '../../internals.js'
+import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
+import { ANNOUNCEMENT_ACK, announceLimiter, COUNT_TOPIC, JOINED_TOPIC } from './announce.js'
 import { type Count, type CountRequest, Counts, type Hit } from './counts.js'
 
 /** Options of the rate limit stores. */
@@ -22,8 +24,8 @@ export interface RateLimitOptions {
   /** A prefix for all keys. Limiters with the same prefix share their counts. Default: none. */
   prefix?: string | undefined
   /**
-   * How long to wait for the server that owns a key, in milliseconds. This server then counts locally for a
-   * second. Default: 250 on a LAN, and more between regions.
+   * How long to wait for the server that owns a key, in milliseconds. This server then counts locally until
+   * the owner answers again. Default: 250 on a LAN, and more between regions.
    */
   timeoutMs?: number | undefined
   /**
@@ -34,8 +36,6 @@ export interface RateLimitOptions {
   keysMax?: number | undefined
 }
 
-const COUNT_TOPIC = 'count'
-const JOINED_TOPIC = 'here'
 const LEAVING_TOPIC = 'gone'
 const CLEAR_TOPIC = 'clear'
 const RESET_TOPIC = 'reset'
@@ -47,8 +47,6 @@ const TRANSFER_TOPIC = 'take'
 const OWNER_CANDIDATES_MAX = 16
 /** How long a hit waits on a LAN for its key's owner, unless the caller sets a timeout. */
 const OWNER_TIMEOUT_MS = 250
-/** After a key's owner has timed out, how long hits are counted locally instead of being sent to it. */
-const OWNER_BACKOFF_MS = 1_000
 /** How long a server that has taken over a key waits for the key's previous owner to report its hit count. */
 const FORMER_OWNER_TIMEOUT_MS = 100
 const FETCHED = Promise.resolve(undefined)
@@ -85,6 +83,7 @@ export class Counters {
   readonly #ring: ClusterRing
   readonly #roundTrips: RoundTrips
   readonly #fallbacks: Fallbacks
+  readonly #view: Responsiveness
   readonly #counts = new Counts()
   /** Members that run no limiter. */
   readonly #withoutLimiter = new Set<string>()
@@ -93,8 +92,6 @@ export class Counters {
    * request, an error saying that the recipient has no limiter may be out of date.
    */
   #announcementCount = 0
-  /** Members that timed out, with the time until which they are skipped. */
-  readonly #skippedUntil = new Map<string, number>()
   /**
    * When this server started counting. During the first rate limit window after that, a key's previous owner
    * may have hits that this server lacks.
@@ -116,16 +113,19 @@ export class Counters {
     this.#inbound = new Inbound(this.#space)
     this.#roundTrips = roundTripsOf(cluster)
     this.#fallbacks = fallbacksOf(cluster)
+    this.#view = responsivenessOf(cluster)
+    this.#view.use('rateLimit')
     this.#ring = cluster.ring()
     this.#ring.on('change', ({ removed }) => {
-      for (const name of removed) {
-        this.#withoutLimiter.delete(name)
-        this.#skippedUntil.delete(name)
-      }
+      for (const name of removed) this.#withoutLimiter.delete(name)
       void this.#transferCounts()
     })
-    this.#inbound.respond(COUNT_TOPIC, isAnything, (payload) => {
+    this.#inbound.respond(COUNT_TOPIC, isAnything, (payload, { from }) => {
       const request = this.#inbound.decode(() => checkRequest(payload))
+      if (request.isOpening) {
+        this.#handleAnnouncement(from)
+        return ANNOUNCEMENT_ACK
+      }
       // While this member is leaving, forward each request to the key's next owner. The sender does not know
       // of the leave yet.
       return this.#isLeaving && !request.isPassedOn
@@ -136,17 +136,13 @@ export class Counters {
         : this.#applyAsOwner(request)
     })
     this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch) => this.#acceptTransfer(batch))
-    this.#inbound.subscribe(JOINED_TOPIC, isAnything, (_payload, { from }) => {
-      this.#announcementCount++
-      this.#withoutLimiter.delete(from)
-      void this.#transferCounts()
-    })
+    this.#inbound.subscribe(JOINED_TOPIC, isAnything, (_payload, { from }) => this.#handleAnnouncement(from))
     this.#inbound.subscribe(LEAVING_TOPIC, isAnything, (_payload, { from }) => this.#withoutLimiter.add(from))
     this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix) => this.#deletePrefix(prefix))
     this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {
       if (from !== this.#selfName) this.#counts.delete(key)
     })
-    this.#space.broadcast(JOINED_TOPIC, true)
+    announceLimiter(cluster, this.#space)
     addProbe(cluster, () => {
       const { windows, blocks, at } = this.#counts.evicted
       if (performance.now() - at > EVICTION_WARNING_TTL_MS) return undefined
@@ -157,6 +153,12 @@ export class Counters {
       }
     })
     beforeLeaving(cluster, (timeoutMs) => this.#leave(timeoutMs))
+  }
+
+  #handleAnnouncement(from: string): void {
+    this.#announcementCount++
+    this.#withoutLimiter.delete(from)
+    void this.#transferCounts()
   }
 
   /** Maximum number of counts in this process. */
@@ -215,6 +217,15 @@ export class Counters {
     return this.#ring.owners(key, OWNER_CANDIDATES_MAX + this.#withoutLimiter.size)
   }
 
+  /** Whether a member is known to run no limiter. A blocked member cannot answer, but says so in its report. */
+  #lacksLimiter(name: string): boolean {
+    return this.#withoutLimiter.has(name) || this.#view.report(name)?.uses('rateLimit') === false
+  }
+
+  #isUnresponsive(name: string): boolean {
+    return this.#view.report(name) !== undefined || this.#view.isOverdue('rateLimit', name)
+  }
+
   async #requestCount(
     hit: CountRequest,
     timeoutMs: number | undefined,
@@ -225,10 +236,10 @@ export class Counters {
     if (requiresOwner) this.#cluster.member(this.#selfName)
     for (const owner of this.#ownerCandidates(key)) {
       if (owner === this.#selfName && !this.#isLeaving) return this.#applyAsOwner(hit)
-      if (owner === this.#selfName || this.#withoutLimiter.has(owner)) continue
-      if ((this.#skippedUntil.get(owner) ?? 0) > performance.now()) {
+      if (owner === this.#selfName || this.#lacksLimiter(owner)) continue
+      if (this.#isUnresponsive(owner)) {
         this.#fallbacks.record('rateLimit', owner)
-        if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} recently failed to answer`)
+        if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} is not responding`)
         break
       }
       const request: CountRequest = { ...hit }
@@ -255,7 +266,7 @@ export class Counters {
         if (code !== 'ERR_HEARSAY_STOPPED') this.#fallbacks.record('rateLimit', owner)
         if (requiresOwner && code !== 'ERR_HEARSAY_TIMEOUT') throw error
         if (code !== 'ERR_HEARSAY_TIMEOUT') break
-        this.#skippedUntil.set(owner, performance.now() + OWNER_BACKOFF_MS)
+        this.#view.markOverdue('rateLimit', owner)
         if (requiresOwner) throw error
         // The request timed out, but the owner will still process it when it resumes. Do not report its hits
         // again.
@@ -286,7 +297,11 @@ export class Counters {
   #fetchFromFormerOwner({ key, max, over }: CountRequest): Promise<Count | undefined> {
     const fetchCount = async (): Promise<Count | undefined> => {
       for (const owner of this.#ownerCandidates(key)) {
-        if (owner === this.#selfName || this.#withoutLimiter.has(owner)) continue
+        if (owner === this.#selfName || this.#lacksLimiter(owner)) continue
+        if (this.#view.report(owner) !== undefined) {
+          this.#fallbacks.record('rateLimit', owner)
+          return undefined
+        }
         const announcements = this.#announcementCount
         try {
           // `windowMs: 0` stops the previous owner from fetching the count from yet another member.
@@ -378,7 +393,7 @@ export class Counters {
   /** Returns the member that should take over a key, or undefined if there is none. */
   #nextOwner(key: string): string | undefined {
     const isEligible = (owner: string): boolean =>
-      owner === this.#selfName ? !this.#isLeaving : !this.#withoutLimiter.has(owner)
+      owner === this.#selfName ? !this.#isLeaving : !this.#lacksLimiter(owner)
     const first = this.#ring.owner(key)
     if (first === undefined || isEligible(first)) return first
     return this.#ownerCandidates(key).find(isEligible)

@@ -64,6 +64,8 @@ export interface CountRequest extends Hit {
    * the request, and when a new owner queries the previous one.
    */
   isPassedOn?: boolean
+  /** Marks the request as an announcement that its sender now runs a limiter. */
+  isOpening?: boolean
 }
 
 interface CountEntry extends RateLimitWindow {

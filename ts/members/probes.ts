@@ -21,10 +21,10 @@ interface WatchedMember {
 }
 
 /**
- * Tracks live members that do not answer, usually because their event loops are blocked. They are excluded
- * from votes on claims until they answer. Each member finds them with its own probes.
+ * Finds live members that do not answer, without their help (`E6`). Such a member counts as silent until it
+ * answers a probe.
  */
-export class SilentMembers {
+export class Probes {
   readonly #watched = new Map<string, WatchedMember>()
   readonly #silent = new Set<string>()
   /** Resolves to false if the member did not answer in time, and to true if it answered or is gone. */
@@ -48,7 +48,7 @@ export class SilentMembers {
     return this.#silent.size
   }
 
-  /** The excluded members. One that has died or left stays among them until its last probe ends. */
+  /** The silent members. One that has died or left stays among them until its last probe ends. */
   names(): string[] {
     return [...this.#silent]
   }
@@ -72,8 +72,18 @@ export class SilentMembers {
     }
   }
 
-  /** Starts to probe a member that another member has excluded from a claim, since it may be unresponsive. */
-  doubt(member: string): void {
+  /** Rejects the calls of `until` that wait for a member. */
+  abandon(member: string): void {
+    for (const abandon of this.#watched.get(member)?.waiting ?? []) abandon()
+  }
+
+  /** For how long, at least, a member has answered no probe. Pauses of this process do not count. */
+  unansweredMs(member: string): number {
+    return Math.max(0, (this.#watched.get(member)?.missedChecks ?? 0) - 1) * CHECK_INTERVAL_MS
+  }
+
+  /** Probes a member until it answers or is gone. */
+  start(member: string): void {
     const watched = this.#watch(member)
     if (!watched.isProbing) this.#startProbe(member, watched)
   }
@@ -101,7 +111,7 @@ export class SilentMembers {
     for (const [member, watched] of this.#watched) {
       if (watched.missedChecks !== undefined && ++watched.missedChecks >= missedChecksMax) {
         this.#silent.add(member)
-        for (const abandon of watched.waiting) abandon()
+        this.abandon(member)
       }
       if (watched.isProbing) continue
       if (watched.missedChecks !== undefined || watched.waiting.size > 0) this.#startProbe(member, watched)

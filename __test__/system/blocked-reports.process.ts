@@ -1,0 +1,32 @@
+import { existsSync } from 'node:fs'
+import { promisify } from 'node:util'
+import { Cluster } from '../../ts/index.js'
+import { HearsaySessions } from '../../ts/integrations/express-session.js'
+import { HearsayStore } from '../../ts/integrations/rate-limit.js'
+import { responsivenessOf } from '../../ts/internals.js'
+import { answer } from '../support/calls.mjs'
+
+const cluster = await Cluster.start(JSON.parse(process.env.OPTIONS ?? '{}'))
+await cluster.ready()
+const view = responsivenessOf(cluster)
+const sessions = process.env.WORKER ? undefined : new HearsaySessions(cluster)
+if (sessions !== undefined) new HearsayStore(cluster).init({ windowMs: 600_000 })
+
+function blockUntil(file: string): void {
+  while (!existsSync(file)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1)
+}
+
+answer({
+  /** Blocks until the file exists, and returns what the member knows in its next statement. */
+  resume(file: string) {
+    const heard: unknown[] = []
+    view.onResume((block) => heard.push(block))
+    blockUntil(file)
+    return { episode: view.ownEpisode(), heard }
+  },
+  /** Blocks until the file exists, and reads these sessions before the event loop turns. */
+  readAfter(file: string, ids: string[]) {
+    blockUntil(file)
+    return Promise.all(ids.map((id) => sessions && promisify(sessions.get).call(sessions, id)))
+  },
+})
