@@ -7,10 +7,12 @@ import type { Member } from '../common/member.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { HashRing } from '../coordination/ring.js'
 import { fallbacksOf, roundTripsOf } from '../internals.js'
+import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { BlockedMembers } from './blocked.js'
 import type { Clock } from './clock.js'
+import { Roster } from './roster.js'
 import type { CacheCluster } from './types.js'
 import {
   type CacheRequest,
@@ -150,6 +152,8 @@ export class Peers {
   readonly #pendingHandshakes = new Set<string>()
   /** The live members seen so far, with or without this cache: name to process instance id. */
   readonly #seenMembers: Map<string, string>
+  /** The names in `#seenMembers`; undefined after they have changed. */
+  #cachedRoster: Roster | undefined
   /** The encoded member list at the last `catchUp`, to detect changes cheaply. Member events reset it. */
   #lastMemberList: Buffer | undefined
   readonly #cleanups: (() => void)[] = []
@@ -199,6 +203,7 @@ export class Peers {
     if (listed !== undefined && this.#lastMemberList?.equals(listed)) return this.settled
     for (const { name, id } of this.#cluster.members()) {
       if (this.#seenMembers.get(name) === id) continue
+      this.#cachedRoster = undefined
       if (this.#deadPeers.get(name)?.run === id) void this.#handleRevived(name, id)
       else this.#handleJoined(name, id)
     }
@@ -267,7 +272,10 @@ export class Peers {
 
   /** Sends a request to a member. Rejects as `cluster.request` does. */
   async request(name: string, request: CacheRequest, timeoutMs: number): Promise<Reply> {
-    const reply = await this.#space.request(name, TOPIC, toBytes(request), { timeoutMs })
+    // These two go to every member, even if the cache is never used.
+    const isHandshake = request.ask === 'hello' || request.ask === 'here'
+    const options = isHandshake ? connectionless({ timeoutMs }) : { timeoutMs }
+    const reply = await this.#space.request(name, TOPIC, toBytes(request), options)
     return this.#inbound.decode(() => readReply(reply))
   }
 
@@ -368,9 +376,10 @@ export class Peers {
   }
 
   /** Answers a member's handshake. */
-  handleHello(name: string, { run, isSettled, others }: CacheRequest & { ask: 'hello' }): Reply {
+  handleHello(name: string, { run, isSettled, others, digests }: CacheRequest & { ask: 'hello' }): Reply {
     const isNew = this.instances.get(name) !== run
-    const reply = { is: 'known' as const, names: [...this.instances.keys()], ...this.#introduction() }
+    const names = this.#roster.pack(this.instances.keys(), digests)
+    const reply = { is: 'known' as const, ...names, ...this.#introduction() }
     this.#addPeer(name, run)
     if (isSettled) this.#mergeWith(name, isNew, others)
     return reply
@@ -381,6 +390,11 @@ export class Peers {
     this.#addPeer(name, run)
     this.#addToRing(name)
     this.#host.arrived(name)
+  }
+
+  get #roster(): Roster {
+    this.#cachedRoster ??= new Roster(this.#seenMembers.keys())
+    return this.#cachedRoster
   }
 
   #introduction(): Introduction {
@@ -425,6 +439,7 @@ export class Peers {
   ): void {
     const listener = (member: Member): void => {
       this.#lastMemberList = undefined
+      this.#cachedRoster = undefined
       act(member)
     }
     this.#cluster.on(event, listener)
@@ -522,9 +537,8 @@ export class Peers {
     handshakes: Map<string, HandshakeReply | undefined>,
     unmerged: Set<string>,
   ): Promise<void> {
-    const reply = await this.#sendHello(name)
+    const one = await this.#sendHello(name)
     this.#pendingHandshakes.delete(name)
-    const one = reply && { names: new Set(reply.names), isSettled: reply.isSettled }
     handshakes.set(name, one)
     if (one === undefined) return
     for (const [otherName, other] of handshakes) {
@@ -545,7 +559,7 @@ export class Peers {
    * Retries a handshake until the member answers. Resolves with undefined if the member does not have this
    * cache, is gone or has a blocked event loop.
    */
-  async #sendHello(name: string): Promise<(Reply & { is: 'known' }) | undefined> {
+  async #sendHello(name: string): Promise<HandshakeReply | undefined> {
     for (let [turn, lanMs] = [0, HELLO_TIMEOUT_MS]; !this.#hasEnded && !this.#blocked.has(name); turn++) {
       try {
         const member = this.#cluster.member(name)
@@ -555,8 +569,11 @@ export class Peers {
         }
         if (member === undefined || member.liveness === 'dead' || member.liveness === 'left') return undefined
         const timeoutMs = this.roundTrips.timeoutMs(lanMs, { member: name, trips: 5 })
-        const reply = await this.request(name, { ask: 'hello', ...this.#introduction() }, timeoutMs)
+        const roster = this.#roster
+        const hello = { ask: 'hello' as const, digests: roster.digests, ...this.#introduction() }
+        const reply = await this.request(name, hello, timeoutMs)
         if (reply.is !== 'known') return undefined
+        const names = new Set(this.#inbound.decode(() => roster.unpack(reply)))
         // The peer is not new if its own handshake arrived meanwhile, which has already cleared this cache.
         const isNew = this.instances.get(name) !== reply.run
         this.#addPeer(name, reply.run)
@@ -564,7 +581,7 @@ export class Peers {
           this.#formerOwners.add(name)
           this.#mergeWith(name, isNew, reply.others)
         }
-        return reply
+        return { names, isSettled: reply.isSettled }
       } catch (error) {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_STOPPED') return undefined

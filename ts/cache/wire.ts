@@ -1,4 +1,5 @@
 import { HearsayError } from '../common/errors.js'
+import type { PackedNames } from './roster.js'
 
 /** A value as it is sent between members. */
 export interface Value {
@@ -82,8 +83,8 @@ export type CacheRequest =
   | { ask: 'list'; token: number; prefix: string }
   /** Hands values over to their new owner. */
   | { ask: 'take'; puts: readonly Put[] }
-  /** The handshake: the sender has this cache, and must receive deletes. */
-  | ({ ask: 'hello' } & Introduction)
+  /** The handshake: the sender has this cache, and must receive deletes. `digests` are those of its `Roster`. */
+  | ({ ask: 'hello'; digests?: string | undefined } & Introduction)
   /** Announces that the sender has started caching. */
   | { ask: 'here'; run: string }
 
@@ -110,7 +111,7 @@ export type Reply =
   /** Answers `missed`: the sender never considered the requester dead, and so has sent it every delete. */
   | { is: 'neverLost' }
   /** The handshake reply, with the peers that the sender knows. */
-  | ({ is: 'known'; names: readonly string[] } & Introduction)
+  | ({ is: 'known' } & PackedNames & Introduction)
 
 const isText = (value: unknown): boolean => typeof value === 'string'
 const isNumber = (value: unknown): boolean => typeof value === 'number' && value >= 0
@@ -125,6 +126,8 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   run: isText,
   message: isText,
   prefix: isText,
+  digests: isText,
+  bits: isText,
   token: isNumber,
   size: Number.isSafeInteger,
   number: Number.isSafeInteger,
@@ -145,8 +148,8 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   puts: (value) => Array.isArray(value) && value.every(isPut),
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
-/** Fields that only some deletes, or a transferred value, have. */
-const OPTIONAL_FIELDS = ['batch', 'after', 'prefixes']
+/** Fields that only some deletes, handshakes or transferred values have. */
+const OPTIONAL_FIELDS = ['batch', 'after', 'prefixes', 'digests', 'bits']
 
 const VALUE_FIELDS = ['leftMs', 'staleMs', 'tags']
 const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {

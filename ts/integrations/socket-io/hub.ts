@@ -6,6 +6,7 @@ import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything } from '../../common/shapes.js'
 import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
 import { fallbacksOf, internalsOf, roundTripsOf } from '../../internals.js'
+import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
@@ -190,7 +191,10 @@ export class Hub {
     for (let sent = 0; sent < adapters.length; ) {
       try {
         const batch = this.#announcementsOf(adapters.slice(sent, sent + SERVERS_PER_MESSAGE))
-        this.#addServers(await this.inbound.request(member, ANNOUNCE_TOPIC, batch, isAnnouncements), member)
+        this.#addServers(
+          await this.inbound.request(member, ANNOUNCE_TOPIC, batch, isAnnouncements, connectionless()),
+          member,
+        )
         sent += SERVERS_PER_MESSAGE
       } catch (error) {
         // Any other error means that the member is gone, or has no Socket.IO server.
