@@ -372,7 +372,8 @@ test.serial('a room broadcast goes only to the servers that have clients in the 
   // The members and room memberships are new, so during the grace periods this goes to all servers.
   await emitTo('a', 0)
   await tc.clusters[1]?.broadcast('barrier').reached()
-  advanceClock(t, 3_100)
+  // Grace periods grow with the measured round trip, which is long on a busy machine.
+  advanceClock(t, 20_000)
 
   const delivered = (): number[] => tc.clusters.map((cluster) => cluster.metrics().messages.delivered)
   const before = delivered()
@@ -423,7 +424,7 @@ test.serial('a room broadcast goes only to the servers that have clients in the 
   const { id = '' } = socket
   const gone = once(recovering.of('/').sockets.get(id) as never, 'disconnect')
   // Ends the grace period in which all packets go to all servers anyway.
-  advanceClock(t, 2_100)
+  advanceClock(t, 20_000)
   const missed = once(socket as never, 'missed')
   socket.io.engine.close()
   await gone
