@@ -50,6 +50,7 @@ test('errors show the keys of a namespace without its prefix', async (t) => {
     size: () => 2,
     hasMet: () => true,
     owners: () => ['m1'],
+    agrees: () => true,
     oldest: () => ['m1'],
     fate: () => undefined,
     request: async () => 'later' as const,

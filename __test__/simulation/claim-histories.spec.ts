@@ -69,6 +69,19 @@ test('new claims do not wait for a member that has been blocked for 2 s', async 
   }
 })
 
+test('claims are decided while every member is blocked nearly all the time', async (t) => {
+  for (const count of [3, 6]) {
+    const world = settled(count, count)
+    for (const member of world.members) {
+      for (let at = 5_000 + world.upTo(2_000); at < 100_000; at += 2_000)
+        world.at(at, () => world.block(member, 1_950))
+      world.at(10_000, () => member.turn(() => world.claim(member, member.name)))
+    }
+    await world.run()
+    t.deepEqual([world.failed, world.trues.size], [[], count])
+  }
+})
+
 test('a short block does not make a claim fall below minMembers', async (t) => {
   const world = settled(1, 3)
   world.at(5_000, () => world.block(world.members[2], 3_000))

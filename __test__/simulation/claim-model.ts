@@ -163,6 +163,7 @@ export class Member implements ClaimsHost {
   isLiving = (name: string): boolean => this.#answering().some((other) => other.name === name)
   fate = (name: string): 'left' | 'dead' | undefined =>
     this.isLiving(name) ? undefined : (this.gone.get(name) ?? 'dead')
+  agrees = (key: string, owners: readonly string[]): boolean => this.#voters.agrees(key, owners)
   oldest = (): string[] => this.#voters.oldest()
   owners = (key: string, count: number): string[] => this.#voters.owners(key, count)
   silent = (): number => this.#peers.probes.size + this.#peers.reports().size

@@ -51,7 +51,7 @@ export interface Responsiveness {
   unresponsiveMs(name: string): number
   /** Records that a feature's request to a member has timed out. */
   markOverdue(feature: WaitingFeature, name: string): void
-  /** Whether the member has answered no direct probe since `markOverdue`. */
+  /** True for a second after `markOverdue`, and then until the member has answered a direct probe. */
   isOverdue(feature: WaitingFeature, name: string): boolean
 }
 

@@ -174,6 +174,7 @@ function createClaimsHost(
     // Membership can change between the two reads, but this member always counts.
     size: () => Math.max(1, parts.native().liveCount() - probes.names().filter(isLiveNow).length),
     owners: (key, count) => voters.owners(key, count),
+    agrees: (key, chosen) => voters.agrees(key, chosen),
     oldest: () => voters.oldest(),
     fate(name) {
       const member = readMember(parts.native().member(name))

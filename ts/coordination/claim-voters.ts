@@ -32,6 +32,7 @@ export class ClaimVoters {
   constructor(membership: Membership, view: PeerView) {
     this.#membership = membership
     this.#view = view
+    view.onChange(() => this.#abandonRequests())
   }
 
   /** The first `count` responsive owners of a key on the ring. */
@@ -39,16 +40,30 @@ export class ClaimVoters {
     const { probes } = this.#view
     const reports = this.#view.reports()
     if (probes.size + reports.size === 0) return this.#membership.owners(key, count)
-    const ring = this.#membership.owners(key, Math.max(count, RING_VOTER_COUNT) + SKIPPED_MAX + probes.size)
-    const silentCount = ring.slice(0, QUORUM_WINDOW).filter((name) => probes.has(name)).length
-    const candidates = ring.filter((name) => !probes.has(name))
-    const blocked = candidates.filter((name) => reports.has(name))
-    const skipped = this.#maySkip() ? blocked.slice(0, Math.max(0, SKIPPED_MAX - silentCount)) : []
-    const owners = candidates.filter((name) => !skipped.includes(name)).slice(0, count)
+    const { owners, blocked } = this.#choose(key, count, this.#maySkip())
     // If the reports do not settle the matter, probes must. Probe all concurrently, not one after another.
     if (owners.length < count || owners.some((name) => reports.has(name)))
       for (const name of blocked) probes.start(name)
     return owners
+  }
+
+  /** Whether another member has chosen the same ring members as this one, with or without the reports. */
+  agrees(key: string, chosen: readonly string[]): boolean {
+    return [false, true].some((skips) => {
+      const { owners } = this.#choose(key, RING_VOTER_COUNT, skips)
+      return owners.length === chosen.length && owners.every((name, i) => name === chosen[i])
+    })
+  }
+
+  #choose(key: string, count: number, skips: boolean): { owners: string[]; blocked: string[] } {
+    const { probes } = this.#view
+    const reports = this.#view.reports()
+    const ring = this.#membership.owners(key, Math.max(count, RING_VOTER_COUNT) + SKIPPED_MAX + probes.size)
+    const silentCount = ring.slice(0, QUORUM_WINDOW).filter((name) => probes.has(name)).length
+    const candidates = ring.filter((name) => !probes.has(name))
+    const blocked = candidates.filter((name) => reports.has(name))
+    const skipped = skips ? blocked.slice(0, Math.max(0, SKIPPED_MAX - silentCount)) : []
+    return { owners: candidates.filter((name) => !skipped.includes(name)).slice(0, count), blocked }
   }
 
   /**
@@ -67,11 +82,18 @@ export class ClaimVoters {
   }
 
   /**
-   * In a small cluster two sets of voters need not overlap. A member that has just resumed may then lack a
-   * claim that the members which are blocked now have granted without it.
+   * A member that has just resumed uses no reports. It may lack a claim that was granted without it. And if all
+   * members are overloaded, reports come and go faster than any attempt completes.
    */
   #maySkip(): boolean {
-    const size = this.#membership.byAge().length - this.#view.probes.size
-    return size >= QUORUM_WINDOW || this.#view.runningMs >= SETTLE_MS
+    return this.#view.runningMs >= SETTLE_MS
+  }
+
+  /** Fails the requests to blocked members if new attempts are certain to skip them. */
+  #abandonRequests(): void {
+    const { probes } = this.#view
+    const blocked = [...this.#view.reports().keys()]
+    if (this.#maySkip() && new Set([...blocked, ...probes.names()]).size <= SKIPPED_MAX)
+      for (const name of blocked) probes.abandon(name)
   }
 }

@@ -122,6 +122,8 @@ export interface ClaimsHost {
   size(): number
   /** The first `count` responsive owners of a key on the ring. */
   owners(key: string, count: number): string[]
+  /** Whether this member accepts the ring members that a key's owner has chosen. */
+  agrees(key: string, owners: readonly string[]): boolean
   /** The one or two responsive members that have been running longest. */
   oldest(): string[]
   /**
@@ -358,11 +360,8 @@ export class Claims {
       case 'claim':
         return this.#decideClaim(request)
       case 'agree': {
-        const mine = this.#host.owners(request.key, RING_VOTER_COUNT)
-        const isSame =
-          mine.length === request.owners.length && mine.every((owner, i) => owner === request.owners[i])
-        if (isSame) return this.#castVote(request.key, request.id)
-        for (const owner of mine) {
+        if (this.#host.agrees(request.key, request.owners)) return this.#castVote(request.key, request.id)
+        for (const owner of this.#host.owners(request.key, RING_VOTER_COUNT)) {
           if (owner !== this.#host.name && !request.owners.includes(owner)) this.#host.doubt(owner)
         }
         return 'later'

@@ -12,6 +12,8 @@ import { Probes } from './probes.js'
 
 /** How long a member that has resumed waits on a LAN until its peers acknowledge that. */
 const RESUME_TIMEOUT_MS = 500
+/** A member stays overdue at least this long, because a slow member may answer a probe but not a request. */
+const OVERDUE_MIN_MS = 1_000
 
 /** What {@link PeerView} needs of its member. Tests implement it in virtual time. */
 export interface PeerViewHost {
@@ -145,10 +147,12 @@ export class PeerView implements Responsiveness {
   /** Stops when no feature needs the result, because a pending probe keeps the process alive. */
   async #probeOverdue(name: string, overdue: Overdue): Promise<void> {
     this.#overdue.set(name, overdue)
+    const minimum = new Promise<void>((resolve) => this.#host.later(OVERDUE_MIN_MS, resolve))
     while (overdue.isInUse) {
       overdue.isInUse = false
       if (await this.#host.probeDirectly(name)) break
     }
+    await minimum
     this.#overdue.delete(name)
   }
 
@@ -169,15 +173,13 @@ export class PeerView implements Responsiveness {
   }
 
   #replaceReports(peers: BlockedLoops['peers']): void {
-    const [now, before] = [this.#host.now(), this.#reports]
+    const now = this.#host.now()
     this.#reports = new Map(
       peers.map(({ name, id, episode, forMs, ageMs, features }) => {
         const uses = (feature: WaitingFeature): boolean => (features & bitOf(feature)) !== 0
         return [name, { id, episode, forMs, uses, since: now - ageMs - forMs }]
       }),
     )
-    for (const { name, episode } of peers)
-      if (before.get(name)?.episode !== episode) this.probes.abandon(name)
   }
 
   #awaitAcknowledgements(): void {

@@ -1,7 +1,7 @@
 import type { AnyCluster } from '../../any-cluster.js'
-import { codeOf } from '../../common/errors.js'
-import type { Member } from '../../common/member.js'
-import { after, sleep } from '../../common/timers.js'
+import { attempt, codeOf } from '../../common/errors.js'
+import { epochMs, sleep } from '../../common/timers.js'
+import type { ClusterRing } from '../../coordination/ring.js'
 import { roundTripsOf } from '../../internals.js'
 import { connectionless } from '../../messages/connectionless.js'
 import type { Namespace } from '../../namespace.js'
@@ -25,22 +25,25 @@ const ANNOUNCEMENT: CountRequest = {
 }
 const TIMEOUT_MS = 2_000
 const RETRY_DELAY_MS = 1_000
-/**
- * Members that appear within this time get the announcement too. They may have found this member without a
- * limiter before it knew of them.
- */
-const LATE_MEMBERS_MS = 10_000
+/** Allowance for clock skew when this member compares a peer's start with its own clock. */
+const CLOCK_SKEW_MAX_MS = 10_000
 
 /**
  * Tells all members that this one now runs a limiter. They then stop passing it over as an owner, and hand over
  * its counts. The announcements travel by datagram, because streams would connect all pairs of members.
  */
-export function announceLimiter(cluster: AnyCluster, space: Namespace): void {
-  const announceTo = ({ name }: Member): void => void announce(cluster, space, name)
+export function announceLimiter(cluster: AnyCluster, space: Namespace, ring: ClusterRing): void {
   const own = cluster.self.name
-  for (const member of cluster.members()) if (member.name !== own) announceTo(member)
-  cluster.on('memberRevived', announceTo).on('memberJoined', announceTo)
-  after(LATE_MEMBERS_MS, () => cluster.off('memberJoined', announceTo)).unref()
+  for (const { name } of cluster.members()) if (name !== own) void announce(cluster, space, name)
+  // A member that appears later needs the announcement only if it was already running, for example behind a
+  // partition. A generation is a start time.
+  const generationMax = epochMs() + CLOCK_SKEW_MAX_MS
+  ring.on('change', ({ added }) => {
+    for (const name of added) {
+      const generation = attempt(() => cluster.member(name)?.generation) ?? 0
+      if (name !== own && generation <= generationMax) void announce(cluster, space, name)
+    }
+  })
 }
 
 /** Retries until the member has the announcement, runs no limiter, or is gone. */

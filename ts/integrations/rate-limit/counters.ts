@@ -142,7 +142,7 @@ export class Counters {
     this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {
       if (from !== this.#selfName) this.#counts.delete(key)
     })
-    announceLimiter(cluster, this.#space)
+    announceLimiter(cluster, this.#space, this.#ring)
     addProbe(cluster, () => {
       const { windows, blocks, at } = this.#counts.evicted
       if (performance.now() - at > EVICTION_WARNING_TTL_MS) return undefined
