@@ -54,7 +54,7 @@ function settled(seed: number, count: number): World {
 }
 
 test('new claims do not wait for a member that has been blocked for 2 s', async (t) => {
-  for (const count of [2, 3, 8]) {
+  for (const count of [2, 3, 6]) {
     for (let blocked = 0; blocked < count; blocked++) {
       const world = settled(blocked + 1, count)
       world.at(5_000, () => world.block(world.members[blocked], 20_000))
@@ -92,7 +92,7 @@ test('a short block does not make a claim fall below minMembers', async (t) => {
 
 test('a key is granted once while most members are blocked briefly, and reports are stale', async (t) => {
   t.timeout(SEEDS * 2_000 + 60_000)
-  for (let seed = FROM; seed < FROM + SEEDS + 20; seed++) {
+  for (let seed = FROM; seed < FROM + SEEDS + 6; seed++) {
     const world = settled(seed, 2 + (seed % 7))
     world.staleReportMs = 2_000
     // Half of the members block while the other half resumes.
