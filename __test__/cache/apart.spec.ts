@@ -43,6 +43,7 @@ function handshakes(
   }
   const note = (step: string) => (): void => void steps.push(step)
   const peers = new Peers(cluster as unknown as CacheCluster, space as unknown as Namespace, clock, {
+    checkForPause: () => {},
     deletedSince: () => ({ keys: [], tags: [], all: false }),
     forgetAll: note('forget'),
     clearAll: async () => note('clear')(),

@@ -105,6 +105,7 @@ test.serial('the handover skips values that are deleted while they are queued', 
     roundTrips: NO_DELAY,
     meetAll: () => {},
     nextOwner: () => 'next',
+    putsFor: (_name: string, puts: Put[]) => ({ puts }),
     request: async (_name: string, { puts }: { puts: Put[] }) => {
       sent.push(...puts.map(({ key }) => key))
       memory.drop({ keys: deleted, tags: [], all: false }, [], clock.now())

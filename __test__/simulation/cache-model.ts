@@ -8,6 +8,7 @@ import type { Timer } from '../../ts/common/timers.js'
 import { internalsOf } from '../../ts/internals.js'
 import type { Namespace } from '../../ts/namespace.js'
 import { Scheduler } from '../support/scheduler.js'
+import { ModelView } from './cache-reports.js'
 import { Regions } from './regions.js'
 
 /**
@@ -85,6 +86,11 @@ export class Host {
   stops = 0
   /** Whether only its event loop stands still. Its process then still receives messages. */
   #isBlocked = false
+  readonly blocks = new ModelView(this)
+  /** Whether it reports its blocked event loop. Every fourth member does not, as in the previous release. */
+  reportsBlocks: boolean
+  /** The probability that a peer misses the withdrawal of a report, and keeps the report until it expires. */
+  withdrawalLoss = 0.3
   /** Members of different sides do not reach each other. */
   side = 0
   cache!: ClusterCache
@@ -95,6 +101,7 @@ export class Host {
   constructor(world: World, name: string) {
     this.world = world
     this.name = name
+    this.reportsBlocks = world.hosts.length % 4 !== 3
     this.view.set(name, this)
     this.events.setMaxListeners(0)
   }
@@ -113,6 +120,7 @@ export class Host {
     }
     Object.defineProperty(cluster, 'size', { get: () => this.view.size })
     internalsOf(cluster).roundTrips = this.world.regions.measuredBy(this.name, () => this.view.keys())
+    if (this.reportsBlocks) internalsOf(cluster).responsiveness = this.blocks.api
     this.fallbacks = internalsOf(cluster).fallbacks
     const space = {
       respond: (_topic: string, respond: Respond) => {
@@ -231,7 +239,39 @@ export class Host {
     this.#still = []
     this.stops++
     this.#isBlocked = true
+    if (this.reportsBlocks) this.#reportBlock(ms)
     this.world.at(ms, () => this.#goOn())
+  }
+
+  /** Does what the native thread does during a block of `ms`, and after it. */
+  #reportBlock(ms: number): void {
+    const { world, name } = this
+    const pingMs = world.between(0, 900)
+    let episode = 0
+    for (let forMs = 900; pingMs + forMs < ms; forMs += 1_500) {
+      world.at(pingMs + forMs, () => {
+        episode = this.blocks.recordOwnBlock(forMs)
+        const report = { id: this.member.id, episode, forMs, uses: () => true }
+        this.#tellNativeThreads((other) => other.blocks.receive(name, report))
+      })
+    }
+    this.now(() => this.blocks.api.ownEpisode())
+    world.at(ms, () =>
+      this.#tellNativeThreads((other) => {
+        if (world.random() >= this.withdrawalLoss) other.blocks.withdraw(name, episode)
+      }),
+    )
+  }
+
+  /** Sends a datagram to each peer. A blocked peer handles it immediately, and a paused one when it resumes. */
+  #tellNativeThreads(handle: (other: Host) => void): void {
+    for (const other of this.world.hosts) {
+      if (other === this || !this.isRunning || !this.#reaches(other)) continue
+      if (!this.view.has(other.name) || !other.view.has(this.name)) continue
+      this.world.at(this.#delay() + this.delayTo(other), () =>
+        other.#isBlocked ? handle(other) : other.now(() => handle(other)),
+      )
+    }
   }
 
   /** Stands still for so long. After three seconds the others take it for dead. */

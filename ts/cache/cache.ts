@@ -3,11 +3,12 @@ import type { CacheMetrics } from '../common/cache-metrics.js'
 import { show } from '../common/check.js'
 import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
 import { brandAcrossCopies } from '../common/per-process.js'
+import type { Responsiveness } from '../common/responsiveness.js'
 import { isAnything } from '../common/shapes.js'
-import type { AttachedCache } from '../internals.js'
+import { type AttachedCache, responsivenessOf } from '../internals.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { RESET_TOPIC } from './blocked.js'
+import { RESET_TOPIC } from './block-probe.js'
 import {
   cacheOptions,
   checkKey,
@@ -27,6 +28,7 @@ import { Lists } from './lists.js'
 import { Memory } from './memory.js'
 import { Owner } from './owner.js'
 import { Peers, TOPIC } from './peers.js'
+import { RESET_THRESHOLD_MS } from './skipped.js'
 import type { Cache, CacheCluster, CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 import {
   type CacheRequest,
@@ -40,11 +42,6 @@ import {
 
 /** How often this process checks whether it was paused, and expires abandoned loads. */
 const TICK_INTERVAL_MS = 250
-/**
- * After a pause longer than this, the process clears its cache, because it may have been declared dead and
- * missed invalidations. The failure detector needs longer than this to declare a paused process dead.
- */
-const PAUSE_THRESHOLD_MS = 2_000
 /**
  * Maximum time that `get` waits until this member is sure to know of all invalidations (`Peers.isSynced`).
  */
@@ -82,7 +79,9 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   readonly #lists: Lists
   readonly #handOver: HandOver
   readonly #cleanups: (() => void)[] = []
+  readonly #view: Responsiveness
   #lastPauseCheckAt: number
+  #lastBlockCheckAt: number
   #isClosed = false
   #counts = { memory: 0, stale: 0, missing: 0, deletes: 0 }
 
@@ -100,7 +99,9 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
     this.options = { ...options }
     this.#cluster = cluster
     this.#clock = clock
+    this.#view = responsivenessOf(cluster)
     this.#lastPauseCheckAt = clock.now()
+    this.#lastBlockCheckAt = clock.now()
     this.#load = checked.load
     this.#limits = { ttlMs, staleMs, timeoutMs, minMembers }
     this.#memory = new Memory(maxBytes, near)
@@ -118,6 +119,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       attach(cluster, this),
     )
     this.#peers = new Peers(cluster, space, clock, {
+      checkForPause: () => this.#checkForPause(clock.now()),
       deletedSince: (time) => this.#memory.drops.since(time),
       forgetAll: () => this.#memory.clear(),
       clearAll: () => this.#deletes.clearAll(),
@@ -140,7 +142,14 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       this.#owner.sweep(now)
       this.#memory.drops.sweep(now)
     }
-    this.#cleanups.push(clock.every(TICK_INTERVAL_MS, tick))
+    this.#cleanups.push(
+      clock.every(TICK_INTERVAL_MS, tick),
+      this.#view.onResume(({ episode, forMs }) => {
+        if (forMs < RESET_THRESHOLD_MS) return
+        this.#lastPauseCheckAt = clock.now()
+        this.#peers.restartHandshakes(episode)
+      }),
+    )
   }
 
   get(key: string, options?: GetOptions<unknown>): Promise<unknown> {
@@ -244,11 +253,12 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   async *entries(options?: { prefix?: string | undefined }): AsyncGenerator<[string, unknown], undefined> {
     const { prefix = '' } = listOptions(options ?? {}, 'entries')
     if (this.#isClosed) return
+    this.#checkForPause(this.#clock.now())
     await this.#clock.within(this.#peers.settled, this.#timeoutMs)
     // Skip duplicate keys: a key's former owner may still hold a value that it has sent to the new owner.
     const listed = new Set<string>()
     for (const name of [this.#peers.me, ...this.#peers.instances.keys()]) {
-      for (let [token, tries] = [0, 0]; tries < LIST_ATTEMPTS_MAX; ) {
+      for (let [token, tries] = [0, 0]; tries < LIST_ATTEMPTS_MAX && !this.#peers.isSkipped(name); ) {
         const request = { ask: 'list' as const, token, prefix }
         let reply: Reply
         try {
@@ -256,7 +266,8 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
             ? this.#lists.next(token, prefix)
             : this.#peers.request(name, request, this.#timeoutMs))
         } catch (error) {
-          // The member is gone, and so are its values.
+          // A member that is gone or about to reset has no values.
+          if (this.#peers.isSkipped(name)) break
           if (!this.#peers.instances.has(name) || codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER') break
           throw error
         }
@@ -352,7 +363,8 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
         break
       case 'drop': {
         const { drop, isFirst, run, batch } = request
-        const puts = this.#peers.recordStamp(from, request) ? request.puts : []
+        const puts =
+          this.#peers.recordStamp(from, request) && !this.#peers.areOutdated(request) ? request.puts : []
         if (isFirst) {
           const by = batch === undefined ? undefined : { run, number: batch }
           const gaveMs = Math.floor(Math.min(this.#memory.drop(drop, puts, now, by), Number.MAX_SAFE_INTEGER))
@@ -365,11 +377,12 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
         this.#peers.recordStamp(from, request)
         this.#memory.drop(request.drop, [], now)
         this.#memory.healsUntil = now + this.#peers.healingMs
-        if (request.isLast) return this.#peers.handleDeletesReported(from)
+        if (request.isLast) return this.#peers.handleDeletesReported(from, request)
         break
       case 'list':
         return this.#lists.next(request.token, request.prefix)
       case 'take':
+        if (this.#peers.areOutdated(request)) return { is: 'again' }
         // Store the transferred values even if this member is leaving, so that it can forward them. Only a
         // sender that is leaving itself would send them elsewhere.
         this.#owner.take(request.puts)
@@ -386,7 +399,13 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   }
 
   #checkForPause(now: number): void {
-    const wasPaused = now - this.#lastPauseCheckAt > PAUSE_THRESHOLD_MS
+    // This runs the listener of `onResume`. A block that requires a reset includes no such call, so the first
+    // check after it makes one, while most cache hits avoid the addon.
+    if (now - this.#lastBlockCheckAt >= TICK_INTERVAL_MS) {
+      this.#lastBlockCheckAt = now
+      this.#view.ownEpisode()
+    }
+    const wasPaused = now - this.#lastPauseCheckAt > RESET_THRESHOLD_MS
     this.#lastPauseCheckAt = now
     if (wasPaused) this.#peers.restartHandshakes()
   }

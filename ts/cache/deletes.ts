@@ -157,32 +157,40 @@ export class Deletes {
     const first = { ask: 'drop' as const, isFirst: true, batch: by.number }
     const notified = new Set<string>()
     await this.#forEachPeer(async (name, run) => {
-      notified.add(run)
       const sharedAgoMs = await this.#sendToMember(batch, name, run, first, drop, putsOf.get(name) ?? [])
-      for (const gaveMs of sharedAgoMs) recordShared(gaveMs)
+      // Without a reply, assume the worst: the member sent an old value to a peer just before it fell silent.
+      recordShared(sharedAgoMs ?? 0)
+      if (sharedAgoMs !== undefined) notified.add(run)
+      return sharedAgoMs !== undefined
     })
     if (!wasCopied) return
     this.#memory.dropCopies(drop)
     await this.#forEachPeer(async (name, run) => {
-      // A member that joined after the first round has not seen the delete, so it must apply it in full.
-      await this.#sendToMember(batch, name, run, { ...first, isFirst: !notified.has(run) }, drop, [])
+      // A member that joined or resumed after the first round has not seen the delete, so it must apply it in full.
+      const round = { ...first, isFirst: !notified.has(run) }
+      return (await this.#sendToMember(batch, name, run, round, drop, [])) !== undefined
     })
   }
 
-  /** Calls `notify` for every member with this cache, including members that appear meanwhile. */
-  async #forEachPeer(notify: (name: string, run: string) => Promise<void>): Promise<void> {
-    const notified = new Set<string>()
+  /**
+   * Calls `notify` for every member with this cache, including members that appear or resume meanwhile. `notify`
+   * resolves with whether the member has replied.
+   */
+  async #forEachPeer(notify: (name: string, run: string) => Promise<boolean>): Promise<void> {
+    const hasReplied = new Map<string, boolean>()
+    const isDue = ([name, run]: [string, string]): boolean =>
+      !hasReplied.has(run) || !(hasReplied.get(run) || this.#peers.isSkipped(name))
     for (;;) {
-      const next = [...this.#peers.instances].filter(([, run]) => !notified.has(run))
+      const next = [...this.#peers.instances].filter(isDue)
       if (next.length === 0) return
-      for (const [, run] of next) notified.add(run)
-      await Promise.all(next.map(([name, run]) => notify(name, run)))
+      await Promise.all(next.map(async ([name, run]) => hasReplied.set(run, await notify(name, run))))
     }
   }
 
   /**
-   * Sends a delete to one member, in as many messages as its size needs. For each message, resolves with how
-   * many milliseconds ago that member last sent one of the deleted values to a peer.
+   * Sends a delete to one member, in as many messages as its size needs. Resolves with how many
+   * milliseconds ago that member last sent one of the deleted values to a peer, or with undefined if it is gone
+   * or blocked.
    */
   async #sendToMember(
     batch: Batch,
@@ -191,11 +199,11 @@ export class Deletes {
     round: Pick<CacheRequest & { ask: 'drop' }, 'ask' | 'isFirst' | 'batch'>,
     drop: Drop,
     puts: readonly Put[],
-  ): Promise<number[]> {
+  ): Promise<number | undefined> {
     batch.silent.add(name)
-    const sharedAgoMs: number[] = []
+    let sharedAgoMs: number | undefined = Number.POSITIVE_INFINITY
     for (const part of parts(drop, puts)) {
-      const request = { ...round, ...part, ...this.#peers.stamp() }
+      const request = { ...round, ...part, ...this.#peers.putsFor(name, part.puts), ...this.#peers.stamp() }
       let reply = await this.#peers.notify(name, run, request).catch((error) => {
         if (codeOf(error) !== 'ERR_HEARSAY_VALUE') throw error
         return null
@@ -203,8 +211,11 @@ export class Deletes {
       // The new values exceed the cluster's payload limit. Send the deletes without them.
       if (reply === null) for (const { key } of part.puts) batch.lost.add(key)
       if (reply === null) reply = await this.#peers.notify(name, run, { ...request, puts: [] })
-      // Without a reply, assume the worst: the member sent an old value to a peer just before it exited.
-      sharedAgoMs.push(reply?.is === 'done' ? (reply.gaveMs ?? 0) : 0)
+      if (reply === undefined) {
+        sharedAgoMs = undefined
+        break
+      }
+      sharedAgoMs = Math.min(sharedAgoMs, reply.is === 'done' ? (reply.gaveMs ?? 0) : 0)
     }
     batch.silent.delete(name)
     return sharedAgoMs

@@ -218,7 +218,11 @@ export class HandOver {
   async #offerValues(owner: string, puts: readonly Put[], timeoutMs: number): Promise<boolean> {
     const arrivals = this.#arrivalCount
     try {
-      const { is } = await this.#peers.request(owner, { ask: 'take', puts }, timeoutMs)
+      const { is } = await this.#peers.request(
+        owner,
+        { ask: 'take', ...this.#peers.putsFor(owner, puts) },
+        timeoutMs,
+      )
       if (is === 'done') return true
       if (is !== 'again') this.#excludedMembers.add(owner)
       // The owner is still opening the cache. Do not record that if any peer has started caching since the
@@ -272,7 +276,11 @@ export class HandOver {
   async #sendInParts(name: string, all: readonly Put[]): Promise<void> {
     if (all.length === 0) return
     for (const { puts } of parts(EMPTY_DROP, all)) {
-      await this.#peers.request(name, { ask: 'take', puts }, TRANSFER_TIMEOUT_MS)
+      await this.#peers.request(
+        name,
+        { ask: 'take', ...this.#peers.putsFor(name, puts) },
+        TRANSFER_TIMEOUT_MS,
+      )
     }
   }
 }

@@ -6,18 +6,21 @@ import { codeOf, HearsayError } from '../common/errors.js'
 import type { Member } from '../common/member.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { HashRing } from '../coordination/ring.js'
-import { fallbacksOf, roundTripsOf } from '../internals.js'
+import { fallbacksOf, responsivenessOf, roundTripsOf } from '../internals.js'
 import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
-import { BlockedMembers } from './blocked.js'
+import { BlockProbe } from './block-probe.js'
 import type { Clock } from './clock.js'
 import { Roster } from './roster.js'
+import { SkippedMembers } from './skipped.js'
 import type { CacheCluster } from './types.js'
 import {
   type CacheRequest,
   type Drop,
   type Introduction,
+  type Put,
+  type Puts,
   parts,
   type Reply,
   readReply,
@@ -32,7 +35,7 @@ const NOTIFY_TIMEOUT_MS = 1_500
 /** How long such a request stays open before it is sent again. The messenger retransmits it meanwhile. */
 const NOTIFY_OPEN_MS = 10_000
 const NOTIFY_TRIPS_MAX = 64
-/** After this many consecutive timeouts of a peer, this member checks whether its event loop is blocked. */
+/** After this many consecutive timeouts of a peer, this member probes it for an unreported block. */
 const TIMEOUTS_BEFORE_BLOCK_CHECK = 2
 /**
  * After a partition heals, deletes are sent again with this delay, by which all members have reconnected.
@@ -46,10 +49,20 @@ const RESEND_DELAY_MS = 1_500
 const TRANSFER_DELAY_MS = 20_000
 /** If a reconnected peer does not report its deletes within this time, this member clears its cache. */
 const MISSED_DELETES_TIMEOUT_MS = 1_000
-/** Timeout of a handshake, after which this member checks whether the peer's event loop is blocked. */
+/** Timeout of a handshake, after which this member probes the peer for an unreported block. */
 const HELLO_TIMEOUT_MS = 2_000
 /** Timeout of later attempts. It exceeds the response time of any peer that has passed that check. */
 const HELLO_RETRY_TIMEOUT_MS = 3_000
+/**
+ * How long a member ignores reported blocks when it starts its handshakes. It was not listening before, and may
+ * have missed the handshake of a member that has resumed.
+ */
+const IGNORE_REPORTS_MS = 1_500
+/**
+ * A first handshake skips a member only after a block this long. The two then meet as if they had started
+ * separately, which clears the cache on all members.
+ */
+const FIRST_HELLO_SKIP_MS = 3_500
 /** First delay before repeating handshakes with peers that do not know each other yet. It then doubles. */
 const HANDSHAKE_BACKOFF_MS = 5
 /** Maximum time that a new member delays caching because some of its peers do not know each other yet. */
@@ -73,6 +86,8 @@ const NO_MEMBERS: ReadonlySet<string> = new Set()
 
 /** What {@link Peers} needs of its cache. */
 export interface PeersHost {
+  /** Restarts the handshakes if this process has been paused or blocked. */
+  checkForPause(): void
   /** Returns what was deleted after `time`, or shortly before it. */
   deletedSince(time: number): Drop
   /** Clears the local cache, because deletes may have been missed. */
@@ -114,6 +129,8 @@ export class Peers {
    */
   settled: Promise<void>
   isSettled = false
+  /** The last reported block of this member that made it reset, or that preceded this cache. */
+  #episode: number
   readonly roundTrips: RoundTrips
   readonly #cluster: CacheCluster
   readonly #space: Namespace
@@ -123,7 +140,8 @@ export class Peers {
   readonly #ring = new HashRing()
   /** Members whose last request failed. They are skipped as owners until they answer again. */
   readonly #unresponsive = new Set<string>()
-  readonly #blocked: BlockedMembers
+  readonly #skipped: SkippedMembers
+  readonly #blocked: BlockProbe
   readonly #deadPeers = new BoundedMap<string, { run: string; at: number }>(DEAD_PEERS_MAX)
   /**
    * By peer: when its oldest overdue request was first sent. If the peer is declared dead, it has missed the
@@ -170,7 +188,11 @@ export class Peers {
     this.#host = host
     this.me = cluster.self.name
     this.roundTrips = roundTripsOf(cluster)
-    this.#blocked = new BlockedMembers(space, this.roundTrips, (name, timeoutMs) =>
+    const view = responsivenessOf(cluster)
+    this.#episode = view.ownEpisode()
+    // A member that was skipped in the handshakes starts one itself, unless its report was outdated.
+    this.#skipped = new SkippedMembers(view, clock, (name) => this.#startHandshake(name))
+    this.#blocked = new BlockProbe(space, this.roundTrips, (name, timeoutMs) =>
       this.request(name, PING, timeoutMs),
     )
     this.#seenMembers = new Map(cluster.members().map(({ name, id }) => [name, id]))
@@ -270,6 +292,32 @@ export class Peers {
     return this.instances.get(name) === run
   }
 
+  /** Addresses values to a peer. */
+  putsFor(name: string, puts: readonly Put[]): Puts {
+    const run = this.instances.get(name)
+    return {
+      puts,
+      episode: run === undefined || puts.length === 0 ? undefined : this.#skipped.lastResetOf(run),
+    }
+  }
+
+  /** Whether values were sent before this member's last reset, so that it may have missed their deletes. */
+  areOutdated({ episode }: Puts): boolean {
+    return episode !== undefined && episode < this.#episode
+  }
+
+  /** Whether a peer is skipped, because it reports a blocked event loop. */
+  isSkipped(name: string): boolean {
+    return this.#isSkipped(name, this.instances.get(name))
+  }
+
+  #isSkipped(name: string, run: string | undefined, minMs?: number): boolean {
+    if (!this.#skipped.has(name, run, minMs)) return false
+    // The report may date from before a pause of this process.
+    this.#host.checkForPause()
+    return this.#skipped.has(name, run, minMs)
+  }
+
   /** Sends a request to a member. Rejects as `cluster.request` does. */
   async request(name: string, request: CacheRequest, timeoutMs: number): Promise<Reply> {
     // These two go to every member, even if the cache is never used.
@@ -292,14 +340,22 @@ export class Peers {
   /** The owner of a key on the hash ring, skipping unresponsive members; undefined if none is left. */
   ownerOf(key: string): string | undefined {
     if (this.#ring.size === 0) return undefined
-    if (this.#unresponsive.size === 0) return this.#ring.owner(key)
-    return this.#ring.owners(key, 1 + this.#unresponsive.size).find((name) => !this.#unresponsive.has(name))
+    const avoided = this.#unresponsive.size + this.#skipped.size
+    if (avoided === 0) return this.#ring.owner(key)
+    return this.#ring
+      .owners(key, 1 + avoided)
+      .find((name) => !this.#unresponsive.has(name) && !this.#reportsBlock(name))
   }
 
-  /** The owner of a key if this member and those in `without` were removed from the ring. */
+  /** As `isSkipped`, for choices that need not be safe. It never restarts the handshakes. */
+  #reportsBlock(name: string): boolean {
+    return this.#skipped.has(name, this.instances.get(name))
+  }
+
+  /** The owner of a key if this member, skipped members and those in `without` were removed from the ring. */
   nextOwner(key: string, without: ReadonlySet<string> = NO_MEMBERS): string | undefined {
-    for (const name of this.#ring.owners(key, 2 + without.size)) {
-      if (name !== this.me && !without.has(name)) return name
+    for (const name of this.#ring.owners(key, 2 + without.size + this.#skipped.size)) {
+      if (name !== this.me && !without.has(name) && !this.#reportsBlock(name)) return name
     }
     return undefined
   }
@@ -339,9 +395,11 @@ export class Peers {
 
   /**
    * Clears the cache and repeats all handshakes. Until they complete, some members may not send invalidations
-   * here.
+   * here. `episode` is the reported block that causes this, if any.
    */
-  restartHandshakes(): void {
+  restartHandshakes(episode: number = this.#episode): void {
+    this.#episode = episode
+    this.#ignoreReports()
     this.#host.closed()
     this.#mustRestartHandshakes = true
     if (!this.isSettled) return
@@ -350,8 +408,12 @@ export class Peers {
     this.settled = this.#startHandshakes()
   }
 
+  #ignoreReports(): void {
+    this.#skipped.ignoreReportsFor(this.roundTrips.timeoutMs(IGNORE_REPORTS_MS, { trips: 2 }))
+  }
+
   /**
-   * Called for each request from a peer. If the peer was excluded as blocked, starts a new handshake with it.
+   * Called for each request from a peer. If a probe has found the peer blocked, starts a new handshake with it.
    * The peer has evidently not noticed a pause, so it will not start one itself.
    */
   markResponsive(name: string): void {
@@ -376,11 +438,15 @@ export class Peers {
   }
 
   /** Answers a member's handshake. */
-  handleHello(name: string, { run, isSettled, others, digests }: CacheRequest & { ask: 'hello' }): Reply {
+  handleHello(
+    name: string,
+    { run, isSettled, others, digests, episode }: CacheRequest & { ask: 'hello' },
+  ): Reply {
     const isNew = this.instances.get(name) !== run
     const names = this.#roster.pack(this.instances.keys(), digests)
     const reply = { is: 'known' as const, ...names, ...this.#introduction() }
     this.#addPeer(name, run)
+    this.#skipped.recordReset(run, episode)
     if (isSettled) this.#mergeWith(name, isNew, others)
     return reply
   }
@@ -403,6 +469,7 @@ export class Peers {
       run: this.#cluster.self.id,
       isSettled: this.isSettled || this.#peersBeforeReset !== undefined,
       others,
+      episode: this.#episode,
     }
   }
 
@@ -422,7 +489,9 @@ export class Peers {
   }
 
   /** Called when a reconnected member has reported all deletes from its side of the partition. */
-  handleDeletesReported(name: string): Reply {
+  handleDeletesReported(name: string, { run, episode }: CacheRequest & { ask: 'missed' }): Reply {
+    // The member may have reset without a handshake, while it considered this one dead.
+    this.#skipped.recordReset(run, episode)
     const wasLost = this.#reconnectedPeers.delete(name) || this.#deadPeers.has(name)
     this.#wakeIfSynced()
     return { is: wasLost ? 'done' : 'neverLost' }
@@ -430,6 +499,7 @@ export class Peers {
 
   end(): void {
     this.#hasEnded = true
+    this.#skipped.end()
     for (const end of this.#cleanups) end()
   }
 
@@ -466,6 +536,7 @@ export class Peers {
 
   async #handshakeAll(): Promise<void> {
     await untilReady(this.#cluster)
+    this.#ignoreReports()
     const handshakes = new Map<string, HandshakeReply | undefined>()
     const unmerged = new Set<string>()
     const disputed = new Set<string>()
@@ -568,15 +639,21 @@ export class Peers {
           continue
         }
         if (member === undefined || member.liveness === 'dead' || member.liveness === 'left') return undefined
+        if (this.#isSkipped(name, member.id, this.instances.has(name) ? 0 : FIRST_HELLO_SKIP_MS)) {
+          this.recordFallback(name)
+          return undefined
+        }
         const timeoutMs = this.roundTrips.timeoutMs(lanMs, { member: name, trips: 5 })
         const roster = this.#roster
         const hello = { ask: 'hello' as const, digests: roster.digests, ...this.#introduction() }
-        const reply = await this.request(name, hello, timeoutMs)
+        const reply = await this.#skipped.unlessSkipped(name, this.request(name, hello, timeoutMs))
+        if (reply === undefined) continue
         if (reply.is !== 'known') return undefined
         const names = new Set(this.#inbound.decode(() => roster.unpack(reply)))
         // The peer is not new if its own handshake arrived meanwhile, which has already cleared this cache.
         const isNew = this.instances.get(name) !== reply.run
         this.#addPeer(name, reply.run)
+        this.#skipped.recordReset(reply.run, reply.episode)
         if (reply.isSettled) {
           this.#formerOwners.add(name)
           this.#mergeWith(name, isNew, reply.others)
@@ -586,7 +663,7 @@ export class Peers {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_STOPPED') return undefined
         if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(50)
-        else if (!(await this.#blocked.checkIfBlocked(name))) lanMs = HELLO_RETRY_TIMEOUT_MS
+        else if (!(await this.#hasUnreportedBlock(name))) lanMs = HELLO_RETRY_TIMEOUT_MS
       }
     }
     return undefined
@@ -634,6 +711,7 @@ export class Peers {
         ask: 'missed',
         drop,
         isLast: i === missed.length - 1,
+        episode: this.#episode,
         ...this.stamp(),
       })
       if (reply?.is === 'neverLost') this.#reconnectedPeers.delete(name)
@@ -657,6 +735,11 @@ export class Peers {
     const sentAt = this.#clock.now()
     const waitForReply = this.#keepOpen(name, request)
     for (let [timeouts, unknown] = [0, 0]; this.instances.get(name) === run; ) {
+      if (this.#isSkipped(name, run)) {
+        this.#recordUnanswered(name, sentAt)
+        this.recordFallback(name)
+        break
+      }
       try {
         // Each wait allows more round trips, because a large value takes long to cross a slow link.
         const trips = Math.min(4 ** timeouts, NOTIFY_TRIPS_MAX)
@@ -667,8 +750,7 @@ export class Peers {
       } catch (error) {
         const code = codeOf(error)
         if (code === 'ERR_HEARSAY_STOPPED' || code === 'ERR_HEARSAY_VALUE') throw error
-        if (this.instances.has(name))
-          this.#unansweredSince.set(name, Math.min(sentAt, this.#unansweredSince.get(name) ?? sentAt))
+        this.#recordUnanswered(name, sentAt)
         // Once this cache is closed, no event reports exits, so an unknown member counts as gone immediately.
         const isGone =
           code === 'ERR_HEARSAY_NO_ANSWER' ||
@@ -676,13 +758,22 @@ export class Peers {
         if (isGone) this.removePeer(name, run)
         // Unlike a timeout, "unknown" and "busy" fail immediately, so pause before the retry.
         else if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#pauseBeforeLookup(NOTIFY_LOOKUP_TIMEOUT_MS)
-        else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK && (await this.#blocked.checkIfBlocked(name))) {
+        else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK && (await this.#hasUnreportedBlock(name))) {
           this.recordFallback(name)
           this.removePeer(name, run)
         }
       }
     }
     return undefined
+  }
+
+  #recordUnanswered(name: string, sentAt: number): void {
+    if (this.instances.has(name))
+      this.#unansweredSince.set(name, Math.min(sentAt, this.#unansweredSince.get(name) ?? sentAt))
+  }
+
+  async #hasUnreportedBlock(name: string): Promise<boolean> {
+    return !this.#skipped.isReported(name) && this.#blocked.checkIfBlocked(name)
   }
 
   /**
@@ -697,7 +788,7 @@ export class Peers {
         open = undefined
         throw error
       })
-      const reply = await this.#clock.within(open, timeoutMs)
+      const reply = await this.#skipped.unlessSkipped(name, this.#clock.within(open, timeoutMs))
       if (reply === undefined) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${name} has not answered yet`)
       return reply
     }

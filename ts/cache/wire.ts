@@ -54,6 +54,18 @@ export interface Introduction {
   isSettled: boolean
   /** How many peers the sender had while it was caching. */
   others: number
+  /** The sender's last reported block that it has reset after. The previous release sends none. */
+  episode?: number | undefined
+}
+
+/** Values for another member to store. */
+export interface Puts {
+  puts: readonly Put[]
+  /**
+   * The receiver's `episode`, as the sender knows it. If the receiver has reset since, it rejects the values,
+   * because it may have missed their deletes.
+   */
+  episode?: number | undefined
 }
 
 /** A request between two members that have the same cache. */
@@ -73,16 +85,16 @@ export type CacheRequest =
    * which removes only near-cache copies. `batch` is a sequence number like `number`, but all recipients of
    * one delete get the same.
    */
-  | ({ ask: 'drop'; drop: Drop; isFirst: boolean; puts: readonly Put[]; batch?: number | undefined } & Stamp)
+  | ({ ask: 'drop'; drop: Drop; isFirst: boolean; batch?: number | undefined } & Puts & Stamp)
   /** Reports the deletes that the receiver missed during a partition. `isLast` marks the final message. */
-  | ({ ask: 'missed'; drop: Drop; isLast: boolean } & Stamp)
+  | ({ ask: 'missed'; drop: Drop; isLast: boolean } & Pick<Introduction, 'episode'> & Stamp)
   /**
    * Requests a page of the owned values whose keys start with `prefix`. `token` is the cursor from the
    * previous reply, or 0 to start.
    */
   | { ask: 'list'; token: number; prefix: string }
   /** Hands values over to their new owner. */
-  | { ask: 'take'; puts: readonly Put[] }
+  | ({ ask: 'take' } & Puts)
   /** The handshake: the sender has this cache, and must receive deletes. `digests` are those of its `Roster`. */
   | ({ ask: 'hello'; digests?: string | undefined } & Introduction)
   /** Announces that the sender has started caching. */
@@ -133,6 +145,7 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   number: Number.isSafeInteger,
   batch: Number.isSafeInteger,
   others: isNumber,
+  episode: Number.isSafeInteger,
   leftMs: isNumber,
   staleMs: isNumber,
   canLoad: isFlag,
@@ -149,7 +162,7 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
 /** Fields that only some deletes, handshakes or transferred values have. */
-const OPTIONAL_FIELDS = ['batch', 'after', 'prefixes', 'digests', 'bits']
+const OPTIONAL_FIELDS = ['batch', 'after', 'prefixes', 'digests', 'bits', 'episode']
 
 const VALUE_FIELDS = ['leftMs', 'staleMs', 'tags']
 const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {

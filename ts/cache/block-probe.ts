@@ -8,18 +8,18 @@ export const RESET_TOPIC = 'anew'
 const RESET_SEND_TIMEOUT_MS = 5_000
 /**
  * A member counts as blocked if it answers no probe for this long after it received the reset command. This
- * must exceed the pause after which a cache clears itself (`PAUSE_THRESHOLD_MS` in `cache.ts`).
+ * must exceed the pause after which a cache clears itself (`RESET_THRESHOLD_MS`).
  */
 const PAUSE_THRESHOLD_MS = 2_500
 
 /**
- * Detects members whose event loop is blocked. Such a member stays alive but never answers, so a cache
- * invalidation would wait for it forever.
+ * Detects a blocked event loop that is not reported, as in members of the previous release. Such a member stays
+ * alive but never answers, so a cache invalidation would wait for it forever.
  *
  * Invalidations can safely skip a blocked member: it serves no values while blocked, and clears its cache
  * when it resumes.
  */
-export class BlockedMembers {
+export class BlockProbe {
   readonly #space: Namespace
   readonly #roundTrips: RoundTrips
   /** Sends a request without effect, to test whether a member answers. Rejects as `cluster.request` does. */

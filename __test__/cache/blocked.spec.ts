@@ -1,0 +1,118 @@
+import test, { type ExecutionContext } from 'ava'
+import { type Host, World } from '../simulation/cache-model.js'
+
+const KEYS = Array.from({ length: 30 }, (_, i) => `k${i}`)
+
+/** Starts three members in virtual time. `within` returns the outcome of a call after so long, or 'pending'. */
+async function start(t: ExecutionContext) {
+  const world = new World(1)
+  const database = { version: 1, loads: 0 }
+  const join = (): Host =>
+    world.join({ ttlMs: 600_000 }, async () => {
+      database.loads++
+      return database.version
+    })
+  const [a, b, blocked] = [join(), join(), join()]
+  t.teardown(() => {
+    for (const host of world.hosts) host.cache.close()
+  })
+  const within = async <T>(ms: number, call: Promise<T>): Promise<T | 'pending'> => {
+    let outcome: T | 'pending' = 'pending'
+    void call.then((value) => {
+      outcome = value
+    })
+    await world.run(ms)
+    return outcome
+  }
+  const readAll = (host: Host) => within(500, Promise.all(KEYS.map((key) => host.cache.get(key))))
+  await world.run(2_000)
+  for (const host of world.hosts) await readAll(host)
+  return { world, database, join, a, b, blocked, within, readAll }
+}
+
+test.serial(
+  'deletes and reads skip a member that reports a block, and it serves no old value later',
+  async (t) => {
+    const { world, database, a, b, blocked, within, readAll } = await start(t)
+    blocked.block(6_000)
+    await world.run(3_500)
+    database.version = 2
+    t.is(await within(300, a.cache.delete(KEYS)), undefined)
+    t.deepEqual(await readAll(b), Array(KEYS.length).fill(2))
+    await world.run(2_000)
+    t.deepEqual(await readAll(blocked), Array(KEYS.length).fill(2))
+  },
+)
+
+test.serial('a skipped member that resumes does not clear the caches of the others', async (t) => {
+  const { world, database, a, b, blocked, within, readAll } = await start(t)
+  blocked.block(8_000)
+  t.is(await within(7_000, a.cache.delete('other')), undefined)
+  await world.run(5_000)
+  const { loads } = database
+  for (const host of [a, b]) await readAll(host)
+  t.is(database.loads, loads)
+})
+
+test.serial('a report that outlives its block does not cause a member to be skipped', async (t) => {
+  const { world, database, a, blocked, within, readAll } = await start(t)
+  blocked.withdrawalLoss = 1
+  blocked.block(3_500)
+  await world.run(4_000)
+  await readAll(blocked)
+  database.version = 2
+  await within(500, a.cache.delete(KEYS))
+  t.deepEqual(await readAll(blocked), Array(KEYS.length).fill(2))
+})
+
+test.serial('a member that opens the cache does not trust a report that it already holds', async (t) => {
+  const { world, database, join, blocked, within, readAll } = await start(t)
+  const late = join()
+  late.blocks.receive(blocked.name, { id: blocked.member.id, episode: 1, forMs: 9_000, uses: () => true })
+  await world.run(500)
+  await readAll(blocked)
+  database.version = 2
+  await within(300, late.cache.delete(KEYS))
+  t.deepEqual(await readAll(blocked), Array(KEYS.length).fill(2))
+})
+
+test.serial('a reported block resets the cache, even if timers kept running', async (t) => {
+  const { world, blocked } = await start(t)
+  blocked.blocks.recordOwnBlock(1_900)
+  await world.run(500)
+  t.true(blocked.cache.metrics().entries > 0)
+  const { entries } = blocked.cache.metrics()
+  blocked.blocks.recordOwnBlock(2_000)
+  await world.run(500)
+  t.true(blocked.cache.metrics().entries < entries)
+})
+
+test.serial(
+  'a value that was sent to a blocked member is rejected if it arrives after the reset',
+  async (t) => {
+    const { world, a, b, blocked, within } = await start(t)
+    blocked.block(4_000)
+    // Only the writes are delayed, as behind a backlog in their stream.
+    a.delayTo = (other) => (other === blocked ? 6_000 : 0)
+    for (const key of KEYS) void a.cache.set(key, 'old')
+    await world.run(50)
+    a.delayTo = () => 0
+    await world.run(3_300)
+    t.is(await within(300, b.cache.delete(KEYS)), undefined)
+    await world.run(4_000)
+    t.deepEqual(
+      await within(500, Promise.all(KEYS.map((key) => blocked.cache.get(key)))),
+      Array(KEYS.length).fill(1),
+    )
+  },
+)
+
+test.serial('a member that reports no blocks is probed and then skipped', async (t) => {
+  const { world, database, a, blocked, within, readAll } = await start(t)
+  blocked.reportsBlocks = false
+  blocked.block(8_000)
+  database.version = 2
+  t.is(await within(6_000, a.cache.delete(KEYS)), undefined)
+  await world.run(2_500)
+  t.deepEqual(await readAll(blocked), Array(KEYS.length).fill(2))
+})

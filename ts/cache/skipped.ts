@@ -1,0 +1,108 @@
+import { BoundedMap } from '../common/bounded.js'
+import { getOrMake } from '../common/maps.js'
+import type { BlockReport, Responsiveness } from '../common/responsiveness.js'
+import type { Clock } from './clock.js'
+
+/**
+ * After a pause or a blocked event loop of this length, a member clears its cache and repeats its handshakes,
+ * because it may have missed invalidations. Peers neither skip it nor declare it dead any sooner.
+ */
+export const RESET_THRESHOLD_MS = 2_000
+/** Maximum peer processes whose last reset is remembered. */
+const TRACKED_RESETS_MAX = 4_096
+
+/**
+ * Decides which members the cache skips: those that report a block of at least `RESET_THRESHOLD_MS`, and so
+ * reset before they serve again.
+ *
+ * A report can outlive its block. Each handshake therefore names the block (`episode`) of the sender's last
+ * reset, and reports up to that one no longer count.
+ */
+export class SkippedMembers {
+  readonly #view: Responsiveness
+  readonly #clock: Clock
+  readonly #onResumed: (name: string) => void
+  /** The reports that count, by member name. */
+  #skipped = new Map<string, BlockReport>()
+  /** By process instance id. */
+  readonly #lastResets = new BoundedMap<string, number>(TRACKED_RESETS_MAX)
+  /** By name: the callbacks of `unlessSkipped`. */
+  readonly #waiters = new Map<string, Set<(reply: undefined) => void>>()
+  readonly #stopListening: () => void
+  #ignoresReportsUntil = Number.NEGATIVE_INFINITY
+
+  /** `onResumed` is called when a member is no longer skipped. */
+  constructor(view: Responsiveness, clock: Clock, onResumed: (name: string) => void) {
+    this.#view = view
+    this.#clock = clock
+    this.#onResumed = onResumed
+    this.#stopListening = view.onChange(() => this.#update())
+  }
+
+  get size(): number {
+    return this.#skipped.size
+  }
+
+  /** Whether this process instance is skipped, and has been blocked for at least `minMs`. */
+  has(name: string, run: string | undefined, minMs = 0): boolean {
+    const report = this.#skipped.get(name)
+    return report !== undefined && report.id === run && report.forMs >= minMs
+  }
+
+  /** Whether a member reports a block, which may still be too short for skipping it. */
+  isReported(name: string): boolean {
+    return this.#view.report(name) !== undefined
+  }
+
+  /** The episode of a process's last reset; undefined if it has named none, as in the previous release. */
+  lastResetOf(run: string): number | undefined {
+    return this.#lastResets.get(run)
+  }
+
+  recordReset(run: string, episode: number | undefined): void {
+    if (episode === undefined || episode <= (this.#lastResets.get(run) ?? -1)) return
+    this.#lastResets.set(run, episode)
+    if (this.#skipped.size > 0) this.#update()
+  }
+
+  /** Skips no member for `ms`, in which those that have resumed can answer a handshake. */
+  ignoreReportsFor(ms: number): void {
+    this.#ignoresReportsUntil = Math.max(this.#ignoresReportsUntil, this.#clock.now() + ms)
+    this.#skipped.clear()
+    // Timers can fire a millisecond early.
+    this.#clock.after(ms + 2, () => this.#update())
+  }
+
+  /** Settles like `wait`, or resolves with undefined as soon as the member is skipped. */
+  unlessSkipped<T>(name: string, wait: Promise<T>): Promise<T | undefined> {
+    return new Promise((resolve, reject) => {
+      const waiters = getOrMake(this.#waiters, name, () => new Set())
+      waiters.add(resolve)
+      wait.then(resolve, reject).finally(() => {
+        if (waiters.delete(resolve) && waiters.size === 0) this.#waiters.delete(name)
+      })
+    })
+  }
+
+  end(): void {
+    this.#stopListening()
+    this.#ignoresReportsUntil = Number.POSITIVE_INFINITY
+    this.#skipped.clear()
+  }
+
+  #update(): void {
+    if (this.#clock.now() < this.#ignoresReportsUntil) return
+    const reports = this.#view.reports()
+    // Reading the reports may have revealed a block of this member, and caused a reset.
+    if (this.#clock.now() < this.#ignoresReportsUntil) return
+    const before = this.#skipped
+    this.#skipped = new Map()
+    for (const [name, report] of reports) {
+      const { id, episode, forMs } = report
+      if (forMs < RESET_THRESHOLD_MS || episode <= (this.#lastResets.get(id) ?? 0)) continue
+      this.#skipped.set(name, report)
+      for (const resolve of this.#waiters.get(name) ?? []) resolve(undefined)
+    }
+    for (const name of before.keys()) if (!this.#skipped.has(name)) this.#onResumed(name)
+  }
+}
