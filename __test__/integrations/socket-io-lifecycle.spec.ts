@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Server } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
@@ -165,4 +166,43 @@ test('a pending request settles when its member stops', async (t) => {
   await received
   await a.stop()
   t.deepEqual(await answers, [])
+})
+
+test('servers send heartbeats only while a server of the previous release is in the cluster', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [a, b, older] = tc.clusters as [Cluster, Cluster, Cluster]
+  const options = { ...PATIENT, heartbeatInterval: 5 }
+  const servers = [await server(t, createAdapter(a, options)), await server(t, createAdapter(b, options))]
+  for (const { io } of servers) await until(async () => (await countOf(io)) === 2)
+  const sent = (): number => a.metrics().messages.sent + b.metrics().messages.sent
+  const sentInTwentyIntervals = async (): Promise<number> => {
+    const before = sent()
+    for (let i = 0; i < 20; i++) await sleep(options.heartbeatInterval)
+    return sent() - before
+  }
+  // Each server has announced itself once.
+  await until(() => sent() >= 2)
+  t.is(await sentInTwentyIntervals(), 0)
+
+  const space = older.namespace('socket.io', { codec: values })
+  const senders: string[] = []
+  space.subscribe('alive', (_, { from }) => senders.push(from))
+  await space.request(a.self.name, 'servers', [['/', 'older server', 'rooms']])
+  await until(() => senders.length >= 3)
+  t.deepEqual(new Set(senders), new Set([a.self.name]))
+
+  await older.leave()
+  for (const { io } of servers) await until(async () => (await countOf(io)) === 2)
+  t.is(await sentInTwentyIntervals(), 0)
+})
+
+test('a request stops waiting for a server whose close was missed', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const { io } = await server(t, createAdapter(a, { ...PATIENT, heartbeatTimeout: 1_000 }))
+  const announcement = ['/', 'closed server', 'rooms', true]
+  await b.namespace('socket.io', { codec: values }).request(a.self.name, 'servers', [announcement])
+  t.is(await countOf(io), 2)
+  t.deepEqual(await io.fetchSockets(), [])
+  t.is(await countOf(io), 1)
 })

@@ -15,6 +15,7 @@ await new Promise<void>((resolve) => http.listen(0, '127.0.0.1', resolve))
 
 answer({
   port: () => (http.address() as AddressInfo).port,
+  blockEventLoop: (ms: number) => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms),
   emit: (count: number) => {
     for (let n = 0; n < count; n++) io.to('room').emit('number', n)
     io.emit('all', { bytes: Buffer.from([0, 255]), more: [Uint8Array.of(7)] }, new Date(0), '\0b0 9')

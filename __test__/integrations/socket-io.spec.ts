@@ -16,9 +16,7 @@ import { createPatientCluster } from '../support/cluster.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
-/**
- * Heartbeats are too rare to occur during a test, so servers learn of each other only through the cluster.
- */
+/** No server times out during a test, so only member events can remove one. */
 const SLOW: AdapterOptions = {
   heartbeatInterval: 600_000,
   heartbeatTimeout: 3_600_000,

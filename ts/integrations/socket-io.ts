@@ -82,8 +82,8 @@ const DRAIN_CHECK_INTERVAL_MS = 5
  * await other work before they call `fetchSockets`.
  */
 const CLOSE_LINGER_MS = 30_000
-/** Interval between checks for missed heartbeats, while requests are pending. */
-const HEARTBEAT_CHECK_INTERVAL_MS = 1_000
+/** Interval between checks for unresponsive servers, while requests are pending. */
+const SERVER_CHECK_INTERVAL_MS = 1_000
 /** Maximum number of sockets in one part of a `fetchSockets` response. */
 const SOCKETS_PER_MESSAGE = 200
 
@@ -101,10 +101,14 @@ export interface AdapterOptions {
    * `socket.io`.
    */
   name?: string | undefined
-  /** Interval between a server's heartbeats, in milliseconds. Default 5,000. */
+  /**
+   * Interval between heartbeats, in milliseconds. Default 5,000.
+   *
+   * A server sends them only while a server of the previous hearsay release is in the cluster.
+   */
   heartbeatInterval?: number | undefined
   /**
-   * Time without a heartbeat after which a server counts as gone, in milliseconds. Default 10,000.
+   * Time after which an unresponsive server counts as gone, in milliseconds. Default 10,000.
    *
    * It matters only for a server that hangs while its member stays alive. The cluster reports members that
    * die or leave.
@@ -140,6 +144,8 @@ interface RemoteServer {
   takes: RoomInterest | undefined
   /** The IDs of the multi-room packets received from the server. */
   copies: BoundedMap<number, true>
+  /** Whether its member is being queried whether the server still exists. */
+  isVerifying: boolean
 }
 
 /** A packet that is replayed to recovering clients. */
@@ -194,7 +200,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #requests = new PendingRequests()
   readonly #requestsTimeoutMs: number
   readonly #heartbeatTimeoutMs: number
-  #heartbeatCheckTimer: NodeJS.Timeout | undefined
+  #serverCheckTimer: NodeJS.Timeout | undefined
   readonly #warned = new Set<string>()
   /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */
   readonly #recovery: Recovery | undefined
@@ -386,14 +392,14 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /**
-   * Lists the servers with a recent heartbeat, and makes pending requests stop waiting for the other servers.
+   * Lists the servers that respond, and makes pending requests stop waiting for the other servers.
    * Silent servers are not forgotten, because they may resume.
    */
   #liveServers(): string[] {
     const since = performance.now() - this.#heartbeatTimeoutMs
     const live: string[] = []
     for (const [uid, { at, from }] of this.#servers) {
-      if (at >= since || this.#hub.lastSeenAt(from) >= since) live.push(uid)
+      if (at >= since || this.#hub.unresponsiveMs(from) < this.#heartbeatTimeoutMs) live.push(uid)
       else {
         this.#requests.removeServer(uid)
         this.#hub.recordFallback(from)
@@ -402,15 +408,29 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return live
   }
 
-  /** Checks for missed heartbeats until no request is pending. */
-  #startHeartbeatChecks(): void {
-    this.#heartbeatCheckTimer ??= setInterval(() => {
+  /** Checks for unresponsive servers until no request is pending. */
+  #startServerChecks(): void {
+    this.#serverCheckTimer ??= setInterval(() => {
       if (this.#hub.isStopped) this.removeServers(() => true)
       this.#liveServers()
+      for (const uid of this.#requests.awaitedServers()) void this.#checkAwaitedServer(uid)
       if (this.#requests.size > 0) return
-      clearInterval(this.#heartbeatCheckTimer)
-      this.#heartbeatCheckTimer = undefined
-    }, HEARTBEAT_CHECK_INTERVAL_MS).unref()
+      clearInterval(this.#serverCheckTimer)
+      this.#serverCheckTimer = undefined
+    }, SERVER_CHECK_INTERVAL_MS).unref()
+  }
+
+  /** Probes a server that owes a response, and removes it if this member has missed that it closed. */
+  async #checkAwaitedServer(uid: string): Promise<void> {
+    const server = this.#servers.get(uid)
+    if (server === undefined) return
+    const { from, at } = server
+    this.#hub.probe(from)
+    if (server.isVerifying || performance.now() - at < this.#heartbeatTimeoutMs) return
+    server.isVerifying = true
+    const isGone = await this.#hub.deniesServer(from, uid, this)
+    server.isVerifying = false
+    if (isGone && server.at === at) this.#removeServer(uid)
   }
 
   override async serverCount(): Promise<number> {
@@ -430,7 +450,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         if (error) reject(error)
         else resolve(own.concat(sockets))
       })
-      this.#startHeartbeatChecks()
+      this.#startServerChecks()
       this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: toWireOptions(opts), requestId } })
     })
   }
@@ -462,7 +482,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#requests.request(requestId, others, this.#requestsTimeoutMs, (error, answers) =>
       ack(error, answers),
     )
-    this.#startHeartbeatChecks()
+    this.#startServerChecks()
     this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: packet.slice(0, -1) } })
   }
 
@@ -514,7 +534,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       const flags: { timeout?: number; expectSingleResponse?: boolean } = opts.flags ?? {}
       const handlers = { onResponse: ack, onSettled: count, single: flags.expectSingleResponse === true }
       onAnswer = this.#requests.open(requestId, others, flags.timeout ?? 0, handlers)
-      this.#startHeartbeatChecks()
+      this.#startServerChecks()
       this.publish({ type: MessageType.BROADCAST, data: { packet, requestId, opts: toWireOptions(opts) } })
     }
     super.broadcastWithAck(packet, withLocalFlag(opts), count, onAnswer)
@@ -522,7 +542,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   /** Describes this adapter to other members: its namespace, its server ID, and which packets it needs. */
   get announcement(): Announcement {
-    return [this.nsp.name, this.uid, this.#roomInterest]
+    return [this.nsp.name, this.uid, this.#roomInterest, true]
   }
 
   addServer(uid: string, from: string, takes: RoomInterest): void {
@@ -646,7 +666,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const sent: AdapterMessage = {
       ...message,
       ...(number !== undefined && { number }),
-      ...(isHeartbeat && { takes: this.#roomInterest }),
+      ...(isHeartbeat && { takes: this.#roomInterest, isQuiet: true }),
       ...(topics.length > 1 && { copy: ++this.#lastCopyId }),
     }
     for (const topic of topics) this.#hub.space.broadcast(topic, sent)
@@ -741,6 +761,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const server = this.#recordServerSeen(uid, from)
     if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
       server.takes = message.takes
+      if (!message.isQuiet) this.#hub.heartbeats.recordSeen(from)
       if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.announce(from, [this])
       return
     }
@@ -766,6 +787,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       at: 0,
       takes: undefined,
       copies: new BoundedMap(SEEN_PACKET_IDS_MAX),
+      isVerifying: false,
     })
     // Announcements are requests, so they can arrive after the broadcast in which their server closed.
     if (this.#closedServers.has(uid)) return begin()

@@ -39,6 +39,11 @@ export class PendingRequests {
     return [...this.#pending.values()].some(({ onTimeout }) => onTimeout !== undefined)
   }
 
+  /** The servers that owe a response. */
+  awaitedServers(): Set<string> {
+    return new Set([...this.#pending.values()].flatMap(({ unfinished }) => [...unfinished.keys()]))
+  }
+
   /**
    * Starts waiting for responses from `servers`. Returns the callback for the acknowledgements of local
    * clients.

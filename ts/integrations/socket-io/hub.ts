@@ -2,14 +2,15 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { attempt, codeOf, within } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
+import type { Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
-import { isAnything } from '../../common/shapes.js'
-import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
-import { fallbacksOf, internalsOf, roundTripsOf } from '../../internals.js'
+import { after, performance, sleep } from '../../common/timers.js'
+import { fallbacksOf, internalsOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
+import { LegacyHeartbeats } from './legacy-heartbeats.js'
 import type { DisconnectedSession, ResumeRequest } from './recovery.js'
 import { EventLoopPacer } from './turns.js'
 import {
@@ -25,7 +26,6 @@ import {
 export const RESPONSES_TOPIC = 'answers'
 /** Topic on which a server requests the session of a client that has reconnected from another server. */
 export const SESSIONS_TOPIC = 'sessions'
-const HEARTBEAT_TOPIC = 'alive'
 const ANNOUNCE_TOPIC = 'servers'
 /**
  * How long an announcement of local adapters to a member waits, so that more adapters can join the same
@@ -67,7 +67,7 @@ export interface HubAdapter {
 }
 
 /**
- * Shares heartbeats, announcements and responders between the adapters of one process. Socket.IO creates an
+ * Shares announcements and responders between the adapters of one process. Socket.IO creates an
  * adapter per namespace, and there can be thousands.
  */
 export class Hub {
@@ -75,24 +75,27 @@ export class Hub {
   readonly space: Namespace
   readonly inbound: Inbound
   readonly roundTrips: RoundTrips
+  readonly heartbeats: LegacyHeartbeats
+  readonly #view: Responsiveness
   /**
    * Admits one reconnecting client per turn of the event loop, so that a mass reconnect does not block it.
    */
   readonly turns: EventLoopPacer = new EventLoopPacer()
   /** The local adapters, by Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
-  /** When each member last sent a heartbeat or an announcement. */
-  readonly #lastSeen = new Map<string, number>()
+  /** When each member was last suspected. */
+  readonly #suspectedAt = new Map<string, number>()
   /** By member name: the local adapters that are waiting to be announced to that member. */
   readonly #pendingAnnouncements = new Map<string, Set<HubAdapter>>()
   #unsubscribe: (() => void) | undefined
-  #heartbeat: { timer: NodeJS.Timeout; ms: number } | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
     this.space = cluster.namespace(name, { codec: values })
     this.inbound = new Inbound(this.space)
     this.roundTrips = roundTripsOf(cluster)
+    this.heartbeats = new LegacyHeartbeats(this.space, (name) => this.isLive(name))
+    this.#view = responsivenessOf(cluster)
   }
 
   /** Counts that a call continues without a server that has not answered. */
@@ -100,15 +103,11 @@ export class Hub {
     fallbacksOf(this.#cluster).record('socketIo', member)
   }
 
-  /** Adds an adapter. The shared heartbeat uses the shortest `heartbeatMs` of all adapters. */
   add(adapter: HubAdapter, heartbeatMs: number): void {
     const [namespace] = adapter.announcement
     getOrMake(this.#adapters, namespace, () => new Set()).add(adapter)
     this.#unsubscribe ??= this.#listen()
-    if (this.#heartbeat !== undefined && this.#heartbeat.ms <= heartbeatMs) return
-    clearInterval(this.#heartbeat?.timer)
-    const heartbeat = (): unknown => attempt(() => this.space.broadcast(HEARTBEAT_TOPIC, true))
-    this.#heartbeat = { ms: heartbeatMs, timer: setInterval(heartbeat, heartbeatMs).unref() }
+    this.heartbeats.limitInterval(heartbeatMs)
   }
 
   remove(adapter: HubAdapter): void {
@@ -116,8 +115,6 @@ export class Hub {
     const adapters = this.#adapters.get(namespace)
     if (adapters?.delete(adapter) && adapters.size === 0) this.#adapters.delete(namespace)
     if (this.#adapters.size > 0) return
-    clearInterval(this.#heartbeat?.timer)
-    this.#heartbeat = undefined
     this.#unsubscribe?.()
     this.#unsubscribe = undefined
   }
@@ -143,9 +140,35 @@ export class Hub {
     return liveness !== 'left' && liveness !== 'dead'
   }
 
-  /** Returns when a member last sent a heartbeat or an announcement. */
-  lastSeenAt(member: string): number {
-    return this.#lastSeen.get(member) ?? Number.NEGATIVE_INFINITY
+  /** For how many milliseconds a member has been blocked, paused or unreachable; 0 if it responds. */
+  unresponsiveMs(member: string): number {
+    return (
+      this.heartbeats.ageMs(member) ?? Math.max(this.#view.unresponsiveMs(member), this.#suspectMs(member))
+    )
+  }
+
+  /** Reveals a paused process without any traffic, if the failure detector waits longer than the adapter. */
+  #suspectMs(member: string): number {
+    const since = this.#suspectedAt.get(member)
+    if (since === undefined) return 0
+    if (attempt(() => this.#cluster.member(member))?.liveness === 'suspect') return performance.now() - since
+    this.#suspectedAt.delete(member)
+    return 0
+  }
+
+  /** Probes a member that is slow to respond. Only a blocked event loop is reported without that. */
+  probe(member: string): void {
+    if (member !== this.#cluster.self.name) this.#view.probe(member)
+  }
+
+  /** Resolves with whether a member denies that it runs the server `uid` in the namespace of `adapter`. */
+  async deniesServer(member: string, uid: string, adapter: HubAdapter): Promise<boolean> {
+    try {
+      const servers = await this.#exchangeAnnouncements(member, [adapter.announcement])
+      return !servers.some(([, other]) => other === uid)
+    } catch (error) {
+      return codeOf(error) === 'ERR_HEARSAY_NO_ANSWER'
+    }
   }
 
   /** Announces adapters to a member, in a batch that is sent after `ANNOUNCE_BATCH_DELAY_MS`. */
@@ -191,10 +214,7 @@ export class Hub {
     for (let sent = 0; sent < adapters.length; ) {
       try {
         const batch = this.#announcementsOf(adapters.slice(sent, sent + SERVERS_PER_MESSAGE))
-        this.#addServers(
-          await this.inbound.request(member, ANNOUNCE_TOPIC, batch, isAnnouncements, connectionless()),
-          member,
-        )
+        await this.#exchangeAnnouncements(member, batch)
         sent += SERVERS_PER_MESSAGE
       } catch (error) {
         // Any other error means that the member is gone, or has no Socket.IO server.
@@ -205,8 +225,15 @@ export class Hub {
     }
   }
 
+  /** Sends announcements to a member, and records and returns those in its response. */
+  async #exchangeAnnouncements(member: string, own: Announcement[]): Promise<Announcement[]> {
+    const servers = await this.inbound.request(member, ANNOUNCE_TOPIC, own, isAnnouncements, connectionless())
+    this.#addServers(servers, member)
+    return servers
+  }
+
   #addServers(announcements: readonly Announcement[], from: string): void {
-    this.#lastSeen.set(from, performance.now())
+    if (announcements.some(([, , , isQuiet]) => !isQuiet)) this.heartbeats.recordSeen(from)
     for (const [namespace, uid, takes] of announcements) {
       for (const adapter of this.#adapters.get(namespace) ?? []) adapter.addServer(uid, from, takes)
     }
@@ -227,23 +254,24 @@ export class Hub {
   #listen(): () => void {
     const cluster = this.#cluster
     const onGone = ({ id, name }: Member): void => {
-      this.#lastSeen.delete(name)
+      this.heartbeats.forget(name)
+      this.#suspectedAt.delete(name)
       for (const adapter of this.#allAdapters()) adapter.removeServers((instanceId) => instanceId === id)
     }
     // A restarted member has a new ID, so remove the servers of its previous instance.
     const onJoined = ({ name, id }: Member): void => {
+      this.heartbeats.forget(name)
       for (const adapter of this.#allAdapters()) {
         adapter.removeServers((instanceId, from) => from === name && instanceId !== id)
         adapter.startJoinGrace()
       }
       this.announce(name, this.#allAdapters())
     }
-    cluster.on('memberDied', onGone).on('memberLeft', onGone)
+    const onSuspected = ({ name }: Member): void => void this.#suspectedAt.set(name, performance.now())
+    cluster.on('memberDied', onGone).on('memberLeft', onGone).on('memberSuspected', onSuspected)
     cluster.on('memberJoined', onJoined).on('memberRevived', onJoined)
     const cleanups = [
-      this.inbound.subscribe(HEARTBEAT_TOPIC, isAnything, (_payload, { from }) =>
-        this.#lastSeen.set(from, performance.now()),
-      ),
+      this.heartbeats.listen(this.inbound),
       this.inbound.respond(ANNOUNCE_TOPIC, isAnnouncements, (announcements, { from }) => {
         this.#addServers(announcements, from)
         return this.#localAnnouncements(announcements)
@@ -257,7 +285,8 @@ export class Hub {
     ]
     return () => {
       for (const cleanup of cleanups) cleanup()
-      cluster.off('memberDied', onGone).off('memberLeft', onGone)
+      this.#suspectedAt.clear()
+      cluster.off('memberDied', onGone).off('memberLeft', onGone).off('memberSuspected', onSuspected)
       cluster.off('memberJoined', onJoined).off('memberRevived', onJoined)
     }
   }

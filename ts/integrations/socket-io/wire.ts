@@ -22,8 +22,13 @@ import type { DisconnectedSession, ResumeRequest, SessionHandover } from './reco
  */
 export type RoomInterest = 'rooms' | 'all'
 
-/** Announces an adapter to other members. */
-export type Announcement = [namespace: string, uid: string, takes: RoomInterest]
+/** Announces an adapter to other members. The previous release omits `isQuiet`, and needs heartbeats. */
+export type Announcement = [
+  namespace: string,
+  uid: string,
+  takes: RoomInterest,
+  isQuiet?: boolean | undefined,
+]
 
 /** A Socket.IO cluster message, with the fields that this adapter adds. */
 export type AdapterMessage = ClusterMessage & {
@@ -34,6 +39,8 @@ export type AdapterMessage = ClusterMessage & {
   number?: number
   /** In a heartbeat: whether the sender needs all packets, or only those for its own rooms. */
   takes?: RoomInterest
+  /** In a heartbeat: as in an {@link Announcement}. */
+  isQuiet?: boolean
   /** Identifies a packet that is sent on several room topics, so that receivers can drop duplicates. */
   copy?: number
 }
@@ -100,6 +107,7 @@ const isEnvelope = recordOf<Fields>({
   number: optional(isCount),
   copy: optional(isCount),
   takes: optional(isRoomInterest),
+  isQuiet: optional(isBoolean),
 })
 
 export const isMessage = (value: unknown): value is AdapterMessage =>
@@ -115,7 +123,7 @@ export const isAddressedResponse: Shape<AddressedResponse> = recordOf<AddressedR
 })
 
 export const isAnnouncements: Shape<Announcement[]> = listOf(
-  tupleOf<Announcement>(isString, isString, isRoomInterest),
+  tupleOf<Announcement>(isString, isString, isRoomInterest, optional(isBoolean)),
 )
 
 export const isResumeRequest: Shape<ResumeRequest> = recordOf<ResumeRequest>({
