@@ -82,7 +82,7 @@ pub(super) struct Timeline {
     horizon: u32,
     /// The latest second for which the log is incomplete, because a change was dropped before it expired.
     last_incomplete_second: u32,
-    /// The latest second of a logged change that removed an entry.
+    /// The latest second of a change that removed an entry.
     last_removal: u32,
 }
 
@@ -148,10 +148,10 @@ impl Timeline {
         self.log.of(key_hash).next().is_some()
     }
 
-    /// Whether the log may still have changes for keys that were removed from the store. An incomplete log
-    /// counts too, because it may have lost the removal itself.
+    /// Whether the log may still have changes for keys that were removed from the store. A removal is a
+    /// key's last change, and `last_removal` counts it even if the log has dropped it.
     fn may_have_removed_keys(&self) -> bool {
-        self.last_removal.max(self.last_incomplete_second) > self.horizon
+        self.last_removal > self.horizon
     }
 
     /// The last state of a key that the store no longer holds, if the log has it.
@@ -183,6 +183,7 @@ impl Timeline {
     /// state before this call.
     pub fn insert(&mut self, key_hash: u64, current: Option<KeyState>, states: &[(u32, KeyState)]) {
         let may_have_changes = current.is_some() || self.may_have_removed_keys();
+        debug_assert!(may_have_changes || !self.has_changes_of(key_hash));
         let last = if may_have_changes { self.complete_last_change(key_hash, current) } else { None };
         if let [(second, state)] = *states {
             let is_newest = current.is_none_or(|held| held.order() < state.order());
