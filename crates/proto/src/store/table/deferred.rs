@@ -1,10 +1,10 @@
-//! Keys that wait to be added to the sorted index. A joining member receives keys in hash order, where nearly
-//! every insert would miss the CPU cache. Sorted groups visit each leaf once.
+//! Keys that wait to be added to one branch of the sorted index. A joining member receives keys in hash order,
+//! where nearly every insert would miss the CPU cache. A sorted group visits each leaf of the branch once.
 
 use std::ops::Range;
 
-/// Adding this many keys to the index takes a few milliseconds, during which API calls wait.
-const KEYS_MAX: usize = if cfg!(test) { 50 } else { 20_000 };
+/// About ten keys for each leaf of a branch. Adding them takes about a millisecond, during which API calls wait.
+const KEYS_MAX: usize = if cfg!(test) { 6 } else { 2_048 };
 
 #[derive(Default)]
 pub(super) struct DeferredKeys {
@@ -17,10 +17,6 @@ impl DeferredKeys {
     pub fn push(&mut self, key: &[u8], key_hash: u64) {
         self.keys.push((self.bytes.len()..self.bytes.len() + key.len(), key_hash));
         self.bytes.extend_from_slice(key);
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.keys.is_empty()
     }
 
     pub fn is_full(&self) -> bool {

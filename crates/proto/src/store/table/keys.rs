@@ -14,13 +14,21 @@ const NODE_ITEMS_MAX: usize = if cfg!(test) { 8 } else { 256 };
 /// [`Pages`].
 #[derive(Default)]
 pub(in crate::store) struct Keys {
-    root: Branch<Branch<Leaf>>,
-    deferred: DeferredKeys,
-    /// Whether inserts may wait in `deferred`. Only keys that are not in the index may then be inserted.
+    root: Branch<Subtree>,
+    /// Whether any subtree may have deferred keys.
+    has_deferred: bool,
+    /// Whether inserts may be deferred. Only keys that are not in the index may then be inserted.
     pub defers: bool,
     pub len: usize,
     /// How many of the keys belong to a namespace.
     pub namespaced: usize,
+}
+
+/// A child of the root: a branch of leaves, and the keys that wait to be added to it.
+#[derive(Default)]
+struct Subtree {
+    branch: Branch<Leaf>,
+    deferred: DeferredKeys,
 }
 
 /// A leaf of the B+ tree: the hashes of consecutive keys, in key order.
@@ -115,34 +123,77 @@ impl<T: Default> Branch<T> {
     }
 }
 
+impl Subtree {
+    /// The rows of this subtree whose key is at least `from`, in the order of keys. Keys that do not begin with
+    /// `prefix` may be omitted.
+    fn scan<'a>(
+        &'a self,
+        pages: &'a Pages,
+        prefix: &[u8],
+        from: &'a [u8],
+    ) -> impl Iterator<Item = Row<'a>> + use<'a> {
+        let leaves = self.branch.children[self.branch.index_of(from)..].iter().enumerate();
+        let mut indexed = leaves
+            .flat_map(move |(i, leaf)| {
+                &leaf.key_hashes[if i == 0 { leaf.count_below(from, pages) } else { 0 }..]
+            })
+            .filter_map(move |&key_hash| pages.get(key_hash))
+            .peekable();
+        let deferred = self.deferred.sorted(|key| key.starts_with(prefix) && key >= from);
+        let mut deferred = deferred.into_iter().filter_map(|(_, key_hash)| pages.get(key_hash)).peekable();
+        std::iter::from_fn(move || {
+            let is_next = |row: &Row<'_>| indexed.peek().is_none_or(|other| row.key < other.key);
+            deferred.next_if(is_next).or_else(|| indexed.next())
+        })
+    }
+}
+
 impl Keys {
     /// Adds a key to the index. `pages` must already contain the key's entry under `key_hash`.
     pub fn insert(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
-        if !self.defers || self.deferred.is_full() {
-            self.insert_deferred(pages);
-        }
         if self.defers {
-            self.deferred.push(key, key_hash);
-        } else if !self.insert_in_tree(key, key_hash, pages) {
-            return;
+            let (at, _, subtree) = self.root.child_mut(key);
+            subtree.deferred.push(key, key_hash);
+            self.has_deferred = true;
+            if subtree.deferred.is_full() {
+                self.insert_deferred_of(at, pages);
+            }
+        } else {
+            self.insert_deferred_near(key, pages);
+            if !self.insert_in_tree(key, key_hash, pages) {
+                return;
+            }
         }
         self.len += 1;
         self.namespaced += usize::from(key.starts_with(NAMESPACED));
     }
 
-    /// Moves the deferred keys into the tree. Until then, each scan has to search them.
+    /// Moves all deferred keys into the tree. Until then, a scan has to search those of each subtree it enters.
     pub fn insert_deferred(&mut self, pages: &Pages) {
-        if !self.deferred.is_empty() {
-            for (key, key_hash) in std::mem::take(&mut self.deferred).sorted(|_| true) {
-                let is_new = self.insert_in_tree(key, key_hash, pages);
-                debug_assert!(is_new);
-            }
+        // In reverse, because a split shifts the later subtrees.
+        (0..self.root.children.len()).rev().for_each(|at| self.insert_deferred_of(at, pages));
+        self.has_deferred = false;
+    }
+
+    /// Moves the deferred keys of the subtree to which `key` belongs into the tree. A subtree must have none
+    /// when it is split or removed.
+    fn insert_deferred_near(&mut self, key: &[u8], pages: &Pages) {
+        if self.has_deferred {
+            let (at, ..) = self.root.child_mut(key);
+            self.insert_deferred_of(at, pages);
+        }
+    }
+
+    fn insert_deferred_of(&mut self, at: usize, pages: &Pages) {
+        for (key, key_hash) in std::mem::take(&mut self.root.children[at].deferred).sorted(|_| true) {
+            let is_new = self.insert_in_tree(key, key_hash, pages);
+            debug_assert!(is_new);
         }
     }
 
     /// Returns whether the key is new.
     fn insert_in_tree(&mut self, key: &[u8], key_hash: u64, pages: &Pages) -> bool {
-        let (branch_at, is_last_branch, branch) = self.root.child_mut(key);
+        let (branch_at, is_last_branch, Subtree { branch, .. }) = self.root.child_mut(key);
         let (leaf_at, is_last_leaf, leaf) = branch.child_mut(key);
         let at = leaf.count_below(key, pages);
         if leaf.key_hashes.get(at) == Some(&key_hash) {
@@ -157,16 +208,16 @@ impl Keys {
         let upper = leaf.split(if is_appended { NODE_ITEMS_MAX } else { NODE_ITEMS_MAX / 2 }, pages);
         branch.insert_after(leaf_at, upper);
         if branch.children.len() > NODE_ITEMS_MAX {
-            let upper = branch.split();
-            self.root.insert_after(branch_at, upper);
+            let (bound, branch) = branch.split();
+            self.root.insert_after(branch_at, (bound, Subtree { branch, ..Subtree::default() }));
         }
         true
     }
 
     /// Removes a key from the index, if it is present.
     pub fn remove(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
-        self.insert_deferred(pages);
-        let (branch_at, _, branch) = self.root.child_mut(key);
+        self.insert_deferred_near(key, pages);
+        let (branch_at, _, Subtree { branch, .. }) = self.root.child_mut(key);
         let (leaf_at, _, leaf) = branch.child_mut(key);
         if let Some(at) = leaf.heads.tied_range(key).find(|&at| leaf.key_hashes[at] == key_hash) {
             leaf.heads.remove(at);
@@ -190,23 +241,11 @@ impl Keys {
         after: Option<&'a [u8]>,
     ) -> impl Iterator<Item = Row<'a>> {
         let from = after.map_or(prefix, |after| after.max(prefix));
-        let branches = self.root.children[self.root.index_of(from)..].iter().enumerate();
-        let mut indexed = branches
-            .flat_map(move |(i, branch)| &branch.children[if i == 0 { branch.index_of(from) } else { 0 }..])
-            .enumerate()
-            .flat_map(move |(i, leaf)| {
-                &leaf.key_hashes[if i == 0 { leaf.count_below(from, pages) } else { 0 }..]
-            })
-            .filter_map(move |&key_hash| pages.get(key_hash))
+        self.root.children[self.root.index_of(from)..]
+            .iter()
+            .flat_map(move |subtree| subtree.scan(pages, prefix, from))
             .skip_while(move |row| after == Some(row.key))
             .take_while(move |row| row.key.starts_with(prefix))
-            .peekable();
-        let deferred = self.deferred.sorted(|key| key.starts_with(prefix) && Some(key) > after);
-        let mut deferred = deferred.into_iter().filter_map(|(_, key_hash)| pages.get(key_hash)).peekable();
-        std::iter::from_fn(move || {
-            let is_next = |row: &Row<'_>| indexed.peek().is_none_or(|other| row.key < other.key);
-            deferred.next_if(is_next).or_else(|| indexed.next())
-        })
     }
 }
 
@@ -249,6 +288,13 @@ mod tests {
                 let after = &all[rng.u64() as usize % all.len()][..];
                 let expected = model.range(after..).copied().filter(|key| *key != after).take(12);
                 assert!(keys.scan(&pages, b"", Some(after)).map(|row| row.key).take(12).eq(expected));
+            }
+            for prefix in [&b"a\0"[..], b"session/a", b"z/00001"] {
+                let expected = model.iter().copied().filter(|key| key.starts_with(prefix));
+                assert!(keys.scan(&pages, prefix, None).map(|row| row.key).eq(expected));
+            }
+            if round == 1 {
+                keys.insert_deferred(&pages);
             }
             assert!(keys.scan(&pages, b"", None).map(|row| row.key).eq(model.iter().copied()));
             assert_eq!((keys.len, keys.root.children.len() > 8), (model.len(), round < 3));
