@@ -19,6 +19,11 @@ impl Store {
         self.pages.unsaved = Some(UnsavedQueue::new(self.limits.entries_max));
     }
 
+    /// Prepares an empty store for restoring this many entries.
+    pub fn reserve(&mut self, entries: usize) {
+        self.pages.reserve(entries.min(self.limits.entries_max));
+    }
+
     /// Merges an entry that was loaded from disk. `key_hash` is the hash under which it was saved, and `hash`
     /// is freshly computed.
     ///

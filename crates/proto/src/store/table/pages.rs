@@ -8,6 +8,7 @@
 //! meta = key length (10 bits) | is a tombstone | a ttl follows | the value is stored outside of the page | value length (10 bits)
 //! ```
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -23,6 +24,10 @@ use crate::time::Stamp;
 /// A page is split when its current rows exceed this size, so that rewriting a page takes well under a
 /// millisecond. Unit tests use a small size so that pages split after a few rows.
 const PAGE_BYTES: usize = if cfg!(test) { 4 << 10 } else { 256 << 10 };
+/// A page that is filled in key hash order stops growing at this size, which leaves room for later writes.
+const ORDERED_PAGE_BYTES: usize = PAGE_BYTES / 4 * 3;
+/// The number of rows for which [`Pages::reserve`] creates one page.
+const RESERVED_PAGE_ROWS: usize = PAGE_BYTES / 256;
 /// A page is compacted when over a quarter of its bytes belong to replaced or removed rows.
 const OUTDATED_DIVISOR: usize = 4;
 /// Values of at least this size are stored outside the pages, and shared with readers instead of copied.
@@ -117,6 +122,22 @@ impl Page {
         Page { slots, bytes, outdated: 0 }
     }
 
+    /// Creates a page without rows, whose index has capacity for `rows` of them.
+    fn empty(range: RangeInclusive<u64>, rows: usize) -> Page {
+        Page { slots: Slots::of(range, rows, std::iter::empty()), bytes: Segments::default(), outdated: 0 }
+    }
+
+    /// If the upper half of the page's range is unused, moves the unused range to a new page and returns that
+    /// page. This copies no rows.
+    fn split_off_unused(&mut self) -> Option<Page> {
+        let ((first, last), greatest) = (self.slots.range().into_inner(), self.slots.greatest());
+        if greatest >= first.midpoint(last) {
+            return None;
+        }
+        self.slots = Slots::of(first..=greatest, self.slots.len(), self.slots.from(first));
+        Some(Page::empty(greatest + 1..=last, self.slots.len()))
+    }
+
     fn valid_bytes(&self) -> usize {
         self.bytes.len - self.outdated
     }
@@ -160,6 +181,8 @@ pub(in crate::store) struct Pages {
     pages: Vec<Page>,
     /// The first key hash of each page. Stored separately so that a search stays in the CPU cache.
     first_key_hashes: Vec<u64>,
+    /// The index of the page that was found last. A write looks up the same key hash several times.
+    last_index: Cell<usize>,
     /// The values that are stored outside the pages, by key hash.
     large_values: BTreeMap<u64, Arc<[u8]>>,
     pub rows: usize,
@@ -192,7 +215,26 @@ impl Pages {
     }
 
     fn index_of(&self, key_hash: u64) -> usize {
-        self.first_key_hashes.partition_point(|first| *first <= key_hash).saturating_sub(1)
+        let is_passed = |first: &u64| *first <= key_hash;
+        let begins_before = |index| self.first_key_hashes.get(index).is_some_and(is_passed);
+        // Both sides are evaluated, because a branch on only one of them cannot be predicted.
+        if !begins_before(self.last_index.get()) | begins_before(self.last_index.get() + 1) {
+            self.last_index.set(self.first_key_hashes.partition_point(is_passed).saturating_sub(1));
+        }
+        self.last_index.get()
+    }
+
+    /// Creates the pages for this many rows, so that they need not be split while they fill. Does nothing if
+    /// there are pages already.
+    pub fn reserve(&mut self, rows: usize) {
+        if !self.pages.is_empty() {
+            return;
+        }
+        let count = (rows / RESERVED_PAGE_ROWS) as u128;
+        let bound = |index: u128| (index << 64) / count;
+        let range = |index| bound(index) as u64..=(bound(index + 1) - 1) as u64;
+        self.pages = (0..count).map(|index| Page::empty(range(index), rows / count as usize)).collect();
+        self.first_key_hashes = self.pages.iter().map(|page| *page.slots.range().start()).collect();
     }
 
     /// Loads the index slot of this key hash into the CPU cache. The returned value has no meaning.
@@ -299,6 +341,13 @@ impl Pages {
     /// Splits the page if it is too large, or compacts it if replaced and removed rows waste too much of it.
     /// A compacted page is merged with the previous page if both are small.
     fn split_or_compact(&mut self, index: usize) {
+        // A joining member receives rows in key hash order, so they crowd into the start of its last page.
+        if self.pages[index].valid_bytes() > ORDERED_PAGE_BYTES
+            && let Some(upper) = self.pages[index].split_off_unused()
+        {
+            self.first_key_hashes.insert(index + 1, *upper.slots.range().start());
+            self.pages.insert(index + 1, upper);
+        }
         let page = &self.pages[index];
         let is_full = page.valid_bytes() > PAGE_BYTES && page.slots.len() > 1;
         if !is_full && page.outdated <= page.bytes.len / OUTDATED_DIVISOR {
@@ -316,5 +365,53 @@ impl Pages {
         };
         self.first_key_hashes.splice(from..=index, pages.iter().map(|page| *page.slots.range().start()));
         self.pages.splice(from..=index, pages);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rng::Rng;
+
+    const ROWS: usize = 2_000;
+
+    fn key_hashes() -> Vec<u64> {
+        let mut rng = Rng::from_number(1);
+        (2..ROWS).map(|_| rng.u64()).chain([0, u64::MAX]).collect()
+    }
+
+    /// Stores a row for each key hash, and checks that all can be read.
+    fn fill(pages: &mut Pages, key_hashes: &[u64]) {
+        for key_hash in key_hashes {
+            let (key, value) = (key_hash.to_le_bytes().into(), Arc::default());
+            let entry = Entry { key, value, version: Version::default(), tombstone: false, ttl_ms: None };
+            pages.put(*key_hash, 0, &entry);
+        }
+        assert!(key_hashes.iter().all(|hash| pages.get(*hash).unwrap().key == hash.to_le_bytes()));
+        assert!(pages.range(0, u64::MAX).map(|row| row.key_hash).is_sorted());
+        assert_eq!(pages.range(0, u64::MAX).count(), pages.rows);
+    }
+
+    #[test]
+    fn rows_in_key_hash_order_fill_pages_without_a_rewrite() {
+        let (mut pages, mut key_hashes) = (Pages::default(), key_hashes());
+        key_hashes.sort_unstable();
+        fill(&mut pages, &key_hashes);
+        // A rewrite would leave a page half full.
+        let sizes: Vec<usize> = pages.pages.iter().map(Page::valid_bytes).collect();
+        assert!(sizes[..sizes.len() - 3].iter().all(|size| *size > ORDERED_PAGE_BYTES), "{sizes:?}");
+        fill(&mut pages, &key_hashes.iter().map(|key_hash| key_hash ^ 1).collect::<Vec<_>>());
+        assert_eq!(pages.rows, 2 * ROWS);
+    }
+
+    #[test]
+    fn reserved_pages_are_not_split_while_they_fill() {
+        let mut pages = Pages::default();
+        pages.reserve(RESERVED_PAGE_ROWS - 1);
+        assert!(pages.pages.is_empty());
+        pages.reserve(ROWS);
+        fill(&mut pages, &key_hashes());
+        pages.reserve(2 * ROWS);
+        assert_eq!((pages.pages.len(), pages.rows), (ROWS / RESERVED_PAGE_ROWS, ROWS));
     }
 }

@@ -45,6 +45,8 @@ pub(super) struct Slots {
     len: usize,
     /// All slots from this index on are empty.
     end: usize,
+    /// No key hash in the table is greater than this one.
+    greatest: u64,
 }
 
 impl Slots {
@@ -54,14 +56,14 @@ impl Slots {
         let scale = ((homes as u128) << 64) / (u128::from(range.end() - range.start()) + 1);
         let mut slots = Vec::with_capacity(homes + OVERFLOW_SLOTS);
         slots.resize(homes, EMPTY);
-        let mut table = Slots { slots, range, homes, scale, len: 0, end: 0 };
+        let mut table = Slots { slots, range, homes, scale, len: 0, end: 0, greatest: 0 };
         sorted.for_each(|(key_hash, offset)| {
             let at = table.home_slot(key_hash).max(table.end);
             match table.slots.get_mut(at) {
                 Some(slot) => *slot = Slot { key_hash, offset },
                 None => table.push(Slot { key_hash, offset }),
             }
-            (table.len, table.end) = (table.len + 1, at + 1);
+            (table.len, table.end, table.greatest) = (table.len + 1, at + 1, key_hash);
         });
         table
     }
@@ -72,6 +74,11 @@ impl Slots {
 
     pub fn range(&self) -> RangeInclusive<u64> {
         self.range.clone()
+    }
+
+    /// An upper bound of the key hashes in the table.
+    pub fn greatest(&self) -> u64 {
+        self.greatest
     }
 
     fn home_slot(&self, key_hash: u64) -> usize {
@@ -101,6 +108,9 @@ impl Slots {
     }
 
     fn find(&self, key_hash: u64) -> Option<(usize, u32)> {
+        if key_hash > self.greatest {
+            return None;
+        }
         let at = self.seek(key_hash);
         self.slots.get(at).filter(|slot| slot.holds(key_hash)).map(|slot| (at, slot.offset))
     }
@@ -126,7 +136,7 @@ impl Slots {
             *self = Slots::of(self.range(), self.len + 1, self.from(0));
             at = self.seek(key_hash);
         }
-        self.len += 1;
+        (self.len, self.greatest) = (self.len + 1, self.greatest.max(key_hash));
         // Shift the larger key hashes up, as far as the next empty slot.
         let mut moving = Slot { key_hash, offset };
         for (index, slot) in self.slots.iter_mut().enumerate().skip(at) {
