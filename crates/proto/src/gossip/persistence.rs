@@ -39,6 +39,11 @@ impl Gossip {
         self.add_capabilities(HAS_STORAGE);
     }
 
+    /// Announces how many entries [`Gossip::restore`] will load, which makes loading them faster.
+    pub fn reserve_entries(&mut self, entries: usize) {
+        self.store.reserve(entries);
+    }
+
     /// Loads rows read from disk, without emitting events. Call it any number of times before
     /// [`Gossip::join`], with rows in any order. The saved generation is not restored here: pass it in
     /// [`crate::Identity`].

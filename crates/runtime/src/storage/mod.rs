@@ -194,10 +194,20 @@ impl DiskStore {
     /// Returns the two rows that a store has at most once: the description of its member, and its sync
     /// history.
     fn singleton_rows(&mut self) -> Result<Vec<Write>, Error> {
+        self.index().map(Index::singleton_rows)
+    }
+
+    /// The number of saved state entries, including tombstones. Blocks.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub(crate) fn entries(&mut self) -> Result<usize, Error> {
+        self.index().map(|index| index.entries)
+    }
+
+    fn index(&mut self) -> Result<&Index, Error> {
         let index = self.take_index().map_err(|failure| failure.at(&self.path))?;
-        let rows = index.singleton_rows();
-        self.index = Some(index);
-        Ok(rows)
+        Ok(self.index.insert(index))
     }
 
     /// Passes all current rows to `chunk` in batches, starting with the row that describes this member.

@@ -152,6 +152,8 @@ pub(super) fn for_each_row(
 /// Tells which rows of a file are current: the last row of each key, unless a later row removes the key.
 pub(super) struct Index {
     singleton_rows: Vec<Write>,
+    /// The number of current rows that are state entries.
+    pub(super) entries: usize,
     /// The sorted file offsets of the rows that a later row replaces or removes.
     superseded: Vec<u64>,
 }
@@ -205,7 +207,7 @@ impl Indexer {
     pub(super) fn finish(mut self) -> Index {
         self.superseded.sort_unstable();
         let singleton_rows = [self.own, self.history].into_iter().flatten().map(|(_, row)| row).collect();
-        Index { singleton_rows, superseded: self.superseded }
+        Index { singleton_rows, entries: self.entries.len(), superseded: self.superseded }
     }
 }
 
