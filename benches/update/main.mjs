@@ -1,5 +1,5 @@
 // `npm run bench:update [-- --members 3,10,30 --runs 3 --peers etcd,redis]`: compares `state.update` as a
-// counter with `get` and `txn` on three etcd servers, and with `INCR` on one Redis server without a replica.
+// counter with `txn` on three etcd servers, and with `INCR` on one Redis server without a replica.
 // Each member or client is a process on loopback with default options. Exits with 1 if a number was returned
 // twice.
 import { nodeCommand } from '../../__test__/support/member-process.mjs'
@@ -14,6 +14,11 @@ import { serverVersion } from '../servers.mjs'
 const MEMBER = nodeCommand(new URL('member.mjs', import.meta.url))
 const PEERS = ['etcd', 'redis']
 const ETCD_SERVERS = 3
+/** The columns of etcd, each with the options of its fleet. */
+const ETCD_COLUMNS = {
+  etcd: { replicas: ETCD_SERVERS },
+  'etcd, batched': { replicas: ETCD_SERVERS, args: ['batched'] },
+}
 const LOAD_MS = 2_000
 /** `everywhere`: all processes call, not only the last one. */
 const LOADS = [
@@ -27,6 +32,7 @@ const { options } = await setUp({ members: integers, runs: integer, peers: someO
 const { members: sizes = [3, 10, 30], runs = 3, peers: wanted = PEERS } = options
 const skipped = await prepare(wanted)
 const peers = wanted.filter((name) => skipped[name] === undefined)
+const peerColumns = peers.flatMap((name) => (name === 'etcd' ? Object.keys(ETCD_COLUMNS) : name))
 
 /** Runs one load, and returns its figures as table rows with one value each. */
 async function measureLoad(fleet, { title, everywhere, ...load }) {
@@ -55,8 +61,8 @@ async function measureLoad(fleet, { title, everywhere, ...load }) {
   ]
 }
 
-async function measure(system, size) {
-  const fleet = await startFleet(system, size, MEMBER, system === 'etcd' ? { replicas: ETCD_SERVERS } : {})
+async function measure(column, size) {
+  const fleet = await startFleet(column in ETCD_COLUMNS ? 'etcd' : column, size, MEMBER, ETCD_COLUMNS[column])
   try {
     await fleet.all('ready', size)
     // The first caller becomes the lock coordinator, so that the last process has to ask another one for its
@@ -73,7 +79,7 @@ async function measure(system, size) {
 
 console.log([machine().text, ...peers.map((name) => `${name} ${serverVersion(name)}`)].join(', '))
 for (const size of sizes) {
-  const systems = ['hearsay', ...(size === sizes[0] ? peers : [])]
+  const systems = ['hearsay', ...(size === sizes[0] ? peerColumns : [])]
   const rows = []
   for (let run = 0; run < runs; run++) {
     for (const system of inTurn(systems, run)) {

@@ -1,4 +1,5 @@
-// One process of `npm run bench:update`. Arguments: `hearsay`, `redis` or `etcd`, its name, and where to connect.
+// One process of `npm run bench:update`. Arguments: `hearsay`, `redis` or `etcd`, its name, where to connect,
+// and for etcd optionally `batched`.
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { createInterface } from 'node:readline'
@@ -6,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { answer } from '../../__test__/support/calls.mjs'
 import { need } from '../messaging/kinds/need.mjs'
 
-const [kind, name, where] = process.argv.slice(2)
+const [kind, name, where, mode] = process.argv.slice(2)
 
 async function hearsay() {
   const { Cluster } = await import('../../dist/index.js')
@@ -35,18 +36,65 @@ async function redis() {
   return { where, ready: () => {}, increment, datagrams: () => 0 }
 }
 
-/** Reads the value, and writes it back in a transaction that fails if another client has changed it since. */
+/** Returns a function that nests the transactions of one turn of the event loop in one request to etcd. */
+function batcher(client) {
+  const waiting = []
+  function flush() {
+    const batch = waiting.splice(0)
+    client.kv.txn({ success: batch.map(({ txn }) => ({ request_txn: txn })) }).then(
+      ({ header, responses }) => {
+        for (const [i, { resolve }] of batch.entries()) resolve({ ...responses[i].response_txn, header })
+      },
+      (error) => {
+        for (const { reject } of batch) reject(error)
+      },
+    )
+  }
+  return (txn) =>
+    new Promise((resolve, reject) => {
+      if (waiting.push({ txn, resolve, reject }) === 1) setImmediate(flush)
+    })
+}
+
+/**
+ * Writes in a transaction that expects the last value that this client saw, and returns the current value if
+ * that has changed. Concurrent calls for one key share a transaction, as they share a round in hearsay.
+ */
 async function etcd() {
   const { Etcd3 } = need('etcd3')
   const client = new Etcd3({ hosts: `127.0.0.1:${where}` })
-  const increment = async (key) => {
-    for (;;) {
-      const [old] = (await client.get(key).exec()).kvs
-      const next = Number(old?.value.toString() ?? 0) + 1
-      const unchanged = client.if(key, 'Mod', '==', old?.mod_revision ?? 0)
-      if ((await unchanged.then(client.put(key).value(next)).commit()).succeeded) return next
-    }
+  const commit = mode === 'batched' ? batcher(client) : (txn) => client.kv.txn(txn)
+  const counters = new Map()
+  async function drain(key, counter) {
+    const { calls } = counter
+    do {
+      // Callers that have just got their result can join the next transaction.
+      await new Promise(process.nextTick)
+      const count = calls.length
+      const { succeeded, header, responses } = await commit({
+        compare: [{ key, target: 'Mod', result: 'Equal', mod_revision: counter.revision }],
+        success: [{ request_put: { key, value: Buffer.from(String(counter.value + count)) } }],
+        failure: [{ request_range: { key } }],
+      })
+      if (succeeded) {
+        counter.revision = header.revision
+        for (const { resolve } of calls.splice(0, count)) resolve(++counter.value)
+      } else {
+        const [current] = responses[0].response_range.kvs
+        counter.revision = current.mod_revision
+        counter.value = Number(current.value.toString())
+      }
+    } while (calls.length > 0)
   }
+  const increment = (key) =>
+    new Promise((resolve, reject) => {
+      if (!counters.has(key)) counters.set(key, { revision: 0, value: 0, calls: [] })
+      const counter = counters.get(key)
+      if (counter.calls.push({ resolve, reject }) > 1) return
+      drain(Buffer.from(key), counter).catch((error) => {
+        for (const call of counter.calls.splice(0)) call.reject(error)
+      })
+    })
   return { where, ready: () => client.get('ready'), increment, datagrams: () => 0 }
 }
 
