@@ -1,8 +1,8 @@
 // One process of `npm run bench:cache`: a member of hearsay with a cache, or a client of Redis. Arguments: kind, name, where to join. It
 // carries out the orders of its parent, and answers with the measured times.
-import { createRequire } from 'node:module'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer } from '../../__test__/support/calls.mjs'
+import { need } from '../messaging/kinds/need.mjs'
 
 const [kind, name, where] = process.argv.slice(2)
 const TTL_MS = 600_000
@@ -55,27 +55,54 @@ async function hearsay() {
   }
 }
 
+/**
+ * The same calls for Redis. `get` uses client-side caching, in which the server reports changes of the keys
+ * that a client has read. A slow load takes a lock, so that only one process runs it.
+ */
 async function redis() {
-  const require = createRequire(new URL('../peers/node/package.json', import.meta.url))
-  const { Redis } = require('ioredis')
-  const client = new Redis(Number(where))
-  const set = (key, value) => client.set(key, JSON.stringify(value), 'PX', TTL_MS)
-  const reader = (load) => async (key) => {
-    const found = await client.get(key)
-    if (found !== null) return JSON.parse(found)
-    const value = await load(key)
-    await set(key, value)
-    return value
+  const Redis = need('ioredis')
+  const connect = (options) => new Redis(Number(where), { protocol: 2, ...options })
+  // Pipelining speeds up concurrent calls, but delays sequential ones.
+  const [client, tracked] = [connect({ enableAutoPipelining: true }), connect({ enableAutoPipelining: true })]
+  const [sequential, invalidations] = [connect(), connect()]
+  const copies = new Map()
+  let fromMemory = 0
+  await tracked.client('TRACKING', 'ON', 'REDIRECT', await invalidations.client('ID'))
+  await invalidations.subscribe('__redis__:invalidate')
+  invalidations.on('messageBuffer', (_, keys) => {
+    for (const key of keys) copies.delete(String(key))
+  })
+  const set = (key, value, through = client) => through.set(key, JSON.stringify(value), 'PX', TTL_MS)
+  const readText = async (key, through) => {
+    const found = await through.get(key)
+    if (found !== null) return found
+    const text = JSON.stringify(load(key))
+    await client.set(key, text, 'PX', TTL_MS)
+    return text
   }
   return {
     where,
     full: () => client.ping(),
-    get: reader(load),
-    getSlowly: reader(slowly),
-    getFar: reader(load),
+    async get(key) {
+      if (copies.has(key)) fromMemory++
+      else copies.set(key, readText(key, tracked))
+      return JSON.parse(await copies.get(key))
+    },
+    async getSlowly(key) {
+      for (;;) {
+        const found = await sequential.get(key)
+        if (found !== null) return JSON.parse(found)
+        if ((await sequential.set(`loading ${key}`, name, 'PX', TTL_MS, 'NX')) !== null) break
+        await sleep(1)
+      }
+      const value = await slowly(key)
+      await set(key, value, sequential)
+      return value
+    },
+    getFar: async (key) => JSON.parse(await readText(key, client)),
     set: (key) => set(key, sample(key)),
-    delete: (key) => client.del(key),
-    fromMemory: () => 0,
+    delete: (key) => sequential.del(key),
+    fromMemory: () => fromMemory,
     async bytes() {
       if (name !== 'p0') return 0
       return Number(/used_memory:(\d+)/.exec(await client.info('memory'))?.[1])
