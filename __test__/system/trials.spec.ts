@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { drawPlan, KINDS } from './trials/plan.js'
 import { install, obstacle, runSandboxed } from './trials/sandbox.js'
+import { isSeed, roundTripMs, skewMs, type Topology, type Trait, wholePods } from './trials/topology.js'
 
 const why = obstacle()
 if (why !== undefined) console.log(`the whole-system test is skipped: ${why}`)
@@ -22,6 +23,38 @@ test('a seed determines its plan, and the plans of 300 seeds have every kind of 
   t.true(plans.some(({ episodes }) => episodes.length === 0))
 })
 
+test('the plans of 300 seeds have every trait, and stay within what the manual allows', (t) => {
+  const has: Record<Trait, (topology: Topology) => boolean> = {
+    mixed: ({ older }) => older.length > 0,
+    delay: (topology) => roundTripMs(topology) > 350,
+    large: ({ hosts }) => hosts.length === 12,
+    workers: (topology) => topology.pods.some((pod, slot) => pod !== slot && isSeed(topology, slot)),
+    zones: ({ zones }) => zones === 3,
+    function: ({ seedsBy }) => seedsBy === 'function',
+    dns: ({ seedsBy }) => seedsBy === 'dns',
+    local: ({ profile }) => profile === 'local',
+    wan: ({ profile }) => profile === 'wan',
+    skew: (topology) => skewMs(topology) === 9_000,
+    lockless: ({ locks }) => !locks,
+    web: ({ web }) => web,
+  }
+  const plans = Array.from({ length: 300 }, (_, seed) => drawPlan(seed))
+  for (const [trait, isIn] of Object.entries(has))
+    t.true(
+      plans.some(({ topology }) => isIn(topology)),
+      trait,
+    )
+  for (const { seed, topology, episodes } of plans) {
+    const { hosts, older } = topology
+    t.true(hosts.length <= 12 && older.length < hosts.length && skewMs(topology) < 10_000, `seed ${seed}`)
+    t.true(roundTripMs(topology) <= (older.length > 0 ? 200 : 400), `seed ${seed}`)
+    for (const { kind, slots } of episodes.flatMap((episode) => Object.values(episode)))
+      if (['partition', 'link', 'loss', 'disk', 'host', 'lost'].includes(kind))
+        t.is(wholePods(topology, slots).length, slots.length, `seed ${seed}: ${kind} splits no pod`)
+  }
+  t.throws(() => drawPlan(7, { traits: ['local', 'wan'] }), { message: /no cluster can have/ })
+})
+
 sandboxed(
   'all features keep their guarantees together through crashes, deployments, pauses and partitions',
   async (t) => {
@@ -32,11 +65,11 @@ sandboxed(
     const directory = join(root, 'run')
     mkdirSync(directory)
     const [seed, kinds] = [5924, ['rolling', 'seeds', 'all', 'pause', 'partition']]
-    const plan = drawPlan(seed, { kinds, episodes: kinds.length })
-    const command = `npm run test:system -- whole --seed ${seed} --faults ${kinds} --episodes ${kinds.length}`
+    const plan = drawPlan(seed, { kinds, traits: [], episodes: kinds.length })
+    const command = `npm run test:system -- whole --seed ${seed} --traits none --faults ${kinds} --episodes ${kinds.length}`
     const { violations, checked, lines } = await runSandboxed({
       plan,
-      program: await install(root),
+      programs: { current: await install(root) },
       directory,
       command,
     })
@@ -53,6 +86,9 @@ sandboxed(
       'broadcast',
       'request',
       'Cache',
+      'ring',
+      'spread',
+      'Visibility of an update',
     ]
     t.deepEqual(
       guarantees.filter((guarantee) => !checked[guarantee]),

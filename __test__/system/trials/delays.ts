@@ -59,7 +59,8 @@ export class DelayMeter {
       waited.push({ ms: Math.max(0, end - start - SAMPLE_MS), turns: 1 })
       const ms = Math.min(end - start, Math.max(0, ...waited.map((each) => each.ms - each.turns * USUAL_MS)))
       const isPause = waited.some((each) => each.ms >= PAUSE_MS && each.turns <= PAUSE_TURNS)
-      this.delays.push({ start, end, ms, isPause })
+      const queuedMs = Math.max(...waited.map((each) => each.ms))
+      this.delays.push({ start, end, ms, queuedMs, isPause })
       start = end
       before = after
     }, SAMPLE_MS)

@@ -1,12 +1,15 @@
 // The features whose availability is checked, for the members and the checkers alike.
 import type { Call } from './history.js'
-
-/** After a fault, every feature must work and the state must converge within this time. */
-export const RECOVERY_MS = 30_000
+import type { Topology } from './topology.js'
 
 /**
- * Each member must complete these operations again and again. `lead` needs only one member, and `flush` needs
- * `storage`.
+ * After a fault, every feature must work and the state must converge within this time. The profile `wan`
+ * doubles the leases and the time to detect a failure.
+ */
+export const recoveryMs = ({ profile }: Topology): number => (profile === 'wan' ? 60_000 : 30_000)
+
+/**
+ * Each member must complete these operations again and again. `lead` needs only one member.
  */
 export const FEATURES = [
   'set',
@@ -23,6 +26,15 @@ export const FEATURES = [
 ] as const
 
 export type Feature = (typeof FEATURES)[number]
+
+const NEED_LOCKS: Feature[] = ['update', 'create', 'lock', 'lead']
+
+/** The features that the application uses in this topology. */
+export const featuresOf = ({ storage, locks }: Topology): Feature[] =>
+  FEATURES.filter((feature) => (storage || feature !== 'flush') && (locks || !NEED_LOCKS.includes(feature)))
+
+/** The TTL of a session. */
+export const SESSION_MS = 90_000
 
 /** The key that all members update. The other keys are updated too rarely to measure availability. */
 export const HOT_KEY = 'orders/hot'

@@ -1,7 +1,8 @@
 // What a run records: the calls of the members, and what was done to them. Times are milliseconds of one
 // monotonic clock that all processes share.
 import { readFileSync } from 'node:fs'
-import type { Kind, Topology } from './plan.js'
+import type { Kind } from './plan.js'
+import type { Topology } from './topology.js'
 
 export const now = (): number => Number(process.hrtime.bigint() / 1_000n) / 1_000
 
@@ -38,7 +39,9 @@ export interface Call extends Span {
   ttlMs?: number | undefined
   found?: boolean
   tag?: string
+  /** The IDs of the members that the caller considered live throughout the call. */
   sees?: string[]
+  items?: string[]
   n?: number
   of?: number
   from?: string
@@ -65,6 +68,12 @@ export interface Answer {
 export interface Run extends Span {
   id: string
   slot: number
+  /** The ID by which other members list this process. */
+  memberId?: string
+  /** Whether it runs the previous release beside members of this one. */
+  isOlder?: boolean
+  /** Whether its storage directory may be another than that of the slot's previous process. */
+  hasOtherDisk?: boolean
   readyAt?: number
   /** When it was told to leave, or killed. */
   stoppedAt: number
@@ -74,16 +83,19 @@ export interface Run extends Span {
 
 /**
  * A fault as it was injected. `reconfigure` is a rolling update that changes a limit, `operator` is manual
- * recovery, and `starved` a time in which the machine hardly ran a process.
+ * recovery, and `starved` a time in which the machine hardly ran a process. `unresolved` is the time from a
+ * member's start until the DNS outage is over.
  */
 export interface Injected extends Span {
-  kind: Kind | 'reconfigure' | 'operator' | 'starved'
+  kind: Kind | 'reconfigure' | 'operator' | 'starved' | 'unresolved'
   slots: number[]
 }
 
 /** A time in which a process waited `ms` for a CPU. */
 export interface Delay extends Span {
   ms: number
+  /** The wait including the ordinary latency before each turn on a CPU. */
+  queuedMs: number
   /** Whether it hardly ran at all, rather than slowly. */
   isPause: boolean
 }

@@ -1,17 +1,20 @@
 // Injects the faults of a plan, and logs when each began and was over.
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DelayMeter } from './delays.js'
-import { RECOVERY_MS } from './features.js'
-import type { Fleet, Member } from './fleet.js'
+import { recoveryMs } from './features.js'
+import { type Fleet, keyOf, type Member } from './fleet.js'
 import { type Injected, now } from './history.js'
 import type { Machines } from './machines.js'
-import { type Episode, type Fault, slotsOf } from './plan.js'
+import type { Episode, Fault } from './plan.js'
+import { siblingsOf, slotsOf, wholePods } from './topology.js'
 
-/**
- * How long a condition outlasts the other faults: long enough to notice a feature that does not recover
- * beside it.
- */
-const HOLD_MS = RECOVERY_MS + 9_000
+/** A condition outlasts the other faults by the recovery time and this time, to notice a feature that does not recover. */
+const HOLD_MS = 9_000
+/** The longest pause between two lookups of a member that is alone. */
+const LOOKUP_MS = { address: 0, dns: 10_000, function: 30_000 }
+/** The time between two rounds of a key rotation. */
+const ROUND_MS = 1_500
 /** The period of a container's CPU quota. */
 const CPU_PERIOD_MS = 100
 /** The room that a lowered limit leaves. */
@@ -24,9 +27,13 @@ export class Nemesis {
   readonly #fleet: Fleet
   readonly #machines: Machines
   readonly #meter: DelayMeter
+  readonly #directory: string
   readonly #paused = new Set<Member>()
+  #rotations = 0
 
-  constructor(fleet: Fleet, machines: Machines, meter: DelayMeter) {
+  /** `directory` takes the backups. */
+  constructor(fleet: Fleet, machines: Machines, meter: DelayMeter, directory: string) {
+    this.#directory = directory
     this.#fleet = fleet
     this.#machines = machines
     this.#meter = meter
@@ -51,7 +58,8 @@ export class Nemesis {
       const undo = await this.#impose(condition)
       await sleep(3_000)
       await events()
-      await this.#meter.until(HOLD_MS, async () => false, 2 * HOLD_MS)
+      const holdMs = recoveryMs(this.#fleet.topology) + HOLD_MS
+      await this.#meter.until(holdMs, async () => false, 2 * holdMs)
       await undo()
     })
   }
@@ -59,6 +67,9 @@ export class Nemesis {
   /** The documented manual recovery: one `hearsay recover`, on any member, and the `force-leave` it advises. */
   operate(): Promise<void> {
     return this.#logged({ kind: 'operator', slots: slotsOf(this.#fleet.topology) }, async () => {
+      // The command changes nothing while older members are live.
+      const older = [...this.#fleet.older]
+      await this.#roll({ slots: older, graceful: true, upgrades: true })
       await this.#fleet.at(0).process.call('recoverQuorum')
       for (const { process } of this.#fleet.all) await process.call('giveUpDirectories')
     })
@@ -98,24 +109,51 @@ export class Nemesis {
     } else await this.#restart(fault, starting)
   }
 
-  async #restart({ kind, slots, order = slots, ms = 0, gapMs = 0, graceful }: Fault, starting: () => void) {
+  async #restart(fault: Fault, starting: () => void): Promise<void> {
+    const { kind, slots, order = slots, ms = 0, gapMs = 0, graceful, votersFirst } = fault
     const fleet = this.#fleet
-    const staggered = (all: number[], gap: number, act: (slot: number) => Promise<unknown>) =>
-      Promise.all(all.map((slot, n) => sleep(n * gap).then(() => act(slot))))
-    const boot = kind === 'host' ? this.#machines.powerOff(slots) : undefined
+    const voters = votersFirst ? await this.#voters() : undefined
+    const staggered = (all: number[], gap: number, act: (slot: number) => Promise<unknown>) => {
+      const turnOf = (slot: number, n: number) => (voters === undefined ? n : voters.includes(slot) ? 0 : 1)
+      return Promise.all(all.map((slot, n) => sleep(turnOf(slot, n) * gap).then(() => act(slot))))
+    }
+    const boot = kind === 'host' || kind === 'lost' ? this.#machines.powerOff(slots) : undefined
     await staggered(slots, gapMs, (slot) => fleet.stop(slot, graceful ? 'left' : 'killed'))
+    if (kind === 'lost') {
+      // The replacements run on new hosts, which have the boot IDs that `powerOff` has drawn.
+      this.#machines.eraseDisks(slots)
+      for (const slot of slots) fleet.erased.add(slot)
+    }
+    this.#upgrade(fault)
     await Promise.all([sleep(ms), ...slots.map((slot) => fleet.load(slot))])
     boot?.()
+    await fleet.move(slots)
     await staggered(order, kind === 'all' ? gapMs : 0, (slot) => fleet.start(slot).then(starting))
   }
 
+  async #voters(): Promise<number[]> {
+    const names = await this.#fleet.at(0).process.call('voters')
+    return this.#fleet.all.filter(({ name }) => names.includes(name)).map(({ run }) => run.slot)
+  }
+
+  /** Only whole pods are upgraded, because an older worker cannot open the directory of an upgraded one. */
+  #upgrade({ slots, upgrades }: Omit<Fault, 'kind'>): void {
+    if (!upgrades) return
+    const { topology, older } = this.#fleet
+    for (const slot of slots)
+      if (siblingsOf(topology, slot).every((other) => slots.includes(other))) older.delete(slot)
+  }
+
   /** Replaces one member at a time. Like a rolling update, it waits for each new member, but not forever. */
-  async #roll({ slots, graceful, gapMs = 1_000 }: Omit<Fault, 'kind'>, starting = () => {}): Promise<void> {
+  async #roll(fault: Omit<Fault, 'kind'>, starting = () => {}): Promise<void> {
+    const { slots, graceful, gapMs = 1_000 } = fault
     const fleet = this.#fleet
+    this.#upgrade(fault)
     for (const slot of slots) {
       await fleet.load(slot)
       await fleet.stop(slot, graceful ? 'left' : 'killed')
       await sleep(500)
+      await fleet.move([slot])
       await fleet.start(slot)
       starting()
       const { run, process } = fleet.at(slot)
@@ -127,7 +165,7 @@ export class Nemesis {
           view?.present?.split(',').length === members.length
         )
       }
-      await this.#meter.until(RECOVERY_MS / 2, hasJoined)
+      await this.#meter.until(recoveryMs(fleet.topology) / 2, hasJoined)
       await sleep(gapMs)
     }
   }
@@ -152,7 +190,24 @@ export class Nemesis {
     const free = () => Promise.all(fleet.all.map(({ process }) => process.call('free')))
     switch (kind) {
       case 'link':
-        return machines.cut([first], slots.slice(1))
+        return machines.cut(
+          [first],
+          slots.filter((slot) => !wholePods(fleet.topology, [first]).includes(slot)),
+        )
+      case 'dns':
+        await machines.setDnsDown(true)
+        return async () => {
+          await machines.setDnsDown(false)
+          const haveMet = async () =>
+            (await Promise.all(fleet.all.map(({ process }) => process.call('size')))).every(
+              (size) => size >= slots.length,
+            )
+          await this.#meter.until(LOOKUP_MS[fleet.topology.seedsBy], haveMet)
+        }
+      case 'rotation':
+        return repeat(() => this.#rotateKeys())
+      case 'backup':
+        return this.#backUp()
       case 'loss':
         return machines.lose(slots, amount)
       case 'cpu':
@@ -194,23 +249,50 @@ export class Nemesis {
     }
   }
 
+  /** Replaces the encryption key in three rounds. */
+  async #rotateKeys(): Promise<void> {
+    const [old, fresh] = [keyOf(this.#rotations), keyOf(++this.#rotations)]
+    for (const keys of [[old, fresh], [fresh, old], [fresh]]) {
+      await this.#fleet.rotateKeys(keys)
+      await sleep(ROUND_MS)
+    }
+  }
+
+  /** Takes a backup and then damages some data. Returns a function that restores that data on another member. */
+  async #backUp(): Promise<Undo> {
+    const name = `backup-${this.log.length}`
+    const file = join(this.#directory, name)
+    const upgraded = () => this.#fleet.all.filter(({ run }) => !run.isOlder)
+    const hasBackup = await upgraded().at(0)?.process.call('backUp', name, file)
+    return async () => {
+      if (!hasBackup) return
+      await upgraded().at(-1)?.process.call('restore', name, file)
+      await Promise.all(this.#fleet.all.map(({ process }) => process.call('readArchive', name)))
+    }
+  }
+
   /** Lets a process run for only a part of each period, as a container's CPU quota does. */
   #throttle(slot: number, percent: number): Undo {
-    let isOver = false
-    const cycle = async () => {
-      while (!isOver) {
-        const member = this.#fleet.members.get(slot)
-        member?.process.child.kill('SIGSTOP')
-        await sleep((CPU_PERIOD_MS * (100 - percent)) / 100)
-        if (member !== undefined && !this.#paused.has(member)) member.process.child.kill('SIGCONT')
-        await sleep((CPU_PERIOD_MS * percent) / 100)
-      }
-    }
-    const cycling = cycle()
-    return () => {
-      isOver = true
-      return cycling
-    }
+    return repeat(async () => {
+      const member = this.#fleet.members.get(slot)
+      member?.process.child.kill('SIGSTOP')
+      await sleep((CPU_PERIOD_MS * (100 - percent)) / 100)
+      if (member !== undefined && !this.#paused.has(member)) member.process.child.kill('SIGCONT')
+      await sleep((CPU_PERIOD_MS * percent) / 100)
+    })
+  }
+}
+
+/** Calls `act` again and again. The returned function stops that, and resolves when the last call has finished. */
+function repeat(act: () => Promise<void>): Undo {
+  let isOver = false
+  const cycle = async () => {
+    while (!isOver) await act()
+  }
+  const cycling = cycle()
+  return () => {
+    isOver = true
+    return cycling
   }
 }
 

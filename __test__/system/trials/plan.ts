@@ -1,35 +1,33 @@
 // Draws the topology and the faults of one run from its seed. Each run uses only a few kinds of fault (swarm
 // testing).
-import { seeded } from '../../support/seeded.js'
+import { Dice } from './dice.js'
+import {
+  addTraits,
+  drawPlain,
+  hostCount,
+  isSeed,
+  podsOf,
+  slotsOf,
+  type Topology,
+  TRAITS,
+  wholePods,
+  zoneOf,
+} from './topology.js'
 
 /** Faults that stop members and start them again. */
-export const RESTARTS = ['crash', 'host', 'rolling', 'seeds', 'all', 'scale'] as const
+export const RESTARTS = ['crash', 'host', 'rolling', 'seeds', 'all', 'scale', 'lost'] as const
 /** Faults that last seconds. */
 export const DISRUPTIONS = ['partition', 'pause', 'block'] as const
 /** Faults that leave members without room for new keys. */
 export const LIMITS = ['entries', 'bytes', 'memory'] as const
+/** Faults and procedures that by themselves may disturb no running member. */
+export const HARMLESS = ['dns', 'rotation', 'backup'] as const
 /** Faults that last longer than the recovery time, while other faults come and go. */
-export const CONDITIONS = [...LIMITS, 'disk', 'quota', 'link', 'loss', 'cpu', 'flood'] as const
+export const CONDITIONS = [...LIMITS, 'disk', 'quota', 'link', 'loss', 'cpu', 'flood', ...HARMLESS] as const
 /** `interrupt` adds a second fault during the join or the repair that follows the first. */
 export const KINDS = [...RESTARTS, ...DISRUPTIONS, ...CONDITIONS, 'interrupt'] as const
 
 export type Kind = Exclude<(typeof KINDS)[number], 'interrupt'>
-
-/** A slot is a place for one member at a time, with a network interface and a disk. */
-export interface Topology {
-  /** The host of each slot. */
-  hosts: number[]
-  /** The first slots are the seeds. */
-  seeds: number
-  /** Whether a restarted member gets a new name and, unless it is a seed, a new address. */
-  newAddresses: boolean
-  storage: boolean
-  keys: boolean
-  /** Size of the state, besides the keys that the application writes. */
-  megabytes: number
-  /** Calls on the shared state, per member and second. */
-  rate: number
-}
 
 export interface Fault {
   kind: Kind
@@ -45,6 +43,10 @@ export interface Fault {
   gapMs?: number
   /** The order in which members start again. */
   order?: number[]
+  /** Whether the current voters stop together and start together, `gapMs` before the other members. */
+  votersFirst?: boolean
+  /** Whether older members return with this release. */
+  upgrades?: boolean
   /** Writes per second for `flood`, percent of packets for `loss`, percent of time running for `cpu`. */
   amount?: number
 }
@@ -66,76 +68,55 @@ export interface Plan {
 export interface PlanOptions {
   /** The kinds of fault to use instead of drawn ones. */
   kinds?: readonly string[] | undefined
+  /** The traits to use instead of drawn ones. */
+  traits?: readonly string[] | undefined
+  /** The traits and kinds of fault that are never drawn. */
+  without?: readonly string[]
   episodes?: number | undefined
 }
 
 export const isAmong = (kinds: readonly string[], kind: string): boolean => kinds.includes(kind)
 
-export const slotsOf = ({ hosts }: Topology): number[] => hosts.map((_, slot) => slot)
-
-class Dice {
-  readonly #next: () => number
-
-  constructor(seed: number) {
-    this.#next = seeded(seed)
-  }
-
-  chance(probability: number): boolean {
-    return this.#next() < probability
-  }
-
-  between(least: number, most: number): number {
-    return least + Math.floor(this.#next() * (most - least + 1))
-  }
-
-  pick<T>(items: readonly T[]): T {
-    return items[this.between(0, items.length - 1)] as T
-  }
-
-  /** Up to `count` different items, in random order. */
-  some<T>(items: readonly T[], count = items.length): T[] {
-    const left = [...items]
-    const length = Math.min(count, left.length)
-    return Array.from({ length }, () => left.splice(this.between(0, left.length - 1), 1)[0] as T)
-  }
-}
-
-function drawTopology(dice: Dice): Topology {
-  const members = dice.pick([2, 3, 3, 3, 4, 4, 5, 5, 6])
-  const hosts = Math.min(members, dice.pick([1, 2, 3, 3, 6]))
-  const slots = Array.from({ length: members }, (_, n) => (n < hosts ? n : dice.between(0, hosts - 1)))
-  return {
-    hosts: dice.some(slots),
-    seeds: Math.min(members, dice.pick([1, 2, 3, 3, 3, 6])),
-    newAddresses: dice.chance(0.4),
-    storage: dice.chance(0.6),
-    keys: dice.chance(0.5),
-    megabytes: dice.pick([0, 2, 60]),
-    rate: dice.pick([8, 12, 25]),
-  }
+/** The slots of one host, or of one zone. */
+function drawDomain(topology: Topology, dice: Dice): number[] {
+  const { hosts, zones } = topology
+  const host = dice.pick(hosts)
+  const isZone = zones > 0 && dice.chance(0.6)
+  return slotsOf(topology).filter((slot) =>
+    isZone ? zoneOf(topology, slot) === host % zones : hosts[slot] === host,
+  )
 }
 
 function drawFault(kind: Kind, topology: Topology, dice: Dice): Fault {
   const all = slotsOf(topology)
+  const pods = podsOf(topology)
+  const whole = (slots: number[]) => wholePods(topology, slots)
   const one = dice.some(all, 1)
   const graceful = dice.chance(0.5)
   const downtime = dice.chance(0.12) ? dice.between(40_000, 90_000) : dice.between(1_000, 8_000)
   switch (kind) {
-    case 'crash':
-      return { kind, slots: dice.some(all, dice.between(1, all.length - 1)), ms: dice.between(0, 6_000) }
-    case 'host': {
-      const host = dice.pick(topology.hosts)
-      return {
-        kind,
-        slots: all.filter((slot) => topology.hosts[slot] === host),
-        ms: dice.pick([8_000, 45_000]),
-      }
+    case 'crash': {
+      const isByPod = pods.length < all.length && dice.chance(0.7)
+      const among = isByPod ? pods : all
+      const slots = dice.some(among, dice.between(1, among.length - 1))
+      return { kind, slots: isByPod ? whole(slots) : slots, ms: dice.between(0, 6_000) }
+    }
+    case 'host':
+      return { kind, slots: drawDomain(topology, dice), ms: dice.pick([8_000, 45_000]) }
+    case 'lost': {
+      const hosts = dice.some([...new Set(topology.hosts)], dice.between(1, hostCount(topology) - 1))
+      const slots = dice.chance(0.5)
+        ? drawDomain(topology, dice)
+        : all.filter((slot) => hosts.includes(topology.hosts[slot] as number))
+      return { kind, slots, ms: dice.pick([8_000, 20_000, 45_000]) }
     }
     case 'rolling':
       return { kind, slots: dice.some(all), graceful, gapMs: dice.between(1_000, 3_000) }
     case 'seeds':
-      return { kind, slots: all.slice(0, topology.seeds), graceful, ms: downtime }
+      return { kind, slots: all.filter((slot) => isSeed(topology, slot)), graceful, ms: downtime }
     case 'all': {
+      if (all.length > 5 && dice.chance(0.6))
+        return { kind, slots: all, votersFirst: true, graceful, gapMs: 15_000, ms: downtime }
       const gapMs = dice.pick([0, 2_000, 7_000, 7_000])
       const slots = dice.some(all)
       return { kind, slots, order: dice.chance(0.5) ? slots : dice.some(all), graceful, gapMs, ms: downtime }
@@ -151,7 +132,7 @@ function drawFault(kind: Kind, topology: Topology, dice: Dice): Fault {
     case 'partition':
       return {
         kind,
-        slots: dice.some(all, dice.between(1, all.length >> 1)),
+        slots: whole(dice.some(pods, dice.between(1, pods.length >> 1))),
         ms: dice.pick([2_000, 12_000, 20_000, 40_000]),
       }
     case 'pause':
@@ -159,15 +140,20 @@ function drawFault(kind: Kind, topology: Topology, dice: Dice): Fault {
     case 'block':
       return { kind, slots: one, ms: dice.between(500, 10_000) }
     case 'link':
-      return { kind, slots: dice.some(all, 2) }
+      return { kind, slots: whole(dice.some(pods, 2)) }
     case 'loss':
-      return { kind, slots: dice.chance(0.5) ? one : all, amount: dice.pick([2, 10, 25]) }
+      return { kind, slots: dice.chance(0.5) ? whole(one) : all, amount: dice.pick([2, 10, 25]) }
     case 'cpu':
       return { kind, slots: one, amount: dice.pick([10, 30]) }
     case 'flood':
       return { kind, slots: one, amount: dice.pick([5_000, 15_000, 20_000]) }
     case 'quota':
+    case 'dns':
+    case 'rotation':
+    case 'backup':
       return { kind, slots: all }
+    case 'disk':
+      return { kind, slots: dice.chance(0.4) ? whole(one) : all }
     default:
       return { kind, slots: dice.chance(kind === 'memory' ? 0.75 : 0.4) ? one : all }
   }
@@ -180,33 +166,82 @@ function drawInterrupt(event: Fault, topology: Topology, dice: Dice): Fault & { 
   const kind =
     spared.length === 0 ? 'partition' : dice.pick(['pause', 'pause', 'partition', 'crash'] as const)
   const ms = kind === 'crash' ? dice.between(0, 6_000) : dice.pick([6_000, 25_000, 25_000])
-  return { kind, slots: dice.some(spared.length === 0 ? all : spared, 1), ms, afterMs: dice.between(0, 400) }
+  const one = dice.some(spared.length === 0 ? all : spared, 1)
+  return {
+    kind,
+    slots: kind === 'partition' ? wholePods(topology, one) : one,
+    ms,
+    afterMs: dice.between(0, 400),
+  }
 }
 
-function fits(kind: string, { hosts, storage }: Topology): boolean {
-  if (kind === 'disk') return storage
-  if (kind === 'host') return new Set(hosts).size > 1
-  return kind !== 'link' || hosts.length > 2
+function fits(kind: string, topology: Topology): boolean {
+  const { storage, keys, seedsBy, delaysMs, older, profile } = topology
+  // The delayed links cannot carry bulk writes, and neither can older members with the profile `wan`.
+  const isNarrow = delaysMs.length > 0 || (older.length > 0 && profile === 'wan')
+  switch (kind) {
+    case 'disk':
+      return storage && !isNarrow
+    case 'flood':
+      return !isNarrow
+    case 'host':
+    case 'lost':
+      return hostCount(topology) > 1
+    case 'link':
+      return podsOf(topology).length > 2
+    case 'dns':
+      return seedsBy !== 'address'
+    case 'rotation':
+      return keys
+    default:
+      return true
+  }
+}
+
+/** The faults that put the traits of this topology to the test. */
+function suitedTo({ hosts, zones, seedsBy, locks, profile, web }: Topology): string[] {
+  return [
+    ...(seedsBy === 'address' ? [] : ['dns']),
+    ...(seedsBy === 'address' && locks ? [] : ['seeds']),
+    ...(hosts.length > 5 ? ['all'] : []),
+    ...(zones > 0 ? ['lost'] : []),
+    ...(web && profile === 'wan' ? ['flood'] : []),
+  ]
 }
 
 function drawKinds(topology: Topology, dice: Dice): string[] {
   if (dice.chance(0.05)) return []
   const fitting = (kinds: readonly string[]) => kinds.filter((kind) => fits(kind, topology))
-  return [
+  const kinds = [
+    ...fitting(suitedTo(topology)).filter(() => dice.chance(0.5)),
     ...dice.some(fitting(RESTARTS), dice.between(1, 2)),
     ...(dice.chance(0.5) ? ['partition'] : []),
     ...dice.some(['pause', 'block'], dice.between(0, 1)),
     ...dice.some(fitting(CONDITIONS), dice.between(0, 3)),
     ...(dice.chance(0.5) ? ['interrupt'] : []),
   ]
+  return [...new Set(kinds)]
 }
 
-/** The same seed and options always give the same plan. */
+/** Far more than the draws that any possible combination of traits and faults needs. */
+const DRAWS_MAX = 10_000
+
+function drawTopology(seed: number, dice: Dice, { kinds, traits, without = [] }: PlanOptions): Topology {
+  // Traits have their own dice, so that a seed keeps its plain cluster whichever traits it gets.
+  const traitDice = new Dice(~seed)
+  const possible = TRAITS.filter((trait) => !without.includes(trait))
+  for (let draws = 0; draws < DRAWS_MAX; draws++) {
+    const topology = addTraits(drawPlain(dice), traitDice, possible, traits)
+    if (topology !== undefined && (kinds ?? []).every((kind) => fits(kind, topology))) return topology
+  }
+  throw new Error('no cluster can have all of these traits and faults')
+}
+
+/** The same seed and options always give the same plan. Throws if the options contradict each other. */
 export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
   const dice = new Dice(seed)
-  let topology = drawTopology(dice)
-  while (options.kinds?.some((kind) => !fits(kind, topology))) topology = drawTopology(dice)
-  const kinds = options.kinds ?? drawKinds(topology, dice)
+  const topology = drawTopology(seed, dice, options)
+  const kinds = options.kinds ?? drawKinds(topology, dice).filter((kind) => !options.without?.includes(kind))
   const among = (...groups: (readonly string[])[]) =>
     dice.some(kinds.filter((kind): kind is Kind => isAmong(groups.flat(), kind)))
   const [events, conditions] = [among(RESTARTS, DISRUPTIONS), among(CONDITIONS)]
@@ -218,6 +253,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
     const event = events[n % events.length]
     if (event === undefined || (condition !== undefined && dice.chance(0.15))) return episode
     episode.event = drawFault(event, topology, dice)
+    if (topology.older.length > 0 && isAmong(RESTARTS, event)) episode.event.upgrades = dice.chance(0.5)
     if (kinds.includes('interrupt') && dice.chance(0.7))
       episode.interrupt = drawInterrupt(episode.event, topology, dice)
     return episode
@@ -227,6 +263,7 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
 
 const fields = (of: object): string =>
   Object.entries(of)
+    .filter(([, value]) => `${value}` !== '')
     .map(([name, value]) => `${name}=${value}`)
     .join(' ')
 

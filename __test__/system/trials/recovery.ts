@@ -1,6 +1,6 @@
 // Waits until the running members have recovered, while the application continues.
 import type { DelayMeter } from './delays.js'
-import { FEATURES, RECOVERY_MS } from './features.js'
+import { featuresOf, recoveryMs } from './features.js'
 import type { Fleet, Member } from './fleet.js'
 import { now } from './history.js'
 
@@ -18,19 +18,20 @@ async function defects(fleet: Fleet, since: number): Promise<string[]> {
     .map(({ run }) => `present/${run.id}`)
     .sort()
     .join()
+  const features = featuresOf(fleet.topology)
   const all = await Promise.all(members.map(({ process }) => process.call('status')))
   const found = new Set<string>()
-  for (const [n, { members: seen, worked, view }] of all.entries()) {
+  for (const [n, { members: seen, ring, worked, view }] of all.entries()) {
     const { id } = (members[n] as Member).run
     if (seen.join() !== names) found.add(`${id} has a wrong member list`)
+    if (ring.join() !== names) found.add(`${id} has a wrong ring`)
     if (view === undefined) found.add(`${id} is not ready`)
     else if (view.present !== present) found.add(`${id} has wrong ephemeral keys`)
-    for (const feature of FEATURES) {
-      if (feature === 'lead' || (feature === 'flush' && !fleet.topology.storage)) continue
-      if ((worked[feature] ?? 0) < since) found.add(`${id} has no '${feature}'`)
-    }
+    for (const feature of features)
+      if (feature !== 'lead' && (worked[feature] ?? 0) < since) found.add(`${id} has no '${feature}'`)
   }
-  if (all.every(({ worked }) => (worked.lead ?? 0) < since)) found.add('no member leads')
+  if (features.includes('lead') && all.every(({ worked }) => (worked.lead ?? 0) < since))
+    found.add('no member leads')
   for (const key of new Set(all.flatMap(({ view }) => Object.keys(view ?? {}))))
     if (all.some(({ view }) => view === undefined || view[key] !== all[0]?.view?.[key]))
       found.add(`'${key}' differs`)
@@ -41,10 +42,10 @@ async function defects(fleet: Fleet, since: number): Promise<string[]> {
  * Returns the defects that lasted for the whole recovery time, or none as soon as each has been absent once.
  * Keys that are being written differ at any moment, but no key differs at every moment.
  */
-export async function awaitRecovery(fleet: Fleet, meter: DelayMeter, ms = RECOVERY_MS): Promise<string[]> {
+export async function awaitRecovery(fleet: Fleet, meter: DelayMeter): Promise<string[]> {
   const since = now()
   let lasting: string[] | undefined
-  await meter.until(ms + NEXT_CALL_MS, async () => {
+  await meter.until(recoveryMs(fleet.topology) + NEXT_CALL_MS, async () => {
     const found = await defects(fleet, since)
     const isReady = !found.some((defect) => defect.endsWith('is not ready'))
     const current = new Set(found)

@@ -14,11 +14,19 @@ const ROOT = path('../../..')
 const UNSHARE = ['--map-root-user', '--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc']
 // The system's directories come first, because npm adds a program `nft` to the path that is not nftables.
 const env = { ...process.env, PATH: `/usr/sbin:/sbin:${process.env.PATH}` }
+/** The packages that the application and the library's integrations load. */
+const PEERS = ['express-session', 'express-rate-limit', 'socket.io', 'socket.io-adapter', 'socket.io-client']
+
+/** The results of `install`. */
+export interface Programs {
+  current: string
+  /** The application with the previous release, for the older members of a plan. */
+  previous?: string | undefined
+}
 
 export interface Job {
   plan: Plan
-  /** The result of `install`. */
-  program: string
+  programs: Programs
   /** An empty directory. After a violation, it has the journals and `history.json`. */
   directory: string
   /** The command that repeats this run, for the report. */
@@ -29,6 +37,25 @@ export interface Result {
   violations: Violation[]
   checked: Record<string, number>
   lines: string[]
+}
+
+/** Runs shell commands in a sandbox. Returns why one failed, or undefined. */
+function failureOf(commands: string[]): string | undefined {
+  const line = [...UNSHARE, 'sh', '-ec', commands.join('\n')]
+  const { error, status, stderr } = spawnSync('unshare', line, { env, encoding: 'utf8' })
+  return status === 0 ? undefined : (error?.message ?? stderr.trim())
+}
+
+/** Why a run cannot have delay between its hosts here, or undefined if it can. */
+export function delayObstacle(): string | undefined {
+  const failure = failureOf([
+    'command -v vde_switch',
+    'command -v wirefilter',
+    'ip tuntap add probe mode tap',
+  ])
+  return failure === undefined
+    ? undefined
+    : `needs vde-switch, vde-wirefilter and access to /dev/net/tun. ${failure}`.trim()
 }
 
 /** Why the sandbox cannot be created here, or undefined if it can. */
@@ -43,13 +70,8 @@ export function obstacle(): string | undefined {
     'ip netns exec probe mount --bind /run /sys/fs/cgroup',
     'test -e /proc/self/schedstat',
   ]
-  const { error, status, stderr } = spawnSync('unshare', [...UNSHARE, 'sh', '-ec', probe.join('\n')], {
-    env,
-    encoding: 'utf8',
-  })
-  return status === 0
-    ? undefined
-    : `needs user namespaces, iproute2 and nftables: ${error?.message ?? stderr.trim()}`
+  const failure = failureOf(probe)
+  return failure === undefined ? undefined : `needs user namespaces, iproute2 and nftables: ${failure}`
 }
 
 /**
@@ -65,6 +87,7 @@ export async function install(
   mkdirSync(tarball === undefined ? join(library, '..') : library, { recursive: true })
   if (tarball === undefined) symlinkSync(ROOT, library)
   else execFileSync('tar', ['-xzf', tarball, '-C', library, '--strip-components=1'])
+  for (const name of PEERS) symlinkSync(join(ROOT, 'node_modules', name), join(library, '..', name))
   // Members start often, and a bundle starts faster than the TypeScript loader.
   const outfile = join(directory, 'member.mjs')
   await build({
@@ -73,7 +96,7 @@ export async function install(
     bundle: true,
     platform: 'node',
     format: 'esm',
-    external: ['hearsay'],
+    external: ['hearsay', ...PEERS],
   })
   return outfile
 }

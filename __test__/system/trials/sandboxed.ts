@@ -7,10 +7,10 @@ import { report } from './report.js'
 import type { Job, Result } from './sandbox.js'
 import { trial } from './trial.js'
 
-const { plan, program, directory, command } = JSON.parse(process.argv[2] as string) as Job
+const { plan, programs, directory, command } = JSON.parse(process.argv[2] as string) as Job
 // `ip netns` keeps its namespaces here. With a private directory, they vanish with this process.
 execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', '/run'])
-const outcome = await trial(plan, program, directory)
+const outcome = await trial(plan, programs, directory)
 const { violations, checked } = outcome.verdict
 if (violations.length > 0) writeFileSync(join(directory, 'history.json'), JSON.stringify(outcome.history))
 const result: Result = { violations, checked, lines: report(plan, outcome, command) }

@@ -5,37 +5,43 @@ import { Assumptions } from './checks/assumptions.js'
 import { check } from './checks/check.js'
 import { Verdict } from './checks/verdict.js'
 import { DelayMeter } from './delays.js'
-import { RECOVERY_MS } from './features.js'
+import { recoveryMs } from './features.js'
 import { Fleet } from './fleet.js'
 import { type History, type Injected, now, type Schedule } from './history.js'
 import { Machines } from './machines.js'
 import { Nemesis } from './nemesis.js'
-import { type Plan, slotsOf } from './plan.js'
+import type { Plan } from './plan.js'
 import { awaitRecovery } from './recovery.js'
+import type { Programs } from './sandbox.js'
+import { slotsOf } from './topology.js'
 
 /** How long the application runs before the first fault, and in a run without faults. */
 const [CALM_MS, FAULTLESS_MS] = [4_000, 45_000]
 /** By then all short TTLs have expired, and all broadcasts and additions have arrived. */
 const QUIET_MS = 6_500
-/** Far more than the faults, recovery times and timeouts of an episode add up to. */
-const EPISODE_MAX_MS = 400_000
+/** Far more than the faults, recovery times and timeouts of an episode add up to, in recovery times. */
+const EPISODE_MAX_RECOVERIES = 14
 
 export interface Outcome {
   history: History
   verdict: Verdict
 }
 
-/** `program` is the bundled application, and `directory` takes the run's files. */
+/** `directory` takes the run's files. */
 export async function trial(
   { topology, episodes }: Plan,
-  program: string,
+  programs: Programs,
   directory: string,
 ): Promise<Outcome> {
   const slots = slotsOf(topology)
   const machines = new Machines(topology, directory)
-  const fleet = new Fleet(topology, machines, program, directory)
-  const meter = new DelayMeter(() => fleet.all.map(({ process }) => process.child.pid as number))
-  const nemesis = new Nemesis(fleet, machines, meter)
+  await machines.build()
+  const fleet = new Fleet(topology, machines, programs, directory)
+  const meter = new DelayMeter(() => [
+    ...fleet.all.map(({ process }) => process.child.pid as number),
+    ...machines.linkPids,
+  ])
+  const nemesis = new Nemesis(fleet, machines, meter, directory)
   const verdict = new Verdict()
   const never = Number.POSITIVE_INFINITY
   const calm = { start: never, end: never }
@@ -48,7 +54,7 @@ export async function trial(
     return { topology, runs: fleet.runs, faults, episodes: played, calm, delays: meter.delays }
   }
   const hasRecovered = (defects: string[]): boolean => {
-    const text = `after ${RECOVERY_MS / 1_000} s, ${defects.slice(0, 8).join(', ')} (${defects.length} in all)`
+    const text = `after ${recoveryMs(topology) / 1_000} s, ${defects.slice(0, 8).join(', ')} (${defects.length} in all)`
     if (defects.length > 0) verdict.fail('Recovery', now(), text, 'recovery')
     return defects.length === 0
   }
@@ -78,17 +84,23 @@ export async function trial(
 
     await Promise.all(fleet.all.map(({ process }) => process.call('rest')))
     await meter.until(QUIET_MS, async () => false)
+    // Each member drops short tombstones by its own clock, so members can have a root at different times.
+    const roots = fleet.all.map(() => new Set<string>())
     const areEqual = async () => {
       const all = await Promise.all(fleet.all.map(({ process }) => process.call('status')))
-      return all.every(({ root }) => root === all[0]?.root)
+      for (const [n, { root }] of all.entries()) roots[n]?.add(root)
+      return all.some(({ root }) => roots.every((seen) => seen.has(root)))
     }
-    if (!(await meter.until(RECOVERY_MS, areEqual)))
+    if (!(await meter.until(recoveryMs(topology), areEqual)))
       verdict.fail('Convergence', now(), 'the Merkle roots differ although no member writes', 'recovery')
-    await Promise.all(fleet.all.map(({ process }) => process.call('snapshot', true)))
+    await Promise.all(fleet.all.map(({ process }) => process.call('finish')))
   }
 
   let isOver = false
-  const deadline = meter.until((episodes.length + 1) * EPISODE_MAX_MS, async () => isOver)
+  const deadline = meter.until(
+    (episodes.length + 1) * EPISODE_MAX_RECOVERIES * recoveryMs(topology),
+    async () => isOver,
+  )
   try {
     const hangs = await Promise.race([play().then(() => false), deadline.then(() => true)])
     if (hangs) verdict.fail('Recovery', now(), 'a call never settled', 'recovery')

@@ -8,7 +8,7 @@
 #include <time.h>
 #include <unistd.h>
 
-// The process that is ahead, and by how many seconds. The file is mapped, so a change acts at once.
+// The process that is ahead (0 for every process that maps the file), and by how many seconds. The file is mapped, so a change acts at once.
 static const volatile int32_t *ahead;
 
 __attribute__((constructor)) static void map_file(void) {
@@ -20,7 +20,7 @@ __attribute__((constructor)) static void map_file(void) {
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int result = syscall(SYS_clock_gettime, clock, time);
-    if (result == 0 && clock == CLOCK_REALTIME && ahead && ahead[0] == getpid()) time->tv_sec += ahead[1];
+    if (result == 0 && clock == CLOCK_REALTIME && ahead && (ahead[0] == 0 || ahead[0] == getpid())) time->tv_sec += ahead[1];
     return result;
 }
 

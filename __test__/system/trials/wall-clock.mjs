@@ -8,7 +8,7 @@ const SOURCE = fileURLToPath(new URL('./wall-clock.c', import.meta.url))
 
 /**
  * Builds the library in `folder`. Returns the `env` that the processes need, and `setAhead`, which moves the clock of one of them and sets all
- * others right. Returns undefined where the library cannot be built.
+ * others right. The process ID 0 moves all. Returns undefined where the library cannot be built.
  */
 export function wallClock(folder) {
   if (process.platform !== 'linux') return undefined

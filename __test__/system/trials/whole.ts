@@ -6,16 +6,20 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { drawPlan, isAmong, KINDS } from './plan.js'
-import { install, obstacle, runSandboxed } from './sandbox.js'
+import { delayObstacle, install, obstacle, runSandboxed } from './sandbox.js'
+import { TRAITS } from './topology.js'
 
 const USAGE = `npm run test:system -- whole [OPTIONS]
 
-  --package FILE  a packed library to test, with its addon (default: this repository's build)
-  --seed N        the seed of the first run; later runs count up (default: random)
-  --minutes N     begin new runs for this long (default: one run)
-  --parallel N    runs at a time (default: 1)
-  --episodes N    episodes of faults in each run (default: 3)
-  --faults A,B    use these kinds instead of drawn ones: none, ${KINDS.join(', ')}
+  --package FILE   a packed library to test, with its addon (default: this repository's build)
+  --previous FILE  the packed previous release, for runs with the trait 'mixed'
+  --seed N         the seed of the first run; later runs count up (default: random)
+  --minutes N      begin new runs for this long (default: one run)
+  --parallel N     runs at a time (default: 1)
+  --episodes N     episodes of faults in each run (default: 3)
+  --faults A,B     use these kinds instead of drawn ones: none, ${KINDS.join(', ')}
+  --traits A,B     use these traits instead of drawn ones: none, ${TRAITS.join(', ')}
+  --without A,B    never draw these traits and kinds of fault
 `
 
 function refuse(message: string): never {
@@ -27,11 +31,14 @@ function parse() {
   const text = { type: 'string' } as const
   const options = {
     package: text,
+    previous: text,
     seed: text,
     minutes: text,
     parallel: text,
     episodes: text,
     faults: text,
+    traits: text,
+    without: text,
     help: { type: 'boolean' },
   } as const
   try {
@@ -55,38 +62,71 @@ function integer(name: 'seed' | 'minutes' | 'parallel' | 'episodes', least: numb
   return Number(text)
 }
 
+function list<T extends string>(name: 'faults' | 'traits' | 'without', known: readonly T[]): T[] | undefined {
+  const items = values[name]
+    ?.split(',')
+    .map((item) => item.trim())
+    .filter((item) => item !== 'none')
+  for (const item of items ?? [])
+    if (!isAmong(known, item)) refuse(`--${name} has no value '${item}'\n\n${USAGE}`)
+  return items as T[] | undefined
+}
+
 let seed = integer('seed', 0) ?? randomInt(900_000_000)
 const until = performance.now() + 60_000 * (integer('minutes', 0) ?? 0)
 const [parallel, episodes] = [integer('parallel', 1) ?? 1, integer('episodes', 1)]
-const kinds = values.faults
-  ?.split(',')
-  .map((kind) => kind.trim())
-  .filter((kind) => kind !== 'none')
-for (const kind of kinds ?? []) if (!isAmong(KINDS, kind)) refuse(`there is no fault '${kind}'\n\n${USAGE}`)
+const [kinds, traits] = [list('faults', KINDS), list('traits', TRAITS)]
 const why = obstacle()
 if (why !== undefined) refuse(`cannot run here: ${why}`)
 
 // npm runs a script in the project's root, but the caller's path is relative to the caller's directory.
-const tarball =
-  values.package === undefined ? undefined : resolve(process.env.INIT_CWD ?? '.', values.package)
-const repeated = Object.entries({ package: tarball, episodes, faults: values.faults }).flatMap(
-  ([name, value]) => (value === undefined ? [] : [` --${name} ${value}`]),
+const [tarball, previous] = [values.package, values.previous].map((file) =>
+  file === undefined ? undefined : resolve(process.env.INIT_CWD ?? '.', file),
 )
+const without = list('without', [...TRAITS, ...KINDS]) ?? []
+if (previous === undefined) {
+  if (traits?.includes('mixed')) refuse("the trait 'mixed' needs --previous")
+  without.push('mixed')
+}
+if (traits?.includes('delay') ?? !without.includes('delay')) {
+  const lack = delayObstacle()
+  if (lack !== undefined) refuse(`the trait 'delay' ${lack}\nTo run without it, pass --without delay.`)
+}
+const options = { kinds, traits, without, episodes }
+try {
+  drawPlan(seed, options)
+} catch (error) {
+  refuse((error as Error).message)
+}
+
+const repeated = Object.entries({
+  package: tarball,
+  previous,
+  episodes,
+  faults: values.faults,
+  traits: values.traits,
+  without: values.without,
+}).flatMap(([name, value]) => (value === undefined ? [] : [` --${name} ${value}`]))
 const root = mkdtempSync(join(tmpdir(), 'hearsay-whole-'))
-const program = await install(root, tarball).catch((error: Error) => {
-  rmSync(root, { recursive: true })
-  return refuse(`cannot install the library: ${error.message}`)
-})
+const installed = (name: string, file: string | undefined) =>
+  install(join(root, name), file).catch((error: Error) => {
+    rmSync(root, { recursive: true })
+    return refuse(`cannot install the library: ${error.message}`)
+  })
+const programs = {
+  current: await installed('current', tarball),
+  previous: previous && (await installed('previous', previous)),
+}
 let passed = 0
 const failed: number[] = []
 
 async function work(): Promise<void> {
   do {
-    const plan = drawPlan(seed++, { kinds, episodes })
+    const plan = drawPlan(seed++, options)
     const directory = join(root, String(plan.seed))
     mkdirSync(directory)
     const command = `npm run test:system -- whole --seed ${plan.seed}${repeated.join('')}`
-    const { violations, lines } = await runSandboxed({ plan, program, directory, command })
+    const { violations, lines } = await runSandboxed({ plan, programs, directory, command })
     console.log(lines.join('\n'))
     if (violations.length > 0) {
       failed.push(plan.seed)

@@ -27,13 +27,8 @@ export function startCache(work: Workload, open: typeof cache): void {
       return id
     },
   })
-  const seen = () => cluster.members().map(({ id }) => id)
   const forget = (fields: Partial<Call> & { op: string }, act: (call: Call) => Promise<unknown>) =>
-    journal.record(fields, async (call) => {
-      const before = seen()
-      await act(call)
-      call.sees = seen().filter((id) => before.includes(id))
-    })
+    journal.record(fields, (call) => work.seeing(call, () => act(call)))
   work.every(160, () => {
     const { key, tag, ttlMs } = traits(String(draw(draw(2) === 0 ? HOT_KEYS : KEYS)))
     const kind = draw(500)

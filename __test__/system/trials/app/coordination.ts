@@ -10,10 +10,13 @@ const COLD_KEYS = 20
 /** How often a holder records that it still has its lock. */
 const HOLD_MS = 50
 const TAGS = { role: 'worker' }
+/** A new report is due after this time. */
+const REPORT_MS = 20_000
 
-/** Starts the loops. */
-export function startCoordination(work: Workload): void {
-  const { cluster, journal, topology } = work
+/** Starts the loops that need a quorum. */
+export function startLocks(work: Workload): void {
+  const { cluster, journal } = work
+  const { tags } = cluster.self
 
   const update = (key: string, options: { lock?: Held; ttlMs?: number } = {}) =>
     journal.record(
@@ -26,7 +29,7 @@ export function startCoordination(work: Workload): void {
           // The size varies, because a full member rejects only values that grow.
           return { n: n + 1, by: call.id, token: call.token ?? 0, padding: ' '.repeat(draw(200)) }
         }
-        return cluster.state.update(key, next, options)
+        return work.seeing(call, () => cluster.state.update(key, next, options))
       },
     )
   let created = 0
@@ -81,7 +84,9 @@ export function startCoordination(work: Workload): void {
   let untaggedMs: number | undefined = 0
   work.loop(4_000, () => {
     untaggedMs = untaggedMs === undefined ? 0 : undefined
-    return journal.record({ op: 'tags' }, () => cluster.updateTags(untaggedMs === undefined ? TAGS : {}))
+    return journal.record({ op: 'tags' }, () =>
+      cluster.updateTags({ ...tags, ...(untaggedMs === undefined && TAGS) }),
+    )
   })
   const slept = () => {
     if (untaggedMs !== undefined) untaggedMs += HOLD_MS
@@ -93,7 +98,11 @@ export function startCoordination(work: Workload): void {
     { filter: { tags: TAGS } },
   )
   work.stopped.addEventListener('abort', () => work.track(Promise.all([task.stop(), tagged.stop()])))
+}
 
+/** Starts the loops. */
+export function startClaims(work: Workload): void {
+  const { cluster, journal, topology } = work
   // More than half of all members must record a claim, so it is granted once even during a partition.
   const minMembers = (topology.hosts.length >> 1) + 1
   work.every(1_000, () => {
@@ -102,6 +111,15 @@ export function startCoordination(work: Workload): void {
       call.found = !(await cluster.claim(key, { minMembers, timeoutMs: 10_000 }))
     })
   })
+
+  // With default options, and for long enough that a restarted member tries a key that another has won.
+  const report = (age: number) => {
+    const key = `report/${Math.floor(now() / REPORT_MS) - age}`
+    return journal.record({ op: 'report', key }, async (call) => {
+      call.found = !(await cluster.claim(key))
+    })
+  }
+  work.loop(5_000, () => Promise.all([report(0), report(1)]))
 }
 
 interface Holder {

@@ -1,26 +1,40 @@
 // One process of the application. It uses only the public API of the installed package `hearsay`, which may
-// be an older release.
+// be an older release. Its argument is the topology as JSON.
+import { Resolver } from 'node:dns/promises'
 import type * as Cache from '../../../../ts/cache/index.js'
 import type * as Counters from '../../../../ts/counters/index.js'
 import type * as Hearsay from '../../../../ts/index.js'
 import type { Feature } from '../features.js'
-import type { Topology } from '../plan.js'
+import type { Topology } from '../topology.js'
+import { type BackupCalls, backupCalls } from './backup.js'
 import { startCache } from './cache.js'
-import { startCoordination } from './coordination.js'
+import { startClaims, startLocks } from './coordination.js'
 import { Journal } from './journal.js'
 import { type LoadCalls, startLoad } from './load.js'
 import { startMessages } from './messages.js'
+import { startRing } from './ring.js'
 import { type StateCalls, startState, type View } from './state.js'
+import { loadWeb, startWeb } from './web.js'
 import { Workload } from './workload.js'
 
 const { answer } = (await import('../../../support/calls.mjs' as string)) as { answer(calls: object): void }
 const { Cluster } = (await import('hearsay' as string)) as typeof Hearsay
 const { cache } = (await import('hearsay/cache' as string)) as typeof Cache
 const { counters } = (await import('hearsay/counters' as string)) as typeof Counters
+const topology = JSON.parse(process.argv[2] as string) as Topology
+const web = topology.web ? await loadWeb() : undefined
+
+/** Where a seed function finds the seeds. */
+export interface Lookup {
+  server: string
+  name: string
+  port: number
+}
 
 export interface Status {
   /** The names of the live members, sorted. */
   members: string[]
+  ring: string[]
   worked: Partial<Record<Feature, number>>
   root: string
   /** Undefined until the member is ready. */
@@ -28,27 +42,60 @@ export interface Status {
 }
 
 /** The calls of a process. Those of the state exist once it is ready. */
-export interface MemberCalls extends LoadCalls, StateCalls {
+export interface MemberCalls extends LoadCalls, StateCalls, BackupCalls {
   loaded(): void
-  start(run: string, file: string, topology: Topology, options: Hearsay.ClusterOptions): Promise<void>
+  start(
+    run: string,
+    file: string,
+    options: Hearsay.ClusterOptions,
+    lookup: Lookup | undefined,
+  ): Promise<{ id: string; name: string }>
   ready(): Promise<void>
   status(): Status
   size(): number
+  voters(): (string | null)[]
+  rotateKeys(keys: string[]): Promise<unknown>
   /** Does what `health()` advises when voters have exited without evidence. */
   recoverQuorum(): Promise<void>
   /** Ends a wait for lost storage directories while the quorum works. */
   giveUpDirectories(): Promise<void>
   /** Stops the application, and waits for its open calls. */
   rest(): Promise<void>
+  /** Records what the member has, once no member writes any more. */
+  finish(): Promise<void>
   leave(): Promise<void>
+}
+
+function seedFunction({ server, name, port }: Lookup): () => Promise<string[]> {
+  const resolver = new Resolver({ timeout: 1_000, tries: 1 })
+  resolver.setServers([server])
+  return async () => (await resolver.resolve4(name)).map((ip) => `${ip}:${port}`)
+}
+
+/** Like a process manager, tries again if the worker that has the port does not answer. */
+async function startMember(journal: Journal, options: Hearsay.ClusterOptions): Promise<Hearsay.Cluster> {
+  for (;;) {
+    let cluster: Hearsay.Cluster | undefined
+    const { result, message } = await journal.record({ op: 'start' }, async () => {
+      cluster = await Cluster.start(options)
+    })
+    if (cluster !== undefined) return cluster
+    if (result !== 'ERR_HEARSAY_BIND' || new Set(topology.pods).size === topology.pods.length)
+      throw new Error(`${result} ${message}`)
+  }
 }
 
 const calls: Partial<MemberCalls> = {
   loaded() {},
-  async start(run, file, topology, options) {
+  async start(run, file, options, lookup) {
     const journal = new Journal(file, run)
-    // `start` would otherwise wait for the state, and hide a `ready` that comes too early.
-    const cluster = await Cluster.start({ ...options, joinTimeoutMs: 10, logger: {} })
+    // `start` would otherwise wait for the state, and hide a `ready` that comes too early. But the option
+    // is also the timeout of a seed function.
+    const cluster = await startMember(journal, {
+      ...options,
+      ...(lookup === undefined ? { joinTimeoutMs: 10 } : { seeds: seedFunction(lookup) }),
+      logger: {},
+    })
     const work = new Workload(cluster, journal, topology)
     cluster.on('error', (error) => {
       const { code, message } = error as Hearsay.HearsayError
@@ -59,24 +106,39 @@ const calls: Partial<MemberCalls> = {
       journal.note({ op: 'health', codes: cluster.health().problems.map(({ code }) => code) })
     setInterval(health, 1_000)
     startMessages(work)
-    startCoordination(work)
+    if (topology.locks) startLocks(work)
+    startClaims(work)
+    const ring = startRing(work)
+    let observeWeb: ((quiet: boolean) => Promise<unknown>) | undefined
     startCache(work, cache)
+    // A package of the previous release has only `forceLeave`.
+    const canRecover = typeof cluster.recoverQuorum === 'function'
+    const forceLeave = async (names: readonly string[]) => {
+      for (const name of names)
+        await journal.record({ op: 'forceLeave', key: name }, () => cluster.forceLeave(name))
+    }
     const own: Partial<MemberCalls> = {
       async ready() {
         await cluster.ready({ timeoutMs: 3_600_000 })
-        if (!work.stopped.aborted) Object.assign(calls, startState(work, counters))
+        if (work.stopped.aborted) return
+        Object.assign(calls, startState(work, counters))
+        if (web !== undefined) observeWeb = await startWeb(work, web)
       },
       status: () => ({
         members: cluster
           .members()
           .map(({ name }) => name)
           .sort(),
+        ring: ring(),
         worked: journal.worked,
         root: String(cluster.root()),
         view: calls.view?.(),
       }),
       size: () => cluster.size,
+      voters: () => cluster.voters().map(({ name }) => name),
+      rotateKeys: (keys) => journal.record({ op: 'rotateKeys' }, () => cluster.rotateKeys(keys)),
       async recoverQuorum() {
+        if (!canRecover) return forceLeave(cluster.members({ liveness: 'dead' }).map(({ name }) => name))
         const { plan } = await cluster.recoverQuorum()
         if (plan !== undefined)
           await journal.record({ op: 'recoverQuorum', key: plan }, () =>
@@ -84,10 +146,14 @@ const calls: Partial<MemberCalls> = {
           )
       },
       async giveUpDirectories() {
+        if (!canRecover) return
         const { status, directories } = await cluster.recoverQuorum()
-        if (status !== 'not-needed') return
-        for (const name of directories)
-          await journal.record({ op: 'forceLeave', key: name }, () => cluster.forceLeave(name))
+        if (status === 'not-needed') await forceLeave(directories)
+      },
+      async finish() {
+        if (calls.snapshot === undefined) throw new Error('the member is not ready')
+        calls.snapshot(true)
+        await observeWeb?.(true)
       },
       rest: () => work.stop(),
       leave() {
@@ -95,7 +161,8 @@ const calls: Partial<MemberCalls> = {
         return cluster.leave()
       },
     }
-    Object.assign(calls, own, startLoad(work))
+    Object.assign(calls, own, startLoad(work), backupCalls(work, counters))
+    return { id: cluster.self.id, name: cluster.self.name }
   },
 }
 

@@ -14,7 +14,7 @@ const HOT_KEYS = 16
 /** A value of this size fits no datagram. */
 const LARGE_BYTES = 20_000
 const DOCUMENT_BYTES = 50_000
-const PREFIX = 'k/'
+export const PREFIX = 'k/'
 
 /** What a member has, for the comparison with the other members. */
 export type View = Record<string, string>
@@ -28,7 +28,9 @@ export interface StateCalls {
 }
 
 /** A value is the ID of the call that wrote it, with padding. */
-const idOf = (value: unknown): string | undefined => (value as string | undefined)?.trimEnd()
+export const idOf = (value: unknown): string | undefined => (value as string | undefined)?.trimEnd()
+
+const drawKey = (): string => `${PREFIX}${draw(draw(2) === 0 ? HOT_KEYS : KEYS)}`
 
 /** Starts the loops. The member must be ready. */
 export function startState(work: Workload, open: typeof counters): StateCalls {
@@ -63,7 +65,7 @@ export function startState(work: Workload, open: typeof counters): StateCalls {
   work.loop(4_000, () => snapshot())
 
   work.every(1_000 / topology.rate, () => {
-    const key = `${PREFIX}${draw(draw(2) === 0 ? HOT_KEYS : KEYS)}`
+    const key = drawKey()
     const kind = draw(100)
     if (kind < 45) return journal.note({ op: 'get', key, start: now(), value: idOf(state.get(key)) })
     if (kind < 72) return set(key)
@@ -72,10 +74,10 @@ export function startState(work: Workload, open: typeof counters): StateCalls {
     return kind < 85 ? set(key, 1_800_000) : remove(key)
   })
   work.loop(500, async () => {
-    const key = `${PREFIX}${draw(KEYS)}`
+    const key = drawKey()
     const write = await (draw(2) === 0 ? set(key) : remove(key))
     if (write.result !== 'ok' || write.found === false || work.stopped.aborted) return
-    await journal.record({ op: 'spread', key }, () => state.spread(key))
+    await journal.record({ op: 'spread', key }, (call) => work.seeing(call, () => state.spread(key)))
   })
   if (topology.storage) work.loop(400, () => journal.record({ op: 'flush' }, () => state.flush()))
 

@@ -1,18 +1,25 @@
 // Decides when the injected faults violate an assumption of docs/guarantees.md. It reads only the schedule,
-// never the result of a call.
+// never the result of a call. Beside older members, docs/upgrading.md has further exceptions.
 import type { Feature } from '../features.js'
-import { type Injected, overlap, type Run, type Schedule, type Span } from '../history.js'
-import { isAmong, LIMITS, RESTARTS, slotsOf } from '../plan.js'
+import { type Call, type Injected, overlap, type Run, type Schedule, type Span } from '../history.js'
+import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
+import { hostCount, isSeed, roundTripMs, siblingsOf, slotsOf, wholePods, zoneOf } from '../topology.js'
 
 /** Faults after which a running member may be unreachable. */
-const ISOLATING = ['partition', 'pause', 'link', 'loss', 'cpu', 'starved']
-/** Within this time, members have noticed that a process has started, exited or resumed. */
-const CONTACT_MS = 3_000
+const ISOLATING = ['partition', 'pause', 'link', 'loss', 'cpu', 'starved', 'unresolved']
+/** Faults in which processes vanish without evidence of their exit. */
+const POWER_OFFS = ['host', 'lost']
+/** Within this time and these round trips, members have noticed that a process has started, exited or resumed. */
+const [CONTACT_MS, CONTACT_TRIPS] = [3_000, 5]
+/** A cluster with up to so many members has only voters. */
+const ALL_VOTE_MAX = 3
 /** After a pause, the repair of a full member can wait this long. */
 const FULL_REPAIR_MS = 60_000
 /** Of a sample of about a second. */
 const SLOW_MS = 400
 const NEED_QUORUM = ['update', 'create', 'lock', 'lead', 'claim']
+
+export const NO_SEED = 'no seed was running'
 
 /** What can be unavailable: a feature, or the arrival of other members' writes or deletes. */
 export type Service = Feature | 'writes' | 'deletes'
@@ -29,9 +36,26 @@ export const excuseFor = (excuses: Excuse[], span: Span): string | undefined =>
 const slotsIn = (items: ({ slots: number[] } | Run)[]): Set<number> =>
   new Set(items.flatMap((item) => ('slots' in item ? item.slots : [item.slot])))
 
+/** Whether the caller considered this process live throughout the call. */
+export const wasSeen = ({ sees }: Call, { memberId }: Run): boolean =>
+  sees?.includes(memberId as string) === true
+
+/** A DNS outage disturbs only the members that start during it. */
+function withUnresolved(schedule: Schedule): Schedule {
+  const unresolved = schedule.faults
+    .filter(({ kind }) => kind === 'dns')
+    .flatMap((outage) =>
+      schedule.runs
+        .filter(({ start }) => outage.start <= start && start <= outage.end)
+        .map(({ slot, start }): Injected => ({ kind: 'unresolved', slots: [slot], start, end: outage.end })),
+    )
+  return { ...schedule, faults: [...schedule.faults, ...unresolved].sort((a, b) => a.start - b.start) }
+}
+
 export class Assumptions {
   readonly #schedule: Schedule
   readonly #slots: number[]
+  readonly contactMs: number
   /** When the machine hardly ran a process, and the time that members need to notice that it runs again. */
   readonly starved: Excuse[]
   /** When the machine delayed a process for so long that a short timeout may expire. */
@@ -40,11 +64,14 @@ export class Assumptions {
   readonly secondGroups: Excuse[]
   /** When all members that were certain to have a value may have exited. */
   readonly lostValues: Excuse[]
-  /** When members may not see each other, may lack room, or may be ready in a cluster of their own. */
+  /** When members may not see each other, or may be ready in a cluster of their own. */
+  readonly disconnected: Excuse[]
+  /** When members may be disconnected, or may lack room. */
   readonly unsettled: Excuse[]
 
   constructor(schedule: Schedule) {
-    this.#schedule = schedule
+    this.#schedule = withUnresolved(schedule)
+    this.contactMs = CONTACT_MS + CONTACT_TRIPS * roundTripMs(schedule.topology)
     this.#slots = slotsOf(schedule.topology)
     const reason = 'the machine was busy'
     this.starved = schedule.faults
@@ -56,13 +83,24 @@ export class Assumptions {
         .filter(({ ms }) => ms >= SLOW_MS)
         .map(({ start, end }) => ({ start, end: end + CONTACT_MS, reason })),
     ]
-    this.secondGroups = schedule.episodes.flatMap((episode) => this.#secondGroup(episode))
-    this.lostValues = schedule.episodes.flatMap((episode) => this.#lostValues(episode))
+    const forming = {
+      start: Number.NEGATIVE_INFINITY,
+      end: schedule.calm.start,
+      reason: 'the cluster was forming',
+    }
+    const splits = [...schedule.episodes.flatMap((episode) => this.#disconnected(episode)), forming]
+    this.disconnected = [...splits, ...this.starved]
     this.unsettled = [
-      ...schedule.episodes.flatMap((episode) => this.#unsettled(episode)),
-      ...this.starved,
-      { start: Number.NEGATIVE_INFINITY, end: schedule.calm.start, reason: 'the cluster was forming' },
+      ...this.disconnected,
+      ...schedule.episodes
+        .filter((episode) => this.during(episode, LIMITS).length > 0)
+        .map((episode) => ({ ...episode, reason: 'members were full' })),
     ]
+    this.secondGroups = [
+      ...schedule.episodes.flatMap((episode) => this.#secondGroup(episode)),
+      ...splits.flatMap((split) => this.#olderWorkers(split)),
+    ]
+    this.lostValues = schedule.episodes.flatMap((episode) => this.#lostValues(episode))
   }
 
   during(span: Span, kinds?: readonly string[]): Injected[] {
@@ -77,6 +115,51 @@ export class Assumptions {
     )
   }
 
+  /** The whole episodes that overlap this span, and the span itself. */
+  withEpisodes(span: Span): Span {
+    const spans = [span, ...this.#schedule.episodes.filter((episode) => overlap(episode, span))]
+    return {
+      start: Math.min(...spans.map(({ start }) => start)),
+      end: Math.max(...spans.map(({ end }) => end)),
+    }
+  }
+
+  /** Whether this span overlaps an episode in which a fault may delay or fail calls. */
+  isDisturbed(span: Span): boolean {
+    return this.#schedule.episodes.some(
+      (episode) =>
+        overlap(episode, span) &&
+        this.during(episode).some(({ kind }) => !isAmong([...HARMLESS, 'starved'], kind)),
+    )
+  }
+
+  /** Whether a process waited this long for a CPU, in all, within about a second of this span. */
+  isBusy(span: Span, ms: number): boolean {
+    return this.#schedule.delays.some((delay) => delay.queuedMs >= ms && overlap(delay, span))
+  }
+
+  /** The members of the previous release that ran in this span. */
+  olderIn(span: Span): Run[] {
+    return this.#schedule.runs.filter((run) => run.isOlder && overlap(run, span))
+  }
+
+  /** "Older members keep the timeouts of a LAN for sessions, rate limits and the cache." */
+  olderAtDistance(span: Span): string | undefined {
+    const isDistant = roundTripMs(this.#schedule.topology) > 0
+    return isDistant && this.olderIn(span).length > 0 ? 'older members keep the timeouts of a LAN' : undefined
+  }
+
+  /**
+   * Why a call that waits for all live members may have skipped this one. The caller must wait for each member
+   * that it considers live, and must consider all members live unless a fault or a start explains otherwise.
+   */
+  whySkipped(call: Call, member: Run): string | undefined {
+    if (call.run === member.id || wasSeen(call, member)) return undefined
+    if (call.start <= this.withEpisodes({ start: member.start, end: member.start }).end)
+      return 'the member had just joined'
+    return excuseFor(this.disconnected, call)
+  }
+
   /** Whether the documentation allows that locks or updates need manual recovery after this episode. */
   mayNeedOperator(episode: Span): boolean {
     const restarts = this.during(episode, RESTARTS)
@@ -84,11 +167,21 @@ export class Assumptions {
     // The only copies of a value can be on members that exit, while a full member knows that the value
     // exists.
     if (this.during(episode, LIMITS).length > 0) return true
+    // After a restart of the voters, updates wait for the directories of members that were unreachable.
+    const isAfterLoss =
+      this.during({ start: Number.NEGATIVE_INFINITY, end: episode.start }, ['lost']).length > 0
+    const together = slotsIn(restarts.filter(({ kind }) => kind !== 'rolling')).size
+    if (
+      isAfterLoss &&
+      this.#schedule.topology.storage &&
+      together >= Math.min(ALL_VOTE_MAX, this.#slots.length)
+    )
+      return true
     // Otherwise most voters must exit without a witness.
-    const hosts = new Set(this.#schedule.topology.hosts).size
-    if (restarts.some(({ kind }) => kind === 'host') && (hosts < 3 || restarts.length > 1)) return true
+    if (this.during(episode, POWER_OFFS).some((fault) => !this.#keepsQuorum(fault) || restarts.length > 1))
+      return true
     const unseen = this.during(episode, ISOLATING).flatMap(({ start, end }) =>
-      this.stoppedIn({ start: start - CONTACT_MS, end }),
+      this.stoppedIn({ start: start - this.contactMs, end }),
     )
     // There are at least three voters, unless there are only two members.
     return slotsIn(unseen).size >= Math.min(2, this.#slots.length - 1)
@@ -113,15 +206,32 @@ export class Assumptions {
     })
   }
 
+  /** "Locks and updates continue after the loss of any one host, or any one zone", if there are three. */
+  #keepsQuorum({ slots }: Injected): boolean {
+    const { topology } = this.#schedule
+    const isOne = (of: (slot: number) => unknown) => new Set(slots.map(of)).size === 1
+    return (
+      (hostCount(topology) >= 3 && isOne((slot) => topology.hosts[slot])) ||
+      (topology.zones >= 3 && isOne((slot) => zoneOf(topology, slot)))
+    )
+  }
+
   #stops(fault: Injected, episode: Injected[], service: Service, slot: number): boolean {
     const isTarget = fault.slots.includes(slot)
     const isAlone = !episode.some(
-      (other) => other !== fault && !isAmong(['disk', 'quota', 'flood'], other.kind),
+      (other) => other !== fault && !isAmong([...HARMLESS, 'disk', 'quota', 'flood'], other.kind),
     )
     switch (fault.kind) {
       case 'quota':
       case 'flood':
+      case 'dns':
+      case 'rotation':
+      case 'backup':
         return false
+      case 'unresolved': {
+        const alone = slotsIn(episode.filter(({ kind }) => kind === 'unresolved'))
+        return isTarget || 2 * alone.size >= this.#slots.length || this.#slots.length - alone.size < 2
+      }
       case 'disk':
         return isTarget && service === 'flush'
       case 'link':
@@ -138,22 +248,62 @@ export class Assumptions {
       case 'rolling':
         return !isAlone
       case 'host':
-        return !isAlone || service === 'claim' || new Set(this.#schedule.topology.hosts).size < 3
+      case 'lost':
+        return !isAlone || service === 'claim' || !this.#keepsQuorum(fault)
       default:
         return true
     }
   }
 
+  /** Whether all workers of most seeds are among these slots. */
+  #hasMostSeeds(slots: Set<number>): boolean {
+    const { topology } = this.#schedule
+    const seeds = this.#slots.filter(
+      (slot) => slot < topology.seeds && wholePods(topology, [slot]).every((worker) => slots.has(worker)),
+    )
+    return 2 * seeds.length > topology.seeds
+  }
+
   /** "With automatic bootstrap, running members reach restarted seeds within about a second." */
   #secondGroup(episode: Span): Excuse[] {
     const { runs, topology } = this.#schedule
-    return this.during(episode, ISOLATING).flatMap(({ start, end }) => {
-      const seeds = runs.filter(
-        (run) => run.slot < topology.seeds && run.start > start - CONTACT_MS && run.start < end,
+    const startedIn = (start: number, end: number) =>
+      runs.filter((run) => run.start > start && run.start < end)
+    const excuses = this.during(episode, ISOLATING)
+      .filter(({ start, end }) => this.#hasMostSeeds(slotsIn(startedIn(start - this.contactMs, end))))
+      .map(({ start }) => ({
+        start,
+        end: episode.end,
+        reason: 'most seeds restarted while a member was unreachable',
+      }))
+    for (const fault of this.during(episode, RESTARTS)) {
+      if (fault.kind === 'rolling' && topology.seeds > 1) continue
+      if (!this.#hasMostSeeds(new Set(fault.slots))) continue
+      const add = (reason: string) => excuses.push({ start: fault.start, end: episode.end, reason })
+      const killed = this.stoppedIn(fault).filter(
+        ({ fate, slot }) => fate === 'killed' && isSeed(topology, slot),
       )
-      if (2 * slotsIn(seeds).size <= topology.seeds) return []
-      return [{ start, end: episode.end, reason: 'most seeds restarted while a member was unreachable' }]
-    })
+      const isUnnoticed =
+        isAmong(POWER_OFFS, fault.kind) ||
+        killed.some(({ end }) =>
+          startedIn(end, end + this.contactMs).some(({ slot }) => isSeed(topology, slot)),
+        )
+      // docs/quorum.md lists this cause of a split brain.
+      if (topology.newAddresses && topology.seedsBy !== 'address' && isUnnoticed)
+        add('most seeds moved before they were declared dead')
+      const hasOlderSurvivor = this.olderIn(fault).some(({ slot }) => !fault.slots.includes(slot))
+      if (hasOlderSurvivor && (topology.seedsBy === 'function' || !topology.locks))
+        add('an older member finds restarted seeds late')
+    }
+    return excuses
+  }
+
+  /** "Older workers that share a port and reach no seed" can grant a lock that is held elsewhere. */
+  #olderWorkers(split: Span): Excuse[] {
+    const { topology } = this.#schedule
+    return this.olderIn(split)
+      .filter(({ slot, start }) => start >= split.start && siblingsOf(topology, slot).length > 0)
+      .map(({ start }) => ({ start, end: split.end, reason: 'older workers may have reached no seed' }))
   }
 
   /** "One member keeps running, or `storage` is set", and "the quorum includes a member with the value". */
@@ -166,6 +316,8 @@ export class Assumptions {
       const [only] = restarts
       if (only === undefined || restarts.length > 1 || impairments.some(({ kind }) => kind !== 'starved'))
         return [{ ...episode, reason }]
+      if (all.length > ALL_VOTE_MAX && this.olderIn(only).length > 0)
+        return [{ ...episode, reason: 'older voters do not record the other members' }]
       const start = Math.max(...this.stoppedIn(only).map(({ stoppedAt }) => stoppedAt))
       return [{ start, end: start, reason, keepsFlushed: this.#schedule.topology.storage }]
     }
@@ -185,16 +337,17 @@ export class Assumptions {
     return mayBeLost ? [{ start, end: episode.end, reason: 'all up-to-date members exited' }] : []
   }
 
-  #unsettled(episode: Span): Excuse[] {
-    const [fault] = this.during(episode, [...ISOLATING, ...LIMITS, 'host']).filter(
-      ({ kind }) => kind !== 'starved',
-    )
-    if (fault !== undefined) return [{ ...episode, reason: 'members were unreachable or full' }]
-    const { seeds } = this.#schedule.topology
+  #disconnected(episode: Span): Excuse[] {
+    if (this.during(episode, [...ISOLATING, ...POWER_OFFS]).some(({ kind }) => kind !== 'starved'))
+      return [{ ...episode, reason: 'members were unreachable' }]
+    const { topology } = this.#schedule
     const down = slotsIn(
-      this.during(episode, RESTARTS).filter(({ kind }) => kind !== 'rolling' || seeds === 1),
+      this.during(episode, [...RESTARTS, 'reconfigure']).filter(
+        ({ kind }) => !isAmong(['rolling', 'reconfigure'], kind) || topology.seeds === 1,
+      ),
     )
-    const hasSeed = this.#slots.slice(0, seeds).some((slot) => !down.has(slot))
-    return hasSeed ? [] : [{ ...episode, reason: 'no seed was running' }]
+    // A worker that stays takes over its seed's port.
+    const hasSeed = this.#slots.some((slot) => isSeed(topology, slot) && !down.has(slot))
+    return hasSeed ? [] : [{ ...episode, reason: NO_SEED }]
   }
 }

@@ -8,6 +8,7 @@
 // - `cache miss` is a load of a `key` that is never deleted.
 import { runningMs } from '../delays.js'
 import { type Call, callsOf, groupBy, type History, overlap, type Span } from '../history.js'
+import { roundTripMs } from '../topology.js'
 import { type Assumptions, excuseFor } from './assumptions.js'
 import type { Verdict } from './verdict.js'
 
@@ -79,14 +80,16 @@ export function checkCache(history: History, assumptions: Assumptions, verdict: 
     const isDelayed =
       excuseFor(assumptions.unsettled, life) !== undefined ||
       assumptions.during(life, ['block', 'flood']).length > 0
-    if (overMs > TRANSIT_MS && !isDelayed) fail(`${Math.round(overMs)} ms after its TTL`)
+    if (overMs > TRANSIT_MS + roundTripMs(history.topology) && !isDelayed)
+      fail(`${Math.round(overMs)} ms after its TTL`)
   }
 
   for (const [key, loads] of groupBy(callsOf(history, 'cache miss'), ({ key }) => key)) {
     const span = { start: (loads[0] as Call).start, end: (loads.at(-1) as Call).end }
     const excuse = history.episodes.some((episode) => overlap(episode, span))
       ? 'a fault can cause another load'
-      : excuseFor([...assumptions.unsettled, ...assumptions.slow], span)
+      : (excuseFor([...assumptions.unsettled, ...assumptions.slow], span) ??
+        assumptions.olderAtDistance(span))
     if (verdict.admits(CACHE, excuse) && loads.length > 1)
       verdict.fail(CACHE, span.end, `'${key}' was loaded ${loads.length} times`)
   }

@@ -2,12 +2,14 @@
 // any more.
 import { runningMs } from '../delays.js'
 import { type Call, callsOf, type History, type Run } from '../history.js'
+import { roundTripMs } from '../topology.js'
 import { type Assumptions, excuseFor } from './assumptions.js'
 import type { Verdict } from './verdict.js'
 
 const COUNTERS = 'Counters'
-/** A killed member normally loses the additions of its last 100 ms. */
-const REPLICATED_MS = 2_000
+
+/** Without a fault, a write has replicated after this time. On a LAN, that normally takes 100 ms. */
+export const replicatedMs = ({ topology }: History): number => 2_000 + 3 * roundTripMs(topology)
 
 export function checkCounters(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const adds = callsOf(history, 'add').filter(({ result }) => result === 'ok' || result === undefined)
@@ -23,10 +25,10 @@ export function checkCounters(history: History, assumptions: Assumptions, verdic
     if (run.fate === 'finished') return undefined
     const exit = { start: run.stoppedAt, end: run.end }
     const replication = { start: add.start, end: run.stoppedAt }
-    if (run.fate !== 'left' && runningMs(history.delays, replication) < REPLICATED_MS)
+    if (run.fate !== 'left' && runningMs(history.delays, replication) < replicatedMs(history))
       return 'its member was killed'
     const episode = history.episodes.find(({ start, end }) => start <= run.stoppedAt && run.stoppedAt <= end)
-    const isRecent = add.start > (episode ?? exit).start - REPLICATED_MS
+    const isRecent = add.start > (episode ?? exit).start - replicatedMs(history)
     const isLagging =
       excuseFor(assumptions.unsettled, exit) !== undefined ||
       assumptions.during(exit, ['flood', 'block']).length > 0

@@ -1,6 +1,7 @@
 // Checks that calls fail only for a reason in the schedule, and that no member exits by itself.
 import { type Call, callsOf, type History, overlap, type Run } from '../history.js'
 import { LIMITS } from '../plan.js'
+import { siblingsOf } from '../topology.js'
 import { type Assumptions, excuseFor } from './assumptions.js'
 import type { Verdict } from './verdict.js'
 
@@ -10,7 +11,7 @@ const TRANSIENT = ['TIMEOUT', 'NO_QUORUM', 'LOCK_LOST', 'UNKNOWN_MEMBER', 'NO_AN
   (code) => `ERR_HEARSAY_${code}`,
 )
 /** Calls that wait for no other member. */
-const LOCAL = ['set', 'delete', 'ephemeral', 'flush', 'add', 'broadcast']
+const LOCAL = ['set', 'delete', 'ephemeral', 'flush', 'add', 'broadcast', 'rotateKeys', 'hit', 'io emit']
 
 function isExpected(call: Call, run: Run, history: History, assumptions: Assumptions): boolean {
   const { op, result = 'ok', token } = call
@@ -20,12 +21,27 @@ function isExpected(call: Call, run: Run, history: History, assumptions: Assumpt
     episode !== undefined && assumptions.during(episode, kinds).length > 0
   if (result === 'ERR_HEARSAY_STORE_FULL') return hasFault(LIMITS)
   if (result === 'ERR_HEARSAY_QUOTA') return op === 'quota'
+  if (op === 'start') {
+    // A worker cannot start while the worker that has its port does not answer.
+    const siblings = siblingsOf(history.topology, run.slot)
+    const isSilent =
+      assumptions
+        .during(call, ['pause', 'cpu', 'starved'])
+        .some(({ slots }) => slots.some((slot) => siblings.includes(slot))) ||
+      assumptions.stoppedIn(call).some(({ slot }) => siblings.includes(slot))
+    return result === 'ERR_HEARSAY_BIND' && isSilent
+  }
+  if (op === 'backup' || op === 'restore')
+    return (excuseFor(assumptions.unsettled, call) ?? excuseFor(assumptions.slow, call)) !== undefined
   if (op === 'flush') return hasFault(['disk']) || excuseFor(assumptions.slow, call) !== undefined
   // The application releases a lock without waiting for its fenced update.
   if (op === 'update' && token !== undefined && result === 'ERR_HEARSAY_LOCK_LOST') return true
-  if (LOCAL.includes(op) || !TRANSIENT.includes(result)) return false
+  // Socket.IO's own errors have no code.
+  const isTransient =
+    TRANSIENT.includes(result) || (op === 'io fetch' && /time(d )?out/i.test(call.message ?? ''))
+  if (LOCAL.includes(op) || !isTransient) return false
   return (
-    episode !== undefined ||
+    assumptions.isDisturbed(call) ||
     (excuseFor(assumptions.unsettled, call) ?? excuseFor(assumptions.slow, call)) !== undefined
   )
 }

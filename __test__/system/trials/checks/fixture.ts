@@ -1,5 +1,6 @@
 // Builds small histories for the checkers' tests.
 import type { Call, History, Injected, Run } from '../history.js'
+import type { Topology } from '../topology.js'
 import { Assumptions } from './assumptions.js'
 import { Verdict } from './verdict.js'
 
@@ -10,7 +11,7 @@ const NEVER = 1e9
 
 /** The process `a2` is the second one in the slot of `a`. */
 export const run = (id: string, more: Partial<Run> = {}): Run => ({
-  ...{ id, slot: 'abc'.indexOf(id[0] as string), start: -10, readyAt: -10 },
+  ...{ id, memberId: id, slot: 'abcd'.indexOf(id[0] as string), start: -10, readyAt: -10 },
   ...{ stoppedAt: NEVER, end: NEVER, fate: 'finished', ...more },
 })
 
@@ -28,22 +29,21 @@ export const fault = (kind: Injected['kind'], slots: number[], start: number, en
   end,
 })
 
-/** Three seeds on three hosts. All faults are one episode. */
+/** Three seeds on three hosts. */
+export const topologyWith = (changes: Partial<Topology>): Topology => ({
+  ...{ hosts: [0, 1, 2], pods: [0, 1, 2], zones: 0, seeds: 3, seedsBy: 'address', newAddresses: false },
+  ...{ storage: true, keys: false, profile: 'lan', delaysMs: [], aheadS: [], older: [] },
+  ...{ locks: true, web: true, megabytes: 0, rate: 1, ...changes },
+})
+
+/** All faults are one episode. */
 export function historyOf({ calls = [], faults = [], ...more }: Sketch): History {
   const span = {
     start: Math.min(...faults.map(({ start }) => start)),
     end: Math.max(...faults.map(({ end }) => end)) + 100,
   }
   return {
-    topology: {
-      hosts: [0, 1, 2],
-      seeds: 3,
-      newAddresses: false,
-      storage: true,
-      keys: false,
-      megabytes: 0,
-      rate: 1,
-    },
+    topology: topologyWith({}),
     runs: [run('a'), run('b'), run('c')],
     episodes: faults.length === 0 ? [] : [span],
     calm: { start: -1, end: Math.min(span.start, 10_000) },

@@ -61,7 +61,7 @@ test('the time that processes waited for a CPU extends a deadline, and no more',
   const delayed = (ms: number) =>
     judge(checkLiveness, {
       ...working('lock', []),
-      delays: [{ start: 10_000, end: 60_000, ms, isPause: false }],
+      delays: [{ start: 10_000, end: 60_000, ms, queuedMs: ms, isPause: false }],
     })
   t.deepEqual(delayed(25_000).violations, [])
   t.deepEqual(delayed(25_000).excused, { 'lock: availability: the machine was busy': 1 })

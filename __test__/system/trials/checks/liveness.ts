@@ -1,9 +1,10 @@
 // Checks recovery, and that no failure is silent. `health` has the `codes` of a member's problems, once a
 // second, and `problem` each new one.
 import { runningMs } from '../delays.js'
-import { RECOVERY_MS } from '../features.js'
+import { recoveryMs } from '../features.js'
 import { callsOf, type History, type Injected, overlap, type Span } from '../history.js'
-import { isAmong, RESTARTS } from '../plan.js'
+import { HARMLESS, isAmong, RESTARTS } from '../plan.js'
+import { hostCount } from '../topology.js'
 import { type Assumptions, excuseFor, type Service } from './assumptions.js'
 import { findOutages, type Outage } from './outages.js'
 import type { Verdict } from './verdict.js'
@@ -49,6 +50,10 @@ const CAUSES: Partial<Record<Injected['kind'], string[]>> = {
   memory: FULL,
   disk: ['storage-failing'],
   quota: [],
+  dns: [],
+  rotation: [],
+  backup: [],
+  unresolved: [...UNREACHABLE, 'seed-unresolved', 'seeds-failing'],
   flood: SLOW,
   cpu: [...SLOW, ...UNREACHABLE],
   starved: SLOW,
@@ -84,11 +89,11 @@ function checkReported(outage: Outage, history: History, assumptions: Assumption
       (isAmong(['pause', 'block'], kind) && slots.includes(run.slot)) ||
       (needsOthers && isAmong(RESTARTS, kind)),
   )
-  if (longestMs(history, outage, breaks) <= RECOVERY_MS) return
+  if (longestMs(history, outage, breaks) <= recoveryMs(history.topology)) return
   verdict.admits('health')
   const causes = faults.flatMap(({ kind }) => CAUSES[kind] ?? UNREACHABLE)
   const targets = faults
-    .filter(({ kind }) => !isAmong([...RESTARTS, 'starved'], kind))
+    .filter(({ kind }) => !isAmong([...RESTARTS, ...HARMLESS, 'starved'], kind))
     .flatMap(({ slots }) => slots)
   const affected = history.runs
     .filter(({ id, slot }) => id === run.id || targets.includes(slot))
@@ -98,7 +103,7 @@ function checkReported(outage: Outage, history: History, assumptions: Assumption
   )
   const naming = reports.filter(({ codes }) => codes?.some((code) => causes.includes(code)))
   const silentMs = longestMs(history, outage, [...breaks, ...naming])
-  if (silentMs <= RECOVERY_MS + REPORT_MS) return
+  if (silentMs <= recoveryMs(history.topology) + REPORT_MS) return
   const codes = new Set(reports.flatMap(({ codes = [] }) => codes))
   const text = `${describe(outage)}. For ${Math.round(silentMs / 1_000)} s health() named no cause; in all it reported [${[...codes]}]`
   verdict.fail('health', outage.end, text, 'silent failure')
@@ -106,7 +111,7 @@ function checkReported(outage: Outage, history: History, assumptions: Assumption
 
 /** Before the first fault, `health()` reports nothing but a true warning about the topology. */
 function checkCalm(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  const allowed = new Set(history.topology.hosts).size === 2 ? ['quorum-at-risk'] : []
+  const allowed = hostCount(history.topology) === 2 || history.topology.zones === 2 ? ['quorum-at-risk'] : []
   for (const call of callsOf(history, 'health', 'problem')) {
     if (!overlap(call, history.calm)) continue
     // Problems take up to a minute to clear.
@@ -122,12 +127,12 @@ export function checkLiveness(history: History, assumptions: Assumptions, verdic
   for (const outage of findOutages(history)) {
     const guarantee = GUARANTEES[outage.service]
     const allowed = assumptions.outagesAllowed(outage.service, outage.run.slot)
-    if (longestMs(history, outage, allowed) > RECOVERY_MS)
+    if (longestMs(history, outage, allowed) > recoveryMs(history.topology))
       verdict.fail(guarantee, outage.end, describe(outage), 'recovery')
     else
       verdict.admits(
         guarantee,
-        runningMs(history.delays, outage) > RECOVERY_MS
+        runningMs(history.delays, outage) > recoveryMs(history.topology)
           ? 'a fault allowed the outage'
           : 'the machine was busy',
       )

@@ -1,6 +1,6 @@
 import test from 'ava'
-import type { Call } from '../history.js'
-import { call, fault, found, judge, killed, run, type Sketch } from './fixture.js'
+import type { Call, Injected } from '../history.js'
+import { call, fault, found, judge, killed, run, type Sketch, topologyWith } from './fixture.js'
 import { checkLocks } from './locks.js'
 import { checkUpdates } from './updates.js'
 
@@ -95,4 +95,57 @@ test('each violation of updates is noticed', (t) => {
     [/Visibility of an update: v10 read 0/, [update('a', 0), call('peek', 'b', 10, { n: 0 })]],
   ]
   for (const [text, history] of broken) t.regex(found(checkUpdates, history), text)
+})
+
+test('an update is visible on the members that its caller reached and that have room', (t) => {
+  const stale = (reader: string, sees: string[], injected: Injected) =>
+    /Visibility/.test(
+      found(checkUpdates, {
+        calls: [update('a', 5_000, 0, 0, { sees }), call('peek', reader, 5_010, { n: 0 })],
+        faults: [injected],
+      }),
+    )
+  const [all, near] = [
+    ['a', 'b', 'c'],
+    ['a', 'c'],
+  ]
+  const partition = fault('partition', [1], 4_000, 6_000)
+  t.deepEqual(
+    [stale('b', near, partition), stale('c', near, partition), stale('b', all, partition)],
+    [false, true, true],
+  )
+  for (const injected of [fault('memory', [1], 4_000, 6_000), fault('link', [0, 1], 4_000, 6_000)])
+    t.deepEqual([stale('b', all, injected), stale('c', all, injected)], [false, true], injected.kind)
+})
+
+test('a claim with default options survives a restart of the seeds, unless there is only one', (t) => {
+  const twice = (seeds: number, ...others: Injected[]) =>
+    found(checkLocks, {
+      topology: topologyWith({ seeds }),
+      calls: [call('report', 'c', 0, { found: false }), call('report', 'a2', 9_000, { found: false })],
+      runs: [killed('a', 5_000), killed('b', 5_000), run('c'), run('a2', { start: 8_000 })],
+      faults: [fault('seeds', [0, 1], 5_000, 8_000), ...others],
+    })
+  t.regex(twice(2), /'k' was granted to v0 and v9000/)
+  t.is(twice(1), '')
+  t.is(twice(2, fault('pause', [2], 7_000, 9_500)), '')
+})
+
+test('a claim survives a restart from disk if all members start together', (t) => {
+  const twice = (lastStart: number) =>
+    found(checkLocks, {
+      calls: [
+        call('report', 'c', 0, { found: false }),
+        call('report', 'a2', 8_000, { found: false, end: 20_000 }),
+      ],
+      runs: [
+        ...[...'abc'].map((id) => killed(id, 5_000)),
+        run('a2', { start: 8_000 }),
+        run('b2', { start: 8_000 }),
+        run('c2', { start: lastStart }),
+      ],
+      faults: [fault('all', [0, 1, 2], 5_000, lastStart)],
+    })
+  t.regex(twice(9_000), /'k' was granted to v0 and v8000/)
+  t.is(twice(15_000), '')
 })

@@ -3,10 +3,11 @@
 // - `held` has `key` and `token`: the member held that lock at `start`. A leader that lacks the tags of its
 //   filter adds `untaggedMs`.
 // - `lock` has `key`, and once granted `token`, and the times at which its function `began` and was `done`.
-// - `claim` has `key`, and `found` if it returned false.
-import { type Call, callsOf, groupBy, type History } from '../history.js'
-import { LIMITS } from '../plan.js'
-import { type Assumptions, excuseFor } from './assumptions.js'
+// - `claim` has `key`, and `found` if it returned false. `report` is a claim without `minMembers`.
+import { type Call, callsOf, groupBy, type History, type Run, type Span } from '../history.js'
+import { HARMLESS, isAmong, LIMITS } from '../plan.js'
+import { type Assumptions, type Excuse, excuseFor, NO_SEED } from './assumptions.js'
+import { replicatedMs } from './counters.js'
 import type { Verdict } from './verdict.js'
 
 const EXCLUSION = 'lock: mutual exclusion'
@@ -14,6 +15,8 @@ const TOKEN = 'lock: fencing token'
 const KEPT = 'lock: a holder keeps its lease'
 /** A leader that loses a tag of its filter steps down within this time. */
 const STEP_DOWN_MS = 1_000
+/** Claims survive a restart from disk if all members start within this time. */
+const TOGETHER_MS = 5_000
 
 type Use = Call & { token: number }
 type Grant = Use & { began: number }
@@ -72,7 +75,9 @@ function checkKept(history: History, assumptions: Assumptions, verdict: Verdict)
   for (const call of callsOf(history, 'lock')) {
     const episode = history.episodes.find(({ start, end }) => start <= call.end && call.start <= end)
     const isGentle =
-      assumptions.during(episode ?? call).every(({ kind }) => ['rolling', 'quota', 'disk'].includes(kind)) &&
+      assumptions
+        .during(episode ?? call)
+        .every(({ kind }) => isAmong([...HARMLESS, 'rolling', 'quota', 'disk'], kind)) &&
       assumptions.stoppedIn(episode ?? call).every(({ fate }) => fate === 'left') &&
       !assumptions.stoppedIn(call).some(({ id }) => id === call.run)
     const excuse = isGentle ? excuseFor(assumptions.slow, call) : 'a fault can end a lease'
@@ -102,6 +107,45 @@ function checkClaims(history: History, assumptions: Assumptions, verdict: Verdic
   }
 }
 
+/** Why the winner of a claim with default options may be unknown to a later caller. */
+function whyForgotten(span: Span, history: History, assumptions: Assumptions): string | undefined {
+  const early = { start: span.start, end: span.start + replicatedMs(history) }
+  if (assumptions.stoppedIn(early).length > 1) return 'members that recorded it exited'
+  // A restarted member waits for its former peers only for a bounded time.
+  const isSaved = (excuse: Excuse) => {
+    const starts = history.runs
+      .filter(({ start }) => start > excuse.end && start < span.end)
+      .slice(0, history.topology.hosts.length)
+    const isPrompt =
+      starts.length === history.topology.hosts.length &&
+      starts.every(({ start }) => start - (starts[0] as Run).start < TOGETHER_MS)
+    return excuse.keepsFlushed && isPrompt
+  }
+  // Running members call restarted seeds, but a single seed does not wait for that.
+  const splits = assumptions.unsettled.filter(
+    ({ reason }) => reason !== NO_SEED || history.topology.seeds === 1,
+  )
+  return excuseFor(
+    [...splits, ...assumptions.secondGroups, ...assumptions.lostValues.filter((excuse) => !isSaved(excuse))],
+    span,
+  )
+}
+
+/** With default options, a key is granted once among members that reach each other, also across restarts. */
+function checkReports(history: History, assumptions: Assumptions, verdict: Verdict): void {
+  const answered = callsOf(history, 'report').filter(({ result }) => result === 'ok')
+  for (const [key, calls] of groupBy(answered, ({ key }) => key)) {
+    let winner = calls.find(({ found }) => !found)
+    for (const call of calls) {
+      if (winner === undefined || call === winner || call.start < winner.start) continue
+      const span = { start: winner.start, end: Math.max(winner.end, call.end) }
+      if (verdict.admits('claim', whyForgotten(span, history, assumptions)) && !call.found)
+        verdict.fail('claim', span.end, `'${key}' was granted to ${winner.id} and ${call.id}`)
+      if (!call.found) winner = call
+    }
+  }
+}
+
 export function checkLocks(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const admitted = (op: string, guarantee: string) =>
     groupBy(
@@ -118,4 +162,5 @@ export function checkLocks(history: History, assumptions: Assumptions, verdict: 
   for (const [key, grants] of admitted('lock', TOKEN)) checkGrants(key, grants, uses.get(key) ?? [], verdict)
   checkKept(history, assumptions, verdict)
   checkClaims(history, assumptions, verdict)
+  checkReports(history, assumptions, verdict)
 }

@@ -1,8 +1,8 @@
 // Finds the times in which a feature did not work on a member, or its state was stale.
-import { FEATURES, featureOf, RECOVERY_MS } from '../features.js'
+import { featureOf, featuresOf, recoveryMs } from '../features.js'
 import { type Call, callsOf, groupBy, type History, type Run, type Span } from '../history.js'
 import type { Service } from './assumptions.js'
-import { losesTo, mayBeGone, writesByKey } from './state.js'
+import { clocksOf, writesByKey } from './state.js'
 
 export interface Outage extends Span {
   service: Service
@@ -16,7 +16,7 @@ function unavailable(history: History): Outage[] {
   const successes = groupBy(history.calls, featureOf)
   // The application stops before the last comparison.
   const restedAt = Math.max(history.calm.end, ...history.episodes.map(({ end }) => end))
-  const features = FEATURES.filter((feature) => feature !== 'flush' || history.topology.storage)
+  const features = featuresOf(history.topology)
   return history.runs.flatMap((run) =>
     features.flatMap((service) => {
       const last = Math.min(run.stoppedAt, restedAt)
@@ -28,7 +28,7 @@ function unavailable(history: History): Outage[] {
         .sort((a, b) => a - b)
       return [run.start, ...times].flatMap((start, n) => {
         const end = times[n] ?? last
-        if (end - start <= RECOVERY_MS) return []
+        if (end - start <= recoveryMs(history.topology)) return []
         const failed = history.calls.findLast(
           (call) =>
             call.run === run.id &&
@@ -55,6 +55,7 @@ function unavailable(history: History): Outage[] {
 function stale(history: History): Outage[] {
   const runs = new Map(history.runs.map((run) => [run.id, run]))
   const writes = writesByKey(history)
+  const { losesTo, mayBeGone } = clocksOf(history)
   const outages = new Map<string, Outage>()
   for (const read of callsOf(history, 'entries')) {
     const run = runs.get(read.run) as Run
@@ -69,7 +70,7 @@ function stale(history: History): Outage[] {
         if (missed === undefined) return
         const start = Math.max(missed.end, run.readyAt ?? run.start)
         const evidence = `'${key}' is ${value ?? 'missing'} after the ${missed.op} ${missed.id}`
-        if (read.start - start > RECOVERY_MS)
+        if (read.start - start > recoveryMs(history.topology))
           outages.set(`${run.id} ${service} ${missed.id}`, { service, run, start, end: read.start, evidence })
       }
       if (shown !== undefined) {

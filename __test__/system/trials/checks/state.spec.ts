@@ -1,7 +1,7 @@
 import test from 'ava'
 import type { Call } from '../history.js'
 import { checkCounters } from './counters.js'
-import { call, fault, found, judge, killed, run, type Sketch } from './fixture.js'
+import { call, fault, found, judge, killed, run, type Sketch, topologyWith } from './fixture.js'
 import { checkState } from './state.js'
 
 const set = (run: string, at: number, more?: Partial<Call>) => call('set', run, at, more)
@@ -71,10 +71,40 @@ test('each violation in the state is noticed', (t) => {
   for (const [text, history] of broken) t.regex(found(checkState, history), text)
 })
 
-test('a spread during a partition is excused and counted', (t) => {
-  const calls = [set('a', 0), call('spread', 'a', 10), entries('b', 20, {})]
-  const { violations, excused } = judge(checkState, { calls, faults: [fault('partition', [1], 0, 30)] })
-  t.deepEqual([violations, excused], [[], { 'spread: members were unreachable or full': 1 }])
+test('a spread during a partition binds the members that its caller considered live', (t) => {
+  const reading = (reader: string, kind: 'partition' | 'memory' = 'partition') =>
+    judge(checkState, {
+      calls: [set('a', 0), call('spread', 'a', 10, { sees: ['a', 'c'] }), entries(reader, 20, {})],
+      faults: [fault(kind, [1], 0, 30)],
+    })
+  const { violations, checked, excused } = reading('b')
+  t.deepEqual([violations, checked.spread, excused], [[], 1, { 'spread: members were unreachable': 1 }])
+  t.is(reading('c').violations[0]?.guarantee, 'spread')
+  t.is(reading('b', 'memory').violations[0]?.guarantee, 'spread')
+})
+
+test('clock skew excuses a lost write, unless its writer had the other value', (t) => {
+  const skewed = (...calls: Call[]) =>
+    found(checkState, { calls, topology: topologyWith({ aheadS: [2, 0, 0] }) })
+  t.is(skewed(set('a', 0), set('b', 1_000), get('b', 1_500, 'v0')), '')
+  t.regex(
+    skewed(set('a', 0), get('b', 500, 'v0'), set('b', 1_000), get('b', 1_500, 'v0')),
+    /after the set v1000/,
+  )
+  t.regex(skewed(set('a', 0), set('b', 2_100), get('b', 2_500, 'v0')), /after the set v2100/)
+  t.is(skewed(set('a', 0, { ttlMs: 100 }), get('b', 3_000, 'v0')), '')
+  t.regex(skewed(set('a', 0, { ttlMs: 100 }), get('b', 3_200, 'v0')), /after its TTL/)
+})
+
+test('a flush does not bind a process that has another disk', (t) => {
+  const calls = [set('a', 0), call('flush', 'a', 10), entries('a2', 20, {})]
+  t.is(
+    found(checkState, {
+      ...restarted(...calls),
+      runs: [killed('a', 15), run('a2', { start: 16, hasOtherDisk: true })],
+    }),
+    '',
+  )
 })
 
 test('a counter counts each addition once, except the last ones of a killed member', (t) => {

@@ -2,13 +2,14 @@
 // calls only after `ready()`.
 //
 // - `set` has `key` and maybe `ttlMs`. `delete` has `key`, and `found` for what it returned. `spread` has
-//   `key`. `flush` has no more.
+//   `key` and `sees`. `flush` has no more.
 // - `get` has `key` and `value`. `entries` has all `values`, and is `quiet` at the end, when no member writes
 //   any more.
 // - `changed` is an event of a watcher, with `key`, the version as `value`, and the type as `from`. `mirror`
 //   has the `values` that these events add up to.
-import { type Call, callsOf, groupBy, type History, type Run } from '../history.js'
-import { type Assumptions, excuseFor } from './assumptions.js'
+import { type Call, callsOf, groupBy, type History, overlap, type Run } from '../history.js'
+import { skewMs } from '../topology.js'
+import { type Assumptions, excuseFor, wasSeen } from './assumptions.js'
 import type { Verdict } from './verdict.js'
 
 const LAST_WRITER = 'Last writer wins'
@@ -20,12 +21,25 @@ const TIE_MS = 2
 /** A TTL expires at a whole second. */
 const SECOND_MS = 1_000
 
-/** Whether `write` is certain to lose against `other`. */
-export const losesTo = (write: Call, other: Call): boolean => write.end + TIE_MS < other.start
+/** What is certain about timestamps, although each member has its own wall clock. */
+export interface Clocks {
+  /** Whether `write` is certain to lose against `other`. */
+  losesTo(write: Call, other: Call): boolean
+  /** Whether the key may be missing at this time because of this write. */
+  mayBeGone(write: Call, at: number): boolean
+  /** Whether the TTL of this write has expired on every member. */
+  hasExpired(write: Call, at: number): boolean
+}
 
-/** Whether the key may be missing at this time because of this write. */
-export const mayBeGone = (write: Call, at: number): boolean =>
-  write.op === 'delete' || write.start + (write.ttlMs ?? Number.POSITIVE_INFINITY) - TIE_MS <= at
+export function clocksOf({ topology }: History): Clocks {
+  const doubtMs = TIE_MS + skewMs(topology)
+  const ttlOf = ({ ttlMs }: Call) => ttlMs ?? Number.POSITIVE_INFINITY
+  return {
+    losesTo: (write, other) => write.end + doubtMs < other.start,
+    mayBeGone: (write, at) => write.op === 'delete' || write.start + ttlOf(write) - doubtMs <= at,
+    hasExpired: (write, at) => at > write.end + ttlOf(write) + SECOND_MS + doubtMs,
+  }
+}
 
 /** For each key, the calls that changed it, or may have before their process was killed. */
 export const writesByKey = (history: History): Map<string, Call[]> =>
@@ -40,6 +54,8 @@ export const writesByKey = (history: History): Map<string, Call[]> =>
 interface Known {
   write: Call
   guarantee: string
+  /** The value that the writer had before. It loses whatever the clocks say. */
+  replaces?: string | undefined
 }
 const later = (a: Known | undefined, b: Known | undefined): Known | undefined =>
   a === undefined || (b !== undefined && b.write.start > a.write.start) ? b : a
@@ -51,6 +67,7 @@ function checkRead(
   value: string | undefined,
   known: Known | undefined,
   writes: Call[],
+  { losesTo, mayBeGone, hasExpired }: Clocks,
   verdict: Verdict,
 ): Call | undefined {
   const fail = (guarantee: string, text: string) =>
@@ -59,9 +76,8 @@ function checkRead(
   if (value !== undefined) {
     const write = writes.find(({ op, id, start }) => id === value && op === 'set' && start <= read.end)
     if (write === undefined) return fail(LAST_WRITER, ', which no member wrote')
-    if (known !== undefined && losesTo(write, known.write)) after(known)
-    if (write.ttlMs !== undefined && read.start > write.end + write.ttlMs + SECOND_MS + TIE_MS)
-      fail('TTL', ' after its TTL')
+    if (known !== undefined && (losesTo(write, known.write) || value === known.replaces)) after(known)
+    if (hasExpired(write, read.start)) fail('TTL', ' after its TTL')
     return write
   }
   if (known === undefined) return undefined
@@ -73,6 +89,8 @@ function checkRead(
 
 /** Whether a member must have the write of a `spread` when it makes this read. */
 function binds(spread: Call, read: Call, reader: Run, history: History, assumptions: Assumptions): boolean {
+  if (wasSeen(spread, reader)) return true
+  if (excuseFor(assumptions.disconnected, spread)) return false
   if (excuseFor(assumptions.lostValues, { start: spread.start, end: read.end })) return false
   const joining = history.episodes.find(({ start, end }) => start <= reader.start && reader.start <= end)
   if (joining === undefined || read.start > joining.end) return true
@@ -89,6 +107,9 @@ function binds(spread: Call, read: Call, reader: Run, history: History, assumpti
 function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const writes = writesByKey(history)
   const runs = new Map(history.runs.map((run) => [run.id, run]))
+  const clocks = clocksOf(history)
+  /** The last value of each key that a process has read or written, by process and key. */
+  const shown = new Map<string, string | undefined>()
   const memories = new Map<string, Map<string, Known>>()
   const disks = new Map<number, Map<string, Known>>()
   const spreads = new Map<string, (Known & { spread: Call })[]>()
@@ -98,7 +119,8 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
    */
   const begin = (call: Call): (() => void) => {
     const run = runs.get(call.run) as Run
-    const own = memories.get(run.id) ?? new Map(disks.get(run.slot))
+    const own = memories.get(run.id) ?? new Map(run.hasOtherDisk ? [] : disks.get(run.slot))
+    if (run.hasOtherDisk && !memories.has(run.id)) disks.delete(run.slot)
     memories.set(run.id, own)
     const key = call.key as string
     if (call.op === 'flush') {
@@ -106,11 +128,13 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
       return () => disks.set(run.slot, saved)
     }
     if (call.op === 'spread') {
-      const write = own.get(key)?.write
-      if (!verdict.admits('spread', excuseFor(assumptions.unsettled, call)) || write === undefined)
-        return () => {}
+      const known = own.get(key)
+      if (known === undefined) return () => {}
+      for (const other of history.runs)
+        if (other !== run && overlap({ start: other.start, end: other.stoppedAt }, call))
+          verdict.admits('spread', assumptions.whySkipped(call, other))
       return () =>
-        spreads.set(key, [...(spreads.get(key) ?? []), { write, guarantee: 'spread', spread: call }])
+        spreads.set(key, [...(spreads.get(key) ?? []), { ...known, guarantee: 'spread', spread: call }])
     }
     const read = (key: string, value: string | undefined) => {
       const spread = spreads
@@ -118,7 +142,7 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
         ?.findLast(({ spread }) => binds(spread, call, run, history, assumptions))
       return [
         key,
-        checkRead(call, key, value, later(own.get(key), spread), writes.get(key) ?? [], verdict),
+        checkRead(call, key, value, later(own.get(key), spread), writes.get(key) ?? [], clocks, verdict),
       ] as const
     }
     const { values } = call
@@ -128,9 +152,13 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
       seen = [...new Set([...writes.keys(), ...Object.keys(values)])].map((key) => read(key, values[key]))
     else if (call.found !== false) seen = [[key, call]]
     verdict.admits(LAST_WRITER)
+    const isWrite = seen[0]?.[1] === call
+    const replaces = isWrite ? shown.get(`${run.id} ${key}`) : undefined
+    if (isWrite || call.op === 'get') shown.set(`${run.id} ${key}`, call.op === 'set' ? call.id : call.value)
     return () => {
       for (const [key, write] of seen)
-        if (write !== undefined) own.set(key, later(own.get(key), { write, guarantee: LAST_WRITER }) as Known)
+        if (write !== undefined)
+          own.set(key, later(own.get(key), { write, guarantee: LAST_WRITER, replaces }) as Known)
     }
   }
 
@@ -158,6 +186,7 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
  * between two reads.
  */
 function checkQuiet(history: History, verdict: Verdict): void {
+  const { mayBeGone } = clocksOf(history)
   const sets = new Map(callsOf(history, 'set').map((call) => [call.id, call]))
   const [first, ...others] = callsOf(history, 'entries', 'mirror').filter(
     ({ op, quiet }) => quiet || op === 'mirror',

@@ -1,8 +1,10 @@
 // Checks atomic updates. Each update increments a number, so the values of a key form a chain.
 //
-// - `update` has `key`, `saw` with what its function received, and `token` if it is fenced.
+// - `update` has `key`, `saw` with what its function received, `sees`, and `token` if it is fenced.
 // - `peek` has `key`, and the number `n` that `get` returned.
-import { type Call, callsOf, groupBy, type History, overlap } from '../history.js'
+import { type Call, callsOf, groupBy, type History, overlap, type Run } from '../history.js'
+import { LIMITS } from '../plan.js'
+
 import { type Assumptions, type Excuse, excuseFor } from './assumptions.js'
 import type { Verdict } from './verdict.js'
 
@@ -63,21 +65,25 @@ function checkChain(
   }
 }
 
-/** Once an update has resolved, all members read its value or a later one. */
+/** Once an update has resolved, all members that its caller could reach read its value or a later one. */
 function checkVisible(history: History, confirmed: Call[], assumptions: Assumptions, verdict: Verdict): void {
   const runs = new Map(history.runs.map((run) => [run.id, run]))
   for (const peek of callsOf(history, 'peek')) {
     const last = confirmed.findLast(({ key, end }) => key === peek.key && end < peek.start)
     if (last === undefined) continue
     const span = { start: last.start, end: peek.end }
-    // The caller waits only for the members that it knows, and it knows all members when an episode is over.
-    const started = runs.get(peek.run)?.start ?? 0
-    const isNew = history.episodes.some(
-      ({ start, end }) => start <= started && last.start <= end && started <= end,
-    )
-    const excuse = isNew
-      ? 'the reader had just joined'
-      : excuseFor([...assumptions.unsettled, ...assumptions.lostValues], span)
+    const reader = runs.get(peek.run) as Run
+    const hits = (kinds: readonly string[], ...slots: number[]) =>
+      assumptions
+        .during(assumptions.withEpisodes(last), kinds)
+        .some((fault) => slots.every((slot) => fault.slots.includes(slot)))
+    const excuse =
+      assumptions.whySkipped(last, reader) ??
+      (hits(LIMITS, reader.slot) ? 'the reader was full' : undefined) ??
+      (last.run !== reader.id && hits(['link'], reader.slot, (runs.get(last.run) as Run).slot)
+        ? 'the link to the reader had failed'
+        : undefined) ??
+      excuseFor([...assumptions.secondGroups, ...assumptions.lostValues], span)
     if (verdict.admits(VISIBLE, excuse) && (peek.n ?? 0) < numberOf(last))
       verdict.fail(
         VISIBLE,

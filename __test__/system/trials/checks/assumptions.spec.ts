@@ -1,0 +1,92 @@
+import test from 'ava'
+import type { Injected, Run } from '../history.js'
+import type { Topology } from '../topology.js'
+import { Assumptions } from './assumptions.js'
+import { checkErrors } from './errors.js'
+import { call, fault, found, historyOf, killed, run, topologyWith } from './fixture.js'
+
+/** The members of `slots` leave at 10 s and return at 20 s. Slot 3 is no seed, unless it shares a seed's pod. */
+function restart(kind: Injected['kind'], slots: number[], changes: Partial<Topology>, ...others: Injected[]) {
+  const topology = topologyWith({ hosts: [0, 1, 2, 3], pods: [0, 1, 2, 3], ...changes })
+  const runs = [...'abcd'].flatMap((id, slot): Run[] => {
+    const isOlder = topology.older.includes(slot)
+    return slots.includes(slot)
+      ? [{ ...killed(id, 10_000), fate: 'left', isOlder }, run(`${id}2`, { start: 20_000, isOlder })]
+      : [run(id, { isOlder })]
+  })
+  const history = historyOf({
+    topology,
+    runs: runs.map((each) => ({ ...each, start: Math.max(0, each.start) })),
+    faults: [fault(kind, slots, 10_000, 20_000), ...others],
+  })
+  const assumptions = new Assumptions(history)
+  return {
+    assumptions,
+    secondGroup: assumptions.secondGroups.map(({ reason }) => reason).join(),
+    needsOperator: history.episodes.some((episode) => assumptions.mayNeedOperator(episode)),
+  }
+}
+const outage = fault('dns', [0, 1, 2, 3], 5_000, 60_000)
+const workers = { hosts: [0, 1, 2, 2], pods: [0, 1, 2, 2] }
+
+test('a DNS outage excuses only the members that start during it', (t) => {
+  const { assumptions, secondGroup } = restart('crash', [3], { seedsBy: 'dns' }, outage)
+  const allowedUntil = (slot: number) =>
+    Math.max(...assumptions.outagesAllowed('lock', slot).map(({ end }) => end))
+  t.deepEqual([allowedUntil(3), allowedUntil(0), secondGroup], [60_000, 20_000, ''])
+  t.regex(restart('crash', [0, 1], { seedsBy: 'dns' }, outage).secondGroup, /most seeds restarted/)
+})
+
+test('neither a DNS outage nor a key rotation excuses a failed request', (t) => {
+  const calls = [call('request', 'a', 20_000, { result: 'ERR_HEARSAY_TIMEOUT' })]
+  for (const kind of ['dns', 'rotation'] as const)
+    t.regex(found(checkErrors, { calls, faults: [{ ...outage, kind }] }), /the request v20000 failed/)
+})
+
+test('workers that share a port count as one seed', (t) => {
+  t.is(restart('crash', [2, 3], workers, outage).secondGroup, '')
+  t.is(restart('crash', [1, 2], workers, outage).secondGroup, '')
+  t.regex(restart('crash', [1, 2, 3], workers, outage).secondGroup, /most seeds restarted/)
+})
+
+test('a worker may fail to start only while the other worker does not answer', (t) => {
+  const calls = [call('start', 'd', 20_000, { result: 'ERR_HEARSAY_BIND' })]
+  const paused = (slot: number) =>
+    found(checkErrors, {
+      calls,
+      topology: topologyWith(workers),
+      runs: [run('c'), run('d')],
+      faults: [fault('pause', [slot], 0, 30_000)],
+    })
+  t.is(paused(2), '')
+  t.regex(paused(1), /the start v20000 failed/)
+})
+
+test('seeds that move together excuse a second group only if they vanished', (t) => {
+  const moving = { seedsBy: 'function', newAddresses: true } as const
+  t.is(restart('seeds', [0, 1, 2], moving).secondGroup, '')
+  t.regex(restart('lost', [0, 1], moving).secondGroup, /moved before they were declared dead/)
+})
+
+test('older members excuse only what the upgrade guide lists', (t) => {
+  t.is(restart('seeds', [0, 1, 2], { older: [3], seedsBy: 'dns' }).secondGroup, '')
+  t.is(restart('seeds', [0, 1, 2], { older: [0], seedsBy: 'function' }).secondGroup, '')
+  t.regex(
+    restart('seeds', [0, 1, 2], { older: [3], seedsBy: 'function' }).secondGroup,
+    /finds restarted seeds late/,
+  )
+  t.regex(restart('seeds', [0, 1, 2], { older: [3], locks: false }).secondGroup, /finds restarted seeds late/)
+  t.is(restart('crash', [3], { older: [3] }, outage).secondGroup, '')
+  t.regex(restart('crash', [2, 3], { ...workers, older: [2, 3] }, outage).secondGroup, /older workers/)
+  const keepsFlushed = (older: number[]) =>
+    restart('all', [0, 1, 2, 3], { older }).assumptions.lostValues[0]?.keepsFlushed
+  t.deepEqual([keepsFlushed([]), keepsFlushed([1])], [true, undefined])
+})
+
+test('the loss of one of three hosts or zones needs no operator', (t) => {
+  const needsOperator = (slots: number[], zones: number) => restart('lost', slots, { zones }).needsOperator
+  t.deepEqual(
+    [needsOperator([1], 0), needsOperator([0, 3], 3), needsOperator([0, 3], 0), needsOperator([0, 2], 2)],
+    [false, false, true, true],
+  )
+})

@@ -1,0 +1,153 @@
+import test from 'ava'
+import type { Call } from '../history.js'
+import { checkChat } from './chat.js'
+import { call, fault, found, killed, run, type Sketch, topologyWith } from './fixture.js'
+import { checkRateLimits } from './rate-limits.js'
+import { checkSessions } from './sessions.js'
+
+type Histories = Record<string, Sketch | Call[]>
+type Violations = [RegExp, Sketch | Call[]][]
+
+const login = (more?: Partial<Call>) => call('login', 'a', 0, { sees: ['a', 'b', 'c'], ...more })
+const logout = (more?: Partial<Call>) =>
+  call('logout', 'c', 10, { key: 'v0', sees: ['a', 'b', 'c'], ...more })
+const sessions = (at: number, items: string[], by = 'b', quiet?: boolean) =>
+  call('sessions', by, at, { items, quiet })
+const partition = [fault('partition', [1], 0, 20_000)]
+const busy = [{ start: 0, end: 1_000, ms: 0, queuedMs: 400, isPause: false }]
+const replaced = (at: number, ...calls: Call[]): Sketch => ({
+  calls,
+  runs: [run('a'), killed('b', at - 1), run('c'), run('b2', { start: at, readyAt: at + 1 })],
+  faults: [fault('crash', [1], at - 1, at)],
+})
+const olderReader = [run('a'), run('b', { isOlder: true }), run('c')]
+const flood = [fault('flood', [0], 0, 20_000)]
+
+test('histories that keep the guarantee of sessions pass', (t) => {
+  const kept: Histories = {
+    'a login and a logout': [login(), sessions(5, ['v0']), logout(), sessions(20, [])],
+    'a logout is in progress': [login(), logout({ end: 30 }), sessions(15, []), sessions(20, ['v0'], 'a')],
+    'a session expires': [login(), sessions(90_000, [])],
+    'the server is on the other side': {
+      calls: [login({ sees: ['a', 'c'] }), sessions(5, [])],
+      faults: partition,
+    },
+    'a busy machine delayed the answer': { calls: [login({ end: 500 }), sessions(600, [])], delays: busy },
+    'a server starts during replication': replaced(100, login(), sessions(200, [], 'b2')),
+    'an older member forgets a login': {
+      calls: [login(), sessions(12_000, [])],
+      faults: flood,
+      runs: olderReader,
+    },
+  }
+  for (const [name, history] of Object.entries(kept)) t.is(found(checkSessions, history), '', name)
+})
+
+test('each violation of sessions is noticed', (t) => {
+  const broken: Violations = [
+    [/which no server wrote/, [sessions(5, ['v0'])]],
+    [/v5 lacks the session v0 4 ms after the login/, [login(), sessions(5, [])]],
+    [/v20 has the session v0 9 ms after the logout/, [login(), logout(), sessions(20, ['v0'])]],
+    [/v600 lacks/, [login({ end: 500 }), sessions(600, [])]],
+    [/v5 lacks/, { calls: [login({ sees: ['a', 'c'] }), sessions(5, [], 'c')], faults: partition }],
+    [/v12000 has/, { calls: [login(), logout(), sessions(20, []), sessions(12_000, ['v0'])], faults: flood }],
+    [/v5 lacks/, { calls: [login(), sessions(5, [])], runs: olderReader }],
+    [/v6000 lacks/, replaced(5_000, login(), sessions(6_000, [], 'b2'))],
+    [
+      /v50000 has/,
+      { calls: [login(), logout({ sees: ['c'] }), sessions(50_000, ['v0'], 'b', true)], faults: partition },
+    ],
+  ]
+  for (const [text, history] of broken) t.regex(found(checkSessions, history), text)
+})
+
+const hit = (by: string, at: number, n: number, more?: Partial<Call>) =>
+  call('hit', by, 10_000 + at, { n, ...more })
+const rolling = (fate: 'left' | 'killed', ...calls: Call[]): Sketch => ({
+  calls,
+  runs: [run('a'), run('b'), { ...killed('c', 11_000), fate }],
+  faults: [fault('rolling', [2], 11_000, 12_000)],
+})
+
+test('histories that keep the guarantee of rate limits pass', (t) => {
+  const kept: Histories = {
+    'hits in turn': [hit('a', 0, 1), hit('b', 10, 2)],
+    'concurrent hits': [hit('a', 0, 2, { end: 10_020 }), hit('b', 10, 1)],
+    'each side counts': { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: partition },
+    'the owner crashed': rolling('killed', hit('a', 0, 1), hit('b', 5_000, 1)),
+    'a count is being handed over': rolling('left', hit('a', 900, 1), hit('b', 1_100, 1)),
+    'an older member times out': {
+      calls: [hit('a', 0, 1), hit('b', 10, 1)],
+      runs: olderReader,
+      topology: topologyWith({ delaysMs: [40, 40, 40] }),
+    },
+  }
+  for (const [name, history] of Object.entries(kept)) t.is(found(checkRateLimits, history), '', name)
+})
+
+test('each violation of rate limits is noticed', (t) => {
+  const local = [hit('a', 0, 1), hit('b', 10, 1, { end: 10_260 })]
+  const broken: Violations = [
+    [/counted 1 hits of 'k' instead of 2 to 2/, local],
+    [/counted 1 hits/, { calls: local, topology: topologyWith({ delaysMs: [70, 70, 70] }) }],
+    [
+      /counted 1 hits/,
+      { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: [fault('memory', [0], 0, 20_000)] },
+    ],
+    [/counted 3 hits/, [hit('a', 0, 1), hit('b', 10, 3)]],
+    [/were both hit 1/, [hit('a', 0, 1, { end: 10_020 }), hit('b', 10, 1)]],
+    [/counted 1 hits/, rolling('left', hit('a', 0, 1), hit('b', 5_000, 1))],
+  ]
+  for (const [text, history] of broken) t.regex(found(checkRateLimits, history), text)
+})
+
+/** The client `k` of the server `b`. */
+const connected = call('io connected', 'b', 0)
+const closed = call('io closed', 'b', 10_000)
+const emit = (n: number, tag = 'all') => call('io emit', 'a', 10_000 + n, { n, tag })
+const got = (at: number, n: number) => call('io got', 'b', 10_000 + at, { n, from: 'a' })
+const list = (op: string, at: number, ...items: string[]) => call(op, 'a', at, { items })
+const quiet = call('entries', 'a', 90_000, { quiet: true })
+const later = [fault('partition', [1], 9_000, 20_000)]
+
+test('histories that keep the guarantees of Socket.IO and presence pass', (t) => {
+  const kept: Histories = {
+    'broadcasts arrive in order': [connected, emit(1), emit(2, 'room'), got(5, 1), got(6, 2)],
+    'the client has closed': [connected, closed, emit(1)],
+    'the sender was killed': { calls: [connected, emit(1)], runs: [killed('a', 10_002), run('b'), run('c')] },
+    'a room is unknown across a partition': { calls: [connected, emit(1, 'room'), quiet], faults: later },
+    'a client has just connected': [
+      { ...connected, start: 4_000, end: 4_001 },
+      list('io fetch', 5_000),
+      list('online', 5_001),
+    ],
+    'a user stays for the grace time': [
+      connected,
+      closed,
+      list('online', 15_000, 'k'),
+      list('online', 19_000),
+    ],
+    'each side has its own users': { calls: [connected, list('online', 19_000)], faults: later },
+  }
+  for (const [name, history] of Object.entries(kept)) t.is(found(checkChat, history), '', name)
+})
+
+test('each violation of Socket.IO and presence is noticed', (t) => {
+  const broken: Violations = [
+    [/got number 1 from a, which no server sent/, [connected, got(5, 1)]],
+    [/got number 1 from a twice/, [connected, emit(1), got(5, 1), got(6, 1)]],
+    [/got number 1 from a after 2/, [connected, emit(1, 'room'), emit(2), got(5, 2), got(6, 1)]],
+    [/missed 1 broadcasts/, [connected, emit(1, 'room')]],
+    [/missed 1 broadcasts/, { calls: [connected, emit(1), quiet], faults: later }],
+    [/Socket.IO: the io fetch v5000 lacks the client k/, [connected, list('io fetch', 5_000)]],
+    [
+      /Socket.IO: .* has the client k of b 5000 ms after it left/,
+      [connected, closed, list('io fetch', 15_000, 'k')],
+    ],
+    [/lists a client twice/, [connected, list('online', 5_000, 'k', 'k')]],
+    [/Presence: the online v30000 lacks/, { calls: [connected, list('online', 30_000)], faults: later }],
+    [/Presence: .* 9000 ms after it left/, [connected, closed, list('online', 19_000, 'k')]],
+    [/Presence: .* 20001 ms after it left/, replaced(10_000, connected, list('online', 30_000, 'k'))],
+  ]
+  for (const [text, history] of broken) t.regex(found(checkChat, history), text)
+})
