@@ -7,6 +7,9 @@ on:
 permissions:
   contents: read
 
+env:
+  PREVIOUS_RELEASE: 391822dd8b601e824eaf3d92c583dc5e82b01e9d
+
 jobs:
   advisories:
     runs-on: ubuntu-24.04
@@ -77,14 +80,22 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+          fetch-depth: 0
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           node-version: 24
           package-manager-cache: false
       - uses: ./.github/actions/rust
+      - name: Pack the previous release
+        run: |
+          git worktree add --detach .cache/previous "$PREVIOUS_RELEASE"
+          cd .cache/previous
+          npm run pack
+          mv hearsay-*.tgz ../previous.tgz
       - run: npm run setup
+      - run: sudo apt-get update && sudo apt-get install -y vde-switch vde-wirefilter
       # Ubuntu lets only root create user namespaces. A failure prints its seed, its schedule and the violated guarantee.
-      - run: sudo "$(command -v node)" __test__/system/main.mjs whole --seed "${{ github.run_number }}000" --minutes 150 --parallel 3
+      - run: sudo "$(command -v node)" __test__/system/main.mjs whole --previous .cache/previous.tgz --seed "${{ github.run_number }}000" --minutes 150 --parallel 3
       - if: failure()
         run: sudo chmod -R a+rX /tmp/hearsay-whole-*
       - if: failure()
@@ -97,8 +108,6 @@ jobs:
   upgrade:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    env:
-      PREVIOUS_RELEASE: 391822dd8b601e824eaf3d92c583dc5e82b01e9d
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
