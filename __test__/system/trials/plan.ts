@@ -199,11 +199,12 @@ function fits(kind: string, topology: Topology): boolean {
 }
 
 /** The faults that put the traits of this topology to the test. */
-function suitedTo({ hosts, zones, seedsBy, locks, profile, web }: Topology): string[] {
+function suitedTo({ hosts, pods, zones, seedsBy, locks, profile, web }: Topology): string[] {
   return [
     ...(seedsBy === 'address' ? [] : ['dns']),
     ...(seedsBy === 'address' && locks ? [] : ['seeds']),
     ...(hosts.length > 5 ? ['all'] : []),
+    ...(new Set(pods).size < pods.length ? ['crash', 'host'] : []),
     ...(zones > 0 ? ['lost'] : []),
     ...(web && profile === 'wan' ? ['flood'] : []),
   ]
