@@ -82,6 +82,24 @@ test('claims are decided while every member is blocked nearly all the time', asy
   }
 })
 
+test('a key is granted once although all its usual voters resume in the middle of a claim', async (t) => {
+  for (let seed = 1; seed <= 5; seed++) {
+    const world = settled(seed, 7)
+    const [oldest, running] = world.members as [Member, Member]
+    const keys = Array.from({ length: 50 }, (_, n) => `job ${n}`)
+    let key = ''
+    world.at(5_000, () => {
+      const fits = (owners: string[]): boolean => owners.includes('m0') && !owners.includes('m1')
+      key = keys.find((one) => fits(running.owners(one, 3))) ?? ''
+      for (const name of running.owners(key, 3)) world.block(world.members[Number(name.slice(1))], 2_500)
+    })
+    world.at(7_400, () => world.claim(running, key))
+    world.at(7_501, () => world.claim(oldest, key))
+    await world.run()
+    t.is(world.trues.get(key)?.length, 1, `seed ${seed}`)
+  }
+})
+
 test('a short block does not make a claim fall below minMembers', async (t) => {
   const world = settled(1, 3)
   world.at(5_000, () => world.block(world.members[2], 3_000))

@@ -17,6 +17,7 @@ function blockUntil(file: string): void {
 }
 
 answer({
+  episode: () => view.ownEpisode(),
   /** Blocks until the file exists, and returns what the member knows in its next statement. */
   resume(file: string) {
     const heard: unknown[] = []

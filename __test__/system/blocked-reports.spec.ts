@@ -29,7 +29,14 @@ async function startPair(t: ExecutionContext, env: NodeJS.ProcessEnv = {}, optio
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-blocked-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
   const view = responsivenessOf(cluster)
-  return { cluster, peer, view, directory, reported: () => until(() => view.report('peer') !== undefined) }
+  // On a busy machine, the peer's start can count as a block too.
+  const atStart = await peer.call<number>('episode')
+  const reported = () =>
+    until(() => {
+      const { episode = 0, forMs = 0 } = view.report('peer') ?? {}
+      return episode > atStart && forMs > 2_000
+    })
+  return { cluster, peer, view, directory, reported }
 }
 
 function sessionsOn(cluster: Cluster) {
@@ -58,7 +65,6 @@ test('peers learn of each block, and the blocked member knows of it in its next 
   for (const file of [join(directory, 'first'), join(directory, 'second')]) {
     const resumed = peer.call<{ episode: number; heard: OwnBlock[] }>('resume', file)
     await reported()
-    await until(() => (view.report('peer')?.forMs ?? 0) > 2_000)
     const { id, episode = 0, forMs = 0 } = view.report('peer') ?? {}
     t.is(id, cluster.member('peer')?.id)
     t.true(episode > lastEpisode && view.unresponsiveMs('peer') >= forMs)
