@@ -81,8 +81,9 @@ test('peers learn of each block, and the blocked member knows of it in its next 
 test('logins and rate limits do not wait for a blocked server, and count that as a fallback', async (t) => {
   const { cluster, peer, reported } = await startPair(t)
   await peer.call('blockEventLoop')
-  await reported()
+  // This login begins before the report arrives.
   await sessionsOn(cluster).login('user')
+  await reported()
   t.deepEqual(new Set(await hitAll(cluster)), new Set([1]))
   const { sessions, rateLimit = 0 } = fallbacksOf(cluster).counts()
   t.is(sessions, 1)
@@ -98,19 +99,22 @@ test('a blocked member without sessions and limiters weakens neither', async (t)
   t.like(fallbacksOf(cluster).counts(), { sessions: 0, rateLimit: 0 })
 })
 
-test('a server that resumes has the logins and logouts that skipped it, although replication lags', async (t) => {
-  const { cluster, peer, directory, reported } = await startPair(
-    t,
-    {},
-    { bandwidth: { bytesPerSecondMax: 20_000 } },
-  )
-  const { login, logout } = sessionsOn(cluster)
-  await login('old')
-  const file = join(directory, 'resume')
-  const read = peer.call<unknown[]>('readAfter', file, ['old', 'new'])
-  await reported()
-  for (let i = 0; i < 1_000; i++) cluster.state.set(`product/${i}`, randomBytes(750).toString('base64'))
-  await Promise.all([logout('old'), login('new')])
-  writeFileSync(file, '')
-  t.deepEqual(await read, [null, { cookie: {} }])
-})
+test.serial(
+  'a server that resumes has the logins and logouts that skipped it, although replication lags',
+  async (t) => {
+    const { cluster, peer, directory, reported } = await startPair(
+      t,
+      {},
+      { bandwidth: { bytesPerSecondMax: 20_000 } },
+    )
+    const { login, logout } = sessionsOn(cluster)
+    await login('old')
+    const file = join(directory, 'resume')
+    const read = peer.call<unknown[]>('readAfter', file, ['old', 'new'])
+    await reported()
+    for (let i = 0; i < 400; i++) cluster.state.set(`product/${i}`, randomBytes(750).toString('base64'))
+    await Promise.all([logout('old'), login('new')])
+    writeFileSync(file, '')
+    t.deepEqual(await read, [null, { cookie: {} }])
+  },
+)

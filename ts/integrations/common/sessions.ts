@@ -2,7 +2,7 @@ import { isRunning, shortenTombstones, writeIgnoringQuotas } from '../../addon/n
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
-import { attempt, codeOf, HearsayError } from '../../common/errors.js'
+import { attempt, codeOf, deferred, HearsayError } from '../../common/errors.js'
 import type { Member } from '../../common/member.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import { isAnything, isString, listOf } from '../../common/shapes.js'
@@ -132,6 +132,8 @@ export class Sessions {
    * state only if the session arrives later.
    */
   readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX)
+  /** The changes that wait for a server's acknowledgement. */
+  readonly #waits = new Set<{ name: string; skip(): void }>()
   #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -142,6 +144,10 @@ export class Sessions {
     this.#inbound.respond(CHANGE_TOPIC, isAnything, (change) => this.#applyChange(change as SessionChange))
     this.#view = responsivenessOf(cluster)
     this.#view.use('sessions')
+    this.#view.onChange(() => {
+      const reports = this.#view.reports()
+      for (const { name, skip } of this.#waits) if (reports.has(name)) skip()
+    })
     void this.#watchMarkers()
   }
 
@@ -335,12 +341,18 @@ export class Sessions {
       acknowledged.catch(() => {})
       return fallbacks.record('sessions', name)
     }
+    const skipped = deferred<never>()
+    const wait = { name, skip: () => skipped.reject(new Error(`${name} is blocked`)) }
+    this.#waits.add(wait)
     try {
-      await acknowledged
+      await Promise.race([acknowledged, skipped.promise])
     } catch (error) {
+      if (this.#view.report(name)?.uses('sessions') === false) return
       const code = codeOf(error)
       if (code === 'ERR_HEARSAY_TIMEOUT') this.#view.markOverdue('sessions', name)
       if (!NO_SERVER_ERRORS.includes(code)) fallbacks.record('sessions', name)
+    } finally {
+      this.#waits.delete(wait)
     }
   }
 
