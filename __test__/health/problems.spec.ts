@@ -252,3 +252,16 @@ test('a member that advertises an unreachable address reports udp-closed', async
   t.regex(found.remedy, /check that other members can reach it/)
   t.is(a.size, 1)
 })
+
+test('limit-reached names the limit that has rejected a call', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  cluster.respond('never', () => new Promise(() => {}))
+  const query = () => cluster.query('never', null, { timeoutMs: 60_000 })
+  for (let count = 0; count < 1_024; count++) query()
+  t.deepEqual(codes(cluster), [])
+  t.throws(query, { code: 'ERR_HEARSAY_BUSY' })
+  t.like(await problem(cluster, 'limit-reached'), {
+    severity: 'warning',
+    evidence: { detail: 'queries', max: 1_024 },
+  })
+})

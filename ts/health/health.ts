@@ -48,6 +48,8 @@ export type ProblemCode =
   | 'tcp-unreachable'
   | 'member-unreachable'
   | 'idle-connections'
+  | 'out-of-descriptors'
+  | 'limit-reached'
   | 'key-differs'
   | 'key-missing-here'
   | 'key-missing-there'
@@ -210,6 +212,14 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   'idle-connections': ({ address, facts }) => [
     `${facts.connections} TCP connections were held open without authenticating, for example from ${address}`,
     'Stop the program at that address, or restrict the cluster port to members in the firewall. The oldest of these connections are closed to make room for members.',
+  ],
+  'out-of-descriptors': ({ facts }) => [
+    `this process has run out of file descriptors${facts.max === undefined ? '' : ` (limit ${facts.max})`}, so new connections fail: broadcasts, large messages and large values can stall`,
+    'Raise the limit (`ulimit -n`, or `LimitNOFILE` in systemd), or find what leaks files or sockets. hearsay reconnects by itself.',
+  ],
+  'limit-reached': ({ detail, facts }) => [
+    `this member has reached its limit of ${facts.max} ${detail} within the last minute`,
+    'Spread the load over more members or over time, and look for a slow member. docs/protocol/limits.md says what happens at each limit.',
   ],
   'key-differs': ({ own, address, facts }) => [
     own
@@ -404,7 +414,9 @@ const problemKey = ({ code, severity, member, evidence }: Problem): string =>
     member,
     code === 'degraded' ? evidence.feature : '',
     code === 'work-failing' ? `${evidence.kind} ${evidence.name}` : '',
-    ['quota-reached', 'limiter-full', 'counters-stalled'].includes(code) ? evidence.detail : '',
+    ['quota-reached', 'limit-reached', 'limiter-full', 'counters-stalled'].includes(code)
+      ? evidence.detail
+      : '',
   ].join(' ')
 
 /** What {@link HealthWatch} needs of its cluster. */

@@ -66,6 +66,8 @@ pub struct Link {
     pub ready: bool,
     pub used_at: Mono,
     pub queue: SendQueue,
+    /// Whether the full queue has dropped a chunk since the last tick.
+    pub has_overflowed: bool,
     /// Bytes of this member's chunks that were published while no stream was open. They are queued when one
     /// opens.
     unsent: usize,
@@ -112,6 +114,7 @@ impl Link {
             ready: false,
             used_at: now,
             queue: SendQueue::default(),
+            has_overflowed: false,
             unsent: 0,
             peer_topics: PeerTopics::default(),
             synced: 0,
@@ -317,6 +320,7 @@ impl Link {
     fn add(&mut self, me: MemberId, queued: QueuedChunk, bytes_max: usize) {
         if self.queue.add(me, queued, bytes_max) {
             self.repeated.clear();
+            self.has_overflowed = true;
         }
     }
 

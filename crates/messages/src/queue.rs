@@ -13,6 +13,8 @@ use crate::ring::Span;
 /// Maximum number of ranges of dropped messages to remember per peer. A delivery wait uses them to tell that
 /// the peer never got a message.
 const LOST_RANGES_MAX: usize = 32;
+/// The name of a send queue's size limit in errors and health reports.
+pub const QUEUE_LIMIT_NAME: &str = "bytes queued for a member";
 
 /// A frame for the host to write to a stream.
 #[derive(Clone, Debug)]

@@ -50,27 +50,36 @@ impl Ring {
         self.others.clear();
     }
 
-    /// Replaces the live peers, and returns what has changed; `None` if nothing has.
-    pub fn set_peers(&mut self, others: Vec<Peer>) -> Option<RingChange> {
-        let others: BTreeMap<MemberId, Peer> = others.into_iter().map(|peer| (peer.id, peer)).collect();
-        if others == self.others {
+    /// Replaces the live peers, and returns what has changed; `None` if nothing has. With `scope`, `peers` has
+    /// only the live members among these IDs, and all other peers stay as they are.
+    pub fn set_peers(
+        &mut self,
+        mut peers: Vec<Peer>,
+        scope: Option<&BTreeSet<MemberId>>,
+    ) -> Option<RingChange> {
+        peers.sort_unstable_by_key(|peer| peer.id);
+        let is_gone = |id: &MemberId| peers.binary_search_by_key(id, |peer| peer.id).is_err();
+        let gone: Vec<MemberId> = match scope {
+            Some(scope) => scope.iter().copied().filter(|id| self.has(*id) && is_gone(id)).collect(),
+            None => self.others().filter(is_gone).collect(),
+        };
+        peers.retain(|peer| self.others.get(&peer.id) != Some(peer));
+        if gone.is_empty() && peers.is_empty() {
             return None;
         }
         let was_direct = self.is_direct();
-        let was = std::mem::replace(&mut self.others, others);
-        let mut ids: Vec<u64> = self.others.keys().map(|id| id.0).chain([self.me.0]).collect();
-        ids.sort_unstable();
-        let ids_changed = ids != self.ids;
+        for id in &gone {
+            self.others.remove(id);
+        }
+        let added: Vec<Peer> =
+            peers.into_iter().filter(|peer| self.others.insert(peer.id, *peer).is_none()).collect();
+        let ids_changed = !gone.is_empty() || !added.is_empty();
         if ids_changed {
-            self.ids = ids;
+            self.ids = self.others.keys().map(|id| id.0).collect();
+            self.ids.insert(self.ids.partition_point(|id| *id < self.me.0), self.me.0);
             self.own_recipients = plan_recipients(&self.ids, self.me.0, None, self.fanout).into();
         }
-        Some(RingChange {
-            gone: was.keys().filter(|id| !self.has(**id)).copied().collect(),
-            added: self.others.values().filter(|peer| !was.contains_key(&peer.id)).copied().collect(),
-            ids_changed,
-            mode_changed: was_direct != self.is_direct(),
-        })
+        Some(RingChange { gone, added, ids_changed, mode_changed: was_direct != self.is_direct() })
     }
 
     /// Whether the cluster is small enough for direct mode, in which each member sends its chunks to all

@@ -16,7 +16,7 @@ pub const QUERY_TOPIC: &str = "\0hearsay/query\0";
 /// Maximum subscriptions: 1,000,000 user topics, plus [`QUERY_TOPIC`].
 pub const TOPICS_MAX: usize = 1_000_001;
 /// Maximum bytes of received queries buffered until the next tick. Further queries are dropped.
-const QUERY_BYTES_MAX: usize = 32 << 20;
+pub const QUERY_BYTES_MAX: usize = 32 << 20;
 
 pub fn check_topic(topic: &str) -> Result<(), CallError> {
     let (bytes, bytes_max) = (topic.len(), TOPIC_BYTES_MAX);
@@ -34,6 +34,8 @@ pub struct Subscriptions {
     queries: Vec<(Vec<u8>, Vec<u8>)>,
     query_bytes: usize,
     pub queries_dropped: u64,
+    /// Whether a query was dropped since the last tick.
+    pub has_overflowed: bool,
 }
 
 impl Subscriptions {
@@ -112,6 +114,7 @@ impl Subscriptions {
                 }
             } else if self.query_bytes + message.payload.len() > QUERY_BYTES_MAX {
                 self.queries_dropped += 1;
+                self.has_overflowed = true;
             } else {
                 self.query_bytes += message.payload.len() + context.len();
                 self.queries.push((message.payload.to_vec(), context.to_vec()));

@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::metrics::Counters;
 use crate::net::diagnostics::SocketDiagnostics;
 use crate::net::faults::Faults;
+use crate::net::limits::Limits;
 use crate::net::unauthenticated::Unauthenticated;
 use crate::os::process::Process;
 use crate::os::sleep::suspended_time;
@@ -64,6 +65,7 @@ pub(crate) struct Shared {
     pub(crate) counters: Counters,
     pub(crate) diagnostics: SocketDiagnostics,
     pub(crate) unauthenticated: Unauthenticated,
+    pub(crate) limits: Limits,
     /// The bound address.
     pub(crate) local: SocketAddr,
     /// Keeps the `hearsay` thread running until the member has stopped.
@@ -125,6 +127,7 @@ impl Shared {
             counters: Counters::default(),
             diagnostics: SocketDiagnostics::default(),
             unauthenticated: Unauthenticated::default(),
+            limits: Limits::default(),
             local: parts.local,
             process: Mutex::new(Some(parts.process)),
             saved: watch::Sender::new(saved),

@@ -1,7 +1,7 @@
 //! State that all components of point-to-point messaging share: this member's ID and name, the queue of
 //! actions, and the metrics.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,6 +75,8 @@ pub struct SharedState {
     pub actions: VecDeque<Action>,
     pub metrics: MessagingMetrics,
     pub round_trips: RoundTrips,
+    /// The name and maximum of each limit that has dropped or rejected work, until the host takes them.
+    pub reached_limits: BTreeSet<(&'static str, usize)>,
 }
 
 impl SharedState {

@@ -17,7 +17,7 @@ const NUMBER_TTL: Duration = Duration::from_secs(60);
 const NUMBER_TTL_MIN: Duration = Duration::from_secs(5);
 /// Maximum message numbers to remember. If the table is full of numbers too recent to forget, new messages
 /// are neither delivered nor acknowledged.
-const REMEMBERED_NUMBERS_MAX: usize = 65_536;
+pub const REMEMBERED_NUMBERS_MAX: usize = 65_536;
 /// Maximum number of senders to track for deduplication. Beyond it, the least recently seen is evicted.
 const SENDERS_MAX: usize = 16_384;
 
@@ -77,6 +77,10 @@ impl Dedup {
         sender.numbers.insert(number);
         self.order.push_back((now, from, number));
         DedupVerdict::New
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.order.len() >= REMEMBERED_NUMBERS_MAX
     }
 
     fn forget_old(&mut self, now: Mono) {

@@ -287,6 +287,9 @@ impl InboundRequests {
             let entry = InboundRequest { is_reliable, is_connectionless: is_reliable, state: State::Running };
             requester.requests.insert(number, entry);
         }
+        if is_full {
+            common.reached_limits.insert(("running requests", RUNNING_REQUESTS_MAX));
+        }
         if is_leaving || is_full {
             let status = if is_leaving { status::LEFT } else { status::BUSY };
             self.cache_reply(now, request, Reply { status, load: 0, payload: Arc::default() });

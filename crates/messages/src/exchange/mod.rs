@@ -70,7 +70,15 @@ impl Exchange {
         let [query, last_seq] = [(); 2].map(|()| rng.u32());
         let (actions, metrics) = (VecDeque::new(), MessagingMetrics::default());
         Exchange {
-            common: SharedState { settings, me, name, actions, metrics, round_trips: RoundTrips::default() },
+            common: SharedState {
+                settings,
+                me,
+                name,
+                actions,
+                metrics,
+                round_trips: RoundTrips::default(),
+                reached_limits: Default::default(),
+            },
             reliable: ReliableChannel::new(
                 last_seq,
                 answer_wait(settings.rtt_initial),
@@ -83,11 +91,12 @@ impl Exchange {
         }
     }
 
-    pub fn set_view(&mut self, view: &View) {
+    /// `live_count` includes this member. The peers of `view` are not used.
+    pub fn set_view(&mut self, view: &View, live_count: usize) {
         self.common.me = view.me;
         self.reliable.wait = view.wait;
         self.common.round_trips.clone_from(&view.round_trips);
-        self.queries.set_view(view);
+        self.queries.set_view(view, live_count);
     }
 
     pub fn poll(&mut self) -> Option<Action> {

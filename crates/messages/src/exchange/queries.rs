@@ -77,9 +77,9 @@ impl Queries {
         }
     }
 
-    pub fn set_view(&mut self, view: &View) {
+    pub fn set_view(&mut self, view: &View, live_count: usize) {
         self.tags.clone_from(&view.tags);
-        self.live_count = u32::try_from(view.peers.len() + 1).unwrap_or(u32::MAX);
+        self.live_count = u32::try_from(live_count).unwrap_or(u32::MAX);
         self.epoch_ms = view.now.wall.0.saturating_sub(view.now.mono.0 / 1_000_000);
     }
 
@@ -238,6 +238,7 @@ impl Queries {
             return self.send(now, (common, reliable), (from, number), none, (at, until));
         };
         if self.inbound.len() >= INBOUND_QUERIES_MAX {
+            common.reached_limits.insert(("running queries", INBOUND_QUERIES_MAX));
             common.metrics.queries_refused += 1;
             let error = (AnswerStatus::Error, Arc::from(&b"too many queries at once"[..]));
             return self.send(now, (common, reliable), (from, number), error, (now, until));

@@ -16,7 +16,7 @@ use hearsay_proto::output::CallError;
 use hearsay_proto::wire::{Message, message_bytes};
 
 use super::common::{Action, Request, SharedState, transfer_allowance};
-use super::dedup::{Dedup, DedupVerdict};
+use super::dedup::{Dedup, DedupVerdict, REMEMBERED_NUMBERS_MAX};
 
 /// Set in the numbers of direct messages, and clear in the numbers of queries. One kind of ack (DONE) covers
 /// both direct messages and answers to queries, so their numbers must differ.
@@ -192,7 +192,9 @@ impl ReliableChannel {
         let factor = if purpose == MessagePurpose::Query { 2 } else { 1 };
         if self.len() >= IN_FLIGHT_MESSAGES_MAX * factor || self.bytes + bytes > IN_FLIGHT_BYTES_MAX * factor
         {
-            return Err(CallError::TooMany { what: "unacknowledged messages", max: IN_FLIGHT_MESSAGES_MAX });
+            let (what, max) = ("unacknowledged messages", IN_FLIGHT_MESSAGES_MAX);
+            common.reached_limits.insert((what, max));
+            return Err(CallError::TooMany { what, max });
         }
         let key = key(to, number);
         self.remove(key);
@@ -309,6 +311,9 @@ impl ReliableChannel {
         number: u32,
     ) -> DedupVerdict {
         let verdict = self.dedup.check(now, from, number);
+        if verdict == DedupVerdict::Rejected && self.dedup.is_full() {
+            common.reached_limits.insert(("recently received direct messages", REMEMBERED_NUMBERS_MAX));
+        }
         match verdict {
             DedupVerdict::New => common.metrics.mail_received += 1,
             DedupVerdict::Duplicate => common.metrics.mail_known += 1,

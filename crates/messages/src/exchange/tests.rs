@@ -450,14 +450,10 @@ impl Net {
             let peers = (0..count).filter(|other| *other != n).map(peer).collect();
             let now = Now { mono: Mono(0), wall: Wall(1_700_000_000_000) };
             let tags = Tags::from([("n".into(), n.to_string())]);
-            member.set_view(&View {
-                now,
-                round_trips: Default::default(),
-                me: id(n),
-                tags,
-                peers,
-                wait: SECOND / 20,
-            });
+            member.set_view(
+                &View { now, round_trips: Default::default(), me: id(n), tags, peers, wait: SECOND / 20 },
+                count,
+            );
             member.queries.respond("q", 1).unwrap();
         }
         net
@@ -672,14 +668,17 @@ fn query_of_maximum_size_is_accepted() {
     let [mut a, mut b] = [1, 2].map(numbered);
     let (topic, payload) = ("t".repeat(256), vec![0; 1 << 20]);
     let filter = Tags::from([("k".repeat(255), "v".repeat(255))]);
-    b.set_view(&View {
-        now: Now::default(),
-        round_trips: Default::default(),
-        me: MemberId(2),
-        tags: filter.clone(),
-        peers: Vec::new(),
-        wait: SECOND,
-    });
+    b.set_view(
+        &View {
+            now: Now::default(),
+            round_trips: Default::default(),
+            me: MemberId(2),
+            tags: filter.clone(),
+            peers: Vec::new(),
+            wait: SECOND,
+        },
+        1,
+    );
     b.queries.respond(&topic, 1).unwrap();
     let (_, plain) = a.query(Mono(0), BTreeMap::new(), &topic, (&payload, &[]), &filter, SECOND).unwrap();
     b.handle_query(Mono(0), &plain, &[]);

@@ -19,7 +19,7 @@ use crate::ring::Ring;
 const SENDERS_MAX: usize = 16_384;
 /// Maximum total bytes of chunks buffered out of order. Beyond this, the receiver stops waiting for a
 /// sender's missing messages and reports them as lost.
-const OUT_OF_ORDER_BYTES_MAX: usize = 32 << 20;
+pub const OUT_OF_ORDER_BYTES_MAX: usize = 32 << 20;
 /// Delay before the first request for missing messages, and between further requests.
 const REPAIR_DELAY: Duration = Duration::from_millis(20);
 pub const REPAIR_RETRY_DELAY: Duration = Duration::from_millis(300);

@@ -18,7 +18,7 @@ use crate::context;
 use crate::exchange::{Action, Exchange, REQUEST, REQUESTS_MAX, status};
 use crate::host::{MessengerAction, Sink};
 use crate::incoming::IncomingStream;
-use crate::subscriptions::{QUERY_TOPIC, TOPICS_MAX, check_topic};
+use crate::subscriptions::{QUERY_BYTES_MAX, QUERY_TOPIC, TOPICS_MAX, check_topic};
 
 /// The `kind` of a direct message whose payload is a gossip protocol message, encoded as in a datagram.
 const DATAGRAM_ENCODED_KIND: u8 = 255;
@@ -265,6 +265,15 @@ impl Messenger {
         MessagingMetrics { queries_refused, ..metrics }
     }
 
+    pub(super) fn record_limit(&mut self, what: &'static str, max: usize) {
+        self.exchange.common.reached_limits.insert((what, max));
+    }
+
+    /// Takes the name and maximum of each limit that has dropped or rejected work since the last call.
+    pub fn take_reached_limits(&mut self) -> impl Iterator<Item = (&'static str, usize)> + use<> {
+        std::mem::take(&mut self.exchange.common.reached_limits).into_iter()
+    }
+
     /// Handles an input from the gossip engine, as returned by `Gossip::take_for_messenger`.
     pub fn handle_engine(&mut self, now: Mono, input: FromEngine) {
         if let FromEngine::Gone { id, left: true } = &input {
@@ -314,6 +323,9 @@ impl Messenger {
     /// Processes the received queries, runs the timers of requests and reliable messages, and delivers the
     /// deferred request events to `sink`.
     pub(super) fn tick_exchange(&mut self, now: Mono, sink: &mut dyn Sink) {
+        if std::mem::take(&mut self.topics.has_overflowed) {
+            self.record_limit("bytes of received queries", QUERY_BYTES_MAX);
+        }
         for (query, context) in self.topics.take_queries() {
             self.exchange.handle_query(now, &query, &context);
         }
@@ -353,6 +365,8 @@ impl Messenger {
                     });
                     if !by_stream && self.for_engine.len() < ENGINE_QUEUE_LEN_MAX {
                         self.for_engine.push(ToEngine::Send { to, message });
+                    } else if !by_stream {
+                        self.record_limit("queued retries", ENGINE_QUEUE_LEN_MAX);
                     }
                 }
                 Action::Engine(ToEngine::Busy(is_busy)) => {

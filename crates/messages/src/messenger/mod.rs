@@ -10,7 +10,7 @@ mod send;
 mod streams;
 mod topics;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -143,13 +143,25 @@ impl Messenger {
 
     /// Updates the list of live members, and this member's own ID, from the gossip engine.
     pub fn set_view(&mut self, view: View) {
+        self.update_view(view, None);
+    }
+
+    /// Number of live members in the messenger's list, including this one.
+    pub fn member_count(&self) -> usize {
+        self.ring.others().len() + 1
+    }
+
+    /// Like [`Messenger::set_view`]. With `scope`, the view covers only these members, and the cost does not
+    /// depend on the size of the cluster unless a member has joined or is gone.
+    pub fn update_view(&mut self, mut view: View, scope: Option<&BTreeSet<MemberId>>) {
         let now = view.now.mono;
         if view.me != self.me {
             self.restart_as_new_member(now, view.me);
         }
-        self.exchange.set_view(&view);
         self.remote.round_trip = view.round_trips.farthest();
-        let Some(change) = self.ring.set_peers(view.peers) else { return };
+        let change = self.ring.set_peers(std::mem::take(&mut view.peers), scope);
+        self.exchange.set_view(&view, self.member_count());
+        let Some(change) = change else { return };
         for id in change.gone {
             self.handle_member_gone(now, id);
         }
@@ -158,7 +170,8 @@ impl Messenger {
             if change.mode_changed {
                 self.links.values_mut().for_each(Link::reset_skip_tracking);
             }
-            self.ring.others().collect::<Vec<_>>().into_iter().for_each(|id| self.backfill(id, None));
+            let linked: Vec<MemberId> = self.links.keys().copied().filter(|id| self.ring.has(*id)).collect();
+            linked.into_iter().for_each(|id| self.backfill(id, None));
         }
         for peer in change.added {
             self.exchange.leaving.forget(peer.id);

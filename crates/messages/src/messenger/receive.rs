@@ -15,6 +15,7 @@ use crate::context::CONTEXT_TOPIC;
 use crate::frames::{Announced, ChunkHead, DatagramMessage, Head};
 use crate::host::{Delivery, MessengerAction, Sink};
 use crate::incoming::IncomingStream;
+use crate::log::OUT_OF_ORDER_BYTES_MAX;
 use crate::skipped::SkippedRange;
 
 /// How far a chunk may exceed the maximum payload size. This leaves room for earlier messages in the chunk,
@@ -300,7 +301,11 @@ impl Messenger {
         if !self.ring.has(sender) {
             self.announcer.schedule(sender);
         }
-        if is_full { self.skip_gap(sender, to) } else { Ok(()) }
+        if !is_full {
+            return Ok(());
+        }
+        self.record_limit("bytes of out-of-order broadcasts", OUT_OF_ORDER_BYTES_MAX);
+        self.skip_gap(sender, to)
     }
 
     /// Delivers the new messages of a sender's next chunk, from the number `next` on.

@@ -10,7 +10,7 @@ use crate::exchange::REQUEST;
 use crate::frames::Head;
 use crate::host::{MessengerAction, Published};
 use crate::link::Link;
-use crate::queue::Frame;
+use crate::queue::{Frame, QUEUE_LIMIT_NAME};
 use crate::subscriptions::check_topic;
 
 impl Messenger {
@@ -152,7 +152,8 @@ impl Messenger {
         let max = self.settings.queue_bytes_max;
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));
         if !link.has_capacity(now, max) {
-            return Err(CallError::TooMany { what: "bytes queued for a member", max });
+            self.record_limit(QUEUE_LIMIT_NAME, max);
+            return Err(CallError::TooMany { what: QUEUE_LIMIT_NAME, max });
         }
         let head = Head::Direct { name: &self.name, kind, number, topic, payload }.encode();
         link.queue.push_direct(head, until, (kind == REQUEST).then_some(number));

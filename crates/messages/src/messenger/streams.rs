@@ -8,6 +8,7 @@ use crate::chunk::Malformed;
 use crate::frames::{Head, Scope};
 use crate::host::MessengerAction;
 use crate::link::{Link, StreamAction};
+use crate::queue::QUEUE_LIMIT_NAME;
 use crate::subscriptions::TOPICS_MAX;
 
 impl Messenger {
@@ -23,7 +24,9 @@ impl Messenger {
         let is_freed = self.throttled && self.bucket.fill(now) >= 0.0;
         self.throttled &= !is_freed;
         let (end, mut wake) = (self.log_end_if_direct(), Vec::new());
+        let mut has_overflowed = false;
         for (&id, link) in &mut self.links {
+            has_overflowed |= std::mem::take(&mut link.has_overflowed);
             match link.due_stream_action(now, self.me, end) {
                 Some(StreamAction::Open) => {
                     let Some(peer) = self.ring.get(id) else { continue };
@@ -37,6 +40,9 @@ impl Messenger {
                 None if is_freed && link.is_open() && !link.queue.is_empty() => wake.push(id),
                 None => {}
             }
+        }
+        if has_overflowed {
+            self.record_limit(QUEUE_LIMIT_NAME, self.settings.queue_bytes_max);
         }
         wake.into_iter().for_each(|id| self.wake(id));
         self.send_marks();

@@ -127,6 +127,11 @@ impl Gossip {
         }
     }
 
+    /// Takes the name and maximum of each limit that was reached since the last call.
+    pub fn take_reached_limits(&mut self) -> impl Iterator<Item = (&'static str, usize)> + use<> {
+        std::mem::take(&mut self.transfer.reached_limits).into_iter()
+    }
+
     /// Records whether this member has just been partitioned or paused. Call it for each datagram from a live
     /// member, before the failure detector sees that datagram.
     pub(super) fn detect_own_partition(&mut self, now: Now) {

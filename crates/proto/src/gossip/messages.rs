@@ -1,7 +1,7 @@
 //! The engine's side of the interface to the messenger. `messenger_interface.rs` explains why they are
 //! separate state machines.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Gossip, check_tags};
@@ -33,12 +33,22 @@ pub(super) struct MessengerLink {
 impl Gossip {
     /// The current view of the cluster, for `Messenger::set_view`.
     pub fn view(&mut self, now: Now) -> View {
+        self.view_with(now, self.peers())
+    }
+
+    /// Like [`Gossip::view`], but lists only the live peers among `ids`, for `Messenger::update_view`.
+    pub fn view_of(&mut self, now: Now, ids: &BTreeSet<MemberId>) -> View {
+        let members = ids.iter().filter_map(|id| self.roster.get(*id));
+        self.view_with(now, members.filter_map(|member| self.as_peer(&member)).collect())
+    }
+
+    fn view_with(&mut self, now: Now, peers: Vec<Peer>) -> View {
         self.messenger.has_read_view = true;
         View {
             now,
             me: self.id(),
             tags: self.roster.me().profile.tags.clone(),
-            peers: self.peers(),
+            peers,
             wait: self.detector.response_wait(None),
             round_trips: self.detector.round_trips().clone(),
         }
@@ -46,15 +56,17 @@ impl Gossip {
 
     /// All live members except this one.
     pub fn peers(&self) -> Vec<Peer> {
-        let live = self.members_not_left(false).into_iter().filter(|member| member.liveness.is_live());
-        live.filter(|member| member.id() != self.id())
-            .map(|member| Peer {
-                id: member.id(),
-                address: member.address(),
-                suspect: member.liveness == Liveness::Suspect,
-                started: Wall(member.profile.generation.0),
-            })
-            .collect()
+        self.members_not_left(false).iter().filter_map(|member| self.as_peer(member)).collect()
+    }
+
+    /// `None` for this member, and for one that is not live.
+    fn as_peer(&self, member: &Member) -> Option<Peer> {
+        (member.liveness.is_live() && member.id() != self.id()).then(|| Peer {
+            id: member.id(),
+            address: member.address(),
+            suspect: member.liveness == Liveness::Suspect,
+            started: Wall(member.profile.generation.0),
+        })
     }
 
     /// Looks up the recipient of a direct message or request by name.

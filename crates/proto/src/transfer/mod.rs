@@ -27,7 +27,7 @@ use crate::time::{Mono, Now};
 use crate::wire::{Message, Page};
 
 use serve::{LargeRecordLimiter, PAGE_BYTES, pull_rate};
-use stream::{OutgoingMessage, QueuedItem, Stream, UpstreamState};
+use stream::{OutgoingMessage, QueuedItem, Stream, UpstreamState, is_application_message};
 
 /// Looks up the records that peers request over streams. The engine implements it.
 pub trait StreamSource {
@@ -74,8 +74,12 @@ pub enum TransferAction {
 
 /// Maximum outgoing streams.
 const OUTGOING_STREAMS_MAX: usize = 64;
-/// Maximum incoming streams.
+/// Maximum incoming streams. At the limit, a new stream replaces the one that has been idle longest.
 const INCOMING_STREAMS_MAX: usize = 256;
+/// Maximum streams in each direction that are busy with the application's messages. The other half stays
+/// available for replication and joins.
+const OUTGOING_MESSAGE_STREAMS_MAX: usize = OUTGOING_STREAMS_MAX / 2;
+const INCOMING_MESSAGE_STREAMS_MAX: usize = INCOMING_STREAMS_MAX / 2;
 /// Maximum large records fetched concurrently, and also served concurrently (`R6`).
 const CONCURRENT_RECORDS_MAX: usize = 4;
 /// Large records no longer count as backlogged once no send has waited for bandwidth for this long. Waiting
@@ -104,6 +108,8 @@ const RECORD_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 pub struct Transfer {
     actions: VecDeque<TransferAction>,
     pub metrics: TransferMetrics,
+    /// The name and maximum of each limit that has rejected work, until the health check takes them.
+    pub reached_limits: BTreeSet<(&'static str, usize)>,
     wants_max: usize,
     waiting_max: usize,
     page_bytes_max: usize,
@@ -195,14 +201,30 @@ impl Transfer {
     /// for that peer.
     pub fn send(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
         let address = roster.profile(to).map(|p| p.address);
+        let address = address.filter(|a| !is_application_message(&message) || self.admits_message_to(*a));
         let stream = address.and_then(|a| self.stream_to(now.mono, a));
         match stream.and_then(|id| Some((id, self.streams.get(&id)?))) {
             Some((_, s)) if s.queue.len() < QUEUED_MESSAGES_MAX && s.has_queued_duplicate(&message) => {}
             Some((id, s)) if s.queue.len() < QUEUED_MESSAGES_MAX => {
                 self.queue(now.mono, id, QueuedItem::Push { to, message });
             }
-            _ => self.actions.push_back(TransferAction::SendFailed { to, message }),
+            full => {
+                self.reached_limits
+                    .extend(full.map(|_| ("messages queued on a gossip stream", QUEUED_MESSAGES_MAX)));
+                self.actions.push_back(TransferAction::SendFailed { to, message });
+            }
         }
+    }
+
+    /// Whether a message of the application may occupy the outgoing stream to `address`.
+    fn admits_message_to(&mut self, address: SocketAddr) -> bool {
+        let others = self.streams.values().filter(|s| s.address != address && s.has_application_messages());
+        let is_full = others.count() >= OUTGOING_MESSAGE_STREAMS_MAX;
+        if is_full {
+            self.reached_limits
+                .insert(("outgoing gossip streams with messages", OUTGOING_MESSAGE_STREAMS_MAX));
+        }
+        !is_full
     }
 
     /// Sends a response on the stream that the peer `to` opened, or falls back to [`Transfer::send`] if there
@@ -259,15 +281,9 @@ impl Transfer {
         if let Some(&stream) = self.by_address.get(&address) {
             return Some(stream);
         }
-        if self.by_address.len() >= OUTGOING_STREAMS_MAX {
-            let pulls = &self.pulls;
-            let idle = self
-                .streams
-                .iter()
-                .filter(|(id, s)| s.opened_here && s.is_idle() && !pulls.values().any(|p| p == *id));
-            let oldest = idle.min_by_key(|(_, s)| s.active_at).map(|(id, _)| *id)?;
-            self.remove(oldest);
-            self.actions.push_back(TransferAction::Close { stream: oldest });
+        if self.by_address.len() >= OUTGOING_STREAMS_MAX && !self.close_longest_idle(true) {
+            self.reached_limits.insert(("outgoing gossip streams", OUTGOING_STREAMS_MAX));
+            return None;
         }
         let stream = StreamId(self.next_stream);
         self.next_stream += 2;
@@ -276,6 +292,20 @@ impl Transfer {
         self.metrics.streams_opened += 1;
         self.actions.push_back(TransferAction::Open { stream, to: address });
         Some(stream)
+    }
+
+    /// Closes the outgoing or incoming stream that has been idle longest. Returns false if none is idle.
+    fn close_longest_idle(&mut self, opened_here: bool) -> bool {
+        let is_idle = |id: &StreamId, s: &Stream| {
+            // The first frame of a new incoming stream is still on its way to the engine.
+            let is_receiving = !s.opened_here && (s.peer.is_none() || !s.parts.is_empty());
+            s.is_idle() && !is_receiving && !self.pulls.values().any(|p| p == id)
+        };
+        let idle = self.streams.iter().filter(|(id, s)| s.opened_here == opened_here && is_idle(id, s));
+        let Some(stream) = idle.min_by_key(|(_, s)| s.active_at).map(|(id, _)| *id) else { return false };
+        self.remove(stream);
+        self.actions.push_back(TransferAction::Close { stream });
+        true
     }
 
     fn remove(&mut self, stream: StreamId) -> Option<Box<Stream>> {
@@ -300,7 +330,11 @@ impl Transfer {
     /// Handles an incoming stream that the runtime has accepted.
     pub fn handle_accepted(&mut self, now: Now, stream: StreamId, from: SocketAddr) {
         let accepted = self.streams.values().filter(|s| !s.opened_here).count();
-        if accepted >= INCOMING_STREAMS_MAX || self.streams.contains_key(&stream) {
+        let is_full = accepted >= INCOMING_STREAMS_MAX && !self.close_longest_idle(false);
+        if is_full {
+            self.reached_limits.insert(("incoming gossip streams", INCOMING_STREAMS_MAX));
+        }
+        if is_full || self.streams.contains_key(&stream) {
             self.metrics.streams_refused += 1;
             self.actions.push_back(TransferAction::Close { stream });
             return;

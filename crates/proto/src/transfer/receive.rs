@@ -1,7 +1,10 @@
 //! Handles the messages that arrive on streams, and reassembles those that arrive in parts.
 
 use super::stream::{QueuedItem, UpstreamState};
-use super::{CONCURRENT_RECORDS_MAX, PULLS_SERVED_MAX, QUEUED_MESSAGES_MAX, Transfer, TransferAction};
+use super::{
+    CONCURRENT_RECORDS_MAX, INCOMING_MESSAGE_STREAMS_MAX, PULLS_SERVED_MAX, QUEUED_MESSAGES_MAX, Transfer,
+    TransferAction,
+};
 use crate::member::MemberId;
 use crate::output::StreamId;
 use crate::record::Record;
@@ -9,7 +12,8 @@ use crate::roster::Roster;
 use crate::time::Now;
 use crate::wire::{self, Framing, Message, Page};
 
-/// Maximum bytes of incomplete messages across all streams, as a multiple of the maximum message size.
+/// Maximum bytes of incomplete messages on all incoming streams, as a multiple of the maximum message size.
+/// Outgoing streams, which receive the requested records, have the same limit separately.
 const INCOMPLETE_MESSAGES_MAX: usize = 64;
 
 /// What the engine must do with a message that arrived on a stream.
@@ -139,10 +143,22 @@ impl Transfer {
         bytes: &[u8],
         roster: &Roster,
     ) -> Result<Option<Message>, TooLong> {
-        let kept: usize = self.streams.values().map(|s| s.parts.len()).sum();
+        let opened_here = self.streams.get(&stream).is_some_and(|s| s.opened_here);
+        let incomplete =
+            self.streams.values().filter(|s| s.opened_here == opened_here && !s.parts.is_empty());
+        let (count, kept) = incomplete.fold((0, 0), |(count, kept), s| (count + 1, kept + s.parts.len()));
         let Some(s) = self.streams.get_mut(&stream) else { return Ok(None) };
-        let long = s.parts.len() + bytes.len() > self.parts_bytes_max;
-        if long || kept + bytes.len() > INCOMPLETE_MESSAGES_MAX * self.parts_bytes_max {
+        let bytes_max = INCOMPLETE_MESSAGES_MAX * self.parts_bytes_max;
+        if s.parts.len() + bytes.len() > self.parts_bytes_max {
+            return Err(TooLong);
+        }
+        if kept + bytes.len() > bytes_max {
+            self.reached_limits.insert(("bytes of incomplete messages", bytes_max));
+            return Err(TooLong);
+        }
+        if s.parts.is_empty() && count >= INCOMING_MESSAGE_STREAMS_MAX {
+            self.reached_limits
+                .insert(("incoming gossip streams with messages", INCOMING_MESSAGE_STREAMS_MAX));
             return Err(TooLong);
         }
         if s.parts.is_empty() && !last && s.requested.len() == 1 {

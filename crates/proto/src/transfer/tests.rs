@@ -17,7 +17,7 @@ fn at(ms: u64) -> Now {
 }
 
 fn address(n: u64) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, n as u8], 7946))
+    SocketAddr::from(([10, 0, (n >> 8) as u8, n as u8], 7946))
 }
 
 fn member(n: u64) -> Member {
@@ -752,9 +752,7 @@ fn streams_queues_and_wants_are_bounded() {
     // With 64 busy streams, opening another fails. Once they are idle, one is evicted instead.
     let mut a = TestMember::new(1, 200);
     for n in 2..=66u64 {
-        let mail =
-            Message::DirectTo { to: MemberId(2), seq: 1, topic: "t".into(), payload: vec![0; 10].into() };
-        a.transfer.send(at(n), MemberId(n), mail, &a.roster);
+        a.transfer.send(at(n), MemberId(n), Message::Claims(Vec::new()), &a.roster);
     }
     let actions = a.polled(100);
     assert_eq!(opened(&actions).len(), OUTGOING_STREAMS_MAX);
@@ -850,4 +848,39 @@ fn records_are_abandoned_when_all_their_announcers_are_gone() {
     assert!(actions.contains(&TransferAction::SourcesGone), "others may have them");
     assert!(!a.transfer.awaits_repair_records_from(MemberId(2)));
     assert_eq!(a.transfer.deadline(), Mono::FAR, "nothing is left to do");
+}
+
+fn direct_message(to: u64) -> Message {
+    Message::DirectTo { to: MemberId(to), seq: 1, topic: "t".into(), payload: vec![0; 5_000].into() }
+}
+
+#[test]
+fn messages_to_all_members_leave_streams_for_replication_and_joins() {
+    let mut a = TestMember::new(1, 1_000);
+    (4..=1_000).for_each(|n| a.transfer.send(at(0), MemberId(n), direct_message(n), &a.roster));
+    a.polled(0);
+    a.announced(1, 2, RumorId { bucket: 1, tag: 1 });
+    a.transfer.pull(at(1), Tree::Entries, address(3), 0, &a.roster);
+    let to: Vec<_> = opened(&a.polled(1)).into_iter().map(|(_, to)| to).collect();
+    assert_eq!(to, [address(2), address(3)]);
+    assert_eq!(Vec::from_iter(a.transfer.reached_limits), [("outgoing gossip streams with messages", 32)]);
+}
+
+#[test]
+fn messages_from_all_members_leave_streams_for_replication_and_joins() {
+    let incomplete = |_| Message::Part { last: false, bytes: vec![0; 1_000].into() };
+    for (message, reached) in [(direct_message as fn(u64) -> Message, 0), (incomplete, 1)] {
+        let mut a = TestMember::new(1, 1_000);
+        for n in 3..=1_000 {
+            a.transfer.handle_accepted(at(0), StreamId(2 * n + 1), address(n));
+            a.message(0, StreamId(2 * n + 1), n, message(1));
+        }
+        a.polled(0);
+        let ids = vec![a.put(&entry(1, 2_000))];
+        a.transfer.handle_accepted(at(1), StreamId(1), address(2));
+        a.message(1, StreamId(1), 2, Message::Want { repair: false, large: true, ids });
+        assert!(matches!(sent_by(&mut a, 1, 500)[..], [(_, StreamId(1), Message::Record { .. })]));
+        assert!(a.transfer.streams.len() <= INCOMING_STREAMS_MAX);
+        assert_eq!(a.transfer.reached_limits.len(), reached);
+    }
 }

@@ -19,6 +19,7 @@ impl Driver {
     pub(super) fn open(&mut self, stream: StreamId, to: SocketAddr) {
         if self.outgoing_stream_count >= OUTGOING_STREAMS_MAX {
             self.shared.counters.streams_failed.one();
+            self.shared.limits.record(("outgoing gossip connections", OUTGOING_STREAMS_MAX));
             self.broken_streams.push(stream);
             return;
         }

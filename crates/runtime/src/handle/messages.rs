@@ -51,7 +51,7 @@ impl Handle {
             self.messages.refresh_view();
             called = self.with_messenger_deferred(|messenger, now| call(messenger, now, &member))?;
         }
-        Ok(called?)
+        self.checked(called)
     }
 
     /// Queues a broadcast to all peers, which the next [`Handle::flush_messages`] sends. The caller must
@@ -93,7 +93,7 @@ impl Handle {
         self.messages.refresh_view();
         let wait = self.with_messenger(|messenger, now| messenger.wait_for_delivery(now, number, timeout))?;
         let max = hearsay_messages::DELIVERY_WAITS_MAX;
-        Ok(wait.ok_or(CallError::TooMany { what: "calls waiting for acknowledgements", max })?)
+        self.checked(wait.ok_or(CallError::TooMany { what: "calls waiting for acknowledgements", max }))
     }
 
     /// Sends a query to every live member whose tags match `filter`, and returns the query's ID.
@@ -115,9 +115,9 @@ impl Handle {
         // exits later.
         self.messages.refresh_view();
         let seal = &self.messages.seal;
-        Ok(self.with_messenger(|messenger, now| {
+        self.checked(self.with_messenger(|messenger, now| {
             messenger.query_traced(now, members, topic, message, filter, timeout, seal)
-        })??)
+        })?)
     }
 
     /// Prepares to leave within `timeout`, by rejecting incoming requests and queries from now on.

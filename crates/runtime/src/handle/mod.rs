@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use hearsay_proto::gossip::Gossip;
 use hearsay_proto::metrics::MessagingMetrics;
+use hearsay_proto::output::CallError;
 use hearsay_proto::time::Now;
 
 use crate::error::Error;
@@ -77,6 +78,14 @@ impl Handle {
     /// As [`Handle::update`].
     pub fn read<R>(&self, f: impl FnOnce(&Gossip, Now) -> R) -> Result<R, Error> {
         self.shared.with(|gossip, now| f(gossip, now))
+    }
+
+    /// Converts the result of a call. If a limit rejected the call, [`Handle::health`] reports that limit.
+    ///
+    /// # Errors
+    /// [`Error::Call`] with the error of `result`.
+    pub fn checked<R>(&self, result: Result<R, CallError>) -> Result<R, Error> {
+        Ok(result.inspect_err(|error| self.shared.limits.record_call_error(error))?)
     }
 
     /// Returns a copy of the value of a state key. Cheaper than [`Handle::read`], which also checks whether

@@ -320,7 +320,9 @@ struct Connected {
 /// responds at the peer's address.
 async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
     let shared = &*messages.shared;
-    let mut socket = socket::connect(to.address).await.ok()?;
+    let socket = socket::stream_socket(to.address).inspect_err(|e| shared.limits.record_socket_error(e));
+    let socket = socket.ok().filter(|socket| shared.limits.has_descriptor_for_messages(socket))?;
+    let mut socket = socket::connect_socket(socket, to.address).await.ok()?;
     tune_stream(&socket);
     let me = lock(&messages.messenger).id();
     let Opened { mut sealer, inbound, mut unsent } =

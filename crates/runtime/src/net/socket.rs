@@ -21,7 +21,9 @@ const UDP_BUFFER_BYTES: usize = 4 << 20;
 const BIND_TRIES: usize = 32;
 /// Start of the dynamic port range (RFC 6335).
 const DYNAMIC_PORT_MIN: u16 = 49_152;
-const LISTEN_BACKLOG: i32 = 256;
+/// Connections that wait in the kernel to be accepted. All members may connect at once, and a dropped attempt
+/// is repeated only after a second. The system may grant fewer.
+const LISTEN_BACKLOG: i32 = 4_096;
 /// Timeout for a local listener to accept or refuse a connection.
 const LISTENER_TIMEOUT: Duration = Duration::from_millis(100);
 /// The packet size that every path should support: the minimum MTU of IPv6.
@@ -296,7 +298,12 @@ fn limit_segment_size(socket: &Socket, to: SocketAddr) {
 
 /// Connects a stream.
 pub(crate) async fn connect(to: SocketAddr) -> io::Result<TcpStream> {
-    TcpSocket::from_std_stream(stream_socket(to)?.into()).connect(to).await
+    connect_socket(stream_socket(to)?, to).await
+}
+
+/// Connects a socket from [`stream_socket`].
+pub(crate) async fn connect_socket(socket: Socket, to: SocketAddr) -> io::Result<TcpStream> {
+    TcpSocket::from_std_stream(socket.into()).connect(to).await
 }
 
 /// Connects to test whether a port is open. A refusal is reported immediately, even on Windows.
@@ -304,10 +311,11 @@ pub(crate) async fn connect_once(to: SocketAddr) -> io::Result<TcpStream> {
     let socket = stream_socket(to)?;
     #[cfg(windows)]
     winsock::send_syn_once(&socket);
-    TcpSocket::from_std_stream(socket.into()).connect(to).await
+    connect_socket(socket, to).await
 }
 
-fn stream_socket(to: SocketAddr) -> io::Result<Socket> {
+/// Creates a socket for a stream to `to`.
+pub(crate) fn stream_socket(to: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
     limit_segment_size(&socket, to);

@@ -97,7 +97,8 @@ impl Table {
 }
 
 impl Unauthenticated {
-    pub(crate) fn len(&self) -> usize {
+    #[cfg(test)]
+    fn len(&self) -> usize {
         lock(&self.0).oldest_first.len()
     }
 

@@ -14,6 +14,7 @@ use super::{StreamContext, Writer};
 use crate::net::diagnostics::Diagnosis;
 use crate::net::socket::connect;
 use crate::seal::{PREAMBLE_BYTES, Purpose};
+use crate::shared::Shared;
 
 /// Timeout of a diagnostic probe for connecting, and separately for the response.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +38,7 @@ impl StreamContext {
         if self.shared.faults.is_cut(to) {
             return Diagnosis::Unreachable("partitioned by an injected test fault".to_owned());
         }
-        let socket = match connect_to(to).await {
+        let socket = match connect_to(&self.shared, to).await {
             Ok(socket) => socket,
             Err(unreachable) => return unreachable,
         };
@@ -56,7 +57,7 @@ impl StreamContext {
         .await
         {
             Ok(Ok(())) => Diagnosis::Member,
-            Ok(Err(Failure::Refused)) => explain_close(to, connected_at.elapsed()).await,
+            Ok(Err(Failure::Refused)) => explain_close(&self.shared, to, connected_at.elapsed()).await,
             Ok(Err(Failure::Mismatch(mismatch))) => Diagnosis::Mismatch(mismatch),
             Ok(Err(Failure::Foreign)) => Diagnosis::Unreachable(OTHER_PROGRAM.to_owned()),
             // The kernel accepts connections for a paused process. A member with other keys would close
@@ -82,13 +83,16 @@ impl StreamContext {
     }
 }
 
-async fn connect_to(to: SocketAddr) -> Result<TcpStream, Diagnosis> {
+async fn connect_to(shared: &Shared, to: SocketAddr) -> Result<TcpStream, Diagnosis> {
     let why = match timeout(PROBE_TIMEOUT, connect(to)).await {
         Ok(Ok(socket)) => return Ok(socket),
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
             "connection refused: no process listens there".to_owned()
         }
-        Ok(Err(error)) => error.to_string(),
+        Ok(Err(error)) => {
+            shared.limits.record_socket_error(&error);
+            error.to_string()
+        }
         Err(_) => "the TCP connection also timed out".to_owned(),
     };
     Err(Diagnosis::Unreachable(why))
@@ -106,12 +110,12 @@ async fn detect_non_member(socket: &TcpStream, within: Duration) -> Option<Diagn
 /// Classifies a peer that closed a probe's connection after `lasted`, without responding (`H3`). The peer is
 /// either a member with other keys or a proxy without a backend. A second connection tells them apart,
 /// because only a member keeps it open during an incomplete handshake.
-async fn explain_close(to: SocketAddr, lasted: Duration) -> Diagnosis {
+async fn explain_close(shared: &Shared, to: SocketAddr, lasted: Duration) -> Diagnosis {
     // A member rejects a handshake immediately, so a slow close indicates a proxy.
     if lasted > PRE_HANDSHAKE_WAIT + PROBE_TIMEOUT {
         return Diagnosis::EmptyProxy;
     }
-    let mut socket = match connect_to(to).await {
+    let mut socket = match connect_to(shared, to).await {
         Ok(socket) => socket,
         Err(unreachable) => return unreachable,
     };

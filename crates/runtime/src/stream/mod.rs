@@ -25,6 +25,7 @@ use tokio::time::timeout;
 
 use crate::metrics::Count;
 use crate::net::faults::Direction;
+use crate::net::limits::Incoming;
 use crate::net::socket::{HANDSHAKE_TIMEOUT, connect, tune_stream};
 use crate::seal::{FrameOpener, FrameSealer, Purpose, Session, StreamKeys};
 use crate::shared::Shared;
@@ -98,7 +99,9 @@ impl StreamContext {
         let connected = if faults.is_cut(to) {
             None
         } else {
-            timeout(CONNECT_TIMEOUT, connect(to)).await.ok().and_then(Result::ok)
+            let connected = timeout(CONNECT_TIMEOUT, connect(to)).await.ok();
+            connected
+                .and_then(|socket| socket.inspect_err(|e| self.shared.limits.record_socket_error(e)).ok())
         };
         self.shared.diagnostics.record_connect(Instant::now(), to, connected.is_some());
         match connected {
@@ -153,6 +156,7 @@ impl StreamContext {
             return reject();
         };
         drop(pending);
+        let Some(_slot) = self.shared.limits.admit(Incoming::Gossip) else { return reject() };
         let Session { sealer, mut opener } = session;
         let keys = StreamKeys::new(&sealer, Some(&opener));
         let (mut read, mut half) = socket.into_split();

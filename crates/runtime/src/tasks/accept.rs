@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use hearsay_proto::output::StreamId;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::messages::{self, Messages};
@@ -18,12 +18,11 @@ use crate::seal::Purpose;
 use crate::stream::StreamContext;
 use crate::tasks::liveness;
 
-/// Maximum authenticated incoming streams, excluding liveness connections. Further connections are rejected.
-const INCOMING_STREAMS_MAX: usize = 256;
 /// Delay after a failed `accept`. The usual cause is descriptor exhaustion, so an immediate retry would spin.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Serves a member's incoming connections.
+/// Serves a member's incoming connections. Each counts as unauthenticated until its handshake succeeds, and
+/// then against the [limit of its kind](crate::net::limits).
 #[derive(Clone)]
 pub(crate) struct Acceptor {
     pub(crate) streams: StreamContext,
@@ -37,7 +36,6 @@ impl Acceptor {
         let counters = &self.streams.shared.counters;
         let mut tasks = JoinSet::new();
         let unauthenticated = &self.streams.shared.unauthenticated;
-        let liveness_slots = Arc::new(Semaphore::new(liveness::INCOMING_CONNECTIONS_MAX));
         let mut next = first;
         loop {
             let accepted = tokio::select! {
@@ -46,6 +44,8 @@ impl Acceptor {
                 Some(_) = tasks.join_next() => continue,
                 _ = stop.changed() => return tasks.shutdown().await,
             };
+            let accepted =
+                accepted.inspect_err(|error| self.streams.shared.limits.record_socket_error(error));
             let Ok((socket, from)) = accepted else {
                 counters.receive_errors.one();
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
@@ -57,36 +57,21 @@ impl Acceptor {
                 // before evicting one.
                 tokio::task::yield_now().await;
             }
-            // Reap finished tasks, so that they do not count towards the limit.
             while tasks.try_join_next().is_some() {}
-            // Liveness connections are idle, so they do not count towards the limit.
-            let idle = liveness::INCOMING_CONNECTIONS_MAX - liveness_slots.available_permits();
-            if tasks.len() >= INCOMING_STREAMS_MAX + idle + unauthenticated.len() {
-                counters.streams_refused.one();
-                continue;
-            }
             let (pending, evicted) = unauthenticated.add(Instant::now(), from.ip());
-            let (acceptor, liveness_slots, stream) =
-                (self.clone(), Arc::clone(&liveness_slots), StreamId(next));
+            let (acceptor, stream) = (self.clone(), StreamId(next));
             next = next.wrapping_add(2);
             tasks.spawn(async move {
                 let shared = Arc::clone(&acceptor.streams.shared);
                 tokio::select! {
-                    () = acceptor.admit(stream, socket, from, pending, liveness_slots) => {}
+                    () = acceptor.admit(stream, socket, from, pending) => {}
                     Ok(()) = evicted => shared.counters.streams_refused.one(),
                 }
             });
         }
     }
 
-    async fn admit(
-        self,
-        stream: StreamId,
-        socket: TcpStream,
-        from: SocketAddr,
-        pending: Slot,
-        liveness_slots: Arc<Semaphore>,
-    ) {
+    async fn admit(self, stream: StreamId, socket: TcpStream, from: SocketAddr, pending: Slot) {
         let first = messages::peek_first_byte(&socket, HANDSHAKE_TIMEOUT).await;
         // A liveness connection gets no TCP keepalive, because a keepalive packet could provoke a reset from
         // a firewall.
@@ -98,7 +83,7 @@ impl Acceptor {
                 messages::accept(self.messages, socket, from, pending).await;
             }
             Some(liveness::MAGIC | liveness::IDENTIFY) => {
-                liveness::accept(self.streams.shared, socket, pending, liveness_slots).await;
+                liveness::accept(self.streams.shared, socket, pending).await;
             }
             Some(_) => self.streams.accept(stream, socket, from, pending).await,
             // No byte arrived in time. Close now, because also waiting for a handshake would let an idle

@@ -19,10 +19,10 @@ use hearsay_proto::output::SeedCheck;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use crate::net::limits::Incoming;
 use crate::net::socket::{HANDSHAKE_TIMEOUT, connect, connect_once, is_within_machine};
 use crate::seal::Key;
 use crate::shared::{Phase, Shared};
@@ -36,8 +36,6 @@ const BYE: u8 = 0;
 /// Maximum length of the message with which a member identifies itself on a liveness connection, including
 /// encryption.
 const IDENTITY_BYTES_MAX: usize = 256;
-/// Maximum incoming liveness connections. Further ones are closed gracefully.
-pub(crate) const INCOMING_CONNECTIONS_MAX: usize = 128;
 /// Delay before opening liveness connections to newly chosen peers, so that a burst of joins is handled in
 /// one pass.
 const OPEN_DELAY: Duration = Duration::from_millis(10);
@@ -137,7 +135,8 @@ async fn reconnect_forever(shared: &Shared, id: MemberId) {
 /// Opens a liveness connection to `to`. Returns `None` unless a member of this cluster responds.
 async fn open(shared: &Shared, to: SocketAddr) -> Option<(PeerIdentity, ByeOnDrop<'_>)> {
     let opened = timeout(HANDSHAKE_TIMEOUT, async {
-        let mut connection = ByeOnDrop { shared, socket: connect(to).await.ok()? };
+        let socket = connect(to).await.inspect_err(|error| shared.limits.record_socket_error(error)).ok()?;
+        let mut connection = ByeOnDrop { shared, socket };
         let end = identify(shared, &mut connection.socket, MAGIC).await?;
         Some((end, connection))
     });
@@ -159,14 +158,9 @@ fn address_of(shared: &Shared, id: MemberId) -> Option<SocketAddr> {
 }
 
 /// Serves an incoming liveness connection, or a request to identify this member. `pending` counts the
-/// connection as unauthenticated, and is dropped after the handshake. `free` has one permit for each further
-/// liveness connection that may be accepted.
-pub(crate) async fn accept(
-    shared: Arc<Shared>,
-    mut socket: TcpStream,
-    pending: impl Send,
-    free: Arc<Semaphore>,
-) {
+/// connection as unauthenticated, and is dropped after the handshake. Beyond the limit, the connection is
+/// closed gracefully.
+pub(crate) async fn accept(shared: Arc<Shared>, mut socket: TcpStream, pending: impl Send) {
     let identified = timeout(HANDSHAKE_TIMEOUT, async {
         let first = socket.read_u8().await.ok()?;
         let end = read_identity(&shared, &mut socket).await?;
@@ -182,10 +176,8 @@ pub(crate) async fn accept(
     drop(pending);
     let Ok(Some((end, key))) = identified else { return };
     let connection = ByeOnDrop { shared: &shared, socket };
-    let accepted = free.try_acquire();
-    if accepted.is_err() || address_of(&shared, end.id).is_none() {
-        return;
-    }
+    let slot = address_of(&shared, end.id).and_then(|_| shared.limits.admit(Incoming::Liveness));
+    let Some(_slot) = slot else { return };
     let mut liveness = LivenessConnection::new(end, connection).with_key(key);
     let reason = tokio::select! {
         reason = liveness.closed_within(INCOMING_CONNECTION_TTL) => reason,
@@ -541,9 +533,8 @@ mod tests {
     /// Serves liveness connections and identity requests, like [`crate::tasks::accept`].
     async fn listening(shared: &Arc<Shared>, tcp: std::net::TcpListener) {
         let listener = TcpListener::from_std(tcp).unwrap();
-        let free = Arc::new(Semaphore::new(INCOMING_CONNECTIONS_MAX));
         while let Ok((socket, _)) = listener.accept().await {
-            tokio::spawn(accept(Arc::clone(shared), socket, (), Arc::clone(&free)));
+            tokio::spawn(accept(Arc::clone(shared), socket, ()));
         }
     }
 
@@ -657,7 +648,7 @@ mod tests {
         while !accepted.ready(Interest::READABLE).await.unwrap().is_read_closed() {
             tokio::task::yield_now().await;
         }
-        accept(acceptor, accepted, (), Arc::new(Semaphore::new(1))).await;
+        accept(acceptor, accepted, ()).await;
         assert_eq!(socket.read_to_end(&mut Vec::new()).await.unwrap(), 0);
     }
 

@@ -1,0 +1,41 @@
+//! The process's limit on open file descriptors. Windows has no such limit for sockets.
+
+use std::io;
+
+use socket2::Socket;
+
+/// Whether the process or the system had no free descriptor.
+pub(crate) fn is_exhausted(error: &io::Error) -> bool {
+    #[cfg(unix)]
+    {
+        use nix::errno::Errno;
+        matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EMFILE | Errno::ENFILE))
+    }
+    // WSAEMFILE.
+    #[cfg(not(unix))]
+    matches!(error.raw_os_error(), Some(10_024))
+}
+
+/// The maximum number of open descriptors (`ulimit -n`), if the system has one.
+pub(crate) fn limit() -> Option<u64> {
+    #[cfg(unix)]
+    {
+        use nix::sys::resource::{Resource, getrlimit};
+        #[allow(clippy::useless_conversion, reason = "`rlim_t` differs between systems")]
+        getrlimit(Resource::RLIMIT_NOFILE).ok().and_then(|(soft, _)| u64::try_from(soft).ok())
+    }
+    #[cfg(not(unix))]
+    None
+}
+
+/// Whether a new socket took one of the last descriptors: a sixteenth of the limit, and at most 256. Message
+/// streams leave these to replication, joins and the application.
+///
+/// The system always assigns the lowest free number, so all descriptors below the socket's are in use.
+pub(crate) fn is_reserved(socket: &Socket) -> bool {
+    #[cfg(unix)]
+    let number = u64::try_from(std::os::fd::AsRawFd::as_raw_fd(socket)).ok();
+    #[cfg(not(unix))]
+    let (number, _) = (None::<u64>, socket);
+    number.zip(limit()).is_some_and(|(number, limit)| number >= limit - (limit / 16).min(256))
+}
