@@ -35,7 +35,7 @@ impl NativeCluster {
     pub fn lock(&self, key: String, timeout_ms: f64) -> Result<f64, JsError> {
         let request =
             self.update(|gossip, now| gossip.lock(now, key_of(key.as_bytes()), millis(timeout_ms)))?;
-        Ok(request.map_err(js_error)? as f64)
+        Ok(self.handle()?.checked(request).map_err(js_error)? as f64)
     }
 
     /// Releases a lock, or cancels the request for it.

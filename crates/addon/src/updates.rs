@@ -35,7 +35,7 @@ impl NativeCluster {
     pub fn lock_for_update(&self, key: String, timeout_ms: f64) -> Result<f64, JsError> {
         let key = key_of(key.as_bytes());
         let request = self.update(|gossip, now| gossip.lock_for_update(now, key, millis(timeout_ms)))?;
-        Ok(request.map_err(js_error)? as f64)
+        Ok(self.handle()?.checked(request).map_err(js_error)? as f64)
     }
 
     /// Begins a round under the lock of this request. The event `UpdateAdvanced` follows when the value can
