@@ -340,3 +340,17 @@ jobs:
           name: bench-${{ github.run_number }}
           path: bench-*.txt
           retention-days: 90
+  scale:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          package-manager-cache: false
+      - uses: ./.github/actions/rust
+      - name: 1,000 members on real sockets
+        run: npm run bench:scale
