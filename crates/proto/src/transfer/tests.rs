@@ -868,12 +868,12 @@ fn messages_to_all_members_leave_streams_for_replication_and_joins() {
 
 #[test]
 fn messages_from_all_members_leave_streams_for_replication_and_joins() {
-    let incomplete = |_| Message::Part { last: false, bytes: vec![0; 1_000].into() };
-    for (message, reached) in [(direct_message as fn(u64) -> Message, 0), (incomplete, 1)] {
+    let incomplete = Message::Part { last: false, bytes: vec![0; 1_000].into() };
+    for (message, reached) in [(direct_message(1), 0), (incomplete, 1)] {
         let mut a = TestMember::new(1, 1_000);
         for n in 3..=1_000 {
             a.transfer.handle_accepted(at(0), StreamId(2 * n + 1), address(n));
-            a.message(0, StreamId(2 * n + 1), n, message(1));
+            a.message(0, StreamId(2 * n + 1), n, message.clone());
         }
         a.polled(0);
         let ids = vec![a.put(&entry(1, 2_000))];
