@@ -85,7 +85,7 @@ impl Messenger {
         // Include logs whose chunks expired recently, so that the recipient can report the loss. Include the
         // logs of live senders too, because these may have died unnoticed.
         let recent = all.filter(|(id, log)| *id != to && log.is_recent(now, self.settings.retention * 2));
-        let theirs = recent.filter_map(|(id, log)| Some((id, log.next?)));
+        let theirs = recent.filter_map(|(id, log)| Some((id, log.next.filter(|next| *next > 0)?)));
         let held: Vec<(MemberId, u64)> =
             own.into_iter().chain(theirs).take(POSITIONS_PER_DATAGRAM_MAX).collect();
         if !held.is_empty() {
@@ -101,7 +101,7 @@ impl Messenger {
         let mut old: Vec<_> =
             self.remote.iter_from(MemberId::NONE).filter(|(id, log)| *id != to && is_old(log)).collect();
         old.sort_unstable_by_key(|(_, log)| Reverse(log.received_at));
-        let ends = old.into_iter().filter_map(|(id, log)| Some((id, log.next?)));
+        let ends = old.into_iter().filter_map(|(id, log)| Some((id, log.next.filter(|next| *next > 0)?)));
         let held: Vec<(MemberId, u64)> = ends.take(POSITIONS_PER_DATAGRAM_MAX).collect();
         if !held.is_empty() {
             self.send_datagram(to, &DatagramMessage::Held(held));
@@ -203,6 +203,11 @@ impl Messenger {
             let link = self.links.get(&from);
             let has_missed = |number| link.is_some_and(|link| link.queue.has_missed(number));
             self.urgent |= self.delivery_acks.record_position(from, next, has_missed);
+            return;
+        }
+        // A peer knows the empty log of each member that has called it. Requesting such a log would open a
+        // stream, and so make another empty log known.
+        if next == 0 {
             return;
         }
         let is_streaming = self.is_streaming_from(now, sender);

@@ -8,3 +8,5 @@ mod common;
 #[path = "../../../proto/tests/counting/mod.rs"]
 mod counting;
 mod log;
+mod pair;
+mod positions;
