@@ -3,7 +3,7 @@
 //! An orchestrator gives replacement processes new names and addresses, and an old process that exits without
 //! a graceful leave counts as dead.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::member::{Liveness, MemberId, Profile};
@@ -52,18 +52,27 @@ fn replaced(deaths: &[Death<'_>], mut all: Vec<&Profile>) -> BTreeSet<MemberId> 
     all.sort_unstable_by_key(|p| (p.generation, p.id));
     let mut found = BTreeSet::new();
     // Match by address first: a process at a dead member's address has replaced that member and no other.
-    let has_same_address = |death: &Death<'_>, p: &Profile| {
-        p.address == death.profile.address && p.generation > death.profile.generation
-    };
-    let alike = |death: &Death<'_>, p: &Profile| death.is_followed_by(p) && are_alike(death.profile, p);
-    for replaces in [&has_same_address as &dyn Fn(&Death<'_>, &Profile) -> bool, &alike] {
-        for death in deaths {
-            if !found.contains(&death.profile.id)
-                && let Some(index) = all.iter().position(|p| p.id != death.profile.id && replaces(death, p))
-            {
-                all.remove(index);
-                found.insert(death.profile.id);
-            }
+    let mut newest_at: BTreeMap<_, _> = deaths.iter().map(|death| (death.profile.address, 0)).collect();
+    for p in &all {
+        newest_at.entry(p.address).and_modify(|newest| *newest = p.generation.0);
+    }
+    for Death { profile: dead, .. } in deaths {
+        if newest_at.get(&dead.address) > Some(&dead.generation.0)
+            && let Some(index) =
+                all.iter().position(|p| p.address == dead.address && p.generation > dead.generation)
+        {
+            all.remove(index);
+            found.insert(dead.id);
+        }
+    }
+    for death in deaths {
+        let first = all.partition_point(|p| !death.is_followed_by(p));
+        let replaces = |p: &&Profile| p.id != death.profile.id && are_alike(death.profile, p);
+        if !found.contains(&death.profile.id)
+            && let Some(index) = all.iter().skip(first).position(replaces)
+        {
+            all.remove(first + index);
+            found.insert(death.profile.id);
         }
     }
     found

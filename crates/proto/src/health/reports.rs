@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::live_peers;
@@ -48,6 +48,13 @@ struct LiveAddresses {
 }
 
 impl LiveAddresses {
+    fn of(roster: &Roster) -> LiveAddresses {
+        LiveAddresses {
+            addresses: roster.live_profiles().map(|p| p.address).collect(),
+            names: roster.live_profiles().map(|p| Arc::clone(&p.name)).collect(),
+        }
+    }
+
     /// Whether a live member has this address or this name.
     fn has(&self, address: &SocketAddr, name: &Arc<str>) -> bool {
         self.addresses.contains(address) || self.names.contains(name)
@@ -63,6 +70,16 @@ pub struct Reports {
     /// Joins that failed because the cluster had reached `limits.membersMax`, by address. The value is the
     /// name of a process that this member rejected, or `None` for a seed that rejected this member.
     full: Recent<SocketAddr, Option<Arc<str>>>,
+    lost: Mutex<LostCache>,
+}
+
+/// The result of [`find_lost`], which reads the whole member table. Health is checked every second, and a dead
+/// member stays in the table for a day.
+#[derive(Default)]
+struct LostCache {
+    /// This member's ID and the table's change counter when `members` was computed.
+    version: Option<(MemberId, u64)>,
+    members: Vec<(MemberId, Mono)>,
 }
 
 impl Default for Reports {
@@ -71,6 +88,7 @@ impl Default for Reports {
             no_stream: Recent::new(REPORTS_MAX, REPORT_TTL),
             no_datagram: Recent::new(REPORTS_MAX, REPORT_TTL),
             full: Recent::new(REPORTS_MAX, REPORT_TTL),
+            lost: Mutex::default(),
         }
     }
 }
@@ -108,7 +126,7 @@ impl Reports {
         let live = self.live_addresses(roster);
         let name_of = |id: MemberId| roster.profile(id).map(|profile| profile.name.clone());
         Findings {
-            lost: lost_members(now, roster, &live),
+            lost: self.lost_members(now, roster),
             no_stream: self.no_stream.iter(now.mono).filter_map(|(id, ())| name_of(*id)).collect(),
             no_datagram: (self.no_datagram.iter(now.mono))
                 .filter(|(address, name)| !is_unjoinable(address) && !live.has(address, name))
@@ -124,18 +142,29 @@ impl Reports {
         }
     }
 
-    /// Collects the addresses and names of the live members. Skips the work if there is no dead member or
-    /// report to compare them with.
+    /// Collects the addresses and names of the live members. Skips the work if there is no report to compare
+    /// them with.
     fn live_addresses(&self, roster: &Roster) -> LiveAddresses {
         let has_no_reports =
             self.no_datagram.iter(Mono(0)).next().is_none() && self.full.iter(Mono(0)).next().is_none();
-        if roster.dead() == 0 && has_no_reports {
-            return LiveAddresses::default();
+        if has_no_reports { LiveAddresses::default() } else { LiveAddresses::of(roster) }
+    }
+
+    fn lost_members(&self, now: Now, roster: &Roster) -> Vec<Lost> {
+        let mut cache = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        let version = Some((roster.my_id(), roster.changes()));
+        if cache.version != version {
+            *cache = LostCache { version, members: find_lost(now, roster) };
         }
-        LiveAddresses {
-            addresses: roster.live_profiles().map(|p| p.address).collect(),
-            names: roster.live_profiles().map(|p| Arc::clone(&p.name)).collect(),
-        }
+        let lost = cache.members.iter().filter_map(|(id, since)| {
+            let profile = roster.profile(*id)?;
+            Some(Lost {
+                name: Arc::clone(&profile.name),
+                address: profile.address,
+                lasting: now.mono.since(*since),
+            })
+        });
+        lost.collect()
     }
 
     /// The name, length and limit of each table.
@@ -148,17 +177,16 @@ impl Reports {
     }
 }
 
-fn lost_members(now: Now, roster: &Roster, live: &LiveAddresses) -> Vec<Lost> {
+/// The dead members without a replacement, most recent first, each with the time of its death.
+fn find_lost(now: Now, roster: &Roster) -> Vec<(MemberId, Mono)> {
     if roster.dead() == 0 {
         return Vec::new();
     }
-    let replaced = replaced_members(now, roster);
-    let is_lost = |id| roster.liveness(id) == Some(Liveness::Dead) && !replaced.contains(&id);
-    let dead = roster.gone().filter(|(id, _)| is_lost(*id));
-    let lost = dead.filter_map(|(id, since)| {
-        let profile = roster.profile(id)?;
-        let (name, address) = (Arc::clone(&profile.name), profile.address);
-        (!live.has(&address, &name)).then(|| Lost { name, address, lasting: now.mono.since(since) })
-    });
-    lost.take(LOST_MEMBERS_MAX).collect()
+    let (replaced, live) = (replaced_members(now, roster), LiveAddresses::of(roster));
+    let is_lost = |id| {
+        roster.liveness(id) == Some(Liveness::Dead)
+            && !replaced.contains(&id)
+            && roster.profile(id).is_some_and(|profile| !live.has(&profile.address, &profile.name))
+    };
+    roster.gone().filter(|(id, _)| is_lost(*id)).take(LOST_MEMBERS_MAX).collect()
 }
