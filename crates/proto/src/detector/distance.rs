@@ -21,8 +21,11 @@ use crate::wire::Message;
 /// Interval between the pings of one measurement. A response to any of them counts.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PINGS_MAX: u8 = 3;
-/// Once a peer is far, this many unmeasured peers are pinged per [`SURVEY_PERIOD`].
+/// Once a peer is far, up to this many unmeasured peers are pinged per [`SURVEY_PERIOD`].
 const SURVEY_PEERS_MAX: usize = 32;
+/// A survey starts with about this many pings in the whole cluster. Members that are short of CPU look far to
+/// each other, and a full survey by all of them would keep a large cluster overloaded.
+const FIRST_SURVEY_PINGS: usize = 3_200;
 /// Also the interval at which the farthest peer is measured again, so that an outdated maximum does not last.
 const SURVEY_PERIOD: Duration = Duration::from_secs(5);
 /// A member that is short of CPU also responds slowly, so a distance is reported only after this time.
@@ -31,6 +34,11 @@ const OUT_OF_RANGE_DELAY: Duration = Duration::from_secs(30);
 /// Allows an eighth for jitter.
 fn is_out_of_range(round_trip: RoundTrip) -> bool {
     round_trip.duration() > RoundTrip::SUPPORTED.duration() * 9 / 8
+}
+
+/// How many peers a period pings, if the last one pinged `last` and found no estimate far too high.
+fn survey_size(last: usize, live_count: usize) -> usize {
+    (2 * last).max(FIRST_SURVEY_PINGS / live_count.max(1)).clamp(1, SURVEY_PEERS_MAX)
 }
 
 #[derive(Debug)]
@@ -46,6 +54,8 @@ struct Survey {
     period_ends_at: Mono,
     /// When the survey began, or last found all peers within the supported round trip.
     in_range_at: Mono,
+    /// How many peers this period pings in all; 0 once it has found signs of an overload.
+    size: usize,
     /// How many more peers may be pinged in this period.
     allowance: usize,
     /// The peers that were measured in this period.
@@ -127,9 +137,10 @@ impl Detector {
         let before = self.round_trips().measured(id).unwrap_or_default();
         self.accept_round_trip(now, id, round_trip);
         // An estimate that was far too high came from an overload, which has probably affected others too.
-        let farthest = self.round_trips().far_peers().next();
-        if let Some((_, next)) = farthest.filter(|_| round_trip.duration() < before.duration() / 2) {
-            self.distances.measure(now, next);
+        if round_trip.duration() < before.duration() / 2 {
+            let farthest = self.round_trips().far_peers().next();
+            farthest.into_iter().for_each(|(_, next)| self.distances.measure(now, next));
+            self.distances.survey.iter_mut().for_each(|survey| survey.size = 0);
         }
         let is_news = if round_trip.is_far() { was_pinged } else { before.is_far() };
         if is_news {
@@ -169,8 +180,13 @@ impl Detector {
     fn accept_round_trip(&mut self, now: Mono, id: MemberId, round_trip: RoundTrip) {
         self.set_round_trip(id, Some(round_trip));
         if round_trip.is_far() {
-            let start =
-                || Survey { period_ends_at: now, in_range_at: now, allowance: 0, fresh: BTreeSet::new() };
+            let start = || Survey {
+                period_ends_at: now,
+                in_range_at: now,
+                size: 0,
+                allowance: 0,
+                fresh: BTreeSet::new(),
+            };
             self.distances.survey.get_or_insert_with(start).fresh.insert(id);
         }
     }
@@ -215,16 +231,29 @@ impl Detector {
         let Some((round_trip, farthest)) = self.round_trips().far_peers().next() else { return };
         let in_range_at = if is_out_of_range(round_trip) { last.in_range_at } else { now };
         let distances = &mut self.distances;
-        let peers =
-            roster.pick(rng, SURVEY_PEERS_MAX, |id| roster.is_alive(id) && distances.is_unmeasured(id));
-        let allowance = SURVEY_PEERS_MAX - peers.len();
+        let size = survey_size(last.size, roster.live_count());
+        let peers = roster.pick(rng, size, |id| roster.is_alive(id) && distances.is_unmeasured(id));
+        let allowance = size - peers.len();
         let stale = Some(farthest).filter(|id| !last.fresh.contains(id));
         peers.into_iter().chain(stale).for_each(|id| distances.measure(now, id));
         distances.survey = Some(Survey {
             period_ends_at: now + SURVEY_PERIOD,
             in_range_at,
+            size,
             allowance,
             fresh: BTreeSet::new(),
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_survey_of_a_large_cluster_starts_small_and_grows() {
+        let sizes = |live| std::iter::successors(Some(0), move |last| Some(survey_size(*last, live))).skip(1);
+        assert!(sizes(100).take(2).eq([32, 32]));
+        assert!(sizes(1_000).take(6).eq([3, 6, 12, 24, 32, 32]));
     }
 }
