@@ -99,9 +99,11 @@ async function runLargeCluster(cluster: Deployment, members: number): Promise<vo
 async function runAllPairs(cluster: Deployment, members: number): Promise<void> {
   const step = startSteps(cluster)
   await step(`${members} members join through one seed`, () => cluster.start(members))
-  await step('all open a cache and a rate limiter', () =>
-    cluster.all('openFeatures').then(() => sleep(IDLE_MS)),
-  )
+  await step('all open a cache and a rate limiter, and read one value', async () => {
+    await cluster.all('openFeatures')
+    await cluster.all('cacheGet', 'first')
+  })
+  await sleep(IDLE_MS)
   await step('each sends a request to each', () => workloads.requestsBetweenAllPairs(cluster))
   await step('all read a cached value, before and after its delete', () => workloads.cachedReads(cluster))
   await step('all count a hit for one client', () => workloads.rateLimitHits(cluster))
