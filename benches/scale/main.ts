@@ -74,6 +74,8 @@ async function runLargeCluster(cluster: Deployment, members: number): Promise<vo
   await step('that member writes 500 kB', () => workloads.writes(cluster, 1, 500_000))
   await step('10 members broadcast', () => workloads.broadcasts(cluster, 10))
   await step('one member queries all', () => workloads.query(cluster))
+  // Each member that requests the first lock queries all members, so they must not all do it together here.
+  await step('one member acquires the first lock', () => workloads.contendedLock(cluster, 1))
   await step('each acquires its own lock', () => workloads.ownLocks(cluster))
   await step('100 members acquire the same lock', () => workloads.contendedLock(cluster, 100))
   await step('10 members update the same key', () => workloads.updates(cluster, 10))
