@@ -13,7 +13,8 @@ const HELD: u8 = 32;
 fn an_empty_log_is_not_requested() {
     let requests_after_report = |next: u64| {
         let mut messenger = member(1, 2);
-        let held = [&[HELD][..], &3_u64.to_le_bytes(), &next.to_le_bytes()].concat();
+        // The kind and the length precede the position in the log of member 3.
+        let held = [&[HELD, 16, 0][..], &3_u64.to_le_bytes(), &next.to_le_bytes()].concat();
         messenger.handle_datagram(NOW, (MemberId(2), SocketAddr::from(([127, 0, 0, 1], 1))), &held);
         messenger.tick(NOW + Duration::from_secs(1), &Plain, &mut NullSink);
         messenger.metrics().asked
