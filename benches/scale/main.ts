@@ -1,7 +1,7 @@
 // Runs a large cluster on real sockets through workloads and faults, and prints the tables of
 // docs/benchmarks.md. Each step checks its result, and the first failure exits with code 1. Needs Linux.
 //
-//   npm run bench:scale -- [--members 1000] [--pairs 200] [--only large,pairs] [--built]
+//   npm run bench:scale -- [--members 1000] [--pairs 100] [--only large,pairs] [--built]
 import { ok } from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -114,7 +114,7 @@ async function runAllPairs(cluster: Deployment, members: number): Promise<void> 
 }
 
 const { options } = await setUp({ members: integer, pairs: integer, only: someOf(['large', 'pairs']) })
-const { members = 1_000, pairs = 200, only = ['large', 'pairs'] } = options
+const { members = 1_000, pairs = 100, only = ['large', 'pairs'] } = options
 ok(members % HOSTS === 0 && pairs % HOSTS === 0, `--members and --pairs must be multiples of ${HOSTS}`)
 for (const [part, size, run] of [
   ['large', members, runLargeCluster],
