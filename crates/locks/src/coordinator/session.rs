@@ -107,8 +107,13 @@ impl Coordinator {
                 self.sync_request(context, from, *live);
             }
         }
-        if let Some(missing) = self.recovery.as_mut().and_then(|c| c.missing.as_mut()) {
-            missing.remove(&from);
+        let missing = self.recovery.as_mut().and_then(|c| c.missing.as_mut());
+        if missing.is_some_and(|missing| missing.remove(&from))
+            && let Some(session) = self.sessions.get_mut(&from).filter(|s| s.held_count > 0)
+        {
+            // The holder list has included this member since the election, so its lease can be renewed
+            // without another round trip to the voters (`L8`).
+            session.listed_since_version.get_or_insert(self.list_version);
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use hearsay_base::MemberId;
+use hearsay_base::{MemberId, RoundTrip};
 
 use super::Locks;
 use super::leave::Handover;
@@ -100,8 +100,18 @@ impl Locks {
         }
     }
 
+    fn has_coordinator_exited(&self) -> bool {
+        self.term.as_ref().is_some_and(|term| self.has_exited(term.coordinator))
+    }
+
+    /// The round trip that paces the retries of an election. A failover races the holders' session leases,
+    /// which do not grow with distance, so it retries as often as on a LAN.
+    fn election_round_trip(&self) -> RoundTrip {
+        if self.has_coordinator_exited() { RoundTrip::NEAR } else { self.voter_round_trip() }
+    }
+
     fn prepare_retry_interval(&self) -> Time {
-        self.voter_timeout(2 * self.config.retry, 1)
+        self.election_round_trip().timeout_micros(2 * self.config.retry, 1)
     }
 
     /// A random delay after a failed campaign, so that competing candidates do not collide again.
@@ -123,12 +133,18 @@ impl Locks {
         let gone = self.lost_voters();
         let heirs = if gone.is_empty() { BTreeSet::new() } else { self.possible_heirs(term) };
         // Start with a non-binding pre-vote (ballot 0), as in Raft. The other voters may still reach the
-        // coordinator, and a real ballot would disrupt it (`L4`).
-        let ballot = Ballot(0, self.id);
+        // coordinator, and a real ballot would disrupt it (`L4`). One that has exited needs no such protection.
+        let skips_pre_vote = self.has_coordinator_exited() && gone.is_empty();
+        let ballot = if skips_pre_vote { self.next_ballot() } else { Ballot(0, self.id) };
         let until = self.now + self.voter_timeout(CAMPAIGN_TIMEOUT, 3);
         self.campaign =
             Some(Campaign { ballot, gone, heirs, promises: BTreeMap::new(), sent_at: self.now, until });
         self.send_prepare();
+    }
+
+    fn next_ballot(&mut self) -> Ballot {
+        self.vote.highest_ballot = self.vote.highest_ballot.max(self.vote.promised.0) + 1;
+        Ballot(self.vote.highest_ballot, self.id)
     }
 
     /// Returns the exited voters if the remaining voters can never form a quorum, and so must continue
@@ -153,8 +169,10 @@ impl Locks {
     pub(super) fn handle_refuse(&mut self, ballot: Ballot, wait: Time) {
         let counts_as_exited = self.term.as_ref().is_some_and(|t| self.counts_as_exited(t.coordinator));
         if let Some(campaign) = &self.campaign {
-            if ballot > campaign.ballot || wait > 0 {
-                // The voter that rejected the ballot will soon learn that the coordinator has exited.
+            // A voter that still enforces the lease of an exited coordinator will soon learn of the exit.
+            // Starting over would discard the promises that are in flight from far voters.
+            let retries = self.has_coordinator_exited() && self.voter_round_trip().is_far();
+            if ballot > campaign.ballot || wait > 0 && !retries {
                 let wait = if counts_as_exited { wait.min(EXIT_SPREAD_DELAY) } else { wait };
                 self.campaign = None;
                 self.vote.highest_ballot = self.vote.highest_ballot.max(ballot.0);
@@ -181,10 +199,9 @@ impl Locks {
             return;
         }
         if ballot.0 == 0 {
-            let number = self.vote.highest_ballot.max(self.vote.promised.0) + 1;
-            self.vote.highest_ballot = number;
+            let ballot = self.next_ballot();
             if let Some(campaign) = &mut self.campaign {
-                campaign.ballot = Ballot(number, self.id);
+                campaign.ballot = ballot;
                 campaign.promises.clear();
             }
             return self.send_prepare();
@@ -285,7 +302,7 @@ impl Locks {
     }
 
     fn tick_proposal(&mut self) {
-        let round_trip = self.voter_round_trip();
+        let round_trip = self.election_round_trip();
         let Some(proposal) = &mut self.proposal else { return };
         if proposal.until <= self.now || proposal.ballot < self.vote.promised {
             self.proposal = None;
@@ -346,7 +363,7 @@ impl Locks {
         let proposal = self
             .proposal
             .as_ref()
-            .map(|p| p.until.min(p.sent_at + self.config.retry_delay(p.tries, self.voter_round_trip())));
+            .map(|p| p.until.min(p.sent_at + self.config.retry_delay(p.tries, self.election_round_trip())));
         let at = self.vote.campaign_at;
         [campaign, proposal, at].into_iter().flatten().min().unwrap_or(Time::MAX)
     }

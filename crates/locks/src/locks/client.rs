@@ -312,7 +312,7 @@ impl Locks {
     fn next_heartbeat_at(&self) -> Time {
         let client = &self.client;
         // A failover between far voters takes longer, so the holder keeps more of its lease in reserve.
-        let beat = self.config.beat.saturating_sub(self.voter_timeout(0, 3)).max(self.config.beat / 4);
+        let beat = self.config.beat.saturating_sub(self.voter_timeout(0, 6)).max(self.config.beat / 8);
         let every = if client.holds_any_lock() { beat } else { self.config.poll };
         let every = if client.is_beat_pending { self.retry_interval() } else { every };
         // Each grant extends the session lease, so a member that takes one lock after another could skip

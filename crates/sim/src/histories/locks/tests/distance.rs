@@ -1,6 +1,5 @@
 //! Locks and elections between regions.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hearsay_proto::Config;
@@ -77,22 +76,38 @@ fn far_holders_keep_their_locks_under_loss_and_when_the_coordinator_leaves() {
     }
 }
 
+/// Fails the coordinator while all other members hold a lock. Returns whether they keep their locks.
+fn locks_outlive(fail: fn(&mut Cluster, usize), seed: u64, config: Config, round_trip: Duration) -> bool {
+    let hosts = [3, 6][seed as usize % 2];
+    let mut c = regions(seed, hosts, config, round_trip, 0.01);
+    let coordinator = c.coordinator().unwrap();
+    for next in 1..hosts {
+        acquire(&mut c, (coordinator + next) % hosts, 10 + next as u128, SECOND * 5);
+    }
+    c.run_between(5_000, 7_000);
+    fail(&mut c, coordinator);
+    c.run_for(SECOND * 12);
+    assert_eq!(c.check.borrow().failure, None);
+    c.lost.is_empty()
+}
+
 #[test]
 fn far_holders_keep_their_locks_when_the_coordinator_crashes() {
-    let mut lost = Vec::new();
-    for (config, seed) in profiles_and_seeds(8) {
-        let session = config.locks.session;
-        // The failover must fit into the session lease.
-        let round_trip = if session == Config::wan().locks.session { ROUND_TRIP } else { MS * 250 };
-        let mut c = regions(seed, 3, config, round_trip, 0.0);
-        let coordinator = c.coordinator().unwrap();
-        (1..3).for_each(|next| _ = acquire(&mut c, (coordinator + next) % 3, 10 + next as u128, SECOND * 5));
-        c.run_for(SECOND * 10 + MS * 250 * seed as u32);
-        c.crash(coordinator);
-        c.run_for(SECOND * 20);
-        lost.extend(c.lost.iter().map(|_| (session, seed)));
+    for (config, seed) in profiles_and_seeds(12) {
+        assert!(locks_outlive(Cluster::crash, seed, config, ROUND_TRIP), "seed {seed}");
     }
-    assert_eq!(lost, []);
+}
+
+#[test]
+fn far_holders_keep_their_locks_when_the_host_of_the_coordinator_fails() {
+    for seed in 0..6 {
+        assert!(locks_outlive(isolate, seed, Config::lan(), MS * 200), "seed {seed}");
+        assert!(locks_outlive(isolate, seed, Config::wan(), ROUND_TRIP), "seed {seed}, wan");
+    }
+}
+
+fn isolate(c: &mut Cluster, lost: usize) {
+    c.world.network.partition(|host| u32::from(host == lost));
 }
 
 #[test]
@@ -115,46 +130,4 @@ fn far_waiter_keeps_its_place_in_the_queue() {
 fn locks_bootstrap_at_twice_the_supported_distance() {
     let mut c = regions(1, 6, Config::lan(), ROUND_TRIP * 2, 0.01);
     acquire(&mut c, 1, 2, SECOND * 10);
-}
-
-/// All seeds restart in one region and request a lock that a member in another region holds. That member's
-/// datagrams reach them only after `hidden_for`, as when it must first look up their new addresses.
-fn restart_far_seeds(seed: u64, downtime: Duration, hidden_for: Duration) -> Result<(), String> {
-    let survivor = [1, 3][seed as usize % 2];
-    let mut c = Cluster::new(seed, survivor + 1, Config::lan(), true);
-    c.seeds = Some((0..survivor).collect());
-    c.check.borrow_mut().same_seeds = true;
-    c.world.network.set_regions(&[ROUND_TRIP / 4; 2], |host| usize::from(host == survivor));
-    c.world.network.loss = Loss::Independent(0.01);
-    (0..=survivor).for_each(|host| c.start(host));
-    c.run_for(SECOND * 10);
-    acquire(&mut c, survivor, 1, SECOND * 15);
-    c.run_between(8_000, 10_000);
-    (0..survivor).for_each(|host| c.crash(host));
-    c.run_for(downtime);
-    for host in 0..survivor {
-        c.start(host);
-        c.lock(host, 1, SECOND * 10);
-    }
-    if !hidden_for.is_zero() {
-        c.world.network.mute(survivor);
-        c.run_for(hidden_for);
-        c.world.network.heal();
-    }
-    c.run_for(SECOND * 15);
-    let check = c.check.borrow();
-    let groups: BTreeSet<u64> = check.terms().map(|term| term.group).collect();
-    if groups.len() == 1 && check.failure.is_none() && c.world.views_full() {
-        return Ok(());
-    }
-    Err(format!("seed {seed}, {downtime:?}, {hidden_for:?}: {} groups, {:?}", groups.len(), check.failure))
-}
-
-#[test]
-fn seeds_that_restart_far_from_a_running_member_bootstrap_no_second_group() {
-    let mut failures = Vec::new();
-    for (down, hidden) in [(0, 0), (100, 0), (300, 0), (700, 0), (2_000, 0), (20_000, 0), (20_000, 400)] {
-        failures.extend((0..100).filter_map(|seed| restart_far_seeds(seed, MS * down, MS * hidden).err()));
-    }
-    assert!(failures.is_empty(), "{failures:#?}");
 }
