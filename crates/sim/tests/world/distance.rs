@@ -137,3 +137,39 @@ fn far_owner_keeps_its_name() {
         assert_eq!(world.gossip(0).unwrap().member(&World::name(1)).unwrap().id(), owner, "seed {seed}");
     }
 }
+
+#[test]
+fn peer_that_batches_cannot_reach_is_counted_but_a_far_one_is_not() {
+    for is_blocked in [false, true] {
+        let mut world = regions(1, 6, Config::lan(), ROUND_TRIP);
+        world.network.without_streams.extend((1..6).filter(|_| is_blocked));
+        write(&mut world, 0, 1_000);
+        assert!(world.run_until(SECOND * 30, MS * 10, |world| all_have(world, 1_000)).is_some());
+        assert_eq!(world.sum(|metrics| metrics.rumors.peers_bypassed) > 0, is_blocked);
+    }
+}
+
+#[test]
+fn lock_is_counted_if_its_holder_has_given_up_on_the_writes_that_it_missed() {
+    for (is_blocked, expected) in [(false, 0), (true, 1)] {
+        let mut world = World::new(1, 3, Config::lan());
+        world.locks = true;
+        (0..3).for_each(|host| world.start(host, &[0, 1, 2]));
+        world.run(SECOND * 5);
+        world.network.partition(|host| u32::from(host == 2));
+        world.run(SECOND * 20);
+        // The value needs a stream.
+        world.write(0, "large", vec![7; 50_000]);
+        world.run(SECOND * 5);
+        world.network.heal();
+        world.network.without_streams.extend(is_blocked.then_some(2));
+        world.run_until(SECOND * 30, MS * 100, World::views_full).unwrap();
+        world.run(SECOND * 40);
+        assert_eq!(all_have(&world, 1), !is_blocked);
+        assert!(world.gossip(2).unwrap().may_lock(world.clock(2)));
+        let request = world.command(2, |gossip, now| gossip.lock(now, 1, SECOND * 10).unwrap()).unwrap();
+        let holds = |world: &World| world.gossip(2).unwrap().holds_lock(world.clock(2), request);
+        world.run_until(SECOND * 10, MS * 10, holds).unwrap();
+        assert_eq!(world.sum(|metrics| metrics.join.locks_before_catch_up), expected);
+    }
+}
