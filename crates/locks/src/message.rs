@@ -152,6 +152,9 @@ pub enum Body {
         /// A member that declines to vote asks the receiver to bootstrap a group (`L12`). With `permitted`, an
         /// operator has started a manual bootstrap.
         39 NeedsGroup { permitted: bool },
+        /// A seed that has just started to the members that are not seeds: the running member `id` is calling,
+        /// so the receiver must wait for its admission before a bootstrap or a first claim (`L17`).
+        40 Caller { id: MemberId },
     }
 }
 

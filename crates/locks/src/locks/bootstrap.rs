@@ -278,6 +278,12 @@ impl Locks {
         self.term.is_none() || self.is_group_abandoned()
     }
 
+    /// Reports to the live peers for which `is_recipient` is true that an unknown member is calling this one.
+    pub fn report_caller(&mut self, id: MemberId, is_recipient: impl Fn(MemberId) -> bool) {
+        let recipients = self.live_peers().into_iter().filter(|peer| is_recipient(*peer));
+        self.send_all(recipients.collect(), &Body::Caller { id });
+    }
+
     /// Permits one bootstrap before `until`, for a cluster that is configured for manual bootstrap.
     pub fn permit_bootstrap(&mut self, until: Time) {
         self.bootstrap.permitted_until = until;

@@ -295,6 +295,8 @@ impl Locks {
             Body::Nothing { agrees } => return self.handle_nothing(from, agrees),
             Body::Extend { asked, by } => return self.record_agreement(from, asked, by),
             Body::NeedsGroup { permitted } => return self.handle_needs_group(from, permitted),
+            // The gossip layer handles this message, because it owns the wait for calls.
+            Body::Caller { .. } => return,
             Body::Withdraw { asked } => return self.bootstrap.handle_withdraw(from, asked),
             Body::Term(term) => return self.learn_term(from, group, term, None),
             Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),

@@ -3,15 +3,18 @@
 //! locks, in microseconds.
 
 mod disks;
+mod far_seeds;
 
 use std::time::Duration;
 
+use hearsay_base::RoundTrip;
 use hearsay_locks::types::{MS, Time};
 
 use crate::census::{Census, SeedState};
 use crate::config::Config;
 use crate::member::MemberId;
 pub use disks::DiskWait;
+pub use far_seeds::{FarSeeds, is_always_pinged};
 
 /// Maximum time after the join for which a member waits to learn whether its remaining seeds are running.
 const SEED_DISCOVERY_TIMEOUT: Time = 5_250 * MS;
@@ -20,9 +23,13 @@ const SEED_DISCOVERY_TIMEOUT: Time = 5_250 * MS;
 const CALLS_AWAITED: u32 = 4;
 /// Maximum time that a new member waits for a heartbeat meant for its predecessor.
 const HEARTBEAT_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How long a caller gets to finish its handshake: a few tries at the longest supported round trip. It also
+/// How long a caller gets to finish its handshake: four tries at the longest measurable round trip. It also
 /// limits the total delay by processes that are never admitted.
-const HANDSHAKE_TIMEOUT: Time = 2_500 * MS;
+const HANDSHAKE_TIMEOUT: Time = 4 * RoundTrip::MAX.as_micros() as Time;
+/// A caller that has been silent for this long is no longer awaited. Calls repeat much sooner at any distance.
+const CALLER_TTL: Time = 2_500 * MS;
+/// Minimum interval between a seed's reports of its callers.
+const CALLER_REPORT_INTERVAL: Time = 200 * MS;
 /// Maximum number of callers remembered. Further ones are ignored until they call again.
 const CALLERS_MAX: usize = 16;
 
@@ -44,8 +51,9 @@ pub struct BootstrapPolicy {
     has_met: bool,
     may_claim: bool,
     skips_call_wait: bool,
-    /// Unknown processes that have contacted this member, and when their handshakes time out.
+    /// Unknown processes that have contacted this member or a seed, and until when each is awaited.
     callers: Vec<(MemberId, Time)>,
+    next_caller_report_at: Time,
 }
 
 impl BootstrapPolicy {
@@ -101,8 +109,17 @@ impl BootstrapPolicy {
     pub fn record_caller(&mut self, at: Time, caller: MemberId, is_known: impl Fn(MemberId) -> bool) {
         self.callers.retain(|(id, until)| *id != caller && at < *until && !is_known(*id));
         if self.callers.len() < CALLERS_MAX && !is_known(caller) {
-            self.callers.push((caller, at + HANDSHAKE_TIMEOUT));
+            self.callers.push((caller, at + CALLER_TTL));
         }
+    }
+
+    /// Whether a report of a caller is due. If so, the next one is postponed.
+    pub fn take_caller_report(&mut self, at: Time) -> bool {
+        let is_due = at >= self.next_caller_report_at;
+        if is_due {
+            self.next_caller_report_at = at + CALLER_REPORT_INTERVAL;
+        }
+        is_due
     }
 
     /// How much longer the wait for calls lasts because a caller has not been admitted yet. A far caller

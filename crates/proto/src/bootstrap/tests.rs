@@ -56,7 +56,7 @@ fn a_caller_extends_the_wait_until_it_is_admitted_or_falls_silent() {
     policy.record_caller(JOINED_AT, MemberId(7), |_| false);
     assert_eq!(policy.handshake_wait(JOINED_AT + SECOND, |_| false), HANDSHAKE_TIMEOUT);
     assert_eq!(policy.handshake_wait(JOINED_AT + SECOND, |_| true), 0);
-    assert_eq!(policy.handshake_wait(JOINED_AT + HANDSHAKE_TIMEOUT, |_| false), 0);
+    assert_eq!(policy.handshake_wait(JOINED_AT + CALLER_TTL, |_| false), 0);
     (0..100).for_each(|id| policy.record_caller(JOINED_AT, MemberId(id), |_| false));
     assert_eq!(policy.callers.len(), CALLERS_MAX);
 }

@@ -58,8 +58,7 @@ impl Gossip {
                 self.detector.confirm(now, id);
             }
             // The member that bootstrapped a group has already waited for calls.
-            let awaits_calls =
-                is_new && self.locks_term().is_none() && self.awaits_calls(self.locking.clock(now));
+            let awaits_calls = is_new && self.may_precede_bootstrap(now);
             let awaits_disks = self.disk_wait.is_waiting(now.mono, &successors);
             self.bootstrap.record_claim_waits(&census, awaits_calls, awaits_disks);
         }
@@ -74,7 +73,7 @@ impl Gossip {
     }
 
     /// Whether this member knows something that restarted seeds must learn: the state, or a group of voters.
-    fn calls_seeds(&self) -> bool {
+    pub(super) fn calls_seeds(&self) -> bool {
         self.locks_term().is_some() || self.join.has_all_it_can_store()
     }
 

@@ -38,12 +38,6 @@ impl Gossip {
         self.bootstrap.awaits_calls(at, resumed_at, wait) && !self.config.locks.lacks(LockRule::AwaitCalls)
     }
 
-    /// Records a datagram that may come from a running member that this one has yet to admit.
-    pub(in crate::gossip) fn record_caller(&mut self, now: Now, caller: MemberId) {
-        self.bootstrap
-            .record_caller(self.locking.clock(now), caller, |id| self.roster.liveness(id).is_some());
-    }
-
     /// Starts contacting lost seeds and checks for missed writes, once this member learns that a group of
     /// voters exists. Call it after each lock message that arrives while no group is known.
     pub(super) fn handle_first_term(&mut self, now: Now, from: MemberId) {

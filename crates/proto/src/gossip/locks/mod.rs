@@ -2,6 +2,7 @@
 //! exits, pauses and sleep to them.
 
 mod bootstrap;
+mod calls;
 mod exits;
 mod recovery;
 mod seeds;
@@ -16,6 +17,7 @@ use hearsay_locks::types::{
 use hearsay_locks::{Body, LockMessage, Locks, LocksState};
 
 use super::Gossip;
+use crate::bootstrap::FarSeeds;
 use crate::budget::Class;
 use crate::exits::SeedChecks;
 use crate::member::{EXTENDS_AGREEMENTS, MemberId};
@@ -49,6 +51,7 @@ pub(super) struct Locking {
     /// When this process last resumed, and how long it had been paused or asleep.
     pause: Option<(Mono, Duration)>,
     seed_checks: SeedChecks,
+    far_seeds: FarSeeds,
     split_brain: SplitBrain,
     pub(super) recovery: Recovery,
     /// The ID of the storage directory in which this member saves its lock votes (`L22`).
@@ -66,6 +69,7 @@ impl Locking {
             slept: 0,
             pause: None,
             seed_checks: SeedChecks::default(),
+            far_seeds: FarSeeds::default(),
             split_brain: SplitBrain::default(),
             recovery: Recovery::default(),
             directory: None,
@@ -90,12 +94,13 @@ impl Locking {
     /// When the next timer of the locks or of the exit detector is due. `exits_due` is the exit detector's
     /// deadline, on the clock of the locks.
     pub(super) fn deadline(&self, exits_due: Time) -> Mono {
-        match self.locks.deadline().min(exits_due) {
+        let due = match self.locks.deadline().min(exits_due) {
             Time::MAX => Mono::FAR,
             at => {
                 Mono(at.saturating_sub(LOCK_CLOCK_START + self.slept).saturating_add(1).saturating_mul(1_000))
             }
-        }
+        };
+        due.min(self.far_seeds.deadline())
     }
 }
 
@@ -330,9 +335,13 @@ impl Gossip {
         self.with_exits(now, |exits, cx| exits.handle_timeout(cx));
         self.locking.locks.handle_timeout(at);
         self.send_hello_to_open_seeds(now);
+        self.ping_far_seeds(now);
     }
 
     pub(crate) fn handle_locks(&mut self, now: Now, from: MemberId, message: LockMessage) {
+        if let Body::Caller { id } = message.body {
+            return self.record_caller(now, id);
+        }
         if self.defers_invitation(&message) {
             return self.compare_with_inviter(now, from);
         }
@@ -420,7 +429,7 @@ impl Gossip {
                 return true;
             }
             // An older release drops the whole datagram if it does not know the kind of a lock message.
-            if matches!(message.body, Body::Extend { .. })
+            if matches!(message.body, Body::Extend { .. } | Body::Caller { .. })
                 && self.roster.profile(to).is_none_or(|peer| peer.revision & EXTENDS_AGREEMENTS == 0)
             {
                 return true;

@@ -25,6 +25,9 @@ pub fn run(seed: u64, options: &RunOptions) -> (Figures, Option<String>) {
     (c.trace, c.seeds) = (options.trace, Some((0..seeds).collect()));
     c.check.borrow_mut().same_seeds = true;
     c.world.network.draw_quality(&mut rng, &[0.0, 0.0, 0.01]);
+    if seed % 4 == 1 {
+        c.world.network.draw_regions(seed);
+    }
     if rng.chance(0.3) {
         c.add_disks(Duration::from_millis(5));
     }

@@ -2,6 +2,7 @@ mod anew;
 mod bootstrap;
 mod distance;
 mod exits;
+mod far_seeds;
 mod placement;
 
 use std::time::Duration;
