@@ -296,6 +296,7 @@ const LOCKS: [fn(&mut Maker) -> Body; 18] = [
     |m| Body::Withdraw { asked: m.time() },
     |m| Body::Extend { asked: m.time(), by: m.time() },
     |m| Body::NeedsGroup { permitted: m.any() },
+    |m| Body::Caller { id: m.any() },
     |_| Body::Leaves,
 ];
 

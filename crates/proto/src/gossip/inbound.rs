@@ -81,7 +81,7 @@ impl Gossip {
         }
         self.with_exits(now, |exits, cx| exits.handle_sender(cx, from, sender));
         if self.roster.liveness(sender).is_none() && !contents.has_join_message {
-            self.handle_unknown_sender(now, from, sender);
+            self.handle_unknown_sender(now, from, sender, decoded.header.flags & HEADER_UNREADY == 0);
             return;
         }
         self.record_sender(now, from, sender);
@@ -166,7 +166,7 @@ impl Gossip {
 
     /// Asks an unknown sender to introduce itself, by sending it a CHALLENGE (`J3`). If a newer process has
     /// taken the sender's name, the sender gets the record of that process instead.
-    fn handle_unknown_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId) {
+    fn handle_unknown_sender(&mut self, now: Now, from: SocketAddr, sender: MemberId, is_ready: bool) {
         if let Some(successor) = self.roster.successor(sender) {
             self.traffic.dropped_stale_generation += 1;
             if self.notice_limiter.is_due(now.mono, Notice::Successor, sender) {
@@ -179,7 +179,7 @@ impl Gossip {
             return;
         }
         self.traffic.dropped_unknown_sender += 1;
-        self.record_caller(now, sender);
+        self.handle_caller(now, sender, is_ready);
         self.send_challenge(now, from, sender);
     }
 
@@ -194,7 +194,7 @@ impl Gossip {
             Message::Hello { cookie, spread, member } => {
                 // A HELLO without cluster IDs only checks who owns the port.
                 if from.cluster.is_some() {
-                    self.record_caller(now, from.id);
+                    self.handle_caller(now, from.id, from.is_ready);
                 }
                 self.handle_hello(now, cookie, spread, &member, from);
             }
@@ -508,7 +508,11 @@ impl Gossip {
                         member.id(),
                     );
                 }
-                self.admit_member(now, member, at, spread);
+                // Peers that were told of this caller wait for its record (`L17`).
+                let is_awaited = has_cluster
+                    && self.roster.liveness(member.id()).is_none()
+                    && self.may_precede_bootstrap(now);
+                self.admit_member(now, member, at, spread || is_awaited);
             }
             HelloVerdict::Reply { message } => self.post_to(at, message, Class::Detector),
             HelloVerdict::Drop => {}

@@ -62,6 +62,7 @@ impl Gossip {
     /// Records that the liveness connection to a member has opened or closed.
     pub fn handle_connection(&mut self, now: Now, id: MemberId, is_open: bool) {
         self.detector.handle_connection(now, id, is_open);
+        self.handle_far_disconnect(now, id);
         self.report_missing_connection(id);
     }
 

@@ -19,11 +19,9 @@ const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(125);
 /// chosen.
 const VACANT_SEEDS_PER_CALL_MAX: usize = 8;
 
-fn seed_call_interval(roster: &Roster, is_first: bool) -> Duration {
-    // One member always uses the minimum interval. The other members send at random times, which
-    // can leave long gaps in a large cluster.
-    let members = if is_first { 0 } else { u32::try_from(roster.live_count()).unwrap_or(u32::MAX) };
-    SEED_CALL_INTERVAL_MIN.max(INTERVAL_PER_MEMBER * members)
+/// The interval at which each of `members` members contacts a seed address, if they share that work.
+pub fn seed_call_interval(members: usize) -> Duration {
+    SEED_CALL_INTERVAL_MIN.max(INTERVAL_PER_MEMBER * u32::try_from(members).unwrap_or(u32::MAX))
 }
 
 impl Join {
@@ -31,7 +29,7 @@ impl Join {
     /// have gone.
     pub fn resume_seed_calls(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if self.seeds_called_at.is_none() {
-            let phase = rng.up_to(seed_call_interval(roster, false));
+            let phase = rng.up_to(seed_call_interval(roster.live_count()));
             self.seeds_called_at = Some(Mono(now.0.saturating_sub(phase.as_nanos() as u64)));
         }
     }
@@ -40,7 +38,10 @@ impl Join {
     /// survivors of a mass exit contact the vacant seed addresses soon.
     pub fn next_seed_call_at(&self, roster: &Roster, is_first: impl FnOnce() -> bool) -> Mono {
         let seeds_called_at = self.seeds_called_at.filter(|_| self.has_joined_or_bootstrapped());
-        seeds_called_at.map_or(Mono::FAR, |at| at + seed_call_interval(roster, is_first()))
+        // One member always uses the minimum interval. The other members send at random times, which
+        // can leave long gaps in a large cluster.
+        let members = || if is_first() { 1 } else { roster.live_count() };
+        seeds_called_at.map_or(Mono::FAR, |at| at + seed_call_interval(members()))
     }
 
     /// Sends HELLO to the seed addresses without a live member, so that a process that restarts there finds

@@ -70,6 +70,7 @@ fn lock_bodies() -> Vec<Body> {
         Body::Withdraw { asked: at },
         Body::Extend { asked: at, by: 1_200 },
         Body::NeedsGroup { permitted: true },
+        Body::Caller { id: MemberId(5) },
     ]
 }
 
