@@ -47,6 +47,10 @@ pub(super) struct LivenessConnections {
 }
 
 impl LivenessConnections {
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
     pub(super) fn is_open(&self, id: MemberId) -> bool {
         self.open.contains_key(&id)
     }
@@ -125,6 +129,7 @@ impl Detector {
         let open = &mut self.connections.open;
         if is_open {
             self.metrics.lines_opened += 1;
+            self.survivor.record_connection(now.mono, id);
             if open.len() < CONNECTED_PEERS_MAX || open.contains_key(&id) {
                 *open.entry(id).or_default() += 1;
             }
@@ -194,6 +199,6 @@ impl Detector {
     }
 }
 
-fn has_liveness_connections(roster: &Roster, id: MemberId) -> bool {
+pub(super) fn has_liveness_connections(roster: &Roster, id: MemberId) -> bool {
     roster.is_live(id) && roster.profile(id).is_some_and(|profile| profile.has_liveness_connections())
 }

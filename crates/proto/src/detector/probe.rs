@@ -87,6 +87,10 @@ pub(super) struct Probes {
 }
 
 impl Probes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
     pub(super) fn contains(&self, id: MemberId) -> bool {
         self.running.contains(&id) || self.waiting.iter().any(|w| w.id == id)
     }

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use super::Gossip;
 use crate::budget::Class;
 use crate::member::{Accuser, Claim, Liveness, MemberId};
-use crate::output::Output;
+use crate::output::{Output, SeedCheck};
 use crate::time::Now;
 use crate::wire::{self, HEADER_BYTES, Header, Message};
 
@@ -80,7 +80,7 @@ impl Gossip {
     /// process has exited. The failure detector then probes the peer.
     pub fn handle_connection_broken(&mut self, now: Now, id: MemberId) {
         if !self.has_stopped() {
-            self.detector.probe_if_live(now.mono, id, &self.roster);
+            self.detector.handle_connection_broken(now.mono, id, &self.roster);
         }
     }
 
@@ -96,7 +96,24 @@ impl Gossip {
         for check in self.take_seed_checks(now) {
             self.output(Output::CheckSeed(check));
         }
+        for at in self.detector.take_survivor_checks(now.mono, &self.roster) {
+            // Behind NAT, the advertised address may refuse traffic although the peer runs.
+            if self.observed_addresses.address_for(at) == at {
+                self.output(Output::CheckSeed(SeedCheck { at, requested_at: self.locking.clock(now) }));
+            }
+        }
         !self.ready.is_empty()
+    }
+
+    /// Suspects the peers that were checked at `address`, because both ports refuse traffic there (`D19`).
+    pub(super) fn handle_ports_closed(&mut self, now: Now, address: SocketAddr) {
+        if self.has_stopped() {
+            return;
+        }
+        for id in self.detector.handle_ports_closed(now.mono, address) {
+            self.suspect_member(now, id, Accuser::new(self.roster.my_id(), 0.0));
+            self.detector.record_ports_closed(now.mono, id, &self.roster);
+        }
     }
 
     /// Handles the host's finding that a peer's process has exited. This member marks the peer as suspect,

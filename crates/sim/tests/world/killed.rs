@@ -5,12 +5,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use hearsay_proto::Config;
+use hearsay_proto::{Config, Event};
 use hearsay_sim::scenarios::{self, Settings};
 use hearsay_sim::world::World;
 use hearsay_sim::{Loss, MemberEvent};
 
 const MEMBERS: usize = 16;
+const MS: Duration = Duration::from_millis(1);
+const SHORT_LIVED: usize = 24;
 
 /// Members that know each other and have lines.
 fn whole(seed: u64, old: usize) -> World {
@@ -100,4 +102,87 @@ fn witnesses_are_found_though_packets_are_lost() {
     times.sort_by(f64::total_cmp);
     assert!(times[3] <= 0.6 && times[6] <= 7.0, "{times:?}");
     assert_eq!(dead(&world), (1..8).collect());
+}
+
+/// Whether the host acquires a lock within ten seconds. It releases the lock again.
+fn can_lock(world: &mut World, host: usize) -> bool {
+    world.lock_events.clear();
+    let request = world.command(host, |gossip, now| gossip.lock(now, 1, MS * 10_000)).unwrap().unwrap();
+    let is_granted = |world: &World| {
+        world
+            .lock_events
+            .iter()
+            .any(|(_, at, event)| *at == host && matches!(event, Event::LockGranted { .. }))
+    };
+    let took = world.run_until(MS * 10_000, MS, is_granted);
+    world.command(host, |gossip, now| gossip.unlock(now, request));
+    took.is_some()
+}
+
+/// Starts `survivors` members, and then short-lived ones in turn. `lifetime` returns how long each runs.
+/// The first liveness connection of a simulated member opens after 100 ms.
+fn kill_in_turn(seed: u64, survivors: usize, lifetime: impl Fn(usize) -> Duration) -> World {
+    let mut world = World::new(seed, survivors + SHORT_LIVED, Config::lan());
+    world.locks = true;
+    (0..survivors).for_each(|host| world.start(host, if host == 0 { &[] } else { &[0] }));
+    world.run(MS * 5_000);
+    assert!(can_lock(&mut world, 0));
+    for number in 0..SHORT_LIVED {
+        world.start(survivors + number, &[0]);
+        world.run(lifetime(number));
+        world.crash(survivors + number);
+        world.run(MS * 60);
+    }
+    world
+}
+
+#[test]
+fn a_sole_survivor_detects_members_that_exit_before_they_are_connected() {
+    for seed in 1..=3 {
+        for connected_every in [2, SHORT_LIVED + 1] {
+            let lifetime =
+                |number: usize| MS * if (number + 1).is_multiple_of(connected_every) { 200 } else { 5 };
+            let mut world = kill_in_turn(seed, 1, lifetime);
+            let took = world.run_until(MS * 6_000, MS * 10, World::views_full);
+            assert!(took.is_some(), "seed {seed}: {} are live", world.gossip(0).unwrap().live_count());
+            assert_eq!(world.checker.failures, Vec::<String>::new());
+        }
+    }
+}
+
+#[test]
+fn a_sole_survivor_keeps_its_lock_quorum_while_short_lived_members_are_killed() {
+    for seed in 1..=3 {
+        for connected_every in [1, 2] {
+            let lifetime =
+                |number: usize| MS * if (number + 1).is_multiple_of(connected_every) { 200 } else { 5 };
+            let mut world = kill_in_turn(seed, 1, lifetime);
+            assert!(can_lock(&mut world, 0), "seed {seed}, {connected_every}");
+            assert_eq!(world.checker.failures, Vec::<String>::new());
+        }
+    }
+}
+
+#[test]
+fn a_sole_survivor_detects_the_exit_of_more_members_than_it_is_connected_to() {
+    let mut world = World::new(1, 60, Config::lan());
+    world.start_whole(60);
+    world.run(MS * 3_000);
+    (1..60).for_each(|host| world.crash(host));
+    assert!(world.run_until(MS * 5_500, MS * 10, World::views_full).is_some());
+    assert_eq!(world.checker.failures, Vec::<String>::new());
+}
+
+#[test]
+fn a_member_behind_a_rejecting_firewall_is_not_a_sole_survivor() {
+    for resets in [false, true] {
+        let mut world = whole(1, 0);
+        world.network.partition(|host| u32::from(host == 0));
+        world.network.refuses = true;
+        if resets {
+            world.reset_lines(0);
+        }
+        world.run(MS * 20_000);
+        assert_eq!(world.gossip(0).unwrap().live_count(), MEMBERS, "resets: {resets}");
+    }
 }
