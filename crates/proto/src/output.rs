@@ -17,8 +17,8 @@ use crate::wire::AnswerStatus;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 
-/// A request to check whether any process listens at a seed's address. The runtime passes it back with the
-/// result.
+/// A request to check whether any process listens at the address of a seed or a silent peer. The runtime
+/// passes it back with the result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SeedCheck {
     pub at: SocketAddr,
@@ -56,7 +56,7 @@ pub enum Output {
     /// A peer found the ports of the given member closed. Check those ports too, and call
     /// `handle_process_exited` if they are closed.
     CheckPorts(MemberId),
-    /// Check whether any process listens at a seed's address, and call `handle_seed_refused` if none does.
+    /// Check whether any process listens at an address, and call `handle_seed_refused` if none does.
     CheckSeed(SeedCheck),
     Event(Event),
     /// Nothing to do until this time.

@@ -141,8 +141,9 @@ impl Gossip {
         self.locking.seed_checks.handle_closed(check);
     }
 
-    /// Handles a port check that found both the UDP and the TCP port of a seed closed.
+    /// Handles a port check that found both the UDP and the TCP port of a seed or peer closed.
     pub fn handle_seed_refused(&mut self, now: Now, check: SeedCheck) {
+        self.handle_ports_closed(now, check.at);
         if self.locking.seed_checks.handle_refused(check) {
             self.locks_timeout(now);
         }
