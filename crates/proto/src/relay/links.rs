@@ -130,6 +130,11 @@ impl BatchLink {
         self.round_trip.timeout(SLOW_LINK_TIMEOUT, 5)
     }
 
+    /// How long the oldest unacknowledged message has waited, or zero if there is none.
+    pub fn ack_delay(&self, now: Mono) -> Duration {
+        self.in_flight.front().map_or(Duration::ZERO, |sent| now.since(sent.sent_at))
+    }
+
     fn next_backup_at(&self) -> Mono {
         self.without_backup.front().map_or(Mono::FAR, |batch| batch.since + BACKUP_DELAY)
     }

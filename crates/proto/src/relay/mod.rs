@@ -202,6 +202,12 @@ impl Relay {
         self.batches.load.count(now, 1, self.pace.arrivals.per_second(now), roster.live_count());
     }
 
+    /// Records that this member has dropped entries because it cannot keep up with its socket (`D17`). The
+    /// cluster then counts as busy, although few records are handled (`T19`).
+    pub fn record_shed_entries(&mut self, now: Mono) {
+        self.batches.load.mark_busy(now);
+    }
+
     /// Queues a local write for replication (`T4`). Either [`Relay::carries`] or
     /// [`Relay::should_batch_large_entry`] must be true for the record.
     ///

@@ -85,6 +85,11 @@ impl ClusterLoad {
         now < self.busy_until
     }
 
+    /// Keeps the cluster busy for [`BUSY_CLUSTER_HOLD`].
+    pub fn mark_busy(&mut self, now: Mono) {
+        self.busy_until = now + BUSY_CLUSTER_HOLD;
+    }
+
     /// Records the writer of a received batch. Returns `false` if it is one of the last two writers. Its
     /// batch must then not count, so that a bulk load on one or two members does not keep the cluster busy.
     pub fn is_new_batch_writer(&mut self, writer: MemberId) -> bool {
@@ -107,7 +112,7 @@ impl ClusterLoad {
         if self.records.value >= busy_rate
             && (self.is_busy(now) || datagram_rate >= busy_rate * BUSY_CLUSTER_DATAGRAM_SHARE)
         {
-            self.busy_until = now + BUSY_CLUSTER_HOLD;
+            self.mark_busy(now);
         }
     }
 }

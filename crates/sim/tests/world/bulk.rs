@@ -3,7 +3,9 @@
 
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+use std::cell::RefCell;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use hearsay_proto::Config;
@@ -412,6 +414,46 @@ fn writers_return_to_their_collector_after_all_candidates_were_slow() {
     write_everywhere(&mut world, 16, 2, 1_000);
     let sent = batches_sent(&world) - batches;
     assert!(sent.abs_diff(COLLECTED_BATCHES_PER_SECOND) <= 15, "{sent}");
+}
+
+#[test]
+fn writers_keep_using_batches_while_all_collectors_are_slow() {
+    let mut world = busy_cluster();
+    let hosts = by_position(&world);
+    let (collectors, writers) = hosts.split_at(3);
+    let sent = |world: &World| -> u64 {
+        let of = |&host: &usize| world.gossip(host).unwrap().metrics(world.clock(host)).messages.sent[RECORD];
+        writers.iter().map(of).sum()
+    };
+    let before = sent(&world);
+    for round in 0..3 {
+        collectors.iter().for_each(|&host| world.pause(host));
+        for step in 0..70 {
+            writers.iter().for_each(|&host| world.write(host, &format!("{host}/{round}/{step}"), [7; 200]));
+            world.run(MS * 10);
+        }
+        collectors.iter().for_each(|&host| world.resume(host));
+        world.run(MS * 50);
+    }
+    assert_eq!(sent(&world), before);
+    expect_keys(&mut world, &hosts, 8_000 + 13 * 3 * 70, MS * 1_000);
+}
+
+#[test]
+fn a_member_that_sheds_entries_sends_its_own_writes_in_batches() {
+    let mut world = cluster(16, Config::lan());
+    let hosts = by_position(&world);
+    let (writer, starved) = (hosts[4], hosts[5]);
+    let datagram = Rc::new(RefCell::new(Vec::new()));
+    let tapped = datagram.clone();
+    world.tap = Some(Box::new(move |_, _, _, plain| *tapped.borrow_mut() = plain.to_vec()));
+    world.write(writer, "shed", [7; 100]);
+    let (from, datagram) = (world.address(writer), datagram.take());
+    world.command(starved, |gossip, now| gossip.handle_late_datagram(now, from, &datagram));
+    assert_eq!(world.sum(|metrics| metrics.traffic.dropped_late), 1);
+    write(&mut world, starved, 0..100, 1);
+    expect_keys(&mut world, &hosts, 101, MS * 100);
+    assert!(batches_sent(&world) > 0);
 }
 
 #[test]

@@ -60,13 +60,25 @@ impl Batches {
         {
             return None;
         }
-        collector::candidates(roster).find_map(|id| {
+        let prompt = collector::candidates(roster).find_map(|id| {
             if id == roster.my_id() {
                 return Some(BatchPath::Tree);
             }
             self.probe(now, id);
             (self.health(roster, id) == LinkHealth::Good).then_some(BatchPath::Collector(id))
-        })
+        });
+        prompt.or_else(|| self.choose_slow_collector(now, roster).map(BatchPath::Collector))
+    }
+
+    /// The least delayed of the collectors, if all are slow. They are then probably short of CPU, and
+    /// datagrams would cost them more.
+    fn choose_slow_collector(&mut self, now: Mono, roster: &Roster) -> Option<MemberId> {
+        let collector = collector::candidates(roster)
+            .filter(|id| roster.is_alive(*id) && self.health(roster, *id) == LinkHealth::Lagging)
+            .min_by_key(|id| self.links.get(id).map(|link| link.ack_delay(now)))?;
+        // Slow collectors deliver fewer records, which must not look like a quiet cluster.
+        self.load.mark_busy(now);
+        Some(collector)
     }
 
     fn restart_interval(&mut self, now: Mono) {
