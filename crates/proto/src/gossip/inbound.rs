@@ -63,7 +63,10 @@ impl Gossip {
 
     fn process_datagram(&mut self, now: Now, from: SocketAddr, plain: &[u8], is_late: bool) {
         let Some(mut decoded) = self.decode(plain, Framing::Datagram) else { return };
-        self.traffic.dropped_late += u64::from(is_late && shed_entries(&mut decoded.messages));
+        if is_late && shed_entries(&mut decoded.messages) {
+            self.traffic.dropped_late += 1;
+            self.relay.record_shed_entries(now.mono);
+        }
         self.traffic.datagrams_received += 1;
         wire::count_kinds(plain, Framing::Datagram, &mut self.messages.received);
         self.traffic.bytes_received += (plain.len() + self.config.seal_bytes) as u64;
