@@ -116,6 +116,9 @@ impl Gossip {
                 self.relay.count_batch_arrival(now.mono, &self.roster, first.version.writer, of_writer.len());
             }
         }
+        if let Some(first) = entries.first().filter(|_| self.detector.round_trips().farthest().is_far()) {
+            self.sync.late_batches.record(now, first.version.stamp);
+        }
         let task = match span {
             _ if self.join.is_joining() => BatchTask::Refuse,
             None => BatchTask::Store,
@@ -129,6 +132,12 @@ impl Gossip {
         let task = if lacks_room { BatchTask::Refuse } else { task };
         self.relay.handle_batch(now.mono, &self.roster, stream, task);
         acknowledge_batches(now, &mut self.relay, &mut self.transfer, &self.roster);
+    }
+
+    /// Whether batches that are still in flight probably explain why the entries differ from a peer's (`S2`).
+    /// Repair after a join or a partition does not wait for them.
+    pub(super) fn awaits_late_batches(&self, now: Now) -> bool {
+        self.sync.late_batches.postpone_repair(now.mono) && !self.health.heal.may_skip_confirmation(now.mono)
     }
 
     /// Removes old entries that could resurrect deleted keys (`S7`) from a batch before it is forwarded. The

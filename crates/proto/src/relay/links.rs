@@ -79,6 +79,7 @@ impl BatchCopy {
 /// A BATCH message, which carries one or more batches.
 #[derive(Debug)]
 struct SentMessage {
+    /// When the message was sent, or when a far peer acknowledged the previous one.
     sent_at: Mono,
     bytes: usize,
     copies: Vec<BatchCopy>,
@@ -246,6 +247,11 @@ impl BatchLink {
         self.stream.filter(|own| *own == stream)?;
         let SentMessage { sent_at, copies, .. } = self.in_flight.pop_front()?;
         self.without_backup.retain(|batch| copies.iter().all(|copy| copy.batch.number != batch.number));
+        // On a far link, a full window can take seconds. Another forwarder would be no faster, and would
+        // duplicate the batches in flight, so only the time without progress counts.
+        if let Some(next) = self.in_flight.front_mut().filter(|_| self.round_trip.is_far()) {
+            next.sent_at = now;
+        }
         let is_behind = self.health == LinkHealth::Lagging && self.queue.len() > WINDOW_BATCHES;
         let lags = is_refused || is_behind || now >= sent_at + self.slow_timeout();
         self.health = if lags { LinkHealth::Lagging } else { LinkHealth::Good };

@@ -4,6 +4,7 @@
 mod divergence;
 mod fetch;
 mod lag;
+mod late_batches;
 mod outgoing;
 mod passes;
 mod reannounce;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use hearsay_base::RoundTrip;
 
 use self::fetch::{FetchQueue, WantsByMember};
+use self::late_batches::LateBatches;
 use self::outgoing::SendQueue;
 use self::passes::ListScope;
 use self::reannounce::Reannouncements;
@@ -177,6 +179,8 @@ pub struct Sync {
     /// Tracks how long this member's entries have been behind its peers'. The engine records the results of
     /// comparisons here.
     pub lag: Lag,
+    /// The engine records batches here, and skips comparisons while they arrive late.
+    pub late_batches: LateBatches,
     session: Option<Session>,
     fetches: FetchQueue,
     /// The send queue for peers without a stream.
@@ -209,6 +213,7 @@ impl Sync {
             round_trip: RoundTrip::NEAR,
             schedule: Schedule::new(config.anti_entropy),
             lag: Lag::default(),
+            late_batches: LateBatches::default(),
             session: None,
             fetches: FetchQueue::new(config.limits.wants_max, config.limits.needs_max),
             outgoing: SendQueue::new(config),

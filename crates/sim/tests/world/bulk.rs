@@ -522,3 +522,31 @@ fn a_batch_bypasses_a_forwarder_that_is_lost_together_with_the_collector() {
     world.run(MS * 1_100);
     assert!(all_have_key(&world, "last"));
 }
+
+/// Nine members in three regions. Each stream carries 250 kB a second.
+fn slow_regions() -> World {
+    let mut world = World::new(1, 9, Config::lan());
+    world.checker.audit_every_steps(20_000);
+    world.network.set_regions(&[MS * 5, MS * 35, MS * 85], |host| host % 3);
+    world.start_whole(9);
+    world.run(Duration::from_secs(15));
+    (0..9).for_each(|host| world.network.limit_uplink(host, 250_000.0));
+    world
+}
+
+#[test]
+fn an_import_over_slow_links_between_regions_reaches_each_member_once() {
+    const KEYS: usize = 1_800;
+    let mut world = slow_regions();
+    let before = world.bytes_sent();
+    world.command(0, |gossip, now| {
+        for number in 0..KEYS {
+            gossip.set(now, format!("key/{number:06}").as_bytes(), [7; 1_000].into(), None).unwrap();
+        }
+    });
+    let hosts = all(&world);
+    let took = expect_keys(&mut world, &hosts, KEYS, Duration::from_secs(10));
+    world.run(Duration::from_secs(5));
+    let copies = (world.bytes_sent() - before) as f64 / (KEYS * 1_029) as f64;
+    assert!(copies < 8.1, "{copies} copies in {took:?}");
+}
