@@ -388,7 +388,7 @@ impl Gossip {
             // clock cannot compare them at the heartbeat's time, and recording that would hide its lag.
             self.update_replication_lag(now, from, entries);
         }
-        if entries == Compared::Differ && self.is_repair_paused(now) {
+        if entries == Compared::Differ && (self.is_repair_paused(now) || self.awaits_late_batches(now)) {
             entries = Compared::Not;
         }
         self.record_peer_readiness(from, sender.is_ready);
@@ -442,7 +442,9 @@ impl Gossip {
                 Compared::Equal
             }
             Compared::Differ | Compared::Far
-                if self.is_repair_paused(now) || !self.may_exchange_old(now, from) =>
+                if self.is_repair_paused(now)
+                    || self.awaits_late_batches(now)
+                    || !self.may_exchange_old(now, from) =>
             {
                 Compared::Not
             }
