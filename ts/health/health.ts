@@ -284,10 +284,16 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `a round trip to ${member} takes ${facts.roundTripMs} ms, and hearsay supports up to ${facts.supportedMs} ms; members beyond that: ${facts.members}`,
     "Check the network path and the CPU load of both members. Calls may time out and locks may expire early, but locks stay exclusive. If the distance is real, set `profile: 'wan'` on all members, or run one cluster per region.",
   ],
-  overload: ({ facts }) => [
-    `outgoing traffic exceeds the available bandwidth: ${facts.dropped} messages were dropped, and the oldest write has waited ${formatDuration(facts.backlogAgeMs)}`,
-    'Send less, or raise `bandwidth.bytesPerSecondMax` on all members. Until then, replication lags and broadcasts can be lost.',
-  ],
+  overload: ({ detail, facts }) =>
+    detail === 'bandwidth'
+      ? [
+          `outgoing traffic exceeds the available bandwidth: ${facts.dropped} messages were dropped, and the oldest write has waited ${formatDuration(facts.backlogAgeMs)}`,
+          'Send less, or raise `bandwidth.bytesPerSecondMax` on all members. Until then, replication lags and broadcasts can be lost.',
+        ]
+      : [
+          `this member or its peers cannot keep up with the traffic: ${facts.dropped} messages were dropped, although the bandwidth limit was not reached`,
+          'Check the members for CPU overload or throttling, and the network for congestion. Add CPU or write less. Until then, replication lags and broadcasts can be lost.',
+        ],
   'no-lock-quorum': ({ detail }) => [
     `no lock can be granted without a quorum: ${detail}`,
     'Restore the network or the seeds first. If you have confirmed that the missing processes have stopped, run: hearsay recover',

@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     pub(crate) process: Mutex<Option<Arc<Process>>>,
     pub(crate) saved: watch::Sender<SaveProgress>,
     pub(crate) has_storage: bool,
+    /// The bandwidth limit for datagrams, in bytes per second.
+    pub(crate) datagram_rate: u64,
 }
 
 /// The seeds as configured, before DNS resolution.
@@ -93,6 +95,8 @@ pub(crate) struct SharedParts {
     pub(crate) local: SocketAddr,
     pub(crate) process: Arc<Process>,
     pub(crate) has_storage: bool,
+    /// The bandwidth limit for datagrams, in bytes per second.
+    pub(crate) datagram_rate: u64,
 }
 
 /// Reads the clocks for the engine: the time since `origin`, and the wall clock.
@@ -132,6 +136,7 @@ impl Shared {
             process: Mutex::new(Some(parts.process)),
             saved: watch::Sender::new(saved),
             has_storage: parts.has_storage,
+            datagram_rate: parts.datagram_rate,
         }
     }
 
@@ -231,5 +236,6 @@ pub(crate) fn without_driver(sockets: &crate::net::socket::Sockets, keys: &[[u8;
         local: sockets.local,
         process: Process::acquire().unwrap(),
         has_storage: false,
+        datagram_rate: Config::lan().datagram_rate(),
     }))
 }

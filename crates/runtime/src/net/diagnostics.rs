@@ -26,6 +26,9 @@ const OVERLOAD_WINDOW_SAMPLES: u32 = 12;
 /// A member is overloaded if it dropped packets in at least this many of the last [`OVERLOAD_WINDOW_SAMPLES`]
 /// sampling intervals.
 const OVERLOADED_SAMPLES_MIN: u32 = 3;
+/// The bandwidth limit can explain drops only if a member sent this many seconds' worth of it between two
+/// samples. A record is dropped after being queued that long.
+const SATURATED_SECS_MIN: u64 = 2;
 /// Time between two samples of the dropped-packet count.
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -81,6 +84,10 @@ struct DropHistory {
     grew: u32,
     /// Packets dropped since the current overload began.
     dropped_in_overload: u64,
+    /// Total bytes of datagrams sent at the last sample.
+    sent_bytes: u64,
+    /// One bit per recent sample, set if this member used much of its bandwidth in that sample's interval.
+    saturated: u32,
 }
 
 #[derive(Default)]
@@ -215,6 +222,20 @@ impl SocketDiagnostics {
         load.dropped_in_overload = if load.grew == 0 { 0 } else { load.dropped_in_overload + grew };
     }
 
+    /// Records the total bytes of datagrams sent so far. `rate` is their limit in bytes per second. Must be
+    /// called every [`SAMPLE_INTERVAL`].
+    pub(crate) fn sample_bandwidth(&self, sent_bytes: u64, rate: u64) {
+        let load = &mut lock(&self.0).load;
+        let sent = sent_bytes.saturating_sub(std::mem::replace(&mut load.sent_bytes, sent_bytes));
+        load.saturated = load.saturated << 1 | u32::from(sent / SATURATED_SECS_MIN >= rate);
+    }
+
+    /// Whether this member used much of its bandwidth while it dropped packets.
+    pub(crate) fn is_short_of_bandwidth(&self) -> bool {
+        let load = &lock(&self.0).load;
+        load.saturated & load.grew != 0
+    }
+
     /// Packets dropped since the current overload began, or `None` if the member is not overloaded.
     pub(crate) fn drops_during_overload(&self) -> Option<u64> {
         let load = &lock(&self.0).load;
@@ -274,6 +295,18 @@ mod tests {
             diagnostics.record_connect(start, address(port), false);
         }
         assert_eq!(lock(&diagnostics.0).peers.len(), PEER_RECORDS_MAX);
+    }
+
+    #[test]
+    fn bandwidth_is_short_only_if_it_is_used_while_packets_are_dropped() {
+        for (sent, is_short) in [([0, 100, 200], false), ([500, 600, 700], false), ([0, 100, 500], true)] {
+            let diagnostics = SocketDiagnostics::default();
+            for (dropped, sent) in (0..).zip(sent) {
+                diagnostics.sample(dropped);
+                diagnostics.sample_bandwidth(sent, 100);
+            }
+            assert_eq!(diagnostics.is_short_of_bandwidth(), is_short, "{sent:?}");
+        }
     }
 
     #[test]

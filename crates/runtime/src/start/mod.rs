@@ -144,6 +144,7 @@ async fn start_on_runtime(
             Some(store)
         }
     };
+    let datagram_rate = config.datagram_rate();
     // Boxed to keep this future small: it would otherwise reserve space for the engine once per variable that
     // holds it.
     let mut gossip = Box::new(Gossip::new(
@@ -179,8 +180,16 @@ async fn start_on_runtime(
     let has_storage = store.is_some();
     let process_of = Arc::clone(&process);
     let seeds = SeedNames { requested: Some(seeds.len()), names: seeds };
-    let parts =
-        SharedParts { gossip: *gossip, origin, seeds, sealer, local, process: process_of, has_storage };
+    let parts = SharedParts {
+        gossip: *gossip,
+        origin,
+        seeds,
+        sealer,
+        local,
+        process: process_of,
+        has_storage,
+        datagram_rate,
+    };
     let shared = Arc::new(Shared::new(parts));
     let messages = Arc::new(Messages::new(Arc::clone(&shared), &message_config, &keys, seed)?);
     shared.counters.receive_buffer_bytes.add(receive_buffer_bytes);
