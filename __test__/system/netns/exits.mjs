@@ -1,4 +1,6 @@
 // Tests that a running member keeps its lock when the network makes it look as if it had exited. Options are the defaults.
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { ask, MemberProcess, nodeCommand } from '../../support/member-process.mjs'
 import { check } from '../../support/until.mjs'
@@ -61,6 +63,25 @@ export const exits = {
     const { code } = await fresh[0].call('hold', 'key', 5_000)
     check(code !== undefined, 'a restarted seed got a lock that is held')
     check(await holder.call('holds', 'key'), 'the holder lost its lock')
+  },
+
+  async 'exit: most voters are killed while their hosts limit ICMP errors'(lab) {
+    const [first, second, survivor] = await threeAndASpare(lab)
+    // A few datagrams a second to a closed port use up the errors that Linux sends by default.
+    const noise = `const socket = require('node:dgram').createSocket('udp4')
+      const send = () => ['${ip(1)}', '${ip(2)}'].forEach((to) => socket.send('', ${PORT + 1}, to))
+      for (let i = 0; i < 10; i++) send()
+      setInterval(send, 130)
+      console.log()`
+    const [program, ...args] = [...lab.launcher('m3'), process.execPath, '-e', noise]
+    const sender = spawn(program, args, { timeout: 60_000 })
+    try {
+      await once(sender.stdout, 'data')
+      await Promise.all([first.kill(), second.kill()])
+      check('token' in (await survivor.call('hold', 'first', 30_000)), 'the exits were not witnessed')
+    } finally {
+      sender.kill()
+    }
   },
 
   async 'exit: firewalls reject a newcomer'(lab) {

@@ -41,6 +41,11 @@ impl Gossip {
         Some(self.observed_addresses.stream_to(address))
     }
 
+    /// Whether another member has witnessed the exit of `id`; `None` if `id` is not a suspect.
+    pub fn suspect_has_witness(&self, id: MemberId) -> Option<bool> {
+        self.detector.has_other_witness(id, self.roster.my_id())
+    }
+
     /// Encodes the packet that identifies this member on a liveness connection. The host must encrypt it like
     /// a datagram.
     pub fn connection_preamble(&self, resets: bool) -> Vec<u8> {

@@ -55,6 +55,11 @@ const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeouts in ms for successive UDP probes, each of which waits for the ICMP error that shows a closed port.
 /// An exiting process may still have the port open during the first probes.
 const UDP_PROBE_TIMEOUTS: [u64; 4] = [4, 16, 50, 80];
+/// Time between the further UDP probes of a suspect. Linux sends a host only one ICMP error a second after a
+/// burst of six, so these probes must outnumber the other datagrams to the closed port.
+const SUSPECT_PROBE_INTERVAL: Duration = Duration::from_millis(10);
+/// Longest time for which one port check sends those probes.
+const SUSPECT_PROBE_TIME: Duration = Duration::from_secs(2);
 /// Whether the OS resets the connections of a killed process, as Windows does. Firewalls send resets too, so
 /// a reset indicates an exit only between processes on one machine.
 const RESETS_ON_KILL: bool = cfg!(windows);
@@ -308,6 +313,8 @@ enum PortStatus {
     Exited,
     /// The member responded on its TCP port, so it is still running.
     Running,
+    /// The TCP port refuses connections, but no ICMP error shows that the UDP port is closed.
+    TcpRefused,
     Unknown,
 }
 
@@ -328,14 +335,14 @@ async fn handle_close(shared: &Shared, id: MemberId, reason: CloseReason) {
         shared.wake.set();
     };
     let first = if reason == CloseReason::Closed {
-        check_ports(shared, id, &PORT_CHECK_DELAYS[..1]).await
+        check_ports(shared, id, &PORT_CHECK_DELAYS[..1], true).await
     } else {
         PortStatus::Unknown
     };
     report(first == PortStatus::Exited);
     if reason == CloseReason::Closed
         && first == PortStatus::Unknown
-        && check_ports(shared, id, &PORT_CHECK_DELAYS[1..]).await == PortStatus::Exited
+        && check_ports(shared, id, &PORT_CHECK_DELAYS[1..], true).await == PortStatus::Exited
     {
         report(true);
     }
@@ -343,14 +350,15 @@ async fn handle_close(shared: &Shared, id: MemberId, reason: CloseReason) {
 
 /// Checks a member's ports after a peer has reported its exit.
 pub(crate) async fn confirm_exit(shared: Arc<Shared>, id: MemberId) {
-    if check_ports(&shared, id, &PORT_CHECK_DELAYS).await == PortStatus::Exited {
+    if check_ports(&shared, id, &PORT_CHECK_DELAYS, false).await == PortStatus::Exited {
         let _ = shared.with(|gossip, now| gossip.handle_process_exited(now, id));
         shared.wake.set();
     }
 }
 
-/// Checks a member's ports after each of `pauses`, until a result is conclusive.
-async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> PortStatus {
+/// Checks a member's ports after each of `pauses`, until a result is conclusive. `saw_close` says whether
+/// this member saw its own liveness connection to that member close.
+async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64], saw_close: bool) -> PortStatus {
     let round_trip = shared.with(|gossip, _| gossip.round_trip_to(id)).unwrap_or_default();
     for pause in pauses {
         // Even a zero sleep would wait for tokio's next millisecond tick.
@@ -361,11 +369,35 @@ async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64]) -> PortStatu
         // Later checks wait longer, because a dead member has no measured round trip.
         let wait = round_trip.timeout(PORT_CHECK_TIMEOUT.max(Duration::from_millis(*pause)), 2);
         match check_ports_once(shared, id, at, wait).await {
+            PortStatus::TcpRefused => {
+                if matches!(probe_suspect(shared, id, at, saw_close).await, Ok(true)) {
+                    return PortStatus::Exited;
+                }
+            }
             PortStatus::Unknown => {}
             port_status => return port_status,
         }
     }
     PortStatus::Unknown
+}
+
+/// Whether the UDP port of a suspect is closed, although its host limits the rate of ICMP errors. Returns false
+/// as soon as the member is not a suspect.
+async fn probe_suspect(shared: &Shared, id: MemberId, at: SocketAddr, saw_close: bool) -> io::Result<bool> {
+    let socket = connect_udp(at).await?;
+    let began = Instant::now();
+    while began.elapsed() < SUSPECT_PROBE_TIME
+        && let Ok(Some(has_witness)) = shared.with(|gossip, _| gossip.suspect_has_witness(id))
+    {
+        // Another witness has seen the UDP port refuse, which leaves the scarce errors for other exits.
+        if has_witness && saw_close {
+            return Ok(true);
+        }
+        if let Some(is_refused) = probe_udp(&socket, SUSPECT_PROBE_INTERVAL).await? {
+            return Ok(is_refused);
+        }
+    }
+    Ok(false)
 }
 
 /// Checks whether a process is running at a seed's address, and tells the engine if none is. Bootstrapping
@@ -403,7 +435,7 @@ async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr, wait: D
             if matches!(is_datagram_refused(at, RoundTrip::new(began.elapsed())).await, Ok(true)) {
                 PortStatus::Exited
             } else {
-                PortStatus::Unknown
+                PortStatus::TcpRefused
             }
         }
         Ok(Ok(mut socket)) => match timeout(wait, identify(shared, &mut socket, IDENTIFY)).await {
@@ -415,26 +447,38 @@ async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr, wait: D
     }
 }
 
-/// Whether the UDP port is closed. Only a connected socket receives the ICMP error.
+/// Whether the UDP port is closed.
 async fn is_datagram_refused(at: SocketAddr, round_trip: RoundTrip) -> io::Result<bool> {
-    let any = if at.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
-    socket.connect(at).await?;
-    let is_refusal = |kind| matches!(kind, ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset);
+    let socket = connect_udp(at).await?;
     for time in UDP_PROBE_TIMEOUTS {
-        // The probe is empty, so a running member just drops it.
-        if let Err(error) = socket.send(&[]).await {
-            return Ok(is_refusal(error.kind()));
-        }
         // The error for an earlier probe counts too, so the probes share the wait for a far host.
         let wait = Duration::from_millis(time).max(round_trip.timeout(Duration::ZERO, 1) / 2);
-        let answered = timeout(wait, recv_or_error(&socket)).await;
-        // Wine records the refusal without making the socket ready.
-        if let Some(error) = answered.map_or_else(|_| socket.take_error(), |received| Ok(received.err()))? {
-            return Ok(is_refusal(error.kind()));
+        if let Some(is_refused) = probe_udp(&socket, wait).await? {
+            return Ok(is_refused);
         }
     }
     Ok(false)
+}
+
+/// Opens a socket for probes. Only a connected socket receives ICMP errors.
+async fn connect_udp(at: SocketAddr) -> io::Result<UdpSocket> {
+    let any = if at.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind(SocketAddr::new(any, 0)).await?;
+    socket.connect(at).await?;
+    Ok(socket)
+}
+
+/// Sends one probe. If an error arrives within `wait`, returns whether it shows a closed port.
+async fn probe_udp(socket: &UdpSocket, wait: Duration) -> io::Result<Option<bool>> {
+    // The probe is empty, so a running member just drops it.
+    let error = match socket.send(&[]).await {
+        Err(error) => Some(error),
+        // Wine records the refusal without making the socket ready.
+        Ok(_) => timeout(wait, recv_or_error(socket))
+            .await
+            .map_or_else(|_| socket.take_error(), |received| Ok(received.err()))?,
+    };
+    Ok(error.map(|error| matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset)))
 }
 
 /// Waits until a connected socket receives a datagram or an ICMP error.
@@ -510,7 +554,7 @@ mod tests {
     async fn an_exit_requires_both_ports_to_be_closed() {
         let Sockets { udp, tcp, local, .. } = sockets();
         drop(tcp);
-        assert_eq!(port_status(OTHER, local).await, PortStatus::Unknown, "datagrams still arrive");
+        assert_eq!(port_status(OTHER, local).await, PortStatus::TcpRefused, "datagrams still arrive");
         drop(udp);
         assert_eq!(port_status(OTHER, local).await, PortStatus::Exited);
     }
