@@ -67,7 +67,11 @@ test.serial('a report that outlives its block does not cause a member to be skip
 
 test.serial('a member that opens the cache does not trust a report that it already holds', async (t) => {
   const { world, database, join, blocked, within, readAll } = await start(t)
-  const late = join()
+  blocked.block(3_500)
+  await world.run(5_000)
+  // The fourth member uses no reports.
+  const [, late] = [join(), join()]
+  late.delayTo = () => 20
   late.blocks.receive(blocked.name, { id: blocked.member.id, episode: 1, forMs: 9_000, uses: () => true })
   await world.run(500)
   await readAll(blocked)
