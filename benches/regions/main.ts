@@ -7,6 +7,7 @@ import { until } from '../../__test__/support/until.js'
 import { Deployment } from '../../__test__/system/regions/deployment.js'
 import { obstacle } from '../../__test__/system/regions/network.js'
 import { flag, integer, repeat, setUp, startTable } from '../runner.mjs'
+import { callsOf } from './calls.js'
 
 /** Round trips of 80 ms (A to B), 180 ms (A to C) and 240 ms (B to C). */
 const DELAYS_MS = [5, 35, 85]
@@ -16,27 +17,6 @@ const CALLS_PER_MEMBER = 10
 const SETTLE_MS = 1_000
 const IDLE_MS = 10_000
 const IMPORT_KILOBYTES = 5_000
-
-type Call = (member: number, key: string) => Promise<unknown>
-
-/** The calls in the order of their measurement. A logout and a delete use the keys of the call before. */
-const callsOf = (cluster: Deployment): Record<string, Call> => ({
-  '`state.set` and `spread`': (member, key) => cluster.on(member, 'spread', `spread/${key}`),
-  '`state.update`': (member, key) => cluster.on(member, 'update', key),
-  '`lock`': (member, key) => cluster.on(member, 'lock', key),
-  '`claim`': (member, key) => cluster.on(member, 'claim', key),
-  '`broadcast` and `reached`': (member, key) => cluster.on(member, 'broadcast', key),
-  '`query`': (member) => cluster.on(member, 'query'),
-  '`request` to any member': (member) => cluster.on(member, 'requestAny'),
-  "`request` with `prefer: 'near'`": (member) => cluster.on(member, 'requestNear'),
-  'counter `add`': (member, key) => cluster.on(member, 'count', key),
-  'cache miss': (member, key) => cluster.on(member, 'cacheGet', key),
-  'cache delete': (member, key) => cluster.on(member, 'cacheDelete', key),
-  login: (member, key) => cluster.on(member, 'login', key),
-  logout: (member, key) => cluster.on(member, 'logout', key),
-  'rate limit hit': (member, key) => cluster.on(member, 'hit', key),
-  'Socket.IO `fetchSockets`': (member) => cluster.on(member, 'fetchSockets'),
-})
 
 const quantile = (values: number[], q: number): number =>
   Math.round(values.toSorted((a, b) => a - b)[Math.floor(q * values.length)] ?? Number.NaN)

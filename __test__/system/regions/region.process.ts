@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs'
 import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, createServer, type Server as TcpServer } from 'node:net'
 import { promisify } from 'node:util'
+import { getHeapStatistics } from 'node:v8'
 import * as hocuspocus from '@hocuspocus/server'
 import { Aedes } from 'aedes'
 import { connectAsync } from 'mqtt'
@@ -49,6 +50,7 @@ function coreCalls(cluster: Cluster) {
     },
     report: () => ({ deaths, problems: cluster.health().problems, fallbacks: cluster.metrics().fallbacks }),
     leave: () => cluster.leave(),
+    set: (key: string) => void state.set(key, textOf(100)),
     spread: (key: string) => state.spread(key, { version: state.set(key, textOf(100)).version }),
     import(prefix: string, kilobytes: number) {
       for (let i = 0; i < kilobytes; i++) state.set(prefix + i, textOf(1_000))
@@ -69,6 +71,7 @@ function coreCalls(cluster: Cluster) {
     claim: (key: string) => cluster.claim(key),
     broadcast: (text: string) => cluster.broadcast('news', text).reached(),
     received: () => received,
+    request: (member: string) => cluster.request(member, 'name'),
     requestAny: () => cluster.request({ tags: {} }, 'name'),
     requestNear: () => cluster.request({ tags: {} }, 'name', null, { prefer: 'near' }),
     async query() {
@@ -78,7 +81,7 @@ function coreCalls(cluster: Cluster) {
     },
     count: (key: string) => views.add(key),
     counted: (key: string) => views.get(key),
-    enter: () => void online.add('lobby', name),
+    enter: (user = name) => void online.add('lobby', user),
     online: () => online.count('lobby'),
     cacheGet: (key: string) => users.get(key),
     cacheSet: (key: string, value: string) => users.set(key, value),
@@ -108,6 +111,7 @@ function integrationCalls(cluster: Cluster, io: Server) {
     logout: (id: string) => promisify(sessions.destroy).call(sessions, id),
     hasSession: async (id: string) => (await promisify(sessions.get).call(sessions, id)) !== null,
     hit: async (key: string) => (await limiter.increment(key)).totalHits,
+    emitToRoom: (room: string) => io.to(room).emit('news'),
     fetchSockets: async () => (await io.fetchSockets()).length,
     serverSideEmit: (): Promise<string[]> => io.serverSideEmitWithAck('name'),
     setItem: (key: string) => items.setItem(key, 'stored'),
@@ -199,17 +203,38 @@ export type Calls = ReturnType<typeof coreCalls> &
   ReturnType<typeof integrationCalls>
 
 const members = new Map<number, Calls>()
+const clusters = new Map<number, Cluster>()
+
+async function join(index: number, options: ClusterOptions): Promise<void> {
+  clusters.set(index, await Cluster.start(options))
+}
+
+function open(index: number): void {
+  const cluster = clusters.get(index) as Cluster
+  const io = new Server({ adapter: createAdapter(cluster) })
+  members.set(index, {
+    ...coreCalls(cluster),
+    ...integrationCalls(cluster, io),
+    ...clientCalls(cluster, io),
+    ...frameworkCalls(cluster),
+  })
+}
 
 answer({
-  async start(index: number, options: ClusterOptions) {
-    const cluster = await Cluster.start(options)
-    const io = new Server({ adapter: createAdapter(cluster) })
-    members.set(index, {
-      ...coreCalls(cluster),
-      ...integrationCalls(cluster, io),
-      ...clientCalls(cluster, io),
-      ...frameworkCalls(cluster),
-    })
+  join,
+  open,
+  start: (index: number, options: ClusterOptions) => join(index, options).then(() => open(index)),
+  async untilReady(count: number) {
+    await Promise.all(
+      [...clusters.values()].map((cluster) => cluster.ready({ members: count, timeoutMs: 90_000 })),
+    )
+  },
+  /** Resident bytes without the free part of the JavaScript heap, which grows and shrinks by itself. */
+  memoryInUse() {
+    globalThis.gc?.()
+    const kilobytes = Number(/RssAnon:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8'))?.[1])
+    const heap = getHeapStatistics()
+    return 1024 * kilobytes - heap.total_physical_size + heap.used_heap_size
   },
   use: (index: number, name: keyof Calls, args: unknown[]) =>
     Reflect.apply((members.get(index) as Calls)[name], undefined, args),
