@@ -341,6 +341,22 @@ mod tests {
     }
 
     #[test]
+    fn a_far_forwarder_is_bypassed_only_if_it_stops_acknowledging() {
+        let at = |ms| Mono(0) + Duration::from_millis(ms);
+        let round_trip = RoundTrip::new(Duration::from_millis(80));
+        let mut link = BatchLink { stream: Some(STREAM), round_trip, ..BatchLink::default() };
+        for _ in 0..4 {
+            link.push(BatchCopy::new(batch(BATCH_BYTES_MAX), Some(SPAN), true));
+            link.send(at(0), &mut Sizes(vec![]));
+        }
+        for ms in [400, 800, 1_200] {
+            assert!(link.reassign_if_late(at(ms)).is_empty());
+            link.acknowledge(at(ms), STREAM, false);
+        }
+        assert_eq!(link.reassign_if_late(at(1_800)).len(), 1);
+    }
+
+    #[test]
     fn a_slow_collector_gets_fewer_and_larger_messages() {
         let (mut link, mut sizes) =
             (BatchLink { stream: Some(STREAM), ..BatchLink::default() }, Sizes(vec![]));

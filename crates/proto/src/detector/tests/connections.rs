@@ -59,6 +59,16 @@ fn d16_one_witness_is_enough_for_two_members() {
 }
 
 #[test]
+fn d16_join_during_the_last_pings_does_not_void_an_exit() {
+    let (mut w, x) = quiet(2);
+    witnessed(&mut w, x, &[1]);
+    w.run(MS(30));
+    w.join(3);
+    declared(&mut w, x);
+    assert!(w.d.is_exit_witnessed(id(x)));
+}
+
+#[test]
 fn d16_one_witness_suffices_if_it_saw_all_other_members_exit() {
     let (mut w, x) = quiet(4);
     let others: Vec<u64> = (2..=4).filter(|other| *other != x).collect();
