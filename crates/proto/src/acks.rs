@@ -163,7 +163,10 @@ impl ReplicationAcks {
         timeout: Duration,
         roster: &Roster,
     ) -> Result<u64, CallError> {
-        if self.waiters.len() >= WAITERS_MAX || self.awaited + wanted > AWAITED_ACKS_MAX {
+        if self.awaited + wanted > AWAITED_ACKS_MAX {
+            return Err(CallError::TooMany { what: "awaited acknowledgements", max: AWAITED_ACKS_MAX });
+        }
+        if self.waiters.len() >= WAITERS_MAX {
             return Err(CallError::TooMany { what: "calls waiting for acknowledgements", max: WAITERS_MAX });
         }
         let number = self.next_number;

@@ -13,8 +13,17 @@ use crate::time::Now;
 use crate::wire::{self, Framing, Message, Page};
 
 /// Maximum bytes of incomplete messages on all incoming streams, as a multiple of the maximum message size.
-/// Outgoing streams, which receive the requested records, have the same limit separately.
+/// Outgoing streams, which receive the requested records, have the same limit separately, and so do the
+/// application's messages.
 const INCOMPLETE_MESSAGES_MAX: usize = 64;
+
+/// Whether an encoded message that begins with this byte is a DIRECT_TO or an ANSWER.
+fn is_application_kind(kind: Option<&u8>) -> bool {
+    matches!(
+        kind.and_then(|kind| wire::kind_name(usize::from(*kind))),
+        Some("direct_message_to_run" | "answer")
+    )
+}
 
 /// What the engine must do with a message that arrived on a stream.
 #[derive(Clone, PartialEq, Debug)]
@@ -143,9 +152,13 @@ impl Transfer {
         bytes: &[u8],
         roster: &Roster,
     ) -> Result<Option<Message>, TooLong> {
-        let opened_here = self.streams.get(&stream).is_some_and(|s| s.opened_here);
-        let incomplete =
-            self.streams.values().filter(|s| s.opened_here == opened_here && !s.parts.is_empty());
+        let Some(s) = self.streams.get(&stream) else { return Ok(None) };
+        let is_application = is_application_kind(s.parts.first().or(bytes.first()));
+        let incomplete = self.streams.values().filter(|other| {
+            other.opened_here == s.opened_here
+                && !other.parts.is_empty()
+                && is_application_kind(other.parts.first()) == is_application
+        });
         let (count, kept) = incomplete.fold((0, 0), |(count, kept), s| (count + 1, kept + s.parts.len()));
         let Some(s) = self.streams.get_mut(&stream) else { return Ok(None) };
         let bytes_max = INCOMPLETE_MESSAGES_MAX * self.parts_bytes_max;
@@ -156,7 +169,7 @@ impl Transfer {
             self.reached_limits.insert(("bytes of incomplete messages", bytes_max));
             return Err(TooLong);
         }
-        if s.parts.is_empty() && count >= INCOMING_MESSAGE_STREAMS_MAX {
+        if is_application && s.parts.is_empty() && count >= INCOMING_MESSAGE_STREAMS_MAX {
             self.reached_limits
                 .insert(("incoming gossip streams with messages", INCOMING_MESSAGE_STREAMS_MAX));
             return Err(TooLong);

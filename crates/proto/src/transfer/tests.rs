@@ -868,7 +868,13 @@ fn messages_to_all_members_leave_streams_for_replication_and_joins() {
 
 #[test]
 fn messages_from_all_members_leave_streams_for_replication_and_joins() {
-    let incomplete = Message::Part { last: false, bytes: vec![0; 1_000].into() };
+    let first_part = |message: &Message| {
+        let mut bytes = Vec::new();
+        assert!(crate::wire::encode_message(message, &mut bytes, crate::wire::Framing::Frame));
+        bytes.truncate(1_000);
+        Message::Part { last: false, bytes: bytes.into() }
+    };
+    let incomplete = first_part(&direct_message(1));
     for (message, reached) in [(direct_message(1), 0), (incomplete, 1)] {
         let mut a = TestMember::new(1, 1_000);
         for n in 3..=1_000 {
@@ -880,6 +886,8 @@ fn messages_from_all_members_leave_streams_for_replication_and_joins() {
         a.transfer.handle_accepted(at(1), StreamId(1), address(2));
         a.message(1, StreamId(1), 2, Message::Want { repair: false, large: true, ids });
         assert!(matches!(sent_by(&mut a, 1, 500)[..], [(_, StreamId(1), Message::Record { .. })]));
+        a.message(600, StreamId(1), 2, first_part(&Message::Claims(Vec::new())));
+        assert!(!a.transfer.streams[&StreamId(1)].parts.is_empty(), "the engine's messages have room");
         assert!(a.transfer.streams.len() <= INCOMING_STREAMS_MAX);
         assert_eq!(a.transfer.reached_limits.len(), reached);
     }
