@@ -132,8 +132,9 @@ impl Messages {
         let (view, live_count) = read.ok()?;
         let copied = self.with_messenger(|messenger, _| {
             let was_direct = messenger.is_direct();
-            // A new ID clears the messenger's list, so it needs all members.
-            let is_applied = scope.is_none() || view.me == messenger.id();
+            // A new ID clears the messenger's list, so it needs all members. So does a small cluster, where
+            // counting a restarted member twice would briefly switch to relayed broadcasts.
+            let is_applied = scope.is_none() || !was_direct && view.me == messenger.id();
             if is_applied {
                 messenger.update_view(view, scope);
             }
