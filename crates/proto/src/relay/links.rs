@@ -100,6 +100,8 @@ pub(super) enum LinkHealth {
 #[derive(Debug, Default)]
 pub(super) struct BatchLink {
     pub health: LinkHealth,
+    /// Whether the peer rejected the last message that it acknowledged.
+    has_refused: bool,
     stream: Option<StreamId>,
     /// When the stream started connecting, until it has connected.
     connecting_since: Option<Mono>,
@@ -131,9 +133,11 @@ impl BatchLink {
         self.round_trip.timeout(SLOW_LINK_TIMEOUT, 5)
     }
 
-    /// How long the oldest unacknowledged message has waited, or zero if there is none.
-    pub fn ack_delay(&self, now: Mono) -> Duration {
-        self.in_flight.front().map_or(Duration::ZERO, |sent| now.since(sent.sent_at))
+    /// How long the oldest unacknowledged message has waited, or zero if there is none. Returns `None` if the
+    /// peer rejected the last message, because its quick response then says nothing.
+    pub fn ack_delay(&self, now: Mono) -> Option<Duration> {
+        let delay = self.in_flight.front().map_or(Duration::ZERO, |sent| now.since(sent.sent_at));
+        (!self.has_refused).then_some(delay)
     }
 
     fn next_backup_at(&self) -> Mono {
@@ -253,6 +257,7 @@ impl BatchLink {
             next.sent_at = now;
         }
         let is_behind = self.health == LinkHealth::Lagging && self.queue.len() > WINDOW_BATCHES;
+        self.has_refused = is_refused;
         let lags = is_refused || is_behind || now >= sent_at + self.slow_timeout();
         self.health = if lags { LinkHealth::Lagging } else { LinkHealth::Good };
         Some(copies)
@@ -338,6 +343,17 @@ mod tests {
         assert_eq!(sizes.0, [30, BATCH_BYTES_MAX, 1, 2]);
         assert_eq!(link.acknowledge(Mono(0), STREAM, false).map(|copies| copies.len()), Some(2));
         assert_eq!(link.block().len(), 3);
+    }
+
+    #[test]
+    fn a_peer_that_rejects_batches_does_not_look_fast() {
+        let mut link = BatchLink { stream: Some(STREAM), ..BatchLink::default() };
+        for (is_refused, delay) in [(true, None), (false, Some(Duration::ZERO))] {
+            link.push(BatchCopy::new(batch(10), None, true));
+            link.send(Mono(0), &mut Sizes(vec![]));
+            link.acknowledge(Mono(0), STREAM, is_refused);
+            assert_eq!(link.ack_delay(Mono(0)), delay);
+        }
     }
 
     #[test]

@@ -73,9 +73,10 @@ impl Batches {
     /// The least delayed of the collectors, if all are slow. They are then probably short of CPU, and
     /// datagrams would cost them more.
     fn choose_slow_collector(&mut self, now: Mono, roster: &Roster) -> Option<MemberId> {
-        let collector = collector::candidates(roster)
+        let (_, collector) = collector::candidates(roster)
             .filter(|id| roster.is_alive(*id) && self.health(roster, *id) == LinkHealth::Lagging)
-            .min_by_key(|id| self.links.get(id).map(|link| link.ack_delay(now)))?;
+            .filter_map(|id| Some((self.links.get(&id)?.ack_delay(now)?, id)))
+            .min_by_key(|(delay, _)| *delay)?;
         // Slow collectors deliver fewer records, which must not look like a quiet cluster.
         self.load.mark_busy(now);
         Some(collector)
