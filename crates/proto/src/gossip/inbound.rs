@@ -9,6 +9,7 @@ use super::contents::DatagramSummary;
 use super::notice_limiter::Notice;
 use super::records::{MerkleTrees, Source, find_record, with_dead_as_suspect};
 use crate::budget::Class;
+use crate::census::SeedState;
 use crate::detector::AckMatch;
 use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
 use crate::member::{Claim, Liveness, Member, MemberId};
@@ -516,7 +517,8 @@ impl Gossip {
                 // Peers that were told of this caller wait for its record (`L17`).
                 let is_awaited = has_cluster
                     && self.roster.liveness(member.id()).is_none()
-                    && self.may_precede_bootstrap(now);
+                    && self.may_precede_bootstrap(now)
+                    && self.seed_census().has(SeedState::Own);
                 self.admit_member(now, member, at, spread || is_awaited);
             }
             HelloVerdict::Reply { message } => self.post_to(at, message, Class::Detector),

@@ -8,10 +8,13 @@ use crate::bootstrap::is_always_pinged;
 use crate::budget::Class;
 use crate::census::SeedState;
 use crate::gossip::Gossip;
-use crate::join::seed_call_interval;
+use crate::join::{SEED_CALL_INTERVAL_MIN, seed_call_interval};
 use crate::member::MemberId;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
+
+/// Beyond the supported distance, a member assumes that its region has at least one in this many members.
+const REGIONS_MAX: usize = 16;
 
 impl Gossip {
     /// Passes a new round-trip estimate to the locks, and starts the pings if the peer is very far.
@@ -54,8 +57,14 @@ impl Gossip {
             // Only the members of one region share the work, because all others may exit with the seeds.
             let me = self.roster.my_id();
             let near = self.roster.live_ids().filter(|id| *id == me || !round_trips.to(*id).is_far()).count();
-            let interval = seed_call_interval(near);
-            self.locking.far_seeds.schedule(now.mono + self.rng.jitter(interval, 0.1));
+            // Members that are short of CPU all look very far from each other, and must still share it.
+            let is_very_far = is_always_pinged(round_trips.farthest());
+            let sharing = if is_very_far { near.max(self.roster.live_count() / REGIONS_MAX) } else { near };
+            let interval = seed_call_interval(sharing);
+            // Members start together when a seed exits, so their next rounds must spread over the interval.
+            let is_shared = interval > SEED_CALL_INTERVAL_MIN;
+            let delay = if is_shared { self.rng.up_to(interval) } else { self.rng.jitter(interval, 0.1) };
+            self.locking.far_seeds.schedule(now.mono + delay);
         }
         if self.calls_seeds() && !self.leave.has_begun() && !self.config.locks.lacks(LockRule::CallSeeds) {
             for to in addresses {

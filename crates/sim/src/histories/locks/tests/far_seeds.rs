@@ -98,6 +98,27 @@ fn slow_seeds_that_a_far_member_must_look_up_bootstrap_no_second_group() {
 }
 
 #[test]
+fn slow_seeds_that_restart_far_from_thirty_members_bootstrap_no_second_group() {
+    const SEEDS: usize = 3;
+    const MEMBERS: usize = 33;
+    for (seed, downtime) in (0..).zip([300, 500, 700, 900]) {
+        let mut c = Cluster::new(seed, MEMBERS, Config::lan(), true);
+        c.seeds = Some((0..SEEDS).collect());
+        c.check.borrow_mut().same_seeds = true;
+        c.world.network.set_regions(&[MS * 100; 2], |host| usize::from(host >= SEEDS));
+        (0..MEMBERS).for_each(|host| c.start(host));
+        c.run_for(SECOND * 20);
+        c.lock(MEMBERS - 1, 1, SECOND * 60);
+        c.run_for(SECOND * 10);
+        restart(&mut c, SEEDS, MS * downtime);
+        (0..SEEDS).for_each(|host| _ = c.lock(host, 1, SECOND * 20));
+        c.run_for(SECOND * 10);
+        let groups: BTreeSet<u64> = c.check.borrow().terms().map(|term| term.group).collect();
+        assert_eq!((groups.len(), c.has_failed()), (1, false), "seed {seed}");
+    }
+}
+
+#[test]
 fn slow_members_that_restart_far_from_a_running_member_meet_it_before_their_first_claim() {
     // A sole seed does not wait for calls before it claims.
     let several_seeds = cases(12).filter(|(seed, ..)| seed % 4 != 0);
