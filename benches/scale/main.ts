@@ -79,6 +79,7 @@ async function runLargeCluster(cluster: Deployment, members: number): Promise<vo
   await step('each acquires its own lock', () => workloads.ownLocks(cluster))
   await step('100 members acquire the same lock', () => workloads.contendedLock(cluster, 100))
   await step('10 members update the same key', () => workloads.updates(cluster, 10))
+  await workloads.withinLimits(cluster)
   await workloads.healthy(cluster)
   await step(`${members / HOSTS} members are killed`, () => faults.kill(cluster))
   await runEachCall(cluster)
@@ -110,6 +111,7 @@ async function runAllPairs(cluster: Deployment, members: number): Promise<void> 
   await step('all read a cached value, before and after its delete', () => workloads.cachedReads(cluster))
   await step('all count a hit for one client', () => workloads.rateLimitHits(cluster))
   await step('one member writes 5 kB', () => workloads.writes(cluster, 1, 5_000))
+  await workloads.withinLimits(cluster)
   await workloads.healthy(cluster)
 }
 

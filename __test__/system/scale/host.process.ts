@@ -18,12 +18,15 @@ function coreCalls(cluster: Cluster) {
   let lostBroadcasts = 0
   cluster.subscribe('news', (text) => received.push(String(text)))
   cluster.on('lagged', ({ dropped }) => (lostBroadcasts += dropped))
+  const reportedProblems = new Set<string>()
+  cluster.on('problem', ({ code }) => reportedProblems.add(code))
   cluster.respond('length', (text) => String(text).length)
   return {
     ready: (members: number, timeoutMs: number) => cluster.ready({ members, timeoutMs }),
     size: () => cluster.size,
     suspects: () => cluster.metrics().members.suspect,
     problems: () => cluster.health().problems,
+    reportedProblems: () => [...reportedProblems],
     metrics: () => cluster.metrics(),
     sentBytes() {
       const { datagramBytesSent, frameBytesSent } = cluster.metrics().socket

@@ -84,6 +84,13 @@ export async function requestsBetweenAllPairs(cluster: Deployment): Promise<void
     deepStrictEqual(new Set(await cluster.all('request', nameOf(member), 10)), new Set([10]))
 }
 
+/** No member has ever reached a limit. Those problems expire, so `healthy` would only wait for that. */
+export async function withinLimits(cluster: Deployment): Promise<void> {
+  const codes = new Set((await cluster.all('reportedProblems')).flat())
+  for (const code of ['limit-reached', 'out-of-descriptors'])
+    ok(!codes.has(code), `a member reported ${code}`)
+}
+
 /** No member has a health problem, other than the warnings with these codes. */
 export async function healthy(cluster: Deployment, ...allowed: string[]): Promise<void> {
   const unexpected = async (members: number[]) =>
