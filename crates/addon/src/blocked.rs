@@ -1,44 +1,16 @@
 //! The methods of [`NativeCluster`] for blocked event loops.
 
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use hearsay_proto::Gossip;
 use hearsay_proto::time::millis;
-use hearsay_runtime::EventLoopWatch;
 use napi::bindgen_prelude::Function;
-use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi_derive::napi;
 
-use crate::cluster::{NativeCluster, Waker, lock, waker_of};
+use crate::cluster::{NativeCluster, internal};
 use crate::convert::{JsError, js_error};
-
-/// Calls JavaScript to test its event loop, and when the reports of blocked event loops have changed.
-#[derive(Default)]
-pub(crate) struct LoopMonitor {
-    watch: EventLoopWatch,
-    waker: Mutex<Option<Waker>>,
-    /// Counts the changes, so that JavaScript can check its copy without the engine's lock.
-    version: AtomicU32,
-}
-
-impl LoopMonitor {
-    fn ping(&self) {
-        if let Some(waker) = &*lock(&self.waker) {
-            // A full queue already contains a call.
-            let _ = waker.call((), ThreadsafeFunctionCallMode::NonBlocking);
-        }
-    }
-
-    pub(crate) fn handle_change(&self) {
-        self.version.fetch_add(1, Ordering::SeqCst);
-        self.ping();
-    }
-
-    pub(crate) fn close(&self) {
-        drop(lock(&self.waker).take());
-    }
-}
+use crate::waker::{lock, waker_of};
 
 /// A peer that has reported a blocked event loop.
 #[napi(object, object_from_js = false)]
@@ -71,7 +43,7 @@ impl NativeCluster {
     #[napi]
     pub fn watch_event_loop(&self, ping: Function<'_, (), ()>) -> Result<(), JsError> {
         let (handle, monitor) = (self.handle()?, Arc::clone(self.loop_monitor()));
-        *lock(&monitor.waker) = Some(waker_of(&ping)?);
+        *lock(&monitor.waker) = Some(waker_of(&ping).map_err(internal)?);
         self.loop_monitor().watch.start(&handle, move || monitor.ping()).map_err(js_error)
     }
 

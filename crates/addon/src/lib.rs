@@ -26,6 +26,7 @@ mod storage;
 mod text;
 mod tools;
 mod updates;
+mod waker;
 
 use napi_derive::napi;
 
