@@ -870,7 +870,7 @@ fn messages_to_all_members_leave_streams_for_replication_and_joins() {
 fn messages_from_all_members_leave_streams_for_replication_and_joins() {
     let first_part = |message: &Message| {
         let mut bytes = Vec::new();
-        assert!(crate::wire::encode_message(message, &mut bytes, crate::wire::Framing::Frame));
+        assert!(wire::encode_message(message, &mut bytes, wire::Framing::Frame));
         bytes.truncate(1_000);
         Message::Part { last: false, bytes: bytes.into() }
     };
