@@ -206,3 +206,44 @@ test('a request stops waiting for a server whose close was missed', async (t) =>
   t.deepEqual(await io.fetchSockets(), [])
   t.is(await countOf(io), 1)
 })
+
+/** Starts a server, and a member whose messages the test writes. */
+async function serverWithPeer(t: ExecutionContext, [a, peer]: readonly Cluster[]) {
+  if (a === undefined || peer === undefined) throw new Error('two members are required')
+  await server(t, createAdapter(a, { ...PATIENT, heartbeatInterval: 5 }))
+  const space = peer.namespace('socket.io', { codec: values })
+  const sendsHeartbeats = async (): Promise<boolean> => {
+    const before = a.metrics().messages.sent
+    for (let i = 0; i < 20; i++) await sleep(5)
+    return a.metrics().messages.sent - before > 5
+  }
+  return {
+    space,
+    sendsHeartbeats,
+    announce: (announcement: unknown[]) => space.request(a.self.name, 'servers', [announcement]),
+  }
+}
+
+test('a late heartbeat of a server that has been upgraded does not restart the heartbeats', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const { space, sendsHeartbeats, announce } = await serverWithPeer(t, tc.clusters)
+  const upgraded = ['/', 'upgraded server', 'rooms', true]
+  await space.broadcast('alive', true).reached()
+  await until(sendsHeartbeats)
+  await announce(upgraded)
+  t.false(await sendsHeartbeats())
+
+  space.respond('servers', () => [upgraded])
+  await space.broadcast('alive', true).reached()
+  await announce(['/', 'older server', 'rooms'])
+  t.false(await sendsHeartbeats())
+})
+
+test('a late announcement of a server that has been rolled back does not stop the heartbeats', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const { space, sendsHeartbeats, announce } = await serverWithPeer(t, tc.clusters)
+  await announce(['/', 'newer server', 'rooms', true])
+  space.respond('servers', () => [['/', 'older server', 'rooms']])
+  await space.broadcast('alive', true).reached()
+  await t.notThrowsAsync(until(sendsHeartbeats))
+})

@@ -761,7 +761,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const server = this.#recordServerSeen(uid, from)
     if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
       server.takes = message.takes
-      if (!message.isQuiet) this.#hub.heartbeats.recordSeen(from)
+      this.#hub.heartbeats.record(from, message.isQuiet === true)
       if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.announce(from, [this])
       return
     }

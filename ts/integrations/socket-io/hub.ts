@@ -37,6 +37,9 @@ const ANNOUNCE_RETRY_DELAY_MS = 1_000
 /** Maximum number of servers in one announcement. */
 const SERVERS_PER_MESSAGE = 1_000
 
+const areQuiet = (announcements: readonly Announcement[]): boolean =>
+  announcements.every(([, , , isQuiet]) => isQuiet)
+
 /**
  * The methods that the hub calls on each adapter. An adapter serves one Socket.IO namespace on one server.
  */
@@ -94,7 +97,11 @@ export class Hub {
     this.space = cluster.namespace(name, { codec: values })
     this.inbound = new Inbound(this.space)
     this.roundTrips = roundTripsOf(cluster)
-    this.heartbeats = new LegacyHeartbeats(this.space, (name) => this.isLive(name))
+    this.heartbeats = new LegacyHeartbeats(this.space, {
+      isLive: (member) => this.isLive(member),
+      idOf: (member) => this.idOf(member),
+      verify: (member) => this.announce(member, this.#allAdapters()),
+    })
     this.#view = responsivenessOf(cluster)
   }
 
@@ -227,13 +234,15 @@ export class Hub {
 
   /** Sends announcements to a member, and records and returns those in its response. */
   async #exchangeAnnouncements(member: string, own: Announcement[]): Promise<Announcement[]> {
+    const id = this.idOf(member)
     const servers = await this.inbound.request(member, ANNOUNCE_TOPIC, own, isAnnouncements, connectionless())
+    if (servers.length > 0 && this.idOf(member) === id)
+      this.heartbeats.recordResponse(member, areQuiet(servers))
     this.#addServers(servers, member)
     return servers
   }
 
   #addServers(announcements: readonly Announcement[], from: string): void {
-    if (announcements.some(([, , , isQuiet]) => !isQuiet)) this.heartbeats.recordSeen(from)
     for (const [namespace, uid, takes] of announcements) {
       for (const adapter of this.#adapters.get(namespace) ?? []) adapter.addServer(uid, from, takes)
     }
@@ -273,6 +282,7 @@ export class Hub {
     const cleanups = [
       this.heartbeats.listen(this.inbound),
       this.inbound.respond(ANNOUNCE_TOPIC, isAnnouncements, (announcements, { from }) => {
+        if (announcements.length > 0) this.heartbeats.record(from, areQuiet(announcements))
         this.#addServers(announcements, from)
         return this.#localAnnouncements(announcements)
       }),

@@ -6,33 +6,49 @@ import type { Namespace } from '../../namespace.js'
 
 const HEARTBEAT_TOPIC = 'alive'
 
+/** What {@link LegacyHeartbeats} needs of its hub. */
+export interface HeartbeatHost {
+  /** Whether a member has neither left nor been declared dead. */
+  isLive(member: string): boolean
+  /** Returns a member's instance ID; undefined for an unknown member. */
+  idOf(member: string): string | undefined
+  /** Requests a member's announcements, and passes the response to `recordResponse`. */
+  verify(member: string): void
+}
+
 /**
  * Exchanges heartbeats with members of the previous release, which ignore a server that sends none. Without such
  * members, it sends nothing.
  *
  * Their heartbeats carry `true`. Ours carry `false`, so that they do not cause further heartbeats.
+ *
+ * A message names its sender but not the process instance, and can be read after the sender has restarted on
+ * another release. If messages disagree, the current instance's response to an announcement decides.
  */
 export class LegacyHeartbeats {
   readonly #space: Namespace
-  readonly #isLive: (member: string) => boolean
+  readonly #host: HeartbeatHost
   /** When each member of the previous release last sent a heartbeat or an announcement. */
   readonly #lastSeen = new Map<string, number>()
+  /** The members that need no heartbeats: name to instance ID. */
+  readonly #quiet = new Map<string, string>()
   #intervalMs = Number.POSITIVE_INFINITY
   #timer: NodeJS.Timeout | undefined
 
-  constructor(space: Namespace, isLive: (member: string) => boolean) {
+  constructor(space: Namespace, host: HeartbeatHost) {
     this.#space = space
-    this.#isLive = isLive
+    this.#host = host
   }
 
   /** Receives heartbeats. The returned function stops that, and the sending. */
   listen(inbound: Inbound): () => void {
-    const unsubscribe = inbound.subscribe(HEARTBEAT_TOPIC, isAnything, (isLegacy, { from }) => {
-      if (isLegacy) this.recordSeen(from)
-    })
+    const unsubscribe = inbound.subscribe(HEARTBEAT_TOPIC, isAnything, (isLegacy, { from }) =>
+      this.record(from, !isLegacy),
+    )
     return () => {
       unsubscribe()
       this.#lastSeen.clear()
+      this.#quiet.clear()
       this.#intervalMs = Number.POSITIVE_INFINITY
       this.#stop()
     }
@@ -46,15 +62,29 @@ export class LegacyHeartbeats {
     this.#start()
   }
 
-  /** Records a message from a member of the previous release. */
-  recordSeen(member: string): void {
+  /** Records a heartbeat or an announcement. Only those of the previous release are not quiet. */
+  record(member: string, isQuiet: boolean): void {
     // Messages can arrive after their sender is gone, and nothing would remove it again.
-    if (!this.#isLive(member)) return
-    this.#lastSeen.set(member, performance.now())
-    this.#start()
+    if (!this.#host.isLive(member)) return
+    const id = this.#host.idOf(member)
+    if (isQuiet) {
+      this.forget(member)
+      if (id !== undefined) this.#quiet.set(member, id)
+    } else if (id !== undefined && this.#quiet.get(member) === id) this.#host.verify(member)
+    else {
+      this.#lastSeen.set(member, performance.now())
+      this.#start()
+    }
+  }
+
+  /** Like `record`, for a response that is known to come from the member's current instance. */
+  recordResponse(member: string, isQuiet: boolean): void {
+    this.#quiet.delete(member)
+    this.record(member, isQuiet)
   }
 
   forget(member: string): void {
+    this.#quiet.delete(member)
     if (this.#lastSeen.delete(member) && this.#lastSeen.size === 0) this.#stop()
   }
 
