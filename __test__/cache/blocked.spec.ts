@@ -120,3 +120,33 @@ test.serial('a member that reports no blocks is probed and then skipped', async 
   await world.run(2_500)
   t.deepEqual(await readAll(blocked), Array(KEYS.length).fill(2))
 })
+
+for (const [what, leaves] of [
+  ['handed over by a live member', false],
+  ['handed over by a leaving member', true],
+] as const) {
+  test.serial(`a late value that was ${what} of the previous release does not undo a delete`, async (t) => {
+    const { world, database, join, a, blocked, within, readAll } = await start(t)
+    const older = join()
+    older.namesEpisodes = false
+    await world.run(2_000)
+    blocked.block(4_000)
+    older.delayTo = (other) => (other === blocked ? 6_000 : 0)
+    void (leaves ? older.leave() : older.cache.handOver(2_000))
+    await world.run(50)
+    older.delayTo = () => 0
+    await world.run(3_300)
+    database.version = 2
+    t.is(await within(4_000, a.cache.delete(KEYS)), undefined)
+    t.deepEqual(await readAll(blocked), Array(KEYS.length).fill(2))
+  })
+}
+
+test.serial('a delete that waits for a blocked member finishes after the cache has closed', async (t) => {
+  const { world, a, blocked, within } = await start(t)
+  blocked.block(600_000)
+  const deleted = a.cache.delete(KEYS)
+  await world.run(1_900)
+  a.cache.close()
+  t.is(await within(10_000, deleted), undefined)
+})

@@ -2,6 +2,7 @@ import { EventEmitter } from 'node:events'
 import { ClusterCache } from '../../ts/cache/cache.js'
 import { Clock } from '../../ts/cache/clock.js'
 import type { CacheCluster, CacheOptions, Load } from '../../ts/cache/types.js'
+import { type CacheRequest, type Reply, readReply, readRequest, toBytes } from '../../ts/cache/wire.js'
 import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
 import type { Fallbacks } from '../../ts/common/fallbacks.js'
 import type { Timer } from '../../ts/common/timers.js'
@@ -68,6 +69,9 @@ export class World extends Scheduler {
 
 type Respond = (payload: unknown, sender: { from: string }) => unknown
 
+const withoutEpisode = (message: CacheRequest | Reply): Uint8Array =>
+  toBytes({ ...message, episode: undefined } as CacheRequest | Reply)
+
 /** One member. */
 export class Host {
   readonly name: string
@@ -89,6 +93,8 @@ export class Host {
   readonly blocks = new ModelView(this)
   /** Whether it reports its blocked event loop. Every fourth member does not, as in the previous release. */
   reportsBlocks: boolean
+  /** Whether its cache messages name episodes, which those of the previous release do not. */
+  namesEpisodes = true
   /** The probability that a peer misses the withdrawal of a report, and keeps the report until it expires. */
   withdrawalLoss = 0.3
   /** Members of different sides do not reach each other. */
@@ -124,7 +130,11 @@ export class Host {
     this.fallbacks = internalsOf(cluster).fallbacks
     const space = {
       respond: (_topic: string, respond: Respond) => {
-        this.#respond = respond
+        this.#respond = (payload, sender) => {
+          const reply = respond(payload, sender)
+          if (this.namesEpisodes) return reply
+          return Promise.resolve(reply).then((bytes) => withoutEpisode(readReply(bytes as Uint8Array)))
+        }
         return () => {
           this.#respond = undefined
         }
@@ -138,7 +148,7 @@ export class Host {
       send: (name: string, _topic: string, _payload: Uint8Array, { timeoutMs }: { timeoutMs: number }) =>
         this.#send(name, timeoutMs),
       request: (name: string, _topic: string, bytes: Uint8Array, { timeoutMs }: { timeoutMs: number }) =>
-        this.#request(name, bytes, timeoutMs),
+        this.#request(name, this.namesEpisodes ? bytes : withoutEpisode(readRequest(bytes)), timeoutMs),
     }
     const [given, spaces] = [cluster as unknown as CacheCluster, space as unknown as Namespace]
     this.cache = new ClusterCache('cache', given, spaces, this.clock, { ...options, load })

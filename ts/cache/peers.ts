@@ -191,7 +191,7 @@ export class Peers {
     const view = responsivenessOf(cluster)
     this.#episode = view.ownEpisode()
     // A member that was skipped in the handshakes starts one itself, unless its report was outdated.
-    this.#skipped = new SkippedMembers(view, clock, (name) => this.#startHandshake(name))
+    this.#skipped = new SkippedMembers(view, clock, this.instances, (name) => this.#startHandshake(name))
     this.#blocked = new BlockProbe(space, this.roundTrips, (name, timeoutMs) =>
       this.request(name, PING, timeoutMs),
     )
@@ -302,8 +302,10 @@ export class Peers {
   }
 
   /** Whether values were sent before this member's last reset, so that it may have missed their deletes. */
-  areOutdated({ episode }: Puts): boolean {
-    return episode !== undefined && episode < this.#episode
+  areOutdated(from: string, { episode }: Puts): boolean {
+    if (episode !== undefined) return episode < this.#episode
+    // The previous release names no episode. Deletes can skip this member once such a sender has left.
+    return this.#episode > 0 && !this.instances.has(from)
   }
 
   /** Whether a peer is skipped, because it reports a blocked event loop. */
@@ -697,6 +699,7 @@ export class Peers {
       return
     }
     this.#addPeer(name, run)
+    this.#skipped.review()
     this.#reconnectedPeers.add(name)
     this.#clock.after(this.roundTrips.timeoutMs(MISSED_DELETES_TIMEOUT_MS, { member: name }), () => {
       if (this.#reconnectedPeers.delete(name)) {
@@ -773,7 +776,7 @@ export class Peers {
   }
 
   async #hasUnreportedBlock(name: string): Promise<boolean> {
-    return !this.#skipped.isReported(name) && this.#blocked.checkIfBlocked(name)
+    return !this.#skipped.willSkip(name) && this.#blocked.checkIfBlocked(name)
   }
 
   /**

@@ -17,10 +17,15 @@ const TRACKED_RESETS_MAX = 4_096
  *
  * A report can outlive its block. Each handshake therefore names the block (`episode`) of the sender's last
  * reset, and reports up to that one no longer count.
+ *
+ * No report counts while a peer runs the previous release. Its values name no episode, so a member that has
+ * reset could not tell whether it has missed their deletes.
  */
 export class SkippedMembers {
   readonly #view: Responsiveness
   readonly #clock: Clock
+  /** The peers: name to process instance id. */
+  readonly #peers: ReadonlyMap<string, string>
   readonly #onResumed: (name: string) => void
   /** The reports that count, by member name. */
   #skipped = new Map<string, BlockReport>()
@@ -30,11 +35,18 @@ export class SkippedMembers {
   readonly #waiters = new Map<string, Set<(reply: undefined) => void>>()
   readonly #stopListening: () => void
   #ignoresReportsUntil = Number.NEGATIVE_INFINITY
+  #hasEnded = false
 
   /** `onResumed` is called when a member is no longer skipped. */
-  constructor(view: Responsiveness, clock: Clock, onResumed: (name: string) => void) {
+  constructor(
+    view: Responsiveness,
+    clock: Clock,
+    peers: ReadonlyMap<string, string>,
+    onResumed: (name: string) => void,
+  ) {
     this.#view = view
     this.#clock = clock
+    this.#peers = peers
     this.#onResumed = onResumed
     this.#stopListening = view.onChange(() => this.#update())
   }
@@ -49,9 +61,14 @@ export class SkippedMembers {
     return report !== undefined && report.id === run && report.forMs >= minMs
   }
 
-  /** Whether a member reports a block, which may still be too short for skipping it. */
-  isReported(name: string): boolean {
-    return this.#view.report(name) !== undefined
+  /** Whether a member reports a block, and will be skipped if the block lasts long enough. */
+  willSkip(name: string): boolean {
+    return !this.#hasEnded && this.#view.report(name) !== undefined && !this.#hasOlderPeer()
+  }
+
+  #hasOlderPeer(): boolean {
+    for (const run of this.#peers.values()) if (!this.#lastResets.has(run)) return true
+    return false
   }
 
   /** The episode of a process's last reset; undefined if it has named none, as in the previous release. */
@@ -60,8 +77,23 @@ export class SkippedMembers {
   }
 
   recordReset(run: string, episode: number | undefined): void {
-    if (episode === undefined || episode <= (this.#lastResets.get(run) ?? -1)) return
-    this.#lastResets.set(run, episode)
+    if (episode !== undefined && episode > (this.#lastResets.get(run) ?? -1)) {
+      if (this.#lastResets.size >= TRACKED_RESETS_MAX) this.#protectPeersFromEviction()
+      this.#lastResets.set(run, episode)
+    }
+    this.review()
+  }
+
+  /** A peer without an entry would count as a member of the previous release. */
+  #protectPeersFromEviction(): void {
+    for (const run of this.#peers.values()) {
+      const episode = this.#lastResets.get(run)
+      if (episode !== undefined) this.#lastResets.set(run, episode)
+    }
+  }
+
+  /** Stops skipping members whose reports no longer count. Call it after adding a peer. */
+  review(): void {
     if (this.#skipped.size > 0) this.#update()
   }
 
@@ -85,6 +117,7 @@ export class SkippedMembers {
   }
 
   end(): void {
+    this.#hasEnded = true
     this.#stopListening()
     this.#ignoresReportsUntil = Number.POSITIVE_INFINITY
     this.#skipped.clear()
@@ -97,7 +130,7 @@ export class SkippedMembers {
     if (this.#clock.now() < this.#ignoresReportsUntil) return
     const before = this.#skipped
     this.#skipped = new Map()
-    for (const [name, report] of reports) {
+    for (const [name, report] of reports.size > 0 && this.#hasOlderPeer() ? [] : reports) {
       const { id, episode, forMs } = report
       if (forMs < RESET_THRESHOLD_MS || episode <= (this.#lastResets.get(id) ?? 0)) continue
       this.#skipped.set(name, report)
