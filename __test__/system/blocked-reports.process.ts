@@ -18,6 +18,7 @@ function blockUntil(file: string): void {
 
 answer({
   episode: () => view.ownEpisode(),
+  hasReplicated: (id: string) => cluster.namespace('express-session').state.has(`+${id}`),
   /** Blocks until the file exists, and returns what the member knows in its next statement. */
   resume(file: string) {
     const heard: unknown[] = []

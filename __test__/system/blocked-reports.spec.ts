@@ -31,24 +31,24 @@ async function startPair(t: ExecutionContext, env: NodeJS.ProcessEnv = {}, optio
   const view = responsivenessOf(cluster)
   // On a busy machine, the peer's start can count as a block too.
   const atStart = await peer.call<number>('episode')
-  const reported = () =>
+  const reported = (minMs = 2_000) =>
     until(() => {
       const { episode = 0, forMs = 0 } = view.report('peer') ?? {}
-      return episode > atStart && forMs > 2_000
+      return episode > atStart && forMs > minMs
     })
   return { cluster, peer, view, directory, reported }
 }
 
-function sessionsOn(cluster: Cluster) {
-  const store = new HearsaySessions(cluster, PATIENT)
+function sessionsOn(cluster: Cluster, options = {}) {
+  const store = new HearsaySessions(cluster, options)
   return {
     login: (id: string) => promisify<string, object, void>(store.set.bind(store))(id, { cookie: {} }),
     logout: (id: string) => promisify(store.destroy).call(store, id),
   }
 }
 
-async function hitAll(cluster: Cluster): Promise<number[]> {
-  const store = new HearsayStore(cluster, PATIENT)
+async function hitAll(cluster: Cluster, options = {}): Promise<number[]> {
+  const store = new HearsayStore(cluster, options)
   store.init({ windowMs: 600_000 })
   return Promise.all(KEYS.map(async (key) => (await store.increment(key)).totalHits))
 }
@@ -79,23 +79,67 @@ test('peers learn of each block, and the blocked member knows of it in its next 
 })
 
 test('logins and rate limits do not wait for a blocked server, and count that as a fallback', async (t) => {
-  const { cluster, peer, reported } = await startPair(t)
+  const { cluster, peer, view, reported } = await startPair(t)
   await peer.call('blockEventLoop')
-  // This login begins before the report arrives.
-  await sessionsOn(cluster).login('user')
   await reported()
+  await sessionsOn(cluster).login('user')
   t.deepEqual(new Set(await hitAll(cluster)), new Set([1]))
   const { sessions, rateLimit = 0 } = fallbacksOf(cluster).counts()
   t.is(sessions, 1)
   t.true(rateLimit > 0)
+  t.false(view.isOverdue('sessions', 'peer') || view.isOverdue('rateLimit', 'peer'), 'no call has timed out')
+})
+
+test('logins and rate limits with a timeout of their own wait for a shorter block', async (t) => {
+  const { cluster, peer, directory, reported } = await startPair(t)
+  const { login } = sessionsOn(cluster, PATIENT)
+  // The first hit of a key also queries its former owner, with a fixed timeout.
+  await hitAll(cluster, PATIENT)
+  const before = { ...fallbacksOf(cluster).counts() }
+  const file = join(directory, 'resume')
+  const resumed = peer.call('resume', file)
+  await reported(0)
+  const calls = [login('early'), hitAll(cluster, PATIENT)]
+  // The report is repeated while these calls wait.
+  await reported()
+  calls.push(login('late'))
+  writeFileSync(file, '')
+  await Promise.all([resumed, ...calls])
+  t.deepEqual(fallbacksOf(cluster).counts(), before)
+})
+
+test('a login stops waiting once the block has lasted as long as its timeout', async (t) => {
+  const { cluster, peer, view, reported } = await startPair(t)
+  await peer.call('blockEventLoop')
+  await reported(3_000)
+  await sessionsOn(cluster, { timeoutMs: 5_000 }).login('user')
+  t.true((view.report('peer')?.forMs ?? 0) >= 5_000)
+  t.false(view.isOverdue('sessions', 'peer'), 'the login has not timed out')
+})
+
+test('a skipped change reaches its server after waiting in the queue of its sender', async (t) => {
+  const bandwidth = { bytesPerSecondMax: 20_000 }
+  const { cluster, peer, directory, reported } = await startPair(t, {}, { bandwidth })
+  const { login } = sessionsOn(cluster)
+  const file = join(directory, 'resume')
+  const resumed = peer.call('resume', file)
+  await reported()
+  // Replication now lags by minutes, and requests by about two seconds.
+  for (let i = 0; i < 4_000; i++) cluster.state.set(`product/${i}`, randomBytes(750).toString('base64'))
+  for (let i = 0; i < 4; i++) cluster.request('peer', 'filler', randomBytes(10_000)).catch(() => {})
+  await login('user')
+  writeFileSync(file, '')
+  await resumed
+  await until(async () => (await peer.call<unknown[]>('readAfter', file, ['user']))[0] !== null)
+  t.false(await peer.call('hasReplicated', 'user'))
 })
 
 test('a blocked member without sessions and limiters weakens neither', async (t) => {
   const { cluster, peer, reported } = await startPair(t, { WORKER: '1' })
   await peer.call('blockEventLoop')
   await reported()
-  await sessionsOn(cluster).login('user')
-  t.deepEqual(new Set(await hitAll(cluster)), new Set([1]))
+  await sessionsOn(cluster, PATIENT).login('user')
+  t.deepEqual(new Set(await hitAll(cluster, PATIENT)), new Set([1]))
   t.like(fallbacksOf(cluster).counts(), { sessions: 0, rateLimit: 0 })
 })
 
@@ -108,7 +152,7 @@ test.serial(
       { bandwidth: { bytesPerSecondMax: 20_000 } },
     )
     const { login, logout } = sessionsOn(cluster)
-    await login('old')
+    await sessionsOn(cluster, PATIENT).login('old')
     const file = join(directory, 'resume')
     const read = peer.call<unknown[]>('readAfter', file, ['old', 'new'])
     await reported()

@@ -1,5 +1,5 @@
-/** The features that wait for other members. A report carries one bit for each, in this order. */
-export const WAITING_FEATURES = ['sessions', 'rateLimit', 'cache', 'socketIo'] as const
+/** The features that ask whether a blocked member uses them. A report has one bit for each, in this order. */
+export const WAITING_FEATURES = ['sessions', 'rateLimit'] as const
 
 /** A feature that waits for other members. */
 export type WaitingFeature = (typeof WAITING_FEATURES)[number]
@@ -53,6 +53,14 @@ export interface Responsiveness {
   markOverdue(feature: WaitingFeature, name: string): void
   /** True for a second after `markOverdue`, and then until the member has answered a direct probe. */
   isOverdue(feature: WaitingFeature, name: string): boolean
+}
+
+/**
+ * Whether a call may skip a member because of its report. A timeout that the user has set takes precedence, so
+ * the reported block must have lasted that long.
+ */
+export function maySkip(report: BlockReport | undefined, userTimeoutMs = 0): boolean {
+  return report !== undefined && report.forMs >= userTimeoutMs
 }
 
 /** The view of a cluster in which every member responds. */

@@ -33,7 +33,8 @@ export interface AuthStorageOptions {
   quota?: Quota | undefined
   /**
    * How long to wait for the server that owns a rate limit key before counting locally, in milliseconds: 1 to
-   * 60,000. Default: 250 on a LAN, and more between regions.
+   * 60,000. Default: 250 on a LAN, and more between regions. If you set it, hits skip a blocked owner only once
+   * the block has lasted this long.
    */
   timeoutMs?: number | undefined
   /** Maximum number of rate limit keys in this process. Default 100,000. */

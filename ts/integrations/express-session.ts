@@ -32,6 +32,9 @@ export interface SessionsOptions {
   /**
    * How long a write waits for other servers, in milliseconds: 1 to 60,000. Slower servers get it by
    * replication. Default: 500 on a LAN, and more between regions.
+   *
+   * By default, writes skip a server that reports a blocked event loop. If you set this option, they skip it
+   * only once the block has lasted this long.
    */
   timeoutMs?: number | undefined
   /** Limits what sessions add to the shared state. A logout is never rejected. Default: no limit. */

@@ -25,7 +25,7 @@ export interface LimiterOptions extends Omit<IRateLimiterStoreOptions, 'storeCli
   storeClient: ClusterSource
   /**
    * How long to wait for the server that owns a key, in milliseconds. Default: 250 on a LAN, and more between
-   * regions.
+   * regions. If you set it, hits skip a blocked owner only once the block has lasted this long.
    */
   timeoutMs?: number | undefined
   /**

@@ -4,7 +4,7 @@ import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
 import { attempt, codeOf, deferred, HearsayError } from '../../common/errors.js'
 import type { Member } from '../../common/member.js'
-import type { Responsiveness } from '../../common/responsiveness.js'
+import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import { isAnything, isString, listOf } from '../../common/shapes.js'
 import { after, epochMs, performance, type Timer } from '../../common/timers.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
@@ -27,6 +27,14 @@ const UNKNOWN_IDS_MAX = 10_000
 const UNKNOWN_IDS_PER_SWEEP = 500
 /** How long a change waits on a LAN for a server's acknowledgement, unless the caller sets a timeout. */
 const ACK_TIMEOUT_MS = 500
+/** How long a change for a skipped server may stay queued on a LAN, for example behind a full socket buffer. */
+const BACKGROUND_TIMEOUT_MS = 5_000
+/**
+ * Maximum number of open requests with that timeout. They share the member's limits with the application's
+ * requests, so further changes get the ordinary timeout.
+ */
+const BACKGROUND_CHANGES_MAX = 1_024
+const SKIPPED = Symbol('skipped')
 /** How often a cached session change is compared with the replica. It is dropped once it has replicated. */
 const REPLICA_CHECK_INTERVAL_MS = 5_000
 /**
@@ -133,7 +141,8 @@ export class Sessions {
    */
   readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX)
   /** The changes that wait for a server's acknowledgement. */
-  readonly #waits = new Set<{ name: string; skip(): void }>()
+  readonly #waits = new Set<{ name: string; timeoutMs: number | undefined; skip(): void }>()
+  #backgroundCount = 0
   #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -146,14 +155,15 @@ export class Sessions {
     this.#view.use('sessions')
     this.#view.onChange(() => {
       const reports = this.#view.reports()
-      for (const { name, skip } of this.#waits) if (reports.has(name)) skip()
+      for (const { name, timeoutMs, skip } of this.#waits) if (maySkip(reports.get(name), timeoutMs)) skip()
     })
     void this.#watchMarkers()
   }
 
   /**
    * Returns a promise that callers must await before they use the sessions, or undefined if there is no need.
-   * Other servers do not wait for this one while it is blocked, so after a block it first reads their changes.
+   * Other servers do not wait for this one while it is blocked, so after a block it first reads the changes
+   * that have arrived.
    */
   untilCurrent(): Promise<void> | undefined {
     return this.#view.untilResumeKnown()?.then((isKnown) => {
@@ -331,29 +341,40 @@ export class Sessions {
     const report = this.#view.report(name)
     if (report?.uses('sessions') === false) return
     if (liveness !== 'alive') return fallbacks.record('sessions', name)
-    const acknowledged = this.#space.request(name, CHANGE_TOPIC, change, {
-      // A session can span several TCP segments, which take longer after a packet loss.
-      timeoutMs:
-        timeoutMs ?? roundTripsOf(this.#cluster).timeoutMs(ACK_TIMEOUT_MS, { member: name, trips: 3 }),
-    })
-    // An unresponsive server is sent the change too, and reads it when it resumes.
-    if (report !== undefined || this.#view.isOverdue('sessions', name)) {
-      acknowledged.catch(() => {})
-      return fallbacks.record('sessions', name)
-    }
-    const skipped = deferred<never>()
-    const wait = { name, skip: () => skipped.reject(new Error(`${name} is blocked`)) }
+    // A session can span several TCP segments, which take longer after a packet loss.
+    const waitMs =
+      timeoutMs ?? roundTripsOf(this.#cluster).timeoutMs(ACK_TIMEOUT_MS, { member: name, trips: 3 })
+    if (maySkip(report, timeoutMs) || this.#view.isOverdue('sessions', name))
+      return this.#sendInBackground(name, change, waitMs)
+    const skipped = deferred<typeof SKIPPED>()
+    const wait = { name, timeoutMs, skip: () => skipped.resolve(SKIPPED) }
     this.#waits.add(wait)
     try {
-      await Promise.race([acknowledged, skipped.promise])
+      const acknowledged = this.#space.request(name, CHANGE_TOPIC, change, { timeoutMs: waitMs })
+      if ((await Promise.race([acknowledged, skipped.promise])) !== SKIPPED) return
     } catch (error) {
-      if (this.#view.report(name)?.uses('sessions') === false) return
       const code = codeOf(error)
-      if (code === 'ERR_HEARSAY_TIMEOUT') this.#view.markOverdue('sessions', name)
-      if (!NO_SERVER_ERRORS.includes(code)) fallbacks.record('sessions', name)
+      if (NO_SERVER_ERRORS.includes(code)) return
+      if (code !== 'ERR_HEARSAY_TIMEOUT') return fallbacks.record('sessions', name)
+      this.#view.markOverdue('sessions', name)
     } finally {
       this.#waits.delete(wait)
     }
+    // The first request may expire in this server's queue. Applying a change twice is harmless.
+    if (this.#view.report(name)?.uses('sessions') !== false) this.#sendInBackground(name, change, waitMs)
+  }
+
+  /** Sends a change to an unresponsive server, which reads it when it resumes. Counts that as a fallback. */
+  #sendInBackground(name: string, change: SessionChange, waitMs: number): void {
+    fallbacksOf(this.#cluster).record('sessions', name)
+    const hasRoom = this.#backgroundCount < BACKGROUND_CHANGES_MAX
+    const longMs = roundTripsOf(this.#cluster).timeoutMs(BACKGROUND_TIMEOUT_MS, { member: name, trips: 3 })
+    const timeoutMs = hasRoom ? Math.max(waitMs, longMs) : waitMs
+    if (hasRoom) this.#backgroundCount++
+    const release = (): void => {
+      if (hasRoom) this.#backgroundCount--
+    }
+    this.#space.request(name, CHANGE_TOPIC, change, { timeoutMs }).then(release, release)
   }
 
   /**

@@ -5,7 +5,7 @@ import { BoundedMap } from '../../common/bounded.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import type { Fallbacks } from '../../common/fallbacks.js'
 import { getOrMake } from '../../common/maps.js'
-import type { Responsiveness } from '../../common/responsiveness.js'
+import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything, isString, recordOf } from '../../common/shapes.js'
 import { performance, setImmediate, sleep } from '../../common/timers.js'
@@ -26,6 +26,9 @@ export interface RateLimitOptions {
   /**
    * How long to wait for the server that owns a key, in milliseconds. This server then counts locally until
    * the owner answers again. Default: 250 on a LAN, and more between regions.
+   *
+   * By default, hits skip an owner that reports a blocked event loop. If you set this option, they skip it only
+   * once the block has lasted this long.
    */
   timeoutMs?: number | undefined
   /**
@@ -222,8 +225,8 @@ export class Counters {
     return this.#withoutLimiter.has(name) || this.#view.report(name)?.uses('rateLimit') === false
   }
 
-  #isUnresponsive(name: string): boolean {
-    return this.#view.report(name) !== undefined || this.#view.isOverdue('rateLimit', name)
+  #isUnresponsive(name: string, timeoutMs: number | undefined): boolean {
+    return maySkip(this.#view.report(name), timeoutMs) || this.#view.isOverdue('rateLimit', name)
   }
 
   async #requestCount(
@@ -237,7 +240,7 @@ export class Counters {
     for (const owner of this.#ownerCandidates(key)) {
       if (owner === this.#selfName && !this.#isLeaving) return this.#applyAsOwner(hit)
       if (owner === this.#selfName || this.#lacksLimiter(owner)) continue
-      if (this.#isUnresponsive(owner)) {
+      if (this.#isUnresponsive(owner, timeoutMs)) {
         this.#fallbacks.record('rateLimit', owner)
         if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} is not responding`)
         break
