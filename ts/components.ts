@@ -17,7 +17,7 @@ import { LockObserver } from './coordination/observer.js'
 import { Rings } from './coordination/ring.js'
 import { type FailureKind, Failures } from './health/failures.js'
 import { type Health, HealthWatch } from './health/health.js'
-import { fallbacksOf, internalsOf } from './internals.js'
+import { fallbacksOf, internalsOf, limitReporterOf } from './internals.js'
 import { Announcer } from './members/announcer.js'
 import type { ClusterEvents } from './members/events.js'
 import { Joining } from './members/joining.js'
@@ -99,6 +99,7 @@ export class Components {
     const { name, codec } = options
     const native = () => host.running()
     const failed = (error: Error) => this.announcer.report(error)
+    const limitReached = limitReporterOf(cluster)
     const roundTrips = measuredRoundTrips((member) => host.callOr(0, (addon) => addon.roundTripMs(member)))
 
     this.log = new Log(options.logger, { cluster: options.cluster, name })
@@ -138,6 +139,7 @@ export class Components {
     })
     this.locks = new Locks({
       observer: this.lockObserver,
+      limitReached,
       native,
       name: () => name,
       isSynced: () => this.waiters.reached(SYNCED),
@@ -151,6 +153,7 @@ export class Components {
       pending,
       telemetry,
       failed,
+      limitReached,
       roundTrips,
       undecodable: () => countMalformed(cluster),
       responderFailed: (topic, error) => this.#recordFailure('responder', { topic }, error),
@@ -163,16 +166,21 @@ export class Components {
       lagged: this.announcer.lagged.bind(this.announcer),
       failed,
       durability: this.durability,
-      updates: new Updates(new Rounds({ native, locks: this.locks })),
+      updates: new Updates(new Rounds({ native, locks: this.locks }), limitReached),
       telemetry,
       requestOf: (lock: unknown) => this.locks.requestOf(lock),
     }
-    this.namespaces = new Namespaces(stateHost, this.router, {
-      claim: (...claim) => this.claiming.claim(...claim),
-      lock: (...wanted) => this.locks.lock(...wanted),
-      lead: (...task) => this.lead(...task),
-      members: cluster,
-    })
+    this.namespaces = new Namespaces(
+      stateHost,
+      this.router,
+      {
+        claim: (...claim) => this.claiming.claim(...claim),
+        lock: (...wanted) => this.locks.lock(...wanted),
+        lead: (...task) => this.lead(...task),
+        members: cluster,
+      },
+      limitReached,
+    )
 
     this.rings = new Rings(() => cluster.members(), failed)
     this.peerView = new PeerView({
@@ -193,6 +201,7 @@ export class Components {
       native,
       roundTrips,
       fallbacks: fallbacksOf(cluster),
+      limitReached,
       ring: () => this.rings.open(),
       namespace: this.namespaces.reserved('claims'),
       ready: (timeoutMs, signal) => cluster.ready({ timeoutMs, signal }),

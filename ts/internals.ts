@@ -5,6 +5,7 @@ import { Fallbacks } from './common/fallbacks.js'
 import type { Log } from './common/log.js'
 import { getOrMake } from './common/maps.js'
 import { perProcess } from './common/per-process.js'
+import { type LimitReached, ReachedLimits } from './common/reached-limits.js'
 import { ALL_RESPONSIVE, type Responsiveness } from './common/responsiveness.js'
 import { NO_DELAY, type RoundTrips } from './common/round-trips.js'
 import type { Telemetry } from './common/telemetry.js'
@@ -47,6 +48,7 @@ export interface ClusterInternals {
   /** Counters that integrations add to `metrics().dropped`, by cause. */
   readonly dropped: Record<string, number>
   readonly fallbacks: Fallbacks
+  readonly reachedLimits: ReachedLimits
   unprotectedHandlers?: UnprotectedHandlers
 
   // Operations that all callers share.
@@ -107,6 +109,7 @@ export function internalsOf(cluster: object): ClusterInternals {
     healthProbes: [],
     dropped: {},
     fallbacks: new Fallbacks(),
+    reachedLimits: new ReachedLimits(),
   }))
 }
 
@@ -127,6 +130,12 @@ export const responsivenessOf = (cluster: object): Responsiveness =>
 
 /** Returns the record of the times that a cluster's features have given up on a peer. */
 export const fallbacksOf = (cluster: object): Fallbacks => internalsOf(cluster).fallbacks
+
+/** Returns the function that reports a reached limit in a cluster's `health()`. */
+export function limitReporterOf(cluster: object): LimitReached {
+  const { reachedLimits } = internalsOf(cluster)
+  return (name, max) => reachedLimits.record(name, max)
+}
 
 /** Returns what a member knows about its seeds. Throws `ERR_HEARSAY_STOPPED` once it has stopped. */
 export function seedCensusOf(cluster: object): SeedCensus {

@@ -3,6 +3,7 @@ import { boolean, type Check, integer, object, show } from './common/check.js'
 import { type Codec, codec, decode, encodeBytes, isJsonCodec } from './common/codec.js'
 import { attempt, callAddon, HearsayError } from './common/errors.js'
 import { countMalformed, malformedIn } from './common/malformed.js'
+import type { LimitReached } from './common/reached-limits.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
 import type { LoopOptions } from './common/wait.js'
 import type { Claiming, ClaimOptions } from './coordination/claim-host.js'
@@ -173,6 +174,7 @@ export class Namespaces {
   readonly #host: SharedStateHost
   readonly #router: MessageRouter
   readonly #cluster: Coordination
+  readonly #limitReached: LimitReached
   readonly #opened = new Map<string, { codec: Codec; namespace: Namespace }>()
   /** The namespaces that were opened with `shortTombstones`. */
   readonly #withShortTombstones = new Set<string>()
@@ -181,8 +183,14 @@ export class Namespaces {
   /** Tracks the current leader of each task, both inside and outside namespaces. */
   readonly leaders: Leaders
 
-  constructor(host: SharedStateHost, router: MessageRouter, cluster: Coordination) {
+  constructor(
+    host: SharedStateHost,
+    router: MessageRouter,
+    cluster: Coordination,
+    limitReached: LimitReached,
+  ) {
     this.#host = host
+    this.#limitReached = limitReached
     this.#router = router
     this.#cluster = cluster
     this.root = this.#createState('', host.codec)
@@ -225,6 +233,7 @@ export class Namespaces {
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has a different codec`)
     }
     if (this.#opened.size >= NAMESPACES_MAX && name !== RESERVED_PREFIX + LEADERS_NAMESPACE) {
+      this.#limitReached('namespaces', NAMESPACES_MAX)
       const message = `a cluster can have at most ${NAMESPACES_MAX} namespaces, including those of caches and integrations`
       const remedy = 'for tenants or users, use key prefixes instead'
       throw new HearsayError('ERR_HEARSAY_BUSY', `${message}: ${remedy}`)

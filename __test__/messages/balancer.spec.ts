@@ -42,6 +42,7 @@ function world(seed: number, count: number, options: { slots: number; deaths: nu
   let deaths = options.deaths
   const balancer = new LoadBalancer({
     name: 'm0',
+    limitReached: () => {},
     roundTrips: NO_DELAY,
     members: () => members.map((one) => ({ ...one })),
     load: (name) => slots.get(name)?.load ?? 0,
@@ -103,6 +104,7 @@ inVirtualTime(
     const refused = new Set<number>()
     const balancer = new LoadBalancer({
       name: 'm0',
+      limitReached: () => {},
       roundTrips: NO_DELAY,
       members: () => members,
       load: (name) => slots.get(name)?.load ?? 0,
@@ -190,6 +192,7 @@ inVirtualTime('a member whose requests time out is avoided until it answers agai
   const members = ['a', 'b', 'c'].map((name) => member(name))
   const groups = new LoadBalancer({
     name: 'a',
+    limitReached: () => {},
     roundTrips: NO_DELAY,
     members: () => members,
     load: () => 0,

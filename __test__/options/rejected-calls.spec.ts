@@ -46,6 +46,7 @@ test('errors show the keys of a namespace without its prefix', async (t) => {
     },
     roundTrips: NO_DELAY,
     fallbacks: new Fallbacks(),
+    limitReached: () => {},
     later: () => () => {},
     size: () => 2,
     hasMet: () => true,

@@ -33,6 +33,7 @@ interface Entry {
 export class Member implements ClaimsHost {
   readonly claims = new Claims(this)
   readonly fallbacks = new Fallbacks()
+  readonly limitReached = (): void => {}
   readonly roundTrips: RoundTrips
   readonly reports = new BlockReports()
   readonly #peers: PeerView

@@ -37,6 +37,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
   for (let n = loop.upTo(4); n >= 0; n--) start()
   const groups = new LoadBalancer({
     name: 'caller',
+    limitReached: () => {},
     roundTrips: NO_DELAY,
     members: () => [...workers.keys()].map((name) => ({ name, liveness: 'alive', tags: {} }) as Member),
     load: (name) => workers.get(name)?.places.load ?? 0,

@@ -49,7 +49,7 @@ export interface ClaimOptions extends WaitOptions {
 }
 
 /** The parts of a cluster that claims need. */
-export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fallbacks'> {
+export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fallbacks' | 'limitReached'> {
   view: PeerView
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
@@ -133,7 +133,7 @@ function createClaimsHost(
   routes: ClaimRoutes,
   batcher: ClaimBatcher,
 ): ClaimsHost {
-  const { name, namespace, roundTrips, fallbacks, view } = parts
+  const { name, namespace, roundTrips, fallbacks, limitReached, view } = parts
   const { probes } = view
   let ring: ClusterRing | undefined
   /** The cached live members, oldest first. */
@@ -167,6 +167,7 @@ function createClaimsHost(
     name,
     roundTrips,
     fallbacks,
+    limitReached,
     now: () => performance.now(),
     wait: sleep,
     later,

@@ -11,6 +11,7 @@ import {
   untilAborted,
 } from '../common/errors.js'
 import type { Fallbacks } from '../common/fallbacks.js'
+import type { LimitReached } from '../common/reached-limits.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { Semaphore } from '../common/semaphore.js'
 import { RING_VOTER_COUNT } from './claim-voters.js'
@@ -109,6 +110,7 @@ export interface ClaimsHost {
   name: string
   roundTrips: RoundTrips
   fallbacks: Fallbacks
+  limitReached: LimitReached
   /** Monotonic time in milliseconds. */
   now(): number
   wait(ms: number): Promise<void>
@@ -505,6 +507,7 @@ export class Claims {
       if (before.ttlMs === undefined && fate === undefined && isOpen) return 'later'
     }
     if (before === undefined && this.#votes.size >= VOTES_MAX) {
+      host.limitReached('undecided claims', VOTES_MAX)
       return { code: 'ERR_HEARSAY_BUSY', message: `too many concurrent claims: at most ${VOTES_MAX}` }
     }
     const vote: Vote = { id, votedAt: host.now(), ttlMs: undefined, isLost: false }

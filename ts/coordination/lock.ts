@@ -14,6 +14,7 @@ import {
   stoppedError,
   throwIfAborted,
 } from '../common/errors.js'
+import type { LimitReached } from '../common/reached-limits.js'
 import { refreshingSignal } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
@@ -85,6 +86,7 @@ export interface LockHost {
   isSynced(): boolean
   /** Waits until `isSynced` is true. Rejects as `Cluster.ready` does. */
   synced(timeoutMs: number, signal: AbortSignal | undefined): Promise<void>
+  limitReached: LimitReached
   /** @internal Records waits and lost locks. */
   observer?: LockObserver
 }
@@ -357,6 +359,7 @@ export class Locks {
     // Prefix the length of the namespace, so that lock names of different namespaces cannot collide.
     const full = `${space.length}\0${space}${key}`
     if (this.#queue.size + this.#pending.size + this.#held.size >= LOCK_REQUESTS_MAX) {
+      this.#host.limitReached('held locks and lock requests', LOCK_REQUESTS_MAX)
       const message = `too many held locks and lock requests: at most ${LOCK_REQUESTS_MAX}`
       throw new HearsayError('ERR_HEARSAY_BUSY', message)
     }

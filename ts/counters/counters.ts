@@ -10,6 +10,7 @@ import { after, performance, type Timer } from '../common/timers.js'
 import { signal, type WaitOptions } from '../common/wait.js'
 import { addWriteBuffer } from '../common/write-buffers.js'
 import { addProbe } from '../health/probes.js'
+import { limitReporterOf } from '../internals.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { SPACES } from '../state/watchers.js'
@@ -213,6 +214,7 @@ export class ClusterCounters implements Counters {
       this.#writeOldest(flush, Number.POSITIVE_INFINITY)
     }
     if (this.#pendingAdditions.size < PENDING_COUNTERS_MAX) return
+    limitReporterOf(this.#cluster)('counters with unwritten additions', PENDING_COUNTERS_MAX)
     const text = `additions to ${PENDING_COUNTERS_MAX} counters cannot be written, so this one was not counted: ${messageOf(this.#flushError)}`
     throw new HearsayError('ERR_HEARSAY_BUSY', text, { cause: this.#flushError })
   }

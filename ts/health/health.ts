@@ -5,7 +5,7 @@ import { attempt } from '../common/errors.js'
 import { FALLBACK_EFFECTS } from '../common/fallbacks.js'
 import { formatUtc, quoteForShell } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
-import { fallbacksOf } from '../internals.js'
+import { fallbacksOf, internalsOf } from '../internals.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
 import { quotaRemedy, storeFillingText } from './limits.js'
@@ -461,6 +461,8 @@ export class HealthWatch {
     this.#cluster = cluster
     this.#unprotected = unprotectedHandlersOf(cluster)
     this.#unprotected.onChange = () => this.update()
+    // The check is deferred, so that listeners do not run inside the call that reached the limit.
+    internalsOf(cluster).reachedLimits.onReached = () => this.checkSoon()
     let due = performance.now() + POLL_INTERVAL_MS
     this.#timer = setInterval(() => {
       const late = performance.now() - due
@@ -485,6 +487,12 @@ export class HealthWatch {
   #evaluateHealth(native: NativeCluster): Health {
     const { live, joined, findings } = readHealth(native.health())
     const problems = [...findings, ...probeFindings(this.#cluster)].map(toProblem)
+    for (const { name, max } of internalsOf(this.#cluster).reachedLimits.recent()) {
+      const code = 'limit-reached'
+      // The addon enforces some of these limits too.
+      if (findings.some((found) => found.code === code && found.detail === name)) continue
+      problems.push(toProblem({ ...WARNING_DEFAULTS, code, detail: name, facts: { max } }))
+    }
     const failure = this.#host.storageFailure()
     if (failure !== '') problems.push(errorProblem('storage-failing', failure))
     const seedTrouble = this.#host.seedTrouble()

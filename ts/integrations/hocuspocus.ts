@@ -237,7 +237,7 @@ export class HearsayDocuments implements Extension {
   }
 
   #subscribeToDocument(open: OpenDocument): void {
-    const parts = new Reassembler()
+    const parts = new Reassembler(this.#cluster)
     const own = this.#cluster.self.name
     open.cleanups.push(
       this.#inbound.subscribe(open.topic, isPayload, (payload, { from }) => {

@@ -97,8 +97,8 @@ export class HearsayEmitter extends LocalEmitter {
     return this
   }
 
-  #subscribe({ inbound }: Channel): () => void {
-    const parts = new Reassembler()
+  #subscribe({ cluster, inbound }: Channel): () => void {
+    const parts = new Reassembler(cluster)
     const receive = (message: Message, member: string): void => {
       if (this.#hasTooManyLevels(message)) return
       if (message.retain === true && isPayload(message.payload))

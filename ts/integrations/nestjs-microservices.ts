@@ -14,10 +14,12 @@ import {
   type WritePacket,
 } from '@nestjs/microservices'
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
+import type { LimitReached } from '../common/reached-limits.js'
 import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { after, performance, setImmediate, sleep, type Timer } from '../common/timers.js'
 import type { FirstUse } from '../first-use.js'
+import { limitReporterOf } from '../internals.js'
 import type { AnyOptions } from '../messages/balancer.js'
 import type { RespondOptions } from '../messages/responders.js'
 import { type Channel, channelOn } from './common/channel.js'
@@ -116,6 +118,7 @@ const failurePacket = (message: string): WritePacket => ({
 
 /** Buffers an observable's values until its client polls for them. */
 class Outbox {
+  readonly #limitReached: LimitReached
   readonly #packets: WritePacket[] = []
   /** Aborting this controller wakes the `take` call that is waiting for a packet. */
   #waiting: AbortController | undefined
@@ -123,8 +126,13 @@ class Outbox {
   timer: Timer | undefined
   unsubscribe: () => void = () => {}
 
+  constructor(limitReached: LimitReached) {
+    this.#limitReached = limitReached
+  }
+
   push(packet: WritePacket): void {
     if (this.#packets.length === BUFFERED_VALUES_MAX) {
+      this.#limitReached('values buffered for a NestJS client', BUFFERED_VALUES_MAX)
       this.#packets.push(failurePacket(`over ${BUFFERED_VALUES_MAX} values are buffered for a slow client`))
       this.unsubscribe()
     } else if (this.#packets.length < BUFFERED_VALUES_MAX) this.#packets.push(packet)
@@ -249,7 +257,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
 
   #respond({ cluster, space, inbound }: Channel, pattern: string): void {
     const answer = async ({ data, metadata }: Call, { from }: { from: string }): Promise<Reply> => {
-      const outbox = new Outbox()
+      const outbox = new Outbox(limitReporterOf(cluster))
       this.#activeHandlerCount++
       try {
         await this.#runHandler(pattern, data, new HearsayContext([pattern, from, metadata]), outbox)

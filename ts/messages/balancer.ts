@@ -6,6 +6,7 @@ import { boolean, object, oneOf } from '../common/check.js'
 import { AbortError, attempt, fromNative, HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { hasTags, type Member, tags } from '../common/member.js'
+import type { LimitReached } from '../common/reached-limits.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { after, performance } from '../common/timers.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
@@ -90,6 +91,7 @@ export interface BalancerHost {
   /** A random number from 0 to 1. */
   random(): number
   roundTrips: RoundTrips
+  limitReached: LimitReached
 }
 
 interface Candidate {
@@ -354,6 +356,7 @@ export class LoadBalancer {
     }
     if (performance.now() >= deadline) return undefined
     if (this.#queuedCount >= QUEUED_REQUESTS_MAX) {
+      this.#host.limitReached('requests queued for a group', QUEUED_REQUESTS_MAX)
       const message = `too many requests are queued for a member: at most ${QUEUED_REQUESTS_MAX}`
       throw new HearsayError('ERR_HEARSAY_BUSY', message, { mayHaveRun })
     }

@@ -1,4 +1,5 @@
 import { HearsayError } from '../common/errors.js'
+import type { LimitReached } from '../common/reached-limits.js'
 import type { Incoming } from './envelope.js'
 
 /** Capacity of the buffer: all payloads, plus {@link MESSAGE_OVERHEAD_BYTES} for each. */
@@ -17,12 +18,14 @@ const INTERNAL_TOPIC_PREFIX = '\0hearsay/hearsay/'
  */
 export class StartupBuffer {
   readonly #onOverflow: (error: HearsayError) => void
+  readonly #limitReached: LimitReached
   #buffered: Incoming[] | undefined = []
   #bytes = 0
 
   /** `failed` is called once if the buffer overflows. */
-  constructor(failed: (error: HearsayError) => void) {
+  constructor(failed: (error: HearsayError) => void, limitReached: LimitReached) {
     this.#onOverflow = failed
+    this.#limitReached = limitReached
   }
 
   /**
@@ -39,6 +42,7 @@ export class StartupBuffer {
       buffered.push(message)
     } else if (this.#bytes <= BUFFER_BYTES_MAX) {
       this.#bytes = bytes
+      this.#limitReached('bytes of messages received during startup', BUFFER_BYTES_MAX)
       const text = 'too many messages arrived while this member was starting: the later ones were dropped'
       this.#onOverflow(new HearsayError('ERR_HEARSAY_BUSY', text))
     }

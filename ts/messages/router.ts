@@ -81,6 +81,7 @@ export class MessageRouter {
       members: () => readMembers(callAddon(host.native(), (n) => n.members())),
       load: (member) => this.#requests.load(member),
       roundTrips: host.roundTrips,
+      limitReached: host.limitReached,
       random: Math.random,
     })
   }

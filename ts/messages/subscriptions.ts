@@ -1,5 +1,6 @@
 import { attempt, callAddon, fromNative, type HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
+import type { LimitReached } from '../common/reached-limits.js'
 import type { Operation, Tracing } from '../common/tracing.js'
 import type { NativeCluster } from '../native.js'
 import { StartupBuffer } from './early.js'
@@ -15,6 +16,7 @@ export interface SubscriptionsHost {
   name: string
   /** Reports an error that has no caller to throw to. */
   failed(error: HearsayError): void
+  limitReached: LimitReached
 }
 
 interface Subscription extends Topic {
@@ -39,7 +41,7 @@ export class Subscriptions {
   constructor(host: SubscriptionsHost, tracing: Tracing) {
     this.#host = host
     this.#tracing = tracing
-    this.#startupBuffer = new StartupBuffer(host.failed)
+    this.#startupBuffer = new StartupBuffer(host.failed, host.limitReached)
   }
 
   /** Whether a topic has a subscriber. `full` is the topic's name with its namespace prefix. */

@@ -2,6 +2,7 @@ import { AsyncResource } from 'node:async_hooks'
 import { offAbort, onAbort } from '../common/abort.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { AbortError, codeOf, HearsayError, messageOf, throwIfAborted } from '../common/errors.js'
+import type { LimitReached } from '../common/reached-limits.js'
 import type { NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
 import { after, type Timer } from '../common/timers.js'
 import type { WaitOptions } from '../common/wait.js'
@@ -86,6 +87,7 @@ interface PerKeyQueue {
  */
 export class Updates {
   readonly #rounds: Rounds
+  readonly #limitReached: LimitReached
   readonly #queues = new Map<string, PerKeyQueue>()
   /**
    * The queues that wait for their turn, with their keys. At most {@link CONCURRENT_KEYS_MAX} keys are
@@ -97,8 +99,9 @@ export class Updates {
   #activeKeyCount = 0
   #pendingCallCount = 0
 
-  constructor(rounds: Rounds) {
+  constructor(rounds: Rounds, limitReached: LimitReached) {
     this.#rounds = rounds
+    this.#limitReached = limitReached
   }
 
   /** See `State.update`. `key` includes the prefix of its namespace. */
@@ -106,6 +109,7 @@ export class Updates {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = update
     throwIfAborted(signal)
     if (this.#pendingCallCount >= PENDING_CALLS_MAX) {
+      this.#limitReached('pending updates', PENDING_CALLS_MAX)
       const text = `'${update.shortKey}' was not updated: ${PENDING_CALLS_MAX} updates of this member are pending`
       throw new HearsayError('ERR_HEARSAY_BUSY', text)
     }

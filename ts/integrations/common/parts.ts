@@ -1,6 +1,7 @@
 import { BoundedMap } from '../../common/bounded.js'
 import { codeOf } from '../../common/errors.js'
 import { isBuffer, isCount, isString, type Shape, tupleOf } from '../../common/shapes.js'
+import { limitReporterOf } from '../../internals.js'
 import type { Sent } from '../../messages/publisher.js'
 import type { Namespace } from '../../namespace.js'
 
@@ -79,7 +80,14 @@ export async function sendParts(
 
 /** Reassembles messages from their parts. Each sender's parts must arrive in order, one message at a time. */
 export class Reassembler {
-  readonly #incomplete = new BoundedMap<string, Buffer[]>(INCOMPLETE_MESSAGES_MAX)
+  readonly #incomplete: BoundedMap<string, Buffer[]>
+
+  /** An evicted message is reported in the `health()` of `cluster`. */
+  constructor(cluster: object) {
+    this.#incomplete = new BoundedMap(INCOMPLETE_MESSAGES_MAX, {
+      evicted: () => limitReporterOf(cluster)('incomplete integration messages', INCOMPLETE_MESSAGES_MAX),
+    })
+  }
 
   /** Adds a part. Returns the complete message if this was its last part. */
   add([sender, index, count, bytes]: Part): Buffer | undefined {

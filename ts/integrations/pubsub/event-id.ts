@@ -1,3 +1,5 @@
+import type { LimitReached } from '../../common/reached-limits.js'
+
 /**
  * Maximum number of publishers whose sequence numbers an event ID lists. Only the most recent publishers are
  * listed, so a resuming client may get duplicate events from the others.
@@ -17,7 +19,8 @@ export interface ReplayCursor {
 }
 
 /** Encodes a cursor as an event ID. Its characters are safe in server-sent events, headers and URLs. */
-export function formatId({ since, numbers }: ReplayCursor): string {
+export function formatId({ since, numbers }: ReplayCursor, limitReached: LimitReached): string {
+  if (numbers.size > PUBLISHERS_PER_ID_MAX) limitReached('publishers in an event ID', PUBLISHERS_PER_ID_MAX)
   const last = [...numbers]
     .slice(-PUBLISHERS_PER_ID_MAX)
     .map(([publisher, number]) => `${publisher}${number.toString(36)}`)

@@ -5,6 +5,7 @@ import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt, codeOf, deferred, HearsayError, stoppedError, within } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
+import type { LimitReached } from '../../common/reached-limits.js'
 import { BULK_TRIPS } from '../../common/round-trips.js'
 import {
   isBuffer,
@@ -19,7 +20,7 @@ import {
 } from '../../common/shapes.js'
 import { Stream, type StreamOptions } from '../../common/stream.js'
 import { after, epochMs, performance, sleep, type Timer } from '../../common/timers.js'
-import { fallbacksOf, roundTripsOf } from '../../internals.js'
+import { fallbacksOf, limitReporterOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Sent } from '../../messages/publisher.js'
 import type { Namespace } from '../../namespace.js'
@@ -163,6 +164,7 @@ export class EventLog {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
+  readonly #limitReached: LimitReached
   /** How long events are kept for replay, in milliseconds. */
   #keepMs = 0
   readonly #publisherId: string = randomBytes(6).toString('base64url')
@@ -179,6 +181,7 @@ export class EventLog {
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
+    this.#limitReached = limitReporterOf(cluster)
     this.#space = cluster.namespace(name, { codec: values })
     this.#inbound = new Inbound(this.#space)
     this.#inbound.respond(HISTORY_TOPIC, isHistoryRequest, (page) => this.#historyPage(page))
@@ -230,6 +233,7 @@ export class EventLog {
       max: BUFFERED_EVENTS_MAX,
       map: ({ id, data }) => attempt(() => [id, this.#inbound.decode(() => values.decode(data))]),
       onDropped: () => {
+        this.#limitReached('events buffered for a subscriber', BUFFERED_EVENTS_MAX)
         const text = `over ${options.max} events are buffered for a slow reader`
         controller.abort(new HearsayError('ERR_HEARSAY_BUSY', text))
       },
@@ -295,9 +299,12 @@ export class EventLog {
       if (reader.cursor !== undefined && reader.cursorExpiresAt < now) reader.cursor = undefined
       if (number <= (reader.cursor?.numbers.get(publisher) ?? 0)) continue
       const { cursor, stream } = reader
-      if (cursor === undefined) sharedId ??= formatId(this.#cursorOf(topic))
+      if (cursor === undefined) sharedId ??= formatId(this.#cursorOf(topic), this.#limitReached)
       stream.push({
-        id: cursor === undefined ? String(sharedId) : formatId(this.#cursorOf(topic, cursor)),
+        id:
+          cursor === undefined
+            ? String(sharedId)
+            : formatId(this.#cursorOf(topic, cursor), this.#limitReached),
         data,
       })
     }
@@ -332,7 +339,7 @@ export class EventLog {
       const [publisher, number, data] = wire
       cursor.numbers.delete(publisher)
       cursor.numbers.set(publisher, number)
-      reader.stream.push({ id: formatId(cursor), data })
+      reader.stream.push({ id: formatId(cursor, this.#limitReached), data })
     }
     reader.cursorExpiresAt = performance.now() + 2 * DELIVERY_DELAY_MAX_MS
     reader.live = true

@@ -186,7 +186,7 @@ function createClients(cluster: AnyCluster, name: string): Clients {
 
   const subscriber: Clients['subscriber'] = {
     async subscribe(channel, callback) {
-      const parts = new Reassembler()
+      const parts = new Reassembler(cluster)
       const unsubscribe = inbound.subscribe(topic(channel), isMessage, (payload) => {
         const message = typeof payload === 'string' ? payload : parts.add(payload)?.toString()
         if (message === undefined) return

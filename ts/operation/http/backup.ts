@@ -7,7 +7,7 @@ import { attempt, callAddon, HearsayError, messageOf } from '../../common/errors
 import { plainJson } from '../../common/plain.js'
 import { after, epochMs, setImmediate } from '../../common/timers.js'
 import { writeBuffersOf } from '../../common/write-buffers.js'
-import { internalsOf, seedCensusOf } from '../../internals.js'
+import { internalsOf, limitReporterOf, seedCensusOf } from '../../internals.js'
 import type { NativeCluster } from '../../native.js'
 import { hostOf } from '../../state/state.js'
 import { SPACES } from '../../state/watchers.js'
@@ -15,6 +15,9 @@ import type { OperatedCluster } from '../operated.js'
 import { BACKUP_FORMAT, type BackupEntry, type BackupHeader } from './backup-format.js'
 import type { RouteCall } from './call.js'
 import { COMMON_HEADERS, describeError, HttpError } from './reply.js'
+
+/** Maximum concurrent backups. The addon enforces it, as its limit on open snapshots. */
+const BACKUPS_MAX = 4
 
 /**
  * A client that stops reading a backup for this long is disconnected, to free the memory of its state
@@ -128,8 +131,11 @@ export async function backup({ cluster, state, response }: RouteCall): Promise<v
     warnings,
   }
   const id = callAddon(host.native(), (native) => native.openSnapshot())
-  if (id === null)
-    throw new HearsayError('ERR_HEARSAY_BUSY', 'this member is already sending 4 backups: retry later')
+  if (id === null) {
+    limitReporterOf(cluster)('concurrent backups', BACKUPS_MAX)
+    const message = `this member is already sending ${BACKUPS_MAX} backups: retry later`
+    throw new HearsayError('ERR_HEARSAY_BUSY', message)
+  }
   const hash = createHash('sha256')
   const line = (record: object): string => {
     const json = `${plainJson(record)}\n`

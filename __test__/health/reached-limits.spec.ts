@@ -1,0 +1,98 @@
+import { once } from 'node:events'
+import { readdirSync, readFileSync } from 'node:fs'
+import test from 'ava'
+import { ReachedLimits } from '../../ts/common/reached-limits.js'
+import { Cluster, type Problem } from '../../ts/index.js'
+import { Reassembler } from '../../ts/integrations/common/parts.js'
+import { formatId } from '../../ts/integrations/pubsub/event-id.js'
+import { internalsOf, limitReporterOf } from '../../ts/internals.js'
+
+const BUSY = { code: 'ERR_HEARSAY_BUSY' }
+
+/** The evidence of each `limit-reached` warning. */
+const reached = (cluster: Cluster): Problem['evidence'][] =>
+  cluster.health().problems.flatMap(({ code, evidence }) => (code === 'limit-reached' ? [evidence] : []))
+
+/** Resolves to the next `limit-reached` warning that `cluster` emits as `event`. */
+async function next(cluster: Cluster, event: 'problem' | 'problemEnded'): Promise<Problem> {
+  for (;;) {
+    const [problem] = (await once(cluster, event)) as [Problem]
+    if (problem.code === 'limit-reached') return problem
+  }
+}
+
+test('a limit is reported until a minute after it was last reached, and announced once', (t) => {
+  const limits = new ReachedLimits()
+  let announced = 0
+  limits.onReached = () => announced++
+  limits.record('a', 1, 0)
+  limits.record('b', 2, 0)
+  limits.record('a', 1, 30_000)
+  t.is(announced, 2)
+  t.is(limits.recent(60_000).length, 2)
+  t.deepEqual(limits.recent(60_001), [{ name: 'a', max: 1 }])
+  t.deepEqual(limits.recent(90_001), [])
+  limits.record('a', 1, 90_001)
+  t.is(announced, 3)
+})
+
+test('a reached limit is a warning that emits problem, and problemEnded when it has expired', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const began = next(cluster, 'problem')
+  t.throws(() => {
+    for (let count = 0; count <= 1_024; count++) cluster.namespace(`tenant-${count}`)
+  }, BUSY)
+  const expected = { severity: 'warning', evidence: { detail: 'namespaces', max: 1_024 } }
+  t.like(await began, expected)
+  t.true(cluster.health().healthy)
+  const ended = next(cluster, 'problemEnded')
+  // Backdate the limit, and trigger a check with another one.
+  internalsOf(cluster).reachedLimits.record('namespaces', 1_024, Number.NEGATIVE_INFINITY)
+  limitReporterOf(cluster)('others', 1)
+  t.like(await ended, expected)
+})
+
+test('a lock request beyond the limit is reported', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  await using _held = await cluster.lock('job', { timeoutMs: 60_000 })
+  const controller = new AbortController()
+  const lock = () => cluster.lock('job', { timeoutMs: 60_000, signal: controller.signal })
+  for (let count = 1; count < 65_536; count++) lock().catch(() => {})
+  t.deepEqual(reached(cluster), [])
+  await t.throwsAsync(lock(), BUSY)
+  t.deepEqual(reached(cluster), [{ detail: 'held locks and lock requests', max: 65_536 }])
+  controller.abort()
+})
+
+test('an evicted incomplete message is reported, and a completed message is not', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const parts = new Reassembler(cluster)
+  const add = (sender: number, index: number) => parts.add([`${sender}`, index, 2, Buffer.from('x')])
+  for (let sender = 0; sender < 64; sender++) add(sender, 0)
+  t.truthy(add(63, 1))
+  add(64, 0)
+  t.deepEqual(reached(cluster), [])
+  add(65, 0)
+  t.is(add(0, 1), undefined)
+  t.deepEqual(reached(cluster), [{ detail: 'incomplete integration messages', max: 64 }])
+})
+
+test('an event ID that omits a publisher is reported', (t) => {
+  const calls: unknown[] = []
+  for (const length of [64, 65]) {
+    const numbers = new Map(Array.from({ length }, (_, index) => [`${index}`.padStart(8, '0'), 1]))
+    formatId({ since: 0, numbers }, (...limit) => calls.push([length, ...limit]))
+  }
+  t.deepEqual(calls, [[65, 'publishers in an event ID', 64]])
+})
+
+test('the page of limits lists every name that TypeScript reports', (t) => {
+  const root = new URL('../../ts/', import.meta.url)
+  const page = readFileSync(new URL('../docs/protocol/limits.md', root), 'utf8')
+  const names = readdirSync(root, { recursive: true, encoding: 'utf8' })
+    .filter((file) => file.endsWith('.ts'))
+    .map((file) => readFileSync(new URL(file.replaceAll('\\', '/'), root), 'utf8'))
+    .flatMap((text) => [...text.matchAll(/(?:limitReached|limitReporterOf\([^)]*\))\(\s*'([^']+)'/g)])
+  t.not(names.length, 0)
+  for (const [, name] of names) t.true(page.includes(`| \`${name}\``), name)
+})
