@@ -261,7 +261,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (this.#recovery) {
       this.#roomInterest = 'all'
       const acceptHandover = (handover: SessionHandover): void => {
-        if (!this.isClosed) this.#recovery?.acceptHandover(handover)
+        if (!this.isClosed) this.#recovery?.acceptHandover(handover, hub.limitReached)
       }
       cleanups.push(
         hub.inbound.subscribe(HANDOVER_TOPIC_PREFIX + this.#topic, isSessionHandover, acceptHandover),

@@ -2,10 +2,11 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { attempt, codeOf, within } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
+import type { LimitReached } from '../../common/reached-limits.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { after, performance, sleep } from '../../common/timers.js'
-import { fallbacksOf, internalsOf, responsivenessOf, roundTripsOf } from '../../internals.js'
+import { fallbacksOf, internalsOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
@@ -78,6 +79,7 @@ export class Hub {
   readonly space: Namespace
   readonly inbound: Inbound
   readonly roundTrips: RoundTrips
+  readonly limitReached: LimitReached
   readonly heartbeats: LegacyHeartbeats
   readonly #view: Responsiveness
   /**
@@ -97,6 +99,7 @@ export class Hub {
     this.space = cluster.namespace(name, { codec: values })
     this.inbound = new Inbound(this.space)
     this.roundTrips = roundTripsOf(cluster)
+    this.limitReached = limitReporterOf(cluster)
     this.heartbeats = new LegacyHeartbeats(this.space, {
       isLive: (member) => this.isLive(member),
       idOf: (member) => this.idOf(member),

@@ -1,5 +1,6 @@
 import type { Session } from 'socket.io-adapter'
 import { BoundedMap } from '../../common/bounded.js'
+import type { LimitReached } from '../../common/reached-limits.js'
 import { after, performance, type Timer } from '../../common/timers.js'
 
 /** Maximum number of retained packets and sessions; the oldest are evicted first. */
@@ -329,10 +330,13 @@ export class Recovery {
   }
 
   /** Stores one handover message from a closing server. */
-  acceptHandover({ sessions, ...rest }: SessionHandover): void {
+  acceptHandover({ sessions, ...rest }: SessionHandover, limitReached?: LimitReached): void {
     const { server } = rest
-    if (!this.#handovers.has(server))
+    if (!this.#handovers.has(server)) {
+      this.#handovers.deleteWhile(({ until }) => until <= performance.now())
+      if (this.#handovers.size >= HANDOVERS_MAX) limitReached?.('closed Socket.IO servers', HANDOVERS_MAX)
       this.#storeWithExpiry(this.#handovers, server, { ...rest, sessions: new Map() })
+    }
     for (const session of sessions) this.#handovers.get(server)?.sessions.set(session.pid, session)
   }
 
