@@ -17,6 +17,9 @@ use crate::peer::Peer;
 use crate::types::*;
 
 const GROUP_QUERY_INTERVAL: Time = 150 * MS;
+/// In a large cluster, the interval between queries to all peers is this long for each of them. Faster rounds
+/// would overload the members, whose late agreements then never count.
+const QUERY_INTERVAL_PER_PEER: Time = MS;
 /// How long a member waits for its seeds to respond before it bootstraps without them.
 const SEED_TIMEOUT: Time = SECOND;
 /// Before a member joins a new group, it asks its peers whether they know another group. It waits this long
@@ -363,7 +366,7 @@ impl Locks {
             .preferred_initiator
             .is_none_or(|(first, until)| from <= first || self.now >= until);
         if bootstrap_at.is_some() && is_first {
-            self.bootstrap.preferred_initiator = Some((from, self.now + AGREEMENT_TTL));
+            self.bootstrap.preferred_initiator = Some((from, self.now + self.agreement_ttl()));
         }
         let agrees = bootstrap_at.filter(|_| !bound && !has_priority && is_first);
         if let Some(asked) = agrees {
@@ -377,11 +380,28 @@ impl Locks {
         self.send(from, Body::Nothing { agrees });
     }
 
+    /// The interval between two rounds of queries that may go to all live peers.
+    pub(super) fn query_round_interval(&self) -> Time {
+        let live = self.peers.values().filter(|peer| peer.presence == Presence::Alive).count();
+        GROUP_QUERY_INTERVAL.max(QUERY_INTERVAL_PER_PEER * live as Time)
+    }
+
+    /// How long an agreement must last on a LAN, so that it covers as many rounds in a cluster of any size.
+    fn agreement_ttl(&self) -> Time {
+        AGREEMENT_TTL * self.query_round_interval() / GROUP_QUERY_INTERVAL
+    }
+
+    /// When the search for a group sends its next round. The first round is small at any size.
+    fn next_query_at(&self) -> Time {
+        let is_sample = self.bootstrap.rounds <= 1;
+        self.bootstrap.queried_at + if is_sample { GROUP_QUERY_INTERVAL } else { self.query_round_interval() }
+    }
+
     /// Binds this member to the bootstrap that `initiator` requested at `asked`. The initiator needs all
-    /// agreements at the same time, so distant members extend theirs. The message states the extension, so
-    /// safety does not depend on any measurement.
+    /// agreements at the same time, so distant members and members of a large cluster extend theirs. The
+    /// message states the extension, so safety does not depend on any measurement.
     fn agree_to_bootstrap(&mut self, initiator: MemberId, asked: Time) {
-        let needed = self.round_trips.to(initiator).timeout_micros(AGREEMENT_TTL, 2) - AGREEMENT_TTL;
+        let needed = self.round_trips.to(initiator).timeout_micros(self.agreement_ttl(), 2) - AGREEMENT_TTL;
         let earlier = self.bootstrap.agreed.as_ref().filter(|agreement| agreement.is_binding(self.now));
         let extension = earlier.map_or(needed, |agreement| agreement.extension.max(needed));
         self.bootstrap.agreed =
@@ -432,9 +452,9 @@ impl Locks {
             others.select_nth_unstable_by_key(QUERIED_PEERS_MAX, |(id, peer)| (Reverse(peer.since), **id));
             others.truncate(QUERIED_PEERS_MAX);
         }
+        let rounds_max = RESPONSE_TIMEOUT / self.query_round_interval();
         let is_awaited = |(id, peer): &(&MemberId, &Peer)| {
-            let has_time = offer.rounds < RESPONSE_TIMEOUT / GROUP_QUERY_INTERVAL
-                || self.now < peer.since + RESPONSE_TIMEOUT;
+            let has_time = offer.rounds < rounds_max || self.now < peer.since + RESPONSE_TIMEOUT;
             has_time && !self.bootstrap.peers_without_group.contains(id)
         };
         others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
@@ -465,13 +485,13 @@ impl Locks {
     /// once all have responded.
     fn tick_offer(&mut self) {
         let Some(offer) = &self.bootstrap.offered else { return };
-        let unanswered = self.peers_yet_to_answer(offer);
+        let (unanswered, interval) = (self.peers_yet_to_answer(offer), self.query_round_interval());
         if unanswered.is_empty() {
             let term = offer.term.clone();
             self.learn_term(term.coordinator, term.group, term, None);
             self.bootstrap.offered = None;
         } else if let Some(offer) =
-            self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + GROUP_QUERY_INTERVAL)
+            self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + interval)
         {
             (offer.queried_at, offer.rounds) = (self.now, offer.rounds + 1);
             self.send_all(unanswered, &Body::Ask { urgent: false, bootstrap_at: None });
@@ -561,7 +581,7 @@ impl Locks {
                 return self.create_group(live);
             }
         }
-        if self.now >= self.bootstrap.queried_at + GROUP_QUERY_INTERVAL || self.bootstrap.queried_at == 0 {
+        if self.now >= self.next_query_at() || self.bootstrap.queried_at == 0 {
             self.bootstrap.queried_at = self.now;
             self.bootstrap.rounds += 1;
             if let Some(delegate) = delegate {
@@ -653,8 +673,8 @@ impl Locks {
         let searches = self.has_lock_demand() && self.lacks_group();
         let pings = self.coordinator.is_some() && self.now < self.bootstrap.ping_until;
         match &self.bootstrap.offered {
-            Some(offer) => offer.queried_at + GROUP_QUERY_INTERVAL,
-            None if searches => self.bootstrap.queried_at + GROUP_QUERY_INTERVAL,
+            Some(offer) => offer.queried_at + self.query_round_interval(),
+            None if searches => self.next_query_at(),
             None if pings => self.bootstrap.pinged_at + EXITED_PING_INTERVAL,
             None => Time::MAX,
         }

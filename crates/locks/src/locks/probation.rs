@@ -167,8 +167,9 @@ impl Locks {
         // Any voter may become the next coordinator, so all voters must know of a competing group.
         let voters = live.iter().filter(|id| term.voters.contains(id) && probation.has_joined(**id));
         let (voters, (_, uncounted)) = (voters.copied().collect(), self.partition_by_responses(probation));
+        let interval = PROBATION_QUERY_INTERVAL.max(self.query_round_interval());
         if let Some(probation) = &mut self.bootstrap.probation {
-            probation.next_query_at = self.now + PROBATION_QUERY_INTERVAL;
+            probation.next_query_at = self.now + interval;
         }
         if let Some(rival) = rival {
             self.send_all(voters, &Body::Term(rival));

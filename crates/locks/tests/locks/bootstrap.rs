@@ -304,3 +304,32 @@ fn stranded_voter_waits_a_grace_period_before_switching_groups() {
         assert_eq!(switched_after, Some(waits), "group {group}");
     }
 }
+
+fn member_of_thousand(id: u64, now: Time) -> Locks {
+    let mut member = Locks::new(MemberId(id), LocksConfig::lan(), Rng::from_number(id));
+    for other in (1..=1_000).filter(|other| *other != id) {
+        member.handle_peer(now, MemberId(other), Presence::Alive);
+    }
+    member.set_joined(Joined { ready: true, at: now, sees_all: true, ..Joined::default() }, 0);
+    member
+}
+
+/// One member's responses stand for those of all peers.
+#[test]
+fn a_thousand_members_bootstrap_in_one_round_although_they_respond_slowly() {
+    let began = 60 * SECOND;
+    let (mut initiator, mut peer) = (member_of_thousand(1, began), member_of_thousand(2, began));
+    initiator.lock(began, 5, 60 * SECOND).unwrap();
+    (1..=100).for_each(|i| initiator.handle_timeout(began + i * 10 * MS));
+    let is_request = |body: &Body| matches!(body, Body::Ask { bootstrap_at: Some(_), .. });
+    let sent = std::iter::from_fn(|| initiator.poll_message());
+    let requests: Vec<_> = sent.filter(|(_, message)| is_request(&message.body)).collect();
+    assert_eq!(requests.len(), 999);
+
+    let now = began + SECOND;
+    peer.handle(now, MemberId(1), requests[0].1.clone());
+    while let Some((_, response)) = peer.poll_message() {
+        (2..=1_000).for_each(|from| initiator.handle(now, MemberId(from), response.clone()));
+    }
+    assert!(initiator.term().is_some());
+}
