@@ -63,7 +63,7 @@ export interface ClaimParts extends Pick<ClaimsHost, 'name' | 'roundTrips' | 'fa
 
 /** Implements `claim` for one cluster and its namespaces. */
 export class Claiming {
-  /** Carries the requests about claims, and the probes of {@link PeerView}. */
+  /** @internal Carries the requests about claims, and the probes of {@link PeerView}. */
   readonly routes: ClaimRoutes
   readonly #parts: ClaimParts
   readonly #inbound: Inbound
