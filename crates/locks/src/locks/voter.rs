@@ -314,7 +314,11 @@ impl Locks {
             self.vote.holders =
                 coordinator.holders(self.id).map(|holders| (coordinator.list_version, holders));
             self.vote.forgot = self.vote.holders.is_none();
-            self.lose_own_locks();
+            // While its session with the previous coordinator lasts, this member is on that list, so the next
+            // coordinator will query it (`L7`).
+            if self.now >= self.client.held_until {
+                self.lose_own_locks();
+            }
             self.switch_coordinator();
         }
     }

@@ -6,6 +6,7 @@ mod bootstrap;
 mod burst;
 mod certainty;
 mod common;
+mod handover;
 mod idle;
 mod late_acks;
 mod network;

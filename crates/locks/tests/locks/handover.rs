@@ -1,0 +1,44 @@
+//! Coordinators that leave one after another (`L16`).
+
+use hearsay_base::MemberId;
+use hearsay_locks::Body;
+use hearsay_locks::types::Presence;
+
+use crate::network::{DELAY, Net, SECOND};
+
+/// The first two members leave in turn, and hand over to the third, which holds a lock. No ack of its first
+/// lease renewal arrives. Returns the third member's request.
+fn hand_over_twice(net: &mut Net) -> u64 {
+    net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    net.run(SECOND);
+    let request = net.members[2].lock(net.now, 2, 60 * SECOND).unwrap();
+    net.run(3 * SECOND);
+    net.delivers = |_, to, body| !(to == 2 && matches!(body, Body::Renewed { .. }));
+    for leaver in 0..2 {
+        net.members[leaver].leave(net.now);
+        net.run(10 * DELAY);
+    }
+    assert_eq!(net.members[2].term().unwrap().coordinator, MemberId(3));
+    assert!(net.members[2].holds(net.now, request));
+    request
+}
+
+#[test]
+fn successor_keeps_its_lock_if_the_other_voters_leave_before_its_first_lease() {
+    let mut net = Net::new();
+    let request = hand_over_twice(&mut net);
+    net.delivers = |_, _, _| false;
+    (1..=2).for_each(|id| net.members[2].handle_peer(net.now, MemberId(id), Presence::Exited));
+    net.run(10 * SECOND);
+    assert_eq!(net.members[2].term().unwrap().voters, [MemberId(3)]);
+    assert!(net.members[2].holds(net.now, request));
+}
+
+#[test]
+fn successor_that_steps_down_loses_its_lock_with_its_old_session_lease() {
+    let mut net = Net::new();
+    let request = hand_over_twice(&mut net);
+    net.delivers = |_, _, _| false;
+    net.run(4 * SECOND);
+    assert!(!net.members[2].holds(net.now, request));
+}
