@@ -166,3 +166,26 @@ fn restarted_seeds_take_no_lock_before_they_have_the_state_of_the_running_member
         assert!(c.world.gossip(first).unwrap().version_of(b"key").is_some(), "seed {seed}");
     }
 }
+
+/// Both new processes challenge the datagrams that the third member still sends to their predecessors. Neither
+/// challenge is a response of a silent seed.
+#[test]
+fn half_of_the_seeds_bootstrap_no_group_when_two_of_them_restart_together() {
+    for seed in 0..12 {
+        let mut c = Cluster::new(seed, 6, Config::lan(), false);
+        (0..3).for_each(|host| c.start(host));
+        c.run_for(SECOND * 3);
+        c.lock(0, 1, SECOND * 60);
+        c.partition(&[1, 0, 0, 0, 0, 0]);
+        c.run_for(SECOND);
+        (1..3).for_each(|host| c.crash(host));
+        (1..3).for_each(|host| c.start(host));
+        c.run_between(1_000, 3_000);
+        c.world.network.heal();
+        c.run_for(SECOND * 15);
+        for (host, gossip) in c.world.members() {
+            assert_eq!(gossip.seed_census().missing().len(), 3, "seed {seed}, host {host}");
+            assert_eq!(gossip.locks_term(), None, "seed {seed}, host {host}");
+        }
+    }
+}
