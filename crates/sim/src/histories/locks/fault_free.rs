@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use hearsay_proto::Config;
 use hearsay_proto::rng::Rng;
+use hearsay_proto::{Config, RoundTrip};
 
 use super::cluster::{Cluster, between};
 use super::history::{RunOptions, small_tables};
@@ -29,6 +29,17 @@ fn soon(c: &Cluster) -> Duration {
     Duration::from_millis(700)
         + 12 * (c.world.network.delay + c.world.network.distance_max())
         + 6 * c.disk_latency()
+}
+
+/// Whether a holder may lose its lock without a fault, which the guarantee allows only beyond the supported
+/// distance. Even there, the coordinator's own locks must outlast a new term if they can: its first lease has
+/// to cover the vote, with two batches on disk, and then one renewal (`L7`).
+fn is_too_far_to_keep_locks(c: &Cluster) -> bool {
+    let round_trip = 2 * c.world.network.distance_max();
+    let locks = &c.world.config.locks;
+    let own_locks_last = Duration::from_micros(locks.lease - locks.margin / 2);
+    RoundTrip::new(round_trip) > RoundTrip::SUPPORTED
+        && 2 * round_trip + 6 * c.disk_latency() > own_locks_last
 }
 
 fn any(c: &mut Cluster) -> usize {
@@ -117,7 +128,7 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) {
         c.run_for(between(rng, 0, 3_000));
     }
     c.run_for(Duration::from_secs(8));
-    if let Some((at, host, _)) = c.lost.get(lost) {
+    if let Some((at, host, _)) = c.lost.get(lost).filter(|_| !is_too_far_to_keep_locks(c)) {
         fail(c, format!("host {host} lost a lock at {at:?}, as {left:?} left"));
     }
     for (host, request) in held {
