@@ -41,7 +41,8 @@ impl Gossip {
         Some(self.observed_addresses.stream_to(address))
     }
 
-    /// Whether another member has witnessed the exit of `id`; `None` if `id` is not a suspect.
+    /// Whether another member has witnessed the exit of `id`; `None` if `id` is neither a suspect nor being
+    /// probed.
     pub fn suspect_has_witness(&self, id: MemberId) -> Option<bool> {
         self.detector.has_other_witness(id, self.roster.my_id())
     }

@@ -382,7 +382,7 @@ async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64], saw_close: b
 }
 
 /// Whether the UDP port of a suspect is closed, although its host limits the rate of ICMP errors. Returns false
-/// as soon as the member is not a suspect.
+/// as soon as the failure detector no longer doubts the member.
 async fn probe_suspect(shared: &Shared, id: MemberId, at: SocketAddr, saw_close: bool) -> io::Result<bool> {
     let socket = connect_udp(at).await?;
     let began = Instant::now();
