@@ -21,6 +21,7 @@ mod eligibility;
 mod locks;
 mod message;
 mod peer;
+mod peer_table;
 mod placement;
 mod requests;
 mod token_history;

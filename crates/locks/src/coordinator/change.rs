@@ -155,12 +155,6 @@ impl Coordinator {
         {
             return None;
         }
-        // While a new group still checks that it has a majority (its probation, `L23`), keep the voters. New
-        // voters would not know that this check is unfinished.
-        let voters = self.wanted_voters(context).filter(|_| !context.is_blocked_by_probation);
-        if survivor.is_none() && voters.is_none() {
-            return None;
-        }
         // Start a change of voters only if no voter would stall it: each must be alive, have exited, or have
         // been silent long enough to be replaced without its consent.
         let hold = with_drift_margin(context.config.hold);
@@ -170,7 +164,13 @@ impl Coordinator {
                     || context.has_exited(*id)
                     || context.now >= progress.ack_received_at + hold
             });
-        if reachable || context.config.lacks(LockRule::AgreedChange) {
+        if !reachable && !context.config.lacks(LockRule::AgreedChange) {
+            return None;
+        }
+        // While a new group still checks that it has a majority (its probation, `L23`), keep the voters. New
+        // voters would not know that this check is unfinished.
+        let voters = if context.is_blocked_by_probation { None } else { self.wanted_voters(context) };
+        if survivor.is_some() || voters.is_some() {
             for progress in self.progress.values_mut() {
                 progress.agrees_to_change = false;
             }

@@ -19,6 +19,7 @@ use hearsay_base::{MemberId, RoundTrips};
 use crate::eligibility::Eligibility;
 use crate::message::Body;
 use crate::peer::Peer;
+use crate::peer_table::PeerTable;
 use crate::token_history::ForeignTokens;
 use crate::types::*;
 use change::VoterChange;
@@ -38,7 +39,7 @@ pub struct Context<'a> {
     pub now: Time,
     pub config: &'a LocksConfig,
     pub term: &'a Term,
-    pub peers: &'a BTreeMap<MemberId, Peer>,
+    pub peers: &'a PeerTable,
     pub round_trips: &'a RoundTrips,
     pub eligibility: &'a Eligibility,
     /// This member has proposed the next term, and the voters have not decided yet.
@@ -100,6 +101,11 @@ pub struct Coordinator {
     request_count: usize,
     /// Members whose last message is not acknowledged yet.
     pub pending_acks: BTreeSet<MemberId>,
+    /// The members in `pending_acks` that [`Coordinator::send_acks`] has not examined yet.
+    new_acks: BTreeSet<MemberId>,
+    /// What held back the other pending acks: whether the lease was valid, whether the holders were unknown,
+    /// and the committed version of the holder list. They are examined again only when this changes.
+    acks_held_by: Option<(bool, bool, u64)>,
     /// Version of the list of members that may hold locks. It increases with each change to the list.
     pub list_version: u64,
     pub locks: BTreeMap<LockKey, Lock>,

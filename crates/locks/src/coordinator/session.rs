@@ -258,19 +258,24 @@ impl Coordinator {
         if let Some(session) = self.sessions.get_mut(&to) {
             session.pending_ack = Some(at);
             self.pending_acks.insert(to);
+            self.new_acks.insert(to);
         }
     }
 
     /// Sends the pending acks (ANSWER) to members. An ack extends a lock holder's session lease, so holders
     /// are acknowledged only while the coordinator's own lease is valid.
     pub(super) fn send_acks(&mut self, context: &mut Context<'_>) {
+        let new_acks = std::mem::take(&mut self.new_acks);
+        let held_by = self.acks_held_by.take();
         if self.pending_acks.is_empty() {
             return;
         }
         let has_lease = self.has_lease(context);
         let committed = self.committed_list_version(context);
         let is_list_unknown = !self.knows_holders();
-        for id in self.pending_acks.clone() {
+        let conditions = Some((has_lease, is_list_unknown, committed));
+        for id in if held_by == conditions { new_acks } else { self.pending_acks.clone() } {
+            context.keys_visited += 1;
             let Some((at, session)) = self.sessions.get(&id).and_then(|s| s.pending_ack.map(|at| (at, s)))
             else {
                 self.pending_acks.remove(&id);
@@ -297,6 +302,7 @@ impl Coordinator {
             self.pending_acks.remove(&id);
             context.send(id, Body::Answer { at, holds, sync: false });
         }
+        self.acks_held_by = conditions.filter(|_| !self.pending_acks.is_empty());
     }
 }
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearsay_base::MemberId;
 
 use super::Locks;
+use super::offer::OfferedTerm;
 use super::probation::Probation;
 use super::terms::TermStart;
 use crate::message::{Body, LockMessage};
@@ -22,9 +23,6 @@ const GROUP_QUERY_INTERVAL: Time = 150 * MS;
 const QUERY_INTERVAL_PER_PEER: Time = MS;
 /// How long a member waits for its seeds to respond before it bootstraps without them.
 const SEED_TIMEOUT: Time = SECOND;
-/// Before a member joins a new group, it asks its peers whether they know another group. It waits this long
-/// for each answer.
-const RESPONSE_TIMEOUT: Time = 5 * SECOND;
 /// Maximum number of exited members whose addresses the coordinator pings at a time, to find processes that
 /// restarted there.
 const EXITED_PINGS_MAX: usize = 8;
@@ -34,7 +32,10 @@ const TERM_PIGGYBACK_INTERVAL: Time = 2 * SECOND;
 /// Number of peers to ask whether a group of voters exists, where asking all would be too costly. A member
 /// that wants to bootstrap a group asks this many first, and only then all members. A non-voter asks this
 /// many before it joins a new group.
-const QUERIED_PEERS_MAX: usize = 8;
+pub const QUERIED_PEERS_MAX: usize = 8;
+/// With more live peers than this, an initiator needs the agreement of one of them, the *arbiter*, before it
+/// asks all. Otherwise members that request their first lock together would each query all others.
+const PEERS_WITHOUT_ARBITER_MAX: usize = 64;
 /// If a lock request has waited this long for a group of voters to be bootstrapped, the delay is reported as
 /// a health problem.
 const BOOTSTRAP_STALL_THRESHOLD: Time = 10 * SECOND;
@@ -105,17 +106,6 @@ impl BootstrapAgreement {
     }
 }
 
-/// The first term of a new group. This member adopts it once its peers have confirmed that they know no other
-/// group.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
-pub struct OfferedTerm {
-    pub term: Term,
-    /// When the peers were last queried.
-    pub queried_at: Time,
-    /// Number of query rounds so far.
-    pub rounds: u64,
-}
-
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Bootstrap {
@@ -124,6 +114,8 @@ pub struct Bootstrap {
     pub unknown_seeds: usize,
     pub queried_at: Time,
     pub rounds: u32,
+    /// Set while this member has asked only this peer to agree to its bootstrap.
+    pub arbiter: Option<MemberId>,
     /// The members that agreed to let this member bootstrap a group, each with the send time of the request
     /// that it answered, plus the extension of its agreement.
     pub agreements: BTreeMap<MemberId, Time>,
@@ -202,6 +194,7 @@ impl Bootstrap {
 
     pub fn clear_attempt(&mut self) {
         self.agreements.clear();
+        self.arbiter = None;
         self.agreed = None;
         self.offered = None;
         self.proposed_at = 0;
@@ -355,6 +348,7 @@ impl Locks {
         let has_priority = self.bootstrap.joined.ready
             && self.has_lock_demand()
             && self.id < from
+            && self.awaited_arbiter().is_none()
             && self.bootstrap_delegate().is_none()
             && !self.awaits_operator();
         // With manual bootstrap, agree only to a bootstrap that an operator started, which `urgent` marks. A
@@ -382,12 +376,11 @@ impl Locks {
 
     /// The interval between two rounds of queries that may go to all live peers.
     pub(super) fn query_round_interval(&self) -> Time {
-        let live = self.peers.values().filter(|peer| peer.presence == Presence::Alive).count();
-        GROUP_QUERY_INTERVAL.max(QUERY_INTERVAL_PER_PEER * live as Time)
+        GROUP_QUERY_INTERVAL.max(QUERY_INTERVAL_PER_PEER * self.peers.live_count() as Time)
     }
 
     /// How long an agreement must last on a LAN, so that it covers as many rounds in a cluster of any size.
-    fn agreement_ttl(&self) -> Time {
+    pub(super) fn agreement_ttl(&self) -> Time {
         AGREEMENT_TTL * self.query_round_interval() / GROUP_QUERY_INTERVAL
     }
 
@@ -417,7 +410,8 @@ impl Locks {
         let asked = std::mem::take(&mut self.bootstrap.proposed_at);
         if asked > 0 {
             self.bootstrap.withdrawn_at = asked;
-            self.send_all(self.live_peers(), &Body::Withdraw { asked });
+            let supporters = self.bootstrap.arbiter.take().map_or_else(|| self.live_peers(), |id| vec![id]);
+            self.send_all(supporters, &Body::Withdraw { asked });
         }
     }
 
@@ -435,66 +429,6 @@ impl Locks {
             self.bootstrap.peers_without_group.insert(from);
             let valid_from = self.bootstrap.agreements.entry(from).or_default();
             *valid_from = (*valid_from).max(asked.min(self.now) + extension);
-        }
-    }
-
-    /// The live peers that have not yet reported whether they know a group other than the offered one. The
-    /// timeout counts query rounds as well as time, because time also passes while this process is paused and
-    /// cannot read responses.
-    fn peers_yet_to_answer(&self, offer: &OfferedTerm) -> Vec<MemberId> {
-        let voters = &offer.term.voters;
-        let is_other =
-            |(id, peer): &(&MemberId, &Peer)| peer.presence == Presence::Alive && !voters.contains(id);
-        let mut others: Vec<_> = self.peers.iter().filter(is_other).collect();
-        if !voters.contains(&self.id) && others.len() > QUERIED_PEERS_MAX {
-            // If every member queried every other, the traffic would be quadratic. Query only the most
-            // recently discovered peers, which the bootstrapping member is most likely to have missed.
-            others.select_nth_unstable_by_key(QUERIED_PEERS_MAX, |(id, peer)| (Reverse(peer.since), **id));
-            others.truncate(QUERIED_PEERS_MAX);
-        }
-        let rounds_max = RESPONSE_TIMEOUT / self.query_round_interval();
-        let is_awaited = |(id, peer): &(&MemberId, &Peer)| {
-            let has_time = offer.rounds < rounds_max || self.now < peer.since + RESPONSE_TIMEOUT;
-            has_time && !self.bootstrap.peers_without_group.contains(id)
-        };
-        others.into_iter().filter(is_awaited).map(|(id, _)| *id).collect()
-    }
-
-    /// Whether to postpone adopting the first term of a new group until this member has queried its peers.
-    /// The peers may know an existing group that the bootstrapping member cannot see.
-    pub(super) fn should_defer_term(&mut self, from: MemberId, term: &Term) -> bool {
-        // If all voters of the reported group have exited, the sender effectively has no group.
-        if self.bootstrap.offered.is_some() && self.is_group_abandoned() && self.all_voters_exited(term) {
-            self.bootstrap.peers_without_group.insert(from);
-            return false;
-        }
-        let has_agreed =
-            self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.to == term.coordinator);
-        let begins = term.number == 1 && (has_agreed || term.voters.contains(&self.id)) && self.lacks_group();
-        if !begins || self.config.lacks(LockRule::Newcomers) {
-            return false;
-        }
-        self.bootstrap.peers_without_group.insert(from);
-        let known = self.bootstrap.offered.take().filter(|offer| offer.term.group == term.group);
-        let offer = known.unwrap_or_else(|| OfferedTerm { term: term.clone(), queried_at: 0, rounds: 0 });
-        self.bootstrap.offered = Some(offer).filter(|offer| !self.peers_yet_to_answer(offer).is_empty());
-        self.bootstrap.offered.is_some()
-    }
-
-    /// Before joining a new group, asks the peers whether they know another one. Adopts the new group's term
-    /// once all have responded.
-    fn tick_offer(&mut self) {
-        let Some(offer) = &self.bootstrap.offered else { return };
-        let (unanswered, interval) = (self.peers_yet_to_answer(offer), self.query_round_interval());
-        if unanswered.is_empty() {
-            let term = offer.term.clone();
-            self.learn_term(term.coordinator, term.group, term, None);
-            self.bootstrap.offered = None;
-        } else if let Some(offer) =
-            self.bootstrap.offered.as_mut().filter(|o| self.now >= o.queried_at + interval)
-        {
-            (offer.queried_at, offer.rounds) = (self.now, offer.rounds + 1);
-            self.send_all(unanswered, &Body::Ask { urgent: false, bootstrap_at: None });
         }
     }
 
@@ -556,7 +490,6 @@ impl Locks {
             self.bootstrap.queried_at = self.now;
             return;
         }
-        let live = self.live_peers();
         let bound = self.bootstrap.agreed.as_ref().is_some_and(|agreement| agreement.is_binding(self.now));
         let first =
             self.bootstrap.preferred_initiator.filter(|(first, until)| *first < self.id && self.now < *until);
@@ -565,8 +498,8 @@ impl Locks {
         // not contacted it yet.
         let joined = &self.bootstrap.joined;
         let is_vacant = joined.joining_members.is_empty() && joined.vacant_at > joined.at;
-        let knows_rest =
-            !live.is_empty() && (joined.sees_all || is_vacant) || self.now >= joined.at + SEED_TIMEOUT;
+        let knows_rest = self.peers.live_count() > 0 && (joined.sees_all || is_vacant)
+            || self.now >= joined.at + SEED_TIMEOUT;
         let delegate = self.bootstrap_delegate();
         let may_bootstrap = delegate.is_none()
             && joined.ready
@@ -574,16 +507,18 @@ impl Locks {
             && knows_rest
             && !bound
             && first.is_none();
-        if may_bootstrap {
-            self.bootstrap.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
-            let agree = |id: &MemberId| self.bootstrap.agreements.contains_key(id);
-            if live.iter().all(agree) && self.is_majority(&live, &self.bootstrap.peers_without_group) {
-                return self.create_group(live);
-            }
+        if may_bootstrap
+            && self.have_all_agreed()
+            && self.has_live_majority(&self.bootstrap.peers_without_group)
+        {
+            return self.create_group();
         }
-        if self.now >= self.next_query_at() || self.bootstrap.queried_at == 0 {
+        let has_arbiter_agreed = self.bootstrap.arbiter.is_some() && self.awaited_arbiter().is_none();
+        let is_due = self.now >= self.next_query_at() || self.bootstrap.queried_at == 0;
+        if is_due || may_bootstrap && has_arbiter_agreed {
             self.bootstrap.queried_at = self.now;
             self.bootstrap.rounds += 1;
+            self.bootstrap.agreements.retain(|_, at| self.now < *at + AGREEMENT_TTL);
             if let Some(delegate) = delegate {
                 self.send(
                     delegate,
@@ -593,40 +528,81 @@ impl Locks {
             if let Some((first, _)) = first {
                 return self.send(first, Body::Ask { urgent: false, bootstrap_at: None });
             }
-            if self.bootstrap.rounds == 1 && live.len() > QUERIED_PEERS_MAX {
-                let asked = (0..QUERIED_PEERS_MAX).filter_map(|_| self.random_live_peer()).collect();
-                return self.send_all(asked, &Body::Ask { urgent: false, bootstrap_at: None });
-            }
-            let bootstrap_at = may_bootstrap.then_some(self.now);
-            self.bootstrap.proposed_at = bootstrap_at.unwrap_or(self.bootstrap.proposed_at);
-            let urgent = bootstrap_at.is_some() && self.now < self.bootstrap.permitted_until;
-            self.send_all(live, &Body::Ask { urgent, bootstrap_at });
+            self.send_query_round(may_bootstrap);
         }
     }
 
-    /// Whether this member and the peers in `here` are a majority of all processes that may be running,
-    /// including unknown processes at seed addresses.
+    fn has_agreed(&self, id: MemberId) -> bool {
+        self.bootstrap.agreements.get(&id).is_some_and(|at| self.now < at + AGREEMENT_TTL)
+    }
+
+    fn have_all_agreed(&self) -> bool {
+        self.bootstrap.agreements.len() >= self.peers.live_count()
+            && self.peers.newest_live().all(|(id, _)| self.has_agreed(id))
+    }
+
+    /// The peer that must agree before this member may ask all. It is the live member with the smallest ID, so
+    /// that all initiators ask the same one.
+    fn awaited_arbiter(&self) -> Option<MemberId> {
+        let has_asked_all = self.bootstrap.proposed_at > 0 && self.bootstrap.arbiter.is_none();
+        if has_asked_all || self.peers.live_count() <= PEERS_WITHOUT_ARBITER_MAX {
+            return None;
+        }
+        let (smallest, _) = self.peers.iter().find(|(_, peer)| peer.presence == Presence::Alive)?;
+        Some(*smallest).filter(|id| *id < self.id && !self.has_agreed(*id))
+    }
+
+    /// Asks peers for their group, and with `may_bootstrap` also for their agreement.
+    fn send_query_round(&mut self, may_bootstrap: bool) {
+        let live = self.peers.live_count();
+        let is_first = self.bootstrap.rounds == 1 && live > QUERIED_PEERS_MAX;
+        if is_first || !may_bootstrap && live > PEERS_WITHOUT_ARBITER_MAX {
+            let asked = self.random_live_peers(QUERIED_PEERS_MAX);
+            return self.send_all(asked, &Body::Ask { urgent: false, bootstrap_at: None });
+        }
+        let arbiter = self.awaited_arbiter();
+        self.bootstrap.arbiter = arbiter;
+        let asked = arbiter.map_or_else(|| self.live_peers(), |id| vec![id]);
+        let bootstrap_at = may_bootstrap.then_some(self.now);
+        self.bootstrap.proposed_at = bootstrap_at.unwrap_or(self.bootstrap.proposed_at);
+        let urgent = may_bootstrap && self.now < self.bootstrap.permitted_until;
+        self.send_all(asked, &Body::Ask { urgent, bootstrap_at });
+    }
+
+    /// Whether this member and the `count` peers in `here` are a majority of all processes that may be
+    /// running, including unknown processes at seed addresses. `here` is read only to break a tie.
     ///
     /// Exactly half is enough if that half includes the smallest member ID, and all other members are dead
     /// and had reported knowing no group (`peers_without_group`). A dead member without that report may have
     /// a group already.
-    pub(super) fn is_majority(&self, here: &[MemberId], peers_without_group: &BTreeSet<MemberId>) -> bool {
-        let known = self.peers.iter().filter(|(_, p)| p.presence != Presence::Exited).map(|(id, _)| *id);
-        let unknown_seeds = self.bootstrap.unknown_seeds;
-        let (all, count) = (known.clone().count() + 1 + unknown_seeds, here.len() + 1);
-        if count * 2 != all {
-            return count * 2 > all;
+    pub(super) fn is_majority(
+        &self,
+        count: usize,
+        here: impl Iterator<Item = MemberId>,
+        peers_without_group: &BTreeSet<MemberId>,
+    ) -> bool {
+        let all = 1 + self.peers.live_count() + self.peers.dead_count() + self.bootstrap.unknown_seeds;
+        let order = (2 * (count + 1)).cmp(&all);
+        if order.is_ne() {
+            return order.is_gt();
         }
+        let (here, known): (BTreeSet<MemberId>, _) = (here.collect(), self.peers.possibly_running());
         let is_groupless = |id| here.contains(&id) || !self.is_alive(id) && peers_without_group.contains(&id);
-        let may_break_tie = unknown_seeds == 0 && known.clone().all(is_groupless);
+        let may_break_tie = self.bootstrap.unknown_seeds == 0 && known.clone().all(is_groupless);
         may_break_tie && known.min().is_none_or(|id| self.id < id || here.contains(&id))
     }
 
-    fn create_group(&mut self, live: Vec<MemberId>) {
-        let voters = self.first_voters(live);
+    /// [`Locks::is_majority`] for the live peers.
+    pub(super) fn has_live_majority(&self, peers_without_group: &BTreeSet<MemberId>) -> bool {
+        let live = self.peers.newest_live().map(|(id, _)| id);
+        self.is_majority(self.peers.live_count(), live, peers_without_group)
+    }
+
+    fn create_group(&mut self) {
+        let voters = self.first_voters(self.live_peers());
         // The previous coordinator's locks may still be held, even by unreachable members. That coordinator
         // may itself have been unreachable and exited only just now, so the wait for its leases starts now.
-        let none_dead = self.peers.values().all(|p| p.presence != Presence::Dead);
+        let none_dead = self.peers.dead_count() == 0;
         let bootstrapped_at = (self.term.is_none() && none_dead).then_some(self.now);
         let base =
             self.term.as_ref().map_or(self.token_from_wall_clock(), |last| self.safe_token_after(last));

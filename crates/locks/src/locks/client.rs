@@ -243,13 +243,15 @@ impl Locks {
 
     /// Interval between retries to a coordinator that does not respond.
     fn retry_interval(&self) -> Time {
-        let long = self.client.unanswered_since.is_some_and(|since| self.now >= since + 2 * SECOND);
-        let interval = if long { SECOND } else { 2 * self.config.retry };
+        let waited = self.client.unanswered_since.map_or(0, |since| self.now.saturating_sub(since));
+        let interval = if waited >= 2 * SECOND { SECOND } else { 2 * self.config.retry };
         // The session lease does not grow with distance, so a holder cannot afford to retry less often.
         if self.client.holds_any_lock() {
             interval
         } else {
-            self.coordinator_round_trip().timeout_micros(interval, 1)
+            // In a large cluster, the retries of all members together could overload the coordinator.
+            let backoff = (waited / 2).min(self.query_round_interval()).min(SECOND);
+            self.coordinator_round_trip().timeout_micros(interval.max(backoff), 1)
         }
     }
 
@@ -332,7 +334,7 @@ impl Locks {
     fn report_silent_coordinator(&mut self, coordinator: MemberId) {
         self.client.silence_reported_at = self.now;
         let mut targets = self.term.as_ref().map_or(Vec::new(), |t| t.voters.clone());
-        targets.extend(self.random_live_peer());
+        targets.extend(self.random_live_peers(1));
         targets.retain(|id| *id != self.id && *id != coordinator);
         targets.truncate(SILENCE_REPORT_RECIPIENTS_MAX);
         self.send_all(targets, &Body::Ask { urgent: true, bootstrap_at: None });

@@ -29,7 +29,7 @@ impl Locks {
         self.lacks_group()
             && self.bootstrap.joined.ready
             && !self.config.is_bootstrap_manual
-            && self.is_majority(peers, &self.bootstrap.peers_without_group)
+            && self.is_majority(peers.len(), peers.iter().copied(), &self.bootstrap.peers_without_group)
     }
 
     /// The peers that are not known to have exited.

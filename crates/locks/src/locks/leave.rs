@@ -62,7 +62,7 @@ impl Locks {
                 _ => self.handover = None,
             }
         }
-        let has_live_peer = self.peers.values().any(|p| p.presence == Presence::Alive);
+        let has_live_peer = self.peers.live_count() > 0;
         let is_coordinator = self.term.as_ref().is_some_and(|t| t.coordinator == self.id) && has_live_peer;
         if self.now >= until || !is_coordinator && self.client.is_done() {
             self.leave_by = None;

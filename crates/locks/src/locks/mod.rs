@@ -9,6 +9,7 @@ mod forced_term;
 mod leave;
 mod merge;
 mod non_voter;
+mod offer;
 mod peers;
 mod probation;
 mod revival;
@@ -16,9 +17,11 @@ mod saved_votes;
 mod state;
 mod succession;
 mod terms;
+#[cfg(test)]
+mod tests;
 mod voter;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use hearsay_base::rng::Rng;
 use hearsay_base::{MemberId, RoundTrip, RoundTrips};
@@ -26,7 +29,7 @@ use hearsay_base::{MemberId, RoundTrip, RoundTrips};
 use crate::coordinator::{Context, Coordinator};
 use crate::eligibility::Eligibility;
 use crate::message::{Body, LockMessage};
-use crate::peer::Peer;
+use crate::peer_table::PeerTable;
 use crate::types::*;
 use bootstrap::Bootstrap;
 pub use bootstrap::Joined;
@@ -56,7 +59,7 @@ pub struct Locks {
     /// an input that runs no timers, such as [`Locks::report_event_loop`], does not postpone them.
     ticked_at: Time,
     wall_ms: u64,
-    peers: BTreeMap<MemberId, Peer>,
+    peers: PeerTable,
     round_trips: RoundTrips,
     eligibility: Eligibility,
     term: Option<Term>,
@@ -91,7 +94,7 @@ impl Locks {
             now: 0,
             ticked_at: 0,
             wall_ms: 0,
-            peers: BTreeMap::new(),
+            peers: PeerTable::default(),
             round_trips: RoundTrips::default(),
             eligibility: Eligibility::default(),
             term: None,
@@ -196,8 +199,8 @@ impl Locks {
         self.events.pop_front()
     }
 
-    /// Number of times that this member, as coordinator, has examined a lock for a grant or a resend. Tests
-    /// use it as a measure of work.
+    /// Number of times that this member, as coordinator, has examined a lock or a session for a grant, a resend
+    /// or an ack. Tests use it as a measure of work.
     pub fn keys_visited(&self) -> u64 {
         self.keys_visited
     }
@@ -352,7 +355,7 @@ impl Locks {
     /// Runs `work` on the coordinator state and sends the resulting messages. Does nothing unless this member
     /// is the coordinator.
     fn with_coordinator(&mut self, work: impl FnOnce(&mut Coordinator, &mut Context<'_>)) {
-        let is_blocked_by_probation = self.is_blocked_by_probation();
+        let is_blocked_by_probation = self.coordinator.is_some() && self.is_blocked_by_probation();
         let (Some(coordinator), Some(term)) = (&mut self.coordinator, &self.term) else { return };
         let mut context = Context {
             me: self.id,

@@ -81,6 +81,7 @@ impl Locks {
         let counts_as_exited = presence == Presence::Exited;
         let is_excludable = counts_as_exited && self.is_certain_of_voters();
         self.peers.insert(id, Peer { is_excludable, ..Peer::new(presence, self.now) });
+        self.recount_probation();
         if presence == Presence::Alive {
             // The peer may have joined a group while it was unreachable.
             self.bootstrap.peers_without_group.remove(&id);
@@ -118,14 +119,15 @@ impl Locks {
             && !self.vote.invited_voters.contains(&id)
         {
             self.peers.remove(&id);
+            self.recount_probation();
         }
     }
 
     /// Marks members that have been dead for `presume_dead_after` as exited (`L14`).
     pub(super) fn presume_dead_exited(&mut self) {
         let Some(after) = self.config.presume_dead_after else { return };
-        let over = |p: &Peer| p.presence == Presence::Dead && self.now >= p.since + after;
-        let exited: Vec<MemberId> = self.peers.iter().filter(|(_, p)| over(p)).map(|(id, _)| *id).collect();
+        let is_over = |id: &MemberId| self.peers.get(id).is_some_and(|p| self.now >= p.since + after);
+        let exited: Vec<MemberId> = self.peers.dead().filter(is_over).collect();
         for id in exited {
             self.handle_peer(self.now, id, Presence::Exited);
             self.remove_by_operator(self.now, id);
@@ -134,13 +136,13 @@ impl Locks {
 
     pub(super) fn presumed_exit_deadline(&self) -> Time {
         let Some(after) = self.config.presume_dead_after else { return Time::MAX };
-        let dead = self.peers.values().filter(|p| p.presence == Presence::Dead);
+        let dead = self.peers.dead().filter_map(|id| self.peers.get(&id));
         dead.map(|p| p.since.saturating_add(after)).min().unwrap_or(Time::MAX)
     }
 
     fn evict_oldest_exited_peer(&mut self) {
-        let exited = self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited);
-        if exited.clone().count() > EXITED_PEERS_MAX.min(self.config.tables) {
+        if self.peers.exited_count() > EXITED_PEERS_MAX.min(self.config.tables) {
+            let exited = self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited);
             let voters = self.term.as_ref().map_or(&[][..], |t| &t.voters);
             let oldest = exited.filter(|(id, _)| !voters.contains(id)).min_by_key(|(_, p)| p.since);
             if let Some(id) = oldest.map(|(id, _)| *id) {
@@ -163,9 +165,10 @@ impl Locks {
         self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive).map(|(id, _)| *id).collect()
     }
 
-    pub(super) fn random_live_peer(&mut self) -> Option<MemberId> {
+    /// Draws `count` live peers, each independently of the others.
+    pub(super) fn random_live_peers(&mut self, count: usize) -> Vec<MemberId> {
         let live = self.live_peers();
-        live.get(self.rng.below(live.len())).copied()
+        (0..count).filter_map(|_| live.get(self.rng.below(live.len())).copied()).collect()
     }
 
     /// Presumes that member `id` has exited, without direct evidence. Called when another process responded
@@ -197,12 +200,14 @@ impl Locks {
         self.begin_input(now);
         if self.counts_as_exited(id) {
             self.peers.insert(id, Peer::new(Presence::Dead, self.now));
+            self.recount_probation();
         }
     }
 
     /// The members that have exited or are presumed to have exited.
     pub fn exited(&self) -> impl Iterator<Item = MemberId> + '_ {
-        self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited).map(|(id, _)| *id)
+        let exited = self.peers.iter().filter(|(_, p)| p.presence == Presence::Exited);
+        exited.take(self.peers.exited_count()).map(|(id, _)| *id)
     }
 
     /// Whether there is evidence that member `id` has exited. Only then do its leases expire early.

@@ -7,7 +7,6 @@ use hearsay_base::MemberId;
 
 use super::Locks;
 use crate::message::{Body, LockMessage};
-use crate::peer::Peer;
 use crate::types::*;
 
 /// Interval at which the coordinator of a new group queries the members that do not count towards its
@@ -31,6 +30,7 @@ pub struct Probation {
     /// The members that have joined this group, each with the number of its responses and the time of the
     /// last one.
     pub responses: BTreeMap<MemberId, (u32, Time)>,
+    tally: Tally,
     /// Members that had reported having no group when this group was bootstrapped.
     pub peers_without_group: BTreeSet<MemberId>,
     /// The newest known term of another group, and when this member first received it.
@@ -39,10 +39,26 @@ pub struct Probation {
     pub next_query_at: Time,
 }
 
+/// The totals of a probation. They are needed after every message, which is too often to count all peers.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+#[cfg_attr(feature = "explore", derive(Hash))]
+struct Tally {
+    /// Live peers that have joined the group.
+    joined: usize,
+    /// Live peers that have responded [`RESPONSES_NEEDED`] times.
+    confirmed: usize,
+    /// Peers that may be running, and have neither joined the group nor reported having none.
+    unknown: usize,
+}
+
 impl Probation {
     /// Whether member `id` has sent a message in a term of this group.
     pub fn has_joined(&self, id: MemberId) -> bool {
         self.responses.contains_key(&id)
+    }
+
+    fn has_responded(&self, id: MemberId, times: u32) -> bool {
+        self.responses.get(&id).is_some_and(|(count, _)| *count >= times)
     }
 }
 
@@ -55,6 +71,7 @@ impl Locks {
         let is_first = self.term.as_ref().is_some_and(|term| term.number == 1);
         if is_first && self.is_voter() && !self.config.lacks(LockRule::Probation) {
             self.bootstrap.probation = Some(Probation { peers_without_group, ..Probation::default() });
+            self.recount_probation();
         } else if is_other_group || knows_holders || !self.is_voter() {
             self.bootstrap.probation = None;
         }
@@ -65,11 +82,17 @@ impl Locks {
     pub(super) fn record_probation_response(&mut self, from: MemberId, group: u64) {
         if let Some(probation) = &mut self.bootstrap.probation
             && self.term.as_ref().is_some_and(|term| term.group == group)
-            && self.peers.contains_key(&from)
+            && let Some(peer) = self.peers.get(&from)
         {
+            let (is_new, is_alive) = (!probation.has_joined(from), peer.presence == Presence::Alive);
+            let was_unknown =
+                is_new && peer.presence != Presence::Exited && !probation.peers_without_group.contains(&from);
+            probation.tally.unknown -= usize::from(was_unknown);
+            probation.tally.joined += usize::from(is_new && is_alive);
             let (count, at) = probation.responses.entry(from).or_insert((1, self.now));
             if self.now >= *at + RESPONSE_INTERVAL_MIN {
                 (*count, *at) = (count.saturating_add(1), self.now);
+                probation.tally.confirmed += usize::from(*count == RESPONSES_NEEDED && is_alive);
             }
         }
     }
@@ -115,34 +138,49 @@ impl Locks {
     /// joined it or a competing group may still grant locks.
     pub(super) fn is_blocked_by_probation(&self) -> bool {
         let Some(probation) = &self.bootstrap.probation else { return false };
-        let (counted, _) = self.partition_by_responses(probation);
-        self.active_rival_term().is_some() || !self.is_majority(&counted, &probation.peers_without_group)
+        debug_assert!(self.peers.live_count() > 64 || probation.tally == self.count_responses(probation));
+        let needed = self.responses_needed(probation);
+        let Tally { joined, confirmed, .. } = probation.tally;
+        let counted =
+            self.peers.newest_live().map(|(id, _)| id).filter(|id| probation.has_responded(*id, needed));
+        let count = if needed == RESPONSES_NEEDED { confirmed } else { joined };
+        self.active_rival_term().is_some()
+            || !self.is_majority(count, counted, &probation.peers_without_group)
     }
 
-    /// Splits the live peers into those that count towards a new group's majority and those that do not yet.
-    /// If another group could exist, a peer counts only after enough responses to show that it had time to
-    /// find that group.
-    fn partition_by_responses(&self, probation: &Probation) -> (Vec<MemberId>, Vec<MemberId>) {
-        let has_none = |(id, peer): (&MemberId, &Peer)| {
-            peer.presence == Presence::Exited
-                || probation.has_joined(*id)
-                || probation.peers_without_group.contains(id)
-        };
+    fn count_responses(&self, probation: &Probation) -> Tally {
+        let responded =
+            |times| self.peers.newest_live().filter(|(id, _)| probation.has_responded(*id, times)).count();
+        let may_have_group =
+            |id: &MemberId| !probation.peers_without_group.contains(id) && !probation.has_joined(*id);
+        Tally {
+            joined: responded(1),
+            confirmed: responded(RESPONSES_NEEDED),
+            unknown: self.peers.possibly_running().filter(may_have_group).count(),
+        }
+    }
+
+    /// Must be called when a peer that may be running is added, removed or changes its liveness.
+    pub(super) fn recount_probation(&mut self) {
+        if let Some(probation) = self.bootstrap.probation.take() {
+            self.bootstrap.probation =
+                Some(Probation { tally: self.count_responses(&probation), ..probation });
+        }
+    }
+
+    /// After how many responses a peer counts towards a new group's majority. If another group could exist,
+    /// they must show that the peer had time to find that group.
+    fn responses_needed(&self, probation: &Probation) -> u32 {
         // A seed whose name does not resolve cannot be contacted, so waiting would not reveal a group there.
         let sees_all = self.bootstrap.unknown_seeds == 0 || self.bootstrap.joined.sees_all;
-        let is_sure = sees_all && self.peers.iter().all(has_none);
-        let needed = if is_sure || self.config.lacks(LockRule::Newcomers) { 1 } else { RESPONSES_NEEDED };
-        let counts = |id: &MemberId| probation.responses.get(id).is_some_and(|(count, _)| *count >= needed);
-        self.live_peers().into_iter().partition(counts)
+        let is_sure = sees_all && probation.tally.unknown == 0;
+        if is_sure || self.config.lacks(LockRule::Newcomers) { 1 } else { RESPONSES_NEEDED }
     }
 
     /// Whether this member's group is new, and cannot start granting locks because the live members are not a
     /// majority.
     pub(super) fn lacks_majority(&self) -> bool {
-        self.bootstrap
-            .probation
-            .as_ref()
-            .is_some_and(|p| !self.is_majority(&self.live_peers(), &p.peers_without_group))
+        self.bootstrap.probation.as_ref().is_some_and(|p| !self.has_live_majority(&p.peers_without_group))
     }
 
     /// Whether [`Locks::set_joined`] needs an accurate count of the seeds at which an unknown process may be
@@ -159,14 +197,16 @@ impl Locks {
         if coordinator.recovery.is_none() {
             self.bootstrap.probation = None;
         }
-        if self.now < self.probation_deadline() {
+        let is_due = self.bootstrap.probation.as_ref().is_some_and(|p| self.now >= p.next_query_at);
+        if !is_due || !self.is_blocked_by_probation() {
             return;
         }
         let (term, rival, live) = (term.clone(), self.active_rival_term().cloned(), self.live_peers());
         let Some(probation) = &self.bootstrap.probation else { return };
         // Any voter may become the next coordinator, so all voters must know of a competing group.
         let voters = live.iter().filter(|id| term.voters.contains(id) && probation.has_joined(**id));
-        let (voters, (_, uncounted)) = (voters.copied().collect(), self.partition_by_responses(probation));
+        let (voters, needed) = (voters.copied().collect(), self.responses_needed(probation));
+        let uncounted: Vec<_> = live.into_iter().filter(|id| !probation.has_responded(*id, needed)).collect();
         let interval = PROBATION_QUERY_INTERVAL.max(self.query_round_interval());
         if let Some(probation) = &mut self.bootstrap.probation {
             probation.next_query_at = self.now + interval;

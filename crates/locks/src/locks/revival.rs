@@ -81,7 +81,7 @@ impl Locks {
             unknown.clear();
         }
         let presumed = Peer { presumed: true, ..Peer::new(Presence::Exited, self.now) };
-        self.peers.extend(unknown.into_iter().map(|id| (id, presumed)));
+        unknown.into_iter().for_each(|id| self.peers.insert(id, presumed));
         for id in term.voters.iter().chain(&heirs) {
             if let Some(peer) = self.peers.get_mut(id) {
                 peer.is_excludable = peer.presence == Presence::Exited;
@@ -97,7 +97,7 @@ impl Locks {
     }
 
     fn has_dead_peer(&self) -> bool {
-        self.peers.values().any(|peer| peer.presence == Presence::Dead)
+        self.peers.dead_count() > 0
     }
 
     /// Asks the live members whether they know a later term. An operator's removal proves that a voter has

@@ -38,11 +38,20 @@ pub struct VoterState {
 }
 
 impl Locks {
+    fn reported_term(&self) -> Option<&Term> {
+        self.active_rival_term().or(self.term.as_ref().filter(|_| !self.lacks_majority()))
+    }
+
+    /// [`LocksState::can_decide`], without the cost of listing the dead members. False if there is no state.
+    pub fn can_decide(&self) -> bool {
+        self.reported_term().is_some_and(|term| term.is_quorum(&Default::default(), |id| self.is_alive(id)))
+    }
+
     /// Returns the coordinator and the voters with their liveness. `None` if this member has no group, or its
     /// group is new and lacks a majority. While a competing group keeps this member's new group from granting
     /// locks, returns the competing group's state (`L23`).
     pub fn state(&self) -> Option<LocksState> {
-        let term = self.active_rival_term().or(self.term.as_ref().filter(|_| !self.lacks_majority()))?;
+        let term = self.reported_term()?;
         let voter = |&id: &MemberId| {
             let peer = self.peers.get(&id).filter(|_| id != self.id);
             let unknown = if id == self.id { Presence::Alive } else { Presence::Dead };
@@ -50,9 +59,8 @@ impl Locks {
             VoterState { id, presence: peer.map_or(unknown, |p| p.presence), since }
         };
         let voters = term.voters.iter().map(voter).collect();
-        let can_decide = term.is_quorum(&Default::default(), |id| self.is_alive(id));
-        let dead =
-            self.peers.iter().filter(|(_, p)| p.presence == Presence::Dead).map(|(id, _)| *id).collect();
+        let can_decide = self.can_decide();
+        let dead = self.peers.dead().collect();
         Some(LocksState { group: term.group, coordinator: term.coordinator, voters, can_decide, dead })
     }
 }

@@ -41,6 +41,9 @@ impl Locks {
         }
         let mut next = None;
         let mut should_step_down = false;
+        // The voters of a new group first query all members, which takes longer in a large cluster.
+        let is_new = self.bootstrap.probation.is_some();
+        let timeout = STEP_DOWN_TIMEOUT.max(if is_new { self.agreement_ttl() } else { 0 });
         self.with_coordinator(|coordinator, context| {
             coordinator.tick_merge(context);
             coordinator.tick(context);
@@ -51,7 +54,7 @@ impl Locks {
             }
             should_step_down = coordinator
                 .no_lease_since
-                .is_some_and(|since| context.now >= since + context.voter_timeout(STEP_DOWN_TIMEOUT, 2));
+                .is_some_and(|since| context.now >= since + context.voter_timeout(timeout, 2));
         });
         if should_step_down || self.can_revive() {
             self.step_down();

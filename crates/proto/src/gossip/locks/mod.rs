@@ -317,7 +317,7 @@ impl Gossip {
 
     /// Why this member has no quorum, and what an operator can do. `None` if it has one.
     pub(super) fn describe_missing_quorum(&self) -> Option<String> {
-        if self.locks_state().is_some_and(|state| state.can_decide) {
+        if self.locking.locks.can_decide() {
             return None;
         }
         let missing = self.describe_missing_voters()?;
@@ -434,7 +434,10 @@ impl Gossip {
             {
                 return true;
             }
-            if matches!(message.body, Body::Sync { .. } | Body::Renew { .. } | Body::Nothing { .. }) {
+            if matches!(
+                message.body,
+                Body::Sync { .. } | Body::Renew { .. } | Body::Nothing { agrees: Some(_) }
+            ) {
                 self.detector.measure_if_unknown(now.mono, to, &self.roster);
             }
             let message = Message::Locks(Box::new(message));

@@ -1,0 +1,113 @@
+//! The cost of a large cluster's first locks.
+
+use super::*;
+use crate::peer::Peer;
+use crate::peer_table::ROWS_READ;
+
+const MEMBERS: u64 = 400;
+const START: Time = 60 * SECOND;
+
+struct Run {
+    members: Vec<Locks>,
+    now: Time,
+    messages: u64,
+    /// Rows of the peer tables that were read.
+    rows: u64,
+}
+
+/// A member of a cluster in which the last `dead` members are dead. All see the same random join order.
+fn member(id: u64, dead: u64) -> Locks {
+    let mut member = Locks::new(MemberId(id), LocksConfig::lan(), Rng::from_number(id));
+    let mut rng = Rng::from_number(0);
+    for other in 0..MEMBERS + dead {
+        let presence = if other < MEMBERS { Presence::Alive } else { Presence::Dead };
+        let peer = Peer::new(presence, rng.below(START as usize / 2) as Time);
+        if other != id {
+            member.peers.insert(MemberId(other), peer);
+        }
+    }
+    member.set_joined(Joined { ready: true, at: START, sees_all: true, ..Joined::default() }, 0);
+    member
+}
+
+/// Runs until `requesters` members have each acquired a lock of their own. Each message takes `delay`.
+fn first_locks(requesters: usize, dead: u64, delay: Time) -> Run {
+    let mut members: Vec<Locks> = (0..MEMBERS).map(|id| member(id, dead)).collect();
+    ROWS_READ.set(0);
+    for (key, member) in (0..).zip(members.iter_mut().rev().take(requesters)) {
+        member.lock(START, key, 30 * SECOND);
+    }
+    let mut in_flight: Vec<(MemberId, MemberId, LockMessage)> = Vec::new();
+    let (mut now, mut messages, mut granted) = (START, 0, 0);
+    while granted < requesters {
+        now += delay;
+        for (from, to, message) in in_flight.drain(..).filter(|(_, to, _)| to.0 < MEMBERS) {
+            members[to.0 as usize].handle(now, from, message);
+            messages += 1;
+        }
+        for member in &mut members {
+            if member.deadline() <= now {
+                member.handle_timeout(now);
+            }
+            while let Some((to, message)) = member.poll_message() {
+                in_flight.push((member.id, to, message));
+            }
+            while let Some(event) = member.poll_event() {
+                assert!(!matches!(event, LockEvent::Refused { .. }), "{event:?}");
+                granted += usize::from(matches!(event, LockEvent::Granted { .. }));
+            }
+        }
+    }
+    Run { members, now, messages, rows: ROWS_READ.get() }
+}
+
+#[test]
+fn a_message_about_the_first_lock_does_not_make_its_receiver_read_all_peers() {
+    for (requesters, dead) in [(1, 0), (MEMBERS as usize / 4, 1)] {
+        let Run { messages, rows, .. } = first_locks(requesters, dead, 10 * MS);
+        assert!(rows < messages * MEMBERS / 16, "{rows} rows for {messages} messages, with {dead} dead");
+    }
+}
+
+#[test]
+fn slow_members_that_request_the_first_lock_together_do_not_all_query_all() {
+    for (requesters, delay) in [(MEMBERS, 10 * MS), (MEMBERS / 2, 300 * MS)] {
+        let Run { messages, .. } = first_locks(requesters as usize, 0, delay);
+        assert!(messages < MEMBERS * MEMBERS / 3, "{messages} messages for {requesters} locks");
+    }
+}
+
+#[test]
+fn slow_a_heartbeat_does_not_make_a_coordinator_without_a_lease_examine_all_pending_acks() {
+    let Run { mut members, now, .. } = first_locks(MEMBERS as usize, 0, 10 * MS);
+    let mut coordinator = members.remove(members.iter().position(Locks::is_granting).unwrap());
+    let (now, before) = (now + coordinator.config.lease, coordinator.keys_visited());
+    for member in &mut members {
+        member.handle_timeout(now);
+        while let Some((_, message)) = member.poll_message() {
+            coordinator.handle(now, member.id, message);
+        }
+    }
+    let visits = coordinator.keys_visited() - before;
+    assert!((MEMBERS - 1..5 * MEMBERS).contains(&visits), "{visits} visits");
+}
+
+#[test]
+fn slow_the_first_coordinator_waits_for_voters_that_query_all_members_slowly() {
+    let Run { members, .. } = first_locks(1, 0, 250 * MS);
+    assert_eq!(members.iter().filter_map(|member| Some(member.term()?.number)).max(), Some(1));
+}
+
+#[test]
+fn a_waiting_member_retries_less_often_in_a_large_cluster() {
+    let (mut member, coordinator) = (member(0, 0), MemberId(1));
+    let term =
+        Term { group: 7, number: 2, coordinator, voters: vec![coordinator], base: 1, merged_into: None };
+    member.handle(START, coordinator, LockMessage { group: 7, term: 2, body: Body::Term(term) });
+    member.lock(START, 5, 30 * SECOND);
+    (1..200).for_each(|step| member.handle_timeout(START + step * 10 * MS));
+    let sent = std::iter::from_fn(|| member.poll_message());
+    let requests =
+        sent.filter(|(_, message)| matches!(message.body, Body::Sync { .. } | Body::Lock { .. })).count();
+    assert!((4..=7).contains(&requests), "{requests} requests in 2 s");
+}
