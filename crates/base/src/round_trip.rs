@@ -1,7 +1,6 @@
 //! Round-trip times, from which the protocols derive their retry intervals and response timeouts
 //! (`docs/protocol/timers.md`).
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::MemberId;
@@ -59,8 +58,9 @@ impl RoundTrip {
 /// The round trips to the live peers. The table is empty while no peer is far.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct RoundTrips {
-    measured: BTreeMap<MemberId, RoundTrip>,
-    far: BTreeSet<(RoundTrip, MemberId)>,
+    // Both are sorted. The table is copied after membership events, which would be slow with trees.
+    measured: Vec<(MemberId, RoundTrip)>,
+    far: Vec<(RoundTrip, MemberId)>,
 }
 
 impl RoundTrips {
@@ -70,7 +70,8 @@ impl RoundTrips {
     }
 
     pub fn measured(&self, id: MemberId) -> Option<RoundTrip> {
-        self.measured.get(&id).copied()
+        let at = self.measured.binary_search_by_key(&id, |(id, _)| *id).ok()?;
+        self.measured.get(at).map(|(_, round_trip)| *round_trip)
     }
 
     /// The longest round trip to any peer.
@@ -86,18 +87,25 @@ impl RoundTrips {
     /// Records or removes the round trip to `id`. Returns whether the table has changed.
     pub fn set(&mut self, id: MemberId, round_trip: Option<RoundTrip>) -> bool {
         let far = round_trip.filter(|round_trip| round_trip.is_far());
-        if self.measured(id) == round_trip || self.far.is_empty() && far.is_none() {
+        let before = self.measured(id);
+        if before == round_trip || self.far.is_empty() && far.is_none() {
             return false;
         }
-        if let Some(before) = self.measured.remove(&id) {
-            self.far.remove(&(before, id));
-        }
-        self.measured.extend(round_trip.map(|round_trip| (id, round_trip)));
-        self.far.extend(far.map(|round_trip| (round_trip, id)));
+        replace_sorted(&mut self.measured, [before, round_trip].map(|time| Some((id, time?))));
+        replace_sorted(&mut self.far, [before, far].map(|time| Some((time?, id))));
         if self.far.is_empty() {
             *self = RoundTrips::default();
         }
         true
+    }
+}
+
+fn replace_sorted<T: Ord>(list: &mut Vec<T>, [old, new]: [Option<T>; 2]) {
+    if let Some(at) = old.and_then(|old| list.binary_search(&old).ok()) {
+        list.remove(at);
+    }
+    if let Some(new) = new {
+        list.insert(list.partition_point(|item| *item < new), new);
     }
 }
 

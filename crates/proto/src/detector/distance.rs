@@ -68,11 +68,41 @@ pub(super) struct Distances {
     round_trips: RoundTrips,
     running: Timed<MemberId, Measurement>,
     survey: Option<Survey>,
+    shortage: CpuShortage,
+}
+
+/// A member that waits for a CPU measures its own delay, and more pings would add to it. It therefore starts
+/// only as many measurements as the first period of a survey does.
+#[derive(Debug, Default)]
+struct CpuShortage {
+    until: Mono,
+    period_ends_at: Mono,
+    /// How many more measurements may start in this period.
+    allowance: usize,
+}
+
+impl CpuShortage {
+    fn take_allowance(&mut self, now: Mono) -> bool {
+        let is_allowed = now >= self.until || self.allowance > 0;
+        self.allowance = self.allowance.saturating_sub(1);
+        is_allowed
+    }
 }
 
 impl Distances {
     pub(super) fn deadline(&self) -> Mono {
         self.running.deadline().min(self.survey.as_ref().map_or(Mono::FAR, |survey| survey.period_ends_at))
+    }
+
+    /// Records how late a heartbeat was sent, which shows whether this member is short of CPU.
+    pub(super) fn record_timer_delay(&mut self, now: Mono, delay: Duration, live_count: usize) {
+        let shortage = &mut self.shortage;
+        if delay >= RoundTrip::FAR_MIN / 2 {
+            shortage.until = now + SURVEY_PERIOD;
+        }
+        if now >= shortage.period_ends_at {
+            (shortage.period_ends_at, shortage.allowance) = (now + SURVEY_PERIOD, survey_size(0, live_count));
+        }
     }
 
     fn is_unmeasured(&self, id: MemberId) -> bool {
@@ -125,6 +155,8 @@ impl Detector {
                 self.finish_measurement(now, from, sample.min(first));
             }
             Some(_) => {}
+            None if !self.distances.running.contains(&from)
+                && !self.distances.shortage.take_allowance(now) => {}
             None => {
                 let measurement = Measurement { pings: 0, unconfirmed: Some((sample, now)) };
                 self.distances.running.insert(from, now, measurement);
@@ -139,7 +171,9 @@ impl Detector {
         // An estimate that was far too high came from an overload, which has probably affected others too.
         if round_trip.duration() < before.duration() / 2 {
             let farthest = self.round_trips().far_peers().next();
-            farthest.into_iter().for_each(|(_, next)| self.distances.measure(now, next));
+            if let Some((_, next)) = farthest.filter(|_| self.distances.shortage.take_allowance(now)) {
+                self.distances.measure(now, next);
+            }
             self.distances.survey.iter_mut().for_each(|survey| survey.size = 0);
         }
         let is_news = if round_trip.is_far() { was_pinged } else { before.is_far() };
@@ -172,7 +206,9 @@ impl Detector {
 
     /// Measures `id` without waiting for its turn in the survey, because a timer depends on the result.
     pub fn measure_if_unknown(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        if self.distances.survey.is_some() && self.distances.is_unmeasured(id) && roster.is_alive(id) {
+        let is_needed =
+            self.distances.survey.is_some() && self.distances.is_unmeasured(id) && roster.is_alive(id);
+        if is_needed && self.distances.shortage.take_allowance(now) {
             self.distances.measure(now, id);
         }
     }
@@ -231,7 +267,8 @@ impl Detector {
         let Some((round_trip, farthest)) = self.round_trips().far_peers().next() else { return };
         let in_range_at = if is_out_of_range(round_trip) { last.in_range_at } else { now };
         let distances = &mut self.distances;
-        let size = survey_size(last.size, roster.live_count());
+        let last_size = if now < distances.shortage.until { 0 } else { last.size };
+        let size = survey_size(last_size, roster.live_count());
         let peers = roster.pick(rng, size, |id| roster.is_alive(id) && distances.is_unmeasured(id));
         let allowance = size - peers.len();
         let stale = Some(farthest).filter(|id| !last.fresh.contains(id));

@@ -535,7 +535,7 @@ impl Detector {
     /// Sends due BEATs (`D2`), and probes members whose heartbeats are overdue (`D4`).
     pub(super) fn run_edges(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         self.replace_relayed_partner(now, roster, rng);
-        self.send_due_beats(now, rng);
+        self.send_due_beats(now, roster, rng);
         let mut silent: Vec<MemberId> = Vec::new();
         for edge in &mut self.edges.list {
             if edge.first_ack_deadline.is_some_and(|at| at <= now) {
@@ -551,7 +551,7 @@ impl Detector {
         }
     }
 
-    fn send_due_beats(&mut self, now: Mono, rng: &mut Rng) {
+    fn send_due_beats(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if now < self.edges.next_beat {
             return;
         }
@@ -564,7 +564,9 @@ impl Detector {
             return;
         }
         // If this process was paused, the next heartbeat interval of every partner will be irregular.
-        let late = now - edges.next_beat > h / 8;
+        let delay = now - edges.next_beat;
+        self.distances.record_timer_delay(now, delay, roster.live_count());
+        let late = delay > h / 8;
         if late {
             edges.skip_next_samples();
         }
