@@ -292,6 +292,10 @@ impl Driver {
             tokio::task::yield_now().await;
             return WakeReason::default();
         }
+        // A backlog of datagrams must not keep the other members on this thread from answering probes.
+        if self.reading_since.is_some() {
+            tokio::task::yield_now().await;
+        }
         let due = self.delayed.peek().map(|Reverse(delayed)| delayed.due);
         let pause = self.socket_errors.paused_until(Instant::now());
         let send_again_at = (!self.send_queue.is_empty()).then(|| Instant::now() + SEND_RETRY_DELAY);
