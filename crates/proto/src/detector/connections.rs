@@ -107,11 +107,11 @@ impl Detector {
             connections.chosen = if all {
                 eligible.filter(|id| edges::initiates_edge(me, *id)).collect()
             } else {
-                pick_by_rendezvous_hash(
-                    me,
-                    eligible,
-                    (roster.live_count() as f64).ln().ceil() as usize + SPARE_CONNECTIONS,
-                )
+                // Reading all profiles is slow, and usually every member is eligible.
+                let count = (roster.live_count() as f64).ln().ceil() as usize + SPARE_CONNECTIONS;
+                let picks = pick_by_rendezvous_hash(me, roster.live_ids().filter(|id| *id != me), count);
+                let are_eligible = picks.iter().all(|id| has_liveness_connections(roster, *id));
+                if are_eligible { picks } else { pick_by_rendezvous_hash(me, eligible, count) }
             };
         }
         let mut partners = connections.chosen.clone();

@@ -8,7 +8,7 @@
 
 mod seeds;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -170,6 +170,8 @@ pub struct ExitDetector {
     /// The longest time for which a lock lease can outlast its last renewal.
     lease_max: Time,
     instances: BTreeMap<MemberId, Instance>,
+    /// The keys of `instances`, by address. Each join looks up its address.
+    by_address: BTreeSet<(SocketAddr, MemberId)>,
     pings: BTreeMap<MemberId, AddressPing>,
     /// Processes that have lost their address to another process, each with the time at which its lock leases
     /// will all have expired.
@@ -187,6 +189,7 @@ impl ExitDetector {
         ExitDetector {
             lease_max: with_drift_margin(config.locks.session),
             instances: BTreeMap::new(),
+            by_address: BTreeSet::new(),
             pings: BTreeMap::new(),
             expiring: BTreeMap::new(),
             checks: Recent::new(DOUBTED_EXITS_MAX, CHECK_TIMEOUT),
@@ -231,13 +234,20 @@ impl ExitDetector {
 
     pub fn forget(&mut self, id: MemberId) {
         self.clear_contest(id);
-        self.instances.remove(&id);
+        if let Some(instance) = self.instances.remove(&id) {
+            self.by_address.remove(&(instance.address, id));
+        }
+    }
+
+    fn instances_at(&self, address: SocketAddr) -> impl Iterator<Item = (MemberId, &Instance)> {
+        let ids = self.by_address.range((address, MemberId(0))..=(address, MemberId(u64::MAX)));
+        ids.filter_map(|(_, id)| Some((*id, self.instances.get(id)?)))
     }
 
     /// Whether another live member advertises the same address as the member `id`.
     fn has_live_member_at_same_address(&self, id: MemberId) -> bool {
         let Some(address) = self.address_of(id) else { return false };
-        self.instances.iter().any(|(other, i)| *other != id && i.is_live && i.address == address)
+        self.instances_at(address).any(|(other, instance)| other != id && instance.is_live)
     }
 
     /// Decides whether the process of the member `id` is running, unreachable or has exited.
@@ -291,7 +301,11 @@ impl ExitDetector {
             is_contested: before.is_some_and(|instance| instance.is_contested),
             displaced_at: before.and_then(|instance| instance.displaced_at),
         };
-        self.instances.insert(id, instance);
+        let old_address = self.instances.insert(id, instance).map(|old| old.address);
+        if old_address != Some(address) {
+            self.by_address.remove(&(old_address.unwrap_or(address), id));
+            self.by_address.insert((address, id));
+        }
         if has_run_since {
             self.clear_contest(id);
         }
@@ -333,11 +347,10 @@ impl ExitDetector {
     /// it too.
     pub fn instances_sharing_address(&self, address: SocketAddr, roster: &Roster) -> Vec<MemberId> {
         let is_own = address == roster.me().address();
-        let at_address = || self.instances.iter().filter(|(_, instance)| instance.address == address);
-        let live = at_address().filter(|(_, instance)| instance.is_live).count();
-        at_address()
+        let live = self.instances_at(address).filter(|(_, instance)| instance.is_live).count();
+        self.instances_at(address)
             .filter(|(_, instance)| is_own || live > usize::from(instance.is_live))
-            .map(|(id, _)| *id)
+            .map(|(id, _)| id)
             .collect()
     }
 

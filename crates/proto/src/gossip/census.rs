@@ -43,8 +43,8 @@ impl Gossip {
         };
         self.roster.live_count() <= 1
             || self.join.is_held_by_census()
-            || self.roster.live_profiles().all(|profile| profile.address.ip() == ip)
-                && !self.has_reached_cluster()
+            || !self.has_reached_cluster()
+                && self.roster.live_profiles().all(|profile| profile.address.ip() == ip)
                 && lacks_remote_seeds()
     }
 

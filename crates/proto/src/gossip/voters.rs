@@ -11,6 +11,7 @@ use hearsay_locks::{Body, Domains, LockMessage, Placement, Voting};
 use super::Gossip;
 use super::retention::generate_member_id;
 use crate::config::Config;
+use crate::health::scan_interval;
 use crate::member::{
     CAN_RETIRE, DECLINES_TO_VOTE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, OFFERS_TO_VOTE, Profile,
 };
@@ -112,8 +113,9 @@ pub struct QuorumRisk {
 
 #[derive(Default)]
 pub(super) struct Voters {
-    /// When the current [`QuorumRisk`] was first seen.
-    risk_since: Option<Mono>,
+    /// The current risk, and when it was first seen.
+    risk: Option<(QuorumRisk, Mono)>,
+    next_scan_at: Mono,
 }
 
 impl Gossip {
@@ -206,10 +208,13 @@ impl Gossip {
     /// A zone or host whose loss would make locks unavailable, once that risk has lasted for
     /// [`QUORUM_RISK_REPORT_DELAY`]. Call it every few seconds.
     pub fn quorum_risk(&mut self, now: Now) -> Option<QuorumRisk> {
-        let risk = self.zone_at_risk().or_else(|| self.host_at_risk());
-        let since = self.voters.risk_since.unwrap_or(now.mono);
-        self.voters.risk_since = risk.is_some().then_some(since);
-        risk.filter(|_| since + QUORUM_RISK_REPORT_DELAY <= now.mono)
+        if now.mono >= self.voters.next_scan_at {
+            let since = self.voters.risk.as_ref().map_or(now.mono, |(_, since)| *since);
+            let risk = self.zone_at_risk().or_else(|| self.host_at_risk()).map(|risk| (risk, since));
+            self.voters = Voters { risk, next_scan_at: now.mono + scan_interval(&self.roster) };
+        }
+        let (risk, since) = self.voters.risk.as_ref()?;
+        (*since + QUORUM_RISK_REPORT_DELAY <= now.mono).then(|| risk.clone())
     }
 
     fn zone_at_risk(&self) -> Option<QuorumRisk> {
@@ -238,7 +243,9 @@ impl Gossip {
         let live = state.voters.iter().filter(|voter| voter.presence == Presence::Alive);
         let live: Vec<&Profile> =
             live.filter_map(|voter| self.roster.profile(voter.id)).map(Arc::as_ref).collect();
-        live.iter().filter_map(|profile| domain_of(profile)).find_map(|domain| {
+        let mut domains: Vec<D> = live.iter().filter_map(|profile| domain_of(profile)).collect();
+        domains.dedup();
+        domains.into_iter().find_map(|domain| {
             let is_there = |profile: &&'a Profile| domain_of(profile).as_ref() == Some(&domain);
             let (there, rest): (Vec<&Profile>, Vec<&Profile>) = live.iter().copied().partition(is_there);
             let is_elsewhere = |profile| {

@@ -12,6 +12,7 @@ mod replaced;
 mod reports;
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 pub use capacity::StoreLevel;
 pub use clock::{CLOCK_SEND_INTERVAL, ClockOff};
@@ -20,6 +21,17 @@ pub use reports::Lost;
 use crate::config::Config;
 use crate::roster::Roster;
 use crate::time::Mono;
+
+/// Up to this many members, a health check may read the whole member table each time.
+const SCANNED_MEMBERS_MAX: usize = 200;
+const SCAN_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(5);
+
+/// How long a finding stays valid if it needs a scan of the member table. Health is checked every second, and
+/// its cost must not grow with the cluster.
+pub fn scan_interval(roster: &Roster) -> Duration {
+    let members = Some(roster.live_count()).filter(|count| *count > SCANNED_MEMBERS_MAX);
+    SCAN_INTERVAL_PER_MEMBER * members.map_or(0, |count| u32::try_from(count).unwrap_or(u32::MAX))
+}
 
 /// The health monitors of one member.
 pub struct Health {

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::live_peers;
 use super::replaced::replaced_members;
+use super::{live_peers, scan_interval};
 use crate::member::{Liveness, MemberId};
 use crate::roster::Roster;
 use crate::tables::Recent;
@@ -79,6 +79,7 @@ pub struct Reports {
 struct LostCache {
     /// This member's ID and the table's change counter when `members` was computed.
     version: Option<(MemberId, u64)>,
+    next_scan_at: Mono,
     members: Vec<(MemberId, Mono)>,
 }
 
@@ -153,11 +154,12 @@ impl Reports {
     fn lost_members(&self, now: Now, roster: &Roster) -> Vec<Lost> {
         let mut cache = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
         let version = Some((roster.my_id(), roster.changes()));
-        if cache.version != version {
-            *cache = LostCache { version, members: find_lost(now, roster) };
+        if cache.version != version && now.mono >= cache.next_scan_at {
+            let next_scan_at = now.mono + scan_interval(roster);
+            *cache = LostCache { version, next_scan_at, members: find_lost(now, roster) };
         }
         let lost = cache.members.iter().filter_map(|(id, since)| {
-            let profile = roster.profile(*id)?;
+            let profile = roster.profile(*id).filter(|_| !roster.is_live(*id))?;
             Some(Lost {
                 name: Arc::clone(&profile.name),
                 address: profile.address,
@@ -182,11 +184,16 @@ fn find_lost(now: Now, roster: &Roster) -> Vec<(MemberId, Mono)> {
     if roster.dead() == 0 {
         return Vec::new();
     }
-    let (replaced, live) = (replaced_members(now, roster), LiveAddresses::of(roster));
+    let replaced = replaced_members(now, roster);
+    let mut vacant: BTreeSet<SocketAddr> =
+        roster.dead_ids().filter_map(|id| Some(roster.profile(id)?.address)).collect();
+    for profile in roster.live_profiles() {
+        vacant.remove(&profile.address);
+    }
     let is_lost = |id| {
         roster.liveness(id) == Some(Liveness::Dead)
             && !replaced.contains(&id)
-            && roster.profile(id).is_some_and(|profile| !live.has(&profile.address, &profile.name))
+            && roster.profile(id).is_some_and(|profile| vacant.contains(&profile.address))
     };
     roster.gone().filter(|(id, _)| is_lost(*id)).take(LOST_MEMBERS_MAX).collect()
 }

@@ -31,6 +31,16 @@ pub fn ring_position(id: MemberId) -> u32 {
 /// Maximum ring positions that [`Roster::next_on_ring`] scans for a member that is not suspect.
 const RING_SCAN_MAX: usize = 64;
 
+/// The hashes by which anti-entropy compares a live member.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct MemberHashes {
+    pub id: MemberId,
+    /// The hash of the name, which selects the member's bucket in the Merkle tree.
+    pub key_hash: u64,
+    /// The hash that the member contributes to the Merkle tree.
+    pub element: u128,
+}
+
 /// All members that this member knows, including itself.
 pub struct Roster {
     hasher: RecordHasher,
@@ -38,6 +48,9 @@ pub struct Roster {
     me: MemberId,
     /// The member records, which the indexes refer to by position. Free slots have the ID 0.
     slots: Vec<Member>,
+    /// One item for each slot. Scans and lookups read these instead of the profiles, which are scattered in
+    /// memory.
+    hashes: Vec<MemberHashes>,
     free_slots: Vec<u32>,
     by_id: HashTable<u32>,
     by_name: HashTable<u32>,
@@ -92,6 +105,7 @@ impl Roster {
             hash_seed,
             me: me.id(),
             slots: Vec::new(),
+            hashes: Vec::new(),
             free_slots: Vec::new(),
             by_id: HashTable::new(),
             by_name: HashTable::new(),
@@ -132,7 +146,7 @@ impl Roster {
     }
 
     fn find_slot(&self, id: MemberId) -> Option<u32> {
-        self.by_id.find(mix_u64(self.hash_seed, id.0), |&s| self.slots[s as usize].profile.id == id).copied()
+        self.by_id.find(mix_u64(self.hash_seed, id.0), |&s| self.hashes[s as usize].id == id).copied()
     }
 
     fn find_name(&self, name: &str) -> Option<u32> {
@@ -225,7 +239,12 @@ impl Roster {
 
     /// IDs of the live members, including this one, in no particular order.
     pub fn live_ids(&self) -> impl Iterator<Item = MemberId> + '_ {
-        self.ring.iter().map(|&(_, s)| self.slots[s as usize].profile.id)
+        self.live_hashes().map(|hashes| hashes.id)
+    }
+
+    /// Hashes of the live members, in the same order as [`Roster::live_ids`].
+    pub fn live_hashes(&self) -> impl Iterator<Item = MemberHashes> + '_ {
+        self.ring.iter().map(|&(_, s)| self.hashes[s as usize])
     }
 
     /// Profiles of the live members, in the same order as [`Roster::live_ids`].
@@ -236,7 +255,7 @@ impl Roster {
     /// The live member at `index` in ring order, wrapping around. `None` if no member is live.
     pub fn live_at(&self, index: usize) -> Option<MemberId> {
         let (_, slot) = self.ring.get(index.checked_rem(self.ring.len())?)?;
-        Some(self.slots[*slot as usize].profile.id)
+        Some(self.hashes[*slot as usize].id)
     }
 
     /// The index of `id` among the live members in ring order.
@@ -297,7 +316,7 @@ impl Roster {
         let ok = |id: MemberId| id != self.me && fit(id);
         if n > 4 * (count + 2) {
             for _ in 0..8 * count {
-                let id = self.slots[self.ring[rng.below(n)].1 as usize].profile.id;
+                let id = self.hashes[self.ring[rng.below(n)].1 as usize].id;
                 if !picked.contains(&id) && ok(id) {
                     picked.push(id);
                     if picked.len() == count {
@@ -307,7 +326,7 @@ impl Roster {
             }
         }
         for at in rng.distinct(n, n.min(4_096)) {
-            let id = self.slots[self.ring[at].1 as usize].profile.id;
+            let id = self.hashes[self.ring[at].1 as usize].id;
             if picked.len() == count {
                 break;
             }
@@ -379,6 +398,10 @@ impl Roster {
     }
 
     fn index(&mut self, slot: u32) {
+        let profile = &self.slots[slot as usize].profile;
+        self.hashes.resize(self.slots.len(), MemberHashes::default());
+        let hashes = &mut self.hashes[slot as usize];
+        (hashes.id, hashes.key_hash) = (profile.id, self.hasher.key_hash(profile.name.as_bytes()));
         let (slots, mix) = (&self.slots, self.hash_seed);
         let id_hash = |&s: &u32| mix_u64(mix, slots[s as usize].profile.id.0);
         let name_hash = |&s: &u32| mix_bytes(mix, slots[s as usize].profile.name.as_bytes());
@@ -435,7 +458,9 @@ impl Roster {
             let key = self.ring_key(slot);
             let at = self.ring.partition_point(|other| *other < key);
             self.ring.insert(at, key);
-            self.sum = self.sum.wrapping_add(self.merkle_element(slot));
+            let element = self.merkle_element(slot);
+            self.hashes[slot as usize].element = element;
+            self.sum = self.sum.wrapping_add(element);
             self.alive += usize::from(liveness == Liveness::Alive);
         } else {
             let id = self.slots[slot as usize].profile.id;
@@ -449,7 +474,7 @@ impl Roster {
     fn remove_from_counts(&mut self, slot: u32) {
         let (liveness, id) = (self.slots[slot as usize].liveness, self.slots[slot as usize].profile.id);
         if let Ok(at) = self.ring.binary_search(&self.ring_key(slot)) {
-            self.sum = self.sum.wrapping_sub(self.merkle_element(slot));
+            self.sum = self.sum.wrapping_sub(self.hashes[slot as usize].element);
             self.alive -= usize::from(liveness == Liveness::Alive);
             self.ring.remove(at);
         } else if let Some(since) = self.gone.remove(&id) {

@@ -5,7 +5,7 @@ use crate::member::{Claim, Liveness, MemberId};
 use crate::merkle::{FANOUT, bucket_range, child_digests};
 use crate::record::{Record, RecordHasher, RumorId};
 use crate::replica::{Offer, Replica};
-use crate::roster::Roster;
+use crate::roster::{MemberHashes, Roster};
 use crate::wire::ListTag;
 
 #[derive(Clone, Copy, Debug)]
@@ -36,9 +36,8 @@ impl LiveMember {
 /// rebuilt when the member table changes, and freed when unused.
 #[derive(Debug, Default)]
 pub struct MemberIndex {
-    /// The member table's change counter when this index was built. If the counter has moved on, the index is
-    /// stale.
-    built: Option<u64>,
+    /// The sum of the live members' hashes when this index was built. A suspicion does not change it.
+    built: Option<u128>,
     members: Vec<LiveMember>,
     /// Whether anti-entropy has used the index since a comparison last found the member lists equal.
     pub is_used: bool,
@@ -55,19 +54,18 @@ impl MemberIndex {
 
     fn build(&mut self, roster: &Roster) {
         self.is_used = true;
-        if self.built == Some(roster.changes()) {
+        if self.built == Some(roster.sum()) {
             return;
         }
         let hasher = roster.hasher();
-        self.built = Some(roster.changes());
+        self.built = Some(roster.sum());
         self.members.clear();
         self.members.reserve_exact(roster.live_count());
-        self.members.extend(roster.live_ids().filter_map(|id| {
-            let (profile, (incarnation, _)) = (roster.profile(id)?, roster.status(id)?);
-            let element = hasher.member_element(id, hasher.profile_hash(profile), incarnation.0);
-            let (key_hash, version) =
-                (hasher.key_hash(profile.name.as_bytes()), hasher.member_version(element));
-            Some(LiveMember { element, key_hash, version, id })
+        self.members.extend(roster.live_hashes().map(|MemberHashes { id, key_hash, element }| LiveMember {
+            element,
+            key_hash,
+            version: hasher.member_version(element),
+            id,
         }));
         self.members.sort_unstable_by_key(LiveMember::tag);
     }
