@@ -5,7 +5,7 @@
 import { ok } from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { sum } from '../../__test__/support/until.mjs'
+import { sum, until } from '../../__test__/support/until.mjs'
 import { Deployment, WAIT_MAX_MS } from '../../__test__/system/scale/deployment.js'
 import * as workloads from '../../__test__/system/scale/workloads.js'
 import { usage, within } from '../processes.mjs'
@@ -15,20 +15,34 @@ import * as faults from './faults.js'
 /** The members are spread over this many processes. The kill of one process removes 5% of them. */
 const HOSTS = 20
 const IDLE_MS = 10_000
-/** A cluster has recovered when its traffic is at most this multiple of its idle traffic before the faults. */
-const RECOVERED_TRAFFIC_FACTOR = 2
+const SETTLE_WINDOW_MS = 1_000
+/** A cluster has recovered when its traffic or CPU load is at most this multiple of the idle figure. */
+const RECOVERED_FACTOR = 2
 
 type Step = (name: string, run: () => Promise<unknown>) => Promise<void>
 
 const cpuMsOf = (cluster: Deployment): number[] => cluster.hosts.map(({ child }) => usage(child.pid).cpuMs)
 
-/** Starts a table, and returns a function that runs one step and prints its row. */
-function startSteps(cluster: Deployment): Step {
+/** The number of cores that the members use during the next `ms` milliseconds. */
+async function coresUsed(cluster: Deployment, ms: number): Promise<number> {
+  const [before, startedAt] = [sum(cpuMsOf(cluster)), performance.now()]
+  await sleep(ms)
+  return (sum(cpuMsOf(cluster)) - before) / (performance.now() - startedAt)
+}
+
+/**
+ * Starts a table, and returns a function that runs one step and prints its row. After a step, `settle` waits
+ * for the load that it leaves behind, which counts towards the step's CPU time.
+ */
+function startSteps(cluster: Deployment, settle?: () => Promise<unknown>): Step {
   const row = startTable('step', 'seconds', 'CPU seconds', 'descriptors per member', 'MB per member')
   return async (name, run) => {
     const [startedAt, cpuBefore] = [performance.now(), cpuMsOf(cluster)]
+    let seconds: number
     try {
       await within(run(), 2 * WAIT_MAX_MS)
+      seconds = (performance.now() - startedAt) / 1e3
+      await settle?.()
     } catch (cause) {
       throw new Error(`the step '${name}' failed`, { cause })
     }
@@ -36,7 +50,7 @@ function startSteps(cluster: Deployment): Step {
     const perMember = (values: number[]): number => sum(values) / cluster.members.length
     row(
       name,
-      ((performance.now() - startedAt) / 1e3).toFixed(1),
+      seconds.toFixed(1),
       (sum(cpuMsOf(cluster).map((ms, at) => ms - (cpuBefore[at] ?? 0))) / 1e3).toFixed(1),
       Math.round(perMember(pids.map((pid) => readdirSync(`/proc/${pid}/fd`).length))),
       (perMember(pids.map((pid) => usage(pid).ownBytes)) / 1e6).toFixed(1),
@@ -62,11 +76,20 @@ async function runEachCall(cluster: Deployment): Promise<void> {
 }
 
 async function runLargeCluster(cluster: Deployment, members: number): Promise<void> {
-  const step = startSteps(cluster)
-  let [idleBefore, idleAfter] = [0, 0]
+  let [idleBefore, idleAfter, idleCores] = [0, 0, Number.POSITIVE_INFINITY]
+  const isSettled = async (): Promise<true | string> => {
+    const cores = await coresUsed(cluster, SETTLE_WINDOW_MS)
+    return (
+      cores <= RECOVERED_FACTOR * idleCores ||
+      `${cores.toFixed(2)} cores, and ${idleCores.toFixed(2)} when idle`
+    )
+  }
+  const step = startSteps(cluster, () => until('idle CPU load', WAIT_MAX_MS, isSettled, 0))
   await step(`${members} members join through one seed`, () => cluster.start(members))
   await sleep(IDLE_MS)
-  await step('idle', async () => (idleBefore = await idleTraffic(cluster)))
+  await step('idle', async () => {
+    ;[idleBefore, idleCores] = await Promise.all([idleTraffic(cluster), coresUsed(cluster, IDLE_MS)])
+  })
   await step('100 members write 100 bytes', () => workloads.writes(cluster, 100, 100))
   await step('all send their first request to one member', () => workloads.requests(cluster, 10))
   await step('all send a request of 5 kB to that member', () => workloads.requests(cluster, 5_000))
@@ -74,9 +97,8 @@ async function runLargeCluster(cluster: Deployment, members: number): Promise<vo
   await step('that member writes 500 kB', () => workloads.writes(cluster, 1, 500_000))
   await step('10 members broadcast', () => workloads.broadcasts(cluster, 10))
   await step('one member queries all', () => workloads.query(cluster))
-  // Each member that requests the first lock queries all members, so they must not all do it together here.
-  await step('one member acquires the first lock', () => workloads.contendedLock(cluster, 1))
-  await step('each acquires its own lock', () => workloads.ownLocks(cluster))
+  await step('all request a lock of their own, before there are voters', () => workloads.ownLocks(cluster))
+  await step('each acquires its own lock again', () => workloads.ownLocks(cluster))
   await step('100 members acquire the same lock', () => workloads.contendedLock(cluster, 100))
   await step('10 members update the same key', () => workloads.updates(cluster, 10))
   await workloads.withinLimits(cluster)
@@ -94,7 +116,7 @@ async function runLargeCluster(cluster: Deployment, members: number): Promise<vo
   do {
     ok(performance.now() < deadline, `idle traffic stays at ${idleAfter} B/s; it was ${idleBefore} B/s`)
     idleAfter = await idleTraffic(cluster)
-  } while (idleAfter > RECOVERED_TRAFFIC_FACTOR * idleBefore)
+  } while (idleAfter > RECOVERED_FACTOR * idleBefore)
   await workloads.healthy(cluster, 'member-dead')
   console.log(`\nIdle traffic per member: ${idleBefore} B/s at first, ${idleAfter} B/s after the faults.\n`)
 }
