@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import test from 'ava'
+import { nativeOf } from '../../ts/addon/natives.js'
 import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
@@ -264,4 +265,18 @@ test('limit-reached names the limit that has rejected a call', async (t) => {
     severity: 'warning',
     evidence: { detail: 'queries', max: 1_024 },
   })
+})
+
+test('an overload with unused bandwidth advises more CPU, not more bandwidth', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  // A real overload takes 15 s of a starved CPU, so this is the addon's report of one.
+  const count = (n: number): Buffer => Buffer.from(Uint32Array.of(n).buffer)
+  const text = (value: string): Buffer => Buffer.concat([count(value.length), Buffer.from(value)])
+  const finding = [text('overload'), Buffer.of(1), text(''), text(''), text('cpu')]
+  const facts = [count(1), text('dropped'), Buffer.from(Float64Array.of(40).buffer)]
+  nativeOf(cluster).health = () => Buffer.concat([Buffer.of(1, 1), count(1), ...finding, ...facts])
+  const { message, remedy } = await problem(cluster, 'overload')
+  t.regex(message, /cannot keep up.* 40 messages/)
+  t.regex(remedy, /CPU/)
+  t.notRegex(remedy, /bytesPerSecondMax/)
 })

@@ -158,6 +158,7 @@ mod tests {
     use hearsay_proto::config::Config;
     use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, Profile, Tags};
 
+    use super::super::incoming::tests::closes_streams;
     use super::*;
 
     fn messages() -> Arc<Messages> {
@@ -168,8 +169,14 @@ mod tests {
 
     /// Adds a member to the engine, without passing its event on.
     fn add_member(messages: &Messages, id: u16) -> Member {
-        let (name, address) = (Arc::from(format!("peer-{id}")), SocketAddr::from(([127, 0, 0, 1], id)));
-        let (id, generation) = (MemberId(id.into()), Generation(1));
+        add_instance(messages, id, 1)
+    }
+
+    /// Like `add_member`. A later generation replaces the earlier one, as after a restart.
+    fn add_instance(messages: &Messages, number: u16, generation: u64) -> Member {
+        let (name, address) =
+            (Arc::from(format!("peer-{number}")), SocketAddr::from(([127, 0, 0, 1], number)));
+        let (id, generation) = (MemberId(generation << 16 | u64::from(number)), Generation(generation));
         let profile = Arc::new(Profile { name, generation, id, revision: 0, address, tags: Tags::new() });
         let member = Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive };
         messages.shared.with(|gossip, now| gossip.adopt(now, std::slice::from_ref(&member))).unwrap();
@@ -184,6 +191,20 @@ mod tests {
         let handle = crate::Handle::new(Arc::clone(&messages.shared), Arc::clone(&messages));
         handle.publish("a", &[0; 100_000]).unwrap();
         assert!(lock(&messages.view.reads).is_some());
+    }
+
+    #[test]
+    fn a_restart_in_the_largest_direct_cluster_closes_no_streams() {
+        let messages = messages();
+        (1..33).for_each(|id| drop(add_member(&messages, id)));
+        messages.refresh_view();
+        let closes_streams_after = |joined: Member| {
+            messages.invalidate_view_on(&Event::MemberJoined(joined));
+            closes_streams(&messages, || messages.refresh_view_if_stale())
+        };
+        assert!(!closes_streams_after(add_instance(&messages, 1, 2)));
+        assert_eq!(lock(&messages.messenger).member_count(), 33);
+        assert!(closes_streams_after(add_member(&messages, 33)), "one more member needs relayed broadcasts");
     }
 
     #[test]
