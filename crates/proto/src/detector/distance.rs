@@ -285,12 +285,38 @@ impl Detector {
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::{World, id};
     use super::*;
+
+    fn with_far_peer(members: u64) -> World {
+        let mut world = World::new(members, |_| {});
+        world.d.handle_round_trip(world.now.mono, id(2), 300, &world.roster);
+        world
+    }
+
+    /// Runs a period of the survey, and counts the pinged peers other than the far one.
+    fn surveyed_in_next_period(world: &mut World) -> usize {
+        world.d.distances.running = Timed::default();
+        world.d.actions.clear();
+        world.now.mono = world.now.mono + SURVEY_PERIOD;
+        world.d.run_distances(world.now.mono, &world.roster, &mut world.rng);
+        world.d.actions.len() - usize::from(world.d.distances.running.contains(&id(2)))
+    }
 
     #[test]
     fn the_survey_of_a_large_cluster_starts_small_and_grows() {
-        let sizes = |live| std::iter::successors(Some(0), move |last| Some(survey_size(*last, live))).skip(1);
-        assert!(sizes(100).take(2).eq([32, 32]));
-        assert!(sizes(1_000).take(6).eq([3, 6, 12, 24, 32, 32]));
+        let mut world = with_far_peer(100);
+        assert_eq!([(); 2].map(|()| surveyed_in_next_period(&mut world)), [32, 32]);
+        let mut world = with_far_peer(1_000);
+        assert_eq!([(); 6].map(|()| surveyed_in_next_period(&mut world)), [3, 6, 12, 24, 32, 32]);
+    }
+
+    #[test]
+    fn the_survey_starts_over_when_an_estimate_was_far_too_high() {
+        let mut world = with_far_peer(1_000);
+        world.d.handle_round_trip(world.now.mono, id(3), 200, &world.roster);
+        assert_eq!([(); 3].map(|()| surveyed_in_next_period(&mut world)), [3, 6, 12]);
+        world.d.sample_distance(world.now.mono, id(3), world.now.mono);
+        assert_eq!(surveyed_in_next_period(&mut world), 3);
     }
 }

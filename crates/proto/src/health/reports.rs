@@ -197,3 +197,36 @@ fn find_lost(now: Now, roster: &Roster) -> Vec<(MemberId, Mono)> {
     };
     roster.gone().filter(|(id, _)| is_lost(*id)).take(LOST_MEMBERS_MAX).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::{Generation, Incarnation, Member, Profile, Tags};
+    use crate::record::RecordHasher;
+
+    fn member(id: u16) -> Member {
+        let (name, address) = (Arc::from(format!("m{id}")), SocketAddr::from(([127, 0, 0, 1], id)));
+        let (id, generation) = (MemberId(id.into()), Generation(1));
+        let profile = Arc::new(Profile { name, generation, id, revision: 0, address, tags: Tags::new() });
+        Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive }
+    }
+
+    #[test]
+    fn lost_members_are_searched_again_only_after_the_member_table_changes() {
+        let now = Now { mono: Mono(0), wall: crate::time::Wall(1_700_000_000_000) };
+        let mut roster = Roster::new(RecordHasher::new("test"), member(1), 7, 16, Duration::from_secs(60));
+        let add_dead = |roster: &mut Roster, id| {
+            roster.merge(now, &member(id));
+            roster.set_liveness(now.mono, MemberId(id.into()), Liveness::Dead);
+        };
+        add_dead(&mut roster, 2);
+        let reports = Reports::default();
+        let count = |roster: &Roster| reports.findings(now, roster, |_| false).lost.len();
+        assert_eq!(count(&roster), 1);
+        // Another search would restore the list.
+        reports.lost.lock().unwrap().members.clear();
+        assert_eq!(count(&roster), 0);
+        add_dead(&mut roster, 3);
+        assert_eq!(count(&roster), 2);
+    }
+}
