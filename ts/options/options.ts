@@ -212,8 +212,9 @@ export interface ClusterOptions {
    */
   broadcastRetentionMs?: number | undefined
   /**
-   * How long `start` and `join` wait for another member's state. Joining then continues in the background.
-   * 10..600000; default 1000.
+   * How long `start` and `join` wait for another member's state. Joining then continues in the background. A
+   * seed function that takes longer emits `seedFailed`, but its result is still used. 10..600000; default
+   * 1000.
    */
   joinTimeoutMs?: number | undefined
   // </top>

@@ -379,7 +379,7 @@ options! {
         /// How long the tombstones of deleted keys are kept.
         pub tombstone_lifetime: Duration = ms(86_400_000),
         /// How long `start` and `join` wait for another member's state. Joining then continues in the
-        /// background.
+        /// background. A seed function that takes longer emits `seedFailed`, but its result is still used.
         pub join_timeout: Duration = ms(1_000) => "joinTimeoutMs" in 10..=600_000,
         /// Timeouts and limits of the locks.
         pub locks: LocksConfig = LockTimes::lan().within(LocksConfig::lan()),
