@@ -129,7 +129,9 @@ impl Gossip {
 
     /// Takes the name and maximum of each limit that was reached since the last call.
     pub fn take_reached_limits(&mut self) -> impl Iterator<Item = (&'static str, usize)> + use<> {
-        std::mem::take(&mut self.transfer.reached_limits).into_iter()
+        let coordinator = std::mem::take(&mut self.locking.has_met_full_coordinator)
+            .then_some(("requests at the lock coordinator", hearsay_locks::types::COORDINATOR_REQUESTS_MAX));
+        std::mem::take(&mut self.transfer.reached_limits).into_iter().chain(coordinator)
     }
 
     /// Records whether this member has just been partitioned or paused. Call it for each datagram from a live

@@ -60,6 +60,8 @@ pub(super) struct Locking {
     pub(super) previous_instance: Option<MemberId>,
     /// The number of changes to lock votes that will be on disk once the current storage batch is saved.
     saving: u64,
+    /// Whether a full coordinator has rejected a request since the last health check.
+    pub(super) has_met_full_coordinator: bool,
 }
 
 impl Locking {
@@ -75,6 +77,7 @@ impl Locking {
             directory: None,
             previous_instance: None,
             saving: 0,
+            has_met_full_coordinator: false,
         }
     }
 
@@ -458,6 +461,7 @@ impl Gossip {
             }
             Some(LockEvent::Lost { request }) => self.emit(Event::LockLost { request }),
             Some(LockEvent::Refused { request, why }) => {
+                self.locking.has_met_full_coordinator |= matches!(why, Refusal::Full);
                 let why = match why {
                     Refusal::Held(holder) => LockRefusal::Held(holder.and_then(|id| self.name_of(id))),
                     Refusal::Full => LockRefusal::Full,

@@ -102,3 +102,31 @@ fn full_store_reports_the_number_of_rejected_entries() {
     let signals = signals(&world, small);
     assert!(signals.store_full && signals.entries_refused >= 10, "{signals:?}");
 }
+
+#[test]
+fn a_full_lock_coordinator_is_reported_by_the_rejected_member() {
+    use hearsay_locks::{Body, LockMessage};
+
+    let mut world = World::new();
+    for name in ["a", "b", "c"] {
+        let host = world.add(name, 0);
+        world.command(host, |g, _| g.add_capabilities(crate::member::HAS_LOCKS));
+        world.join(host, 0);
+    }
+    world.run(secs(8));
+    world.command(0, |g, now| g.lock(now, 1, secs(20))).unwrap();
+    world.run(secs(21));
+    let term = world.hosts[0].gossip.locks_term().unwrap().clone();
+    let coordinator = (0..3).find(|host| world.id(*host) == term.coordinator).unwrap();
+    let caller = (coordinator + 1) % 3;
+    let request = world.command(caller, |g, now| g.lock(now, 2, secs(20))).unwrap();
+    let full = LockMessage { group: term.group, term: term.number, body: Body::Full { request } };
+    world.inject(
+        caller,
+        term.coordinator,
+        address(coordinator),
+        &[crate::wire::Message::Locks(Box::new(full))],
+    );
+    let mut reached = || Vec::from_iter(world.hosts[caller].gossip.take_reached_limits());
+    assert_eq!([reached(), reached()], [vec![("requests at the lock coordinator", 1 << 20)], vec![]]);
+}
