@@ -160,7 +160,7 @@ test('a paged sync misses no person, even if a stale request arrives in between'
   for (const id of people) one.add('lobby', id)
   const ask = (question: string): UpdateBatch =>
     read(answer(Buffer.from(question), { from: 'b' })) as UpdateBatch
-  ask('old')
+  t.deepEqual(ask('old'), { run: 'a1', said: [], more: true }, 'the datagram has no entries')
   const heard = new Set<string | undefined>()
   for (let part = 0, more = true; more; part++) {
     const reported = ask('new')

@@ -271,12 +271,21 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.startJoinGrace()
     hub.add(this, heartbeatMs)
     // Announce this server here instead of in `init`, because Socket.IO before 4.8.2 does not call `init`.
-    if (!this.isClosed) this.publish({ type: MessageType.INITIAL_HEARTBEAT })
+    if (!this.isClosed) this.#announce(hub)
     return () => {
       for (const cleanup of cleanups) cleanup()
       this.off('create-room', enter).off('delete-room', leave)
       rooms.close()
       hub.remove(this)
+    }
+  }
+
+  #announce(hub: Hub): void {
+    // A server that needs all packets misses some until the others know that, so it must not wait for a batch.
+    if (this.#roomInterest === 'all') this.publish({ type: MessageType.INITIAL_HEARTBEAT })
+    else {
+      hub.announceOpened(this)
+      if (!this.#isJoined) this.#discoverServers().catch(() => {})
     }
   }
 

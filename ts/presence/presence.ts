@@ -8,6 +8,7 @@ import { BULK_TRIPS } from '../common/round-trips.js'
 import { isAnything } from '../common/shapes.js'
 import { epochMs, type Timer } from '../common/timers.js'
 import { fallbacksOf, roundTripsOf } from '../internals.js'
+import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { checkMeta, checkText } from './check.js'
@@ -413,8 +414,8 @@ export class ClusterPresence<M> implements Presence<M> {
   async #readList(name: string, fetch: ListFetch, since: ReadonlySet<string>): Promise<void> {
     const fetchId = Buffer.from(`${this.#cluster.self.id} ${++this.#fetchCount}`)
     const named = new Set<ServerPresence>()
-    for (let more = true; more; ) {
-      const answer = await this.#requestPage(name, fetchId)
+    for (let more = true, isFirst = true; more; isFirst = false) {
+      const answer = await this.#requestPage(name, fetchId, isFirst)
       // The member is gone, or has restarted.
       if (this.#fetches.get(name) !== fetch) return
       fetch.pages++
@@ -452,11 +453,12 @@ export class ClusterPresence<M> implements Presence<M> {
 
   /**
    * Requests the next page of a member's presence list. Returns undefined if the member does not use
-   * presence.
+   * presence. The first page travels by datagram, so that an empty list needs no connection.
    */
-  async #requestPage(name: string, fetchId: Uint8Array): Promise<unknown> {
+  async #requestPage(name: string, fetchId: Uint8Array, isFirst: boolean): Promise<unknown> {
+    const options = { timeoutMs: REQUEST_TIMEOUT_MS }
     try {
-      return await this.#space.request(name, 'who', fetchId, { timeoutMs: REQUEST_TIMEOUT_MS })
+      return await this.#space.request(name, 'who', fetchId, isFirst ? connectionless(options) : options)
     } catch (error) {
       if (codeOf(error) === 'ERR_HEARSAY_NO_ANSWER') return undefined
       throw error
@@ -480,14 +482,17 @@ export class ClusterPresence<M> implements Presence<M> {
    * The requester sends the same fetch id until it has all pages, and a different id starts again at the
    * first page. A delayed request can therefore cause duplicates, but never gaps. Changes during the download
    * reach the requester as broadcasts.
+   *
+   * The first page only says whether there are entries, because datagrams have no forward secrecy.
    */
   #nextListPage(from: string, payload: unknown): Uint8Array {
     const fetchId = Buffer.from(payload as Uint8Array).toString()
     const known = this.#cursors.get(from)
     const cursor = known?.fetchId === fetchId ? known : { fetchId, people: this.#listEntries() }
     const message = new Message(this.#cluster.self.id, this.#messageBytesMax)
-    let isAtEnd = false
-    while (!isAtEnd && !message.isFull) {
+    const isFirst = cursor !== known
+    let isAtEnd = isFirst && this.#listEntries().next().done === true
+    while (!isFirst && !isAtEnd && !message.isFull) {
       const { value, done } = cursor.people.next()
       if (done) isAtEnd = true
       else message.add(value)

@@ -5,7 +5,7 @@ import type { Member } from '../../common/member.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
-import { after, performance, sleep } from '../../common/timers.js'
+import { performance, sleep } from '../../common/timers.js'
 import { fallbacksOf, internalsOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
@@ -28,11 +28,6 @@ export const RESPONSES_TOPIC = 'answers'
 /** Topic on which a server requests the session of a client that has reconnected from another server. */
 export const SESSIONS_TOPIC = 'sessions'
 const ANNOUNCE_TOPIC = 'servers'
-/**
- * How long an announcement of local adapters to a member waits, so that more adapters can join the same
- * message. Members and Socket.IO namespaces often appear at the same time.
- */
-const ANNOUNCE_BATCH_DELAY_MS = 10
 /** Delay before an unanswered announcement is retried. */
 const ANNOUNCE_RETRY_DELAY_MS = 1_000
 /** Maximum number of servers in one announcement. */
@@ -92,6 +87,8 @@ export class Hub {
   readonly #suspectedAt = new Map<string, number>()
   /** By member name: the local adapters that are waiting to be announced to that member. */
   readonly #pendingAnnouncements = new Map<string, Set<HubAdapter>>()
+  /** The adapters that have opened in this turn of the event loop. */
+  readonly #opened: HubAdapter[] = []
   #unsubscribe: (() => void) | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -181,16 +178,32 @@ export class Hub {
     }
   }
 
-  /** Announces adapters to a member, in a batch that is sent after `ANNOUNCE_BATCH_DELAY_MS`. */
+  /** Announces a new adapter to all live members. A broadcast would connect all pairs of a starting cluster. */
+  announceOpened(adapter: HubAdapter): void {
+    if (this.#opened.push(adapter) > 1) return
+    queueMicrotask(() => {
+      const adapters = this.#opened.splice(0)
+      for (const { name } of attempt(() => this.#cluster.members()) ?? []) this.announce(name, adapters)
+    })
+  }
+
+  /** Announces adapters to a member, immediately or in the next batch. */
   announce(member: string, adapters: Iterable<HubAdapter>): void {
     const waiting = this.#pendingAnnouncements.get(member) ?? new Set()
     for (const adapter of adapters) waiting.add(adapter)
     if (this.#pendingAnnouncements.has(member)) return
     this.#pendingAnnouncements.set(member, waiting)
-    after(ANNOUNCE_BATCH_DELAY_MS, () => {
-      this.#pendingAnnouncements.delete(member)
-      void this.#sendAnnouncements(member, [...waiting])
-    }).unref()
+    void this.#sendBatches(member, waiting)
+  }
+
+  /** Sends one batch at a time, so that thousands of new namespaces cause few requests and retries. */
+  async #sendBatches(member: string, waiting: Set<HubAdapter>): Promise<void> {
+    do {
+      const batch = [...waiting]
+      waiting.clear()
+      await this.#sendAnnouncements(member, batch)
+    } while (waiting.size > 0)
+    this.#pendingAnnouncements.delete(member)
   }
 
   /**
