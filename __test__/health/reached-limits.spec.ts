@@ -1,11 +1,19 @@
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import test from 'ava'
+import { Server } from 'socket.io'
+import { SharedTags } from '../../ts/cache/next/tags.js'
 import { ReachedLimits } from '../../ts/common/reached-limits.js'
 import { Cluster, type Problem } from '../../ts/index.js'
 import { Reassembler } from '../../ts/integrations/common/parts.js'
+import { sessionsOf } from '../../ts/integrations/common/sessions.js'
+import { HearsayPersistence } from '../../ts/integrations/mqemitter.js'
+import { RetainedPreviews } from '../../ts/integrations/mqtt/previews.js'
 import { formatId } from '../../ts/integrations/pubsub/event-id.js'
+import { HearsayEvents } from '../../ts/integrations/pubsub.js'
+import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { internalsOf, limitReporterOf } from '../../ts/internals.js'
+import { Inbound } from '../../ts/messages/inbound.js'
 
 const BUSY = { code: 'ERR_HEARSAY_BUSY' }
 
@@ -84,6 +92,96 @@ test('an event ID that omits a publisher is reported', (t) => {
     formatId({ since: 0, numbers }, (...limit) => calls.push([length, ...limit]))
   }
   t.deepEqual(calls, [[65, 'publishers in an event ID', 64]])
+})
+
+test('a forgotten logout of an unknown session is reported', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const sessions = sessionsOf(cluster, 'sessions')
+  for (let id = 0; id < 10_000; id++) await sessions.destroy(`${id}`)
+  t.deepEqual(reached(cluster), [])
+  await sessions.destroy('one more')
+  t.deepEqual(reached(cluster), [{ detail: 'logouts of unknown sessions', max: 10_000 }])
+})
+
+test('an evicted session that has not replicated is reported', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  sessionsOf(cluster, 'sessions')
+  const [space, data] = [cluster.namespace('sessions', { codec: 'json' }), { text: 'x'.repeat(999_000) }]
+  const notify = (sid: string) =>
+    space.request(cluster.self.name, 'written', { sid, ttlMs: 600_000, at: 1, data })
+  for (let id = 0; id < 16; id++) await notify(`${id}`)
+  space.state.set('+0', { at: 1, data })
+  await notify('evicts the replicated session')
+  t.deepEqual(reached(cluster), [])
+  await notify('evicts the next one')
+  t.deepEqual(reached(cluster), [{ detail: 'characters of unreplicated sessions', max: 16_000_000 }])
+})
+
+test('an evicted Socket.IO packet is reported', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const adapter = createAdapter(cluster, { recoveryBytesMax: 10_000 })
+  const io = new Server({ adapter, connectionStateRecovery: {} })
+  io.emit('news', 'x'.repeat(6_000))
+  t.deepEqual(reached(cluster), [])
+  io.emit('news', 'x'.repeat(6_000))
+  t.deepEqual(reached(cluster), [{ detail: 'bytes of recoverable Socket.IO packets', max: 10_000 }])
+})
+
+test('an evicted resumable event is reported', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const events = new HearsayEvents(cluster, { keepBytesMax: 10_000 })
+  await events.publish('news', 'x'.repeat(6_000))
+  t.deepEqual(reached(cluster), [])
+  await events.publish('news', 'x'.repeat(6_000))
+  t.deepEqual(reached(cluster), [{ detail: 'bytes of resumable events', max: 10_000 }])
+})
+
+test('an evicted preview of a retained MQTT message is reported', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const inbound = new Inbound(cluster.namespace('mqtt'))
+  const previews = new RetainedPreviews<{ payload: { length: number } }>(
+    inbound,
+    () => undefined,
+    limitReporterOf(cluster),
+  )
+  previews.add('a', { payload: { length: 60_000_000 } }, 'other')
+  t.deepEqual(reached(cluster), [])
+  previews.add('b', { payload: { length: 60_000_000 } }, 'other')
+  t.deepEqual(reached(cluster), [
+    { detail: 'bytes of unreplicated retained MQTT messages', max: 100_000_000 },
+  ])
+})
+
+test('a forgotten early MQTT acknowledgement is reported', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const persistence = new HearsayPersistence(cluster)
+  const acknowledge = (brokerCounter: number) =>
+    persistence.outgoingClearMessageId({ id: 'device' }, { brokerId: 'other', brokerCounter } as never)
+  for (let count = 0; count < 100_000; count++) await acknowledge(count)
+  t.deepEqual(reached(cluster), [])
+  await acknowledge(100_000)
+  t.deepEqual(reached(cluster), [{ detail: 'early MQTT acknowledgements', max: 100_000 }])
+})
+
+test('Next.js tags that were dropped before the member ran are reported', async (t) => {
+  const tags = new SharedTags()
+  await tags.publish(
+    Array.from({ length: 10_001 }, (_, index) => `${index}`),
+    undefined,
+  )
+  await using cluster = await Cluster.start({ profile: 'local' })
+  tags.follow(cluster).catch(() => {})
+  t.deepEqual(reached(cluster), [{ detail: 'Next.js tags revalidated during startup', max: 10_000 }])
+})
+
+test('a rejected client of the HTTP event stream is reported', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const { url } = await cluster.listen({ port: 0 })
+  const clients = await Promise.all(Array.from({ length: 100 }, () => fetch(`${url}/v1/events`)))
+  t.deepEqual(reached(cluster), [])
+  t.is((await fetch(`${url}/v1/events`)).status, 503)
+  t.deepEqual(reached(cluster), [{ detail: 'clients of the HTTP event stream', max: 100 }])
+  await Promise.all(clients.map(({ body }) => body?.cancel()))
 })
 
 test('the page of limits lists every name that TypeScript reports', (t) => {

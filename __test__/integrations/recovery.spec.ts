@@ -155,3 +155,25 @@ test('restore() filters packets by room, and fails once missed packets have been
   for (let n = 5; n < 100_005; n++) a.retain('a', n, [n], { rooms: ['other'], except: [] })
   t.is(a.restore(disconnected), undefined)
 })
+
+test('packets and sessions that are dropped before they expire report their limit', (t) => {
+  const [a, b] = ['a', 'b'].map((name) => new Recovery(name, 600_000, 1e9)) as [Recovery, Recovery]
+  const reached: unknown[] = []
+  for (const recovery of [a, b]) recovery.limitReached = (...limit) => reached.push(limit)
+  for (let n = 1; n <= 100_000; n++) {
+    a.retain('a', n, [n], ALL)
+    a.persist(session(`${n}`))
+  }
+  t.deepEqual(reached, [])
+  a.retain('a', 100_001, [], ALL)
+  a.persist(session('one more'))
+  for (const part of a.createHandover().slice(0, 2)) b.acceptHandover(part)
+  now += 600_000
+  a.retain('a', 100_002, [], ALL)
+  a.persist(session('after the expiry'))
+  t.deepEqual(reached, [
+    ['recoverable Socket.IO packets', 100_000],
+    ['recoverable Socket.IO sessions', 100_000],
+    ['packets in a Socket.IO handover', 20_000],
+  ])
+})

@@ -259,9 +259,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#rooms = rooms
     const cleanups = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
     if (this.#recovery) {
+      this.#recovery.limitReached = hub.limitReached
       this.#roomInterest = 'all'
       const acceptHandover = (handover: SessionHandover): void => {
-        if (!this.isClosed) this.#recovery?.acceptHandover(handover, hub.limitReached)
+        if (!this.isClosed) this.#recovery?.acceptHandover(handover)
       }
       cleanups.push(
         hub.inbound.subscribe(HANDOVER_TOPIC_PREFIX + this.#topic, isSessionHandover, acceptHandover),

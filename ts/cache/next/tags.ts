@@ -4,6 +4,7 @@ import type { Cluster } from '../../cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { deferred, messageOf } from '../../common/errors.js'
 import { after, epochMs, sleep } from '../../common/timers.js'
+import { limitReporterOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { leaveNow } from '../../operation/leave-now.js'
@@ -101,7 +102,12 @@ export class SharedTags {
   /** Whether the Next.js cache handler publishes local revalidations. */
   isPublishing = false
   readonly #processId = randomUUID()
-  readonly #bufferedTags = new BoundedMap<string, Revalidation>(BUFFERED_TAGS_MAX)
+  readonly #bufferedTags = new BoundedMap<string, Revalidation>(BUFFERED_TAGS_MAX, {
+    evicted: () => {
+      this.#hasDroppedTags = true
+    },
+  })
+  #hasDroppedTags = false
 
   constructor() {
     const { promise, resolve } = deferred<void>()
@@ -161,6 +167,9 @@ export class SharedTags {
       this.settle()
       const waiting = [...this.#bufferedTags.values()]
       this.#bufferedTags.clear()
+      if (this.#hasDroppedTags)
+        limitReporterOf(cluster)('Next.js tags revalidated during startup', BUFFERED_TAGS_MAX)
+      this.#hasDroppedTags = false
       for (const revalidated of waiting) writeRevalidation(cluster, revalidated)
       for await (const { type, value } of changes)
         if (type === 'set' && inbound.accepts(value, isRevalidation))

@@ -7,7 +7,7 @@ import type { Member } from '../../common/member.js'
 import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import { isAnything, isString, listOf } from '../../common/shapes.js'
 import { after, epochMs, performance, type Timer } from '../../common/timers.js'
-import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
+import { fallbacksOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from './shared.js'
@@ -132,14 +132,19 @@ export class Sessions {
    */
   readonly #recentWrites = new BoundedMap<string, RecentWrite>(CHANGE_CACHE_CHARS_MAX, {
     weigh: (recent, sid) => sizeOf(sid, recent),
-    evicted: (recent, sid) => this.#handleDropped(sid, recent),
+    evicted: (recent, sid) => {
+      if (this.#handleDropped(sid, recent))
+        limitReporterOf(this.#cluster)('characters of unreplicated sessions', CHANGE_CACHE_CHARS_MAX)
+    },
   })
   /**
    * Session IDs that were destroyed while no such session was known, with their expiry by
    * `performance.now()`. Any visitor can make up such an ID, so its destruction is recorded in the shared
    * state only if the session arrives later.
    */
-  readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX)
+  readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX, {
+    evicted: () => limitReporterOf(this.#cluster)('logouts of unknown sessions', UNKNOWN_IDS_MAX),
+  })
   /** The changes that wait for a server's acknowledgement. */
   readonly #waits = new Set<{ name: string; timeoutMs: number | undefined; skip(): void }>()
   #backgroundCount = 0
@@ -429,12 +434,15 @@ export class Sessions {
 
   /**
    * Handles a change that was evicted or has expired. A logout must not be undone. A write cannot be repeated
-   * here, because it could overwrite a newer one, so this server lacks it until it replicates.
+   * here, because it could overwrite a newer one, so this server lacks it until it replicates. Returns true
+   * in that case.
    */
-  #handleDropped(sid: string, recent: RecentWrite): void {
-    if (this.#hasReplicated(sid, recent)) return
+  #handleDropped(sid: string, recent: RecentWrite): boolean {
+    if (this.#hasReplicated(sid, recent)) return false
     if (recent.text === undefined) this.#takeOverLogout(sid)
-    else if (recent.expiresAt > performance.now()) fallbacksOf(this.#cluster).record('sessions')
+    const isMissing = recent.text !== undefined && recent.expiresAt > performance.now()
+    if (isMissing) fallbacksOf(this.#cluster).record('sessions')
+    return isMissing
   }
 
   #cacheChange(sid: string, recent: RecentWrite): void {

@@ -30,7 +30,7 @@ import {
 } from '../../common/shapes.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
 import { FirstUse } from '../../first-use.js'
-import { fallbacksOf, roundTripsOf } from '../../internals.js'
+import { fallbacksOf, limitReporterOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Quota } from '../../namespace.js'
 import type { State } from '../../state/state.js'
@@ -256,9 +256,15 @@ export class HearsayPersistence {
   readonly #sentMessages = new Map<string, Map<number, string>>()
   /**
    * State keys of queued messages that a client acknowledged before the queue entry had replicated to this
-   * broker. Each entry is deleted as soon as it arrives.
+   * broker. Each entry is deleted as soon as it arrives. The values are the times at which the entries have
+   * expired, by `performance.now()`, because some never arrive.
    */
-  readonly #ackedEarly = new BoundedMap<string, true>(UNREPLICATED_MESSAGES_MAX)
+  readonly #ackedEarly = new BoundedMap<string, number>(UNREPLICATED_MESSAGES_MAX, {
+    evicted: (expiresAt) => {
+      if (expiresAt > performance.now())
+        limitReporterOf(this.#cluster)('early MQTT acknowledgements', UNREPLICATED_MESSAGES_MAX)
+    },
+  })
   #retainedPreviews!: RetainedPreviews<Packet>
   /**
    * By state key: when to send a queued message to a locally connected client, if the emitter has not
@@ -291,7 +297,11 @@ export class HearsayPersistence {
       shortenTombstones(cluster, name)
       this.#state = space.state
       this.#inbound = new Inbound(space)
-      this.#retainedPreviews = new RetainedPreviews(this.#inbound, (key) => this.#inbound.get(key, isPacket))
+      this.#retainedPreviews = new RetainedPreviews(
+        this.#inbound,
+        (key) => this.#inbound.get(key, isPacket),
+        limitReporterOf(cluster),
+      )
       for (const cause of Object.keys(DROP_WARNINGS)) countDropped(cluster, cause, 0)
       return space
     })
@@ -641,7 +651,7 @@ export class HearsayPersistence {
     if (sent?.size === 0) this.#sentMessages.delete(hash(id))
     const queued = this.#inbound.get(key, isQueued)
     if (queued !== undefined) this.#dequeue(key)
-    else this.#ackedEarly.set(key, true)
+    else this.#ackedEarly.set(key, performance.now() + this.#keepMs)
     return queued && { ...queued.packet, messageId }
   }
 

@@ -1,6 +1,7 @@
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt, codeOf } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
+import type { LimitReached } from '../../common/reached-limits.js'
 import { isString, listOf } from '../../common/shapes.js'
 import { after, performance, type Timer } from '../../common/timers.js'
 import type { Inbound } from '../../messages/inbound.js'
@@ -42,15 +43,17 @@ const idOf = (packet: Retained | undefined): string =>
 export class RetainedPreviews<P extends Retained> {
   readonly #inbound: Inbound
   readonly #stored: (key: string) => P | undefined
-  readonly #previews = new BoundedMap<string, Preview<P>>(PREVIEW_BYTES_MAX, {
-    weigh: ({ packet }) => packet.payload.length + PREVIEW_OVERHEAD_BYTES,
-  })
+  readonly #previews: BoundedMap<string, Preview<P>>
   #checkTimer: Timer | undefined
 
   /** `stored` reads a retained message from the local replica, by its state key. */
-  constructor(inbound: Inbound, stored: (key: string) => P | undefined) {
+  constructor(inbound: Inbound, stored: (key: string) => P | undefined, limitReached: LimitReached) {
     this.#inbound = inbound
     this.#stored = stored
+    this.#previews = new BoundedMap(PREVIEW_BYTES_MAX, {
+      weigh: ({ packet }) => packet.payload.length + PREVIEW_OVERHEAD_BYTES,
+      evicted: () => limitReached('bytes of unreplicated retained MQTT messages', PREVIEW_BYTES_MAX),
+    })
     // This throws if another broker in this process already responds, from the same replica.
     attempt(() =>
       inbound.respond(STORED_IDS_TOPIC, listOf(isString), (keys) => keys.map((key) => idOf(stored(key)))),

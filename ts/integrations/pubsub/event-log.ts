@@ -170,9 +170,13 @@ export class EventLog {
   readonly #publisherId: string = randomBytes(6).toString('base64url')
   readonly #topics = new Map<string, Topic>()
   /** The retained events of all topics, oldest first. */
-  readonly #retained = new BoundedMap<number, RetainedEvent>(0, {
+  readonly #retained: BoundedMap<number, RetainedEvent> = new BoundedMap(0, {
     weigh: ({ wire }) => sizeOf(wire),
-    evicted: removeFromTopic,
+    evicted: (event) => {
+      removeFromTopic(event)
+      if (event.retainedAt + this.#keepMs > performance.now())
+        this.#limitReached('bytes of resumable events', this.#retained.max)
+    },
   })
   #lastPublishedNumber = 0
   #lastSequence = 0

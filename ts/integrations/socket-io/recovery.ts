@@ -93,6 +93,8 @@ interface RetainedPacket extends PacketRecipients {
  * which packets the client missed, even though packets arrive at each server in a different order.
  */
 export class Recovery {
+  /** Called when a packet or session is dropped before it has expired. */
+  limitReached: LimitReached = () => {}
   readonly #server: string
   readonly #keepMs: number
   readonly #bytesMax: number
@@ -117,19 +119,17 @@ export class Recovery {
     TRACKED_SERVERS_MAX,
   )
   readonly #handovers = new BoundedMap<string, ReceivedHandover & { until: number }>(HANDOVERS_MAX)
-  readonly #sessions = new BoundedMap<string, { session: DisconnectedSession['session']; until: number }>(
-    RETAINED_MAX,
-  )
+  readonly #sessions = this.#createSessionTable<{ session: DisconnectedSession['session'] }>()
   /**
    * The resume requests of clients that came from another server, by session ID. A client that disconnects
    * again before it receives a packet here repeats the same request.
    */
-  readonly #arrivedSessions = new BoundedMap<
-    string,
-    { request: ResumeRequest; disconnected: DisconnectedSession; until: number }
-  >(RETAINED_MAX)
+  readonly #arrivedSessions = this.#createSessionTable<{
+    request: ResumeRequest
+    disconnected: DisconnectedSession
+  }>()
   /** The member that took each of this server's sessions, by session ID. */
-  readonly #departedSessions = new BoundedMap<string, { to: string; until: number }>(RETAINED_MAX)
+  readonly #departedSessions = this.#createSessionTable<{ to: string }>()
   readonly #tables = [this.#sessions, this.#arrivedSessions, this.#departedSessions, this.#handovers]
   /** The content of packets that Socket.IO could not encode. */
   readonly #discarded = new WeakSet<unknown[]>()
@@ -139,6 +139,14 @@ export class Recovery {
     this.#server = server
     this.#keepMs = keepMs
     this.#bytesMax = bytesMax
+  }
+
+  #createSessionTable<T>(): BoundedMap<string, T & { until: number }> {
+    return new BoundedMap(RETAINED_MAX, {
+      evicted: ({ until }) => {
+        if (until > performance.now()) this.limitReached('recoverable Socket.IO sessions', RETAINED_MAX)
+      },
+    })
   }
 
   /** Drops all packets and sessions, and stops the sweep timer. */
@@ -330,11 +338,14 @@ export class Recovery {
   }
 
   /** Stores one handover message from a closing server. */
-  acceptHandover({ sessions, ...rest }: SessionHandover, limitReached?: LimitReached): void {
+  acceptHandover({ sessions, ...rest }: SessionHandover): void {
     const { server } = rest
     if (!this.#handovers.has(server)) {
       this.#handovers.deleteWhile(({ until }) => until <= performance.now())
-      if (this.#handovers.size >= HANDOVERS_MAX) limitReached?.('closed Socket.IO servers', HANDOVERS_MAX)
+      if (this.#handovers.size >= HANDOVERS_MAX) this.limitReached('closed Socket.IO servers', HANDOVERS_MAX)
+      // The closing server cannot report this for long.
+      if (rest.order.length >= HANDOVER_PACKETS_MAX)
+        this.limitReached('packets in a Socket.IO handover', HANDOVER_PACKETS_MAX)
       this.#storeWithExpiry(this.#handovers, server, { ...rest, sessions: new Map() })
     }
     for (const session of sessions) this.#handovers.get(server)?.sessions.set(session.pid, session)
@@ -392,8 +403,13 @@ export class Recovery {
     for (; this.#oldestPosition < this.#endPosition; this.#oldestPosition++) {
       const at = this.#oldestPosition - this.#basePosition
       const { server, number, at: retainedAt, bytes } = this.#packets[at] as RetainedPacket
-      const isFull = this.#endPosition - this.#oldestPosition > RETAINED_MAX || this.bytes > this.#bytesMax
-      if (retainedAt + this.#keepMs > now && !isFull) break
+      if (retainedAt + this.#keepMs > now) {
+        if (this.bytes > this.#bytesMax)
+          this.limitReached('bytes of recoverable Socket.IO packets', this.#bytesMax)
+        else if (this.#endPosition - this.#oldestPosition > RETAINED_MAX)
+          this.limitReached('recoverable Socket.IO packets', RETAINED_MAX)
+        else break
+      }
       this.#packets[at] = undefined
       this.bytes -= bytes
       const received = this.#receivedByServer.get(server)

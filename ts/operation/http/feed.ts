@@ -1,7 +1,7 @@
 import { attempt } from '../../common/errors.js'
 import type { LogLine } from '../../common/log.js'
 import { clearInterval, epochMs, performance, setInterval } from '../../common/timers.js'
-import { internalsOf } from '../../internals.js'
+import { internalsOf, limitReporterOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
 import type { OperatedCluster } from '../operated.js'
 import { queryAllMembers } from '../operator/query.js'
@@ -83,6 +83,7 @@ export class EventFeed {
   /** Throws a 503 error if the event stream already has its maximum number of clients. */
   admit(): void {
     if (this.#clients.size < CLIENTS_MAX) return
+    limitReporterOf(this.#cluster)('clients of the HTTP event stream', CLIENTS_MAX)
     throw new HttpError(503, `the event stream already has the maximum of ${CLIENTS_MAX} clients`, {
       'retry-after': '10',
     })

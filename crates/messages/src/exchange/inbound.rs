@@ -278,6 +278,9 @@ impl InboundRequests {
             return None;
         }
         if self.requesters.get(&requester).is_some_and(|requester| number < requester.settled_below) {
+            if self.evicted.len() >= REMEMBERED_NUMBERS_MAX {
+                common.reached_limits.insert(("numbers of completed requests", REMEMBERED_NUMBERS_MAX));
+            }
             send_by_stream(now, common, (from, number), &Reply::lost());
             return None;
         }
@@ -362,9 +365,14 @@ impl InboundRequests {
                 }
             }
             State::Cached(reply, _) => send_by_stream(now, common, (to, number), reply),
-            // Send the status LOST over the stream, so that it cannot overtake the real answer, which may
-            // still be queued there.
-            State::Evicted(_) => send_by_stream(now, common, (to, number), &Reply::lost()),
+            State::Evicted(position) => {
+                if self.evicted.get(position).is_some_and(|(at, _)| *at + ANSWER_TTL > now) {
+                    common.reached_limits.insert(("cached responses", CACHED_ANSWERS_MAX));
+                }
+                // Send the status LOST over the stream, so that it cannot overtake the real answer, which may
+                // still be queued there.
+                send_by_stream(now, common, (to, number), &Reply::lost());
+            }
         }
     }
 

@@ -174,6 +174,7 @@ fn answers_are_cached_for_30_s_and_request_numbers_for_60_s() {
     assert!(kept.range(46..).all(|(_, messages)| *messages == [(5, status::LOST)]));
     answer(&mut b, now, slow, (status::OK, 0), b"y");
     assert_eq!(messages(&mut b), [(3, status::OK)]);
+    assert!(b.common.reached_limits.is_empty(), "an expiry is not a limit");
 }
 
 #[test]
@@ -185,10 +186,25 @@ fn full_cache_evicts_the_oldest_answers() {
         answer(&mut b, now, ticket, (status::OK, 0), &megabyte);
     }
     messages(&mut b);
+    assert!(b.common.reached_limits.is_empty(), "an eviction alone fails no request");
     for number in [0, 1, 64] {
         assert_eq!(receive_request(&mut b, now, number), None);
     }
     assert_eq!(messages(&mut b), [(0, status::LOST), (1, status::OK), (64, status::OK)]);
+    assert_eq!(Vec::from_iter(b.common.reached_limits), [("cached responses", 65_536)]);
+}
+
+#[test]
+fn slow_request_that_is_older_than_all_remembered_numbers_reports_the_limit() {
+    let (mut b, now) = (exchange(), Mono(0));
+    for number in 1..=65_536 + 262_144 + 1 {
+        let ticket = receive_request(&mut b, now, number).unwrap();
+        answer(&mut b, now, ticket, (status::OK, 0), b"");
+        messages(&mut b);
+    }
+    assert!(b.common.reached_limits.is_empty());
+    assert_eq!(receive_request(&mut b, now, 0), None);
+    assert_eq!(Vec::from_iter(b.common.reached_limits), [("numbers of completed requests", 262_144)]);
 }
 
 #[test]
