@@ -53,6 +53,27 @@ test('servers share their counts, and continue from them when an owner dies', as
   t.true((await hits(a, key)) > 3)
 })
 
+test('a burst of hits after an outage adds the locally counted hits once', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [caller, owner] = tc.clusters as [Cluster, Cluster]
+  const [a, b] = stores(tc.clusters) as [Store, Store]
+  const [impatient] = stores([caller], { timeoutMs: 20 }) as [Store]
+  const ring = caller.ring()
+  const [key = '', lost = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
+  t.is(await hits(b, key), 1)
+
+  tc.partition([0], [1])
+  // After one timeout, the caller skips the owner.
+  await hits(impatient, lost)
+  for (let n = 1; n <= 5; n++) t.is(await hits(a, key), n)
+  await hits(b, probe)
+  tc.heal()
+  await until(() => a.get?.(probe))
+
+  await Promise.all(Array.from({ length: 10 }, () => hits(a, key)))
+  t.is((await b.get?.(key))?.totalHits, 1 + 5 + 10)
+})
+
 test('creating limiters does not connect the members', async (t) => {
   await using tc = await createPatientCluster(10)
   const metrics = () => tc.clusters.map((cluster) => cluster.metrics())

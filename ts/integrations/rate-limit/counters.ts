@@ -250,7 +250,7 @@ export class Counters {
       const known = this.#counts.find(key)
       if (known !== undefined && known.by !== owner) {
         request.known = { hits: known.hits, leftMs: known.leftMs }
-        request.alone = known.alone
+        request.alone = this.#counts.takeUnreported(key)
       }
       try {
         const count = await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
@@ -262,6 +262,7 @@ export class Counters {
         return count
       } catch (error) {
         const code = codeOf(error)
+        if (!(error as HearsayError).mayHaveRun) this.#counts.returnUnreported(key, request.alone ?? 0)
         if (code === 'ERR_HEARSAY_NO_ANSWER' && announcements === this.#announcementCount)
           this.#withoutLimiter.add(owner)
         // The member has no limiter, has left or has died, so try the next candidate.
@@ -273,7 +274,6 @@ export class Counters {
         if (requiresOwner) throw error
         // The request timed out, but the owner will still process it when it resumes. Do not report its hits
         // again.
-        this.#counts.markReported(key)
         return this.#applyLocally(hit)
       }
     }
@@ -388,6 +388,8 @@ export class Counters {
       if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
       const owner = needsTransfer.get(by) ? this.#nextOwner(key) : undefined
       if (owner === undefined || owner === this.#selfName) continue
+      // `hits` includes the local hits, so a request during the transfer must not add them again.
+      this.#counts.takeUnreported(key)
       getOrMake(byOwner, owner, () => []).push([key, hits, leftMs, limiter, limit])
     }
     return byOwner

@@ -139,12 +139,21 @@ export class Counts {
   }
 
   /**
-   * Records that the hits counted locally for this key were sent to its owner, so that they are not sent
-   * again.
+   * Returns the hits that were counted locally for this key, and records them as sent. The owner adds them to
+   * its count, so only one of several concurrent requests may carry them.
    */
-  markReported(key: string): void {
+  takeUnreported(key: string): number {
     const entry = this.#entries.get(key)
-    if (entry) entry.alone = 0
+    if (entry === undefined) return 0
+    const { alone } = entry
+    entry.alone = 0
+    return alone
+  }
+
+  /** Undoes `takeUnreported`, if the request with these hits did not reach an owner. */
+  returnUnreported(key: string, hits: number): void {
+    const entry = this.#entries.get(key)
+    if (entry) entry.alone += hits
   }
 
   delete(key: string): void {
