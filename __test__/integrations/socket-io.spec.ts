@@ -160,6 +160,33 @@ test('serverCount() follows a partition, a pause, a crash and a restart under th
   await untilServerCount(2, near, restarted)
 })
 
+for (const [what, restarts] of [
+  ['crashed', false],
+  ['restarted', true],
+] as const) {
+  test(`requests do not wait for a ${what} server whose last broadcast arrives late`, async (t) => {
+    // A member declares others dead only with a witness, so each side of the partition has two.
+    await using tc = await createTestCluster(4)
+    const started = await Promise.all(tc.clusters.slice(0, 3).map((cluster) => server(t, cluster)))
+    const [[a, port], [b, otherPort], [c]] = started as [[Server, number], [Server, number], [Server, number]]
+    await untilServerCount(3, a, b, c)
+    const [near, far] = await Promise.all([client(t, port), client(t, otherPort)])
+    const [late, prompt] = [once(near as never, 'news'), once(far as never, 'news')]
+
+    tc.partition([0, 3], [1, 2])
+    await untilServerCount(1, a)
+    c.emit('news')
+    await prompt
+    await tc.kill(2)
+    const seeds = [(tc.clusters[1] as Cluster).self.address]
+    if (restarts) await server(t, await tc.add({ name: 'm2', seeds }))
+    tc.heal()
+    await late
+    await until(async () => (await a.fetchSockets()).length === 2)
+    t.is(await a.of('/').adapter.serverCount(), restarts ? 3 : 2)
+  })
+}
+
 for (const [what, leave] of [
   ['whose connection breaks', async (_io: Server, socket: Socket) => void socket.io.engine.close()],
   ['whose server closes', async (io: Server) => io.close()],

@@ -197,6 +197,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #servers = new Map<string, RemoteServer>()
   /** The member of each server that has closed, by the server's uid. */
   readonly #closedServers = new BoundedMap<string, string>(CLOSED_SERVERS_MAX)
+  /** Servers whose broadcasts arrived after their member was gone. Kept only to drop duplicate packets. */
+  readonly #goneServers = new BoundedMap<string, RemoteServer>(CLOSED_SERVERS_MAX)
   readonly #requests = new PendingRequests()
   readonly #requestsTimeoutMs: number
   readonly #heartbeatTimeoutMs: number
@@ -434,9 +436,11 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   async #checkAwaitedServer(uid: string): Promise<void> {
     const server = this.#servers.get(uid)
     if (server === undefined) return
-    const { from, at } = server
+    const { from, at, takes } = server
     this.#hub.probe(from)
-    if (server.isVerifying || performance.now() - at < this.#heartbeatTimeoutMs) return
+    // A server that has not announced itself may be known only from a late broadcast of its member's previous process.
+    const isDoubtful = takes === undefined || performance.now() - at >= this.#heartbeatTimeoutMs
+    if (server.isVerifying || !isDoubtful) return
     server.isVerifying = true
     const isGone = await this.#hub.deniesServer(from, uid, this)
     server.isVerifying = false
@@ -801,6 +805,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     })
     // Announcements are requests, so they can arrive after the broadcast in which their server closed.
     if (this.#closedServers.has(uid)) return begin()
+    // Peers repair a crashed member's broadcasts, and no later event would remove its server again.
+    if (!this.#servers.has(uid) && !this.#hub.isLive(from)) return getOrMake(this.#goneServers, uid, begin)
     const server = getOrMake(this.#servers, uid, begin)
     // A server keeps its uid when `lazyCluster` replaces its member, so update the member's name. Check that
     // the sender is live, because messages from the old member can arrive late.
