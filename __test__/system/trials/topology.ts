@@ -91,6 +91,12 @@ export function roundTripMs({ delaysMs }: Topology): number {
   return 2 * (first + second)
 }
 
+/** The round trip between the hosts of two slots. */
+export function roundTripBetween({ hosts, delaysMs }: Topology, a: number, b: number): number {
+  const delayMs = (slot: number) => delaysMs[hosts[slot] as number] ?? 0
+  return hosts[a] === hosts[b] ? 0 : 2 * (delayMs(a) + delayMs(b))
+}
+
 /** The largest difference between two wall clocks. */
 export const skewMs = ({ aheadS }: Topology): number => 1_000 * Math.max(0, ...aheadS)
 

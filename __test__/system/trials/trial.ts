@@ -13,7 +13,7 @@ import { Nemesis } from './nemesis.js'
 import type { Plan } from './plan.js'
 import { awaitRecovery } from './recovery.js'
 import type { Programs } from './sandbox.js'
-import { slotsOf } from './topology.js'
+import { skewMs, slotsOf } from './topology.js'
 
 /** How long the application runs before the first fault, and in a run without faults. */
 const [CALM_MS, FAULTLESS_MS] = [4_000, 45_000]
@@ -84,10 +84,11 @@ export async function trial(
 
     await Promise.all(fleet.all.map(({ process }) => process.call('rest')))
     await meter.until(QUIET_MS, async () => false)
-    // Each member drops short tombstones by its own clock, so members can have a root at different times.
+    // Each member drops short tombstones by its own clock. With skew, members have each root at different times.
     const roots = fleet.all.map(() => new Set<string>())
     const areEqual = async () => {
       const all = await Promise.all(fleet.all.map(({ process }) => process.call('status')))
+      if (skewMs(topology) === 0) for (const seen of roots) seen.clear()
       for (const [n, { root }] of all.entries()) roots[n]?.add(root)
       return all.some(({ root }) => roots.every((seen) => seen.has(root)))
     }

@@ -102,6 +102,13 @@ const calls: Partial<MemberCalls> = {
       journal.note({ op: 'error', codes: [code], message })
     })
     cluster.on('problem', ({ code, message }) => journal.note({ op: 'problem', codes: [code], message }))
+    process.on('warning', ({ message, cause }) =>
+      journal.note({ op: 'warning', codes: [String((cause as Hearsay.HearsayError)?.code)], message }),
+    )
+    const members = () => journal.note({ op: 'members', items: cluster.members().map(({ id }) => id) })
+    for (const event of ['memberJoined', 'memberRevived', 'memberDied', 'memberLeft'] as const)
+      cluster.on(event, () => work.stopped.aborted || members())
+    members()
     const health = () =>
       journal.note({ op: 'health', codes: cluster.health().problems.map(({ code }) => code) })
     setInterval(health, 1_000)

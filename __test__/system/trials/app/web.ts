@@ -56,9 +56,11 @@ function startSessions(work: Workload, { HearsaySessions }: Web): Observe {
 function startRateLimit(work: Workload, { HearsayStore }: Web): void {
   const store = new HearsayStore(work.cluster)
   store.init({ windowMs: 600_000 })
+  const ring = work.cluster.ring()
   work.every(500, () => {
     const key = `client/${Math.floor(now() / CLIENT_MS)}`
     return work.journal.record({ op: 'hit', key }, async (call) => {
+      call.from = work.cluster.member(ring.owner(key) as string)?.id as string
       call.n = (await store.increment(key)).totalHits
     })
   })

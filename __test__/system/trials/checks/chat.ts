@@ -9,12 +9,24 @@
 import { runningMs } from '../delays.js'
 import { type Call, callsOf, groupBy, type History, overlap, type Run, type Span } from '../history.js'
 import { type Assumptions, excuseFor } from './assumptions.js'
+import { Contacts } from './contacts.js'
 import type { Verdict } from './verdict.js'
 
 const SOCKET_IO = 'Socket.IO'
 const PRESENCE = 'Presence'
 /** The default of `graceMs`. */
 const GRACE_MS = 5_000
+/** A starting server waits this long for the lists of the others, which include the users in their grace time. */
+const SYNC_MS = 5_000
+/** The default of `broadcastRetentionMs`. */
+const RETENTION_MS = 60_000
+
+interface Context {
+  history: History
+  assumptions: Assumptions
+  contacts: Contacts
+  verdict: Verdict
+}
 
 interface Client extends Span {
   id: string
@@ -34,18 +46,12 @@ function clientsOf(history: History): Client[] {
   })
 }
 
-/** Why servers may not have heard from each other in this span. */
-const whyApart = (span: Span, assumptions: Assumptions): string | undefined =>
-  excuseFor([...assumptions.disconnected, ...assumptions.slow], span) ??
-  (assumptions.during(span, ['block']).length > 0 ? 'a server was blocked' : undefined)
-
 /** A client gets a broadcast at most once, and in its server's order. */
 function checkOrder(
   client: Client,
   got: Call[],
   emits: Map<string, Call>,
-  assumptions: Assumptions,
-  verdict: Verdict,
+  { assumptions, verdict }: Context,
 ): void {
   const seen = new Set<string>()
   const highest = new Map<string | undefined, number>()
@@ -68,45 +74,41 @@ function checkOrder(
   }
 }
 
-/** A connected client gets each broadcast. After a partition or pause, those to the whole namespace arrive late. */
-function checkDelivery(
-  client: Client,
-  got: Call[],
-  emits: Call[],
-  history: History,
-  assumptions: Assumptions,
-  verdict: Verdict,
-): void {
+/** Why a client may have missed a broadcast. After a partition or pause, the broadcast must arrive late. */
+function whyMissed(client: Client, emit: Call, lags: Call[], context: Context): string | undefined {
+  const { history, assumptions, contacts } = context
+  const sender = history.runs.find(({ id }) => id === emit.run) as Run
+  const span = { start: emit.start - assumptions.contactMs, end: emit.start + assumptions.contactMs }
+  if (sender.fate === 'killed' && sender.stoppedAt < span.end) return 'its server was killed'
+  const early = excuseFor([contacts.beforeMeeting(sender, client.server)], span)
+  if (early !== undefined) return early
+  let [due, reason] = [span.end, undefined as string | undefined]
+  const delays = [...contacts.separations(sender, client.server), ...assumptions.slow]
+  for (const delay of delays.sort((a, b) => a.start - b.start)) {
+    if (!overlap(delay, { start: emit.start, end: due })) continue
+    due = Math.max(due, delay.end + assumptions.contactMs)
+    reason ??= delay.reason
+  }
+  const arrivesLate =
+    due < Math.min(client.end, sender.stoppedAt, emit.start + RETENTION_MS) &&
+    !lags.some(({ start }) => start > emit.start)
+  return arrivesLate ? undefined : reason
+}
+
+/** A connected client gets each broadcast. */
+function checkDelivery(client: Client, got: Call[], emits: Call[], context: Context): void {
+  const { history, assumptions, verdict } = context
   const { contactMs } = assumptions
   const received = new Set(got.map(({ from, n }) => `${from} ${n}`))
-  const mayCatchUp =
-    client.end === client.server.stoppedAt &&
-    client.server.fate === 'finished' &&
-    history.calls.some(({ quiet }) => quiet) &&
-    !callsOf(history, 'lagged').some(({ run }) => run === client.server.id)
-  const missed = emits.filter((emit) => {
-    const span = { start: emit.start - contactMs, end: emit.start + contactMs }
-    if (emit.result !== 'ok' || span.start < client.start) return false
-    if (
-      emit.start > client.end ||
-      runningMs(history.delays, { start: emit.start, end: client.end }) < contactMs
-    )
-      return false
-    const sender = history.runs.find(({ id }) => id === emit.run) as Run
-    const met = assumptions.withEpisodes(span).start
-    const arrivesLate =
-      mayCatchUp &&
-      emit.tag === 'all' &&
-      sender.fate === 'finished' &&
-      Math.max(sender.readyAt ?? met, client.start, history.calm.start) < met
-    const excuse =
-      sender.fate === 'killed' && sender.stoppedAt < span.end
-        ? 'its server was killed'
-        : arrivesLate
-          ? undefined
-          : whyApart(span, assumptions)
-    return verdict.admits(SOCKET_IO, excuse) && !received.has(`${emit.run} ${emit.n}`)
-  })
+  const lags = callsOf(history, 'lagged').filter(({ run }) => run === client.server.id)
+  const missed = emits.filter(
+    (emit) =>
+      emit.result === 'ok' &&
+      overlap(emit, { start: client.start + contactMs, end: client.end }) &&
+      runningMs(history.delays, { start: emit.start, end: client.end }) >= contactMs &&
+      verdict.admits(SOCKET_IO, whyMissed(client, emit, lags, context)) &&
+      !received.has(`${emit.run} ${emit.n}`),
+  )
   const [first] = missed
   if (first !== undefined)
     verdict.fail(
@@ -116,58 +118,64 @@ function checkDelivery(
     )
 }
 
-/** A list has the clients that have been connected for a while, each once, and none that left `goneMs` ago. */
-function checkList(
-  list: Call,
-  guarantee: string,
-  goneMs: number,
-  clients: Client[],
-  history: History,
-  assumptions: Assumptions,
-  verdict: Verdict,
-): void {
+/**
+ * Checks what a list says about the clients of one server. It has those that have been connected for a while.
+ * It has none that left, and none at all once the reader has declared their server dead, after a grace time.
+ */
+function checkListed(list: Call, reader: Run, server: Run, clients: Client[], context: Context): void {
+  const { history, assumptions, contacts, verdict } = context
+  const { contactMs } = assumptions
   const { id, op, tag, items = [], start, end } = list
-  const fail = (text: string) => verdict.fail(guarantee, end, `the ${tag ?? op} ${id} ${text}`)
-  if (new Set(items).size < items.length) fail('lists a client twice')
-  const reader = history.runs.find(({ id }) => id === list.run) as Run
-  const since = (at: number) => (at > start ? 0 : runningMs(history.delays, { start: at, end: start }))
-  const recent = { start: start - assumptions.contactMs, end }
-  const isNew = since(reader.readyAt ?? reader.end) < assumptions.contactMs
-  const excuse = isNew
-    ? 'the server had just started'
-    : list.quiet
-      ? undefined
-      : whyApart(recent, assumptions)
-  if (!verdict.admits(guarantee, excuse)) return
-  for (const client of clients) {
-    const isListed = items.includes(client.id)
-    // The client's own note follows the server's by a moment, if the server closes the connection.
-    if (!isListed && client.end > end + 1_000 && since(client.start) > assumptions.contactMs)
-      fail(`lacks the client ${client.id} of ${client.server.id}`)
-    if (!isListed || client.end > start) continue
-    // When an episode is over, all servers have noticed the exits and changes in it.
-    const absence = { start: client.end, end }
-    const isDelayed = client.end === client.server.stoppedAt || whyApart(absence, assumptions) !== undefined
-    const episode = history.episodes.find((span) =>
-      overlap(span, { start: client.end, end: client.end + goneMs }),
+  const [guarantee, goneMs] = op === 'online' ? [PRESENCE, GRACE_MS + contactMs] : [SOCKET_IO, contactMs]
+  const fail = (client: Client, verb: string, why = '') =>
+    verdict.fail(
+      guarantee,
+      end,
+      `the ${tag ?? op} ${id} ${verb} the client ${client.id} of ${server.id}${why}`,
     )
-    if (since((isDelayed ? episode?.end : undefined) ?? client.end) > goneMs)
-      fail(
-        `has the client ${client.id} of ${client.server.id} ${Math.round(start - client.end)} ms after it left`,
-      )
+  const since = (at: number) => (at > start ? 0 : runningMs(history.delays, { start: at, end: start }))
+  const whyStale = (other: Run, ms: number) => {
+    const span = { start: start - ms, end }
+    return contacts.whyApart(reader, other, span) ?? excuseFor(assumptions.slow, span)
   }
+  const listed = clients.filter((client) => items.includes(client.id))
+
+  const isRunning = server.stoppedAt > end
+  const absentAt = isRunning
+    ? contacts.absences(reader, server).find((span) => span.start < start && end < span.end)?.start
+    : contacts.exitNoticedAt(reader, server)
+  const syncedAt = (reader.readyAt ?? reader.end) + SYNC_MS
+  const isGone = absentAt !== undefined && since(Math.max(absentAt, syncedAt)) > goneMs
+  if (isGone && whyStale(reader, goneMs) === undefined)
+    for (const client of listed)
+      fail(client, 'has', ` ${Math.round(start - absentAt)} ms after that server was gone`)
+
+  if (!isRunning || !verdict.admits(guarantee, list.quiet ? undefined : whyStale(server, contactMs))) return
+  // The client's own note follows the server's by a moment, if the server closes the connection.
+  for (const client of clients)
+    if (!listed.includes(client) && client.end > end + 1_000 && since(client.start) > contactMs)
+      fail(client, 'lacks')
+  for (const client of listed)
+    if (since(client.end) > goneMs && whyStale(server, goneMs) === undefined)
+      fail(client, 'has', ` ${Math.round(start - client.end)} ms after it left`)
 }
 
 export function checkChat(history: History, assumptions: Assumptions, verdict: Verdict): void {
+  const context = { history, assumptions, contacts: new Contacts(history, assumptions), verdict }
   const clients = clientsOf(history)
   const got = groupBy(callsOf(history, 'io got'), ({ key }) => key)
   const emits = new Map(callsOf(history, 'io emit').map((call) => [`${call.run} ${call.n}`, call]))
   for (const client of clients) {
-    checkOrder(client, got.get(client.id) ?? [], emits, assumptions, verdict)
-    checkDelivery(client, got.get(client.id) ?? [], [...emits.values()], history, assumptions, verdict)
+    checkOrder(client, got.get(client.id) ?? [], emits, context)
+    checkDelivery(client, got.get(client.id) ?? [], [...emits.values()], context)
   }
+  const byServer = groupBy(clients, ({ server }) => server)
   for (const list of callsOf(history, 'io fetch', 'online').filter(({ result }) => result === 'ok')) {
-    const [guarantee, graceMs] = list.op === 'online' ? [PRESENCE, GRACE_MS] : [SOCKET_IO, 0]
-    checkList(list, guarantee, graceMs + assumptions.contactMs, clients, history, assumptions, verdict)
+    const { id, op, tag, items = [], end } = list
+    if (new Set(items).size < items.length)
+      verdict.fail(op === 'online' ? PRESENCE : SOCKET_IO, end, `the ${tag ?? op} ${id} lists a client twice`)
+    const reader = history.runs.find(({ id }) => id === list.run) as Run
+    for (const [server, own] of byServer)
+      if (server.start < end) checkListed(list, reader, server, own, context)
   }
 }

@@ -1,8 +1,9 @@
 // Checks that calls fail only for a reason in the schedule, and that no member exits by itself.
-import { type Call, callsOf, type History, overlap, type Run } from '../history.js'
+import { type Call, callsOf, type History, overlap, type Run, type Span } from '../history.js'
 import { LIMITS } from '../plan.js'
 import { siblingsOf } from '../topology.js'
 import { type Assumptions, excuseFor } from './assumptions.js'
+import { Contacts } from './contacts.js'
 import type { Verdict } from './verdict.js'
 
 const ERRORS = 'Errors'
@@ -12,6 +13,14 @@ const TRANSIENT = ['TIMEOUT', 'NO_QUORUM', 'LOCK_LOST', 'UNKNOWN_MEMBER', 'NO_AN
 )
 /** Calls that wait for no other member. */
 const LOCAL = ['set', 'delete', 'ephemeral', 'flush', 'add', 'broadcast', 'rotateKeys', 'hit', 'io emit']
+
+/** A Socket.IO server warns if it cannot deliver its response to a request, after at most this time. */
+const RESPONSE_MS = 10_000
+
+/** Whether the schedule explains why a Socket.IO server got no answer from another in this span. */
+const mayMissAnswers = (run: Run, span: Span, history: History, assumptions: Assumptions): boolean =>
+  excuseFor(assumptions.slow, span) !== undefined ||
+  new Contacts(history, assumptions).mayMissAnswers(run, span)
 
 function isExpected(call: Call, run: Run, history: History, assumptions: Assumptions): boolean {
   const { op, result = 'ok', token } = call
@@ -37,9 +46,9 @@ function isExpected(call: Call, run: Run, history: History, assumptions: Assumpt
   // The application releases a lock without waiting for its fenced update.
   if (op === 'update' && token !== undefined && result === 'ERR_HEARSAY_LOCK_LOST') return true
   // Socket.IO's own errors have no code.
-  const isTransient =
-    TRANSIENT.includes(result) || (op === 'io fetch' && /time(d )?out/i.test(call.message ?? ''))
-  if (LOCAL.includes(op) || !isTransient) return false
+  if (op === 'io fetch')
+    return /time(d )?out/i.test(call.message ?? '') && mayMissAnswers(run, call, history, assumptions)
+  if (LOCAL.includes(op) || !TRANSIENT.includes(result)) return false
   return (
     assumptions.isDisturbed(call) ||
     (excuseFor(assumptions.unsettled, call) ?? excuseFor(assumptions.slow, call)) !== undefined
@@ -53,6 +62,13 @@ export function checkErrors(history: History, assumptions: Assumptions, verdict:
       const isDiskFull =
         call.codes?.[0] === 'ERR_HEARSAY_STORAGE' && assumptions.during(call, ['disk']).length > 0
       if (!isDiskFull) verdict.fail(ERRORS, call.end, `${call.run} emitted an error: ${call.message}`)
+    } else if (call.op === 'warning' && call.message?.startsWith('Socket.IO')) {
+      const { run, codes = [], message = '', end } = call
+      const isUndelivered =
+        message.endsWith('other servers did not get a message') &&
+        TRANSIENT.includes(codes[0] as string) &&
+        mayMissAnswers(runs.get(run) as Run, { start: end - RESPONSE_MS, end }, history, assumptions)
+      if (!isUndelivered) verdict.fail(ERRORS, end, `${run} emitted a warning: ${message} (${codes})`)
     } else if (!isExpected(call, runs.get(call.run) as Run, history, assumptions))
       verdict.fail(
         `${ERRORS}: ${call.result}`,

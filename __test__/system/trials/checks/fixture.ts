@@ -22,6 +22,10 @@ export const call = (op: string, run: string, at: number, more: Partial<Call> = 
   ...{ op, id: `v${at}`, run, key: 'k', start: at, end: at + 1, result: 'ok', ...more },
 })
 
+/** From this time on, the process lists only these members as live. */
+export const members = (run: string, at: number, ...items: string[]): Call =>
+  call('members', run, at, { items })
+
 export const fault = (kind: Injected['kind'], slots: number[], start: number, end: number): Injected => ({
   kind,
   slots,

@@ -1,7 +1,8 @@
 import test from 'ava'
-import type { Call } from '../history.js'
+import type { Call, Injected } from '../history.js'
 import { checkChat } from './chat.js'
-import { call, fault, found, killed, run, type Sketch, topologyWith } from './fixture.js'
+import { checkErrors } from './errors.js'
+import { call, fault, found, killed, members, run, type Sketch, topologyWith } from './fixture.js'
 import { checkRateLimits } from './rate-limits.js'
 import { checkSessions } from './sessions.js'
 
@@ -62,7 +63,9 @@ test('each violation of sessions is noticed', (t) => {
 })
 
 const hit = (by: string, at: number, n: number, more?: Partial<Call>) =>
-  call('hit', by, 10_000 + at, { n, ...more })
+  call('hit', by, 10_000 + at, { n, from: 'c', ...more })
+/** A partition that is over long before its episode. */
+const longEpisode = [fault('partition', [1], 9_000, 20_000), fault('disk', [0], 6_000, 60_000)]
 const rolling = (fate: 'left' | 'killed', ...calls: Call[]): Sketch => ({
   calls,
   runs: [run('a'), run('b'), { ...killed('c', 11_000), fate }],
@@ -74,8 +77,17 @@ test('histories that keep the guarantee of rate limits pass', (t) => {
     'hits in turn': [hit('a', 0, 1), hit('b', 10, 2)],
     'concurrent hits': [hit('a', 0, 2, { end: 10_020 }), hit('b', 10, 1)],
     'each side counts': { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: partition },
-    'the owner crashed': rolling('killed', hit('a', 0, 1), hit('b', 5_000, 1)),
-    'a count is being handed over': rolling('left', hit('a', 900, 1), hit('b', 1_100, 1)),
+    'the owner crashed': rolling('killed', hit('a', 0, 1), hit('b', 5_000, 1, { from: 'b' })),
+    'a count is being handed over': rolling('left', hit('a', 900, 1), hit('b', 1_100, 1, { from: 'b' })),
+    'the owner was paused': {
+      calls: [hit('a', 0, 1), hit('b', 10, 1)],
+      faults: [fault('pause', [2], 0, 20_000)],
+    },
+    'the owner was slow': { calls: [hit('a', 0, 1, { end: 10_300 }), hit('b', 400, 1)], faults: flood },
+    'the owner counted at another member': {
+      calls: [hit('a', 0, 1), hit('c', 10, 1, { from: 'b' }), hit('a', 20, 1)],
+      faults: partition,
+    },
     'an older member times out': {
       calls: [hit('a', 0, 1), hit('b', 10, 1)],
       runs: olderReader,
@@ -96,7 +108,22 @@ test('each violation of rate limits is noticed', (t) => {
     ],
     [/counted 3 hits/, [hit('a', 0, 1), hit('b', 10, 3)]],
     [/were both hit 1/, [hit('a', 0, 1, { end: 10_020 }), hit('b', 10, 1)]],
-    [/counted 1 hits/, rolling('left', hit('a', 0, 1), hit('b', 5_000, 1))],
+    [/counted 1 hits/, rolling('left', hit('a', 0, 1), hit('b', 5_000, 1, { from: 'b' }))],
+    [/counted 3 hits/, { calls: [hit('a', 0, 1), hit('b', 10, 3)], faults: partition }],
+    [
+      /counted 1 hits/,
+      { calls: [hit('a', 0, 1), hit('b', 5, 1, { end: 10_300 }), hit('c', 400, 1)], faults: partition },
+    ],
+    [
+      /counted 1 hits/,
+      { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: [fault('link', [0, 1], 0, 20_000)] },
+    ],
+    [
+      /counted 1 hits/,
+      { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: [fault('crash', [3], 0, 20_000)] },
+    ],
+    [/counted 1 hits/, { calls: [hit('a', 20_000, 1), hit('b', 20_010, 1)], faults: longEpisode }],
+    [/counted 1 hits/, { calls: local, faults: flood, topology: topologyWith({ delaysMs: [70, 70, 70] }) }],
   ]
   for (const [text, history] of broken) t.regex(found(checkRateLimits, history), text)
 })
@@ -107,7 +134,8 @@ const closed = call('io closed', 'b', 10_000)
 const emit = (n: number, tag = 'all') => call('io emit', 'a', 10_000 + n, { n, tag })
 const got = (at: number, n: number) => call('io got', 'b', 10_000 + at, { n, from: 'a' })
 const list = (op: string, at: number, ...items: string[]) => call(op, 'a', at, { items })
-const quiet = call('entries', 'a', 90_000, { quiet: true })
+const merging = (at: number) => [members('a', 15_000, 'a', 'c'), members('a', at, 'a', 'b', 'c')]
+const elsewhere = (kind: Injected['kind']) => [fault(kind, [2], 9_000, 20_000)]
 const later = [fault('partition', [1], 9_000, 20_000)]
 
 test('histories that keep the guarantees of Socket.IO and presence pass', (t) => {
@@ -115,7 +143,19 @@ test('histories that keep the guarantees of Socket.IO and presence pass', (t) =>
     'broadcasts arrive in order': [connected, emit(1), emit(2, 'room'), got(5, 1), got(6, 2)],
     'the client has closed': [connected, closed, emit(1)],
     'the sender was killed': { calls: [connected, emit(1)], runs: [killed('a', 10_002), run('b'), run('c')] },
-    'a room is unknown across a partition': { calls: [connected, emit(1, 'room'), quiet], faults: later },
+    'the client closed during a partition': {
+      calls: [connected, emit(1), { ...closed, start: 19_000 }],
+      faults: later,
+    },
+    'the server reported a loss': { calls: [connected, emit(1), call('lagged', 'b', 21_000)], faults: later },
+    'the sides have not merged yet': {
+      calls: [connected, ...merging(29_000), list('online', 30_000)],
+      faults: longEpisode,
+    },
+    'a user stays until its server is declared dead': {
+      calls: [connected, ...merging(29_000), list('online', 20_000, 'k')],
+      faults: longEpisode,
+    },
     'a client has just connected': [
       { ...connected, start: 4_000, end: 4_001 },
       list('io fetch', 5_000),
@@ -138,7 +178,28 @@ test('each violation of Socket.IO and presence is noticed', (t) => {
     [/got number 1 from a twice/, [connected, emit(1), got(5, 1), got(6, 1)]],
     [/got number 1 from a after 2/, [connected, emit(1, 'room'), emit(2), got(5, 2), got(6, 1)]],
     [/missed 1 broadcasts/, [connected, emit(1, 'room')]],
-    [/missed 1 broadcasts/, { calls: [connected, emit(1), quiet], faults: later }],
+    [/missed 1 broadcasts/, { calls: [connected, emit(1)], faults: later }],
+    [/missed 1 broadcasts/, { calls: [connected, emit(1, 'room')], faults: later }],
+    [
+      /missed 1 broadcasts/,
+      { calls: [connected, emit(1), { ...closed, start: 19_000 }], faults: elsewhere('partition') },
+    ],
+    [/io fetch v15000 lacks/, { calls: [connected, list('io fetch', 15_000)], faults: elsewhere('pause') }],
+    [/online v15000 lacks/, { calls: [connected, list('online', 15_000)], faults: elsewhere('loss') }],
+    [/online v15000 lacks/, { calls: [connected, call('online', 'b', 15_000)], faults: later }],
+    [
+      /online v30000 lacks/,
+      { calls: [connected, ...merging(21_000), list('online', 30_000)], faults: longEpisode },
+    ],
+    [/online v19000 lacks/, [connected, ...merging(29_000), list('online', 19_000)]],
+    [
+      /9000 ms after that server was gone/,
+      { calls: [connected, ...merging(29_000), list('online', 24_000, 'k')], faults: longEpisode },
+    ],
+    [
+      /9000 ms after it left/,
+      { calls: [connected, closed, list('online', 19_000, 'k')], faults: elsewhere('block') },
+    ],
     [/Socket.IO: the io fetch v5000 lacks the client k/, [connected, list('io fetch', 5_000)]],
     [
       /Socket.IO: .* has the client k of b 5000 ms after it left/,
@@ -147,7 +208,31 @@ test('each violation of Socket.IO and presence is noticed', (t) => {
     [/lists a client twice/, [connected, list('online', 5_000, 'k', 'k')]],
     [/Presence: the online v30000 lacks/, { calls: [connected, list('online', 30_000)], faults: later }],
     [/Presence: .* 9000 ms after it left/, [connected, closed, list('online', 19_000, 'k')]],
-    [/Presence: .* 20001 ms after it left/, replaced(10_000, connected, list('online', 30_000, 'k'))],
+    [
+      /Presence: .* 19900 ms after that server was gone/,
+      replaced(10_000, connected, list('online', 30_000, 'k')),
+    ],
   ]
   for (const [text, history] of broken) t.regex(found(checkChat, history), text)
+})
+
+test('a Socket.IO server may miss an answer only while another server is apart or has just exited', (t) => {
+  const timeout = (at: number) => call('io fetch', 'a', at, { result: 'Error', message: 'timeout reached' })
+  const warning = (at: number) =>
+    call('warning', 'a', at, {
+      codes: ['ERR_HEARSAY_TIMEOUT'],
+      message: 'Socket.IO namespace /: other servers did not get a message',
+    })
+  const crash = (...calls: Call[]): Sketch => ({
+    calls: [members('a', 11_000, 'a', 'c'), ...calls],
+    runs: [run('a'), killed('b', 10_000), run('c')],
+    faults: [fault('crash', [1], 10_000, 60_000)],
+  })
+  for (const miss of [timeout, warning]) {
+    t.is(found(checkErrors, { calls: [miss(15_000)], faults: longEpisode }), '')
+    t.is(found(checkErrors, crash(miss(10_500))), '')
+    t.not(found(checkErrors, { calls: [miss(40_000)], faults: longEpisode }), '')
+    t.not(found(checkErrors, { calls: [miss(15_000)], faults: [fault('link', [1, 2], 0, 20_000)] }), '')
+    t.not(found(checkErrors, crash(miss(40_000))), '')
+  }
 })
