@@ -147,6 +147,21 @@ fn workers_that_find_only_each_other_have_not_reached_the_cluster() {
     check(Form::Dns, 4, false, Restart::Member, Fault::Dns);
 }
 
+/// The runtime passes the seeds to the engine as soon as it is no longer joining.
+#[test]
+fn a_worker_waits_for_a_slow_port_owner_beyond_the_join_timeout() {
+    let mut world = World::new();
+    let [owner, worker] = ["owner", "worker"].map(|name| world.add(name, 0));
+    start(&mut world, owner, Some(Vec::new()));
+    world.cut.extend([(owner, worker)]);
+    world.command(worker, |g, now| g.join_through_port_owner(now, address(owner)));
+    world.run(secs(2));
+    assert!(world.hosts[worker].gossip.is_joining());
+    world.cut.clear();
+    world.run(secs(1));
+    assert_eq!(world.hosts[worker].gossip.live_count(), 2);
+}
+
 #[test]
 fn restarted_seeds_meet_a_running_member_before_their_first_claim() {
     let mut world = running_cluster(Form::Addresses);
