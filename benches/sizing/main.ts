@@ -74,10 +74,13 @@ async function measureCalls(cluster: MeteredCluster, idle: Idle, column: Column)
     const net = (of: 'packets' | 'bytes'): number =>
       Math.max(0, median(samples.map((sample) => sample[of] - idle[of] * sample.seconds)))
     column.cost.set(name, `${whole(net('packets'))} / ${(net('bytes') / 1e3).toFixed(1)}`)
-    const used = [...cluster.connections()].filter(
+    const after = cluster.connections()
+    const used = [...after].filter(
       ([addresses, bytes]) => !idle.connections.has(addresses) && bytes > (before.get(addresses) ?? 0),
     )
-    column.connections.set(name, whole(used.length))
+    // Members replace their liveness connections every few minutes, and each new one looks used.
+    const replaced = [...idle.connections.keys()].filter((old) => before.has(old) && !after.has(old))
+    column.connections.set(name, whole(Math.max(0, used.length - replaced.length)))
   }
 }
 
