@@ -1,5 +1,6 @@
 import test from 'ava'
-import { Deployment } from './deployment.js'
+import { until } from '../../support/until.mjs'
+import { Deployment, WAIT_MAX_MS } from './deployment.js'
 import { broadcasts, requests, writes } from './workloads.js'
 
 const MEMBERS = 270
@@ -8,9 +9,14 @@ test('a member with 269 callers answers all, and delivers its large writes and b
   const cluster = new Deployment(90)
   t.teardown(() => cluster.stop())
   await cluster.start(MEMBERS, { failureDetector: { patienceMs: 30_000 } })
+  // A request also succeeds through a retry, so count the streams. Small retries open no gossip streams.
+  await until('streams of all callers', WAIT_MAX_MS, async () => {
+    await requests(cluster, 10, 60_000)
+    const [hub] = await cluster.on([0], 'metrics')
+    const incoming = (hub?.socket.streamsOpen ?? 0) - (hub?.messages.streamsOpen ?? 0)
+    return incoming >= MEMBERS - 1 || `only ${incoming} callers are connected`
+  })
   await requests(cluster, 5_000, 60_000)
-  const [hub] = await cluster.on([0], 'metrics')
-  t.true((hub?.socket.streamsOpen ?? 0) > MEMBERS, 'the callers are connected')
   await writes(cluster, 1, 5_000)
   const repairs = (await cluster.all('metrics')).filter(({ messages }) => messages.asked > 0)
   t.is(repairs.length, 0, 'no member requests the broadcasts of callers that have sent none')
