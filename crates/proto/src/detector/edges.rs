@@ -566,6 +566,7 @@ impl Detector {
         // If this process was paused, the next heartbeat interval of every partner will be irregular.
         let delay = now - edges.next_beat;
         self.distances.record_timer_delay(now, delay, roster.live_count());
+        self.lag.record(delay, roster.live_count() + roster.dead());
         let late = delay > h / 8;
         if late {
             edges.skip_next_samples();

@@ -131,7 +131,7 @@ impl Detector {
 
     /// Duration of all rounds of a probe of `id`.
     pub(super) fn probe_time(&self, id: MemberId) -> Duration {
-        self.probe_round_duration(Some(id)) * self.config.probe_rounds
+        (self.probe_round_duration(Some(id)) + self.lag.extra_wait()) * self.config.probe_rounds
     }
 
     /// Whether `id` is a suspect, or has a running or queued probe. Missed heartbeats then start no further
@@ -202,7 +202,7 @@ impl Detector {
 
     /// Starts or retries the probe of `id`. The first round is a direct PING, without relays.
     fn begin_attempt(&mut self, now: Mono, id: MemberId) {
-        let length = self.probe_round_duration(Some(id));
+        let length = self.probe_round_duration(Some(id)) + self.lag.extra_wait();
         let answers = self.answers;
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
         probe.began = now;

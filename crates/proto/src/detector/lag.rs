@@ -1,0 +1,30 @@
+//! Extends the detector's timeouts while this member's own timers run late (`D20`).
+
+use std::time::Duration;
+
+/// Up to this many members, false suspicions cost too little work to prolong an overload.
+const UNAFFECTED_MEMBERS_MAX: usize = 100;
+const LAG_MAX: Duration = Duration::from_secs(1);
+/// A request waits for a CPU at both ends, and the lag counts only the shorter delays.
+const WAIT_PER_LAG: u32 = 3;
+
+/// The smoothed delay of this member's heartbeats.
+#[derive(Debug, Default)]
+pub(super) struct LocalLag {
+    last_delay: Duration,
+    smoothed: Duration,
+}
+
+impl LocalLag {
+    pub(super) fn record(&mut self, delay: Duration, known_members: usize) {
+        // One late heartbeat is a pause, which says nothing about the other members.
+        let lasting = std::mem::replace(&mut self.last_delay, delay).min(delay).min(LAG_MAX);
+        let is_large = known_members > UNAFFECTED_MEMBERS_MAX;
+        self.smoothed = if is_large { (self.smoothed * 3 + lasting) / 4 } else { Duration::ZERO };
+    }
+
+    /// How much longer than usual to wait for one response.
+    pub(super) fn extra_wait(&self) -> Duration {
+        self.smoothed * WAIT_PER_LAG
+    }
+}
