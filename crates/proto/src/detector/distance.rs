@@ -71,8 +71,8 @@ pub(super) struct Distances {
     shortage: CpuShortage,
 }
 
-/// A member that waits for a CPU measures its own delay, and more pings would add to it. It therefore starts
-/// only as many measurements as the first period of a survey does.
+/// A member that waits for a CPU measures its own delay, and more pings would add to it. Its survey therefore
+/// does not grow, and it checks only as many slow responses as the first period of a survey pings peers.
 #[derive(Debug, Default)]
 struct CpuShortage {
     until: Mono,
@@ -206,9 +206,7 @@ impl Detector {
 
     /// Measures `id` without waiting for its turn in the survey, because a timer depends on the result.
     pub fn measure_if_unknown(&mut self, now: Mono, id: MemberId, roster: &Roster) {
-        let is_needed =
-            self.distances.survey.is_some() && self.distances.is_unmeasured(id) && roster.is_alive(id);
-        if is_needed && self.distances.shortage.take_allowance(now) {
+        if self.distances.survey.is_some() && self.distances.is_unmeasured(id) && roster.is_alive(id) {
             self.distances.measure(now, id);
         }
     }
