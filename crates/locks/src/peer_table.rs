@@ -1,7 +1,6 @@
 //! The other members, indexed by liveness. The timers run after every message, and a member may get one from
 //! each peer, so they must not read the whole table.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use hearsay_base::MemberId;
@@ -13,8 +12,8 @@ use crate::types::{Presence, Time};
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct PeerTable {
     all: BTreeMap<MemberId, Peer>,
-    /// The live peers, most recently discovered first.
-    live: BTreeSet<(Reverse<Time>, MemberId)>,
+    /// The live peers, in the order of their discovery.
+    live: BTreeSet<(Time, MemberId)>,
     dead: BTreeSet<MemberId>,
 }
 
@@ -46,13 +45,13 @@ impl PeerTable {
     pub fn insert(&mut self, id: MemberId, peer: Peer) {
         self.remove(&id);
         self.all.insert(id, peer);
-        self.live.extend((peer.presence == Presence::Alive).then_some((Reverse(peer.since), id)));
+        self.live.extend((peer.presence == Presence::Alive).then_some((peer.since, id)));
         self.dead.extend((peer.presence == Presence::Dead).then_some(id));
     }
 
     pub fn remove(&mut self, id: &MemberId) {
         if let Some(peer) = self.all.remove(id) {
-            self.live.remove(&(Reverse(peer.since), *id));
+            self.live.remove(&(peer.since, *id));
             self.dead.remove(id);
         }
     }
@@ -65,7 +64,7 @@ impl PeerTable {
     /// The live peers with the time of their discovery, newest first. Queries go out in the order of the IDs,
     /// so a search in this order soon finds a peer that has yet to respond.
     pub fn newest_live(&self) -> impl Iterator<Item = (MemberId, Time)> + Clone {
-        self.live.iter().inspect(count_read).map(|(since, id)| (*id, since.0))
+        self.live.iter().rev().inspect(count_read).map(|(since, id)| (*id, *since))
     }
 
     /// The peers that are unreachable but may still be running, by ID.
