@@ -272,8 +272,7 @@ export class Counters {
         if (code !== 'ERR_HEARSAY_TIMEOUT') break
         this.#view.markOverdue('rateLimit', owner)
         if (requiresOwner) throw error
-        // The request timed out, but the owner will still process it when it resumes. Do not report its hits
-        // again.
+        // The request timed out, but the owner will still process it when it resumes.
         return this.#applyLocally(hit)
       }
     }

@@ -29,7 +29,7 @@ const SCAN_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(5);
 /// How long a finding stays valid if it needs a scan of the member table. Health is checked every second, and
 /// its cost must not grow with the cluster.
 pub fn scan_interval(roster: &Roster) -> Duration {
-    let members = Some(roster.live_count()).filter(|count| *count > SCANNED_MEMBERS_MAX);
+    let members = Some(roster.live_count() + roster.dead()).filter(|count| *count > SCANNED_MEMBERS_MAX);
     SCAN_INTERVAL_PER_MEMBER * members.map_or(0, |count| u32::try_from(count).unwrap_or(u32::MAX))
 }
 

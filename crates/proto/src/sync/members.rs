@@ -33,7 +33,7 @@ impl LiveMember {
 }
 
 /// The live members, sorted by hash as anti-entropy lists them. The index is built when a session needs it,
-/// rebuilt when the member table changes, and freed when unused.
+/// rebuilt when a live member changes, and freed when unused.
 #[derive(Debug, Default)]
 pub struct MemberIndex {
     /// The sum of the live members' hashes when this index was built. A suspicion does not change it.
