@@ -14,6 +14,7 @@ import {
 } from './common/errors.js'
 import type { Member } from './common/member.js'
 import { BULK_TRIPS } from './common/round-trips.js'
+import { IS_NODE } from './common/runtime.js'
 import { setImmediate } from './common/timers.js'
 import { outsideTrace } from './common/untraced.js'
 import { type ClusterFacade, type ComponentHost, Components, type Phase } from './components.js'
@@ -166,7 +167,7 @@ export class Lifecycle implements ComponentHost {
       await this.#portSharing.admitted(waiters)
       this.#throwIfStopped()
       this.#registerInternalResponders()
-      this.callOr(undefined, (native) => native.watchEventLoop(() => outsideTrace(this.#answerPing)))
+      this.callOr(undefined, (native) => native.watchEventLoop(() => outsideTrace(this.#answerPing), IS_NODE))
       log.onWanted((wanted) => this.callOr(undefined, (native) => native.setNotes(wanted)))
       const joined = deferred<void>()
       this.#pendingStartStep = joined

@@ -1,9 +1,11 @@
 import { existsSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { Cluster } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { responsivenessOf } from '../../ts/internals.js'
+import { PeerView } from '../../ts/members/peer-view.js'
 import { answer } from '../support/calls.mjs'
 
 const cluster = await Cluster.start(JSON.parse(process.env.OPTIONS ?? '{}'))
@@ -17,6 +19,18 @@ function blockUntil(file: string): void {
 }
 
 answer({
+  /** Counts the native thread's calls of this event loop while it is idle. */
+  async pingsWhileIdle(ms: number) {
+    let pings = 0
+    const { handlePing } = PeerView.prototype
+    PeerView.prototype.handlePing = function (this: PeerView) {
+      pings++
+      handlePing.call(this)
+    }
+    await sleep(ms)
+    PeerView.prototype.handlePing = handlePing
+    return pings
+  },
   episode: () => view.ownEpisode(),
   hasReplicated: (id: string) => cluster.namespace('express-session').state.has(`+${id}`),
   /** Blocks until the file exists, and returns what the member knows in its next statement. */

@@ -78,6 +78,16 @@ test('peers learn of each block, and the blocked member knows of it in its next 
   await until(() => changes >= 4)
 })
 
+const exceptOnWindows = process.platform === 'win32' ? test.skip : test
+
+exceptOnWindows('the native thread does not wake an idle event loop', async (t) => {
+  const { peer } = await startPair(t)
+  // A loop that waits for the CPU is not idle, and a block of this process is announced by a call too.
+  let pings = Number.POSITIVE_INFINITY
+  for (let window = 0; window < 10 && pings > 0; window++) pings = await peer.call('pingsWhileIdle', 3_000)
+  t.is(pings, 0)
+})
+
 test('logins and rate limits do not wait for a blocked server, and count that as a fallback', async (t) => {
   const { cluster, peer, view, reported } = await startPair(t)
   await peer.call('blockEventLoop')

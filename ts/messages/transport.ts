@@ -3,6 +3,7 @@ import { isMainThread } from 'node:worker_threads'
 import { ANSWER, LONG, REQUEST, SAME_CONTEXT, SAME_SENDER, SAME_TOPIC, TRACED } from '../addon/codes.js'
 import { Reader } from '../addon/reader.js'
 import { attempt, throwLater } from '../common/errors.js'
+import { IS_NODE } from '../common/runtime.js'
 import { nextTick, setImmediate } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Incoming } from './envelope.js'
@@ -32,11 +33,7 @@ const SHORT_PAYLOAD_BYTES = 4 << 10
  * Whether Node.js reads the message streams itself, which saves a thread switch per message. On Windows, in
  * other runtimes and in worker threads the addon reads them.
  */
-export const READS_STREAMS: boolean =
-  process.platform !== 'win32' &&
-  isMainThread &&
-  !('bun' in process.versions) &&
-  !('deno' in process.versions)
+export const READS_STREAMS: boolean = process.platform !== 'win32' && isMainThread && IS_NODE
 
 /** A request of another member. */
 export interface RequestMessage extends Incoming {

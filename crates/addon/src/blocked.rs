@@ -5,11 +5,13 @@ use std::sync::atomic::Ordering;
 
 use hearsay_proto::Gossip;
 use hearsay_proto::time::millis;
+use napi::Env;
 use napi::bindgen_prelude::Function;
 use napi_derive::napi;
 
 use crate::cluster::{NativeCluster, internal};
-use crate::convert::{JsError, js_error};
+use crate::convert::JsError;
+use crate::idle_time::IdleTime;
 use crate::waker::{lock, waker_of};
 
 /// A peer that has reported a blocked event loop.
@@ -38,13 +40,23 @@ pub struct BlockedLoops {
 
 #[napi]
 impl NativeCluster {
-    /// Starts to watch the event loop. `ping` is called periodically and after changes, and must call
-    /// `checkEventLoop`.
+    /// Starts to watch the event loop. `ping` is called while the loop is busy and after changes, and must call
+    /// `checkEventLoop`. Unless `isLibuv`, an idle loop is called too.
     #[napi]
-    pub fn watch_event_loop(&self, ping: Function<'_, (), ()>) -> Result<(), JsError> {
+    pub fn watch_event_loop(
+        &self,
+        env: Env,
+        ping: Function<'_, (), ()>,
+        is_libuv: bool,
+    ) -> Result<(), JsError> {
         let (handle, monitor) = (self.handle()?, Arc::clone(self.loop_monitor()));
         *lock(&monitor.waker) = Some(waker_of(&ping).map_err(internal)?);
-        self.loop_monitor().watch.start(&handle, move || monitor.ping()).map_err(js_error)
+        if is_libuv {
+            // SAFETY: the environment's cleanup hook closes the monitor of each running member.
+            *lock(&monitor.idle_time) = unsafe { IdleTime::of(&env) };
+        }
+        handle.watch_event_loop(monitor);
+        Ok(())
     }
 
     /// Records that the event loop is running. Returns a number that changes with the result of
@@ -52,7 +64,7 @@ impl NativeCluster {
     #[napi]
     pub fn check_event_loop(&self) -> Result<u32, JsError> {
         let monitor = self.loop_monitor();
-        if monitor.watch.answer() {
+        if monitor.ping_state.answer() {
             let _ = self.update(Gossip::handle_loop_resumed);
             monitor.version.fetch_add(1, Ordering::SeqCst);
         }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hearsay_proto::gossip::{Gossip, Seed};
@@ -11,6 +11,7 @@ use hearsay_proto::time::{Mono, Now, Wall};
 use tokio::sync::{Notify, watch};
 
 use crate::error::Error;
+use crate::event_loop::EventLoop;
 use crate::metrics::Counters;
 use crate::net::diagnostics::SocketDiagnostics;
 use crate::net::faults::Faults;
@@ -52,6 +53,8 @@ pub(crate) struct Shared {
     /// Notified about once a second, when the driver is awake anyway. Tasks use it instead of timers, to save
     /// wakeups.
     pub(crate) each_second: Notify,
+    /// The application's event loop, once the driver is to watch it.
+    pub(crate) event_loop: OnceLock<Arc<dyn EventLoop>>,
     stopping: AtomicBool,
     failure: Mutex<Option<String>>,
     pub(crate) phase: watch::Sender<Phase>,
@@ -120,6 +123,7 @@ impl Shared {
             wake: Signal::default(),
             is_polling: AtomicBool::new(false),
             each_second: Notify::new(),
+            event_loop: OnceLock::new(),
             stopping: AtomicBool::new(false),
             failure: Mutex::new(None),
             phase: watch::Sender::new(Phase::Running),

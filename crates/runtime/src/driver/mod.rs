@@ -29,6 +29,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::coop::consume_budget;
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::event_loop::LoopWatch;
 use crate::listener::Listener;
 use crate::messages::{Messages, run_messenger};
 use crate::net::socket::Udp;
@@ -70,6 +71,8 @@ struct WakeReason {
     stream: Option<Box<StreamEvent>>,
     /// Whether a handle or another task has set [`Shared::wake`].
     is_signaled: bool,
+    /// Whether only the check of the application's event loop is due.
+    is_loop_check: bool,
 }
 
 /// Drives one member until it is stopped.
@@ -98,6 +101,9 @@ pub(crate) struct Driver {
     deadline_timer: DeadlineTimer,
     /// When [`Shared::each_second`] is due.
     next_housekeeping_at: Instant,
+    /// `None` while there is no peer to report a blocked event loop to.
+    loop_watch: Option<LoopWatch>,
+    has_peers: bool,
     /// When to poll the socket next. `None` unless the member is busy.
     poll_at: Option<Instant>,
     /// When the driver started reading, if it has not drained the socket since.
@@ -195,6 +201,8 @@ impl Driver {
             deadline: Mono::FAR,
             deadline_timer: DeadlineTimer::default(),
             next_housekeeping_at: Instant::now(),
+            loop_watch: None,
+            has_peers: false,
             poll_at: None,
             reading_since: None,
             records_per_second: 0.0,
@@ -223,7 +231,10 @@ impl Driver {
             // thread.
             consume_budget().await;
             let woken = self.wait().await;
-            self.with_buffers(|driver| driver.run_iteration(woken));
+            if !woken.is_loop_check {
+                self.with_buffers(|driver| driver.run_iteration(woken));
+            }
+            self.check_event_loop();
         }
         self.with_buffers(Driver::release_locks);
         // Boxed, because the task would otherwise reserve memory for this future for its whole life.
@@ -287,6 +298,24 @@ impl Driver {
         self.update_polling(now, is_empty);
     }
 
+    /// Has the engine report the application's event loop if that is blocked (`E1`).
+    fn check_event_loop(&mut self) {
+        let Some(event_loop) = self.shared.event_loop.get().filter(|_| self.has_peers) else {
+            self.loop_watch = None;
+            return;
+        };
+        let now = self.shared.mono();
+        let watch = self.loop_watch.get_or_insert_with(|| LoopWatch::new(now, Arc::clone(event_loop)));
+        if watch.check(now) {
+            let _ = self.shared.with(|gossip, now| {
+                if let Some(since) = watch.begin_report() {
+                    gossip.handle_loop_blocked(now, since);
+                }
+            });
+            self.shared.wake.set();
+        }
+    }
+
     async fn wait(&mut self) -> WakeReason {
         if !self.broken_streams.is_empty() || self.poll_at.is_some_and(|at| at <= Instant::now()) {
             tokio::task::yield_now().await;
@@ -311,7 +340,9 @@ impl Driver {
         .into_iter()
         .flatten()
         .min();
-        let at = self.poll_at.or(timers);
+        let loop_check_at = self.loop_watch.as_ref().and_then(|watch| self.shared.instant(watch.deadline()));
+        let at = self.poll_at.or(timers.into_iter().chain(loop_check_at).min());
+        let others_at = self.poll_at.or(timers);
         let awaits_datagrams = pause.is_none() && self.poll_at.is_none();
         let mut deadline_timer = pin!(self.deadline_timer.sleep_until(at, self.shared.origin));
         // One hand-written poll is much cheaper than `select!`, and waiting dominates an idle member's CPU
@@ -323,15 +354,13 @@ impl Driver {
             };
             let is_signaled = self.shared.wake.poll(context).is_ready();
             let is_readable = awaits_datagrams && self.udp.poll_readable(context).is_ready();
-            if stream.is_some()
-                || is_signaled
-                || is_readable
-                || deadline_timer.as_mut().poll(context).is_ready()
-            {
-                Poll::Ready(WakeReason { stream, is_signaled })
-            } else {
-                Poll::Pending
+            if stream.is_some() || is_signaled || is_readable {
+                return Poll::Ready(WakeReason { stream, is_signaled, is_loop_check: false });
             }
+            deadline_timer.as_mut().poll(context).map(|()| {
+                let is_loop_check = at < others_at && Some(Instant::now()) < others_at;
+                WakeReason { is_loop_check, ..WakeReason::default() }
+            })
         })
         .await
     }
@@ -367,7 +396,7 @@ impl Driver {
         let mut input = Some(input);
         loop {
             let Buffers { output, gathered, outputs, for_messenger, .. } = &mut self.buffers;
-            let records_per_second = &mut self.records_per_second;
+            let (records_per_second, has_peers) = (&mut self.records_per_second, &mut self.has_peers);
             let turned = self.shared.with(|gossip, now| {
                 if let Some(input) = input.take() {
                     input(gossip, now);
@@ -375,6 +404,7 @@ impl Driver {
                 let wait = collect_outputs(gossip, now, output, gathered, outputs);
                 for_messenger.extend(gossip.take_for_messenger());
                 *records_per_second = gossip.records_per_second(now);
+                *has_peers = gossip.live_count() > 1;
                 wait
             });
             self.execute_outputs();

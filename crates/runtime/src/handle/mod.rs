@@ -13,6 +13,7 @@ use hearsay_proto::output::CallError;
 use hearsay_proto::time::Now;
 
 use crate::error::Error;
+use crate::event_loop::EventLoop;
 use crate::health::{self, Health};
 use crate::messages::Messages;
 use crate::metrics::Metrics;
@@ -236,5 +237,12 @@ impl Handle {
     /// The bound address, UDP and TCP.
     pub fn local_addr(&self) -> SocketAddr {
         self.shared.local
+    }
+
+    /// Reports to the peers whenever this event loop is blocked (`E1`). Only the first call has an effect.
+    pub fn watch_event_loop(&self, event_loop: Arc<dyn EventLoop>) {
+        if self.shared.event_loop.set(event_loop).is_ok() {
+            self.shared.wake.set();
+        }
     }
 }
