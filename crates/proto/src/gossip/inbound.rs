@@ -419,7 +419,10 @@ impl Gossip {
         origin: Option<MemberId>,
     ) {
         let from = sender.id;
-        if self.observed_addresses.handle_ack(now.mono, from, seq) || self.mtu.handle_ack(now.mono, seq) {
+        if self.observed_addresses.handle_ack(now.mono, from, seq)
+            || self.mtu.handle_ack(now.mono, seq)
+            || self.join.handle_ack(now.mono, from, seq, &self.roster)
+        {
             return;
         }
         let matched = self.detector.handle_ack(now, from, seq, flags, origin, &self.roster);

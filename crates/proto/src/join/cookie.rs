@@ -47,6 +47,11 @@ impl Cookies {
         self.compute(now.0 / MINUTE_NS, address, id)
     }
 
+    /// A sequence number for pings that differs for each address.
+    pub(super) fn ping_seq(&self, address: SocketAddr) -> u32 {
+        self.compute(u64::MAX, address, MemberId::NONE) as u32
+    }
+
     /// Whether `cookie` was issued for this address and ID in the current or previous minute.
     pub(super) fn check(&self, now: Mono, cookie: u64, address: SocketAddr, id: MemberId) -> bool {
         let minute = now.0 / MINUTE_NS;

@@ -121,6 +121,8 @@ pub(super) struct Seeds {
     /// When a HELLO was last sent to each address. Several seeds may share an address.
     hello_sent_at: BTreeMap<SocketAddr, Mono>,
     failure_reports: BTreeMap<String, FailureReport>,
+    /// The addresses of unanswered pings, by sequence number. `None` until a seed responds from another address.
+    alias_pings: Option<BTreeMap<u32, SocketAddr>>,
 }
 
 impl Seeds {
@@ -201,6 +203,7 @@ impl Seeds {
         let targets = hosts.iter().flat_map(|h| &h.targets).chain(&self.remembered);
         let current: BTreeSet<SocketAddr> = targets.map(|t| t.address).collect();
         self.hello_sent_at.retain(|address, _| current.contains(address));
+        self.alias_pings.iter_mut().for_each(|pings| pings.retain(|_, address| current.contains(address)));
         (failures, fresh)
     }
 
@@ -494,6 +497,33 @@ impl Seeds {
         if let Some(name) = name.map(|h| h.name.clone()) {
             self.failure_reports.remove(&name);
         }
+    }
+
+    pub(super) fn is_port_owner_address(&self, address: SocketAddr) -> bool {
+        self.port_owner == Some(address)
+    }
+
+    /// Records that a seed has admitted this member from another address than the one that was contacted.
+    pub(super) fn expect_aliases(&mut self, guess: SocketAddr) {
+        if let Some((target, _)) = self.find(guess) {
+            // If the guess was wrong, this seed must be reported as silent.
+            target.challenged = false;
+        }
+        self.alias_pings.get_or_insert_default();
+    }
+
+    /// Records a ping to `address`, and returns its sequence number. Returns `None` if no ping is needed.
+    pub(super) fn track_alias_ping(&mut self, address: SocketAddr, seq: impl FnOnce() -> u32) -> Option<u32> {
+        self.alias_pings.as_ref()?;
+        self.find(address)?;
+        let seq = seq();
+        self.alias_pings.as_mut()?.insert(seq, address);
+        Some(seq)
+    }
+
+    /// The address to which the ping with this sequence number was sent.
+    pub(super) fn take_alias_ping(&mut self, seq: u32) -> Option<SocketAddr> {
+        self.alias_pings.as_mut()?.remove(&seq)
     }
 
     /// Times out unresponsive seeds, and returns the failures to report.

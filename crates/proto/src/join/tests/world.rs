@@ -52,6 +52,8 @@ pub(super) fn cluster() -> Cluster {
 pub(super) struct Peer {
     /// The socket's actual address, which may differ from the advertised one.
     pub(super) bound: SocketAddr,
+    /// A second address at which the socket receives, but from which it never responds.
+    pub(super) alias: Option<SocketAddr>,
     pub(super) up: bool,
     pub(super) accepts_streams: bool,
     pub(super) island: u8,
@@ -159,6 +161,7 @@ impl World {
         join.restore_cluster(1);
         self.peers.push(Peer {
             bound,
+            alias: None,
             up: true,
             accepts_streams: true,
             island: 0,
@@ -281,7 +284,7 @@ impl World {
     }
 
     fn by_address(&self, to: SocketAddr, island: u8) -> Option<usize> {
-        self.peers.iter().position(|p| p.bound == to && p.up && p.island == island)
+        self.peers.iter().position(|p| (p.bound == to || p.alias == Some(to)) && p.up && p.island == island)
     }
 
     fn handle(&mut self, event: Event) {
@@ -448,6 +451,7 @@ impl World {
                 let to = p.roster.profile(sender).unwrap().address;
                 self.send(n, to, ack);
             }
+            Message::Ack { seq, .. } => _ = p.join.handle_ack(now.mono, sender, seq, &p.roster),
             Message::Pull { tree, cursor } => {
                 let allowance = p.budget.available(now.mono, Class::Members);
                 let pages = p.join.serve_pull(now, tree, cursor, allowance, &p.roster, &|_| None);
