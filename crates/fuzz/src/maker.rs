@@ -297,6 +297,7 @@ const LOCKS: [fn(&mut Maker) -> Body; 19] = [
     |m| Body::Extend { asked: m.time(), by: m.time() },
     |m| Body::NeedsGroup { permitted: m.any() },
     |m| Body::Caller { id: m.any() },
+    |_| Body::CaughtUp,
     |_| Body::Leaves,
 ];
 

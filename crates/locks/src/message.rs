@@ -155,6 +155,9 @@ pub enum Body {
         /// A seed that has just started to the members that are not seeds: the running member `id` is calling,
         /// so the receiver must wait for its admission before a bootstrap or a first claim (`L17`).
         40 Caller { id: MemberId },
+        /// Member to coordinator: the sender ignored an invitation to vote while it lacked writes, and has caught
+        /// up (`L12`).
+        41 CaughtUp,
     }
 }
 

@@ -36,6 +36,13 @@ pub struct VoterChange {
 }
 
 impl Coordinator {
+    /// Lets a member that ignored its invitation while it caught up become a voter without further delay.
+    pub(super) fn handle_caught_up(&mut self, id: MemberId) {
+        if self.unresponsive.remove(&id).is_some() {
+            self.next_voter_review_at = 0;
+        }
+    }
+
     /// The desired set of voters, if it differs from the current one.
     fn wanted_voters(&mut self, context: &Context<'_>) -> Option<Vec<MemberId>> {
         let Context { now, term, eligibility, .. } = *context;

@@ -121,6 +121,14 @@ impl Locks {
         self.vote.retiring_until.is_some_and(|until| now < until)
     }
 
+    /// Notifies the coordinator that this member would now accept an invitation to vote (`L12`).
+    pub fn report_catch_up(&mut self) {
+        if let Some(coordinator) = self.term.as_ref().map(|term| term.coordinator).filter(|id| *id != self.id)
+        {
+            self.send(coordinator, Body::CaughtUp);
+        }
+    }
+
     /// Whether this member is certain that the voters of its term have not been replaced (`L13`).
     pub(super) fn is_certain_of_voters(&self) -> bool {
         self.config.lacks(LockRule::FreshRevival) || self.now < self.certain_until()

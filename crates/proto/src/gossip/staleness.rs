@@ -19,6 +19,7 @@ impl Gossip {
         self.health.heal.record_match(now.mono, peer, settled);
         if self.vouches_for_updates(peer) {
             self.health.heal.record_voter_match(settled);
+            self.report_catch_up();
         }
         self.disk_wait.record_match(now.mono, peer, settled);
         self.cold_start.record_match(peer, settled);

@@ -453,6 +453,11 @@ impl World {
         self.resolve_later(host, runs, next);
     }
 
+    /// Sets the seeds that a member's next lookup returns.
+    pub fn list_seeds(&mut self, host: usize, seeds: &[usize]) {
+        self.hosts[host].seeds = seeds.to_vec();
+    }
+
     /// Passes the current addresses of its seeds to a member, unless it is stalled.
     pub fn refresh_seeds(&mut self, host: usize) {
         if !self.hosts[host].is_stalled() {

@@ -53,6 +53,8 @@ pub(super) struct Locking {
     seed_checks: SeedChecks,
     far_seeds: FarSeeds,
     split_brain: SplitBrain,
+    /// Whether this member was invited to vote while it lacked writes (`U8`).
+    has_ignored_invitation: bool,
     pub(super) recovery: Recovery,
     /// The ID of the storage directory in which this member saves its lock votes (`L22`).
     directory: Option<u64>,
@@ -73,6 +75,7 @@ impl Locking {
             seed_checks: SeedChecks::default(),
             far_seeds: FarSeeds::default(),
             split_brain: SplitBrain::default(),
+            has_ignored_invitation: false,
             recovery: Recovery::default(),
             directory: None,
             previous_instance: None,
@@ -346,6 +349,7 @@ impl Gossip {
             return self.record_caller(now, id);
         }
         if self.defers_invitation(&message) {
+            self.locking.has_ignored_invitation = true;
             return self.compare_with_inviter(now, from);
         }
         let at = self.locking.time(now);
@@ -361,6 +365,13 @@ impl Gossip {
             self.handle_first_term(now, from);
         }
         self.record_removal_from_voters(now, voted_in);
+    }
+
+    /// Asks the coordinator to repeat an ignored invitation to vote, once this member has caught up.
+    pub(super) fn report_catch_up(&mut self) {
+        if !self.health.heal.may_lack_updates() && std::mem::take(&mut self.locking.has_ignored_invitation) {
+            self.locking.locks.report_catch_up();
+        }
     }
 
     /// Removes a dead or departed member from the locks and the exit detector.
@@ -432,7 +443,7 @@ impl Gossip {
                 return true;
             }
             // An older release drops the whole datagram if it does not know the kind of a lock message.
-            if matches!(message.body, Body::Extend { .. } | Body::Caller { .. })
+            if matches!(message.body, Body::Extend { .. } | Body::Caller { .. } | Body::CaughtUp)
                 && self.roster.profile(to).is_none_or(|peer| peer.revision & EXTENDS_AGREEMENTS == 0)
             {
                 return true;

@@ -71,6 +71,7 @@ fn lock_bodies() -> Vec<Body> {
         Body::Extend { asked: at, by: 1_200 },
         Body::NeedsGroup { permitted: true },
         Body::Caller { id: MemberId(5) },
+        Body::CaughtUp,
     ]
 }
 

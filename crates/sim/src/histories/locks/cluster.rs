@@ -174,6 +174,12 @@ impl Cluster {
         self.look();
     }
 
+    /// Changes the seeds as a DNS record does: new processes get them, and running ones at their next lookup.
+    pub fn list_seeds(&mut self, seeds: Vec<usize>) {
+        self.living().into_iter().for_each(|host| self.world.list_seeds(host, &seeds));
+        self.seeds = Some(seeds);
+    }
+
     pub fn crash(&mut self, host: usize) {
         self.leaving.remove(&host);
         self.hung.remove(&host);

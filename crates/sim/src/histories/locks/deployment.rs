@@ -23,6 +23,9 @@ const LEFT: Duration = ONE;
 /// A voter that was killed is replaced within this time: witnesses need one probe round (`D16`), and the
 /// other voters a few round trips. If the coordinator is killed sooner, both count as lost at once.
 const REPLACED: Duration = Duration::from_millis(300);
+/// A restarted seed is a voter within this time, even if it must first catch up (`U8`). That takes a
+/// comparison of the state of 3 s ago, and up to two heartbeats.
+const VOTES_AGAIN: Duration = Duration::from_secs(8);
 /// Longest time without a lock if most voters may have been lost, or if nobody can know whether a process has
 /// ended.
 const MOST: Duration = Duration::from_secs(9);
@@ -108,10 +111,29 @@ fn faults(c: &mut Cluster, rng: &mut Rng) -> Duration {
     }
 }
 
+/// Runs until all members of a small cluster are voters, and have had time to open their liveness connections.
+fn await_voters(c: &mut Cluster) {
+    let until = c.world.now + VOTES_AGAIN;
+    load(c, Duration::from_secs(3));
+    let all_vote = |c: &Cluster| {
+        c.world
+            .members()
+            .all(|(_, gossip)| gossip.locks_term().is_some_and(|t| t.voters.contains(&gossip.id())))
+    };
+    while !all_vote(c) && c.world.now < until && !c.has_failed() {
+        load(c, Duration::from_millis(200));
+    }
+    if !all_vote(c) {
+        let failure =
+            format!("{:?}: a member is no voter after {VOTES_AGAIN:?}; {}", c.world.now, c.states());
+        c.check.borrow_mut().failure.get_or_insert(failure);
+    }
+}
+
 /// A voter is killed, and the coordinator as soon as that one has been replaced. Others start at their
 /// addresses.
 fn kill_in_turn(c: &mut Cluster, rng: &mut Rng) -> Duration {
-    load(c, Duration::from_secs(3));
+    await_voters(c);
     let Some(coordinator) = c.coordinator() else { return Duration::ZERO };
     let others: Vec<usize> = c.living().into_iter().filter(|host| *host != coordinator).collect();
     let first = others[rng.below(others.len())];
@@ -130,6 +152,9 @@ fn replace(c: &mut Cluster, host: usize, pause: Duration) {
     load(c, pause);
     let next = (1..c.hosts()).map(|n| (host + n) % c.hosts()).find(|next| !c.world.is_up(*next));
     if let Some(next) = next {
+        // A group that has lost all its voters needs more than half of the seeds, so the list follows the members.
+        let seeds = c.seeds.iter().flatten().copied().filter(|seed| *seed != host && *seed != next);
+        c.list_seeds(seeds.chain([next]).collect());
         c.start(next);
     }
 }
@@ -187,14 +212,12 @@ pub fn run(seed: u64, trace: bool) -> (Figures, Option<String>) {
     let mut c = Cluster::new(rng.u64(), 2 * members, Config::lan(), false);
     c.trace = trace;
     c.hold_for = Some(|rng| between(rng, 1, 20));
-    // The first lock needs more than half of the seeds, so the spare hosts become seeds only afterwards.
     c.seeds = Some((0..members).collect());
     for host in 0..members {
         c.start(host);
         load(&mut c, between(&mut rng, 0, 500));
     }
     bear(&mut c, "founded", FIRST, |_| ());
-    c.seeds = None;
     // Lines are opened within a second or two. Before, a killed process has no witnesses.
     load(&mut c, Duration::from_secs(3));
     let rounds = if kind == 0 { ROUNDS } else { 2 };
