@@ -328,6 +328,8 @@ export class Lifecycle implements ComponentHost {
       case 'memberDied':
       case 'memberLeft':
         return joining.departed()
+      case 'seedLookupDue':
+        return joining.lookUpSoon()
       case 'lockGranted':
       case 'lockLost':
       case 'lockRefused':

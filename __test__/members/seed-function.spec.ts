@@ -40,3 +40,38 @@ for (const size of [1, 2, 10, 1_000]) {
     },
   )
 }
+
+test.serial(
+  'a member whose far seeds may have exited calls the seed function immediately, then every 400 ms',
+  async (t) => {
+    const loop = new Loop(1)
+    const calledAt: number[] = []
+    const joining: Joining = new Joining({
+      begin: () => joining.ended(),
+      refresh() {},
+      census: () => ({ isAlone: false, hasLostSeeds: false, isFirstCaller: false }),
+      check() {},
+      size: () => 4,
+      failed() {},
+      troubled() {},
+      joinTimeoutMs: 1_000,
+      seeds: [],
+    })
+    joining.follow(() => {
+      calledAt.push(loop.time)
+      return ['127.0.0.1:7946']
+    })
+    await loop.run(1_000)
+    const start = loop.time
+    for (let request = 0; request < 8; request++) {
+      joining.lookUpSoon()
+      await loop.run(250)
+    }
+    await loop.run(5_000)
+    joining.end()
+    t.deepEqual(
+      calledAt.map((at) => Math.round((at - start) / 100)),
+      [0, 4, 8, 12, 16, 20],
+    )
+  },
+)

@@ -62,6 +62,7 @@ export type PlainEvent =
   | { type: 'lockLost'; request: number }
   | { type: 'lockRefused'; request: number; code: string; message: string }
   | { type: 'updateAdvanced'; request: number }
+  | { type: 'seedLookupDue' }
 
 /** Reads an event of this kind; undefined for one that is unknown. */
 export function readEvent(kind: number, reader: Reader): PlainEvent | undefined {
@@ -142,6 +143,8 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
       return { type: 'lockRefused', request: reader.number(), code: reader.text(), message: reader.text() }
     case 63:
       return { type: 'updateAdvanced', request: reader.number() }
+    case 64:
+      return { type: 'seedLookupDue' }
     default:
       return undefined
   }

@@ -293,6 +293,12 @@ export class Joining {
     this.#schedulePoll(intervalMs)
   }
 
+  /** Calls the seed function as soon as its rate limit allows, because all seeds may have exited. */
+  lookUpSoon(): void {
+    if (this.#seedFunction === undefined) return
+    this.#schedulePoll(Math.max(0, this.#lastSeedCallAt + LOST_SEEDS_INTERVAL_MS - performance.now()))
+  }
+
   /** Milliseconds until the next regular call of the seed function. */
   #pollIntervalMs(): number {
     const size = this.#host.size() ?? 1

@@ -119,6 +119,8 @@ kinds! {
     62 LockRefused(request: number, code: text, message: text) control;
     /// The atomic update under this lock can read its value or, on the second event, its write is confirmed.
     63 UpdateAdvanced(request: number) control;
+    /// All seeds may have exited, so the seed function must be called now.
+    64 SeedLookupDue();
 }
 
 /// What the caller must do after it has added an event to [`EventQueue`].
@@ -286,6 +288,7 @@ impl EventQueue {
                 };
                 w.number(request as f64).text(code).text(&message)
             }),
+            Event::SeedLookupDue => self.pack(Kind::SeedLookupDue, |w| w),
             Event::LockTerm(_) | Event::BlockedChanged => Wake::No,
         }
     }

@@ -296,6 +296,8 @@ pub enum Event {
     LockTerm(Box<Term>),
     /// The result of `Gossip::blocked_peers` or `Gossip::own_blocks` has changed.
     BlockedChanged,
+    /// All seeds may have exited, so the host must look them up now: they may restart at new addresses (`L17`).
+    SeedLookupDue,
 }
 
 /// Why a lock was not granted.

@@ -61,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) seeds: watch::Sender<SeedNames>,
     /// Notified when a member has died or left.
     pub(crate) departed: Notify,
+    /// Notified when the seeds must be looked up immediately.
+    pub(crate) seed_lookup_due: Notify,
     /// The latest DNS results for the seeds.
     pub(crate) resolved: watch::Sender<Vec<Seed>>,
     pub(crate) faults: Faults,
@@ -129,6 +131,7 @@ impl Shared {
             phase: watch::Sender::new(Phase::Running),
             seeds: watch::Sender::new(parts.seeds),
             departed: Notify::new(),
+            seed_lookup_due: Notify::new(),
             resolved: watch::Sender::new(Vec::new()),
             faults: Faults::default(),
             sealer: parts.sealer,

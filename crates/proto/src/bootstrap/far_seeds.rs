@@ -1,4 +1,4 @@
-//! Pings far seeds before they are known to have exited (`L17`).
+//! Pings and looks up far seeds before they are known to have exited (`L17`).
 //!
 //! A seed can restart and finish its wait for calls before a far member has confirmed the exit. Pings that are
 //! already in flight reach the new process at their usual interval, however long the path is.
@@ -18,6 +18,7 @@ const REACTION_ROUND_TRIP_MAX: Duration = Duration::from_millis(600);
 /// Round trips that a member needs to confirm an exit. From then on, the regular calls take over.
 const EXIT_ROUND_TRIPS: u32 = 6;
 const PING_DURATION_MIN: Duration = Duration::from_secs(2);
+const LOOKUP_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// Maximum number of addresses. When full, the one that expires first is dropped.
 const ADDRESSES_MAX: usize = 256;
 
@@ -32,6 +33,15 @@ pub struct FarSeeds {
     /// When the pings to each address stop.
     until: BTreeMap<SocketAddr, Mono>,
     next_round_at: Option<Mono>,
+    lookups: Option<Lookups>,
+}
+
+/// The lookups of the seeds while an exit is being confirmed.
+struct Lookups {
+    next_at: Mono,
+    until: Mono,
+    /// Whether the exit is that of a seed. Only a few members see that, so they cannot leave it to others.
+    is_seed: bool,
 }
 
 impl FarSeeds {
@@ -46,8 +56,30 @@ impl FarSeeds {
         self.next_round_at = Some(self.deadline().min(at));
     }
 
+    /// When the next round of pings is due.
     pub fn deadline(&self) -> Mono {
         self.next_round_at.unwrap_or(Mono::FAR)
+    }
+
+    /// Schedules lookups of the seeds for as long as it takes to confirm the exit of a peer at this distance.
+    pub fn start_lookups(&mut self, now: Mono, round_trip: RoundTrip, is_seed: bool) {
+        let until = now + round_trip.timeout(PING_DURATION_MIN, EXIT_ROUND_TRIPS);
+        let lookups = self.lookups.get_or_insert(Lookups { next_at: now, until, is_seed });
+        lookups.next_at = lookups.next_at.min(now + LOOKUP_INTERVAL_MIN);
+        lookups.until = lookups.until.max(until);
+        lookups.is_seed |= is_seed;
+    }
+
+    pub fn lookup_deadline(&self) -> Mono {
+        self.lookups.as_ref().map_or(Mono::FAR, |lookups| lookups.next_at)
+    }
+
+    /// Schedules the lookup after the one that is due. `delay` is told whether a seed itself has exited.
+    pub fn schedule_next_lookup(&mut self, now: Mono, delay: impl FnOnce(bool) -> Duration) {
+        self.lookups.take_if(|lookups| {
+            lookups.next_at = now + delay(lookups.is_seed).max(LOOKUP_INTERVAL_MIN);
+            lookups.next_at >= lookups.until
+        });
     }
 
     /// Returns the addresses to ping now. The caller schedules the next round.

@@ -61,6 +61,9 @@ impl Driver {
         if matches!(event, Event::MemberDied(_) | Event::MemberLeft(_)) {
             self.shared.departed.notify_one();
         }
+        if matches!(event, Event::SeedLookupDue) {
+            self.shared.seed_lookup_due.notify_one();
+        }
         let listener = &self.listener;
         if let Err(payload) = catch_unwind(AssertUnwindSafe(|| listener.event(event))) {
             self.shared.fail(format!("the listener panicked: {}", panic_text(payload.as_ref())));

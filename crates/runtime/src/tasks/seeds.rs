@@ -129,7 +129,7 @@ async fn resolve_periodically(
                 let max_pause = resolve_interval(live_members(&shared)) / 4;
                 seeds_at = seeds_at.min(Instant::now() + DEPARTURE_RESOLVE_DELAY + max_pause.mul_f64(jitter()));
             }
-            () = due => {
+            () = either(due, has_names.then(|| shared.seed_lookup_due.notified())) => {
                 let SeedNames { names, .. } = seeds.borrow().clone();
                 let mut max_pause = ALONE_RESOLVE_INTERVAL_MAX;
                 if !names.is_empty() {
@@ -146,6 +146,15 @@ async fn resolve_periodically(
                 seeds_at = Instant::now() + next;
             }
         }
+    }
+}
+
+/// Waits for `first`, or for `second` if there is one.
+async fn either(first: impl Future<Output = ()>, second: Option<impl Future<Output = ()>>) {
+    let Some(second) = second else { return first.await };
+    tokio::select! {
+        () = first => {}
+        () = second => {}
     }
 }
 

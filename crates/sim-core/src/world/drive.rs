@@ -4,13 +4,17 @@
 use std::borrow::Cow;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::time::Duration;
 
 use hearsay_proto::budget::DATAGRAM_OVERHEAD;
 use hearsay_proto::time::{Mono, Now};
-use hearsay_proto::{Gossip, Output};
+use hearsay_proto::{Event, Gossip, Output};
 
 use super::event::SimEvent;
 use super::{BUSY, LARGE, Observation, READ_EVERY, Way, World, host};
+
+/// How long DNS takes for a lookup that a member requests.
+const LOOKUP_TIME: Duration = Duration::from_millis(20);
 
 impl World {
     pub(super) fn drain(&mut self, host: usize) {
@@ -42,6 +46,9 @@ impl World {
                     self.check_exit_event(host, &event);
                     if let Some(listener) = self.event_listener.as_mut() {
                         listener(self.now, host, &event);
+                    }
+                    if matches!(event, Event::SeedLookupDue) && !self.hosts[host].seeds.is_empty() {
+                        self.queue.push(self.now + LOOKUP_TIME, SimEvent::Lookup { host: host as u32 });
                     }
                     if self.locks && host::is_about_locks(&event) {
                         self.lock_events.push((self.now, host, event.clone()));
@@ -226,6 +233,7 @@ impl World {
             SimEvent::Writable { conn, forward } => self.writable(conn, forward),
             SimEvent::Closed { conn, forward } => self.closed(conn, forward),
             SimEvent::Resolve { host, runs, pause } => self.resolve(host as usize, runs, pause),
+            SimEvent::Lookup { host } => self.refresh_seeds(host as usize),
             SimEvent::Saved { host, runs, seq } => self.saved(host as usize, runs, seq),
             SimEvent::Lines => self.follow_all_lines(),
             SimEvent::LinesOf(host) => self.follow_lines(host),

@@ -32,6 +32,8 @@ pub(super) enum SimEvent {
     Closed { conn: usize, forward: bool },
     /// A host resolves its seeds again.
     Resolve { host: u32, runs: u64, pause: Duration },
+    /// A lookup of the seeds that the member has requested returns.
+    Lookup { host: u32 },
     /// A batch is on the disk.
     Saved { host: u32, runs: u64, seq: u64 },
     /// All hosts open and close lines (`D16`) as their state machines ask.

@@ -1,5 +1,5 @@
-//! Makes sure that restarted seeds hear of far members in time (`L17`). A running member pings its far seeds,
-//! and a restarted seed reports an unknown caller to the members that the caller does not contact.
+//! Makes sure that restarted seeds hear of far members in time (`L17`). A running member pings and looks up
+//! its far seeds, and a restarted seed reports an unknown caller to the members that the caller does not contact.
 
 use hearsay_base::RoundTrip;
 use hearsay_locks::types::LockRule;
@@ -10,6 +10,7 @@ use crate::census::SeedState;
 use crate::gossip::Gossip;
 use crate::join::{SEED_CALL_INTERVAL_MIN, seed_call_interval};
 use crate::member::MemberId;
+use crate::output::Event;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
@@ -34,7 +35,36 @@ impl Gossip {
         {
             self.watch_seeds(now, RoundTrip::is_far);
             self.locking.far_seeds.schedule(now.mono);
+            let is_seed = self.join.live_seeds(&self.roster).contains(&id);
+            self.locking.far_seeds.start_lookups(now.mono, self.detector.round_trips().to(id), is_seed);
         }
+    }
+
+    /// Has the host look up the seeds while all of them may have exited. No lookup is needed while a seed is
+    /// near: restarted seeds find it, or its exit is confirmed in time.
+    pub(super) fn look_up_far_seeds(&mut self, now: Now) {
+        if now.mono < self.locking.far_seeds.lookup_deadline() {
+            return;
+        }
+        let (seeds, near) = (self.join.live_seeds(&self.roster), self.count_near_members());
+        let round_trips = self.detector.round_trips();
+        let are_all_far = !seeds.is_empty() && seeds.iter().all(|id| round_trips.to(*id).is_far());
+        self.locking.far_seeds.schedule_next_lookup(now.mono, |is_seed| {
+            self.rng.up_to(seed_call_interval(if is_seed { near.min(seeds.len()) } else { near }))
+        });
+        if are_all_far
+            && self.calls_seeds()
+            && !self.leave.has_begun()
+            && !self.seed_census().has(SeedState::Own)
+        {
+            self.emit(Event::SeedLookupDue);
+        }
+    }
+
+    /// The number of live members in this member's region, including itself.
+    fn count_near_members(&self) -> usize {
+        let (me, round_trips) = (self.roster.my_id(), self.detector.round_trips());
+        self.roster.live_ids().filter(|id| *id == me || !round_trips.to(*id).is_far()).count()
     }
 
     fn watch_seeds(&mut self, now: Now, is_watched: fn(RoundTrip) -> bool) {
@@ -55,8 +85,7 @@ impl Gossip {
         let round_trips = self.detector.round_trips();
         if !addresses.is_empty() || is_always_pinged(round_trips.farthest()) {
             // Only the members of one region share the work, because all others may exit with the seeds.
-            let me = self.roster.my_id();
-            let near = self.roster.live_ids().filter(|id| *id == me || !round_trips.to(*id).is_far()).count();
+            let near = self.count_near_members();
             // Members that are short of CPU all look very far from each other, and must still share it.
             let is_very_far = is_always_pinged(round_trips.farthest());
             let sharing = if is_very_far { near.max(self.roster.live_count() / REGIONS_MAX) } else { near };

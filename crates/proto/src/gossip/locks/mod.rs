@@ -106,7 +106,7 @@ impl Locking {
                 Mono(at.saturating_sub(LOCK_CLOCK_START + self.slept).saturating_add(1).saturating_mul(1_000))
             }
         };
-        due.min(self.far_seeds.deadline())
+        due.min(self.far_seeds.deadline()).min(self.far_seeds.lookup_deadline())
     }
 }
 
@@ -342,6 +342,7 @@ impl Gossip {
         self.locking.locks.handle_timeout(at);
         self.send_hello_to_open_seeds(now);
         self.ping_far_seeds(now);
+        self.look_up_far_seeds(now);
     }
 
     pub(crate) fn handle_locks(&mut self, now: Now, from: MemberId, message: LockMessage) {

@@ -57,6 +57,55 @@ fn keeps_one_group(seed: u64, round_trip: Duration, downtime: Duration, hidden_f
     groups.len() == 1 && is_informed(&c) && !c.has_failed()
 }
 
+/// All members of the seeds' region exit together, and three seeds start at new addresses.
+fn finds_moved_seeds(seed: u64, round_trip: Duration, downtime: Duration) -> bool {
+    const SEEDS: usize = 3;
+    let (others, survivors) = [(0, 1), (6, 1), (0, 4), (3, 12)][seed as usize % 4];
+    let (first_survivor, members) = (SEEDS + others, SEEDS + others + survivors);
+    let moved: Vec<usize> = (members..members + SEEDS).collect();
+    let mut c = Cluster::new(seed, members + SEEDS, Config::lan(), true);
+    c.seeds = Some((0..SEEDS).collect());
+    c.check.borrow_mut().same_seeds = true;
+    c.world
+        .network
+        .set_regions(&[round_trip / 4; 2], |host| usize::from((first_survivor..members).contains(&host)));
+    c.world.network.loss = Loss::Independent(0.01);
+    (0..members).for_each(|host| c.start(host));
+    c.run_for(SECOND * 10 + round_trip * 10);
+    c.lock(if seed % 8 < 4 { first_survivor } else { 0 }, 1, SECOND * 60);
+    c.run_between(12_000, 14_000);
+    let group = c.world.gossip(first_survivor).unwrap().locks_term().unwrap().group;
+    (0..first_survivor).for_each(|host| c.crash(host));
+    c.run_for(downtime);
+    c.list_seeds(moved.clone());
+    moved.iter().for_each(|host| c.start(*host));
+    moved.iter().for_each(|host| _ = c.lock(*host, 1, SECOND * 20));
+    let is_informed = |c: &Cluster| {
+        c.world.members().all(|(_, gossip)| gossip.locks_term().is_some_and(|term| term.group == group))
+    };
+    for _ in 0..40 {
+        if is_informed(&c) {
+            break;
+        }
+        c.run_for(MS * 250);
+        // The runtime's lookups once the exits are confirmed.
+        for host in first_survivor..members {
+            if c.world.gossip(host).is_some_and(|gossip| gossip.has_lost_seeds() && gossip.is_first_caller())
+            {
+                c.world.refresh_seeds(host);
+            }
+        }
+    }
+    let groups: BTreeSet<u64> = c.check.borrow().terms().map(|term| term.group).collect();
+    groups.len() == 1 && is_informed(&c) && !c.has_failed()
+}
+
+#[test]
+fn slow_seeds_that_restart_at_new_addresses_far_from_running_members_bootstrap_no_second_group() {
+    let failed = |&(seed, trip, down): &_| trip <= 580 && !finds_moved_seeds(seed, MS * trip, MS * down);
+    assert_eq!(cases(8).filter(failed).collect::<Vec<_>>(), []);
+}
+
 /// Whether every restarted member knows the survivor by the time that it may claim.
 fn claims_wait_for_survivor(seed: u64, round_trip: Duration, downtime: Duration) -> bool {
     let (mut c, survivor) = running_cluster(seed, round_trip);
