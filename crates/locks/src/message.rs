@@ -108,7 +108,7 @@ pub enum Body {
             (
                 /// The member's session lease is renewed, counting from `at`.
                 holds,
-                /// The member must send a `Sync`.
+                /// The member must send a `Sync`. With `holds`, the coordinator is still waiting for the first one.
                 sync
             ),
         },

@@ -1,7 +1,7 @@
 //! Recovery after a failover. A new coordinator grants nothing until every possible holder has reported its
 //! locks, or until all locks of earlier coordinators have expired (`L9`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use hearsay_base::MemberId;
 
@@ -29,6 +29,11 @@ pub struct Recovery {
     /// The group is new, and must still confirm that it has a majority (its probation, `L23`). Meanwhile the
     /// voters are sent no holder list, because they would take a list as proof that the probation is over.
     pub is_probation: bool,
+    /// The timestamps of session renewals that holders sent to this member during its election (`L25`). The
+    /// leases that count from them expire before `until`.
+    pub renewals: BTreeMap<MemberId, Time>,
+    /// When `renewals` were last acknowledged.
+    pub renewed_at: Time,
 }
 
 impl Recovery {
@@ -43,6 +48,7 @@ impl Coordinator {
     /// Asks the possible holders that have not reported yet for their locks, and finishes the recovery when
     /// none is left to wait for.
     pub(super) fn tick_recovery(&mut self, context: &mut Context<'_>) {
+        self.acknowledge_early_renewals(context);
         if let Some(recovery) = &mut self.recovery {
             if let Some(missing) = &mut recovery.missing {
                 missing.retain(|id| !context.has_exited(*id));
@@ -59,6 +65,26 @@ impl Coordinator {
             {
                 self.recovery = None;
             }
+        }
+    }
+
+    /// Extends the leases of holders that have not reported their locks yet. That is safe, because the recovery
+    /// waits for their reports or outlasts those leases (`L25`).
+    fn acknowledge_early_renewals(&mut self, context: &mut Context<'_>) {
+        let is_due =
+            |r: &Recovery| !r.renewals.is_empty() && context.now >= r.renewed_at + context.config.retry;
+        if !self.recovery.as_ref().is_some_and(is_due) || !self.has_lease(context) {
+            return;
+        }
+        let Some(Recovery { missing, renewals, renewed_at, until, .. }) = &mut self.recovery else { return };
+        // Half a session after the election, a holder that got no answer has lost its locks.
+        let is_useful = context.now + context.config.session / 2 < *until;
+        let is_awaited = |id: &MemberId| missing.as_ref().is_none_or(|missing| missing.contains(id));
+        renewals.retain(|id, _| is_useful && is_awaited(id) && !self.sessions.contains_key(id));
+        *renewed_at = context.now;
+        for (id, at) in renewals {
+            context.send(*id, Body::Term(context.term.clone()));
+            context.send(*id, Body::Answer { at: *at, holds: true, sync: true });
         }
     }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearsay_base::{MemberId, RoundTrip};
 
 use super::Locks;
+use super::far_failover::Renewals;
 use super::leave::Handover;
 use super::terms::TermStart;
 use crate::message::{Body, Holders};
@@ -48,6 +49,8 @@ pub struct Proposal {
     pub gone: BTreeSet<MemberId>,
     pub accepted: BTreeSet<MemberId>,
     pub start: TermStart,
+    /// The session renewals that arrived before the wait for old locks began (`L25`).
+    pub renewals: Renewals,
     pub sent_at: Time,
     pub tries: u32,
     pub until: Time,
@@ -56,7 +59,7 @@ pub struct Proposal {
 impl Locks {
     /// Whether this voter should try to replace the coordinator once the coordinator's lease has expired.
     /// True if the coordinator is gone, or if some member holds or needs a lock.
-    fn should_campaign(&self) -> bool {
+    pub(super) fn should_campaign(&self) -> bool {
         let Some(term) = &self.term else { return false };
         self.coordinator.is_none()
             && self.is_voter()
@@ -84,7 +87,11 @@ impl Locks {
         }
         if self.proposal.is_some() || !self.should_campaign() {
             self.vote.campaign_at = None;
+            self.vote.early_pre_vote = None;
             return;
+        }
+        if self.tick_early_pre_vote() {
+            return self.begin_campaign(&term, true);
         }
         let free = self.has_exited(term.coordinator) || term.coordinator == self.id;
         let turn = term
@@ -93,11 +100,20 @@ impl Locks {
             .filter(|v| **v != term.coordinator && self.is_alive(**v))
             .position(|v| *v == self.id);
         let from = if free { self.now } else { self.now.max(self.vote.lease_until) };
-        let stagger = self.voter_timeout(CAMPAIGN_STAGGER_DELAY, 2);
+        let stagger = self.campaign_stagger();
         let at = *self.vote.campaign_at.get_or_insert(from + stagger * turn.unwrap_or(0) as Time);
         if at <= self.now {
-            self.begin_campaign(&term);
+            self.begin_campaign(&term, false);
         }
+    }
+
+    pub(super) fn campaign_stagger(&self) -> Time {
+        self.voter_timeout(CAMPAIGN_STAGGER_DELAY, 2)
+    }
+
+    /// Whether holders may still have session leases from a coordinator that has been silent for its lease.
+    fn races_session_leases(&self) -> bool {
+        self.pre_vote_lead() > 0 && self.now + self.config.lease < self.vote.lease_until + self.config.session
     }
 
     fn has_coordinator_exited(&self) -> bool {
@@ -107,11 +123,17 @@ impl Locks {
     /// The round trip that paces the retries of an election. A failover races the holders' session leases,
     /// which do not grow with distance, so it retries as often as on a LAN.
     fn election_round_trip(&self) -> RoundTrip {
-        if self.has_coordinator_exited() { RoundTrip::NEAR } else { self.voter_round_trip() }
+        if self.has_coordinator_exited() || self.races_session_leases() {
+            RoundTrip::NEAR
+        } else {
+            self.voter_round_trip()
+        }
     }
 
     fn prepare_retry_interval(&self) -> Time {
-        self.election_round_trip().timeout_micros(2 * self.config.retry, 1)
+        // Each voter promises only once its own wait for the lease is over, so a longer interval would add to it.
+        let intervals = if self.races_session_leases() { 1 } else { 2 };
+        self.election_round_trip().timeout_micros(intervals * self.config.retry, 1)
     }
 
     /// A random delay after a failed campaign, so that competing candidates do not collide again.
@@ -124,17 +146,19 @@ impl Locks {
     pub(super) fn yield_to_far_candidate(&mut self) {
         if self.voter_round_trip().is_far() {
             self.campaign = None;
+            self.vote.early_pre_vote = None;
             let until = self.now + self.voter_timeout(0, 2);
             self.vote.campaign_at = self.vote.campaign_at.map(|at| at.max(until));
         }
     }
 
-    fn begin_campaign(&mut self, term: &Term) {
+    fn begin_campaign(&mut self, term: &Term, has_won_pre_vote: bool) {
+        self.vote.early_pre_vote = None;
         let gone = self.lost_voters();
         let heirs = if gone.is_empty() { BTreeSet::new() } else { self.possible_heirs(term) };
         // Start with a non-binding pre-vote (ballot 0), as in Raft. The other voters may still reach the
         // coordinator, and a real ballot would disrupt it (`L4`). One that has exited needs no such protection.
-        let skips_pre_vote = self.has_coordinator_exited() && gone.is_empty();
+        let skips_pre_vote = (has_won_pre_vote || self.has_coordinator_exited()) && gone.is_empty();
         let ballot = if skips_pre_vote { self.next_ballot() } else { Ballot(0, self.id) };
         let until = self.now + self.voter_timeout(CAMPAIGN_TIMEOUT, 3);
         self.campaign =
@@ -169,9 +193,10 @@ impl Locks {
     pub(super) fn handle_refuse(&mut self, ballot: Ballot, wait: Time) {
         let counts_as_exited = self.term.as_ref().is_some_and(|t| self.counts_as_exited(t.coordinator));
         if let Some(campaign) = &self.campaign {
-            // A voter that still enforces the lease of an exited coordinator will soon learn of the exit.
-            // Starting over would discard the promises that are in flight from far voters.
-            let retries = self.has_coordinator_exited() && self.voter_round_trip().is_far();
+            // A voter that still enforces the lease will soon learn of the coordinator's exit, or see the lease
+            // expire. Starting over would discard the promises that are in flight from far voters.
+            let is_early = self.now < self.vote.lease_until + self.pre_vote_lead();
+            let retries = (self.has_coordinator_exited() || is_early) && self.voter_round_trip().is_far();
             if ballot > campaign.ballot || wait > 0 && !retries {
                 let wait = if counts_as_exited { wait.min(EXIT_SPREAD_DELAY) } else { wait };
                 self.campaign = None;
@@ -184,6 +209,7 @@ impl Locks {
     }
 
     pub(super) fn handle_promise(&mut self, from: MemberId, ballot: Ballot, promised: PromiseReply) {
+        self.record_early_support(from, ballot);
         let Some(campaign) = self.campaign.as_mut().filter(|campaign| campaign.ballot == ballot) else {
             return;
         };
@@ -205,6 +231,10 @@ impl Locks {
                 campaign.promises.clear();
             }
             return self.send_prepare();
+        }
+        if !has_promised(self.id) {
+            // Voters that never acknowledged the term's first lease rely on the candidate to wait for it (`L3`).
+            return;
         }
         let revived = !campaign.gone.is_empty();
         let complete = term.voters.iter().all(|v| has_promised(*v) || campaign.gone.contains(v));
@@ -286,6 +316,7 @@ impl Locks {
             gone,
             accepted: BTreeSet::new(),
             start,
+            renewals: self.vote.renewals.clone(),
             sent_at: self.now,
             tries: 0,
             until,
@@ -338,16 +369,21 @@ impl Locks {
             self.proposal = None;
             return;
         }
-        let Some(Proposal { term: next, start, .. }) = self.proposal.take() else { return };
+        let Some(Proposal { term: next, start, renewals, .. }) = self.proposal.take() else { return };
         self.events.push_back(LockEvent::Began(next.clone()));
         let own_list = self.coordinator.as_ref().and_then(|coordinator| coordinator.holders(self.id));
         let hands_over =
             self.coordinator.is_some() && next.coordinator != self.id && next.merged_into.is_none();
-        let to = next.coordinator;
+        let (to, had_role) = (next.coordinator, self.coordinator.is_some());
         let listed =
             start.holders.clone().filter(|_| next.coordinator != self.id && next.merged_into.is_none());
         self.adopt_term(next, start);
         self.announce_term();
+        if let Some(recovery) =
+            self.coordinator.as_mut().and_then(|c| c.recovery.as_mut()).filter(|_| !had_role)
+        {
+            recovery.renewals = renewals;
+        }
         if let (Some(holders), Some(term)) = (listed, self.term.clone()) {
             // The decided term names another candidate as coordinator. That candidate did not see the voters'
             // promises, so send it the list of lock holders.
@@ -365,6 +401,10 @@ impl Locks {
             .as_ref()
             .map(|p| p.until.min(p.sent_at + self.config.retry_delay(p.tries, self.election_round_trip())));
         let at = self.vote.campaign_at;
-        [campaign, proposal, at].into_iter().flatten().min().unwrap_or(Time::MAX)
+        [campaign, proposal, at, self.early_pre_vote_deadline()]
+            .into_iter()
+            .flatten()
+            .min()
+            .unwrap_or(Time::MAX)
     }
 }

@@ -337,6 +337,13 @@ impl Locks {
         targets.extend(self.random_live_peers(1));
         targets.retain(|id| *id != self.id && *id != coordinator);
         targets.truncate(SILENCE_REPORT_RECIPIENTS_MAX);
+        if self.client.holds_any_lock() && self.voter_round_trip().is_far() {
+            // The next coordinator can acknowledge this renewal a round trip earlier than a SYNC (`L25`).
+            let at = self.client.next_timestamp(self.now);
+            let is_voter = |id: &MemberId| self.term.as_ref().is_some_and(|term| term.voters.contains(id));
+            let voters = targets.iter().copied().filter(is_voter).collect();
+            self.send_all(voters, &Body::Beat { at, sum: self.client.requests.checksum });
+        }
         self.send_all(targets, &Body::Ask { urgent: true, bootstrap_at: None });
         if self.is_voter() {
             self.vote.coordinator_needed_until = self.now + 2 * SECOND;
@@ -449,6 +456,13 @@ impl Locks {
     }
 
     fn handle_answer(&mut self, at: Time, holds: bool, sync: bool) {
+        if holds && sync {
+            // The answer to a renewal from before the election. The change of term has already caused a SYNC.
+            if self.client.holds_any_lock() {
+                self.extend_session(at);
+            }
+            return;
+        }
         self.client.is_beat_pending = false;
         if sync {
             self.client.needs_sync = true;

@@ -5,6 +5,7 @@ mod campaign;
 mod client;
 #[cfg(feature = "explore")]
 mod explore;
+mod far_failover;
 mod forced_term;
 mod leave;
 mod merge;
@@ -348,6 +349,7 @@ impl Locks {
             | Body::Ended { .. }
             | Body::Full { .. }
             | Body::Call { .. } => self.handle_coordinator_message(from, &body),
+            Body::Beat { at, .. } if self.coordinator.is_none() => self.record_renewal(from, at),
             body => self.with_coordinator(|coordinator, context| coordinator.handle(context, from, body)),
         }
     }

@@ -1,5 +1,7 @@
 //! Adopts and announces decided terms.
 
+use std::collections::BTreeMap;
+
 use hearsay_base::MemberId;
 
 use super::bootstrap::REMEMBERED_GROUPS_MAX;
@@ -119,6 +121,8 @@ impl Locks {
                         grant_from: from,
                         bootstrapped_at: None,
                         is_probation,
+                        renewals: BTreeMap::new(),
+                        renewed_at: 0,
                     };
                     let recovery = (!self.config.lacks(LockRule::Collect)).then_some(recovery);
                     let own_locks_until =

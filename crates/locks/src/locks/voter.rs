@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use hearsay_base::MemberId;
 
 use super::Locks;
+use super::far_failover::{EarlyPreVote, Renewals};
 use super::revival::TermPoll;
 use crate::message::{Body, Holders};
 use crate::types::*;
@@ -52,6 +53,9 @@ pub struct Vote {
     pub forgot: bool,
     /// When this voter will try to replace the coordinator.
     pub campaign_at: Option<Time>,
+    pub early_pre_vote: Option<EarlyPreVote>,
+    /// Session renewals that this voter will acknowledge if it is elected (`L25`).
+    pub renewals: Renewals,
     /// The proposals that exited voters had accepted, from their storage directories (`L22`).
     pub saved: BTreeMap<MemberId, (Ballot, Term)>,
     pub poll: Option<TermPoll>,
@@ -212,6 +216,11 @@ impl Locks {
         self.vote.lease_until = self.now + with_drift_margin(self.config.lease);
         self.vote.is_bound = true;
         self.vote.campaign_at = None;
+        self.vote.early_pre_vote = None;
+        if self.voter_round_trip().is_far() && !self.has_exited(from) {
+            // A far candidate ignores refusals, so it must notice itself that the coordinator is back.
+            self.campaign = None;
+        }
         self.vote.busy = busy;
         if let (None, None, Some(inherited), Some(term)) =
             (&holders, &self.vote.holders, &self.vote.inherited, &self.term)
@@ -278,7 +287,8 @@ impl Locks {
         // waits for the first lease of a term to expire anyway. A voter that learned of the term late
         // therefore does not delay the election.
         let is_bound = self.coordinator.is_some() || self.vote.is_bound || from == self.id;
-        if self.now < lease_until && is_bound && !free && !self.config.lacks(LockRule::Lease) {
+        let lead = if is_pre_vote && gone.is_empty() { self.pre_vote_lead() } else { 0 };
+        if self.now + lead < lease_until && is_bound && !free && !self.config.lacks(LockRule::Lease) {
             let wait = (lease_until - self.now).min(SECOND);
             return self.send(from, Body::Refuse { ballot: self.vote.promised, wait });
         }

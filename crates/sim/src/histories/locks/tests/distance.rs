@@ -101,9 +101,27 @@ fn far_holders_keep_their_locks_when_the_coordinator_crashes() {
 #[test]
 fn far_holders_keep_their_locks_when_the_host_of_the_coordinator_fails() {
     for seed in 0..6 {
-        assert!(locks_outlive(isolate, seed, Config::lan(), MS * 200), "seed {seed}");
+        assert!(locks_outlive(isolate, seed, Config::lan(), ROUND_TRIP), "seed {seed}");
         assert!(locks_outlive(isolate, seed, Config::wan(), ROUND_TRIP), "seed {seed}, wan");
     }
+}
+
+#[test]
+fn slow_far_holders_keep_their_locks_when_the_host_or_region_of_the_coordinator_fails() {
+    for (what, fail) in [("host", isolate as fn(&mut Cluster, usize)), ("region", lose_region)] {
+        for round_trip in [100, 400] {
+            let loses = |seed: &u64| !locks_outlive(fail, *seed, Config::lan(), MS * round_trip);
+            assert_eq!(Vec::from_iter((0..30).filter(loses)), [0; 0], "{what}, {round_trip} ms");
+        }
+    }
+}
+
+/// Loses the coordinator together with the other members of its region, which may include a voter.
+fn lose_region(c: &mut Cluster, lost: usize) {
+    (0..c.hosts()).filter(|host| host % 3 == lost % 3).for_each(|host| {
+        c.check.borrow_mut().crashed(host);
+        c.world.vanish(host);
+    });
 }
 
 fn isolate(c: &mut Cluster, lost: usize) {
