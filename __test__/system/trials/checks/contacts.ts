@@ -2,6 +2,7 @@
 //
 // `members` has the IDs of a process's live members as `items`, after each change. These lists only show when
 // an excuse is over. A member that is missing without a fault has no excuse.
+import { getOrMake } from '../../../../ts/common/maps.js'
 import {
   type Call,
   callsOf,
@@ -21,6 +22,7 @@ export class Contacts {
   readonly #history: History
   readonly #assumptions: Assumptions
   readonly #lists: Map<string, Call[]>
+  readonly #absences = new Map<string, Span[]>()
   readonly #separations = new Map<string, Excuse[]>()
 
   constructor(history: History, assumptions: Assumptions) {
@@ -31,14 +33,16 @@ export class Contacts {
 
   /** When `reader` did not list `other` as live. */
   absences(reader: Run, other: Run): Span[] {
-    const spans: Span[] = []
-    for (const { items = [], start } of this.#lists.get(reader.id) ?? []) {
-      const open = spans.at(-1)?.end === NEVER ? spans.at(-1) : undefined
-      const isListed = items.includes(other.memberId as string)
-      if (!isListed && open === undefined) spans.push({ start, end: NEVER })
-      else if (isListed && open !== undefined) open.end = start
-    }
-    return spans
+    return getOrMake(this.#absences, `${reader.id} ${other.id}`, () => {
+      const spans: Span[] = []
+      for (const { items = [], start } of this.#lists.get(reader.id) ?? []) {
+        const open = spans.at(-1)?.end === NEVER ? spans.at(-1) : undefined
+        const isListed = items.includes(other.memberId as string)
+        if (!isListed && open === undefined) spans.push({ start, end: NEVER })
+        else if (isListed && open !== undefined) open.end = start
+      }
+      return spans
+    })
   }
 
   /** The time until both processes were ready and had met. */
@@ -56,19 +60,15 @@ export class Contacts {
 
   /** When faults kept these processes apart. Both can be the same process, which a pause also stops. */
   separations(a: Run, b: Run): Excuse[] {
-    const key = [a.id, b.id].sort().join()
-    let excuses = this.#separations.get(key)
-    if (excuses === undefined) {
-      excuses = this.#history.faults.flatMap((fault) => {
+    return getOrMake(this.#separations, `${a.id} ${b.id}`, () =>
+      this.#history.faults.flatMap((fault) => {
         const reason = this.#whySeparated(fault, a.slot, b.slot)
         if (reason === undefined) return []
         const metAt = this.#metAt(a, b, fault.end, this.#assumptions.withEpisodes(fault).end)
         // Broken streams reconnect with a backoff.
         return [{ start: fault.start, end: metAt + this.#assumptions.contactMs, reason }]
-      })
-      this.#separations.set(key, excuses)
-    }
-    return excuses
+      }),
+    )
   }
 
   /** Why these processes may not have heard from each other at some time in this span. */

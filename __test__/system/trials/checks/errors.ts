@@ -18,11 +18,16 @@ const LOCAL = ['set', 'delete', 'ephemeral', 'flush', 'add', 'broadcast', 'rotat
 const RESPONSE_MS = 10_000
 
 /** Whether the schedule explains why a Socket.IO server got no answer from another in this span. */
-const mayMissAnswers = (run: Run, span: Span, history: History, assumptions: Assumptions): boolean =>
-  excuseFor(assumptions.slow, span) !== undefined ||
-  new Contacts(history, assumptions).mayMissAnswers(run, span)
+const mayMissAnswers = (run: Run, span: Span, assumptions: Assumptions, contacts: Contacts): boolean =>
+  excuseFor(assumptions.slow, span) !== undefined || contacts.mayMissAnswers(run, span)
 
-function isExpected(call: Call, run: Run, history: History, assumptions: Assumptions): boolean {
+function isExpected(
+  call: Call,
+  run: Run,
+  history: History,
+  assumptions: Assumptions,
+  contacts: Contacts,
+): boolean {
   const { op, result = 'ok', token } = call
   if (result === 'ok' || call.end >= run.stoppedAt) return true
   const episode = history.episodes.find((span) => overlap(span, call))
@@ -47,7 +52,7 @@ function isExpected(call: Call, run: Run, history: History, assumptions: Assumpt
   if (op === 'update' && token !== undefined && result === 'ERR_HEARSAY_LOCK_LOST') return true
   // Socket.IO's own errors have no code.
   if (op === 'io fetch')
-    return /time(d )?out/i.test(call.message ?? '') && mayMissAnswers(run, call, history, assumptions)
+    return /time(d )?out/i.test(call.message ?? '') && mayMissAnswers(run, call, assumptions, contacts)
   if (LOCAL.includes(op) || !TRANSIENT.includes(result)) return false
   return (
     assumptions.isDisturbed(call) ||
@@ -57,6 +62,7 @@ function isExpected(call: Call, run: Run, history: History, assumptions: Assumpt
 
 export function checkErrors(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const runs = new Map(history.runs.map((run) => [run.id, run]))
+  const contacts = new Contacts(history, assumptions)
   for (const call of history.calls) {
     if (call.op === 'error') {
       const isDiskFull =
@@ -67,9 +73,9 @@ export function checkErrors(history: History, assumptions: Assumptions, verdict:
       const isUndelivered =
         message.endsWith('other servers did not get a message') &&
         TRANSIENT.includes(codes[0] as string) &&
-        mayMissAnswers(runs.get(run) as Run, { start: end - RESPONSE_MS, end }, history, assumptions)
+        mayMissAnswers(runs.get(run) as Run, { start: end - RESPONSE_MS, end }, assumptions, contacts)
       if (!isUndelivered) verdict.fail(ERRORS, end, `${run} emitted a warning: ${message} (${codes})`)
-    } else if (!isExpected(call, runs.get(call.run) as Run, history, assumptions))
+    } else if (!isExpected(call, runs.get(call.run) as Run, history, assumptions, contacts))
       verdict.fail(
         `${ERRORS}: ${call.result}`,
         call.end,
