@@ -55,6 +55,16 @@ test('the plans of 300 seeds have every trait, and stay within what the manual a
   t.throws(() => drawPlan(7, { traits: ['local', 'wan'] }), { message: /no cluster can have/ })
 })
 
+test('most plans with a seed function restart a member during a DNS outage, unless that fault is left out', (t) => {
+  const count = (without: string[]) =>
+    Array.from({ length: 100 }, (_, seed) => drawPlan(seed, { traits: ['function'], without })).filter(
+      ({ episodes }) =>
+        episodes.some(({ condition, event }) => condition?.kind === 'dns' && event?.kind === 'crash'),
+    ).length
+  t.true(count([]) > 80)
+  t.is(count(['dns']), 0)
+})
+
 sandboxed(
   'all features keep their guarantees together through crashes, deployments, pauses and partitions',
   async (t) => {

@@ -1,6 +1,7 @@
 // Draws the topology and the faults of one run from its seed. Each run uses only a few kinds of fault (swarm
 // testing).
 import { Dice } from './dice.js'
+import { recoveryMs } from './features.js'
 import {
   addTraits,
   drawPlain,
@@ -75,6 +76,11 @@ export interface PlanOptions {
   episodes?: number | undefined
 }
 
+/** The episodes of a run. Up to half of them are suited to its traits. */
+export const EPISODES = 4
+/** A larger cluster has members that do not vote. */
+const VOTERS_MAX = 5
+
 export const isAmong = (kinds: readonly string[], kind: string): boolean => kinds.includes(kind)
 
 /** The slots of one host, or of one zone. */
@@ -115,8 +121,15 @@ function drawFault(kind: Kind, topology: Topology, dice: Dice): Fault {
     case 'seeds':
       return { kind, slots: all.filter((slot) => isSeed(topology, slot)), graceful, ms: downtime }
     case 'all': {
-      if (all.length > 5 && dice.chance(0.6))
-        return { kind, slots: all, votersFirst: true, graceful, gapMs: 15_000, ms: downtime }
+      if (all.length > VOTERS_MAX && dice.chance(0.6))
+        return {
+          kind,
+          slots: all,
+          votersFirst: true,
+          graceful,
+          gapMs: recoveryMs(topology) / 2,
+          ms: downtime,
+        }
       const gapMs = dice.pick([0, 2_000, 7_000, 7_000])
       const slots = dice.some(all)
       return { kind, slots, order: dice.chance(0.5) ? slots : dice.some(all), graceful, gapMs, ms: downtime }
@@ -159,6 +172,12 @@ function drawFault(kind: Kind, topology: Topology, dice: Dice): Fault {
   }
 }
 
+function drawEvent(kind: Kind, topology: Topology, dice: Dice): Fault {
+  const event = drawFault(kind, topology, dice)
+  if (topology.older.length > 0 && isAmong(RESTARTS, kind)) event.upgrades = dice.chance(0.5)
+  return event
+}
+
 /** A fault on a member that the event left running, from which the others copy or repair their state. */
 function drawInterrupt(event: Fault, topology: Topology, dice: Dice): Fault & { afterMs: number } {
   const all = slotsOf(topology)
@@ -198,15 +217,28 @@ function fits(kind: string, topology: Topology): boolean {
   }
 }
 
-/** The faults that put the traits of this topology to the test. */
-function suitedTo({ hosts, pods, zones, seedsBy, locks, profile, web }: Topology): string[] {
+/** The kinds of fault in an episode. */
+interface Pairing {
+  condition?: Kind
+  event?: Kind
+}
+
+/** The episodes that exercise what the traits of this topology change. */
+function suitedTo(topology: Topology): Pairing[] {
+  const { hosts, zones, seedsBy, locks, profile, older } = topology
+  const when = (holds: boolean, pairing: Pairing) => (holds ? [pairing] : [])
   return [
-    ...(seedsBy === 'address' ? [] : ['dns']),
-    ...(seedsBy === 'address' && locks ? [] : ['seeds']),
-    ...(hosts.length > 5 ? ['all'] : []),
-    ...(new Set(pods).size < pods.length ? ['crash', 'host'] : []),
-    ...(zones > 0 ? ['lost'] : []),
-    ...(web && profile === 'wan' ? ['flood'] : []),
+    // A DNS outage disturbs only the members that start during it.
+    ...when(seedsBy !== 'address', { condition: 'dns', event: 'crash' }),
+    // Members that stay must find the seeds again, at new addresses or without the help of the locks.
+    ...when((seedsBy !== 'address' || !locks) && podsOf(topology).length > topology.seeds, {
+      event: 'seeds',
+    }),
+    ...when(locks && hosts.length > VOTERS_MAX, { event: 'all' }),
+    ...when(podsOf(topology).length < hosts.length, { event: 'crash' }),
+    ...when(zones > 0, { event: 'lost' }),
+    ...when(profile === 'wan', { condition: 'flood' }),
+    ...when(older.length > 0, { event: 'rolling' }),
   ]
 }
 
@@ -214,7 +246,6 @@ function drawKinds(topology: Topology, dice: Dice): string[] {
   if (dice.chance(0.05)) return []
   const fitting = (kinds: readonly string[]) => kinds.filter((kind) => fits(kind, topology))
   const kinds = [
-    ...fitting(suitedTo(topology)).filter(() => dice.chance(0.5)),
     ...dice.some(fitting(RESTARTS), dice.between(1, 2)),
     ...(dice.chance(0.5) ? ['partition'] : []),
     ...dice.some(['pause', 'block'], dice.between(0, 1)),
@@ -243,23 +274,32 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
   const dice = new Dice(seed)
   const topology = drawTopology(seed, dice, options)
   const kinds = options.kinds ?? drawKinds(topology, dice).filter((kind) => !options.without?.includes(kind))
+  const isAllowed = (kind: Kind) => fits(kind, topology) && !options.without?.includes(kind)
+  const draw = ({ condition, event }: Pairing): Episode => ({
+    ...(condition && { condition: drawFault(condition, topology, dice) }),
+    ...(event && { event: drawEvent(event, topology, dice) }),
+  })
   const among = (...groups: (readonly string[])[]) =>
     dice.some(kinds.filter((kind): kind is Kind => isAmong(groups.flat(), kind)))
   const [events, conditions] = [among(RESTARTS, DISRUPTIONS), among(CONDITIONS)]
-  const count = events.length + conditions.length === 0 ? 0 : (options.episodes ?? 3)
-  const episodes = Array.from({ length: count }, (_, n) => {
-    const episode: Episode = {}
+  const total = events.length + conditions.length === 0 ? 0 : (options.episodes ?? EPISODES)
+  // These get no further faults, which would excuse most of what they check.
+  const pairings = options.kinds
+    ? []
+    : suitedTo(topology).filter((each) => Object.values(each).every(isAllowed))
+  const suited = dice.some(pairings, total >> 1).map(draw)
+  const count = total - suited.length
+  const swarm = Array.from({ length: count }, (_, n) => {
     const condition = conditions[events.length === 0 ? n % conditions.length : count - 1 - n]
-    if (condition !== undefined) episode.condition = drawFault(condition, topology, dice)
+    const episode = draw({ ...(condition && { condition }) })
     const event = events[n % events.length]
     if (event === undefined || (condition !== undefined && dice.chance(0.15))) return episode
-    episode.event = drawFault(event, topology, dice)
-    if (topology.older.length > 0 && isAmong(RESTARTS, event)) episode.event.upgrades = dice.chance(0.5)
+    episode.event = drawEvent(event, topology, dice)
     if (kinds.includes('interrupt') && dice.chance(0.7))
       episode.interrupt = drawInterrupt(episode.event, topology, dice)
     return episode
   })
-  return { seed, topology, episodes }
+  return { seed, topology, episodes: [...suited, ...swarm] }
 }
 
 const fields = (of: object): string =>

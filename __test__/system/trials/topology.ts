@@ -36,17 +36,17 @@ export interface Topology {
 /** The probability of each trait, in a run that can have it. */
 const CHANCES = {
   mixed: 0.3,
-  delay: 0.3,
-  large: 0.25,
-  workers: 0.35,
+  delay: 0.35,
+  large: 0.35,
+  workers: 0.5,
   zones: 0.35,
-  function: 0.3,
-  dns: 0.4,
+  function: 0.35,
+  dns: 0.5,
   local: 0.3,
-  wan: 0.25,
+  wan: 0.35,
   skew: 0.3,
-  lockless: 0.15,
-  web: 0.6,
+  lockless: 0.2,
+  web: 0.7,
 }
 
 export type Trait = keyof typeof CHANCES

@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { drawPlan, isAmong, KINDS } from './plan.js'
+import { drawPlan, EPISODES, isAmong, KINDS } from './plan.js'
 import { delayObstacle, install, obstacle, runSandboxed } from './sandbox.js'
 import { TRAITS } from './topology.js'
 
@@ -16,7 +16,7 @@ const USAGE = `npm run test:system -- whole [OPTIONS]
   --seed N         the seed of the first run; later runs count up (default: random)
   --minutes N      begin new runs for this long (default: one run)
   --parallel N     runs at a time (default: 1)
-  --episodes N     episodes of faults in each run (default: 3)
+  --episodes N     episodes of faults in each run (default: ${EPISODES})
   --faults A,B     use these kinds instead of drawn ones: none, ${KINDS.join(', ')}
   --traits A,B     use these traits instead of drawn ones: none, ${TRAITS.join(', ')}
   --without A,B    never draw these traits and kinds of fault
