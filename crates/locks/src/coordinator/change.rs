@@ -40,6 +40,8 @@ impl Coordinator {
     pub(super) fn handle_caught_up(&mut self, id: MemberId) {
         if self.unresponsive.remove(&id).is_some() {
             self.next_voter_review_at = 0;
+        } else if let Some(progress) = self.progress.get_mut(&id) {
+            progress.has_caught_up = true;
         }
     }
 
@@ -145,7 +147,9 @@ impl Coordinator {
                 return None;
             }
             if !is_futile {
-                let missing = change.voters.iter().filter(|id| !ready(id)).copied().collect::<Vec<_>>();
+                let is_silent =
+                    |id: &&MemberId| !ready(id) && !self.progress.get(id).is_some_and(|s| s.has_caught_up);
+                let missing = change.voters.iter().filter(is_silent).copied().collect::<Vec<_>>();
                 self.unresponsive.retain(|_, until| context.now < *until);
                 self.unresponsive
                     .extend(missing.into_iter().map(|id| (id, context.now + UNRESPONSIVE_EXCLUSION_TIME)));

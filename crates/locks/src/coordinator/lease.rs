@@ -26,6 +26,8 @@ pub struct VoterProgress {
     /// The voter has agreed to the pending change of voters, by acknowledging a RENEW that proposes the
     /// change.
     pub agrees_to_change: bool,
+    /// The invited member has caught up during this change, perhaps too late to agree to it.
+    pub has_caught_up: bool,
     /// The coordinator has echoed one of the voter's acks in a later RENEW. The echo proves to the voter that
     /// it has not been replaced (`L13`).
     pub confirmed: bool,
