@@ -71,8 +71,10 @@ impl Coordinator {
     /// Extends the leases of holders that have not reported their locks yet. That is safe, because the recovery
     /// waits for their reports or outlasts those leases (`L25`).
     fn acknowledge_early_renewals(&mut self, context: &mut Context<'_>) {
-        let is_due =
-            |r: &Recovery| !r.renewals.is_empty() && context.now >= r.renewed_at + context.config.retry;
+        let is_due = |r: &Recovery| {
+            let interval = context.config.retry.max(r.renewals.len() as Time * MS);
+            !r.renewals.is_empty() && context.now >= r.renewed_at + interval
+        };
         if !self.recovery.as_ref().is_some_and(is_due) || !self.has_lease(context) {
             return;
         }

@@ -144,7 +144,9 @@ impl Locks {
     /// Postpones this voter's own campaign after it has promised its vote. A far candidate needs two more
     /// round trips, during which a higher ballot would make it start over.
     pub(super) fn yield_to_far_candidate(&mut self) {
-        if self.voter_round_trip().is_far() {
+        // Two early candidates can promise each other before either has promised itself. The higher one goes on.
+        let is_ahead = self.campaign.as_ref().is_some_and(|campaign| campaign.ballot > self.vote.promised);
+        if self.voter_round_trip().is_far() && !is_ahead {
             self.campaign = None;
             self.vote.early_pre_vote = None;
             let until = self.now + self.voter_timeout(0, 2);
@@ -185,7 +187,14 @@ impl Locks {
     fn send_prepare(&mut self) {
         let (Some(campaign), Some(term)) = (&self.campaign, &self.term) else { return };
         let body = Body::Prepare { ballot: campaign.ballot, gone: campaign.gone.iter().copied().collect() };
-        let missing = |v: &&MemberId| !campaign.promises.contains_key(v) && !campaign.gone.contains(v);
+        // An early PREPARE would depose a coordinator that has just resumed, although its next RENEW ends this
+        // campaign (`L25`).
+        let is_early =
+            self.pre_vote_lead() > 0 && self.now < self.vote.lease_until && !self.has_coordinator_exited();
+        let spared = Some(term.coordinator).filter(|id| is_early && *id != self.id);
+        let missing = |v: &&MemberId| {
+            !campaign.promises.contains_key(v) && !campaign.gone.contains(v) && spared != Some(**v)
+        };
         let targets = term.voters.iter().chain(&campaign.heirs);
         self.send_all(targets.filter(missing).copied().collect(), &body);
     }

@@ -27,7 +27,7 @@ pub type Renewals = BTreeMap<MemberId, Time>;
 
 impl Locks {
     /// How long before the expiry of the coordinator's lease this voter takes part in a pre-vote. It is 0 on a
-    /// LAN, and so far beyond the supported distance that a running coordinator can be silent for half its lease.
+    /// LAN. It is also 0 at distances where a running coordinator can be silent for half its lease.
     pub(super) fn pre_vote_lead(&self) -> Time {
         let lead = self.voter_timeout(0, 2);
         let is_useful = self.coordinator.is_none() && lead < self.config.lease;

@@ -217,6 +217,7 @@ impl Locks {
         self.vote.is_bound = true;
         self.vote.campaign_at = None;
         self.vote.early_pre_vote = None;
+        self.vote.renewals.clear();
         if self.voter_round_trip().is_far() && !self.has_exited(from) {
             // A far candidate ignores refusals, so it must notice itself that the coordinator is back.
             self.campaign = None;

@@ -74,7 +74,7 @@ impl FarSeeds {
         self.lookups.as_ref().map_or(Mono::FAR, |lookups| lookups.next_at)
     }
 
-    /// Schedules the lookup after the one that is due. `delay` is told whether a seed itself has exited.
+    /// Schedules the lookup after the one that is due. The argument of `delay` is whether a seed itself has exited.
     pub fn schedule_next_lookup(&mut self, now: Mono, delay: impl FnOnce(bool) -> Duration) {
         self.lookups.take_if(|lookups| {
             lookups.next_at = now + delay(lookups.is_seed).max(LOOKUP_INTERVAL_MIN);

@@ -27,7 +27,7 @@ impl Join {
         }
     }
 
-    /// Asks which member runs at `to`, if any seed has responded from another address.
+    /// Pings `to` to identify the member there, if any seed has responded from another address.
     pub(super) fn ping_possible_alias(&mut self, to: SocketAddr) {
         if let Some(seq) = self.seeds.track_alias_ping(to, || self.cookies.ping_seq(to)) {
             self.actions.push_back(JoinAction::SendTo { to, message: Message::Ping { seq, origin: None } });

@@ -116,6 +116,18 @@ fn slow_far_holders_keep_their_locks_when_the_host_or_region_of_the_coordinator_
     }
 }
 
+#[test]
+fn slow_far_holders_keep_their_locks_when_the_coordinator_resumes_as_its_lease_expires() {
+    let loses = |seed: &u64| !locks_outlive(pause_for_about_a_lease, *seed, Config::lan(), ROUND_TRIP);
+    assert_eq!(Vec::from_iter((0..60).filter(loses)), [0; 0]);
+}
+
+fn pause_for_about_a_lease(c: &mut Cluster, paused: usize) {
+    c.pause(paused);
+    c.run_between(2_000, 3_000);
+    c.resume(paused);
+}
+
 /// Loses the coordinator together with the other members of its region, which may include a voter.
 fn lose_region(c: &mut Cluster, lost: usize) {
     (0..c.hosts()).filter(|host| host % 3 == lost % 3).for_each(|host| {
