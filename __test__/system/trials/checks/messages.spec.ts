@@ -1,6 +1,6 @@
 import test from 'ava'
 import type { Call } from '../history.js'
-import { call, found, killed, run } from './fixture.js'
+import { call, fault, found, killed, members, run } from './fixture.js'
 import { checkMessages } from './messages.js'
 
 const sent = (n: number) => call('broadcast', 'a', n, { n })
@@ -55,4 +55,19 @@ test('each violation of messages is noticed', (t) => {
     [/query: v0 got/, [request({ answers: twice }, 'query'), ran('b')]],
   ]
   for (const [text, calls] of broken) t.regex(found(checkMessages, [...WHOLE, ...calls]), text)
+})
+
+test('a name may answer a query twice only while the caller still lists its previous process', (t) => {
+  const answers = [
+    { from: 'b', asked: 'v0', run: 'b2' },
+    { from: 'b', code: 'ERR_HEARSAY_NO_ANSWER' },
+  ]
+  const noticedAt = (at: number) =>
+    found(checkMessages, {
+      calls: [members('a', at, 'a', 'b2'), request({ answers }, 'query'), ran('b2')],
+      runs: [run('a'), killed('b', -5), run('b2', { start: -4 })],
+      faults: [fault('crash', [1], -5, -4)],
+    })
+  t.is(noticedAt(1), '')
+  t.regex(noticedAt(-1), /query: v0 got/)
 })

@@ -7,7 +7,9 @@
 // - `send`, `request`, `any` (a request to any member), `charge` (a request without an answer) and `query`
 //   carry their ID. A member that handles one records `ran` with that ID as `value`.
 import { type Call, callsOf, groupBy, type History, overlap, type Run } from '../history.js'
+import { podOf } from '../topology.js'
 import type { Assumptions } from './assumptions.js'
+import { Contacts } from './contacts.js'
 import type { Verdict } from './verdict.js'
 
 /**
@@ -92,8 +94,29 @@ function checkReached(history: History, assumptions: Assumptions, verdict: Verdi
   }
 }
 
+/**
+ * Whether a member has several answers to a query. Answers carry only a name, which a process can share with its
+ * predecessor while the caller still lists that predecessor.
+ */
+function hasRepeatedAnswer(call: Call, history: History, contacts: Contacts): boolean {
+  const { runs, topology } = history
+  const caller = runs.find(({ id }) => id === call.run) as Run
+  return [...groupBy(call.answers ?? [], ({ from }) => from).values()].some((answers) => {
+    if (answers.length === 1) return false
+    const responder = runs.findLast(({ id }) => answers.some(({ run }) => run === id))
+    if (responder === undefined || new Set(answers.map(({ run }) => run)).size < answers.length) return true
+    const predecessors = runs.filter(
+      (run) =>
+        podOf(topology, run.slot) === podOf(topology, responder.slot) &&
+        run.stoppedAt < responder.start &&
+        contacts.exitNoticedAt(caller, run) >= call.start,
+    )
+    return answers.length > 1 + predecessors.length
+  })
+}
+
 /** A call is handled at most once, after it began, and its outcome is true. */
-function checkCalls(history: History, verdict: Verdict): void {
+function checkCalls(history: History, contacts: Contacts, verdict: Verdict): void {
   const calls = new Map(
     callsOf(history, 'send', 'request', 'any', 'charge', 'query').map((call) => [call.id, call]),
   )
@@ -101,7 +124,8 @@ function checkCalls(history: History, verdict: Verdict): void {
   for (const { run, value = '', end } of callsOf(history, 'ran'))
     if (!(end >= (calls.get(value)?.start ?? Number.NaN)))
       verdict.fail('request', end, `${run} handled ${value} before it was sent`)
-  for (const { op, id, end, result, mayHaveRun, answers = [] } of calls.values()) {
+  for (const call of calls.values()) {
+    const { op, id, end, result, mayHaveRun, answers = [] } = call
     const guarantee = op === 'send' || op === 'query' ? op : 'request'
     const by = handled.get(id)?.map(({ run }) => run) ?? []
     const fail = (text: string) => verdict.fail(guarantee, end, `${id} ${text}, and was handled by [${by}]`)
@@ -115,7 +139,7 @@ function checkCalls(history: History, verdict: Verdict): void {
       answers.some(
         ({ code, asked, run = '' }) => code === undefined && (asked !== id || !by.includes(run)),
       ) ||
-      new Set(answers.map(({ from }) => from)).size < answers.length ||
+      hasRepeatedAnswer(call, history, contacts) ||
       (op !== 'query' && (by.length !== 1 || answers.length !== (op === 'charge' ? 0 : 1)))
     if (isWrong) fail(`got ${JSON.stringify(answers)}`)
   }
@@ -124,5 +148,5 @@ function checkCalls(history: History, verdict: Verdict): void {
 export function checkMessages(history: History, assumptions: Assumptions, verdict: Verdict): void {
   checkBroadcasts(history, assumptions, verdict)
   checkReached(history, assumptions, verdict)
-  checkCalls(history, verdict)
+  checkCalls(history, new Contacts(history, assumptions), verdict)
 }
