@@ -352,5 +352,5 @@ jobs:
           node-version: 24
           package-manager-cache: false
       - uses: ./.github/actions/rust
-      - name: 500 members on real sockets
-        run: npm run bench:scale -- --members 500
+      - name: 1,000 members on real sockets
+        run: npm run bench:scale
