@@ -265,7 +265,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 53] = [
 ];
 
 /// Most kinds of messages about locks.
-const LOCKS: [fn(&mut Maker) -> Body; 19] = [
+const LOCKS: [fn(&mut Maker) -> Body; 20] = [
     |m| Body::Ask { urgent: m.any(), bootstrap_at: m.one_in(2).then(|| m.time()) },
     |m| Body::Nothing { agrees: m.one_in(2).then(|| m.time()) },
     |m| Body::Term(m.any()),
