@@ -53,6 +53,14 @@ function whyLocal(hit: Hit, late: Hit[], assumptions: Assumptions): string | und
   return hit.whyApart ?? (isSkipped ? 'the owner did not answer in time' : undefined)
 }
 
+/** A former owner counts its own hit locally after a timeout. The new owner then gets that count, and the hit. */
+function countedTwice(hits: Hit[], history: History): number {
+  return hits.filter(({ isLate, run, start }) => {
+    const { memberId } = history.runs.find(({ id }) => id === run) as Run
+    return isLate && hits.some((earlier) => earlier.from === memberId && earlier.start < start)
+  }).length
+}
+
 /** Whether no fault in this span can have cost a hit, on any server or when the key got a new owner. */
 function isLossless(span: Span, isHandedOver: boolean, late: Hit[], assumptions: Assumptions): boolean {
   return (
@@ -66,8 +74,7 @@ function isLossless(span: Span, isHandedOver: boolean, late: Hit[], assumptions:
 
 /**
  * All servers share one count for each key. A graceful rolling update preserves it, but a new owner may get the
- * latest hits a moment later. During other faults, the servers that reach one owner still share its count. No
- * fault makes a count too high.
+ * latest hits a moment later. During other faults, the servers that reach one owner still share its count.
  */
 export function checkRateLimits(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const all = hitsOf(history, assumptions)
@@ -98,7 +105,8 @@ export function checkRateLimits(history: History, assumptions: Assumptions, verd
       const counted = answered.filter(
         (other) => (isExact && other.end < countedBy) || (shared.includes(other) && other.end < start),
       )
-      const [least, most] = [1 + counted.length, hits.filter((other) => other.start <= end).length]
+      const begun = hits.filter((other) => other.start <= end)
+      const [least, most] = [1 + counted.length, begun.length + countedTwice(begun, history)]
       if (n < least || n > most)
         verdict.fail(RATE_LIMITS, end, `${id} counted ${n} hits of '${key}' instead of ${least} to ${most}`)
       const twin = (isExact && !isHandedOver ? answered : shared).find(

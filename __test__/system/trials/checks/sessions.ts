@@ -3,33 +3,33 @@
 // the end, when the state has converged.
 import { runningMs } from '../delays.js'
 import { SESSION_MS } from '../features.js'
-import { type Call, callsOf, groupBy, type History, type Run } from '../history.js'
+import { type Call, callsOf, groupBy, type History, overlap, type Run, type Span } from '../history.js'
 import { roundTripMs, skewMs } from '../topology.js'
 import { type Assumptions, excuseFor } from './assumptions.js'
+import { Contacts } from './contacts.js'
 import { replicatedMs } from './counters.js'
 import type { Verdict } from './verdict.js'
 
 const SESSIONS = 'Sessions'
-/** A change waits this long for a server on a LAN. After a timeout, changes skip that server for `SKIP_MS`. */
+/** A change waits this long for a server on a LAN. After a timeout, changes skip it until it answers, and for at least `SKIP_MS`. */
 const [TIMEOUT_MS, SKIP_MS] = [500, 1_000]
 /** An older member forgets a change after this time, even if it has not replicated. */
 const OLDER_KEEPS_MS = 10_000
 
-/** The changes for which "servers answer within 500 ms" may not hold, for a reason in the schedule. */
-function lateChanges(changes: Call[], assumptions: Assumptions): Set<Call> {
-  const timedOut = changes.filter(
-    (call) =>
-      call.end - call.start >= TIMEOUT_MS &&
-      (assumptions.isDisturbed(call) || assumptions.isBusy(call, TIMEOUT_MS / 2)),
+/** Whether "servers answer within 500 ms" did not hold for this change, for a reason in the schedule. */
+const hasTimedOut = (change: Call, assumptions: Assumptions): boolean =>
+  change.end - change.start >= TIMEOUT_MS &&
+  (assumptions.isDisturbed(change) || assumptions.isBusy(change, TIMEOUT_MS / 2))
+
+/** Whether a change timed out or skipped a server. `separations` are the times when that server could not answer. */
+const isLate = (change: Call, timedOut: Call[], separations: Span[]): boolean =>
+  timedOut.some(
+    (earlier) =>
+      earlier.run === change.run &&
+      earlier.start <= change.start &&
+      (change.start <= earlier.end + SKIP_MS ||
+        separations.some((span) => overlap(span, earlier) && overlap(span, change))),
   )
-  return new Set(
-    changes.filter((call) =>
-      timedOut.some(
-        ({ run, start, end }) => run === call.run && start <= call.start && call.start <= end + SKIP_MS,
-      ),
-    ),
-  )
-}
 
 /** Why a server that was running may lack a change that has completed. */
 function whyUnconfirmed(
@@ -71,7 +71,8 @@ export function checkSessions(history: History, assumptions: Assumptions, verdic
   const changes = callsOf(history, 'login', 'logout')
   const logins = new Map(callsOf(history, 'login').map((call) => [call.id, call]))
   const logouts = groupBy(callsOf(history, 'logout'), ({ key }) => key)
-  const late = lateChanges(changes, assumptions)
+  const timedOut = changes.filter((change) => hasTimedOut(change, assumptions))
+  const contacts = new Contacts(history, assumptions)
   const answered = callsOf(history, 'sessions').filter(({ result }) => result === 'ok')
   for (const { id, items = [], end } of answered)
     for (const item of items)
@@ -96,7 +97,7 @@ export function checkSessions(history: History, assumptions: Assumptions, verdic
       else if ((reader.readyAt ?? reader.end) > change.start)
         excuse = whyUncopied(change, writer, reader, history, assumptions)
       else
-        excuse = late.has(change)
+        excuse = isLate(change, timedOut, contacts.separations(writer, reader))
           ? 'a server did not answer in time'
           : whyUnconfirmed(change, writer, reader, history, assumptions)
       const isDue = verdict.admits(SESSIONS, excuse)

@@ -21,6 +21,11 @@ const replaced = (at: number, ...calls: Call[]): Sketch => ({
   runs: [run('a'), killed('b', at - 1), run('c'), run('b2', { start: at, readyAt: at + 1 })],
   faults: [fault('crash', [1], at - 1, at)],
 })
+const skipping = (reader: string) => [
+  login({ end: 500 }),
+  login({ id: 'next', start: 5_000, end: 5_001 }),
+  sessions(6_000, ['v0'], reader),
+]
 const olderReader = [run('a'), run('b', { isOlder: true }), run('c')]
 const flood = [fault('flood', [0], 0, 20_000)]
 
@@ -33,6 +38,7 @@ test('histories that keep the guarantee of sessions pass', (t) => {
       calls: [login({ sees: ['a', 'c'] }), sessions(5, [])],
       faults: partition,
     },
+    'the server is skipped after a timeout': { calls: skipping('b'), faults: partition },
     'a busy machine delayed the answer': { calls: [login({ end: 500 }), sessions(600, [])], delays: busy },
     'a server starts during replication': replaced(100, login(), sessions(200, [], 'b2')),
     'an older member forgets a login': {
@@ -49,6 +55,7 @@ test('each violation of sessions is noticed', (t) => {
     [/which no server wrote/, [sessions(5, ['v0'])]],
     [/v5 lacks the session v0 4 ms after the login/, [login(), sessions(5, [])]],
     [/v20 has the session v0 9 ms after the logout/, [login(), logout(), sessions(20, ['v0'])]],
+    [/lacks the session next/, { calls: skipping('c'), faults: partition }],
     [/v600 lacks/, [login({ end: 500 }), sessions(600, [])]],
     [/v5 lacks/, { calls: [login({ sees: ['a', 'c'] }), sessions(5, [], 'c')], faults: partition }],
     [/v12000 has/, { calls: [login(), logout(), sessions(20, []), sessions(12_000, ['v0'])], faults: flood }],
@@ -83,6 +90,10 @@ test('histories that keep the guarantee of rate limits pass', (t) => {
       calls: [hit('a', 0, 1), hit('b', 10, 1)],
       faults: [fault('pause', [2], 0, 20_000)],
     },
+    'a hit of the former owner timed out': {
+      calls: [hit('a', 0, 1, { from: 'b' }), hit('b', 10, 2, { end: 10_300 }), hit('a', 400, 4)],
+      faults: flood,
+    },
     'the owner was slow': { calls: [hit('a', 0, 1, { end: 10_300 }), hit('b', 400, 1)], faults: flood },
     'the owner counted at another member': {
       calls: [hit('a', 0, 1), hit('c', 10, 1, { from: 'b' }), hit('a', 20, 1)],
@@ -105,6 +116,10 @@ test('each violation of rate limits is noticed', (t) => {
     [
       /counted 1 hits/,
       { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: [fault('memory', [0], 0, 20_000)] },
+    ],
+    [
+      /counted 4 hits/,
+      { calls: [hit('a', 0, 1), hit('b', 10, 2, { end: 10_300 }), hit('a', 400, 4)], faults: flood },
     ],
     [/counted 3 hits/, [hit('a', 0, 1), hit('b', 10, 3)]],
     [/were both hit 1/, [hit('a', 0, 1, { end: 10_020 }), hit('b', 10, 1)]],
