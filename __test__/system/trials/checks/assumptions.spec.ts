@@ -43,6 +43,20 @@ test('neither a DNS outage nor a key rotation excuses a failed request', (t) => 
     t.regex(found(checkErrors, { calls, faults: [{ ...outage, kind }] }), /the request v20000 failed/)
 })
 
+test('a call that began in an earlier episode may fail because of a later one', (t) => {
+  const endingAt = (end: number) =>
+    found(checkErrors, {
+      calls: [call('update', 'a', 900, { end, result: 'ERR_HEARSAY_STORE_FULL' })],
+      faults: [fault('block', [1], 0, 500), fault('memory', [0], 1_001, 5_000)],
+      episodes: [
+        { start: 0, end: 1_000 },
+        { start: 1_001, end: 6_000 },
+      ],
+    })
+  t.is(endingAt(2_000), '')
+  t.regex(endingAt(950), /the update v900 failed/)
+})
+
 test('workers that share a port count as one seed', (t) => {
   t.is(restart('crash', [2, 3], workers, outage).secondGroup, '')
   t.is(restart('crash', [1, 2], workers, outage).secondGroup, '')

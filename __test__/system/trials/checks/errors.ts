@@ -30,9 +30,10 @@ function isExpected(
 ): boolean {
   const { op, result = 'ok', token } = call
   if (result === 'ok' || call.end >= run.stoppedAt) return true
-  const episode = history.episodes.find((span) => overlap(span, call))
   const hasFault = (kinds: readonly string[]) =>
-    episode !== undefined && assumptions.during(episode, kinds).length > 0
+    history.episodes.some(
+      (episode) => overlap(episode, call) && assumptions.during(episode, kinds).length > 0,
+    )
   if (result === 'ERR_HEARSAY_STORE_FULL') return hasFault(LIMITS)
   if (result === 'ERR_HEARSAY_QUOTA') return op === 'quota'
   if (op === 'start') {
