@@ -144,7 +144,8 @@ impl Locks {
     /// Postpones this voter's own campaign after it has promised its vote. A far candidate needs two more
     /// round trips, during which a higher ballot would make it start over.
     pub(super) fn yield_to_far_candidate(&mut self) {
-        // Two early candidates can promise each other before either has promised itself. The higher one goes on.
+        // Two candidates can vote for each other before their own wait for the lease is over. Only the one
+        // with the lower ballot cancels its campaign, or no candidate would be left.
         let is_ahead = self.campaign.as_ref().is_some_and(|campaign| campaign.ballot > self.vote.promised);
         if self.voter_round_trip().is_far() && !is_ahead {
             self.campaign = None;
