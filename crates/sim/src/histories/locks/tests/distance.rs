@@ -120,7 +120,7 @@ fn slow_far_holders_keep_their_locks_when_the_host_or_region_of_the_coordinator_
 fn slow_locks_stay_exclusive_and_are_rarely_lost_when_a_far_coordinator_resumes_during_the_election() {
     let loses = |seed: &u64| !locks_outlive(pause_for_about_a_lease, *seed, Config::lan(), ROUND_TRIP);
     let lost = Vec::from_iter((0..60).filter(loses));
-    assert!(lost.len() <= 6, "{lost:?}");
+    assert!(lost.len() <= 3, "{lost:?}");
 }
 
 fn pause_for_about_a_lease(c: &mut Cluster, paused: usize) {
