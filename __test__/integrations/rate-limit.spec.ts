@@ -2,7 +2,7 @@ import rateLimitPlugin from '@fastify/rate-limit'
 import test, { type ExecutionContext } from 'ava'
 import type { Store } from 'express-rate-limit'
 import fastify, { type FastifyInstance } from 'fastify'
-import type { Cluster } from '../../ts/index.js'
+import { type Cluster, HearsayError } from '../../ts/index.js'
 import type { RateLimitOptions } from '../../ts/integrations/rate-limit/counters.js'
 import { fastifyStore, HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -73,6 +73,42 @@ test('a burst of hits after an outage adds the locally counted hits once', async
   await Promise.all(Array.from({ length: 10 }, () => hits(a, key)))
   t.is((await b.get?.(key))?.totalHits, 1 + 5 + 10)
 })
+
+/** Makes the next request of a member's limiter time out. Returns a function that delivers it late. */
+function holdNextRequest(cluster: Cluster): () => Promise<unknown> {
+  const space = cluster.namespace('rate-limit', { codec: 'json' })
+  const { request } = space
+  let held: Parameters<typeof request>
+  space.request = async (...args) => {
+    held = args
+    space.request = request
+    throw new HearsayError('ERR_HEARSAY_TIMEOUT', 'held', { mayHaveRun: true })
+  }
+  return () => space.request(...held)
+}
+
+for (const isLateFirst of [true, false])
+  test(`hits that time out count once if they arrive ${isLateFirst ? 'before' : 'after'} later hits`, async (t) => {
+    await using tc = await createPatientCluster(2)
+    const [caller, owner] = tc.clusters as [Cluster, Cluster]
+    const [a, b] = stores(tc.clusters) as [Store, Store]
+    const ring = caller.ring()
+    const [key = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
+    await hits(b, probe)
+    await hits(a, probe)
+    const late = []
+    // The second request also carries the hit that was counted locally after the first.
+    for (const count of [1, 3]) {
+      late.push(holdNextRequest(caller))
+      t.deepEqual([await hits(a, key), await hits(a, key)], [count, count + 1])
+      const latest = await hits(b, probe)
+      await until(async () => (await a.get?.(probe))?.totalHits === latest)
+    }
+    if (!isLateFirst) await hits(a, key)
+    for (const deliver of late.reverse()) await deliver()
+    if (isLateFirst) await hits(a, key)
+    t.is((await b.get?.(key))?.totalHits, 5)
+  })
 
 test('creating limiters does not connect the members', async (t) => {
   await using tc = await createPatientCluster(10)

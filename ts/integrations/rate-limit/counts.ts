@@ -73,6 +73,8 @@ interface CountEntry extends RateLimitWindow {
   by: string
   /** Hits counted locally while the owner was unresponsive, and not yet reported to it. */
   alone: number
+  /** Hits counted locally that are also in unanswered requests to the member `to`. */
+  sent: { to: string; hits: number } | undefined
 }
 
 /** The counts that one process owns or caches, by key. */
@@ -103,7 +105,7 @@ export class Counts {
   }
 
   /** Returns a key's count with its owner and unreported hits, or undefined if its window has expired. */
-  find(key: string): (Count & Omit<CountEntry, 'endsAt'>) | undefined {
+  find(key: string): (Count & Omit<CountEntry, 'endsAt' | 'sent'>) | undefined {
     const now = performance.now()
     const entry = this.#unexpiredEntry(key, now)
     if (entry === undefined) return undefined
@@ -115,7 +117,16 @@ export class Counts {
   store(key: string, { hits, leftMs }: Count, by: string, { limiter = '', limit = 1 }: EvictionRank): void {
     // Do not store an empty or expired count, because that could evict a count that is still in use.
     if (leftMs <= 0) this.#entries.delete(key)
-    else this.#entries.set(key, { hits, endsAt: performance.now() + leftMs, by, alone: 0, limiter, limit })
+    else
+      this.#entries.set(key, {
+        hits,
+        endsAt: performance.now() + leftMs,
+        by,
+        alone: 0,
+        sent: undefined,
+        limiter,
+        limit,
+      })
   }
 
   /** Stores a count that another member has handed over, unless the local count for the key is higher. */
@@ -135,25 +146,35 @@ export class Counts {
    */
   markTransferred(key: string, hits: number, by: string): void {
     const entry = this.#entries.get(key)
-    if (entry?.hits === hits) entry.by = by
+    if (entry?.hits === hits + this.sentTo(by, key)) entry.by = by
   }
 
   /**
-   * Returns the hits that were counted locally for this key, and records them as sent. The owner adds them to
-   * its count, so only one of several concurrent requests may carry them.
+   * How many of a key's hits are in unanswered requests to `owner`. Any count that goes to `owner` must omit
+   * them, because it can overtake those requests, which would then add them again.
    */
-  takeUnreported(key: string): number {
-    const entry = this.#entries.get(key)
-    if (entry === undefined) return 0
-    const { alone } = entry
-    entry.alone = 0
-    return alone
+  sentTo(owner: string, key: string): number {
+    const sent = this.#unexpiredEntry(key, performance.now())?.sent
+    return sent?.to === owner ? sent.hits : 0
   }
 
-  /** Undoes `takeUnreported`, if the request with these hits did not reach an owner. */
-  returnUnreported(key: string, hits: number): void {
+  /** Records that a request carries so many of the unreported hits to `owner`. */
+  markSent(owner: string, key: string, hits: number): void {
     const entry = this.#entries.get(key)
-    if (entry) entry.alone += hits
+    if (entry === undefined || hits === 0) return
+    entry.alone -= hits
+    entry.sent = { to: owner, hits: this.sentTo(owner, key) + hits }
+  }
+
+  /** Undoes `markSent`, if the request with these hits did not reach `owner`. */
+  markUnsent(owner: string, key: string, hits: number): void {
+    if (this.sentTo(owner, key) !== 0) this.markSent(owner, key, -hits)
+  }
+
+  /** Records that a handover includes the unreported hits, so that no request adds them again. */
+  markReported(key: string): void {
+    const entry = this.#entries.get(key)
+    if (entry) entry.alone = 0
   }
 
   delete(key: string): void {
@@ -174,6 +195,7 @@ export class Counts {
       endsAt: live?.endsAt ?? 0,
       by,
       alone: live?.alone ?? 0,
+      sent: act === 'set' ? undefined : live?.sent,
       limiter,
       limit,
     }

@@ -53,14 +53,6 @@ function whyLocal(hit: Hit, late: Hit[], assumptions: Assumptions): string | und
   return hit.whyApart ?? (isSkipped ? 'the owner did not answer in time' : undefined)
 }
 
-/** A former owner counts its own hit locally after a timeout. The new owner then gets that count, and the hit. */
-function countedTwice(hits: Hit[], history: History): number {
-  return hits.filter(({ isLate, run, start }) => {
-    const { memberId } = history.runs.find(({ id }) => id === run) as Run
-    return isLate && hits.some((earlier) => earlier.from === memberId && earlier.start < start)
-  }).length
-}
-
 /** Whether no fault in this span can have cost a hit, on any server or when the key got a new owner. */
 function isLossless(span: Span, isHandedOver: boolean, late: Hit[], assumptions: Assumptions): boolean {
   return (
@@ -106,7 +98,7 @@ export function checkRateLimits(history: History, assumptions: Assumptions, verd
         (other) => (isExact && other.end < countedBy) || (shared.includes(other) && other.end < start),
       )
       const begun = hits.filter((other) => other.start <= end)
-      const [least, most] = [1 + counted.length, begun.length + countedTwice(begun, history)]
+      const [least, most] = [1 + counted.length, begun.length]
       if (n < least || n > most)
         verdict.fail(RATE_LIMITS, end, `${id} counted ${n} hits of '${key}' instead of ${least} to ${most}`)
       const twin = (isExact && !isHandedOver ? answered : shared).find(
