@@ -104,3 +104,10 @@ test('the loss of one of three hosts or zones needs no operator', (t) => {
     [false, false, true, true],
   )
 })
+
+test('a pause excuses a second group only if no other running member reaches the restarted seeds', (t) => {
+  const paused = (slots: number[]) =>
+    restart('seeds', [0, 1], { seeds: 2 }, fault('pause', slots, 19_000, 30_000)).secondGroup
+  t.is(paused([3]), '')
+  t.regex(paused([2, 3]), /most seeds restarted/)
+})

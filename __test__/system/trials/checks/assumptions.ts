@@ -1,7 +1,7 @@
 // Decides when the injected faults violate an assumption of docs/guarantees.md. It reads only the schedule,
 // never the result of a call. Beside older members, docs/upgrading.md has further exceptions.
 import type { Feature } from '../features.js'
-import { type Call, type Injected, overlap, type Run, type Schedule, type Span } from '../history.js'
+import { type Injected, overlap, type Run, type Schedule, type Span } from '../history.js'
 import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
 import { hostCount, isSeed, roundTripMs, siblingsOf, slotsOf, wholePods, zoneOf } from '../topology.js'
 
@@ -35,10 +35,6 @@ export const excuseFor = (excuses: Excuse[], span: Span): string | undefined =>
 
 const slotsIn = (items: ({ slots: number[] } | Run)[]): Set<number> =>
   new Set(items.flatMap((item) => ('slots' in item ? item.slots : [item.slot])))
-
-/** Whether the caller considered this process live throughout the call. */
-export const wasSeen = ({ sees }: Call, { memberId }: Run): boolean =>
-  sees?.includes(memberId as string) === true
 
 /** A DNS outage disturbs only the members that start during it. */
 function withUnresolved(schedule: Schedule): Schedule {
@@ -149,17 +145,6 @@ export class Assumptions {
     return isDistant && this.olderIn(span).length > 0 ? 'older members keep the timeouts of a LAN' : undefined
   }
 
-  /**
-   * Why a call that waits for all live members may have skipped this one. The caller must wait for each member
-   * that it considers live, and must consider all members live unless a fault or a start explains otherwise.
-   */
-  whySkipped(call: Call, member: Run): string | undefined {
-    if (call.run === member.id || wasSeen(call, member)) return undefined
-    if (call.start <= this.withEpisodes({ start: member.start, end: member.start }).end)
-      return 'the member had just joined'
-    return excuseFor(this.disconnected, call)
-  }
-
   /** Whether the documentation allows that locks or updates need manual recovery after this episode. */
   mayNeedOperator(episode: Span): boolean {
     const restarts = this.during(episode, RESTARTS)
@@ -264,12 +249,27 @@ export class Assumptions {
     return 2 * seeds.length > topology.seeds
   }
 
+  /** Whether the faults isolate only single members, and spare the seeds and a member that keeps running. */
+  #survivorReachesSeeds(episode: Span): boolean {
+    const { runs, topology } = this.#schedule
+    const faults = this.during(episode, ISOLATING)
+    const targets = [...slotsIn(faults)]
+    return (
+      faults.every(({ kind }) => isAmong(['link', 'pause', 'cpu'], kind)) &&
+      !targets.some((slot) => isSeed(topology, slot)) &&
+      runs.some(
+        ({ slot, start, stoppedAt }) =>
+          start < episode.start && stoppedAt > episode.end && !targets.includes(slot),
+      )
+    )
+  }
+
   /** "With automatic bootstrap, running members reach restarted seeds within about a second." */
   #secondGroup(episode: Span): Excuse[] {
     const { runs, topology } = this.#schedule
     const startedIn = (start: number, end: number) =>
       runs.filter((run) => run.start > start && run.start < end)
-    const excuses = this.during(episode, ISOLATING)
+    const excuses = (this.#survivorReachesSeeds(episode) ? [] : this.during(episode, ISOLATING))
       .filter(({ start, end }) => this.#hasMostSeeds(slotsIn(startedIn(start - this.contactMs, end))))
       .map(({ start }) => ({
         start,

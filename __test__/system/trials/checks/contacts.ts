@@ -48,7 +48,7 @@ export class Contacts {
   /** The time until both processes were ready and had met. */
   beforeMeeting(a: Run, b: Run): Excuse {
     const start = Math.max(a.start, b.start)
-    const end = Math.max(a.readyAt ?? a.end, b.readyAt ?? b.end)
+    const end = Math.max(start, a.readyAt ?? a.end, b.readyAt ?? b.end)
     // A member that reaches no seed can be ready in a cluster of its own.
     const splits = this.#assumptions.disconnected.filter((split) => overlap(split, { start, end }))
     return {
@@ -74,6 +74,17 @@ export class Contacts {
   /** Why these processes may not have heard from each other at some time in this span. */
   whyApart(a: Run, b: Run, span: Span): string | undefined {
     return excuseFor([this.beforeMeeting(a, b), ...this.separations(a, b)], span)
+  }
+
+  /**
+   * Why a call that waits for all live members may have skipped this one. The caller must wait for each member
+   * that it lists as live, and must list each member unless a fault or a start has separated the two.
+   */
+  whySkipped(call: Call, member: Run): string | undefined {
+    if (call.run === member.id || call.sees?.includes(member.memberId as string)) return undefined
+    if (member.stoppedAt < call.end) return 'the member had exited'
+    const caller = this.#history.runs.find(({ id }) => id === call.run) as Run
+    return this.whyApart(caller, member, call) ?? excuseFor(this.#assumptions.starved, call)
   }
 
   /** Whether in this span `caller` may have waited for a process that had exited or was apart from it. */

@@ -149,3 +149,14 @@ test('a claim survives a restart from disk if all members start together', (t) =
   t.regex(twice(9_000), /'k' was granted to v0 and v8000/)
   t.is(twice(15_000), '')
 })
+
+test('a partition excuses a second claim only on the side that missed the first', (t) => {
+  const twice = (caller: string, cutAt: number) =>
+    found(checkLocks, {
+      calls: [call('report', 'a', 1, { found: false }), call('report', caller, 9_000, { found: false })],
+      faults: [fault('partition', [1], cutAt, 20_000)],
+    })
+  t.is(twice('b', 0), '')
+  t.regex(twice('c', 0), /was granted/)
+  t.regex(twice('b', 5_000), /was granted/)
+})

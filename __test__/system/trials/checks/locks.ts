@@ -7,6 +7,7 @@
 import { type Call, callsOf, groupBy, type History, type Run, type Span } from '../history.js'
 import { HARMLESS, isAmong, LIMITS } from '../plan.js'
 import { type Assumptions, type Excuse, excuseFor, NO_SEED } from './assumptions.js'
+import { Contacts } from './contacts.js'
 import { replicatedMs } from './counters.js'
 import type { Verdict } from './verdict.js'
 
@@ -131,15 +132,38 @@ function whyForgotten(span: Span, history: History, assumptions: Assumptions): s
   )
 }
 
+/** Whether the caller's process ran beside the winner's, and reached it until the claim had replicated. */
+function hasWitnessed(
+  call: Call,
+  winner: Call,
+  history: History,
+  assumptions: Assumptions,
+  contacts: Contacts,
+): boolean {
+  const [caller, owner] = [call, winner].map(({ run }) => history.runs.find(({ id }) => id === run)) as [
+    Run,
+    Run,
+  ]
+  const span = { start: winner.start, end: winner.end + replicatedMs(history) }
+  return (
+    owner.stoppedAt > span.end &&
+    (contacts.whyApart(caller, owner, span) ?? excuseFor(assumptions.starved, span)) === undefined
+  )
+}
+
 /** With default options, a key is granted once among members that reach each other, also across restarts. */
 function checkReports(history: History, assumptions: Assumptions, verdict: Verdict): void {
+  const contacts = new Contacts(history, assumptions)
   const answered = callsOf(history, 'report').filter(({ result }) => result === 'ok')
   for (const [key, calls] of groupBy(answered, ({ key }) => key)) {
     let winner = calls.find(({ found }) => !found)
     for (const call of calls) {
       if (winner === undefined || call === winner || call.start < winner.start) continue
       const span = { start: winner.start, end: Math.max(winner.end, call.end) }
-      if (verdict.admits('claim', whyForgotten(span, history, assumptions)) && !call.found)
+      const excuse = hasWitnessed(call, winner, history, assumptions, contacts)
+        ? undefined
+        : whyForgotten(span, history, assumptions)
+      if (verdict.admits('claim', excuse) && !call.found)
         verdict.fail('claim', span.end, `'${key}' was granted to ${winner.id} and ${call.id}`)
       if (!call.found) winner = call
     }

@@ -71,3 +71,11 @@ test('a name may answer a query twice only while the caller still lists its prev
   t.is(noticedAt(1), '')
   t.regex(noticedAt(-1), /query: v0 got/)
 })
+
+test('a sender that leaves during a partition must still reach its own side', (t) => {
+  const runs = [run('a', { stoppedAt: 50, end: 50, fate: 'left' }), run('b'), run('c')]
+  const missed = (slot: number) =>
+    found(checkMessages, { runs, calls: [...WHOLE, sent(1)], faults: [fault('partition', [slot], 0, 100)] })
+  t.is(missed(1), '')
+  t.regex(missed(2), /b missed 1 broadcasts/)
+})

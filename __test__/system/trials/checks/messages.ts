@@ -8,7 +8,7 @@
 //   carry their ID. A member that handles one records `ran` with that ID as `value`.
 import { type Call, callsOf, groupBy, type History, overlap, type Run } from '../history.js'
 import { podOf } from '../topology.js'
-import type { Assumptions } from './assumptions.js'
+import { type Assumptions, excuseFor } from './assumptions.js'
 import { Contacts } from './contacts.js'
 import type { Verdict } from './verdict.js'
 
@@ -22,7 +22,12 @@ const DELIVERY_MS = 4_000
  * Each subscriber gets a broadcast at most once and in order. One that runs until the end gets all of them,
  * or is told how many it missed.
  */
-function checkBroadcasts(history: History, assumptions: Assumptions, verdict: Verdict): void {
+function checkBroadcasts(
+  history: History,
+  assumptions: Assumptions,
+  contacts: Contacts,
+  verdict: Verdict,
+): void {
   const heard = groupBy(callsOf(history, 'heard'), ({ run }) => run)
   const left = new Set<string>()
   for (const [run, calls] of heard) {
@@ -46,13 +51,15 @@ function checkBroadcasts(history: History, assumptions: Assumptions, verdict: Ve
       const sender = runs.get(call.run) as Run
       if (sender.fate !== 'left' && sender.fate !== 'finished' && !left.has(`${call.run} ${call.n}`))
         return 'its sender was killed'
-      const unsettled = assumptions.unsettled.find((span) =>
-        overlap(span, { start: call.start, end: call.start + DELIVERY_MS }),
-      )
+      // Between two members that keep running, a fault only delays a broadcast.
+      const delivery = { start: call.start, end: call.start + DELIVERY_MS }
       const changes = [sender.start, sender.stoppedAt, receiver.start]
-      return unsettled && changes.some((at) => overlap(unsettled, { start: at, end: at }))
-        ? unsettled.reason
-        : undefined
+      const hasChanged = assumptions.disconnected.some(
+        (split) => overlap(split, delivery) && changes.some((at) => overlap(split, { start: at, end: at })),
+      )
+      if (!hasChanged) return undefined
+      if (sender.fate === 'killed' && sender.stoppedAt < delivery.end) return 'its sender was killed'
+      return contacts.whyApart(sender, receiver, delivery) ?? excuseFor(assumptions.starved, delivery)
     }
     const missing = broadcasts
       .filter(({ key, start }) => start > (receiver.readyAt ?? receiver.end) && topics.includes(key))
@@ -146,7 +153,8 @@ function checkCalls(history: History, contacts: Contacts, verdict: Verdict): voi
 }
 
 export function checkMessages(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  checkBroadcasts(history, assumptions, verdict)
+  const contacts = new Contacts(history, assumptions)
+  checkBroadcasts(history, assumptions, contacts, verdict)
   checkReached(history, assumptions, verdict)
-  checkCalls(history, new Contacts(history, assumptions), verdict)
+  checkCalls(history, contacts, verdict)
 }

@@ -16,20 +16,32 @@ const [TIMEOUT_MS, SKIP_MS] = [500, 1_000]
 /** An older member forgets a change after this time, even if it has not replicated. */
 const OLDER_KEEPS_MS = 10_000
 
-/** Whether "servers answer within 500 ms" did not hold for this change, for a reason in the schedule. */
+/** Whether a change took as long as its timeout, during a fault or on a busy machine. */
 const hasTimedOut = (change: Call, assumptions: Assumptions): boolean =>
   change.end - change.start >= TIMEOUT_MS &&
   (assumptions.isDisturbed(change) || assumptions.isBusy(change, TIMEOUT_MS / 2))
 
-/** Whether a change timed out or skipped a server. `separations` are the times when that server could not answer. */
-const isLate = (change: Call, timedOut: Call[], separations: Span[]): boolean =>
-  timedOut.some(
-    (earlier) =>
-      earlier.run === change.run &&
-      earlier.start <= change.start &&
-      (change.start <= earlier.end + SKIP_MS ||
-        separations.some((span) => overlap(span, earlier) && overlap(span, change))),
-  )
+/**
+ * The times in which `writer` may have given up on `reader`. A timeout that an unreachable third server explains
+ * excuses no other server, unless load could have delayed them all.
+ */
+function timesSkipped(
+  writer: Run,
+  reader: Run,
+  timedOut: Call[],
+  assumptions: Assumptions,
+  contacts: Contacts,
+): Span[] {
+  const apart = [contacts.beforeMeeting(writer, reader), ...contacts.separations(writer, reader)]
+  return timedOut.flatMap((change) => {
+    if (change.run !== writer.id) return []
+    const ends = apart.filter((span) => overlap(span, change)).map(({ end }) => end)
+    const isLoaded =
+      assumptions.isBusy(change, TIMEOUT_MS / 2) || assumptions.during(change, ['flood']).length > 0
+    if (ends.length === 0 && !isLoaded && contacts.mayMissAnswers(writer, change)) return []
+    return [{ start: change.start, end: Math.max(change.end + SKIP_MS, ...ends) }]
+  })
+}
 
 /** Why a server that was running may lack a change that has completed. */
 function whyUnconfirmed(
@@ -38,15 +50,21 @@ function whyUnconfirmed(
   reader: Run,
   history: History,
   assumptions: Assumptions,
+  contacts: Contacts,
 ): string | undefined {
   const recent = { start: change.start - assumptions.contactMs, end: change.end }
   if (assumptions.during(recent, ['pause', 'block', 'cpu']).some(({ slots }) => slots.includes(reader.slot)))
     return 'the server was paused or blocked'
   if (writer.isOlder && roundTripMs(history.topology) > 0) return assumptions.olderAtDistance(change)
-  const kept = { start: change.start, end: change.end + OLDER_KEEPS_MS }
-  if (reader.isOlder && (assumptions.isDisturbed(kept) || excuseFor(assumptions.unsettled, kept)))
-    return 'an older member forgets changes that have not replicated'
-  return assumptions.whySkipped(change, reader)
+  return contacts.whySkipped(change, reader)
+}
+
+/** When a server may forget a confirmed change. Only an older member does, if a fault delays replication. */
+function forgottenAt(change: Call, reader: Run, assumptions: Assumptions): number {
+  const kept = { start: change.start, end: change.start + OLDER_KEEPS_MS }
+  const mayForget =
+    reader.isOlder && (assumptions.isDisturbed(kept) || excuseFor(assumptions.unsettled, kept) !== undefined)
+  return mayForget ? kept.end : Number.POSITIVE_INFINITY
 }
 
 /** Why a server that became ready after a change may not have received it with the state. */
@@ -81,6 +99,9 @@ export function checkSessions(history: History, assumptions: Assumptions, verdic
 
   for (const [run, lists] of groupBy(answered, ({ run }) => run)) {
     const reader = runs.get(run) as Run
+    const skipped = new Map(
+      history.runs.map((writer) => [writer, timesSkipped(writer, reader, timedOut, assumptions, contacts)]),
+    )
     for (const change of changes.filter(({ result }) => result === 'ok')) {
       const isLogin = change.op === 'login'
       const session = isLogin ? change.id : (change.key as string)
@@ -93,17 +114,21 @@ export function checkSessions(history: History, assumptions: Assumptions, verdic
       if (later.length === 0) continue
       const writer = runs.get(change.run) as Run
       let excuse: string | undefined
+      let dueUntil = Number.POSITIVE_INFINITY
       if (reader === writer) excuse = undefined
       else if ((reader.readyAt ?? reader.end) > change.start)
         excuse = whyUncopied(change, writer, reader, history, assumptions)
-      else
-        excuse = isLate(change, timedOut, contacts.separations(writer, reader))
+      else {
+        dueUntil = forgottenAt(change, reader, assumptions)
+        excuse = skipped.get(writer)?.some(({ start, end }) => start <= change.start && change.start <= end)
           ? 'a server did not answer in time'
-          : whyUnconfirmed(change, writer, reader, history, assumptions)
+          : whyUnconfirmed(change, writer, reader, history, assumptions, contacts)
+      }
       const isDue = verdict.admits(SESSIONS, excuse)
       const wrong = later.find(
-        ({ items = [], quiet }) =>
-          (isDue || (quiet && writer.fate === 'finished')) && items.includes(session) !== isLogin,
+        ({ items = [], quiet, end }) =>
+          ((isDue && end < dueUntil) || (quiet && writer.fate === 'finished')) &&
+          items.includes(session) !== isLogin,
       )
       if (wrong !== undefined)
         verdict.fail(

@@ -78,7 +78,10 @@ test('a spread during a partition binds the members that its caller considered l
       faults: [fault(kind, [1], 0, 30)],
     })
   const { violations, checked, excused } = reading('b')
-  t.deepEqual([violations, checked.spread, excused], [[], 1, { 'spread: members were unreachable': 1 }])
+  t.deepEqual(
+    [violations, checked.spread, excused],
+    [[], 1, { 'spread: a partition separated the servers': 1 }],
+  )
   t.is(reading('c').violations[0]?.guarantee, 'spread')
   t.is(reading('b', 'memory').violations[0]?.guarantee, 'spread')
 })
@@ -116,4 +119,9 @@ test('a counter counts each addition once, except the last ones of a killed memb
   t.regex(ending(sum('b', 4)), /read 4 after 3 additions/)
   t.regex(ending(sum('b', 1)), /b counts 1, but 2 additions had replicated/)
   t.regex(ending(sum('b', 2), sum('c', 3)), /c counts 3, and b counts 2/)
+})
+
+test('a spread may not skip a member on its own side of a partition', (t) => {
+  const calls = [set('a', 0), call('spread', 'a', 10, { sees: ['a'] }), entries('c', 20, {})]
+  t.regex(found(checkState, { calls, faults: [fault('partition', [1], 0, 30)] }), /spread: v20 read nothing/)
 })

@@ -9,7 +9,8 @@
 //   has the `values` that these events add up to.
 import { type Call, callsOf, groupBy, type History, overlap, type Run } from '../history.js'
 import { skewMs } from '../topology.js'
-import { type Assumptions, excuseFor, wasSeen } from './assumptions.js'
+import { type Assumptions, excuseFor } from './assumptions.js'
+import { Contacts } from './contacts.js'
 import type { Verdict } from './verdict.js'
 
 const LAST_WRITER = 'Last writer wins'
@@ -87,9 +88,14 @@ function checkRead(
   return gone ?? after(known)
 }
 
-/** Whether a member must have the write of a `spread` when it makes this read. */
-function binds(spread: Call, read: Call, reader: Run, history: History, assumptions: Assumptions): boolean {
-  if (wasSeen(spread, reader)) return true
+/** Whether a member that a `spread` may have skipped must have copied its write by the time of this read. */
+function hasCopied(
+  spread: Call,
+  read: Call,
+  reader: Run,
+  history: History,
+  assumptions: Assumptions,
+): boolean {
   if (excuseFor(assumptions.disconnected, spread)) return false
   if (excuseFor(assumptions.lostValues, { start: spread.start, end: read.end })) return false
   const joining = history.episodes.find(({ start, end }) => start <= reader.start && reader.start <= end)
@@ -107,6 +113,7 @@ function binds(spread: Call, read: Call, reader: Run, history: History, assumpti
 function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const writes = writesByKey(history)
   const runs = new Map(history.runs.map((run) => [run.id, run]))
+  const contacts = new Contacts(history, assumptions)
   const clocks = clocksOf(history)
   /** The last value of each key that a process has read or written, by process and key. */
   const shown = new Map<string, string | undefined>()
@@ -132,14 +139,18 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
       if (known === undefined) return () => {}
       for (const other of history.runs)
         if (other !== run && overlap({ start: other.start, end: other.stoppedAt }, call))
-          verdict.admits('spread', assumptions.whySkipped(call, other))
+          verdict.admits('spread', contacts.whySkipped(call, other))
       return () =>
         spreads.set(key, [...(spreads.get(key) ?? []), { ...known, guarantee: 'spread', spread: call }])
     }
     const read = (key: string, value: string | undefined) => {
       const spread = spreads
         .get(key)
-        ?.findLast(({ spread }) => binds(spread, call, run, history, assumptions))
+        ?.findLast(
+          ({ spread }) =>
+            contacts.whySkipped(spread, run) === undefined ||
+            hasCopied(spread, call, run, history, assumptions),
+        )
       return [
         key,
         checkRead(call, key, value, later(own.get(key), spread), writes.get(key) ?? [], clocks, verdict),

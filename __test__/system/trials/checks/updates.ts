@@ -6,6 +6,7 @@ import { type Call, callsOf, groupBy, type History, overlap, type Run } from '..
 import { LIMITS } from '../plan.js'
 
 import { type Assumptions, type Excuse, excuseFor } from './assumptions.js'
+import { Contacts } from './contacts.js'
 import type { Verdict } from './verdict.js'
 
 const ATOMIC = 'Atomic update'
@@ -68,6 +69,7 @@ function checkChain(
 /** Once an update has resolved, all members that its caller could reach read its value or a later one. */
 function checkVisible(history: History, confirmed: Call[], assumptions: Assumptions, verdict: Verdict): void {
   const runs = new Map(history.runs.map((run) => [run.id, run]))
+  const contacts = new Contacts(history, assumptions)
   for (const peek of callsOf(history, 'peek')) {
     const last = confirmed.findLast(({ key, end }) => key === peek.key && end < peek.start)
     if (last === undefined) continue
@@ -78,7 +80,7 @@ function checkVisible(history: History, confirmed: Call[], assumptions: Assumpti
         .during(assumptions.withEpisodes(last), kinds)
         .some((fault) => slots.every((slot) => fault.slots.includes(slot)))
     const excuse =
-      assumptions.whySkipped(last, reader) ??
+      contacts.whySkipped(last, reader) ??
       (hits(LIMITS, reader.slot) ? 'the reader was full' : undefined) ??
       (last.run !== reader.id && hits(['link'], reader.slot, (runs.get(last.run) as Run).slot)
         ? 'the link to the reader had failed'

@@ -56,10 +56,11 @@ test('each violation of sessions is noticed', (t) => {
     [/v5 lacks the session v0 4 ms after the login/, [login(), sessions(5, [])]],
     [/v20 has the session v0 9 ms after the logout/, [login(), logout(), sessions(20, ['v0'])]],
     [/lacks the session next/, { calls: skipping('c'), faults: partition }],
+    [/v600 lacks/, { calls: [login({ end: 500 }), sessions(600, [], 'c')], faults: partition }],
     [/v600 lacks/, [login({ end: 500 }), sessions(600, [])]],
     [/v5 lacks/, { calls: [login({ sees: ['a', 'c'] }), sessions(5, [], 'c')], faults: partition }],
     [/v12000 has/, { calls: [login(), logout(), sessions(20, []), sessions(12_000, ['v0'])], faults: flood }],
-    [/v5 lacks/, { calls: [login(), sessions(5, [])], runs: olderReader }],
+    [/v5 lacks/, { calls: [login(), sessions(5, [])], runs: olderReader, faults: flood }],
     [/v6000 lacks/, replaced(5_000, login(), sessions(6_000, [], 'b2'))],
     [
       /v50000 has/,
@@ -90,10 +91,6 @@ test('histories that keep the guarantee of rate limits pass', (t) => {
       calls: [hit('a', 0, 1), hit('b', 10, 1)],
       faults: [fault('pause', [2], 0, 20_000)],
     },
-    'a hit of the former owner timed out': {
-      calls: [hit('a', 0, 1, { from: 'b' }), hit('b', 10, 2, { end: 10_300 }), hit('a', 400, 4)],
-      faults: flood,
-    },
     'the owner was slow': { calls: [hit('a', 0, 1, { end: 10_300 }), hit('b', 400, 1)], faults: flood },
     'the owner counted at another member': {
       calls: [hit('a', 0, 1), hit('c', 10, 1, { from: 'b' }), hit('a', 20, 1)],
@@ -119,7 +116,10 @@ test('each violation of rate limits is noticed', (t) => {
     ],
     [
       /counted 4 hits/,
-      { calls: [hit('a', 0, 1), hit('b', 10, 2, { end: 10_300 }), hit('a', 400, 4)], faults: flood },
+      {
+        calls: [hit('a', 0, 1, { from: 'b' }), hit('b', 10, 2, { end: 10_300 }), hit('a', 400, 4)],
+        faults: flood,
+      },
     ],
     [/counted 3 hits/, [hit('a', 0, 1), hit('b', 10, 3)]],
     [/were both hit 1/, [hit('a', 0, 1, { end: 10_020 }), hit('b', 10, 1)]],
