@@ -38,6 +38,7 @@ pub mod relay;
 mod replica;
 pub mod ring;
 pub mod roster;
+mod rows_read;
 pub mod rumors;
 mod staleness;
 pub mod store;

@@ -73,3 +73,11 @@ pub trait Listener: Send + Sync + 'static {
         false
     }
 }
+
+#[cfg(test)]
+pub(crate) struct NoopListener;
+
+#[cfg(test)]
+impl Listener for NoopListener {
+    fn event(&self, _: Event) {}
+}

@@ -23,6 +23,7 @@ use crate::config::Config;
 use crate::member::{HAS_LOCKS, Incarnation, Liveness, MemberId, Profile};
 use crate::rng::Rng;
 use crate::roster::Roster;
+use crate::rows_read;
 use crate::tables::Recent;
 use crate::time::Mono;
 
@@ -241,7 +242,7 @@ impl ExitDetector {
 
     fn instances_at(&self, address: SocketAddr) -> impl Iterator<Item = (MemberId, &Instance)> {
         let ids = self.by_address.range((address, MemberId(0))..=(address, MemberId(u64::MAX)));
-        ids.filter_map(|(_, id)| Some((*id, self.instances.get(id)?)))
+        ids.inspect(rows_read::count).filter_map(|(_, id)| Some((*id, self.instances.get(id)?)))
     }
 
     /// Whether another live member advertises the same address as the member `id`.

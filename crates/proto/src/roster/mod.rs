@@ -21,6 +21,7 @@ pub use shared::share_profiles;
 use crate::member::{Incarnation, Liveness, Member, MemberId, Profile};
 use crate::record::{RecordHasher, RumorId};
 use crate::rng::Rng;
+use crate::rows_read;
 use crate::time::Mono;
 
 /// A member's position on the ring that orders members for relaying: the low 32 bits of its random ID.
@@ -146,7 +147,10 @@ impl Roster {
     }
 
     fn find_slot(&self, id: MemberId) -> Option<u32> {
-        self.by_id.find(mix_u64(self.hash_seed, id.0), |&s| self.hashes[s as usize].id == id).copied()
+        self.by_id
+            .find(mix_u64(self.hash_seed, id.0), |&s| self.hashes[s as usize].id == id)
+            .copied()
+            .inspect(rows_read::count)
     }
 
     fn find_name(&self, name: &str) -> Option<u32> {
@@ -234,7 +238,7 @@ impl Roster {
 
     /// All members, whatever their liveness, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = Member> + '_ {
-        self.slots.iter().filter(|member| member.id() != MemberId::NONE).cloned()
+        self.slots.iter().inspect(rows_read::count).filter(|member| member.id() != MemberId::NONE).cloned()
     }
 
     /// IDs of the live members, including this one, in no particular order.
@@ -249,7 +253,7 @@ impl Roster {
 
     /// Profiles of the live members, in the same order as [`Roster::live_ids`].
     pub fn live_profiles(&self) -> impl Iterator<Item = &Profile> + '_ {
-        self.ring.iter().map(|&(_, s)| &*self.slots[s as usize].profile)
+        self.ring.iter().map(|&(_, s)| &*self.slots[s as usize].profile).inspect(rows_read::count)
     }
 
     /// The live member at `index` in ring order, wrapping around. `None` if no member is live.

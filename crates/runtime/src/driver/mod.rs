@@ -4,6 +4,8 @@
 mod datagrams;
 mod outputs;
 mod streams;
+#[cfg(test)]
+mod tests;
 
 use std::cell::Cell;
 use std::cmp::Reverse;

@@ -9,6 +9,7 @@ mod capacity;
 mod clocks;
 mod health;
 mod joining;
+mod large;
 mod locks;
 mod meeting;
 mod network;
