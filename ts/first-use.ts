@@ -7,6 +7,7 @@ import { attempt, HearsayError, messageOf } from './common/errors.js'
 import { getOrMake } from './common/maps.js'
 import { perProcess } from './common/per-process.js'
 import { after, type Timer } from './common/timers.js'
+import { limitReporterOf } from './internals.js'
 
 /**
  * Maximum calls per integration that wait for the cluster to start. Further calls reject with
@@ -87,6 +88,8 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
   readonly #listeners = new Set<ResourceListener<T>>()
   #current: { cluster: C; opened: T } | undefined
   #isStarting = false
+  /** Whether a call was rejected, and no member has reported that yet. */
+  #hasOverflowed = false
   #retryTimer: Timer | undefined
   #stopFollowingRestarts: (() => void) | undefined
 
@@ -130,6 +133,7 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
       const { running } = this
       if (running !== undefined) return resolve(work(running))
       if (this.#waitingCalls.length >= WAITING_CALLS_MAX) {
+        this.#hasOverflowed = true
         const text = `the call was rejected, because ${WAITING_CALLS_MAX} calls are already waiting for the cluster to start`
         throw new HearsayError('ERR_HEARSAY_BUSY', text)
       }
@@ -179,7 +183,8 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
     this.#isStarting = true
     this.#retryTimer?.cancel()
     try {
-      const opened = this.#openOnCluster(await this.#starter.start())
+      const cluster = await this.#starter.start()
+      const opened = this.#openOnCluster(cluster)
       // Calls that are made during this loop are appended to the queue, and run in order.
       for (const { run, reject } of this.#waitingCalls) {
         try {
@@ -188,6 +193,8 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
           reject(error)
         }
       }
+      if (this.#hasOverflowed) limitReporterOf(cluster)('calls waiting for the start', WAITING_CALLS_MAX)
+      this.#hasOverflowed = false
     } catch (error) {
       for (const { reject } of this.#waitingCalls) reject(error)
       if (!isNextBuild() && [...this.#listeners].some(({ starts }) => starts)) {

@@ -19,7 +19,7 @@ import { setImmediate } from './common/timers.js'
 import { outsideTrace } from './common/untraced.js'
 import { type ClusterFacade, type ComponentHost, Components, type Phase } from './components.js'
 import { warnOfReadableStore } from './health/store-mode.js'
-import { internalsOf, roundTripsOf } from './internals.js'
+import { internalsOf, limitReporterOf, roundTripsOf } from './internals.js'
 import type { Published } from './members/announcer.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
@@ -41,6 +41,9 @@ import { warnOfMistakes } from './options/mistakes.js'
 
 /** The default timeout of each phase of `leave` on a LAN. */
 const LEAVE_TIMEOUT_MS = 2_000
+/** The limits of the addon's event queue, which `crates/addon/src/events.rs` enforces. */
+const QUEUED_EVENTS_MAX = 8_192
+const QUEUED_DIRECT_BYTES_MAX = 64 << 20
 
 /** Starts and stops one member, and dispatches the addon's events to its components in between. */
 export class Lifecycle implements ComponentHost {
@@ -316,6 +319,9 @@ export class Lifecycle implements ComponentHost {
     const { announcer, health, joining, locks, log, router } = this.components
     switch (event.type) {
       case 'lagged':
+        if (event.events > 0) limitReporterOf(this.#cluster)('queued events', QUEUED_EVENTS_MAX)
+        if (event.direct > 0)
+          limitReporterOf(this.#cluster)('bytes of queued direct messages', QUEUED_DIRECT_BYTES_MAX)
         announcer.dropped('events', event.events)
         announcer.dropped('watch', event.changes)
         return announcer.dropped('broadcasts', event.messages)

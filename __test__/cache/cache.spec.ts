@@ -596,7 +596,7 @@ test.serial('entries() lists the values of all members', async (t) => {
   }
   t.deepEqual(await list(caches[1]), [...keys].sort())
   t.deepEqual(await list(caches[2], 'a/'), keys.filter((key) => key.startsWith('a/')).sort())
-  const lists = new Lists(new Clock(), new Memory(1_000, 0).own)
+  const lists = new Lists(new Clock(), new Memory(1_000, 0).own, (name) => t.fail(name))
   t.deepEqual(lists.next(7, ''), { is: 'again' }, 'it was forgotten')
 })
 

@@ -2,6 +2,8 @@ import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import test from 'ava'
 import { Server } from 'socket.io'
+import { cache } from '../../ts/cache/index.js'
+import { dated, setCluster } from '../../ts/cache/next/static.js'
 import { SharedTags } from '../../ts/cache/next/tags.js'
 import { ReachedLimits } from '../../ts/common/reached-limits.js'
 import { Cluster, type Problem } from '../../ts/index.js'
@@ -172,6 +174,36 @@ test('Next.js tags that were dropped before the member ran are reported', async 
   await using cluster = await Cluster.start({ profile: 'local' })
   tags.follow(cluster).catch(() => {})
   t.deepEqual(reached(cluster), [{ detail: 'Next.js tags revalidated during startup', max: 10_000 }])
+})
+
+test('an evicted timestamp of a Next.js page that may be rendering is reported', async (t) => {
+  class Empty {
+    async get() {}
+    async set() {}
+    async revalidateTag() {}
+    resetRequestCache() {}
+  }
+  for (const method of ['get', 'revalidateTag'] as const) {
+    await using cluster = await Cluster.start({ profile: 'local' })
+    setCluster(cluster)
+    const pages = new (dated(Empty, new Map()))({})
+    for (let count = 0; count < 100_000; count++) await pages[method](`${count}`, {})
+    t.deepEqual(reached(cluster), [])
+    await pages[method]('one more', {})
+    t.deepEqual(reached(cluster), [{ detail: 'recent Next.js lookups or revalidations', max: 100_000 }])
+  }
+})
+
+test('a cache listing that must restart is reported', async (t) => {
+  await using cluster = await Cluster.start({ profile: 'local' })
+  const values = cache<string>(cluster, 'values')
+  // Each value fills a page.
+  for (const key of ['a', 'b']) await values.set(key, 'x'.repeat(150_000))
+  const listings = Array.from({ length: 65 }, () => values.entries()[Symbol.asyncIterator]())
+  for (const listing of listings) await listing.next()
+  t.deepEqual(reached(cluster), [])
+  await listings[0]?.next()
+  t.deepEqual(reached(cluster), [{ detail: 'concurrent listings of a cache', max: 64 }])
 })
 
 test('a rejected client of the HTTP event stream is reported', async (t) => {

@@ -36,7 +36,7 @@ export type PlainEvent =
   | { type: 'rejoined'; dropped: number }
   | { type: 'clockOff'; offMs: number }
   | { type: 'leaveEnded' }
-  | { type: 'lagged'; events: number; changes: number; messages: number }
+  | { type: 'lagged'; events: number; changes: number; messages: number; direct: number }
   | { type: 'started' }
   | { type: 'startFailed'; code: string; message: string }
   | { type: 'failed'; reason: string }
@@ -86,7 +86,13 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
     case 16:
       return { type: 'leaveEnded' }
     case 17:
-      return { type: 'lagged', events: reader.number(), changes: reader.number(), messages: reader.number() }
+      return {
+        type: 'lagged',
+        events: reader.number(),
+        changes: reader.number(),
+        messages: reader.number(),
+        direct: reader.number(),
+      }
     case 18:
       return { type: 'started' }
     case 19:

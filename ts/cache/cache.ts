@@ -5,7 +5,7 @@ import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/er
 import { brandAcrossCopies } from '../common/per-process.js'
 import type { Responsiveness } from '../common/responsiveness.js'
 import { isAnything } from '../common/shapes.js'
-import { type AttachedCache, responsivenessOf } from '../internals.js'
+import { type AttachedCache, limitReporterOf, responsivenessOf } from '../internals.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { RESET_TOPIC } from './block-probe.js'
@@ -134,7 +134,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
     const times = { ttlMs, staleMs, missingMs, loadMs }
     this.#missHandler = new MissHandler(clock, this.#memory, this.#peers, this.#owner, times)
     this.#deletes = new Deletes(clock, this.#memory, this.#peers)
-    this.#lists = new Lists(clock, this.#memory.own)
+    this.#lists = new Lists(clock, this.#memory.own, limitReporterOf(cluster))
     this.#handOver = new HandOver(clock, this.#memory, this.#peers, () => this.#checkForPause(clock.now()))
     const tick = (): void => {
       const now = clock.now()

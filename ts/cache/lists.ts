@@ -1,4 +1,5 @@
 import { BoundedMap } from '../common/bounded.js'
+import type { LimitReached } from '../common/reached-limits.js'
 import type { Clock } from './clock.js'
 import { type Entry, entryToValue, type Store } from './store.js'
 import { isTooLong, type Put, type Reply } from './wire.js'
@@ -23,9 +24,11 @@ export class Lists {
   readonly #clock: Clock
   readonly #own: Store
   readonly #cursors = new BoundedMap<number, Cursor>(CURSORS_MAX)
+  readonly #limitReached: LimitReached
   #nextToken = 1
 
-  constructor(clock: Clock, own: Store) {
+  constructor(clock: Clock, own: Store, limitReached: LimitReached) {
+    this.#limitReached = limitReached
     this.#clock = clock
     this.#own = own
   }
@@ -37,7 +40,11 @@ export class Lists {
   next(token: number, prefix: string): Reply {
     const list =
       token === 0 ? { entries: this.#own.entries(), overflow: undefined } : this.#cursors.get(token)
-    if (list === undefined) return { is: 'again' }
+    if (list === undefined) {
+      // An eviction alone is harmless, because a caller that stops early leaves its cursor behind.
+      if (token < this.#nextToken) this.#limitReached('concurrent listings of a cache', CURSORS_MAX)
+      return { is: 'again' }
+    }
     this.#cursors.delete(token)
     const now = this.#clock.now()
     const puts: Put[] = []

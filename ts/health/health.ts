@@ -75,6 +75,7 @@ export type ProblemCode =
   | 'no-lock-quorum'
   | 'quorum-at-risk'
   | 'high-latency'
+  | 'detection-delayed'
   | 'state-incomplete'
   | 'locks-not-bootstrapped'
   | 'lock-groups-merged'
@@ -283,6 +284,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   'high-latency': ({ member, facts }) => [
     `a round trip to ${member} takes ${facts.roundTripMs} ms, and hearsay supports up to ${facts.supportedMs} ms; members beyond that: ${facts.members}`,
     "Check the network path and the CPU load of both members. Calls may time out and locks may expire early, but locks stay exclusive. If the distance is real, set `profile: 'wan'` on all members, or run one cluster per region.",
+  ],
+  'detection-delayed': ({ facts }) => [
+    `this member is short of CPU, and detects a lost host about ${formatDuration(facts.delayMs)} later than usual`,
+    'Add CPU, or check for throttling. Until then, `spread` and atomic updates can time out after a host is lost.',
   ],
   overload: ({ detail, facts }) =>
     detail === 'bandwidth'

@@ -70,7 +70,8 @@ kinds! {
     /// This member has finished announcing its leave.
     16 LeaveEnded() control;
     /// The queue overflowed. Counts the dropped events, coalesced changes and dropped messages.
-    17 Lagged(events: number, changes: number, messages: number);
+    /// `direct` is the number of direct messages among them.
+    17 Lagged(events: number, changes: number, messages: number, direct: number);
     /// The sockets are bound, and the member accepts commands.
     18 Started() control;
     19 StartFailed(code: text, message: text) control;
@@ -168,6 +169,8 @@ struct Inner {
     merged: u64,
     /// Messages dropped since the last [`Kind::Lagged`].
     messages_dropped: u64,
+    /// How many of these were direct messages.
+    direct_dropped: u64,
     /// Events, changes and messages lost since the start.
     lost_total: u64,
     /// Whether JavaScript was woken and has not drained everything yet.
@@ -349,6 +352,7 @@ impl EventQueue {
             if kind == Kind::Mail { inner.reliable.1 >= RELIABLE_BYTES_MAX } else { inner.is_full() };
         if is_full && kind.group() != "control" {
             *if kind.group() == "message" { &mut inner.messages_dropped } else { &mut inner.dropped } += 1;
+            inner.direct_dropped += u64::from(kind == Kind::Mail);
             inner.lost_total += 1;
         } else {
             inner.write(kind, body);
@@ -446,8 +450,9 @@ impl Inner {
             self.write(Kind::Changed, |w| w.change(&change));
         }
         if self.dropped > 0 || self.merged > 0 || self.messages_dropped > 0 {
-            let lost = [self.dropped, self.merged, self.messages_dropped];
-            (self.dropped, self.merged, self.messages_dropped) = (0, 0, 0);
+            let lost =
+                [&mut self.dropped, &mut self.merged, &mut self.messages_dropped, &mut self.direct_dropped]
+                    .map(std::mem::take);
             self.write(Kind::Lagged, |w| lost.iter().fold(w, |w, &count| w.number(count as f64)));
         }
     }
@@ -588,8 +593,8 @@ mod tests {
         let kinds = kinds(&all);
         assert_eq!(kinds.len(), EVENTS_MAX + 3);
         assert_eq!(kinds[EVENTS_MAX..], [Kind::Answer as u8, Kind::QueryEnded as u8, Kind::Lagged as u8]);
-        let lost = &all[all.len() - 24..];
-        assert_eq!(lost, [0f64, 0.0, 12.0].map(f64::to_le_bytes).concat());
+        let lost = &all[all.len() - 32..];
+        assert_eq!(lost, [0f64, 0.0, 12.0, 0.0].map(f64::to_le_bytes).concat());
         assert!(all.windows(8).any(|w| w == [b'1', QUERY_LOST, 0, 0, 0, 0, 17, 0]), "without its payload");
     }
 
@@ -611,6 +616,7 @@ mod tests {
             let _ = queue.event(reliable(1 << 20));
         }
         assert_eq!(queue.counts(), (64, 6), "beyond 64 MiB it is dropped and counted");
+        assert!(drain_all(&queue).ends_with(&[6f64, 6.0].map(f64::to_le_bytes).concat()));
     }
 
     #[test]

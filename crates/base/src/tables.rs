@@ -6,19 +6,18 @@ use std::time::Duration;
 use crate::time::Mono;
 
 /// Ensures that `key` fits in a table of at most `max` entries. If the table is full and lacks the key,
-/// evicts the entry with the smallest `age` and returns its key.
+/// evicts the entry with the smallest `age` and returns it.
 pub fn make_room<K: Ord + Copy, V, A: Ord>(
     table: &mut BTreeMap<K, V>,
     key: &K,
     max: usize,
     age: impl Fn(&V) -> A,
-) -> Option<K> {
+) -> Option<(K, V)> {
     if table.len() < max || table.contains_key(key) {
         return None;
     }
     let oldest = table.iter().min_by_key(|(_, value)| age(value)).map(|(key, _)| *key)?;
-    table.remove(&oldest);
-    Some(oldest)
+    table.remove_entry(&oldest)
 }
 
 /// Like `BTreeMap::remove`, but frees the table's memory once it is empty. The standard library keeps a node
@@ -190,7 +189,7 @@ mod tests {
         let mut table = BTreeMap::from([(1, 30), (2, 10), (3, 20)]);
         assert_eq!(make_room(&mut table, &4, 4, |at| *at), None, "there is room");
         assert_eq!(make_room(&mut table, &1, 3, |at| *at), None, "the key is there");
-        assert_eq!(make_room(&mut table, &4, 3, |at| *at), Some(2));
+        assert_eq!(make_room(&mut table, &4, 3, |at| *at).map(|(key, _)| key), Some(2));
         assert_eq!(table, BTreeMap::from([(1, 30), (3, 20)]));
     }
 

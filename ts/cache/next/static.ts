@@ -6,6 +6,7 @@ import { HearsayError, messageOf } from '../../common/errors.js'
 import { checkVersion, HOSTS } from '../../common/supported.js'
 import { performance } from '../../common/timers.js'
 import { isNextBuild } from '../../first-use.js'
+import { limitReporterOf } from '../../internals.js'
 import {
   adoptMember,
   configuredOptions,
@@ -48,6 +49,8 @@ const SHARED_TAGS_KEY = Symbol.for('hearsay.next')
 
 /** Limit of the two maps that remember when each tag was last revalidated and each entry last looked up. */
 const TIMESTAMPS_MAX = 100_000
+/** A timestamp matters only while a page renders. Next.js allows this long for a static page. */
+const RENDERING_MAX_MS = 60_000
 const NEXT_CACHE_DIRECTORY = 'next/dist/server/lib/incremental-cache'
 const globals = globalThis as { [SHARED_TAGS_KEY]?: SharedTags }
 const globalTags = (): SharedTags => (globals[SHARED_TAGS_KEY] ??= new SharedTags())
@@ -164,6 +167,12 @@ function tagsOf(value: unknown, context: object): string[] {
   return [...(typeof header === 'string' ? header.split(',') : []), ...tags, ...more]
 }
 
+function reportEvicted(timestamp: number): void {
+  const cluster = globals[SHARED_TAGS_KEY]?.cluster
+  if (cluster !== undefined && performance.now() - timestamp < RENDERING_MAX_MS)
+    limitReporterOf(cluster)('recent Next.js lookups or revalidations', TIMESTAMPS_MAX)
+}
+
 /**
  * Extends a Next.js cache in two ways.
  *
@@ -176,12 +185,14 @@ export function dated(
   manifest: Map<string, Dates> | undefined,
 ): NextCacheHandlerClass {
   /** When each tag was last revalidated here, by `performance.now()`. */
-  const revalidated = new BoundedMap<string, number>(TIMESTAMPS_MAX)
+  const revalidated = new BoundedMap<string, number>(TIMESTAMPS_MAX, { evicted: reportEvicted })
   /**
    * When each entry was last looked up. While an entry is stale or missing (`isOld`), the time of the first
    * lookup is kept, because that lookup started the rendering.
    */
-  const lookups = new BoundedMap<string, { at: number; isOld: boolean }>(TIMESTAMPS_MAX)
+  const lookups = new BoundedMap<string, { at: number; isOld: boolean }>(TIMESTAMPS_MAX, {
+    evicted: ({ at }) => reportEvicted(at),
+  })
 
   return class extends Cache {
     override async get(key: string, context: object): Promise<unknown> {

@@ -19,7 +19,9 @@ const NUMBER_TTL_MIN: Duration = Duration::from_secs(5);
 /// are neither delivered nor acknowledged.
 pub const REMEMBERED_NUMBERS_MAX: usize = 65_536;
 /// Maximum number of senders to track for deduplication. Beyond it, the least recently seen is evicted.
-const SENDERS_MAX: usize = 16_384;
+pub const SENDERS_MAX: usize = 16_384;
+/// No duplicate arrives later than this, because TCP gives up within 20 minutes.
+pub const DUPLICATE_DELAY_MAX: Duration = Duration::from_secs(3_600);
 
 /// What to do with a received reliable message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,6 +49,8 @@ pub struct Dedup {
     order: VecDeque<(Mono, MemberId, u32)>,
     /// Fault injection for the simulator: a duplicate is delivered again once its number is forgotten.
     is_dedup_disabled: bool,
+    /// Set when a sender is evicted whose duplicates may still arrive.
+    pub has_evicted_early: bool,
 }
 
 /// Whether `number` was issued before `other`. Message numbers have 31 bits and wrap around.
@@ -62,7 +66,10 @@ impl Dedup {
     /// Classifies a received message, and records its number if it is new.
     pub fn check(&mut self, now: Mono, from: MemberId, number: u32) -> DedupVerdict {
         self.forget_old(now);
-        make_room(&mut self.senders, &from, SENDERS_MAX, |sender| sender.received_at);
+        if let Some((_, old)) = make_room(&mut self.senders, &from, SENDERS_MAX, |sender| sender.received_at)
+        {
+            self.has_evicted_early |= now < old.received_at + DUPLICATE_DELAY_MAX;
+        }
         let new = || SenderHistory { numbers: BTreeSet::new(), below: None, received_at: now };
         let sender = self.senders.entry(from).or_insert_with(new);
         sender.received_at = now;

@@ -12,6 +12,7 @@ use super::common::{
     ANSWER, ANSWER_TTL, Action, Direct, NUMBERS_PER_INSTANCE, RELIABLE_TIMEOUT, Request, STILL_RUNNING,
     SharedState, transfer_allowance,
 };
+use super::dedup::DUPLICATE_DELAY_MAX;
 use super::events::status;
 use super::format::{REQUEST_TOPIC, RequestEnvelope, load_topic};
 use super::reliable::{IN_FLIGHT_MESSAGES_MAX, MessagePurpose, ReliableChannel};
@@ -31,9 +32,6 @@ const REMEMBERED_NUMBERS_MAX: usize = 262_144;
 const NUMBER_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of requesting processes to track for deduplication.
 const REQUESTERS_MAX: usize = 16_384;
-/// How long after a requester's last request its old request numbers are still rejected as duplicates. No
-/// duplicate arrives later than this, because TCP gives up within 20 minutes.
-const REQUESTER_TTL: Duration = Duration::from_secs(3_600);
 /// Delay before resending an answer that did not fit a stream's send queue.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Interval at which expired answers are evicted.
@@ -103,6 +101,8 @@ pub struct InboundRequests {
     unsent_bytes: usize,
     retry_at: Option<Mono>,
     is_dedup_disabled: bool,
+    /// Set when a requester is evicted whose duplicates may still arrive.
+    has_evicted_early: bool,
 }
 
 impl InboundRequests {
@@ -142,7 +142,7 @@ impl InboundRequests {
         let instance = number / NUMBERS_PER_INSTANCE;
         if let Some(&requester) = self.names.get(name).and_then(|instances| instances.get(&instance)) {
             if let Some(known) = self.requesters.get_mut(&requester) {
-                if known.requests.is_empty() && known.last_request_at + REQUESTER_TTL <= now {
+                if known.requests.is_empty() && known.last_request_at + DUPLICATE_DELAY_MAX <= now {
                     // The range of request numbers is chosen with only 20 random bits. After this long, the
                     // request may be from a new process that picked the same range.
                     known.settled_below = 0;
@@ -160,6 +160,7 @@ impl InboundRequests {
             if let Some(old) = idle.and_then(|idle| self.requesters.remove(&idle))
                 && let Some(instances) = self.names.get_mut(&old.name)
             {
+                self.has_evicted_early |= now < old.last_request_at + DUPLICATE_DELAY_MAX;
                 instances.remove(&old.instance);
                 if instances.is_empty() {
                     self.names.remove(&old.name);
@@ -267,6 +268,9 @@ impl InboundRequests {
         leaves_in: Option<Duration>,
     ) -> Option<u64> {
         let requester = self.requester_id(now, from, name, number);
+        if std::mem::take(&mut self.has_evicted_early) {
+            common.reached_limits.insert(("senders of requests", REQUESTERS_MAX));
+        }
         let (request, is_dedup_disabled) = ((requester, number), self.is_dedup_disabled);
         if let Some(before) = self.request_mut(request).filter(|_| !is_dedup_disabled) {
             before.is_reliable |= is_reliable;

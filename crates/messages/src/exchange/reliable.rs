@@ -16,7 +16,7 @@ use hearsay_proto::output::CallError;
 use hearsay_proto::wire::{Message, message_bytes};
 
 use super::common::{Action, Request, SharedState, transfer_allowance};
-use super::dedup::{Dedup, DedupVerdict, REMEMBERED_NUMBERS_MAX};
+use super::dedup::{Dedup, DedupVerdict, REMEMBERED_NUMBERS_MAX, SENDERS_MAX};
 
 /// Set in the numbers of direct messages, and clear in the numbers of queries. One kind of ack (DONE) covers
 /// both direct messages and answers to queries, so their numbers must differ.
@@ -313,6 +313,9 @@ impl ReliableChannel {
         let verdict = self.dedup.check(now, from, number);
         if verdict == DedupVerdict::Rejected && self.dedup.is_full() {
             common.reached_limits.insert(("recently received direct messages", REMEMBERED_NUMBERS_MAX));
+        }
+        if std::mem::take(&mut self.dedup.has_evicted_early) {
+            common.reached_limits.insert(("senders of direct messages", SENDERS_MAX));
         }
         match verdict {
             DedupVerdict::New => common.metrics.mail_received += 1,

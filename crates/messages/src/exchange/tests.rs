@@ -208,6 +208,24 @@ fn slow_request_that_is_older_than_all_remembered_numbers_reports_the_limit() {
 }
 
 #[test]
+fn evicted_sender_is_reported_while_its_duplicates_may_arrive() {
+    let reached = |age: Duration| {
+        let mut b = exchange();
+        for id in 10..10 + 16_384 {
+            b.inbound.settle(Mono(0), MemberId(id), &format!("m{id}"), 1);
+            b.reliable.deduplicate(Mono(0), &mut b.common, MemberId(id), 1);
+        }
+        assert!(b.common.reached_limits.is_empty());
+        receive_request(&mut b, Mono(0) + age, 1).unwrap();
+        b.reliable.deduplicate(Mono(0) + age, &mut b.common, MemberId(1), 1);
+        Vec::from_iter(b.common.reached_limits)
+    };
+    let both = [("senders of direct messages", 16_384), ("senders of requests", 16_384)];
+    assert_eq!(reached(SECOND * 3_599), both);
+    assert_eq!(reached(SECOND * 3_600), [], "deployments fill these tables with exited processes");
+}
+
+#[test]
 fn unanswered_request_is_retried_with_backoff_until_it_times_out() {
     let (mut a, start) = (exchange(), Mono(0));
     let number = request(&mut a, start, 2, SECOND * 30);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_base::Backoff;
+use hearsay_base::tables::make_room;
 use hearsay_base::time::Mono;
 use hearsay_proto::RoundTrip;
 use hearsay_proto::member::MemberId;
@@ -259,6 +260,8 @@ pub struct RemoteLogs {
     out_of_order_bytes: usize,
     /// The retained chunks, oldest first: when each was written, its sender and its first number.
     order: BTreeSet<(Mono, MemberId, u64)>,
+    /// The shortest silence of any sender that was evicted since [`RemoteLogs::take_reached_limit`].
+    evicted_age_min: Option<Duration>,
 }
 
 impl RemoteLogs {
@@ -295,19 +298,23 @@ impl RemoteLogs {
         Some(self.get(sender)?.gap?.opened_at)
     }
 
+    /// The limit of senders, if it has evicted one whose broadcasts other members may still repeat.
+    pub fn take_reached_limit(&mut self, retention: Duration) -> Option<(&'static str, usize)> {
+        (self.evicted_age_min.take()? < retention).then_some(("senders of broadcasts", SENDERS_MAX))
+    }
+
     /// The log of a sender, created if it is unknown.
     pub fn get_or_create(&mut self, now: Mono, sender: MemberId) -> &mut RemoteLog {
-        if self.logs.len() >= SENDERS_MAX && !self.logs.contains_key(&sender) {
-            let oldest = self.logs.iter().min_by_key(|(_, log)| log.received_at).map(|(id, _)| *id);
-            if let Some((id, gone)) = oldest.and_then(|id| self.logs.remove_entry(&id)) {
-                self.gaps.remove(&id);
-                for chunk in gone.retained.iter() {
-                    self.order.remove(&order_key(chunk));
-                }
-                self.bytes -= gone.retained.iter().map(|chunk| chunk.sealed.len()).sum::<usize>();
-                self.out_of_order_bytes -=
-                    gone.early.values().map(|(_, chunk)| chunk.sealed.len()).sum::<usize>();
+        if let Some((id, gone)) = make_room(&mut self.logs, &sender, SENDERS_MAX, |log| log.received_at) {
+            let age = now.since(gone.received_at);
+            self.evicted_age_min = Some(self.evicted_age_min.map_or(age, |min| min.min(age)));
+            self.gaps.remove(&id);
+            for chunk in gone.retained.iter() {
+                self.order.remove(&order_key(chunk));
             }
+            self.bytes -= gone.retained.iter().map(|chunk| chunk.sealed.len()).sum::<usize>();
+            self.out_of_order_bytes -=
+                gone.early.values().map(|(_, chunk)| chunk.sealed.len()).sum::<usize>();
         }
         self.logs.entry(sender).or_insert_with(|| RemoteLog { received_at: now, ..RemoteLog::default() })
     }

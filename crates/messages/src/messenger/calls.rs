@@ -271,7 +271,8 @@ impl Messenger {
 
     /// Takes the name and maximum of each limit that has dropped or rejected work since the last call.
     pub fn take_reached_limits(&mut self) -> impl Iterator<Item = (&'static str, usize)> + use<> {
-        std::mem::take(&mut self.exchange.common.reached_limits).into_iter()
+        let senders = self.remote.take_reached_limit(self.settings.retention);
+        std::mem::take(&mut self.exchange.common.reached_limits).into_iter().chain(senders)
     }
 
     /// Handles an input from the gossip engine, as returned by `Gossip::take_for_messenger`.

@@ -50,3 +50,17 @@ fn an_empty_log_is_not_reported() {
         assert_eq!([0, 1].map(|next| is_reported(next, after)), [false, true], "{after:?}");
     }
 }
+
+#[test]
+fn an_evicted_position_is_reported_within_the_retention() {
+    let mut messenger = member(1, 2);
+    let mut begin = |sender: u64, after_secs| {
+        let frame = [&[BEGIN][..], &sender.to_le_bytes(), &1_u64.to_le_bytes()].concat();
+        let now = NOW + Duration::from_secs(after_secs);
+        messenger.handle_frame(now, MemberId(2), &frame, &Plain, &mut NullSink).unwrap();
+        Vec::from_iter(messenger.take_reached_limits())
+    };
+    assert!((10..10 + 16_384).all(|sender| begin(sender, 0).is_empty()));
+    assert_eq!(begin(8, 59), [("senders of broadcasts", 16_384)]);
+    assert_eq!(begin(9, 60), []);
+}

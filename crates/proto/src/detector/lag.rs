@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::Detector;
+
 /// Up to this many members, false suspicions cost too little work to prolong an overload.
 const UNAFFECTED_MEMBERS_MAX: usize = 100;
 const LAG_MAX: Duration = Duration::from_secs(1);
@@ -26,5 +28,17 @@ impl LocalLag {
     /// How much longer than usual to wait for one response.
     pub(super) fn extra_wait(&self) -> Duration {
         self.smoothed * WAIT_PER_LAG
+    }
+}
+
+impl Detector {
+    /// The last-chance pings take longer under a lag, and so does the gossip that makes them unnecessary.
+    pub(super) fn extra_patience(&self) -> Duration {
+        self.lag.extra_wait() * self.config.probe_rounds * 2
+    }
+
+    /// How much longer than usual a probe and the suspicion that follows it take.
+    pub fn detection_delay(&self) -> Duration {
+        self.lag.extra_wait() * self.config.probe_rounds + self.extra_patience()
     }
 }

@@ -32,6 +32,8 @@ pub struct HealthSignals {
     pub joined: bool,
     /// How long ago the host should have called [`Gossip::handle_timeout`].
     pub late: Duration,
+    /// How much later than usual this member detects a lost host because it is short of CPU (`D20`).
+    pub detection_delay: Duration,
     /// Wall clocks that differ too much from the others, each with its member's name.
     pub clocks: Vec<(ClockOff, Option<Arc<str>>)>,
     /// The addresses of unresponsive seeds. Reported only if this member is alone, or if there are
@@ -93,6 +95,7 @@ impl Gossip {
             stamps_ahead: self.stamps_ahead(now),
             joined: self.may_serve(),
             late: now.mono.since(self.wait_deadline.min(now.mono)),
+            detection_delay: self.detector.detection_delay(),
             clocks: health.clocks.named_wrong_clocks(now.mono, &self.roster),
             silent_seeds: health.silent_seeds(
                 now.mono,
@@ -131,7 +134,8 @@ impl Gossip {
     pub fn take_reached_limits(&mut self) -> impl Iterator<Item = (&'static str, usize)> + use<> {
         let coordinator = std::mem::take(&mut self.locking.has_met_full_coordinator)
             .then_some(("requests at the lock coordinator", hearsay_locks::types::COORDINATOR_REQUESTS_MAX));
-        std::mem::take(&mut self.transfer.reached_limits).into_iter().chain(coordinator)
+        let transfers = std::mem::take(&mut self.transfer.reached_limits);
+        transfers.into_iter().chain(coordinator).chain(self.updates.take_reached_limit())
     }
 
     /// Records whether this member has just been partitioned or paused. Call it for each datagram from a live

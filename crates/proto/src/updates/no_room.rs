@@ -24,6 +24,7 @@ pub(super) struct RejectedVersions {
     /// members.
     by_key_hash: BTreeMap<u64, (Version, Wall)>,
     sweep_at: Mono,
+    has_overflowed: bool,
 }
 
 impl RejectedVersions {
@@ -45,6 +46,7 @@ impl RejectedVersions {
             self.by_key_hash.retain(|key, (version, until)| now.wall < *until && held(*key) < Some(*version));
         }
         if self.by_key_hash.len() >= KEYS_MAX && !self.by_key_hash.contains_key(&key_hash) {
+            self.has_overflowed = true;
             return false;
         }
         let known = self.by_key_hash.entry(key_hash).or_insert((version, until));
@@ -54,6 +56,11 @@ impl RejectedVersions {
 }
 
 impl Updates {
+    /// The limit of rejected versions, if it was reached since the last call.
+    pub fn take_reached_limit(&mut self) -> Option<(&'static str, usize)> {
+        std::mem::take(&mut self.rejected.has_overflowed).then_some(("updated keys without room", KEYS_MAX))
+    }
+
     /// The version of a key that did not fit in this member's store, if it is newer than the stored one.
     pub(super) fn rejected_version(&self, view: UpdateView<'_>, key_hash: u64) -> Option<Version> {
         let rejected = self.rejected.get(view.now.wall, key_hash)?;
@@ -144,7 +151,9 @@ mod tests {
             assert!(table.insert(at(1), key_hash, (version(10), until), |_| None));
         }
         let new = (version(20), Wall(60_000));
+        assert!(!table.has_overflowed);
         assert!(!table.insert(at(2), u64::MAX, new, |_| None));
+        assert!(table.has_overflowed);
         assert!(table.insert(at(2), 5, new, |_| None), "a known key");
         assert!(table.insert(at(3), u64::MAX, new, |key_hash| (key_hash == 1).then(|| version(10))));
         assert_eq!(table.by_key_hash.len(), KEYS_MAX - 1);

@@ -33,6 +33,16 @@ fn d20_a_starved_member_of_a_large_cluster_waits_longer() {
 }
 
 #[test]
+fn d20_the_delay_is_reported_until_the_member_has_enough_cpu() {
+    let mut world = World::started(101);
+    let until = world.now.mono + MS(60_000);
+    starve(&mut world, MS(4_000), |world| world.now.mono >= until);
+    assert!((MS(40_000)..=MS(45_000)).contains(&world.d.detection_delay()));
+    world.run(MS(60_000));
+    assert!(world.d.detection_delay() < MS(100));
+}
+
+#[test]
 fn d20_one_pause_extends_no_timeout() {
     let mut world = World::started(101);
     world.run(MS(5_000));
