@@ -4,6 +4,7 @@ import type { Store } from 'express-rate-limit'
 import fastify, { type FastifyInstance } from 'fastify'
 import { type Cluster, HearsayError } from '../../ts/index.js'
 import type { RateLimitOptions } from '../../ts/integrations/rate-limit/counters.js'
+import { Counts, type Hit } from '../../ts/integrations/rate-limit/counts.js'
 import { fastifyStore, HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -17,7 +18,7 @@ const PATIENT = { timeoutMs: 20_000 }
 function stores(clusters: readonly Cluster[], options?: RateLimitOptions): Store[] {
   return clusters.map((cluster) => {
     const store = new HearsayStore(cluster, { ...PATIENT, ...options })
-    store.init({ windowMs: 600_000 })
+    store.init({ windowMs: 600_000, limit: 100 })
     return store
   })
 }
@@ -109,6 +110,29 @@ for (const isLateFirst of [true, false])
     if (isLateFirst) await hits(a, key)
     t.is((await b.get?.(key))?.totalHits, 5)
   })
+
+test('lost requests neither lift a block nor make a count negative', (t) => {
+  const hit: Hit = {
+    act: 'add',
+    key: 'k',
+    windowMs: 600_000,
+    max: 5,
+    limit: 5,
+    over: 'block',
+    blockMs: 600_000,
+  }
+  const reported = (lost: number, undone: number) => {
+    const counts = new Counts()
+    counts.max = 1
+    for (let n = 0; n < lost; n++) counts.apply(hit, 'a', true)
+    counts.markSent('k', lost)
+    for (let n = 0; n < undone; n++) counts.apply({ ...hit, act: 'undo' }, 'a', true)
+    return [counts.find('k')?.hits, counts.apply({ ...hit, act: 'read' }, 'a').hits]
+  }
+  t.deepEqual(reported(5, 0), [0, 0])
+  t.deepEqual(reported(6, 0), [6, 6])
+  t.deepEqual(reported(2, 2), [0, 0])
+})
 
 test('creating limiters does not connect the members', async (t) => {
   await using tc = await createPatientCluster(10)

@@ -129,11 +129,6 @@ export class Counters {
         this.#handleAnnouncement(from)
         return ANNOUNCEMENT_ACK
       }
-      if (request.isPassedOn && request.act === 'read' && request.windowMs === 0) {
-        // A new owner fetches the count.
-        const { hits, leftMs } = this.#applyLocally(request)
-        return { hits: hits - this.#counts.sentTo(from, request.key), leftMs }
-      }
       // While this member is leaving, forward each request to the key's next owner. The sender does not know
       // of the leave yet.
       return this.#isLeaving && !request.isPassedOn
@@ -254,9 +249,9 @@ export class Counters {
       const announcements = this.#announcementCount
       const known = this.#counts.find(key)
       if (known !== undefined && known.by !== owner) {
-        request.known = { hits: known.hits - this.#counts.sentTo(owner, key), leftMs: known.leftMs }
+        request.known = { hits: known.hits, leftMs: known.leftMs }
         request.alone = known.alone
-        this.#counts.markSent(owner, key, known.alone)
+        this.#counts.markSent(key, known.alone)
       }
       try {
         const count = await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
@@ -269,7 +264,7 @@ export class Counters {
       } catch (error) {
         const code = codeOf(error)
         const { mayHaveRun } = error as HearsayError
-        if (!mayHaveRun) this.#counts.markUnsent(owner, key, request.alone ?? 0)
+        if (!mayHaveRun) this.#counts.markUnsent(key, request.alone ?? 0)
         if (code === 'ERR_HEARSAY_NO_ANSWER' && announcements === this.#announcementCount)
           this.#withoutLimiter.add(owner)
         // The member has no limiter, has left or has died, so try the next candidate.
@@ -279,19 +274,19 @@ export class Counters {
         if (code !== 'ERR_HEARSAY_TIMEOUT') break
         this.#view.markOverdue('rateLimit', owner)
         if (requiresOwner) throw error
-        if (mayHaveRun) return this.#applyTimedOut(hit, owner)
+        if (mayHaveRun) return this.#applyTimedOut(hit)
         break
       }
     }
     return this.#applyLocally(hit, true)
   }
 
-  /** Counts a hit locally that `owner` will still process when it resumes. */
-  #applyTimedOut(hit: CountRequest, owner: string): Count {
+  /** Counts a hit locally that its owner may still process when it resumes. */
+  #applyTimedOut(hit: CountRequest): Count {
     const unreported = (): number => this.#counts.find(hit.key)?.alone ?? 0
     const before = unreported()
     const count = this.#applyLocally(hit, true)
-    if (hit.act !== 'set') this.#counts.markSent(owner, hit.key, unreported() - before)
+    if (hit.act !== 'set') this.#counts.markSent(hit.key, unreported() - before)
     return count
   }
 
@@ -404,8 +399,7 @@ export class Counters {
       const owner = needsTransfer.get(by) ? this.#nextOwner(key) : undefined
       if (owner === undefined || owner === this.#selfName) continue
       this.#counts.markReported(key)
-      const unsent = hits - this.#counts.sentTo(owner, key)
-      getOrMake(byOwner, owner, () => []).push([key, unsent, leftMs, limiter, limit])
+      getOrMake(byOwner, owner, () => []).push([key, hits, leftMs, limiter, limit])
     }
     return byOwner
   }

@@ -73,8 +73,16 @@ interface CountEntry extends RateLimitWindow {
   by: string
   /** Hits counted locally while the owner was unresponsive, and not yet reported to it. */
   alone: number
-  /** Hits counted locally that are also in unanswered requests to the member `to`. */
-  sent: { to: string; hits: number } | undefined
+  /** Hits counted locally that are also in unanswered requests to an owner. */
+  sent: number
+}
+
+/**
+ * The hits from which an owner may continue. Unanswered requests can still arrive, and would add their hits
+ * again. They may also be lost, so a client that is over its limit keeps all its hits, and thus its block.
+ */
+function hitsForOwner({ hits, sent, limit }: CountEntry): number {
+  return hits > limit ? hits : hits - Math.min(sent, Math.max(0, hits))
 }
 
 /** The counts that one process owns or caches, by key. */
@@ -104,13 +112,13 @@ export class Counts {
     return this.#entries.keys()
   }
 
-  /** Returns a key's count with its owner and unreported hits, or undefined if its window has expired. */
+  /** Returns a key's count as it is reported to an owner, or undefined if its window has expired. */
   find(key: string): (Count & Omit<CountEntry, 'endsAt' | 'sent'>) | undefined {
     const now = performance.now()
     const entry = this.#unexpiredEntry(key, now)
     if (entry === undefined) return undefined
-    const { hits, endsAt, by, alone, limiter, limit } = entry
-    return { hits, leftMs: endsAt - now, by, alone, limiter, limit }
+    const { endsAt, by, alone, limiter, limit } = entry
+    return { hits: hitsForOwner(entry), leftMs: endsAt - now, by, alone, limiter, limit }
   }
 
   /** Stores a key's count, and records the member `by` as its owner. */
@@ -123,7 +131,7 @@ export class Counts {
         endsAt: performance.now() + leftMs,
         by,
         alone: 0,
-        sent: undefined,
+        sent: 0,
         limiter,
         limit,
       })
@@ -146,29 +154,20 @@ export class Counts {
    */
   markTransferred(key: string, hits: number, by: string): void {
     const entry = this.#entries.get(key)
-    if (entry?.hits === hits + this.sentTo(by, key)) entry.by = by
+    if (entry !== undefined && hitsForOwner(entry) === hits) entry.by = by
   }
 
-  /**
-   * How many of a key's hits are in unanswered requests to `owner`. Any count that goes to `owner` must omit
-   * them, because it can overtake those requests, which would then add them again.
-   */
-  sentTo(owner: string, key: string): number {
-    const sent = this.#unexpiredEntry(key, performance.now())?.sent
-    return sent?.to === owner ? sent.hits : 0
-  }
-
-  /** Records that a request carries so many of the unreported hits to `owner`. */
-  markSent(owner: string, key: string, hits: number): void {
+  /** Records that a request carries `hits` of a key's unreported hits. */
+  markSent(key: string, hits: number): void {
     const entry = this.#entries.get(key)
-    if (entry === undefined || hits === 0) return
+    if (entry === undefined) return
     entry.alone -= hits
-    entry.sent = { to: owner, hits: this.sentTo(owner, key) + hits }
+    entry.sent += hits
   }
 
-  /** Undoes `markSent`, if the request with these hits did not reach `owner`. */
-  markUnsent(owner: string, key: string, hits: number): void {
-    if (this.sentTo(owner, key) !== 0) this.markSent(owner, key, -hits)
+  /** Undoes `markSent` for a request that reached no owner, unless an owner has replaced the count since. */
+  markUnsent(key: string, hits: number): void {
+    if (this.#entries.get(key)?.sent !== 0) this.markSent(key, -hits)
   }
 
   /** Records that a handover includes the unreported hits, so that no request adds them again. */
@@ -191,11 +190,11 @@ export class Counts {
     const live = this.#unexpiredEntry(key, now)
     const { limiter = live?.limiter ?? '', limit = live?.limit ?? 1 } = request
     const entry = {
-      hits: live?.hits ?? 0,
+      hits: live === undefined ? 0 : isLocalFallback ? live.hits : hitsForOwner(live),
       endsAt: live?.endsAt ?? 0,
       by,
       alone: live?.alone ?? 0,
-      sent: act === 'set' ? undefined : live?.sent,
+      sent: isLocalFallback && act !== 'set' ? (live?.sent ?? 0) : 0,
       limiter,
       limit,
     }

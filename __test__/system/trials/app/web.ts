@@ -55,7 +55,7 @@ function startSessions(work: Workload, { HearsaySessions }: Web): Observe {
 
 function startRateLimit(work: Workload, { HearsayStore }: Web): void {
   const store = new HearsayStore(work.cluster)
-  store.init({ windowMs: 600_000 })
+  store.init({ windowMs: 600_000, limit: 1_000 })
   const ring = work.cluster.ring()
   work.every(500, () => {
     const key = `client/${Math.floor(now() / CLIENT_MS)}`

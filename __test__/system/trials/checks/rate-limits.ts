@@ -99,7 +99,9 @@ export function checkRateLimits(history: History, assumptions: Assumptions, verd
       )
       const begun = hits.filter((other) => other.start <= end)
       const [least, most] = [1 + counted.length, begun.length]
-      if (n < least || n > most)
+      // "After a timeout, older servers can count a hit more than once."
+      const mayRepeat = !isExact && assumptions.olderIn(span).length > 0
+      if (n < least || (n > most && !mayRepeat))
         verdict.fail(RATE_LIMITS, end, `${id} counted ${n} hits of '${key}' instead of ${least} to ${most}`)
       const twin = (isExact && !isHandedOver ? answered : shared).find(
         (other) => other.n === n && other.end < end,
