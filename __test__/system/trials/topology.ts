@@ -130,8 +130,10 @@ function canHave(trait: Trait, topology: Topology): boolean {
   switch (trait) {
     case 'delay':
     case 'zones':
-    case 'skew':
       return hosts > 1
+    // Older members can miss writes if their clocks differ.
+    case 'skew':
+      return hosts > 1 && topology.older.length === 0
     // One key changes hands only a few times a second between regions, and all members update it.
     case 'large':
       return topology.delaysMs.length === 0

@@ -16,7 +16,7 @@ use crate::member::{Claim, Liveness, Member, MemberId};
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
 use crate::sync::{self, Comparison, LocalRoots};
-use crate::time::{Now, Stamp};
+use crate::time::{Now, Second};
 use crate::wire::{
     self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HEADER_UNREADY,
     HOP_COLD, Message, Page, Roots,
@@ -355,14 +355,15 @@ impl Gossip {
 
     /// The Merkle roots of the member table and the entries, to send in a heartbeat. `None` while this member
     /// is joining.
-    pub(super) fn heartbeat_roots(&mut self, now: Now, clock: Stamp) -> Option<Roots> {
+    fn heartbeat_roots(&mut self, now: Now, to: MemberId, settled: Second) -> Option<Roots> {
         if self.join.is_joining() {
             return None;
         }
-        let settled = clock.second().minus(u32::from(self.settle_secs(now, clock)));
+        // In a cold start, the receiver becomes synced from an equal root in a heartbeat.
+        let would_mislead = !self.join.is_ready() && self.starting_peers.is_too_early(to, settled);
         Some(Roots {
             members: self.roster.root(),
-            entries: self.store.settled_root(now, settled).unwrap_or(0),
+            entries: self.store.settled_root(now, settled).filter(|_| !would_mislead).unwrap_or(0),
             live_count: u16::try_from(self.roster.live_count()).unwrap_or(u16::MAX),
         })
     }
@@ -371,12 +372,12 @@ impl Gossip {
     /// and immediately acknowledges it with the result (`D2`, `D3`, `S1`).
     fn handle_beat(&mut self, now: Now, sender: Sender<'_>, beat: &Beat) {
         let from = sender.id;
-        if !self.store.clock.observe(now.wall, beat.clock) {
-            self.traffic.dropped_records_refused += 1;
-        }
+        let is_clock_valid = self.store.clock.observe(now.wall, beat.clock);
+        self.traffic.dropped_records_refused += u64::from(!is_clock_valid);
         let watched = self.detector.handle_beat(now, from, beat, &self.roster);
         let settled = beat.clock.second().minus(u32::from(beat.settle_secs));
-        let would_mislead = !sender.is_ready && self.is_snapshot_unreliable(now, settled);
+        let would_mislead = !sender.is_ready
+            && (self.is_snapshot_unreliable(now, settled) || self.starting_peers.is_too_early(from, settled));
         let mine = (!self.join.is_joining() && !self.leave.has_begun()).then(|| LocalRoots {
             members: self.roster.root(),
             live_count: self.roster.live_count(),
@@ -388,6 +389,15 @@ impl Gossip {
             // Update the replication lag only if the entries were actually compared. A member with a slow
             // clock cannot compare them at the heartbeat's time, and recording that would hide its lag.
             self.update_replication_lag(now, from, entries);
+        } else if !beat.once
+            && is_clock_valid
+            && mine.is_some()
+            && sender.is_ready
+            && settled >= now.wall.second()
+        {
+            // The sender's clock is ahead, and entries expire here before its snapshot. Heartbeats flow in
+            // only one direction, so the two would never compare their entries.
+            self.detector.confirm(now, from);
         }
         if entries == Compared::Differ && (self.is_repair_paused(now) || self.awaits_late_batches(now)) {
             entries = Compared::Not;
@@ -474,9 +484,10 @@ impl Gossip {
     pub(super) fn send_heartbeat(&mut self, now: Now, to: MemberId, seq: u32, once: bool, deaf: bool) {
         let clock = self.advertised_clock(now);
         let settle_secs = self.settle_secs(now, clock);
-        let roots = self.heartbeat_roots(now, clock);
+        let settled = clock.second().minus(u32::from(settle_secs));
+        self.starting_peers.expire(settled);
+        let roots = self.heartbeat_roots(now, to, settled);
         if let Some(roots) = roots {
-            let settled = clock.second().minus(u32::from(settle_secs));
             self.beats.record(now.mono, (to, seq), settled, roots);
         }
         self.post(to, Message::Beat(Beat { seq, clock, settle_secs, once, deaf, roots }), Class::Detector);

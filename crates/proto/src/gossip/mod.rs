@@ -37,6 +37,7 @@ mod records;
 mod retention;
 mod snapshot;
 mod staleness;
+mod starting_peers;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -97,6 +98,7 @@ pub use locks::BootstrapProblem;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;
+use starting_peers::StartingPeers;
 pub use voters::{QuorumRisk, Voter};
 
 /// Name, address and tags of a new member.
@@ -188,6 +190,7 @@ pub struct Gossip {
     is_watched: bool,
     notice_limiter: NoticeLimiter,
     beats: PendingBeats,
+    starting_peers: StartingPeers,
     blocked: BlockedLoops,
     health: Health,
     leave: Leave,
@@ -276,6 +279,7 @@ impl Gossip {
             is_watched: true,
             notice_limiter: NoticeLimiter::new(),
             beats: PendingBeats::default(),
+            starting_peers: StartingPeers::default(),
             blocked: BlockedLoops::new(),
             health: Health::new(&config),
             leave: Leave::No,

@@ -36,6 +36,12 @@ impl Store {
         Some(self.hasher.key().root(settled.0, total))
     }
 
+    /// A second from which on all snapshots include every write in the store. It is in the future after a write
+    /// under a fast clock.
+    pub fn last_change(&self) -> Second {
+        self.timeline.last_second()
+    }
+
     /// The sum of the hashes of all current entries.
     pub fn live_sum(&self) -> u128 {
         self.tree.total()

@@ -290,6 +290,11 @@ impl Timeline {
         self.sums.range(settled.0.saturating_add(1)..).fold(0, |sum, (_, s)| sum.wrapping_add(*s))
     }
 
+    /// The latest second with a change, or 0 if there was none within [`ROOT_HISTORY_SECS`].
+    pub fn last_second(&self) -> Second {
+        Second(self.sums.last_key_value().map_or(0, |(second, _)| *second))
+    }
+
     /// Whether the history is long enough to reconstruct the Merkle nodes as of the second `settled`.
     pub fn reaches_back_to(&self, settled: Second) -> bool {
         settled.0 >= self.horizon

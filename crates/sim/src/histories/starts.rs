@@ -54,12 +54,7 @@ impl History {
     fn due(&self) -> Vec<Option<Version>> {
         let ready = self.ready();
         let oldest = |key| ready.iter().map(|other| self.version(*other, key)).min().flatten();
-        // What a member whose clock is ahead has just written lies in the future of the others, and of those
-        // who start with this one.
-        let first = self.starting.values().map(|(since, _)| *since).min().unwrap_or(self.world.now);
-        let slowest = (0..self.world.hosts.len()).map(|other| self.world.clock(other).wall.0).min();
-        let wall = slowest.unwrap_or(0).saturating_sub(self.world.now.since(first).as_millis() as u64);
-        (0..CHANGING).map(|key| oldest(key).filter(|v| v.stamp.wall().0 <= wall)).collect()
+        (0..CHANGING).map(oldest).collect()
     }
 
     fn start_with(&mut self, host: usize, due: Vec<Option<Version>>) {
@@ -181,11 +176,16 @@ impl History {
         Ok(())
     }
 
-    fn play(&mut self) -> Result<(), String> {
+    fn play(&mut self, has_expiries: bool) -> Result<(), String> {
         self.world.start_all(Duration::from_secs(1));
         self.world.run(Duration::from_secs(12));
         let keys = if self.rng.chance(0.8) { MANY } else { 0 };
         (0..CHANGING + keys).for_each(|key| self.world.write(0, &name(key), &b"first"[..]));
+        // While keys expire, a member cannot compare its entries as of a faster clock's time.
+        for secs in (1..=400).filter(|_| has_expiries) {
+            let (key, ttl) = (format!("expiring/{secs}"), Some(1_000 * secs));
+            self.world.command(0, |gossip, now| gossip.set(now, key.as_bytes(), [0].into(), ttl).is_ok());
+        }
         self.world.run(Duration::from_secs(10));
         (0..RESTARTS).try_for_each(|_| self.restart())?;
         self.restart_all()?;
@@ -204,11 +204,11 @@ pub fn run(seed: u64, without: Option<RepairRule>, traced: Option<usize>) -> (Fi
     traced.into_iter().for_each(|host| world.watch(host));
     world.checker.audit_every_steps(10_000);
     world.network.draw_quality(&mut rng, &[0.0, 0.01]);
-    let apart_ms = [1, 1, 100, 2_000][rng.below(4)];
+    let apart_ms = [1, 9_900, 100, 2_000][rng.below(4)];
     for host in &mut world.hosts {
         host.clock_offset_ms = rng.below(apart_ms) as i64;
     }
     let mut history = History { world, rng, starting: BTreeMap::new(), figures: Figures::default() };
-    let failure = history.play().err();
+    let failure = history.play(seed.is_multiple_of(3)).err();
     (history.figures, failure)
 }

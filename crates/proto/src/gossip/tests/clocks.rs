@@ -1,4 +1,4 @@
-//! Tests the comparison of clocks after a wrong clock was corrected, and after a pause.
+//! Tests members whose clocks differ, were corrected, or were paused.
 
 use std::time::Duration;
 
@@ -7,6 +7,34 @@ use super::{
 };
 
 const HOUR_MS: u64 = 3_600_000;
+
+/// Stores an entry that only anti-entropy can deliver.
+fn write_without_gossip(world: &mut World, host: usize, key: &str) {
+    world.command(host, |g, now| {
+        let version = Version { stamp: Stamp::at(now.wall), writer: g.id() };
+        let entry = Entry { key: value(key), value: value("2"), version, tombstone: false, ttl_ms: None };
+        assert!(matches!(g.store.merge(now, &Arc::new(entry)), MergedEntry::Accepted { .. }));
+    });
+}
+
+fn has(world: &World, host: usize, key: &str) -> bool {
+    world.hosts[host].gossip.get(world.now_of(host), key.as_bytes()).is_some()
+}
+
+#[test]
+fn missed_writes_are_repaired_while_keys_expire_whichever_clock_is_ahead() {
+    for (fast, ahead_ms) in [(0, 4_000), (1, 4_000), (0, 9_900), (1, 9_900)] {
+        let mut world = World::joined(2);
+        world.hosts[fast].ahead_ms = ahead_ms;
+        for n in 1..=90 {
+            world.command(0, |g, now| g.set(now, &[n], value("1"), Some(1_000 * u64::from(n)))).unwrap();
+        }
+        world.run(secs(20));
+        write_without_gossip(&mut world, 0, "first");
+        write_without_gossip(&mut world, 1, "second");
+        world.run_until(secs(25), |w| has(w, 1, "first") && has(w, 0, "second"));
+    }
+}
 
 #[test]
 fn member_repairs_missed_writes_once_its_fast_clock_is_corrected() {
@@ -17,16 +45,8 @@ fn member_repairs_missed_writes_once_its_fast_clock_is_corrected() {
     world.command(ahead, |g, now| g.set(now, b"early", value("1"), None)).unwrap();
     world.hosts[ahead].ahead_ms = 0;
     world.run(Duration::from_secs(30));
-    // The entry is not gossiped, so only anti-entropy can deliver it.
-    world.command(right, |g, now| {
-        let version = Version { stamp: Stamp::at(now.wall), writer: g.id() };
-        let entry =
-            Entry { key: value("missed"), value: value("2"), version, tombstone: false, ttl_ms: None };
-        assert!(matches!(g.store.merge(now, &Arc::new(entry)), MergedEntry::Accepted { .. }));
-    });
-    world.run_until(Duration::from_secs(60), |w| {
-        w.hosts[ahead].gossip.get(w.now_of(ahead), b"missed").is_some()
-    });
+    write_without_gossip(&mut world, right, "missed");
+    world.run_until(Duration::from_secs(60), |w| has(w, ahead, "missed"));
     let metrics = world.hosts[ahead].gossip.metrics(world.now_of(ahead));
     assert!(metrics.sync.sessions > 0, "its own heartbeats compare entries");
 }
