@@ -15,8 +15,8 @@ const [CONTACT_MS, CONTACT_TRIPS] = [3_000, 5]
 const ALL_VOTE_MAX = 3
 /** After a pause, the repair of a full member can wait this long. */
 const FULL_REPAIR_MS = 60_000
-/** Of a sample of about a second. */
-const SLOW_MS = 400
+/** Of a sample of about a second: the time in long waits for a CPU, or in all waits. */
+const [SLOW_MS, SATURATED_MS] = [400, 800]
 const NEED_QUORUM = ['update', 'create', 'lock', 'lead', 'claim']
 
 export const NO_SEED = 'no seed was running'
@@ -76,7 +76,7 @@ export class Assumptions {
     this.slow = [
       ...this.starved,
       ...schedule.delays
-        .filter(({ ms }) => ms >= SLOW_MS)
+        .filter(({ ms, queuedMs }) => ms >= SLOW_MS || queuedMs >= SATURATED_MS)
         .map(({ start, end }) => ({ start, end: end + CONTACT_MS, reason })),
     ]
     const forming = {

@@ -17,6 +17,7 @@ import { podOf } from '../topology.js'
 import { type Assumptions, type Excuse, excuseFor } from './assumptions.js'
 
 const NEVER = Number.POSITIVE_INFINITY
+const BLOCKED = 'a server was blocked'
 
 export class Contacts {
   readonly #history: History
@@ -53,7 +54,12 @@ export class Contacts {
     const splits = this.#assumptions.disconnected.filter((split) => overlap(split, { start, end }))
     return {
       start: -NEVER,
-      end: this.#metAt(a, b, end, Math.max(end, ...splits.map((split) => split.end))),
+      end: this.#metAt(
+        a,
+        b,
+        end,
+        Math.max(end + this.#assumptions.contactMs, ...splits.map((split) => split.end)),
+      ),
       reason: 'a server had just started',
     }
   }
@@ -84,7 +90,9 @@ export class Contacts {
     if (call.run === member.id || call.sees?.includes(member.memberId as string)) return undefined
     if (member.stoppedAt < call.end) return 'the member had exited'
     const caller = this.#history.runs.find(({ id }) => id === call.run) as Run
-    return this.whyApart(caller, member, call) ?? excuseFor(this.#assumptions.starved, call)
+    // A member stays live while its event loop is blocked.
+    const separations = this.separations(caller, member).filter(({ reason }) => reason !== BLOCKED)
+    return excuseFor([this.beforeMeeting(caller, member), ...separations, ...this.#assumptions.starved], call)
   }
 
   /** Whether in this span `caller` may have waited for a process that had exited or was apart from it. */
@@ -124,10 +132,11 @@ export class Contacts {
         return hasA && hasB && isRemote ? 'the link between the servers had failed' : undefined
       case 'loss':
         return (hasA || hasB) && isRemote ? 'packets between the servers were lost' : undefined
-      case 'pause':
       case 'block':
+        return hasA || hasB ? BLOCKED : undefined
+      case 'pause':
       case 'cpu':
-        return hasA || hasB ? 'a server was paused or blocked' : undefined
+        return hasA || hasB ? 'a server was paused' : undefined
       default:
         return undefined
     }
