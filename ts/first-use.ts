@@ -193,7 +193,8 @@ export class FirstUse<T extends object, C extends Pick<Cluster, 'namespace'> = A
           reject(error)
         }
       }
-      if (this.#hasOverflowed) limitReporterOf(cluster)('calls waiting for the start', WAITING_CALLS_MAX)
+      if (this.#hasOverflowed)
+        limitReporterOf(cluster)('calls waiting for the member to start', WAITING_CALLS_MAX)
       this.#hasOverflowed = false
     } catch (error) {
       for (const { reject } of this.#waitingCalls) reject(error)

@@ -319,7 +319,7 @@ export class Lifecycle implements ComponentHost {
     const { announcer, health, joining, locks, log, router } = this.components
     switch (event.type) {
       case 'lagged':
-        if (event.events > 0) limitReporterOf(this.#cluster)('queued events', QUEUED_EVENTS_MAX)
+        if (event.overflowed > 0) limitReporterOf(this.#cluster)('queued events', QUEUED_EVENTS_MAX)
         if (event.direct > 0)
           limitReporterOf(this.#cluster)('bytes of queued direct messages', QUEUED_DIRECT_BYTES_MAX)
         announcer.dropped('events', event.events)

@@ -206,6 +206,25 @@ test('a cache listing that must restart is reported', async (t) => {
   t.deepEqual(reached(cluster), [{ detail: 'concurrent listings of a cache', max: 64 }])
 })
 
+test("an overflow of the addon's event queue is reported", async (t) => {
+  const limits = [
+    { detail: 'bytes of queued direct messages', max: 64 << 20 },
+    { detail: 'queued events', max: 8_192 },
+  ]
+  for (const [index, limit] of limits.entries()) {
+    await using cluster = await Cluster.start({ profile: 'local' })
+    // A `Lagged` record: its length, its kind and five counts. The last two count these overflows.
+    const record = Buffer.concat([Buffer.from([41, 0, 0, 0, 17]), Buffer.alloc(40)])
+    record.writeDoubleLE(1, 5 + 8 * (3 + index))
+    const native = internalsOf(cluster).native as object
+    const drainOnce = (buffer: Buffer) => Reflect.deleteProperty(native, 'drain') && record.copy(buffer)
+    Object.defineProperty(native, 'drain', { value: drainOnce, configurable: true })
+    const began = next(cluster, 'problem')
+    await cluster.updateTags({ wakes: 'the event loop' })
+    t.deepEqual((await began).evidence, limit)
+  }
+})
+
 test('a rejected client of the HTTP event stream is reported', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
   const { url } = await cluster.listen({ port: 0 })

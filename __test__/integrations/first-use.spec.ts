@@ -234,7 +234,7 @@ test('up to 10,000 calls queue for the start in order, and further calls are rej
   await Promise.all(calls)
   t.deepEqual(order, numbers)
   const problem = tc.clusters[0]?.health().problems.find(({ code }) => code === 'limit-reached')
-  t.deepEqual(problem?.evidence, { detail: 'calls waiting for the start', max: 10_000 })
+  t.deepEqual(problem?.evidence, { detail: 'calls waiting for the member to start', max: 10_000 })
 })
 
 test('calls that wait for the start keep their own async context', async (t) => {

@@ -190,7 +190,7 @@ test('readEvents decodes packed events and skips unknown kinds', (t) => {
     new Packer().text('s:1').text('refused').record(11),
     new Packer().raw(1).record(12),
     new Packer().number(8).record(14),
-    new Packer().number(5).number(6).number(7).number(3).record(17),
+    new Packer().number(5).number(6).number(7).number(3).number(9).record(17),
     new Packer().record(21),
   ])
   const events: NativeEvent[] = []
@@ -228,7 +228,7 @@ test('readEvents decodes packed events and skips unknown kinds', (t) => {
     { type: 'seedFailed', seed: 's:1', reason: 'refused' },
     { type: 'joinEnded', joined: true },
     { type: 'rejoined', dropped: 8 },
-    { type: 'lagged', events: 5, changes: 6, messages: 7, direct: 3 },
+    { type: 'lagged', events: 5, changes: 6, messages: 7, direct: 3, overflowed: 9 },
     { type: 'stopped' },
   ] as NativeEvent[])
   const types = events.map((event) => toClusterEvent(event)?.type)

@@ -36,7 +36,7 @@ export type PlainEvent =
   | { type: 'rejoined'; dropped: number }
   | { type: 'clockOff'; offMs: number }
   | { type: 'leaveEnded' }
-  | { type: 'lagged'; events: number; changes: number; messages: number; direct: number }
+  | { type: 'lagged'; events: number; changes: number; messages: number; direct: number; overflowed: number }
   | { type: 'started' }
   | { type: 'startFailed'; code: string; message: string }
   | { type: 'failed'; reason: string }
@@ -92,6 +92,7 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
         changes: reader.number(),
         messages: reader.number(),
         direct: reader.number(),
+        overflowed: reader.number(),
       }
     case 18:
       return { type: 'started' }

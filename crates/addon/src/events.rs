@@ -70,8 +70,8 @@ kinds! {
     /// This member has finished announcing its leave.
     16 LeaveEnded() control;
     /// The queue overflowed. Counts the dropped events, coalesced changes and dropped messages.
-    /// `direct` is the number of direct messages among them.
-    17 Lagged(events: number, changes: number, messages: number, direct: number);
+    /// `direct` counts what the limit of direct messages dropped, and `overflowed` what the other limits did.
+    17 Lagged(events: number, changes: number, messages: number, direct: number, overflowed: number);
     /// The sockets are bound, and the member accepts commands.
     18 Started() control;
     19 StartFailed(code: text, message: text) control;
@@ -171,6 +171,8 @@ struct Inner {
     messages_dropped: u64,
     /// How many of these were direct messages.
     direct_dropped: u64,
+    /// Events, messages and payloads dropped for lack of room since then, except direct messages.
+    overflowed: u64,
     /// Events, changes and messages lost since the start.
     lost_total: u64,
     /// Whether JavaScript was woken and has not drained everything yet.
@@ -320,6 +322,7 @@ impl EventQueue {
         }
         let full = inner.is_full();
         inner.lost_total += u64::from(full);
+        inner.overflowed += u64::from(full);
         let (status, payload) = if full { (QUERY_LOST, &[][..]) } else { (status, payload) };
         inner.write(Kind::Answer, |w| w.number(f64::from(query)).text(from).byte(status).bytes(payload));
         inner.wake()
@@ -352,7 +355,7 @@ impl EventQueue {
             if kind == Kind::Mail { inner.reliable.1 >= RELIABLE_BYTES_MAX } else { inner.is_full() };
         if is_full && kind.group() != "control" {
             *if kind.group() == "message" { &mut inner.messages_dropped } else { &mut inner.dropped } += 1;
-            inner.direct_dropped += u64::from(kind == Kind::Mail);
+            *if kind == Kind::Mail { &mut inner.direct_dropped } else { &mut inner.overflowed } += 1;
             inner.lost_total += 1;
         } else {
             inner.write(kind, body);
@@ -449,10 +452,15 @@ impl Inner {
             let Some((_, change)) = self.coalesced.pop_first() else { break };
             self.write(Kind::Changed, |w| w.change(&change));
         }
-        if self.dropped > 0 || self.merged > 0 || self.messages_dropped > 0 {
-            let lost =
-                [&mut self.dropped, &mut self.merged, &mut self.messages_dropped, &mut self.direct_dropped]
-                    .map(std::mem::take);
+        if self.dropped > 0 || self.merged > 0 || self.messages_dropped > 0 || self.overflowed > 0 {
+            let lost = [
+                &mut self.dropped,
+                &mut self.merged,
+                &mut self.messages_dropped,
+                &mut self.direct_dropped,
+                &mut self.overflowed,
+            ]
+            .map(std::mem::take);
             self.write(Kind::Lagged, |w| lost.iter().fold(w, |w, &count| w.number(count as f64)));
         }
     }
@@ -593,8 +601,8 @@ mod tests {
         let kinds = kinds(&all);
         assert_eq!(kinds.len(), EVENTS_MAX + 3);
         assert_eq!(kinds[EVENTS_MAX..], [Kind::Answer as u8, Kind::QueryEnded as u8, Kind::Lagged as u8]);
-        let lost = &all[all.len() - 32..];
-        assert_eq!(lost, [0f64, 0.0, 12.0, 0.0].map(f64::to_le_bytes).concat());
+        let lost = &all[all.len() - 40..];
+        assert_eq!(lost, [0f64, 0.0, 12.0, 0.0, 6.0].map(f64::to_le_bytes).concat());
         assert!(all.windows(8).any(|w| w == [b'1', QUERY_LOST, 0, 0, 0, 0, 17, 0]), "without its payload");
     }
 
@@ -616,7 +624,7 @@ mod tests {
             let _ = queue.event(reliable(1 << 20));
         }
         assert_eq!(queue.counts(), (64, 6), "beyond 64 MiB it is dropped and counted");
-        assert!(drain_all(&queue).ends_with(&[6f64, 6.0].map(f64::to_le_bytes).concat()));
+        assert!(drain_all(&queue).ends_with(&[6f64, 6.0, 0.0].map(f64::to_le_bytes).concat()));
     }
 
     #[test]

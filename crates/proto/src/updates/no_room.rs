@@ -58,7 +58,8 @@ impl RejectedVersions {
 impl Updates {
     /// The limit of rejected versions, if it was reached since the last call.
     pub fn take_reached_limit(&mut self) -> Option<(&'static str, usize)> {
-        std::mem::take(&mut self.rejected.has_overflowed).then_some(("updated keys without room", KEYS_MAX))
+        std::mem::take(&mut self.rejected.has_overflowed)
+            .then_some(("updated keys that its store rejected", KEYS_MAX))
     }
 
     /// The version of a key that did not fit in this member's store, if it is newer than the stored one.
