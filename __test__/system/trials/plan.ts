@@ -221,21 +221,36 @@ function fits(kind: string, topology: Topology): boolean {
 interface Pairing {
   condition?: Kind
   event?: Kind
+  /** Replaces drawn fields of the event, so that it stays within the guarantee that the episode exercises. */
+  fixed?: Partial<Fault>
+}
+
+/** The slots of one pod: preferably with workers, and not the only seed, whose restart excuses a split brain. */
+function drawPod(topology: Topology, dice: Dice): number[] {
+  const pods = podsOf(topology)
+    .filter((pod) => topology.seeds > 1 || !isSeed(topology, pod))
+    .map((pod) => wholePods(topology, [pod]))
+  const shared = pods.filter((slots) => slots.length > 1)
+  return dice.pick(shared.length > 0 ? shared : pods)
 }
 
 /** The episodes that exercise what the traits of this topology change. */
-function suitedTo(topology: Topology): Pairing[] {
-  const { hosts, zones, seedsBy, locks, profile, older } = topology
+function suitedTo(topology: Topology, dice: Dice): Pairing[] {
+  const { hosts, zones, seedsBy, locks, storage, profile, older } = topology
+  const slots = drawPod(topology, dice)
   const when = (holds: boolean, pairing: Pairing) => (holds ? [pairing] : [])
   return [
     // A DNS outage disturbs only the members that start during it.
-    ...when(seedsBy !== 'address', { condition: 'dns', event: 'crash' }),
+    ...when(seedsBy !== 'address', { condition: 'dns', event: 'crash', fixed: { slots } }),
     // Members that stay must find the seeds again, at new addresses or without the help of the locks.
     ...when((seedsBy !== 'address' || !locks) && podsOf(topology).length > topology.seeds, {
       event: 'seeds',
     }),
-    ...when(locks && hosts.length > VOTERS_MAX, { event: 'all' }),
-    ...when(podsOf(topology).length < hosts.length, { event: 'crash' }),
+    ...when(locks && storage && hosts.length > VOTERS_MAX, {
+      event: 'all',
+      fixed: { votersFirst: true, gapMs: recoveryMs(topology) / 2 },
+    }),
+    ...when(podsOf(topology).length < hosts.length && seedsBy === 'address', { event: 'crash' }),
     ...when(zones > 0, { event: 'lost' }),
     ...when(profile === 'wan', { condition: 'flood' }),
     ...when(older.length > 0, { event: 'rolling' }),
@@ -275,9 +290,9 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
   const topology = drawTopology(seed, dice, options)
   const kinds = options.kinds ?? drawKinds(topology, dice).filter((kind) => !options.without?.includes(kind))
   const isAllowed = (kind: Kind) => fits(kind, topology) && !options.without?.includes(kind)
-  const draw = ({ condition, event }: Pairing): Episode => ({
+  const draw = ({ condition, event, fixed }: Pairing): Episode => ({
     ...(condition && { condition: drawFault(condition, topology, dice) }),
-    ...(event && { event: drawEvent(event, topology, dice) }),
+    ...(event && { event: { ...drawEvent(event, topology, dice), ...fixed } }),
   })
   const among = (...groups: (readonly string[])[]) =>
     dice.some(kinds.filter((kind): kind is Kind => isAmong(groups.flat(), kind)))
@@ -286,7 +301,9 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
   // These get no further faults, which would excuse most of what they check.
   const pairings = options.kinds
     ? []
-    : suitedTo(topology).filter((each) => Object.values(each).every(isAllowed))
+    : suitedTo(topology, dice).filter(({ condition, event }) =>
+        [condition, event].every((kind) => kind === undefined || isAllowed(kind)),
+      )
   const suited = dice.some(pairings, total >> 1).map(draw)
   const count = total - suited.length
   const swarm = Array.from({ length: count }, (_, n) => {

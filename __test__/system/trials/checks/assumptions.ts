@@ -11,6 +11,8 @@ const ISOLATING = ['partition', 'pause', 'link', 'loss', 'cpu', 'starved', 'unre
 const POWER_OFFS = ['host', 'lost']
 /** Within this time and these round trips, members have noticed that a process has started, exited or resumed. */
 const [CONTACT_MS, CONTACT_TRIPS] = [3_000, 5]
+/** On a LAN, members have declared a killed process dead within this time. */
+const EXIT_MS = 1_000
 /** A cluster with up to so many members has only voters. */
 const ALL_VOTE_MAX = 3
 /** After a pause, the repair of a full member can wait this long. */
@@ -286,7 +288,9 @@ export class Assumptions {
       const isUnnoticed =
         isAmong(POWER_OFFS, fault.kind) ||
         killed.some(({ end }) =>
-          startedIn(end, end + this.contactMs).some(({ slot }) => isSeed(topology, slot)),
+          startedIn(end, end + EXIT_MS + CONTACT_TRIPS * roundTripMs(topology)).some(({ slot }) =>
+            isSeed(topology, slot),
+          ),
         )
       // docs/quorum.md lists this cause of a split brain.
       if (topology.newAddresses && topology.seedsBy !== 'address' && isUnnoticed)
