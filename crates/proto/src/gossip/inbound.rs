@@ -389,15 +389,13 @@ impl Gossip {
             // Update the replication lag only if the entries were actually compared. A member with a slow
             // clock cannot compare them at the heartbeat's time, and recording that would hide its lag.
             self.update_replication_lag(now, from, entries);
-        } else if !beat.once
-            && is_clock_valid
-            && mine.is_some()
-            && sender.is_ready
-            && settled >= now.wall.second()
-        {
-            // The sender's clock is ahead, and entries expire here before its snapshot. Heartbeats flow in
-            // only one direction, so the two would never compare their entries.
-            self.detector.confirm(now, from);
+        } else if is_clock_valid && mine.is_some() && beat.roots.is_some() && settled >= now.wall.second() {
+            // Entries expire here before the sender's snapshot, usually because its clock is ahead.
+            self.join.record_postponed_comparison(now.mono);
+            // Regular heartbeats flow in only one direction, so the two would never compare their entries.
+            if !beat.once && sender.is_ready {
+                self.detector.confirm(now, from);
+            }
         }
         if entries == Compared::Differ && (self.is_repair_paused(now) || self.awaits_late_batches(now)) {
             entries = Compared::Not;
@@ -523,7 +521,7 @@ impl Gossip {
                     from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
                 if has_cluster && self.roster.live_count() == 1 && !self.join.is_joining() {
                     self.health.heal.record_considered_absent_by(
-                        now.mono,
+                        now,
                         self.advertised_clock(now).second(),
                         member.id(),
                     );

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::Gossip;
 use crate::entry::Entry;
+use crate::health::Moment;
 use crate::join::{JoinAction, Matched};
 use crate::member::{Generation, MemberId};
 use crate::output::{ChangeKind, Event};
@@ -16,13 +17,16 @@ impl Gossip {
     /// Records that this member and `peer` had the same entries in their snapshots of the second `settled`.
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
         self.staleness.handle_match(now, peer, settled, &self.roster);
-        self.health.heal.record_match(now.mono, peer, settled);
+        // Timestamps follow the fastest clock, so a snapshot is older by its lead than it seems.
+        let lead_ms = self.advertised_clock(now).wall().0.saturating_sub(now.wall.0);
+        let moment = Moment { stamped: settled, local: settled.minus(((lead_ms + 500) / 1_000) as u32) };
+        self.health.heal.record_match(now.mono, peer, moment);
         if self.vouches_for_updates(peer) {
-            self.health.heal.record_voter_match(settled);
+            self.health.heal.record_voter_match(moment);
             self.report_catch_up();
         }
-        self.disk_wait.record_match(now.mono, peer, settled);
-        self.cold_start.record_match(peer, settled);
+        self.disk_wait.record_match(now.mono, peer, moment.local);
+        self.cold_start.record_match(peer, moment.local);
         self.health.capacity.end_pause(peer);
         // Count the match towards readiness only if its time is not far in the future. A member whose clock
         // is far behind rejects newer entries, so such a match does not prove that it has them all.

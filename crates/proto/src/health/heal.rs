@@ -12,7 +12,7 @@ use crate::metrics::SyncMetrics;
 use crate::output::Healed;
 use crate::roster::Roster;
 use crate::tables::Recent;
-use crate::time::{Mono, Second};
+use crate::time::{Mono, Now, Second};
 
 /// The recovery from a partition counts as finished after this time, even if the replicas still differ.
 const HEAL_DURATION_MAX: Duration = Duration::from_secs(30);
@@ -57,7 +57,7 @@ pub struct Heal {
     missed: Option<MissedWrites>,
     /// Set while this member may lack confirmed atomic updates (`U8`). Cleared only when its entries match
     /// those of a lock voter as of this second or later; unlike `missed`, it never expires.
-    missed_updates_until: Option<Second>,
+    missed_updates_until: Option<Moment>,
 }
 
 struct MissedWrites {
@@ -65,7 +65,23 @@ struct MissedWrites {
     progress_at: Mono,
     since: Mono,
     /// This member has caught up once its entries match a peer's as of this second or later.
-    until: Second,
+    until: Moment,
+}
+
+/// One point in time, by two clocks. A member that was cut off does not know yet how far the cluster's
+/// timestamps are ahead of its own clock, so a snapshot must be recent enough by both.
+#[derive(Clone, Copy)]
+pub struct Moment {
+    /// By the timestamps of writes, which follow the fastest clock in the cluster.
+    pub stamped: Second,
+    /// By this member's wall clock.
+    pub local: Second,
+}
+
+impl Moment {
+    fn has_reached(self, other: Moment) -> bool {
+        self.stamped >= other.stamped && self.local >= other.local
+    }
 }
 
 struct CurrentHeal {
@@ -126,26 +142,28 @@ impl Heal {
     }
 
     /// Records that this member may have missed writes by lock holders, up to the current second `clock`.
-    pub fn record_missed_writes(&mut self, now: Mono, clock: Second) {
-        self.missed = Some(MissedWrites { since: now, progress_at: now, until: clock.plus(1) });
-        self.missed_updates_until = Some(clock.plus(1));
+    pub fn record_missed_writes(&mut self, now: Now, clock: Second) {
+        let until = Moment { stamped: clock.plus(1), local: now.wall.second().plus(1) };
+        self.missed = Some(MissedWrites { since: now.mono, progress_at: now.mono, until });
+        self.missed_updates_until = Some(until);
     }
 
     /// Records that this member may have missed writes, because the peer `id` considered it dead or did not
     /// know it. Ignored if that peer was the one that was cut off and has only just returned, because an
     /// isolated member declares all others dead.
-    pub fn record_considered_absent_by(&mut self, now: Mono, clock: Second, id: MemberId) {
-        if self.verdicts_outdated_until(now, id) <= now || self.was_recently_partitioned(now) {
-            self.revived.insert(now, id, now);
+    pub fn record_considered_absent_by(&mut self, now: Now, clock: Second, id: MemberId) {
+        if self.verdicts_outdated_until(now.mono, id) <= now.mono || self.was_recently_partitioned(now.mono) {
+            self.revived.insert(now.mono, id, now.mono);
             self.record_missed_writes(now, clock);
         }
     }
 
     /// Records that this member's entries equal those of `peer` as of the second `settled`.
-    pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second) {
+    pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Moment) {
         let quiet = |missed: &MissedWrites| missed.since + SAME_SIDE_QUIET_DELAY <= now;
         let is_from_other_side = self.revived.contains(now, &peer);
-        self.missed.take_if(|missed| settled >= missed.until && (is_from_other_side || quiet(missed)));
+        self.missed
+            .take_if(|missed| settled.has_reached(missed.until) && (is_from_other_side || quiet(missed)));
     }
 
     /// Whether this member may lack writes that lock holders made while they could not reach it.
@@ -157,7 +175,7 @@ impl Heal {
     /// missed writes arrive, however slow the link is.
     pub fn record_entry(&mut self, now: Mono, written: Second) {
         if self.may_lack_lock_writes(now)
-            && let Some(missed) = self.missed.as_mut().filter(|missed| written < missed.until)
+            && let Some(missed) = self.missed.as_mut().filter(|missed| written < missed.until.stamped)
         {
             missed.progress_at = now;
         }
@@ -169,8 +187,8 @@ impl Heal {
     }
 
     /// Records that this member's entries equal those of a voter as of the second `settled`.
-    pub fn record_voter_match(&mut self, settled: Second) {
-        self.missed_updates_until.take_if(|until| settled >= *until);
+    pub fn record_voter_match(&mut self, settled: Moment) {
+        self.missed_updates_until.take_if(|until| settled.has_reached(*until));
     }
 
     /// Whether this member may lack updates that were confirmed while it was unreachable.
@@ -254,7 +272,7 @@ mod tests {
     fn locks_wait_for_as_long_as_missed_writes_arrive() {
         let at = |seconds| Mono(0) + Duration::from_secs(seconds);
         let mut heal = crate::health::Health::new(&crate::Config::lan()).heal;
-        heal.record_missed_writes(at(0), Second(100));
+        heal.record_missed_writes(Now { mono: at(0), wall: crate::time::Wall(100_000) }, Second(100));
         heal.record_entry(at(25), Second(90));
         heal.record_entry(at(50), Second(150));
         assert!(heal.may_lack_lock_writes(at(54)));

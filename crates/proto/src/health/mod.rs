@@ -16,6 +16,7 @@ use std::time::Duration;
 
 pub use capacity::StoreLevel;
 pub use clock::{CLOCK_SEND_INTERVAL, ClockOff};
+pub use heal::Moment;
 pub use reports::Lost;
 
 use crate::config::Config;

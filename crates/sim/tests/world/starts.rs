@@ -27,6 +27,36 @@ fn members_that_start_together_do_not_wait_for_each_other() {
 }
 
 #[test]
+fn a_cold_start_waits_for_the_disk_of_a_member_with_a_fast_clock() {
+    let mut world = World::new(1, 3, Config::lan());
+    world.checker.audit_every_steps(10_000);
+    world.add_disks(SECOND / 200);
+    world.hosts[0].clock_offset_ms = 9_900;
+    world.start_all(SECOND);
+    world.run(SECOND * 12);
+    // With this many keys, a restarted member compares its entries. One key expires each second.
+    for n in 1..=1_200_u64 {
+        world.command(0, |gossip, now| {
+            gossip.set(now, n.to_string().as_bytes(), [0].into(), Some(1_000 * n)).unwrap()
+        });
+    }
+    world.run(SECOND * 15);
+    (1..3).for_each(|host| world.crash(host));
+    world.write(0, "last", [0]);
+    world.run(SECOND / 4);
+    world.crash(0);
+    (0..3).for_each(|host| world.start(host, &[0, 1, 2]));
+    let mut ready = Vec::new();
+    for _ in 0..400 {
+        world.run(SECOND / 20);
+        let members = (0..3).filter_map(|host| world.gossip(host)).filter(|gossip| gossip.is_ready());
+        ready = members.map(|gossip| gossip.version_of(b"last").is_some()).collect();
+        assert!(!ready.contains(&false), "{:?}", world.now);
+    }
+    assert_eq!(ready.len(), 3);
+}
+
+#[test]
 fn a_broken_rule_is_noticed() {
     for rule in [RepairRule::Present, RepairRule::Vouched] {
         let failures = play(0..40, 2, true, |seed| run(seed, Some(rule), None)).failures;

@@ -48,9 +48,9 @@ impl Gossip {
         // lacks the writes of lock holders.
         if self.join.is_ready() && bootstrapped_at_ms < self.roster.me().profile.generation.0 {
             let clock = self.advertised_clock(now).second();
-            self.health.heal.record_considered_absent_by(now.mono, clock, from);
+            self.health.heal.record_considered_absent_by(now, clock, from);
             // That call ignores a peer that was only just contacted, such as another restarted seed.
-            self.health.heal.record_missed_writes(now.mono, clock);
+            self.health.heal.record_missed_writes(now, clock);
         }
     }
 

@@ -1,10 +1,6 @@
 //! Tests members whose clocks differ, were corrected, or were paused.
 
-use std::time::Duration;
-
-use super::{
-    Arc, ClockOff, Entry, Gossip, MergedEntry, Now, Output, Stamp, Version, Wall, World, secs, value,
-};
+use super::*;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -17,6 +13,12 @@ fn write_without_gossip(world: &mut World, host: usize, key: &str) {
     });
 }
 
+fn expire_a_key_each_second(world: &mut World) {
+    for n in 1..=90 {
+        world.command(0, |g, now| g.set(now, &[n], value("1"), Some(1_000 * u64::from(n)))).unwrap();
+    }
+}
+
 fn has(world: &World, host: usize, key: &str) -> bool {
     world.hosts[host].gossip.get(world.now_of(host), key.as_bytes()).is_some()
 }
@@ -26,14 +28,31 @@ fn missed_writes_are_repaired_while_keys_expire_whichever_clock_is_ahead() {
     for (fast, ahead_ms) in [(0, 4_000), (1, 4_000), (0, 9_900), (1, 9_900)] {
         let mut world = World::joined(2);
         world.hosts[fast].ahead_ms = ahead_ms;
-        for n in 1..=90 {
-            world.command(0, |g, now| g.set(now, &[n], value("1"), Some(1_000 * u64::from(n)))).unwrap();
-        }
+        expire_a_key_each_second(&mut world);
         world.run(secs(20));
         write_without_gossip(&mut world, 0, "first");
         write_without_gossip(&mut world, 1, "second");
         world.run_until(secs(25), |w| has(w, 1, "first") && has(w, 0, "second"));
     }
+}
+
+#[test]
+fn returned_member_with_a_slow_clock_has_the_missed_writes_before_it_takes_locks() {
+    let mut world = World::joined(2);
+    expire_a_key_each_second(&mut world);
+    // As after a partition, it learns of its death before any heartbeat shows it the faster clock.
+    world.hosts[0].ahead_ms = 8_000;
+    write_without_gossip(&mut world, 0, "missed");
+    let accusers = vec![Accuser::new(world.id(0), 9.0)];
+    let death = Claim { id: world.id(1), incarnation: Incarnation(0), liveness: Liveness::Dead, accusers };
+    world.inject(1, world.id(0), address(0), &[Message::Claims(vec![death])]);
+    let mut seconds = 0;
+    while world.hosts[1].gossip.health.heal.may_lack_lock_writes(world.mono) {
+        world.command(0, |g, now| g.set(now, b"busy", value("1"), None)).unwrap();
+        world.run(secs(1));
+        seconds += 1;
+    }
+    assert!(has(&world, 1, "missed") && seconds < 20, "after {seconds} s");
 }
 
 #[test]

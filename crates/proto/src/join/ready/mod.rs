@@ -277,6 +277,13 @@ impl Join {
         self.readiness.comparable = true;
     }
 
+    /// Records that a peer offered a snapshot that this member's clock has not reached. The peer may have more
+    /// entries, so neither a cold start nor a seed's search may finish without it.
+    pub fn record_postponed_comparison(&mut self, now: Mono) {
+        self.readiness.peers.differed_at = now;
+        self.readiness.comparable |= self.phase == Phase::Bootstrapped;
+    }
+
     /// Downloads all entries again if clock skew keeps this member from comparing entries with any peer. The
     /// first download may have been empty, because members that join each other concurrently have no state to
     /// offer yet.
