@@ -160,3 +160,17 @@ test('a partition excuses a second claim only on the side that missed the first'
   t.regex(twice('c', 0), /was granted/)
   t.regex(twice('b', 5_000), /was granted/)
 })
+
+test('a lock from an earlier episode may be lost in a later one', (t) => {
+  const lostAt = (end: number) =>
+    found(checkLocks, {
+      calls: [call('lock', 'a', 900, { end, result: 'ERR_HEARSAY_LOCK_LOST' })],
+      faults: [fault('quota', [0], 0, 500), fault('pause', [0], 1_001, 7_000)],
+      episodes: [
+        { start: 0, end: 1_000 },
+        { start: 1_001, end: 8_000 },
+      ],
+    })
+  t.is(lostAt(7_001), '')
+  t.regex(lostAt(950), /although no member failed/)
+})

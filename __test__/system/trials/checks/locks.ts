@@ -74,12 +74,12 @@ function checkGrants(key: string, grants: Grant[], uses: Use[], verdict: Verdict
 /** A member keeps its locks while others leave one at a time, also if the coordinator leaves. */
 function checkKept(history: History, assumptions: Assumptions, verdict: Verdict): void {
   for (const call of callsOf(history, 'lock')) {
-    const episode = history.episodes.find(({ start, end }) => start <= call.end && call.start <= end)
+    const span = assumptions.withEpisodes(call)
     const isGentle =
       assumptions
-        .during(episode ?? call)
+        .during(span)
         .every(({ kind }) => isAmong([...HARMLESS, 'rolling', 'quota', 'disk'], kind)) &&
-      assumptions.stoppedIn(episode ?? call).every(({ fate }) => fate === 'left') &&
+      assumptions.stoppedIn(span).every(({ fate }) => fate === 'left') &&
       !assumptions.stoppedIn(call).some(({ id }) => id === call.run)
     const excuse = isGentle ? excuseFor(assumptions.slow, call) : 'a fault can end a lease'
     if (verdict.admits(KEPT, excuse) && call.result === 'ERR_HEARSAY_LOCK_LOST')
