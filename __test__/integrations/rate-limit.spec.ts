@@ -134,6 +134,21 @@ test('lost requests neither lift a block nor make a count negative', (t) => {
   t.deepEqual(reported(2, 2), [0, 0])
 })
 
+test('a late leave notice does not take the keys from the next process with that name', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [caller, owner, former] = tc.clusters as [Cluster, Cluster, Cluster]
+  const [a, b] = stores(tc.clusters) as [Store, Store]
+  const space = (cluster: Cluster) => cluster.namespace('rate-limit', { codec: 'json' })
+  const notices: unknown[] = []
+  space(caller).subscribe('gone', (notice) => notices.push(notice))
+  await former.leave()
+  await until(() => notices.length === 1 && caller.size === 2 && owner.size === 2)
+  space(owner).broadcast('gone', notices[0])
+  await until(() => notices.length === 2)
+  const key = KEYS.find((one) => caller.ring().owner(one) === owner.self.name) as string
+  t.deepEqual([await hits(b, key), await hits(a, key), await hits(b, key)], [1, 2, 3])
+})
+
 test('creating limiters does not connect the members', async (t) => {
   await using tc = await createPatientCluster(10)
   const metrics = () => tc.clusters.map((cluster) => cluster.metrics())

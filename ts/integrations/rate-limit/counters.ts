@@ -140,7 +140,10 @@ export class Counters {
     })
     this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch) => this.#acceptTransfer(batch))
     this.#inbound.subscribe(JOINED_TOPIC, isAnything, (_payload, { from }) => this.#handleAnnouncement(from))
-    this.#inbound.subscribe(LEAVING_TOPIC, isAnything, (_payload, { from }) => this.#withoutLimiter.add(from))
+    this.#inbound.subscribe(LEAVING_TOPIC, isAnything, (id, { from }) => {
+      // A partition can delay the notice until a new process has the name. The previous release sends no ID.
+      if (!isString(id) || id === attempt(() => cluster.member(from)?.id)) this.#withoutLimiter.add(from)
+    })
     this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix) => this.#deletePrefix(prefix))
     this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {
       if (from !== this.#selfName) this.#counts.delete(key)
@@ -355,7 +358,7 @@ export class Counters {
 
   async #leave(timeoutMs: number): Promise<void> {
     this.#isLeaving = true
-    attempt(() => this.#space.broadcast(LEAVING_TOPIC, true))
+    attempt(() => this.#space.broadcast(LEAVING_TOPIC, this.#cluster.self.id))
     await Promise.race([this.#transferCounts(), sleep(timeoutMs, { ref: false })])
   }
 
