@@ -8,7 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of `crates/proto` that components share, lowest first. Each may import only earlier ones.
-const SHARED: [&str; 20] = [
+const SHARED: [&str; 21] = [
+    "rows_read",
     "census",
     "phi",
     "merkle",
