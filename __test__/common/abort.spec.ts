@@ -109,7 +109,7 @@ test('state.flush() and converged() reject when aborted', async (t) => {
   }
 })
 
-test('aborted calls do not count toward the limit of pending calls', async (t) => {
+test.serial('aborted calls do not count toward the limit of pending calls', async (t) => {
   await using tc = await createTestCluster(2, { failureDetector: { patienceMs: 60_000 } })
   const [cluster, peer] = tc.clusters as [Cluster, Cluster]
   cluster.respond('disk-free', () => new Promise(() => {}))

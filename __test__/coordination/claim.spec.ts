@@ -24,21 +24,24 @@ async function claimAll(
 const jobs = (round: string, count = 100): string[] =>
   Array.from({ length: count }, (_, n) => `${round} ${n}`)
 
-test('each of 300 contested keys has one winner, before, during and after a crash of their owners', async (t) => {
-  await using tc = await createTestCluster(5)
-  const before = await claimAll(tc.running, jobs('before'))
-  t.true(before.every((got) => got.length === 1))
-  const claiming = claimAll(tc.running.slice(2), jobs('while'))
-  await Promise.all([tc.kill(0), tc.kill(1)])
-  t.true((await claiming).every((got) => got.length === 1))
-  const late = await tc.add()
-  t.true((await claimAll([...tc.running], jobs('after'))).every((got) => got.length === 1))
-  const again = await claimAll([late, ...tc.running.slice(0, 2)], [...jobs('before'), ...jobs('while')])
-  t.true(
-    again.every((got) => got.length === 0),
-    'what was granted stays so',
-  )
-})
+test.serial(
+  'each of 300 contested keys has one winner, before, during and after a crash of their owners',
+  async (t) => {
+    await using tc = await createTestCluster(5)
+    const before = await claimAll(tc.running, jobs('before'))
+    t.true(before.every((got) => got.length === 1))
+    const claiming = claimAll(tc.running.slice(2), jobs('while'))
+    await Promise.all([tc.kill(0), tc.kill(1)])
+    t.true((await claiming).every((got) => got.length === 1))
+    const late = await tc.add()
+    t.true((await claimAll([...tc.running], jobs('after'))).every((got) => got.length === 1))
+    const again = await claimAll([late, ...tc.running.slice(0, 2)], [...jobs('before'), ...jobs('while')])
+    t.true(
+      again.every((got) => got.length === 0),
+      'what was granted stays so',
+    )
+  },
+)
 
 test('each side of a partition grants a claim once, unless it has fewer than minMembers', async (t) => {
   await using tc = await createTestCluster(5)

@@ -62,7 +62,7 @@ test('a reached limit is a warning that emits problem, and problemEnded when it 
   t.like(await ended, expected)
 })
 
-test('a lock request beyond the limit is reported', async (t) => {
+test.serial('a lock request beyond the limit is reported', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
   await using _held = await cluster.lock('job', { timeoutMs: 60_000 })
   const controller = new AbortController()
