@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hearsay_base::Backoff;
+
 use super::schedule::SessionPlan;
 use super::session::SessionFindings;
 use crate::member::MemberId;
@@ -32,6 +34,8 @@ const FULL_EXCHANGE_INTERVAL_UNDER_LOAD: Duration = Duration::from_secs(60);
 /// to report the difference as well.
 const EXTRA_HEARTBEAT_DELAY: Duration = Duration::from_secs(5);
 const EXTRA_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// The backoff before the next anti-entropy session with a peer, after sessions that repaired nothing.
+const HOLD_OFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(60));
 /// How long two replicas must differ before the user is told.
 const REPORT_DELAY: Duration = Duration::from_secs(60);
 
@@ -44,6 +48,12 @@ pub struct Divergence {
     pub tree: Tree,
     /// How long every comparison with the peer has found a difference.
     pub lasting: Duration,
+}
+
+#[derive(Clone, Copy, Default)]
+struct HoldOff {
+    until: Mono,
+    length: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -63,6 +73,8 @@ struct Difference {
     /// When the differing buckets must next be exchanged in full. Set only while concurrent writes seem to
     /// explain the difference.
     full_exchange_at: Option<Mono>,
+    /// Belongs to the difference, so that it delays neither later differences nor those with other peers.
+    hold_off: HoldOff,
 }
 
 impl Difference {
@@ -107,16 +119,39 @@ impl Differences {
             full_sessions: 0,
             repaired_until: None,
             full_exchange_at: None,
+            hold_off: HoldOff::default(),
         };
         let known = self.all.entry(key).or_insert(new);
         known.seen_at = now;
         known
     }
 
-    /// Records that the peer's Merkle root equals the local one. Returns whether the difference that this
-    /// ends had needed a full exchange.
-    pub fn record_equal(&mut self, peer: MemberId, tree: Tree) -> bool {
-        remove_and_shrink(&mut self.all, &(peer, tree)).is_some_and(|known| known.full_sessions > 0)
+    /// Records that the peer's Merkle root equals the local one.
+    pub fn record_equal(&mut self, peer: MemberId, tree: Tree) {
+        remove_and_shrink(&mut self.all, &(peer, tree));
+    }
+
+    /// Delays the next session with this peer, for longer than the last time (`S3`).
+    pub fn hold_off(&mut self, now: Mono, peer: MemberId, tree: Tree) {
+        if let Some(known) = self.all.get_mut(&(peer, tree)) {
+            let length = HOLD_OFF.next(known.hold_off.length);
+            known.hold_off = HoldOff { until: now + length, length };
+        }
+    }
+
+    pub fn is_held_off(&self, now: Mono, peer: MemberId, tree: Tree) -> bool {
+        self.all.get(&(peer, tree)).is_some_and(|known| now < known.hold_off.until)
+    }
+
+    pub fn cancel_hold_off(&mut self, peer: MemberId, tree: Tree) {
+        self.all.entry((peer, tree)).and_modify(|known| known.hold_off = HoldOff::default());
+    }
+
+    /// Allows the next session for this tree with every peer.
+    pub fn cancel_hold_offs(&mut self, tree: Tree) {
+        for (_, known) in self.all.iter_mut().filter(|((_, of), _)| *of == tree) {
+            known.hold_off = HoldOff::default();
+        }
     }
 
     /// Records the result of an anti-entropy session that ran to its end. Returns whether the difference was

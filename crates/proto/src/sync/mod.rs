@@ -545,7 +545,7 @@ impl Sync {
         if let Some(session) = self.session.as_mut().filter(|s| s.plan.peer == from && s.plan.tree == tree) {
             session.transferred += 1;
         }
-        self.schedule.cancel_hold_off(tree);
+        self.schedule.differences.cancel_hold_offs(tree);
         self.schedule.differences.record_progress(tree);
     }
 
@@ -558,7 +558,7 @@ impl Sync {
         if let Some(session) = &mut self.session {
             (session.findings.has_rejected, session.findings.is_store_full) = (true, true);
         }
-        self.schedule.cancel_hold_off(Tree::Entries);
+        self.schedule.differences.cancel_hold_offs(Tree::Entries);
         self.schedule.differences.record_progress(Tree::Entries);
     }
 
@@ -571,8 +571,8 @@ impl Sync {
     /// Cancels the backoff between anti-entropy sessions, because all peers that offered some missing large
     /// records are gone. The records can then be found on other peers immediately.
     pub fn handle_sources_gone(&mut self) {
-        self.schedule.cancel_hold_off(Tree::Members);
-        self.schedule.cancel_hold_off(Tree::Entries);
+        self.schedule.differences.cancel_hold_offs(Tree::Members);
+        self.schedule.differences.cancel_hold_offs(Tree::Entries);
     }
 
     /// Handles a peer that died, left or was retired: ends any session with it, and drops its queued

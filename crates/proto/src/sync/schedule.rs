@@ -1,11 +1,10 @@
 //! Decides when an anti-entropy session starts (`S2`, `S3`). Once a second comparison has confirmed a
 //! difference, a session follows after a random delay. Sessions run one at a time, with a gap between them. A
-//! session that transfers nothing causes a *hold-off*: an exponential backoff before the next session.
+//! session that transfers nothing causes a *hold-off*: an exponential backoff before the next session with
+//! that peer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-use hearsay_base::Backoff;
 
 use super::divergence::Differences;
 use super::session::SessionFindings;
@@ -20,8 +19,6 @@ use crate::wire::{Compared, Roots};
 const PENDING_CONFIRMATIONS_MAX: usize = 64;
 /// A difference between Merkle roots is discarded if no second comparison confirms it within this time.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(60);
-/// The backoff before the next anti-entropy session, after consecutive sessions that transferred nothing.
-const HOLD_OFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(60));
 /// Minimum interval between the starts of two anti-entropy sessions.
 const SESSION_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Maximum random delay before an anti-entropy session starts.
@@ -79,19 +76,10 @@ struct PendingConfirmation {
     due: Mono,
 }
 
-#[derive(Clone, Copy, Default)]
-struct HoldOff {
-    until: Mono,
-    length: Duration,
-    /// The peer of the unsuccessful session that caused this backoff.
-    peer: Option<MemberId>,
-}
-
 pub(super) struct Schedule {
     pub options: AntiEntropy,
     confirms: BTreeMap<(MemberId, Tree), PendingConfirmation>,
     plans: [Option<SessionPlan>; 2],
-    holds: [HoldOff; 2],
     rechecks: Vec<(Mono, MemberId)>,
     pub last_start_at: Option<Mono>,
     /// The peers whose Merkle roots differed from the local ones at the last comparison.
@@ -104,7 +92,6 @@ impl Schedule {
             options,
             confirms: BTreeMap::new(),
             plans: [None; 2],
-            holds: [HoldOff::default(); 2],
             rechecks: Vec::new(),
             last_start_at: None,
             differences: Differences::default(),
@@ -120,19 +107,11 @@ impl Schedule {
                 Compared::Not => {
                     if tree == Tree::Entries {
                         self.differences.record_uncompared(c.peer);
-                        // The peer skipped the comparison, for example because its store is full and accepts
-                        // no records. A backoff that this peer caused must not delay sessions with other
-                        // peers.
-                        if self.holds[tree as usize].peer == Some(c.peer) {
-                            self.cancel_hold_off(tree);
-                        }
                     }
                     continue;
                 }
                 Compared::Equal => {
-                    if self.differences.record_equal(c.peer, tree) {
-                        self.cancel_hold_off(tree);
-                    }
+                    self.differences.record_equal(c.peer, tree);
                     self.confirms.remove(&key);
                     self.plans[tree as usize].take_if(|plan| plan.peer == c.peer);
                     continue;
@@ -161,8 +140,8 @@ impl Schedule {
     pub fn handle_beat(&mut self, now: Mono, peer: MemberId, tree: Tree, result: Compared) -> bool {
         match result {
             Compared::Differ | Compared::Far => return self.differences.record_heartbeat(now, peer, tree),
-            Compared::Equal if self.differences.record_equal(peer, tree) => self.cancel_hold_off(tree),
-            _ => {}
+            Compared::Equal => self.differences.record_equal(peer, tree),
+            Compared::Not => {}
         }
         false
     }
@@ -170,7 +149,7 @@ impl Schedule {
     /// Whether the difference that the heartbeat sent at `sent_at` revealed was also seen by an earlier
     /// heartbeat. If this is the first sighting, schedules a second heartbeat to confirm it.
     fn is_confirmed(&mut self, now: Mono, key: (MemberId, Tree), sent_at: Mono) -> bool {
-        if self.is_held_off(now, key.1) {
+        if self.differences.is_held_off(now, key.0, key.1) {
             return false;
         }
         let known =
@@ -182,15 +161,6 @@ impl Schedule {
         self.confirms
             .insert(key, PendingConfirmation { first: sent_at, due: sent_at + self.options.confirm });
         false
-    }
-
-    /// Cancels the backoff that delays the next anti-entropy session for this tree.
-    pub fn cancel_hold_off(&mut self, tree: Tree) {
-        self.holds[tree as usize] = HoldOff::default();
-    }
-
-    pub fn is_held_off(&self, now: Mono, tree: Tree) -> bool {
-        now < self.holds[tree as usize].until
     }
 
     fn earliest_start(&self, quick: bool) -> Mono {
@@ -205,7 +175,7 @@ impl Schedule {
             let Some(plan) = self.plans[tree as usize] else { continue };
             if plan.at.max(self.earliest_start(plan.quick)) <= now {
                 self.plans[tree as usize] = None;
-                if plan.quick || !self.is_held_off(now, tree) {
+                if plan.quick || !self.differences.is_held_off(now, plan.peer, tree) {
                     let lacks = |rule| self.options.lacks(rule);
                     let full = !lacks(RepairRule::Whole) && !lacks(RepairRule::Lists);
                     let full = full && self.differences.needs_full_exchange(now, plan.peer, tree);
@@ -242,15 +212,12 @@ impl Schedule {
         }
         let is_transient =
             (uninterrupted || full) && self.differences.record_session(now, plan, transferred, findings);
-        let hold = &mut self.holds[tree as usize];
         // A full exchange always transfers records, even if it repairs nothing. So back off until a
         // comparison shows that it helped.
         if !is_transient && (full || transferred == 0 && uninterrupted && !quick) {
-            hold.length = HOLD_OFF.next(hold.length);
-            hold.until = now + hold.length;
-            hold.peer = Some(peer);
+            self.differences.hold_off(now, peer, tree);
         } else if transferred > 0 {
-            *hold = HoldOff::default();
+            self.differences.cancel_hold_off(peer, tree);
         } else if !uninterrupted {
             self.last_start_at = Some(now);
         }

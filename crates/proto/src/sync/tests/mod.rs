@@ -3,6 +3,7 @@
 mod bounds;
 mod collisions;
 mod costs;
+mod hold_offs;
 mod rules;
 
 use std::collections::BTreeMap;

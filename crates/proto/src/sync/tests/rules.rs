@@ -1,4 +1,4 @@
-//! Tests the individual rules: settling, confirmation, hold-offs, member repair and faults.
+//! Tests the individual rules: settling, confirmation, member repair and faults.
 
 use super::*;
 
@@ -77,52 +77,6 @@ fn a_full_store_is_not_compared() {
     assert_eq!(net.compare(0, 1, true), (Compared::Equal, Compared::Not));
     net.run(Duration::from_secs(1));
     assert_eq!(net.datagrams, 0);
-}
-
-#[test]
-fn hold_off_doubles_after_each_session_without_a_transfer() {
-    let mut holds = Schedule::new(Config::lan().anti_entropy);
-    let mut rng = Rng::from_number(1);
-    let mut at = Mono(1_000_000_000_000);
-    let (tree, peer, settled) = (Tree::Entries, MemberId(1), Second(9));
-    let session = SessionPlan { tree, peer, settled, root: 1, quick: false, far: false, full: false, at };
-    let mut gaps = Vec::new();
-    for _ in 0..6 {
-        let ended = at;
-        holds.handle_session_ended(at, &session, 0, true, &SessionFindings::default());
-        let plan = loop {
-            at = at + Duration::from_millis(100);
-            let roots = Roots { members: 0, entries: 1, live_count: 2 };
-            let comparison = Comparison {
-                peer: MemberId(1),
-                sent_at: at,
-                roots,
-                settled: Second(9),
-                members: Compared::Equal,
-                entries: Compared::Differ,
-                quick: false,
-            };
-            holds.handle_comparison(at, &comparison, None, &mut rng);
-            if let Some(plan) = holds.take_due(at) {
-                break plan;
-            }
-        };
-        assert_eq!((plan.tree, plan.root), (Tree::Entries, 1));
-        gaps.push(at.since(ended).as_secs());
-    }
-    for (gap, hold) in gaps.iter().zip([10, 20, 40, 60, 60, 60]) {
-        assert!((hold..=hold + 2).contains(gap), "{gaps:?}");
-    }
-    holds.handle_session_ended(at, &session, 0, true, &SessionFindings::default());
-    assert!(holds.is_held_off(at, Tree::Entries));
-    holds.cancel_hold_off(Tree::Entries);
-    assert!(!holds.is_held_off(at, Tree::Entries), "a streamed record ends the hold-off");
-    holds.handle_session_ended(at, &session, 3, true, &SessionFindings::default());
-    assert_eq!(
-        holds.take_due_heartbeats(at + Duration::from_secs(1)),
-        [MemberId(1)],
-        "useful: a BEAT 1 s later"
-    );
 }
 
 #[test]
@@ -386,21 +340,4 @@ fn session_is_incomplete_if_a_record_was_abandoned() {
     }
     assert!(net.peers[0].store.len() < 310);
     assert_eq!(net.peers[0].completed, 0);
-}
-
-#[test]
-fn a_hold_off_ends_when_its_peer_turns_out_to_be_full() {
-    let mut net = Net::new(2, 0.0, 36);
-    let (now, settled, peer) = (net.now(), net.settled(), net.peers[1].id);
-    let schedule = &mut net.peers[0].sync.schedule;
-    let (tree, at) = (Tree::Entries, now.mono);
-    let (quick, far, full) = (false, false, false);
-    let plan = SessionPlan { tree, peer, settled, root: 0, quick, far, full, at };
-    schedule.handle_session_ended(at, &plan, 0, true, &SessionFindings::default());
-    assert!(schedule.is_held_off(at, tree));
-    let roots = Roots { members: 0, entries: 0, live_count: 2 };
-    let (members, entries) = (Compared::Equal, Compared::Not);
-    let comparison = Comparison { peer, sent_at: at, roots, settled, members, entries, quick };
-    schedule.handle_comparison(at, &comparison, None, &mut net.rng);
-    assert!(!schedule.is_held_off(at, tree));
 }
