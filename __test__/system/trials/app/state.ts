@@ -1,5 +1,6 @@
 // The application's use of the shared state: plain, large, expiring and ephemeral values, a watcher and a
 // counter.
+import { setImmediate } from 'node:timers/promises'
 import type { counters } from '../../../../ts/counters/index.js'
 import { now } from '../history.js'
 import { draw, type Workload } from './workload.js'
@@ -98,8 +99,11 @@ export function startState(work: Workload, open: typeof counters): StateCalls {
   return {
     async populate() {
       for (let n = 0; n < KEYS; n++) await set(`${PREFIX}${n}`)
-      for (let n = 0; n < (topology.megabytes * 1e6) / DOCUMENT_BYTES; n++)
+      for (let n = 0; n < (topology.megabytes * 1e6) / DOCUMENT_BYTES; n++) {
         state.set(`document/${n}`, 'x'.repeat(DOCUMENT_BYTES))
+        // A blocked event loop would be a fault that the schedule does not show.
+        await setImmediate()
+      }
     },
     snapshot,
     view: () => ({
