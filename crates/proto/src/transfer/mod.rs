@@ -2,12 +2,13 @@
 //! members, messages that are too large for a datagram, and bulk transfers.
 
 mod receive;
+mod requests;
 mod serve;
 mod stream;
 mod wants;
 
 pub use receive::Delivered;
-use wants::{STRIKES_PER_BROKEN_STREAM, Want};
+use wants::Want;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -89,6 +90,9 @@ const BACKLOG_TTL: Duration = Duration::from_millis(200);
 const PULLS_SERVED_MAX: usize = 16;
 /// Maximum messages queued on one stream.
 const QUEUED_MESSAGES_MAX: usize = 32;
+/// Maximum responses queued on one stream. They include the acknowledgements for a full window of batches
+/// (`T17`), so only a peer that ignores flow control reaches this.
+const QUEUED_RESPONSES_MAX: usize = 128;
 /// Idle timeout of outgoing streams.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle timeout of incoming streams. It exceeds [`IDLE_TIMEOUT`], so that the two ends do not close
@@ -98,10 +102,6 @@ const ACCEPTED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A stream is considered broken if an expected frame takes this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Replaces [`STALL_TIMEOUT`] if only large records are expected on the stream, because other peers can
-/// supply them too. It is long enough for a sender with only its guaranteed bandwidth
-/// (`LARGE_RECORD_BANDWIDTH_SHARE`) to send one part to each of four receivers.
-const RECORD_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The state machine for all of the engine's streams.
 #[derive(Default)]
@@ -269,7 +269,7 @@ impl Transfer {
     /// Sends a short response without waiting for bandwidth. Closes the stream if the peer is not reading its
     /// responses.
     pub fn reply(&mut self, now: Now, stream: StreamId, message: Message, roster: &Roster) {
-        if self.streams.get(&stream).is_some_and(|s| s.queue.len() >= 2 * QUEUED_MESSAGES_MAX) {
+        if self.streams.get(&stream).is_some_and(|s| s.queue.len() >= QUEUED_RESPONSES_MAX) {
             return self.refuse(now, stream, roster);
         }
         self.queue(now.mono, stream, QueuedItem::Control(message));
@@ -322,6 +322,7 @@ impl Transfer {
     pub fn handle_opened(&mut self, now: Now, stream: StreamId) {
         if let Some(s) = self.streams.get_mut(&stream) {
             s.open = true;
+            s.requested.record_progress(now.mono);
             s.active_at = now.mono;
             self.ready.insert(stream);
         }
@@ -357,9 +358,7 @@ impl Transfer {
     pub fn handle_closed(&mut self, now: Now, stream: StreamId, roster: &Roster) {
         let Some(s) = self.remove(stream) else { return };
         self.forward(stream, &[], Some(UpstreamState::Broken));
-        for &id in &s.requested {
-            self.record_failed_fetch(now.mono, id, STRIKES_PER_BROKEN_STREAM);
-        }
+        self.record_lost_requests(now.mono, s.requested.ids());
         let failed: Vec<Tree> = self.pulls.iter().filter(|(_, p)| **p == stream).map(|(t, _)| *t).collect();
         for tree in failed {
             remove_and_shrink(&mut self.pulls, &tree);
@@ -404,12 +403,13 @@ impl Transfer {
     }
 
     fn stream_timeout_at(&self, id: StreamId, s: &Stream) -> Mono {
+        let is_pulling = self.pulls.values().any(|p| *p == id);
         let wait = if !s.open {
             OPEN_TIMEOUT
-        } else if s.in_flight || self.pulls.values().any(|p| *p == id) {
+        } else if !s.requested.is_empty() && !is_pulling {
+            return s.requested.deadline();
+        } else if s.in_flight || is_pulling {
             STALL_TIMEOUT
-        } else if !s.requested.is_empty() {
-            RECORD_STALL_TIMEOUT
         } else if !s.is_idle() {
             return Mono::FAR;
         } else if s.opened_here {

@@ -2,7 +2,7 @@
 
 use super::stream::{QueuedItem, UpstreamState};
 use super::{
-    CONCURRENT_RECORDS_MAX, INCOMING_MESSAGE_STREAMS_MAX, PULLS_SERVED_MAX, QUEUED_MESSAGES_MAX, Transfer,
+    CONCURRENT_RECORDS_MAX, INCOMING_MESSAGE_STREAMS_MAX, PULLS_SERVED_MAX, QUEUED_RESPONSES_MAX, Transfer,
     TransferAction,
 };
 use crate::member::MemberId;
@@ -70,11 +70,14 @@ impl Transfer {
             return Delivered::Nothing;
         }
         s.active_at = now.mono;
+        if matches!(message, Message::Record { .. } | Message::Part { .. }) {
+            s.requested.record_progress(now.mono);
+        }
         match message {
             Message::Want { repair, ids, .. } => {
                 let mut free_slots = CONCURRENT_RECORDS_MAX.saturating_sub(records_served);
                 for id in ids {
-                    if s.queue.len() >= QUEUED_MESSAGES_MAX {
+                    if s.queue.len() >= QUEUED_RESPONSES_MAX {
                         self.metrics.dropped += 1;
                     } else if free_slots > 0 {
                         free_slots -= 1;
@@ -89,14 +92,17 @@ impl Transfer {
             Message::Pull { tree, cursor } => {
                 if pulls_served < PULLS_SERVED_MAX || s.pull_served.is_some() {
                     s.pull_served = Some((tree, cursor));
-                } else if s.queue.len() < QUEUED_MESSAGES_MAX {
+                } else if s.queue.len() < QUEUED_RESPONSES_MAX {
                     s.queue.push_back(QueuedItem::Control(Message::Busy { tree: Some(tree), id: None }));
                     self.metrics.busy_sent += 1;
                 }
                 self.ready.insert(stream);
             }
             Message::Record { hop, record } => {
-                if let Some(id) = s.take_request(roster.hasher().rumor(&record), &record) {
+                let id = roster.hasher().rumor(&record);
+                let skipped = s.requested.take_skipped(id);
+                if let Some(id) = s.requested.take_answered(id, &record) {
+                    self.record_lost_requests(now.mono, &skipped);
                     self.metrics.records_received += 1;
                     let want = self.wants.remove(&id);
                     let repair = want.as_ref().is_some_and(|want| want.repair);
@@ -120,7 +126,7 @@ impl Transfer {
                 self.pulls.remove(&tree);
                 self.actions.push_back(TransferAction::PullFailed { tree, busy: true });
             }
-            Message::Busy { id: Some(id), .. } if s.requested.remove(&id) => {
+            Message::Busy { id: Some(id), .. } if s.requested.remove(id) => {
                 self.record_failed_fetch(now.mono, id, 1);
                 self.start_due_fetches(now.mono, roster);
             }
@@ -174,8 +180,8 @@ impl Transfer {
                 .insert(("incoming gossip streams with messages", INCOMING_MESSAGE_STREAMS_MAX));
             return Err(TooLong);
         }
-        if s.parts.is_empty() && !last && s.requested.len() == 1 {
-            s.arriving_record = s.requested.first().copied();
+        if s.parts.is_empty() && !last && s.requested.ids().len() == 1 {
+            s.arriving_record = s.requested.ids().first().copied();
             self.actions.extend(s.arriving_record.map(|id| TransferAction::Began { id }));
         }
         s.parts.extend_from_slice(bytes);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::stream::{OutgoingMessage, QueuedItem, Stream, UpstreamState};
 use super::wants::{BUSY_RETRY_DELAY, RETRY_DELAY};
-use super::{BACKLOG_TTL, QUEUED_MESSAGES_MAX, StreamSource, Transfer, TransferAction};
+use super::{BACKLOG_TTL, QUEUED_RESPONSES_MAX, StreamSource, Transfer, TransferAction};
 use crate::bucket::Bucket;
 use crate::budget::{Budget, Class};
 use crate::output::StreamId;
@@ -183,6 +183,7 @@ impl Transfer {
     ) -> Option<TransferAction> {
         match next {
             NextStep::Frame(message) => {
+                s.was_batch_ack = matches!(message, Message::BatchAck { .. });
                 s.in_flight = true;
                 s.active_at = now.mono;
                 Some(TransferAction::SendFrame { stream, message })
@@ -209,6 +210,11 @@ impl Transfer {
         budget: &mut Budget,
         source: &mut dyn StreamSource,
     ) -> NextStep {
+        if std::mem::take(&mut s.was_batch_ack)
+            && let frame @ NextStep::Frame(_) = self.next_record_or_page(now, s, budget, source)
+        {
+            return frame;
+        }
         if let Some(at) = s.queue.iter().position(|o| matches!(o, QueuedItem::Control(_)))
             && let Some(QueuedItem::Control(message)) = s.queue.remove(at)
         {
@@ -310,7 +316,7 @@ impl Transfer {
                 };
                 // Send all entries with this ID, because the requester cannot specify which one it lacks.
                 for record in source.id_collisions(id, &record) {
-                    if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUED_MESSAGES_MAX) {
+                    if let Some(to) = s.peer.filter(|_| s.queue.len() < QUEUED_RESPONSES_MAX) {
                         s.queue.push_front(QueuedItem::Push { to, message: Message::Record { hop, record } });
                     }
                 }

@@ -1,14 +1,13 @@
 //! The state of one stream.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use super::wants::ids_of_bucket;
+use super::requests::Requests;
 use crate::budget::Class;
 use crate::member::MemberId;
 use crate::output::StreamId;
-use crate::record::{Record, RumorId, Tree};
+use crate::record::{RumorId, Tree};
 use crate::time::Mono;
 use crate::wire::Message;
 
@@ -81,14 +80,14 @@ pub(super) struct Stream {
     /// Whether the last frame belonged to a bulk transfer. Bulk frames alternate with large records and pages
     /// of state, so that neither starves.
     pub(super) was_bulk: bool,
+    /// Whether the last frame acknowledged a batch. Under load another acknowledgement is always queued, so
+    /// they alternate with large records too.
+    pub(super) was_batch_ack: bool,
     /// The parts received so far of an incomplete message.
     pub(super) parts: Vec<u8>,
     /// The record that `parts` belongs to. Known only if exactly one record was requested when the first part
     /// arrived.
     pub(super) arriving_record: Option<RumorId>,
-    /// The rumor ID and key of the last entry received. If other keys' entries have the same ID, the peer
-    /// sends them next, and they are accepted without a request.
-    last_entry: Option<(RumorId, Arc<[u8]>)>,
     /// The value of the frame counter that all streams share, when this stream last sent a part. The stream
     /// with the smallest value has waited longest.
     pub(super) last_sent_frame: u64,
@@ -96,27 +95,11 @@ pub(super) struct Stream {
     /// key hash at which the next page starts.
     pub(super) pull_served: Option<(Tree, u64)>,
     /// The records that this member has requested on this stream.
-    pub(super) requested: BTreeSet<RumorId>,
+    pub(super) requested: Requests,
     pub(super) active_at: Mono,
 }
 
 impl Stream {
-    /// Removes and returns the request that this record answers. The request may be for an older version,
-    /// because peers send the newest that they have.
-    pub(super) fn take_request(&mut self, id: RumorId, record: &Record) -> Option<RumorId> {
-        let entry_key = match record {
-            Record::Entry(entry) => Some((id, entry.key.clone())),
-            Record::Member(_) => None,
-        };
-        let is_collision =
-            self.last_entry.as_ref().zip(entry_key.as_ref()).is_some_and(|(a, b)| a.0 == b.0 && a.1 != b.1);
-        let older = || self.requested.range(ids_of_bucket(id.bucket)).next().copied();
-        let requested = self.requested.get(&id).copied().or_else(older).or(is_collision.then_some(id))?;
-        self.requested.remove(&requested);
-        self.last_entry = entry_key;
-        Some(requested)
-    }
-
     pub(super) fn new(now: Mono, address: SocketAddr, opened_here: bool) -> Stream {
         Stream {
             address,
@@ -129,12 +112,12 @@ impl Stream {
             sending: None,
             bulk: None,
             was_bulk: false,
+            was_batch_ack: false,
             parts: Vec::new(),
             arriving_record: None,
-            last_entry: None,
             last_sent_frame: 0,
             pull_served: None,
-            requested: BTreeSet::new(),
+            requested: Requests::default(),
             active_at: now,
         }
     }

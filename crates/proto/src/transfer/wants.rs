@@ -19,9 +19,9 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The delay before a record is requested again from a busy peer, if no other peer has announced the record.
 pub(super) const BUSY_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The penalty points (strikes) that a record's fetch gets when its stream breaks. The fetch is abandoned at
-/// [`STRIKES_MAX`].
-pub(super) const STRIKES_PER_BROKEN_STREAM: u32 = 100;
+/// The penalty points (strikes) that a record's fetch gets when its stream breaks or its request is lost.
+/// The fetch is abandoned at [`STRIKES_MAX`].
+const STRIKES_PER_BROKEN_STREAM: u32 = 100;
 
 /// The penalty points (strikes) per second of rejected requests, if a newer version has probably replaced the
 /// record. At this rate the fetch is abandoned after 30 s.
@@ -65,7 +65,7 @@ impl Want {
 }
 
 /// All rumor IDs in a bucket. The range covers every version of the bucket's keys.
-pub(super) fn ids_of_bucket(bucket: u16) -> RangeInclusive<RumorId> {
+fn ids_of_bucket(bucket: u16) -> RangeInclusive<RumorId> {
     RumorId { bucket, tag: 0 }..=RumorId { bucket, tag: u32::MAX }
 }
 
@@ -112,7 +112,7 @@ impl Transfer {
         remove_and_shrink(&mut self.waiting, &id);
         if let Some(want) = self.wants.remove(&id) {
             if let Some(s) = want.stream.and_then(|s| self.streams.get_mut(&s)) {
-                s.requested.remove(&id);
+                s.requested.remove(id);
             }
             self.start_due_fetches(now.mono, roster);
         }
@@ -205,7 +205,7 @@ impl Transfer {
         let want = Message::Want { repair: want.repair, large: true, ids: vec![id] };
         self.queue(now, stream, QueuedItem::Control(want));
         if let Some(s) = self.streams.get_mut(&stream) {
-            s.requested.insert(id);
+            s.requested.add(now, id);
         }
         true
     }
@@ -229,6 +229,11 @@ impl Transfer {
         if want.strikes >= STRIKES_MAX {
             self.abandon(id);
         }
+    }
+
+    /// Schedules retries for requests that will get no response.
+    pub(super) fn record_lost_requests(&mut self, now: Mono, ids: &[RumorId]) {
+        ids.iter().for_each(|&id| self.record_failed_fetch(now, id, STRIKES_PER_BROKEN_STREAM));
     }
 
     fn abandon(&mut self, id: RumorId) {

@@ -1,6 +1,8 @@
 //! Tests large records (`R6`) and streams.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
+mod lost_requests;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -449,7 +451,7 @@ fn source_that_is_silent_for_15_s_is_replaced() {
     assert_eq!(frames(a.polled(10)), [want(id)]);
     a.transfer.handle_writable(at(20), silent.0);
     assert!(a.polled(20).is_empty());
-    assert_eq!(a.transfer.deadline(), at(15_020).mono);
+    assert_eq!(a.transfer.deadline(), at(15_010).mono);
     a.timeout(15_020);
     assert_eq!(a.polled(15_020), [TransferAction::Close { stream: silent.0 }]);
     a.timeout(15_270);
@@ -746,7 +748,7 @@ fn streams_queues_and_wants_are_bounded() {
     assert_eq!(a.polled(0).len(), 300 - INCOMING_STREAMS_MAX);
     let ids: Vec<RumorId> = (0..10_000).map(|n| RumorId { bucket: 2, tag: n }).collect();
     a.message(0, StreamId(1), 2, Message::Want { repair: false, large: true, ids: ids.clone() });
-    assert!(a.transfer.streams.get(&StreamId(1)).unwrap().queue.len() <= QUEUED_MESSAGES_MAX);
+    assert!(a.transfer.streams.get(&StreamId(1)).unwrap().queue.len() <= QUEUED_RESPONSES_MAX);
     ids.iter().for_each(|&id| a.announced(0, 2, id));
     assert_eq!(a.transfer.wants.len(), Config::lan().limits.wants_max);
     // With 64 busy streams, opening another fails. Once they are idle, one is evicted instead.

@@ -1,0 +1,77 @@
+//! Tests requests for large records on streams that also carry batches.
+
+use super::*;
+
+const BATCH_ACK: Message = Message::BatchAck { refused: false };
+
+/// A member that has requested these entries from member 2, in this order. Member 3 has them too.
+fn requesting(entries: &[Arc<Entry>]) -> (TestMember, StreamId) {
+    let mut a = TestMember::new(1, 3);
+    for entry in entries {
+        let id = a.roster.hasher().entry_rumor(entry);
+        a.announced(0, 2, id);
+        a.announced(0, 3, id);
+    }
+    let (stream, _) = opened(&a.polled(0))[0];
+    a.transfer.handle_opened(at(0), stream);
+    assert_eq!(sent_by(&mut a, 0, 1).len(), entries.len());
+    (a, stream)
+}
+
+/// The first second in which the member turns to member 3, while member 2 sends this message every second.
+fn second_of_retry(a: &mut TestMember, stream: StreamId, message: &Message) -> Option<u64> {
+    (1..100).find(|second| {
+        a.message(second * 1_000, stream, 2, message.clone());
+        a.timeout(second * 1_000);
+        opened(&a.polled(second * 1_000)).iter().any(|(_, to)| *to == address(3))
+    })
+}
+
+#[test]
+fn request_is_served_behind_a_full_window_of_batch_acknowledgements() {
+    let (mut b, stream, e) = (TestMember::new(2, 3), StreamId(1), entry(1, 20));
+    let id = b.put(&e);
+    b.transfer.handle_accepted(at(0), stream, address(1));
+    (0..48).for_each(|_| b.transfer.reply(at(0), stream, BATCH_ACK, &b.roster));
+    b.message(0, stream, 1, want(id));
+    let (_, _, last) = sent_by(&mut b, 0, 1_000).pop().unwrap();
+    assert_eq!(last, Message::Record { hop: 3, record: Record::Entry(e) });
+}
+
+#[test]
+fn request_is_served_while_a_batch_arrives_for_each_frame_sent() {
+    let (mut b, stream) = (TestMember::new(2, 3), StreamId(1));
+    let id = b.put(&entry(1, 20_000));
+    b.transfer.handle_accepted(at(0), stream, address(1));
+    b.message(0, stream, 1, want(id));
+    let mut acknowledged = 0;
+    for ms in (0..1_000).step_by(10) {
+        b.transfer.reply(at(ms), stream, BATCH_ACK, &b.roster);
+        acknowledged += usize::from(frames(b.polled(ms)) == [BATCH_ACK]);
+        b.transfer.handle_writable(at(ms), stream);
+    }
+    assert_eq!((b.transfer.metrics.records_sent, acknowledged), (1, 97), "the record has three parts");
+}
+
+#[test]
+fn unanswered_request_times_out_while_batches_keep_its_stream_active() {
+    let (mut a, stream) = requesting(&[entry(1, 20_000)]);
+    assert_eq!(second_of_retry(&mut a, stream, &BATCH_ACK), Some(16));
+}
+
+#[test]
+fn request_does_not_time_out_while_parts_arrive() {
+    let (mut a, stream) = requesting(&[entry(1, 20_000)]);
+    let part = Message::Part { last: false, bytes: [0; 100].into() };
+    assert_eq!(second_of_retry(&mut a, stream, &part), None);
+}
+
+#[test]
+fn request_is_retried_as_soon_as_a_later_one_is_answered() {
+    let entries = [entry(1, 2_000), entry(2, 2_000)];
+    for (answered, retry) in [(1, 1), (0, 16)] {
+        let (mut a, stream) = requesting(&entries);
+        a.message(0, stream, 2, Message::Record { hop: 3, record: Record::Entry(entries[answered].clone()) });
+        assert_eq!(second_of_retry(&mut a, stream, &BATCH_ACK), Some(retry));
+    }
+}
