@@ -360,7 +360,7 @@ impl Gossip {
             return None;
         }
         // In a cold start, the receiver becomes synced from an equal root in a heartbeat.
-        let would_mislead = !self.join.is_ready() && self.starting_peers.is_too_early(to, settled);
+        let would_mislead = !self.join.is_ready() && self.arriving_peers.is_too_early(to, settled);
         Some(Roots {
             members: self.roster.root(),
             entries: self.store.settled_root(now, settled).filter(|_| !would_mislead).unwrap_or(0),
@@ -377,7 +377,7 @@ impl Gossip {
         let watched = self.detector.handle_beat(now, from, beat, &self.roster);
         let settled = beat.clock.second().minus(u32::from(beat.settle_secs));
         let would_mislead = !sender.is_ready
-            && (self.is_snapshot_unreliable(now, settled) || self.starting_peers.is_too_early(from, settled));
+            && (self.is_snapshot_unreliable(now, settled) || self.arriving_peers.is_too_early(from, settled));
         let mine = (!self.join.is_joining() && !self.leave.has_begun()).then(|| LocalRoots {
             members: self.roster.root(),
             live_count: self.roster.live_count(),
@@ -409,6 +409,10 @@ impl Gossip {
             self.record_equal_roots(now, from);
         }
         self.sync.handle_beat(now, from, members, entries);
+        // A returning peer would conclude that it has the writes that it missed.
+        if entries == Compared::Equal && self.arriving_peers.is_too_early(from, settled) {
+            entries = Compared::Not;
+        }
         let flags = AckFlags { to_beat: true, watched, members, entries };
         self.post(from, Message::Ack { seq: beat.seq, flags, origin: None }, Class::Detector);
         self.send_awaited_members(now, from);
@@ -483,7 +487,7 @@ impl Gossip {
         let clock = self.advertised_clock(now);
         let settle_secs = self.settle_secs(now, clock);
         let settled = clock.second().minus(u32::from(settle_secs));
-        self.starting_peers.expire(settled);
+        self.arriving_peers.expire(settled);
         let roots = self.heartbeat_roots(now, to, settled);
         if let Some(roots) = roots {
             self.beats.record(now.mono, (to, seq), settled, roots);

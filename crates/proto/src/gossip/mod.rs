@@ -7,6 +7,7 @@
 mod acks;
 mod actions;
 mod address;
+mod arriving_peers;
 mod beats;
 mod blocked;
 mod bulk;
@@ -37,7 +38,6 @@ mod records;
 mod retention;
 mod snapshot;
 mod staleness;
-mod starting_peers;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -90,6 +90,7 @@ use crate::updates::Updates;
 pub use crate::updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten};
 use crate::wire;
 
+use arriving_peers::ArrivingPeers;
 use beats::PendingBeats;
 pub use health::HealthSignals;
 use leave::Leave;
@@ -98,7 +99,6 @@ pub use locks::BootstrapProblem;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;
-use starting_peers::StartingPeers;
 pub use voters::{QuorumRisk, Voter};
 
 /// Name, address and tags of a new member.
@@ -190,7 +190,7 @@ pub struct Gossip {
     is_watched: bool,
     notice_limiter: NoticeLimiter,
     beats: PendingBeats,
-    starting_peers: StartingPeers,
+    arriving_peers: ArrivingPeers,
     blocked: BlockedLoops,
     health: Health,
     leave: Leave,
@@ -279,7 +279,7 @@ impl Gossip {
             is_watched: true,
             notice_limiter: NoticeLimiter::new(),
             beats: PendingBeats::default(),
-            starting_peers: StartingPeers::default(),
+            arriving_peers: ArrivingPeers::default(),
             blocked: BlockedLoops::new(),
             health: Health::new(&config),
             leave: Leave::No,

@@ -56,6 +56,29 @@ fn returned_member_with_a_slow_clock_has_the_missed_writes_before_it_takes_locks
 }
 
 #[test]
+fn returned_member_waits_for_the_missed_write_although_no_other_write_shows_the_faster_clock() {
+    // Only one of the two sends heartbeats.
+    for (fast, slow) in [(0, 1), (1, 0)] {
+        let mut world = World::joined(2);
+        world.hosts[fast].ahead_ms = 8_000;
+        world.cut = [(0, 1)].into();
+        world.run(secs(30));
+        assert_eq!(world.liveness(0, "b"), Some(Liveness::Dead));
+        world.cut.clear();
+        write_without_gossip(&mut world, fast, "missed");
+        let is_waiting =
+            |world: &World| world.hosts[slow].gossip.health.heal.may_lack_lock_writes(world.mono);
+        let mut has_waited = false;
+        for _ in 0..200 {
+            world.run(secs(1) / 10);
+            has_waited |= is_waiting(&world);
+            assert!(!has_waited || is_waiting(&world) || has(&world, slow, "missed"), "host {slow}");
+        }
+        assert!(has_waited && !is_waiting(&world));
+    }
+}
+
+#[test]
 fn member_repairs_missed_writes_once_its_fast_clock_is_corrected() {
     let mut world = World::new();
     let (right, ahead) = (world.add("right", 0), world.add("ahead", HOUR_MS));

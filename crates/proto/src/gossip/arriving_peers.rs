@@ -1,5 +1,6 @@
-//! Tracks which writes a starting peer must have before it is synced (`J1`). The peer's own start time is not
-//! enough: if any clock is ahead of the peer's, writes from before that start have later timestamps.
+//! Tracks which writes a starting peer must have before it is synced (`J1`), and a returning peer before it
+//! takes locks. The peer's own time of arrival is not enough: if any clock is ahead of the peer's, writes from
+//! before that time have later timestamps.
 
 use std::collections::BTreeMap;
 
@@ -7,26 +8,35 @@ use crate::member::{Generation, MemberId};
 use crate::tables::remove_and_shrink;
 use crate::time::{CLOCK_AHEAD_MAX, Second, Wall};
 
-/// For each live peer that needs one, the oldest snapshot that includes all writes from before its start.
+/// For each live peer that needs one, the oldest snapshot that includes all writes from before it arrived.
 #[derive(Default)]
-pub(super) struct StartingPeers {
+pub(super) struct ArrivingPeers {
     complete_from: BTreeMap<MemberId, Second>,
     /// The latest second in `complete_from`.
     latest: Second,
 }
 
-impl StartingPeers {
+impl ArrivingPeers {
     /// Records a new peer. `last_change` is the second of this member's newest write.
-    pub(super) fn record(&mut self, id: MemberId, generation: Generation, last_change: Second) {
+    pub(super) fn record_start(&mut self, id: MemberId, generation: Generation, last_change: Second) {
         let started = Wall(generation.0).second();
         let second = last_change.min(started.plus(CLOCK_AHEAD_MAX.as_secs() as u32));
         if second > started {
-            self.complete_from.insert(id, second);
-            self.latest = self.latest.max(second);
+            self.insert(id, second);
         }
     }
 
-    /// Whether the snapshot of second `settled` may omit writes from before the start of the peer `id`.
+    /// Records a peer that was considered dead until `now`.
+    pub(super) fn record_return(&mut self, id: MemberId, now: Wall, last_change: Second) {
+        self.insert(id, last_change.min(now.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32)));
+    }
+
+    fn insert(&mut self, id: MemberId, second: Second) {
+        self.complete_from.insert(id, second);
+        self.latest = self.latest.max(second);
+    }
+
+    /// Whether the snapshot of second `settled` may omit writes from before the peer `id` arrived.
     pub(super) fn is_too_early(&self, id: MemberId, settled: Second) -> bool {
         self.complete_from.get(&id).is_some_and(|second| settled < *second)
     }
