@@ -233,7 +233,8 @@ impl Transfer {
     /// Responses wait for bandwidth too, because all members may send a request at the same time. A broken
     /// stream is not reported, because the peer retries.
     pub fn answer(&mut self, now: Now, to: MemberId, message: Message, roster: &Roster) {
-        let theirs = |s: &Stream| !s.opened_here && s.peer == Some(to) && s.queue.len() < QUEUED_MESSAGES_MAX;
+        let theirs =
+            |s: &Stream| !s.opened_here && s.peer == Some(to) && s.queue.len() < QUEUED_RESPONSES_MAX;
         let requested = self.streams.iter().filter(|(_, s)| theirs(s)).max_by_key(|(_, s)| s.active_at);
         match requested.map(|(stream, _)| *stream) {
             Some(stream) => self.queue(now.mono, stream, QueuedItem::Answer(message)),
@@ -403,12 +404,9 @@ impl Transfer {
     }
 
     fn stream_timeout_at(&self, id: StreamId, s: &Stream) -> Mono {
-        let is_pulling = self.pulls.values().any(|p| *p == id);
         let wait = if !s.open {
             OPEN_TIMEOUT
-        } else if !s.requested.is_empty() && !is_pulling {
-            return s.requested.deadline();
-        } else if s.in_flight || is_pulling {
+        } else if s.in_flight || self.pulls.values().any(|p| *p == id) {
             STALL_TIMEOUT
         } else if !s.is_idle() {
             return Mono::FAR;
@@ -422,8 +420,9 @@ impl Transfer {
 
     /// When [`Transfer::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
-        let streams =
-            self.streams.iter().map(|(id, s)| self.stream_timeout_at(*id, s)).min().unwrap_or(Mono::FAR);
+        let timeouts =
+            self.streams.iter().map(|(id, s)| self.stream_timeout_at(*id, s).min(s.requested.deadline()));
+        let streams = timeouts.min().unwrap_or(Mono::FAR);
         let wake = if self.blocked.is_empty() { Mono::FAR } else { self.wake_at };
         streams.min(self.next_fetch_at()).min(wake)
     }
@@ -435,6 +434,10 @@ impl Transfer {
             self.wake_at = Mono::FAR;
             self.ready.append(&mut self.blocked);
         }
+        // Without its requests, a silent stream is idle and is closed below. One that carries batches stays open.
+        let overdue: Vec<RumorId> =
+            self.streams.values_mut().flat_map(|s| s.requested.take_overdue(now.mono)).collect();
+        self.record_lost_requests(now.mono, &overdue);
         let streams = self.streams.iter();
         let due: Vec<StreamId> = streams
             .filter(|(id, s)| self.stream_timeout_at(**id, s) <= now.mono)

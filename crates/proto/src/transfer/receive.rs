@@ -126,7 +126,7 @@ impl Transfer {
                 self.pulls.remove(&tree);
                 self.actions.push_back(TransferAction::PullFailed { tree, busy: true });
             }
-            Message::Busy { id: Some(id), .. } if s.requested.remove(id) => {
+            Message::Busy { id: Some(id), .. } if s.requested.take_rejected(now.mono, id) => {
                 self.record_failed_fetch(now.mono, id, 1);
                 self.start_due_fetches(now.mono, roster);
             }

@@ -38,8 +38,16 @@ impl Requests {
         self.ids.push(id);
     }
 
-    /// Returns whether the record was requested.
-    pub fn remove(&mut self, id: RumorId) -> bool {
+    pub fn remove(&mut self, id: RumorId) {
+        self.ids.retain(|requested| *requested != id);
+    }
+
+    /// Removes a request that the peer has rejected. Returns whether there was one.
+    pub fn take_rejected(&mut self, now: Mono, id: RumorId) -> bool {
+        // Rejections of later requests would hide that the oldest is lost.
+        if self.ids.first() == Some(&id) {
+            self.progressed_at = now;
+        }
         self.ids.extract_if(.., |requested| *requested == id).count() > 0
     }
 
@@ -67,12 +75,17 @@ impl Requests {
     /// Removes and returns the requests that the peer has skipped, given that the record `id` has arrived.
     pub fn take_skipped(&mut self, id: RumorId) -> Vec<RumorId> {
         // The record can be the response to an earlier request for another version of its key.
-        let skipped = self.ids.iter().position(|requested| requested.bucket == id.bucket).unwrap_or(0);
+        let first = self.ids.iter().position(|requested| requested.bucket == id.bucket);
+        let skipped = first.filter(|at| self.ids.get(*at) == Some(&id)).unwrap_or(0);
         self.ids.drain(..skipped).collect()
     }
 
-    /// When the stream counts as broken, if any request is unanswered.
     pub fn deadline(&self) -> Mono {
-        self.progressed_at + RECORD_STALL_TIMEOUT
+        if self.is_empty() { Mono::FAR } else { self.progressed_at + RECORD_STALL_TIMEOUT }
+    }
+
+    /// Removes and returns all requests if they have timed out.
+    pub fn take_overdue(&mut self, now: Mono) -> Vec<RumorId> {
+        if self.deadline() <= now { std::mem::take(&mut self.ids) } else { Vec::new() }
     }
 }

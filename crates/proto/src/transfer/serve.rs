@@ -210,14 +210,8 @@ impl Transfer {
         budget: &mut Budget,
         source: &mut dyn StreamSource,
     ) -> NextStep {
-        if std::mem::take(&mut s.was_batch_ack)
-            && let frame @ NextStep::Frame(_) = self.next_record_or_page(now, s, budget, source)
-        {
-            return frame;
-        }
-        if let Some(at) = s.queue.iter().position(|o| matches!(o, QueuedItem::Control(_)))
-            && let Some(QueuedItem::Control(message)) = s.queue.remove(at)
-        {
+        let yields = std::mem::take(&mut s.was_batch_ack);
+        if !yields && let Some(message) = s.take_control_message() {
             return send_control_message(now.mono, budget, message);
         }
         let mut wait: Option<Duration> = None;
@@ -236,7 +230,10 @@ impl Transfer {
                 }
             }
         }
-        wait.map_or(NextStep::Nothing, NextStep::Wait)
+        match s.take_control_message() {
+            Some(message) => send_control_message(now.mono, budget, message),
+            None => wait.map_or(NextStep::Nothing, NextStep::Wait),
+        }
     }
 
     fn next_bulk(&mut self, now: Mono, s: &mut Stream, budget: &mut Budget) -> NextStep {
@@ -299,7 +296,8 @@ impl Transfer {
         s: &mut Stream,
         source: &mut dyn StreamSource,
     ) -> Option<Message> {
-        let (message, record, to, class) = match s.queue.pop_front()? {
+        let at = s.queue.iter().position(|o| !matches!(o, QueuedItem::Control(Message::BatchAck { .. })))?;
+        let (message, record, to, class) = match s.queue.remove(at)? {
             QueuedItem::Control(message) => return Some(message),
             QueuedItem::Push { to, message } => (message, None, Some(to), Class::Entries),
             QueuedItem::Answer(message) => (message, None, None, Class::Members),

@@ -81,7 +81,7 @@ pub(super) struct Stream {
     /// of state, so that neither starves.
     pub(super) was_bulk: bool,
     /// Whether the last frame acknowledged a batch. Under load another acknowledgement is always queued, so
-    /// they alternate with large records too.
+    /// they alternate with all other frames.
     pub(super) was_batch_ack: bool,
     /// The parts received so far of an incomplete message.
     pub(super) parts: Vec<u8>,
@@ -128,6 +128,12 @@ impl Stream {
         if self.open && self.is_idle() {
             self.active_at = now;
         }
+    }
+
+    /// Dequeues the oldest message that need not wait for bandwidth.
+    pub(super) fn take_control_message(&mut self) -> Option<Message> {
+        let at = self.queue.iter().position(|o| matches!(o, QueuedItem::Control(_)))?;
+        if let QueuedItem::Control(message) = self.queue.remove(at)? { Some(message) } else { None }
     }
 
     /// The number of records queued or being sent on this stream.

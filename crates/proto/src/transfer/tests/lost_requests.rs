@@ -34,29 +34,44 @@ fn request_is_served_behind_a_full_window_of_batch_acknowledgements() {
     b.transfer.handle_accepted(at(0), stream, address(1));
     (0..48).for_each(|_| b.transfer.reply(at(0), stream, BATCH_ACK, &b.roster));
     b.message(0, stream, 1, want(id));
-    let (_, _, last) = sent_by(&mut b, 0, 1_000).pop().unwrap();
-    assert_eq!(last, Message::Record { hop: 3, record: Record::Entry(e) });
+    let sent = sent_by(&mut b, 0, 1_000);
+    assert_eq!((sent.len(), &sent[1].2), (49, &Message::Record { hop: 3, record: Record::Entry(e) }));
 }
 
 #[test]
-fn request_is_served_while_a_batch_arrives_for_each_frame_sent() {
+fn records_pages_and_repairs_are_sent_while_a_batch_arrives_for_each_frame() {
     let (mut b, stream) = (TestMember::new(2, 3), StreamId(1));
     let id = b.put(&entry(1, 20_000));
+    b.source.pages = 5;
     b.transfer.handle_accepted(at(0), stream, address(1));
     b.message(0, stream, 1, want(id));
+    b.message(0, stream, 1, Message::Pull { tree: Tree::Entries, cursor: 0 });
+    b.transfer.send_bulk(at(0).mono, stream, vec![Message::Repair]);
     let mut acknowledged = 0;
     for ms in (0..1_000).step_by(10) {
         b.transfer.reply(at(ms), stream, BATCH_ACK, &b.roster);
         acknowledged += usize::from(frames(b.polled(ms)) == [BATCH_ACK]);
         b.transfer.handle_writable(at(ms), stream);
     }
-    assert_eq!((b.transfer.metrics.records_sent, acknowledged), (1, 97), "the record has three parts");
+    assert_eq!((b.transfer.metrics.records_sent, b.transfer.metrics.pages_sent), (1, 5));
+    assert_eq!(acknowledged, 91, "all frames but three parts, five pages and the repair");
 }
 
 #[test]
 fn unanswered_request_times_out_while_batches_keep_its_stream_active() {
     let (mut a, stream) = requesting(&[entry(1, 20_000)]);
     assert_eq!(second_of_retry(&mut a, stream, &BATCH_ACK), Some(16));
+    assert!(a.transfer.streams.contains_key(&stream));
+}
+
+#[test]
+fn only_a_rejection_of_the_oldest_request_restarts_the_timeout() {
+    let entries = [entry(1, 2_000), entry(2, 2_000)];
+    for (rejected, deadline_ms) in [(0, 25_000), (1, 15_000)] {
+        let (mut a, stream) = requesting(&entries);
+        a.message(10_000, stream, 2, busy(a.roster.hasher().entry_rumor(&entries[rejected])));
+        assert_eq!(a.transfer.streams[&stream].requested.deadline(), at(deadline_ms).mono);
+    }
 }
 
 #[test]
