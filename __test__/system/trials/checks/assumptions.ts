@@ -19,6 +19,8 @@ const ALL_VOTE_MAX = 3
 const FULL_REPAIR_MS = 60_000
 /** Of a sample of about a second: the time in long waits for a CPU, or in all waits. */
 const [SLOW_MS, SATURATED_MS] = [400, 800]
+/** A server that waits this long in each sample may not catch up with its requests. */
+const LAGGING_MS = 500
 const NEED_QUORUM = ['update', 'create', 'lock', 'lead', 'claim']
 
 export const NO_SEED = 'no seed was running'
@@ -134,6 +136,15 @@ export class Assumptions {
   /** Whether a process waited this long for a CPU, in all, within about a second of this span. */
   isBusy(span: Span, ms: number): boolean {
     return this.#schedule.delays.some((delay) => delay.queuedMs >= ms && overlap(delay, span))
+  }
+
+  /** The first time from `at` on when the machine lets a server that has timed out answer in time again. */
+  recoveredAt(at: number): number {
+    return this.#schedule.delays.reduce(
+      (until, { start, end, queuedMs }) =>
+        queuedMs >= LAGGING_MS && start <= until && until < end ? end : until,
+      at,
+    )
   }
 
   /** The members of the previous release that ran in this span. */

@@ -70,7 +70,9 @@ function isLossless(span: Span, isHandedOver: boolean, late: Hit[], assumptions:
  */
 export function checkRateLimits(history: History, assumptions: Assumptions, verdict: Verdict): void {
   const all = hitsOf(history, assumptions)
-  const late = all.filter(({ isLate }) => isLate)
+  const late = all
+    .filter(({ isLate }) => isLate)
+    .map((hit) => ({ ...hit, end: assumptions.recoveredAt(hit.end) }))
   for (const [key, hits] of groupBy(all, ({ key }) => key)) {
     const answered = hits.filter(({ result }) => result === 'ok')
     const local = new Map(answered.map((hit) => [hit, whyLocal(hit, late, assumptions)]))

@@ -39,7 +39,7 @@ function timesSkipped(
     const isLoaded =
       assumptions.isBusy(change, TIMEOUT_MS / 2) || assumptions.during(change, ['flood']).length > 0
     if (ends.length === 0 && !isLoaded && contacts.mayMissAnswers(writer, change)) return []
-    return [{ start: change.start, end: Math.max(change.end + SKIP_MS, ...ends) }]
+    return [{ start: change.start, end: Math.max(assumptions.recoveredAt(change.end + SKIP_MS), ...ends) }]
   })
 }
 

@@ -16,6 +16,14 @@ const sessions = (at: number, items: string[], by = 'b', quiet?: boolean) =>
   call('sessions', by, at, { items, quiet })
 const partition = [fault('partition', [1], 0, 20_000)]
 const busy = [{ start: 0, end: 1_000, ms: 0, queuedMs: 400, isPause: false }]
+const saturated = (from: number, seconds: number) =>
+  Array.from({ length: seconds }, (_, n) => from + 1_000 * n).map((start) => ({
+    start,
+    end: start + 1_000,
+    ms: 0,
+    queuedMs: 700,
+    isPause: false,
+  }))
 const replaced = (at: number, ...calls: Call[]): Sketch => ({
   calls,
   runs: [run('a'), killed('b', at - 1), run('c'), run('b2', { start: at, readyAt: at + 1 })],
@@ -40,6 +48,7 @@ test('histories that keep the guarantee of sessions pass', (t) => {
     },
     'the server is skipped after a timeout': { calls: skipping('b'), faults: partition },
     'a busy machine delayed the answer': { calls: [login({ end: 500 }), sessions(600, [])], delays: busy },
+    'the machine stays busy after a timeout': { calls: skipping('b'), delays: saturated(0, 6) },
     'a server starts during replication': replaced(100, login(), sessions(200, [], 'b2')),
     'an older member forgets a login': {
       calls: [login(), sessions(12_000, [])],
@@ -57,6 +66,10 @@ test('each violation of sessions is noticed', (t) => {
     [/v20 has the session v0 9 ms after the logout/, [login(), logout(), sessions(20, ['v0'])]],
     [/lacks the session next/, { calls: skipping('c'), faults: partition }],
     [/v600 lacks/, { calls: [login({ end: 500 }), sessions(600, [], 'c')], faults: partition }],
+    [
+      /lacks the session next/,
+      { calls: skipping('b'), delays: [...saturated(0, 3), ...saturated(4_000, 2)] },
+    ],
     [/v600 lacks/, [login({ end: 500 }), sessions(600, [])]],
     [/v5 lacks/, { calls: [login({ sees: ['a', 'c'] }), sessions(5, [], 'c')], faults: partition }],
     [/v12000 has/, { calls: [login(), logout(), sessions(20, []), sessions(12_000, ['v0'])], faults: flood }],
@@ -72,6 +85,7 @@ test('each violation of sessions is noticed', (t) => {
 
 const hit = (by: string, at: number, n: number, more?: Partial<Call>) =>
   call('hit', by, 10_000 + at, { n, from: 'c', ...more })
+const stillSkipped = [hit('a', 0, 1, { end: 10_300 }), hit('a', 7_000, 2), hit('b', 7_010, 1)]
 /** A partition that is over long before its episode. */
 const longEpisode = [fault('partition', [1], 9_000, 20_000), fault('disk', [0], 6_000, 60_000)]
 const rolling = (fate: 'left' | 'killed', ...calls: Call[]): Sketch => ({
@@ -92,6 +106,7 @@ test('histories that keep the guarantee of rate limits pass', (t) => {
       faults: [fault('pause', [2], 0, 20_000)],
     },
     'the owner was slow': { calls: [hit('a', 0, 1, { end: 10_300 }), hit('b', 400, 1)], faults: flood },
+    'the machine stays busy after a timeout': { calls: stillSkipped, delays: saturated(10_000, 8) },
     'the owner counted at another member': {
       calls: [hit('a', 0, 1), hit('c', 10, 1, { from: 'b' }), hit('a', 20, 1)],
       faults: partition,
@@ -121,6 +136,7 @@ test('each violation of rate limits is noticed', (t) => {
         faults: flood,
       },
     ],
+    [/counted 1 hits/, { calls: stillSkipped, delays: saturated(10_000, 2) }],
     [/counted 3 hits/, [hit('a', 0, 1), hit('b', 10, 3)]],
     [/were both hit 1/, [hit('a', 0, 1, { end: 10_020 }), hit('b', 10, 1)]],
     [/counted 1 hits/, rolling('left', hit('a', 0, 1), hit('b', 5_000, 1, { from: 'b' }))],
