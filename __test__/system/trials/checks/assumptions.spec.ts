@@ -37,6 +37,23 @@ test('a DNS outage excuses only the members that start during it', (t) => {
   t.regex(restart('crash', [0, 1], { seedsBy: 'dns' }, outage).secondGroup, /most seeds restarted/)
 })
 
+test('a flood may delay repair only if the machine is saturated for most of it', (t) => {
+  const allowed = (service: 'writes' | 'lock', waitsMs: number[]) => {
+    const delays = waitsMs.map((queuedMs, n) => ({
+      start: 1_000 * n,
+      end: 1_000 * (n + 1),
+      ms: 0,
+      queuedMs,
+      isPause: false,
+    }))
+    const history = historyOf({ faults: [fault('flood', [0], 0, 3_000)], delays })
+    return new Assumptions(history).outagesAllowed(service, 1).length
+  }
+  t.is(allowed('writes', [900, 900, 0]), 1)
+  t.is(allowed('writes', [900, 700, 700]), 0)
+  t.is(allowed('lock', [900, 900, 900]), 0)
+})
+
 test('neither a DNS outage nor a key rotation excuses a failed request', (t) => {
   const calls = [call('request', 'a', 20_000, { result: 'ERR_HEARSAY_TIMEOUT' })]
   for (const kind of ['dns', 'rotation'] as const)

@@ -214,14 +214,22 @@ export class Assumptions {
     )
   }
 
+  /** Whether a process hardly got a CPU for most of this span. */
+  #isSaturated(span: Span): boolean {
+    const samples = this.#schedule.delays.filter((delay) => overlap(delay, span))
+    return 2 * samples.filter(({ queuedMs }) => queuedMs >= SATURATED_MS).length > samples.length
+  }
+
   #stops(fault: Injected, episode: Injected[], service: Service, slot: number): boolean {
     const isTarget = fault.slots.includes(slot)
     const isAlone = !episode.some(
       (other) => other !== fault && !isAmong([...HARMLESS, 'disk', 'quota', 'flood'], other.kind),
     )
     switch (fault.kind) {
-      case 'quota':
       case 'flood':
+        // "Replication can carry the write rate."
+        return isAmong(['writes', 'deletes'], service) && this.#isSaturated(fault)
+      case 'quota':
       case 'dns':
       case 'rotation':
       case 'backup':
