@@ -386,6 +386,7 @@ impl Gossip {
         let (members, mut entries) = sync::compare(beat.roots.as_ref(), mine.as_ref());
         if entries != Compared::Not {
             self.join.record_comparable();
+            self.store.keep_history_for(now, settled);
             // Update the replication lag only if the entries were actually compared. A member with a slow
             // clock cannot compare them at the heartbeat's time, and recording that would hide its lag.
             self.update_replication_lag(now, from, entries);

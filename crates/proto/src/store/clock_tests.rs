@@ -205,3 +205,16 @@ fn only_the_latest_expired_value_of_a_key_is_retained() {
     assert_eq!(s.early.bytes, 0);
     s.audit().unwrap();
 }
+
+#[test]
+fn history_grows_by_at_most_ten_seconds_and_only_while_a_peer_needs_it() {
+    let history = |store: &mut Store, now: Now| {
+        (1..).take_while(|secs| store.view(now, now.wall.second().minus(*secs)).is_some()).count()
+    };
+    for (age, secs) in [(4, 14), (13, 23), (60, 24)] {
+        let (mut store, start) = (store(), at(0, 0));
+        store.keep_history_for(start, start.wall.second().minus(age));
+        store.keep_history_for(start, start.wall.second().minus(3));
+        assert_eq!([30_000, 80_000].map(|ms| history(&mut store, at(ms, 0))), [secs, 14]);
+    }
+}

@@ -36,6 +36,12 @@ impl Store {
         Some(self.hasher.key().root(settled.0, total))
     }
 
+    /// Records that a peer compares the second `settled`. If its clock is behind, the store keeps a longer
+    /// history, because that second would otherwise be forgotten soon after a session has begun.
+    pub fn keep_history_for(&mut self, now: Now, settled: Second) {
+        self.timeline.extend_for(now.wall.second(), settled);
+    }
+
     /// A second from which on all snapshots include every write in the store. It is in the future after a write
     /// under a fast clock.
     pub fn last_change(&self) -> Second {

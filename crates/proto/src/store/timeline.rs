@@ -22,6 +22,9 @@ use crate::time::{CLOCK_AHEAD_MAX, Second};
 /// configurable settle time plus [`crate::time::CLOCK_AHEAD_MAX`].
 pub(super) const ROOT_HISTORY_SECS: u32 = 75;
 
+/// How long a second can still be reconstructed after a peer has compared its Merkle root.
+const SESSION_SECS: u32 = 10;
+
 /// The phases of an entry's lifecycle, in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Phase {
@@ -78,6 +81,9 @@ pub(super) struct Timeline {
     log_max: usize,
     /// Seconds for which the log keeps changes.
     log_secs: u32,
+    /// Further seconds for which the log keeps changes, for a peer with a slow clock, and when they were
+    /// last needed.
+    extension: (u32, Second),
     /// The log and `deltas` cover only the seconds after this one.
     horizon: u32,
     /// The latest second for which the log is incomplete, because a change was dropped before it expired.
@@ -88,8 +94,22 @@ pub(super) struct Timeline {
 
 impl Timeline {
     pub fn new(log_max: usize, settle_secs: u8) -> Timeline {
-        let log_secs = (u32::from(settle_secs) + 11).clamp(14, ROOT_HISTORY_SECS - 1);
+        let log_secs = (u32::from(settle_secs) + 1 + SESSION_SECS).clamp(14, ROOT_HISTORY_SECS - 1);
         Timeline { log_max, log_secs, ..Timeline::default() }
+    }
+
+    /// Keeps enough history for sessions with a peer that currently compares the second `settled`.
+    pub fn extend_for(&mut self, now: Second, settled: Second) {
+        let needed = now.plus(SESSION_SECS).0.saturating_sub(settled.0).min(ROOT_HISTORY_SECS - 1);
+        let secs = needed.saturating_sub(self.log_secs).min(CLOCK_AHEAD_MAX.as_secs() as u32);
+        if secs >= self.extension_secs(now) {
+            self.extension = (secs, now);
+        }
+    }
+
+    fn extension_secs(&self, now: Second) -> u32 {
+        let (secs, needed_at) = self.extension;
+        if now.0.abs_diff(needed_at.0) <= ROOT_HISTORY_SECS { secs } else { 0 }
     }
 
     /// Forgets sums and changes that are too old.
@@ -97,7 +117,7 @@ impl Timeline {
         // If the wall clock was ahead and has been set back, resume logging from the corrected time.
         let newest = now.plus(CLOCK_AHEAD_MAX.as_secs() as u32).0;
         self.last_incomplete_second = self.last_incomplete_second.min(newest);
-        let horizon = self.horizon.min(newest).max(now.minus(self.log_secs).0);
+        let horizon = self.horizon.min(newest).max(now.minus(self.log_secs + self.extension_secs(now)).0);
         match std::mem::replace(&mut self.horizon, horizon).cmp(&horizon) {
             Ordering::Less => {
                 self.deltas.retain(|second, _| *second > horizon);

@@ -37,6 +37,25 @@ fn missed_writes_are_repaired_while_keys_expire_whichever_clock_is_ahead() {
 }
 
 #[test]
+fn long_repair_needs_no_more_sessions_if_the_peers_clock_is_ahead() {
+    let sessions = [0, 9_900].map(|skew_ms| {
+        let mut world = World::new();
+        for (name, ahead_ms) in [("a", skew_ms), ("b", 0)] {
+            let config = Config { bytes_per_second_max: 10_000, ..network::config() };
+            world.add_with(config, name, Tags::default(), ahead_ms);
+        }
+        world.join(1, 0);
+        expire_a_key_each_second(&mut world);
+        world.run(secs(20));
+        (0..2_000).for_each(|n| write_without_gossip(&mut world, 0, &format!("key/{n}")));
+        world.run(secs(45));
+        assert!((0..2_000).all(|n| has(&world, 1, &format!("key/{n}"))));
+        world.hosts.iter().map(|host| host.gossip.sync.metrics().sessions).sum::<u64>()
+    });
+    assert!(sessions[1] <= sessions[0], "{sessions:?}");
+}
+
+#[test]
 fn returned_member_with_a_slow_clock_has_the_missed_writes_before_it_takes_locks() {
     let mut world = World::joined(2);
     expire_a_key_each_second(&mut world);
