@@ -27,6 +27,7 @@ use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, Page};
 
+use requests::RECORD_STALL_TIMEOUT;
 use serve::{LargeRecordLimiter, PAGE_BYTES, pull_rate};
 use stream::{OutgoingMessage, QueuedItem, Stream, UpstreamState, is_application_message};
 
@@ -418,6 +419,25 @@ impl Transfer {
         s.active_at + wait
     }
 
+    /// Fails the requests for records that have timed out. Their stream stays open only if it still delivers
+    /// other frames, or has the longer timeout of a state download.
+    fn fail_overdue_requests(&mut self, now: Now, roster: &Roster) {
+        let overdue = self.streams.iter().filter(|(_, s)| s.requested.deadline() <= now.mono);
+        let overdue: Vec<StreamId> = overdue.map(|(stream, _)| *stream).collect();
+        for stream in overdue {
+            let Some(s) = self.streams.get_mut(&stream) else { continue };
+            if s.received_at + RECORD_STALL_TIMEOUT <= now.mono && !self.pulls.values().any(|p| *p == stream)
+            {
+                self.close(now, stream, roster);
+                continue;
+            }
+            let lost = std::mem::take(&mut s.requested);
+            s.arriving_record = None;
+            self.forward(stream, &[], Some(UpstreamState::Broken));
+            self.record_lost_requests(now.mono, lost.ids());
+        }
+    }
+
     /// When [`Transfer::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
         let timeouts =
@@ -434,10 +454,7 @@ impl Transfer {
             self.wake_at = Mono::FAR;
             self.ready.append(&mut self.blocked);
         }
-        // Without its requests, a silent stream is idle and is closed below. One that carries batches stays open.
-        let overdue: Vec<RumorId> =
-            self.streams.values_mut().flat_map(|s| s.requested.take_overdue(now.mono)).collect();
-        self.record_lost_requests(now.mono, &overdue);
+        self.fail_overdue_requests(now, roster);
         let streams = self.streams.iter();
         let due: Vec<StreamId> = streams
             .filter(|(id, s)| self.stream_timeout_at(**id, s) <= now.mono)

@@ -69,7 +69,7 @@ impl Transfer {
             self.refuse(now, stream, roster);
             return Delivered::Nothing;
         }
-        s.active_at = now.mono;
+        (s.active_at, s.received_at) = (now.mono, now.mono);
         if matches!(message, Message::Record { .. } | Message::Part { .. }) {
             s.requested.record_progress(now.mono);
         }

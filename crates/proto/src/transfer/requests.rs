@@ -8,7 +8,7 @@ use crate::time::Mono;
 
 /// Requests fail if no part of a record arrives for this long. It is long enough for a sender with only its
 /// guaranteed bandwidth (`LARGE_RECORD_BANDWIDTH_SHARE`) to send one part to each of four receivers.
-const RECORD_STALL_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const RECORD_STALL_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The unanswered requests on a stream. They have their own timeout, because batches can keep the stream
 /// itself active indefinitely.
@@ -82,10 +82,5 @@ impl Requests {
 
     pub fn deadline(&self) -> Mono {
         if self.is_empty() { Mono::FAR } else { self.progressed_at + RECORD_STALL_TIMEOUT }
-    }
-
-    /// Removes and returns all requests if they have timed out.
-    pub fn take_overdue(&mut self, now: Mono) -> Vec<RumorId> {
-        if self.deadline() <= now { std::mem::take(&mut self.ids) } else { Vec::new() }
     }
 }

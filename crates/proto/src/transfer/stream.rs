@@ -97,6 +97,8 @@ pub(super) struct Stream {
     /// The records that this member has requested on this stream.
     pub(super) requested: Requests,
     pub(super) active_at: Mono,
+    /// When a frame last arrived. Unlike `active_at`, writes do not change it.
+    pub(super) received_at: Mono,
 }
 
 impl Stream {
@@ -119,6 +121,7 @@ impl Stream {
             pull_served: None,
             requested: Requests::default(),
             active_at: now,
+            received_at: now,
         }
     }
 

@@ -90,3 +90,27 @@ fn request_is_retried_as_soon_as_a_later_one_is_answered() {
         assert_eq!(second_of_retry(&mut a, stream, &BATCH_ACK), Some(retry));
     }
 }
+
+#[test]
+fn silent_stream_is_closed_although_this_member_writes_to_it() {
+    let (mut a, stream) = requesting(&[entry(1, 2_000)]);
+    a.announced(8_000, 2, RumorId { bucket: 1, tag: 1 });
+    assert_eq!(sent_by(&mut a, 8_000, 8_001).len(), 1);
+    a.timeout(15_000);
+    assert_eq!(a.polled(15_000), [TransferAction::Close { stream }]);
+}
+
+#[test]
+fn timeout_on_an_active_stream_aborts_forwarding() {
+    let (mut a, id, up, _) = partly_fetched(500_000);
+    a.transfer.handle_accepted(at(18_000), StreamId(1), address(3));
+    a.message(18_000, StreamId(1), 3, want(id));
+    a.message(18_000, up, 2, BATCH_ACK);
+    let mut is_aborted = false;
+    for ms in (18_000..19_100).step_by(10) {
+        a.timeout(ms);
+        is_aborted |= frames(a.polled(ms)).contains(&busy(id));
+        a.transfer.handle_writable(at(ms), StreamId(1));
+    }
+    assert!(is_aborted && a.transfer.streams.contains_key(&up));
+}
