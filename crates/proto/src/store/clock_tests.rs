@@ -211,7 +211,7 @@ fn history_grows_by_at_most_ten_seconds_and_only_while_a_peer_needs_it() {
     let history = |store: &mut Store, now: Now| {
         (1..).take_while(|secs| store.view(now, now.wall.second().minus(*secs)).is_some()).count()
     };
-    for (age, secs) in [(4, 14), (13, 23), (60, 24)] {
+    for (age, secs) in [(4, 14), (13, 23), (14, 24), (15, 14)] {
         let (mut store, start) = (store(), at(0, 0));
         store.keep_history_for(start, start.wall.second().minus(age));
         store.keep_history_for(start, start.wall.second().minus(3));

@@ -101,8 +101,9 @@ impl Timeline {
     /// Keeps enough history for sessions with a peer that currently compares the second `settled`.
     pub fn extend_for(&mut self, now: Second, settled: Second) {
         let needed = now.plus(SESSION_SECS).0.saturating_sub(settled.0).min(ROOT_HISTORY_SECS - 1);
-        let secs = needed.saturating_sub(self.log_secs).min(CLOCK_AHEAD_MAX.as_secs() as u32);
-        if secs >= self.extension_secs(now) {
+        let secs = needed.saturating_sub(self.log_secs);
+        // A peer that is further behind rejects new entries, so a session must not make it seem up to date.
+        if (self.extension_secs(now)..=CLOCK_AHEAD_MAX.as_secs() as u32).contains(&secs) {
             self.extension = (secs, now);
         }
     }
