@@ -76,7 +76,7 @@ fn slow_a_long_repair_brings_deletes_before_most_missing_keys_in_bounded_steps()
 }
 
 #[test]
-fn member_whose_clock_is_too_slow_to_compare_heartbeats_reports_that_it_is_behind() {
+fn member_whose_clock_lags_too_far_to_compare_heartbeats_reports_that_it_is_behind() {
     for slow in [0, 3] {
         let mut world = World::joined(5);
         (0..5).filter(|host| *host != slow).for_each(|host| world.hosts[host].ahead_ms = 20_000);
