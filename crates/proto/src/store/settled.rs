@@ -36,8 +36,8 @@ impl Store {
         Some(self.hasher.key().root(settled.0, total))
     }
 
-    /// Records that a peer compares the second `settled`. If its clock is behind, the store keeps a longer
-    /// history, because that second would otherwise be forgotten soon after a session has begun.
+    /// Records that a peer compares the second `settled`. If its clock is up to 10 s behind, the store keeps a
+    /// longer history for the next 75 s. It would otherwise forget that second soon after a session begins.
     pub fn keep_history_for(&mut self, now: Now, settled: Second) {
         self.timeline.extend_for(now.wall.second(), settled);
     }
