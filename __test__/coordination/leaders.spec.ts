@@ -64,6 +64,8 @@ test('a non-candidate sees each leader, including one elected before it joined',
     t.like(member.leader('scheduler')?.member, { name: 'm1', address: b.self.address })
   }
   t.deepEqual([c.state.size, c.state.keys()], [0, []])
+  // Until the withdrawal of m0 has replicated, its announcement would reappear when m1 leaves.
+  await tc.converged({ timeoutMs: 60_000 })
   await b.leave()
   t.is(await nextLeader(changes), undefined)
   await c.leave()

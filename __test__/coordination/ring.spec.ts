@@ -151,7 +151,7 @@ test('cluster.ring() applies filter and weightTag, and follows the membership un
   ring.on('change', (change) => changes.push(change))
   const next = () => once(ring, 'change') as Promise<[RingChange]>
   let change = next()
-  let elsewhere = once(other, 'change') as Promise<[RingChange]>
+  const elsewhere = once(other, 'change') as Promise<[RingChange]>
   await d.updateTags({ role: 'db' })
   t.like((await change)[0], { added: ['m3'], removed: [], version: ring.version })
   t.is((await elsewhere)[0].version, ring.version)
@@ -164,10 +164,10 @@ test('cluster.ring() applies filter and weightTag, and follows the membership un
   await d.updateTags({ role: 'db', w: '2' })
   t.like((await change)[0], { added: [], removed: [], version: ring.version })
   change = next()
-  elsewhere = once(other, 'change') as Promise<[RingChange]>
   await d.leave()
   t.like((await change)[0], { added: [], removed: ['m3'], version: alone.version })
-  await elsewhere
+  // The next change of the other ring may still be the new weight.
+  while (other.size > 3) await once(other, 'change')
   t.is(other.version, alone.version)
   t.is(changes.length, 3)
 
@@ -199,8 +199,9 @@ test('a suspicion leaves the ring unchanged, and a partition removes and restore
   const before = owners(rings[0] as ClusterRing)
 
   const divided = Promise.all(
-    tc.clusters.map(async (cluster, i) => {
-      while (cluster.size > (i < 2 ? 2 : 3)) await once(cluster, 'memberDied')
+    // `cluster.size` can drop before the event that updates the ring is delivered.
+    rings.map(async (ring, i) => {
+      while (ring.size > (i < 2 ? 2 : 3)) await once(ring, 'change')
     }),
   )
   const suspected = once(tc.clusters[0] as Cluster, 'memberSuspected').then(() => rings[0]?.version)

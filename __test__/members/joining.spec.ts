@@ -100,6 +100,8 @@ test('a member of another cluster that reuses the address of a dead member does 
   await using reused = await Cluster.start({ name: 'mail-2', bind: address, seeds: [mail.self.address] })
   t.like(await met, { address, member: 'orders-2' })
   await until(() => orders.member('orders-2')?.liveness === 'dead')
+  // `Cluster.start` resolves after `joinTimeoutMs` even if the join is still in progress.
+  await Promise.all([mail, reused].map((c) => c.ready({ members: 2, timeoutMs: 60_000 })))
   t.deepEqual([orders.size, mail.size, reused.size], [1, 2, 2])
   t.deepEqual(
     [orders.state.get('db'), mail.state.get('db'), reused.state.get('db')],

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
-import type { Cluster, HearsayError, Held } from '../../ts/index.js'
+import type { Cluster, HearsayError, Held, Leader } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
@@ -146,7 +146,10 @@ test('after a partition, all members name the leader of the side with the quorum
   await until(() => leaders().join() === 'm1,m1,')
   tc.heal()
   await until(() => leaders().every((name) => name === 'm1'))
+  const { token } = b.leader('task') as Leader
   await b.stop()
-  await until(() => a.leader('task')?.member.name === 'm2')
+  // Wait for a higher token: m0 may still have the announcement that m2 withdrew during the partition.
+  await until(() => (a.leader('task')?.token ?? 0) > token)
+  t.is(a.leader('task')?.member.name, 'm2')
   t.is(c.leader('task')?.token, a.leader('task')?.token)
 })
