@@ -6,6 +6,7 @@ import { answer } from './calls.mjs'
 let cluster
 /** Events of this member with their wall-clock times in ms, which can be compared between processes of one machine. */
 let seen = { members: [], changes: [], healed: [] }
+const heard = []
 
 async function watch() {
   for await (const { key } of cluster.state.watch('')) seen.changes.push({ at: Date.now(), key })
@@ -43,6 +44,13 @@ answer({
   async lock(key) {
     await cluster.lock(key)
   },
+  subscribe() {
+    cluster.subscribe('news', (text) => heard.push(text))
+  },
+  broadcast(text) {
+    cluster.broadcast('news', text)
+  },
+  heard: () => heard,
   metrics: () => cluster.metrics(),
   health: () => cluster.health(),
   cut: (addresses) => faults(cluster).cut(addresses),

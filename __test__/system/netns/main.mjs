@@ -2,13 +2,14 @@
 // One JSON object per step and line; exit code 1 if a step fails. Needs root, iproute2 and nftables; where namespaces cannot be made
 // it says why and that all is skipped, and ends with 0. `--probe` only looks whether they can: if not, it ends with 2.
 // `--only TEXT,TEXT` runs the steps whose names contain one of the texts, after the join.
-// `--networks` runs the cases of netns/addresses.mjs, paths.mjs and ports.mjs instead, `--starts` those of netns/starts.mjs,
+// `--networks` runs the cases of netns/addresses.mjs, outages.mjs, paths.mjs and ports.mjs instead, `--starts` those of netns/starts.mjs,
 // `--exits` those of netns/exits.mjs, and `--case TEXT` those of them whose names contain the text.
 import { parseArgs } from 'node:util'
 import { addresses } from './addresses.mjs'
 import { Cluster } from './cluster.mjs'
 import { exits } from './exits.mjs'
 import { Lab, obstacle } from './lab.mjs'
+import { outages } from './outages.mjs'
 import { paths } from './paths.mjs'
 import { ports } from './ports.mjs'
 import { starts } from './starts.mjs'
@@ -89,7 +90,7 @@ async function attempt(line, act) {
 
 async function runCases() {
   const cases = {
-    ...(values.networks && { ...addresses, ...paths, ...ports }),
+    ...(values.networks && { ...addresses, ...outages, ...paths, ...ports }),
     ...(values.starts && starts),
     ...(values.exits && exits),
   }

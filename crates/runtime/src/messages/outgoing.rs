@@ -19,6 +19,7 @@ use super::Messages;
 use super::frames::{FrameParser, HAS_DIGEST, Piece as Received};
 use crate::metrics::Count;
 use crate::net::faults::Direction;
+use crate::net::outage;
 use crate::net::socket::{self, tune_stream};
 use crate::seal::{FrameSealer, Purpose, StreamKeys};
 use crate::stream::OpenStreamGuard;
@@ -77,6 +78,7 @@ pub(super) struct OutgoingStream {
     writer: Mutex<Writer>,
     /// Wakes the stream's task to write or to close.
     wake_task: Notify,
+    written: Notify,
     closing: AtomicBool,
 }
 
@@ -153,7 +155,10 @@ impl Writer {
             }
             match out.socket.try_write_vectored(slices.get(..used).unwrap_or_default()) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
-                Ok(written) => self.advance(messages, written),
+                Ok(written) => {
+                    self.advance(messages, written);
+                    out.written.notify_one();
+                }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
                     self.is_full = true;
                     return Ok(());
@@ -282,6 +287,7 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
         keys,
         writer: Mutex::new(writer),
         wake_task,
+        written: Notify::new(),
         closing,
     });
     let opened = messages.with_messenger(|messenger, now| {
@@ -294,6 +300,7 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     if matches!(opened, Ok(Ok(()))) {
         tokio::select! {
             _ = out.serve(&messages, frames) => {}
+            () = outage::backed_off(&out.socket, &out.written) => {}
             () = messages.shared.faults.wait_until_partitioned(peer.address) => {}
         }
     }

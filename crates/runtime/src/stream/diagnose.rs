@@ -74,7 +74,7 @@ impl StreamContext {
         let Opened { sealer, inbound, unsent } =
             handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, MemberId::NONE).await?;
         let (mut read, half) = socket.into_split();
-        let mut writer = Writer { half, sealer, unsent };
+        let mut writer = Writer { half, sealer, unsent, is_opener: true };
         self.write_frame(&mut writer, &plain).await.map_err(|_| Failure::Refused)?;
         let (_, answer) = inbound.read_first(&self.shared, &mut read, self.frame_bytes_max).await?;
         self.count_received(&answer);

@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use crate::metrics::Count;
 use crate::net::faults::Direction;
 use crate::net::limits::Incoming;
+use crate::net::outage::OutageWatch;
 use crate::net::socket::{HANDSHAKE_TIMEOUT, connect, tune_stream};
 use crate::seal::{FrameOpener, FrameSealer, Purpose, Session, StreamKeys};
 use crate::shared::Shared;
@@ -69,6 +70,8 @@ struct Writer {
     sealer: FrameSealer,
     /// The rest of the handshake, written before the first frame.
     unsent: Vec<u8>,
+    /// Whether this member opened the stream, and so can replace it.
+    is_opener: bool,
 }
 
 /// When a frame was last read or written on a stream.
@@ -132,8 +135,9 @@ impl StreamContext {
         };
         let keys = StreamKeys::new(&sealer, None);
         let (read, half) = socket.into_split();
+        let writer = Writer { half, sealer, unsent, is_opener: true };
         tokio::select! {
-            () = self.serve(stream, to, (read, inbound), Writer { half, sealer, unsent }, outgoing) => {}
+            () = self.serve(stream, to, (read, inbound), writer, outgoing) => {}
             () = self.shared.sealer.wait_for_key_condition(|| keys.is_outdated()) => {}
         }
     }
@@ -174,7 +178,8 @@ impl StreamContext {
         if self.emit(StreamEvent::Accepted { stream, from, frames }).await
             && self.deliver(stream, frame).await
         {
-            let (reader, writer) = ((read, Inbound::Ready(opener)), Writer { half, sealer, unsent });
+            let (reader, writer) =
+                ((read, Inbound::Ready(opener)), Writer { half, sealer, unsent, is_opener: false });
             tokio::select! {
                 () = self.serve(stream, from, reader, writer, outgoing) => {}
                 () = self.shared.sealer.wait_for_key_condition(|| keys.is_removed()) => {}
@@ -255,18 +260,24 @@ impl StreamContext {
         mut outgoing: mpsc::Receiver<Vec<u8>>,
         last_use: &LastActivity,
     ) -> bool {
-        while let Some(plain) = outgoing.recv().await {
+        let mut outage = OutageWatch::default();
+        loop {
+            let next = tokio::select! {
+                next = outgoing.recv() => next,
+                () = outage.backed_off(writer.half.as_ref()), if writer.is_opener => return false,
+            };
+            let Some(plain) = next else { return true };
             self.shared.faults.delay_frame(Direction::Out).await;
             // Boxed to keep idle streams small: a task reserves memory for every future that it may await.
             if Box::pin(self.write_frame(writer, &plain)).await.is_err() {
                 return false;
             }
             *lock(last_use) = tokio::time::Instant::now();
+            outage.record_write();
             if !self.emit(StreamEvent::Writable(stream)).await {
                 return false;
             }
         }
-        true
     }
 
     async fn write_frame(&self, writer: &mut Writer, plain: &[u8]) -> io::Result<()> {
