@@ -1,4 +1,5 @@
 import test from 'ava'
+import { beforeLeaving } from '../../ts/common/attached.js'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
@@ -102,3 +103,73 @@ test.serial(
     t.true([23, 24, 25].includes(await hits()), `${await hits()} hits`)
   },
 )
+
+for (const [what, turns] of [
+  ['one hit', 1],
+  ['a stream of hits', 40],
+] as const) {
+  test.serial(
+    `a server that takes over keys during ${what} keeps their counts, and hands them over in turn`,
+    async (t) => {
+      await using tc = await createPatientCluster(3)
+      const [first, second] = tc.clusters as [Cluster, Cluster]
+      const [, store, lastStore] = tc.clusters.map(storeOf) as [HearsayStore, HearsayStore, HearsayStore]
+      const ring = first.ring()
+      const keys = KEYS.filter((key) => ring.owners(key, 2).join() === 'm0,m1')
+      t.true(keys.length > 0)
+      for (const key of keys) await store.increment(key)
+      // The leaving owner forwards the first of these hits back to their sender.
+      const calls: Promise<unknown>[] = [first.leave(PATIENT)]
+      for (let turn = 0; turn < turns; turn++) {
+        calls.push(...keys.map((key) => store.increment(key)))
+        await new Promise(setImmediate)
+      }
+      await Promise.all(calls)
+      await second.leave(PATIENT)
+      for (const key of keys) t.is((await lastStore.get(key))?.totalHits, 1 + turns, key)
+    },
+  )
+}
+
+for (const leavers of [1, 2]) {
+  test.serial(`hits count once while ${leavers} of four servers hand over many keys`, async (t) => {
+    await using tc = await createPatientCluster(4)
+    const stores = tc.clusters.map(storeOf) as [HearsayStore, HearsayStore, HearsayStore, HearsayStore]
+    // These keys come first, and make the handover take many turns of the event loop.
+    const ring = (tc.clusters[0] as Cluster).ring()
+    const idle = Array.from({ length: 8_000 }, (_, n) => `idle ${n}`).filter(
+      (key) => ring.owner(key) === 'm0',
+    )
+    for (let n = 0; n < idle.length; n += 200)
+      await Promise.all(idle.slice(n, n + 200).map((key) => stores[0].increment(key)))
+    for (const _ of [1, 2]) await Promise.all(KEYS.map((key) => stores[0].increment(key)))
+    const leaves = tc.clusters.slice(0, leavers).map((cluster) => cluster.leave(PATIENT))
+    const hits = []
+    for (const key of KEYS) {
+      hits.push(stores[3].increment(key))
+      await new Promise(setImmediate)
+    }
+    const counts = (await Promise.all(hits)).map(({ totalHits }) => totalHits)
+    await Promise.all(leaves)
+    for (const key of KEYS) counts.push((await stores[2].get(key))?.totalHits ?? 0)
+    t.deepEqual([...new Set(counts)], [3])
+  })
+}
+
+test.serial('decrements that a leaving owner forwards are kept', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [owner] = tc.clusters as [Cluster]
+  const [, , store] = tc.clusters.map(storeOf) as [HearsayStore, HearsayStore, HearsayStore]
+  const ring = owner.ring()
+  const key = KEYS.find((one) => ring.owners(one, 2).join() === 'm0,m1') as string
+  for (let n = 0; n < 10; n++) await store.increment(key)
+  beforeLeaving(owner, async () => {
+    // The handover can undo the first decrements.
+    await until(async () => {
+      await store.decrement(key)
+      return ((await store.get(key))?.totalHits ?? 0) <= 2
+    })
+  })
+  await owner.leave(PATIENT)
+  t.is((await store.get(key))?.totalHits, 2)
+})

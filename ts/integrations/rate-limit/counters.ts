@@ -90,6 +90,8 @@ export class Counters {
   readonly #counts = new Counts()
   /** Members that run no limiter. */
   readonly #withoutLimiter = new Set<string>()
+  /** Members that are handing over their counts. They take over no key, but still forward hits. */
+  readonly #leaving = new Set<string>()
   /**
    * How many times a member has announced that it runs a rate limiter. If this number changes during a
    * request, an error saying that the recipient has no limiter may be out of date.
@@ -120,7 +122,7 @@ export class Counters {
     this.#view.use('rateLimit')
     this.#ring = cluster.ring()
     this.#ring.on('change', ({ removed }) => {
-      for (const name of removed) this.#withoutLimiter.delete(name)
+      for (const name of removed) this.#forget(name)
       void this.#transferCounts()
     })
     this.#inbound.respond(COUNT_TOPIC, isAnything, (payload, { from }) => {
@@ -129,9 +131,10 @@ export class Counters {
         this.#handleAnnouncement(from)
         return ANNOUNCEMENT_ACK
       }
-      // While this member is leaving, forward each request to the key's next owner. The sender does not know
-      // of the leave yet.
-      return this.#isLeaving && !request.isPassedOn
+      // While this member is leaving, forward each request to the key's next owner. The request carries
+      // the count, so it need not wait for the handover.
+      const isFromNewOwner = request.isPassedOn && request.act === 'read' && request.windowMs === 0
+      return this.#isLeaving && !isFromNewOwner
         ? this.#requestCount(
             { ...request, isPassedOn: true },
             this.#roundTrips.timeoutMs(TRANSFER_TIMEOUT_MS),
@@ -142,7 +145,7 @@ export class Counters {
     this.#inbound.subscribe(JOINED_TOPIC, isAnything, (_payload, { from }) => this.#handleAnnouncement(from))
     this.#inbound.subscribe(LEAVING_TOPIC, isAnything, (id, { from }) => {
       // A partition can delay the notice until a new process has the name. The previous release sends no ID.
-      if (!isString(id) || id === attempt(() => cluster.member(from)?.id)) this.#withoutLimiter.add(from)
+      if (!isString(id) || id === attempt(() => cluster.member(from)?.id)) this.#leaving.add(from)
     })
     this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix) => this.#deletePrefix(prefix))
     this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {
@@ -163,8 +166,13 @@ export class Counters {
 
   #handleAnnouncement(from: string): void {
     this.#announcementCount++
-    this.#withoutLimiter.delete(from)
+    this.#forget(from)
     void this.#transferCounts()
+  }
+
+  #forget(name: string): void {
+    this.#withoutLimiter.delete(name)
+    this.#leaving.delete(name)
   }
 
   /** Maximum number of counts in this process. */
@@ -220,12 +228,16 @@ export class Counters {
 
   /** Lists the candidates for a key's owner, in ring order. */
   #ownerCandidates(key: string): string[] {
-    return this.#ring.owners(key, OWNER_CANDIDATES_MAX + this.#withoutLimiter.size)
+    return this.#ring.owners(key, OWNER_CANDIDATES_MAX + this.#withoutLimiter.size + this.#leaving.size)
   }
 
   /** Whether a member is known to run no limiter. A blocked member cannot answer, but says so in its report. */
   #lacksLimiter(name: string): boolean {
     return this.#withoutLimiter.has(name) || this.#view.report(name)?.uses('rateLimit') === false
+  }
+
+  #mayOwn(name: string): boolean {
+    return name === this.#selfName ? !this.#isLeaving : !this.#leaving.has(name) && !this.#lacksLimiter(name)
   }
 
   #isUnresponsive(name: string, timeoutMs: number | undefined): boolean {
@@ -243,7 +255,9 @@ export class Counters {
     for (const owner of this.#ownerCandidates(key)) {
       if (owner === this.#selfName && !this.#isLeaving) return this.#applyAsOwner(hit)
       if (owner === this.#selfName || this.#lacksLimiter(owner)) continue
-      if (this.#isUnresponsive(owner, timeoutMs)) {
+      const isUnresponsive = this.#isUnresponsive(owner, timeoutMs)
+      if (this.#leaving.has(owner) && (hit.isPassedOn || isUnresponsive)) continue
+      if (isUnresponsive) {
         this.#fallbacks.record('rateLimit', owner)
         if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} is not responding`)
         break
@@ -252,8 +266,11 @@ export class Counters {
       const announcements = this.#announcementCount
       const known = this.#counts.find(key)
       if (known !== undefined && known.by !== owner) {
-        request.known = { hits: known.hits, leftMs: known.leftMs }
-        request.alone = known.alone
+        // A forwarded request already carries the count and the unreported hits of its first sender.
+        const { alone = 0 } = hit
+        const reported = Math.max(known.hits - known.alone, hit.known ? hit.known.hits - alone : -Infinity)
+        request.alone = known.alone + alone
+        request.known = { hits: reported + request.alone, leftMs: known.leftMs }
         this.#counts.markSent(key, known.alone)
       }
       try {
@@ -262,12 +279,12 @@ export class Counters {
           // That second exchange needs its own allowance for lost packets.
           timeoutMs: timeoutMs ?? this.#roundTrips.timeoutMs(OWNER_TIMEOUT_MS, { trips: 5 }),
         })
-        this.#counts.store(key, count, owner, hit)
+        if (this.#mayCache(key, owner)) this.#counts.store(key, count, owner, hit)
         return count
       } catch (error) {
         const code = codeOf(error)
         const { mayHaveRun } = error as HearsayError
-        if (!mayHaveRun) this.#counts.markUnsent(key, request.alone ?? 0)
+        if (!mayHaveRun) this.#counts.markUnsent(key, (request.alone ?? 0) - (hit.alone ?? 0))
         if (code === 'ERR_HEARSAY_NO_ANSWER' && announcements === this.#announcementCount)
           this.#withoutLimiter.add(owner)
         // The member has no limiter, has left or has died, so try the next candidate.
@@ -282,6 +299,15 @@ export class Counters {
       }
     }
     return this.#applyLocally(hit, true)
+  }
+
+  /**
+   * Whether a response may replace the local count. If the key has moved to this server during the request, the
+   * local count can have further hits, and must stay marked as this server's to be handed over later.
+   */
+  #mayCache(key: string, from: string): boolean {
+    const owner = this.#nextOwner(key)
+    return owner === from || (owner !== this.#selfName && !this.#isLeaving)
   }
 
   /** Counts a hit locally that its owner may still process when it resumes. */
@@ -313,7 +339,7 @@ export class Counters {
   #fetchFromFormerOwner({ key, max, over }: CountRequest): Promise<Count | undefined> {
     const fetchCount = async (): Promise<Count | undefined> => {
       for (const owner of this.#ownerCandidates(key)) {
-        if (owner === this.#selfName || this.#lacksLimiter(owner)) continue
+        if (owner === this.#selfName || !this.#mayOwn(owner)) continue
         if (this.#view.report(owner) !== undefined) {
           this.#fallbacks.record('rateLimit', owner)
           return undefined
@@ -409,11 +435,9 @@ export class Counters {
 
   /** Returns the member that should take over a key, or undefined if there is none. */
   #nextOwner(key: string): string | undefined {
-    const isEligible = (owner: string): boolean =>
-      owner === this.#selfName ? !this.#isLeaving : !this.#lacksLimiter(owner)
     const first = this.#ring.owner(key)
-    if (first === undefined || isEligible(first)) return first
-    return this.#ownerCandidates(key).find(isEligible)
+    if (first === undefined || this.#mayOwn(first)) return first
+    return this.#ownerCandidates(key).find((name) => this.#mayOwn(name))
   }
 
   async #transferTo(owner: string, all: readonly TransferredCount[]): Promise<void> {

@@ -60,8 +60,8 @@ export interface CountRequest extends Hit {
   /** How many of the `known` hits were counted locally, and never reported to an owner. */
   alone?: number
   /**
-   * Prevents the recipient from forwarding this request. It is set when a leaving owner has already forwarded
-   * the request, and when a new owner queries the previous one.
+   * Set when a leaving owner has forwarded the request, and when a new owner queries the previous one. Such a
+   * request skips the members that are known to be leaving.
    */
   isPassedOn?: boolean
   /** Marks the request as an announcement that its sender now runs a limiter. */
