@@ -249,7 +249,7 @@ test('resumable-stream resumes a stream on another server', async (t) => {
   t.true((await read(original)) === whole)
   t.true((await read(resumed)) === whole.slice(2))
   t.true((await read(joined)) === whole)
-  await until(async () => (await b.hasExistingStream('s')) === 'DONE')
+  for (const reader of [b, c]) await until(async () => (await reader.hasExistingStream('s')) === 'DONE')
   t.is(await c.resumableStream('s', make), null)
 })
 
