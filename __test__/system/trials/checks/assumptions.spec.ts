@@ -38,7 +38,7 @@ test('a DNS outage excuses only the members that start during it', (t) => {
 })
 
 test('a flood may delay repair only if the machine is saturated for most of it', (t) => {
-  const allowed = (service: 'writes' | 'lock', waitsMs: number[]) => {
+  const allowed = (service: 'writes' | 'lock', waitsMs: number[], ...more: ReturnType<typeof fault>[]) => {
     const delays = waitsMs.map((queuedMs, n) => ({
       start: 1_000 * n,
       end: 1_000 * (n + 1),
@@ -46,12 +46,14 @@ test('a flood may delay repair only if the machine is saturated for most of it',
       queuedMs,
       isPause: false,
     }))
-    const history = historyOf({ faults: [fault('flood', [0], 0, 3_000)], delays })
-    return new Assumptions(history).outagesAllowed(service, 1).length
+    const history = historyOf({ faults: [fault('flood', [0], 0, 3_000), ...more], delays })
+    return new Assumptions(history).outagesAllowed(service, 1).filter(({ end }) => end === 3_000).length
   }
   t.is(allowed('writes', [900, 900, 0]), 1)
   t.is(allowed('writes', [900, 700, 700]), 0)
   t.is(allowed('lock', [900, 900, 900]), 0)
+  t.is(allowed('lock', [900, 900, 900], fault('pause', [1], 0, 500)), 1)
+  t.is(allowed('lock', [700, 700, 700], fault('pause', [1], 0, 500)), 0)
 })
 
 test('neither a DNS outage nor a key rotation excuses a failed request', (t) => {

@@ -226,9 +226,13 @@ export class Assumptions {
       (other) => other !== fault && !isAmong([...HARMLESS, 'disk', 'quota', 'flood'], other.kind),
     )
     switch (fault.kind) {
-      case 'flood':
-        // "Replication can carry the write rate."
-        return isAmong(['writes', 'deletes'], service) && this.#isSaturated(fault)
+      case 'flood': {
+        // "Replication can carry the write rate." Locks and updates wait for the repair of a member that returns.
+        const waitsForRepair =
+          isAmong(['lock', 'update', 'create'], service) &&
+          this.during(fault, ['partition', 'pause']).length > 0
+        return (waitsForRepair || isAmong(['writes', 'deletes'], service)) && this.#isSaturated(fault)
+      }
       case 'quota':
       case 'dns':
       case 'rotation':

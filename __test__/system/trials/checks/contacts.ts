@@ -77,6 +77,16 @@ export class Contacts {
     )
   }
 
+  /** When an older member's stream to a peer that it never declared dead "waits for TCP's next retransmission". */
+  olderBackoffs(sender: Run, receiver: Run): Excuse[] {
+    if (!sender.isOlder) return []
+    return this.#assumptions
+      .during(sender, ['partition', 'link'])
+      .filter((fault) => this.#whySeparated(fault, sender.slot, receiver.slot) !== undefined)
+      .filter((fault) => !this.absences(sender, receiver).some((span) => overlap(span, fault)))
+      .map(({ start, end }) => ({ start, end: 2 * end - start, reason: 'an older member waits for TCP' }))
+  }
+
   /** Why these processes may not have heard from each other at some time in this span. */
   whyApart(a: Run, b: Run, span: Span): string | undefined {
     return excuseFor([this.beforeMeeting(a, b), ...this.separations(a, b)], span)

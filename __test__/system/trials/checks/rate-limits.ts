@@ -53,6 +53,20 @@ function whyLocal(hit: Hit, late: Hit[], assumptions: Assumptions): string | und
   return hit.whyApart ?? (isSkipped ? 'the owner did not answer in time' : undefined)
 }
 
+/**
+ * The caller's hits that have timed out since an owner last answered it, and that a handover or another response
+ * may have included in its count already.
+ */
+function repeatedLocally(hit: Hit, local: Map<Hit, string | undefined>, assumptions: Assumptions): number {
+  const own = [...local.keys()].filter(({ run, start }) => run === hit.run && start <= hit.end)
+  const answeredAt =
+    own.findLast((other) => local.get(other) === undefined && other.end < hit.start)?.start ?? 0
+  const mayBeIncluded = (late: Hit) =>
+    assumptions.stoppedIn(late).some(({ memberId }) => memberId === late.from) ||
+    own.some((other) => !other.isLate && overlap(other, late))
+  return own.filter((late) => late.isLate && late.end > answeredAt && mayBeIncluded(late)).length
+}
+
 /** Whether no fault in this span can have cost a hit, on any server or when the key got a new owner. */
 function isLossless(span: Span, isHandedOver: boolean, late: Hit[], assumptions: Assumptions): boolean {
   return (
@@ -100,7 +114,8 @@ export function checkRateLimits(history: History, assumptions: Assumptions, verd
         (other) => (isExact && other.end < countedBy) || (shared.includes(other) && other.end < start),
       )
       const begun = hits.filter((other) => other.start <= end)
-      const [least, most] = [1 + counted.length, begun.length]
+      const repeated = local.get(hit) === undefined ? 0 : repeatedLocally(hit, local, assumptions)
+      const [least, most] = [1 + counted.length, begun.length + repeated]
       // "After a timeout, older servers can count a hit more than once."
       const mayRepeat = !isExact && assumptions.olderIn(span).length > 0
       if (n < least || (n > most && !mayRepeat))

@@ -101,6 +101,7 @@ test('histories that keep the guarantee of rate limits pass', (t) => {
     'each side counts': { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: partition },
     'the owner crashed': rolling('killed', hit('a', 0, 1), hit('b', 5_000, 1, { from: 'b' })),
     'a count is being handed over': rolling('left', hit('a', 900, 1), hit('b', 1_100, 1, { from: 'b' })),
+    'a handover includes a hit that then times out': rolling('left', hit('a', 900, 2, { end: 11_200 })),
     'the owner was paused': {
       calls: [hit('a', 0, 1), hit('b', 10, 1)],
       faults: [fault('pause', [2], 0, 20_000)],
@@ -138,6 +139,8 @@ test('each violation of rate limits is noticed', (t) => {
     ],
     [/counted 1 hits/, { calls: stillSkipped, delays: saturated(10_000, 2) }],
     [/counted 3 hits/, [hit('a', 0, 1), hit('b', 10, 3)]],
+    [/counted 2 hits/, { calls: [hit('a', 0, 2, { end: 10_300 })], faults: flood }],
+    [/counted 3 hits/, rolling('left', hit('a', 900, 3, { end: 11_200 }))],
     [/were both hit 1/, [hit('a', 0, 1, { end: 10_020 }), hit('b', 10, 1)]],
     [/counted 1 hits/, rolling('left', hit('a', 0, 1), hit('b', 5_000, 1, { from: 'b' }))],
     [/counted 3 hits/, { calls: [hit('a', 0, 1), hit('b', 10, 3)], faults: partition }],
@@ -198,6 +201,11 @@ test('histories that keep the guarantees of Socket.IO and presence pass', (t) =>
       list('online', 15_000, 'k'),
       list('online', 19_000),
     ],
+    'an older server waits for TCP': {
+      calls: [connected, list('online', 30_000)],
+      faults: later,
+      runs: olderReader,
+    },
     'each side has its own users': { calls: [connected, list('online', 19_000)], faults: later },
   }
   for (const [name, history] of Object.entries(kept)) t.is(found(checkChat, history), '', name)
@@ -236,6 +244,7 @@ test('each violation of Socket.IO and presence is noticed', (t) => {
       /Socket.IO: .* has the client k of b 5000 ms after it left/,
       [connected, closed, list('io fetch', 15_000, 'k')],
     ],
+    [/online v36000 lacks/, { calls: [connected, list('online', 36_000)], faults: later, runs: olderReader }],
     [/lists a client twice/, [connected, list('online', 5_000, 'k', 'k')]],
     [/Presence: the online v30000 lacks/, { calls: [connected, list('online', 30_000)], faults: later }],
     [/Presence: .* 9000 ms after it left/, [connected, closed, list('online', 19_000, 'k')]],
