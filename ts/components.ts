@@ -223,6 +223,7 @@ export class Components {
     internals.roundTrips = roundTrips
     internals.responsiveness = this.peerView
     internals.locks = this.locks
+    internals.healthProbes.push(stateHost.updates.probe)
     internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
     internals.valueBytesMax = options.limits?.valueBytesMax
     internals.label = options.cluster

@@ -11,7 +11,24 @@ function block(file: string): void {
   while (!existsSync(file)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20)
 }
 
+const isReported = () => cluster.health().problems.some(({ code }) => code === 'event-loop-blocked')
+
 answer({
+  /** Returns whether `health()` reports a block before, during and after an update that it delays. */
+  async report() {
+    let isPending = true
+    const call = cluster.state
+      .update('orders', () => 2, { timeoutMs: 90_000 })
+      .finally(() => {
+        isPending = false
+      })
+    const before = isReported()
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10_500)
+    while (isPending && !isReported()) await new Promise(setImmediate)
+    const during = isReported()
+    await call
+    return [before, during, isReported()]
+  },
   async update(step: string, file: string) {
     let runs = 0
     const change = (n = 0): number => {

@@ -57,6 +57,13 @@ test('a function that outlasts the lock of its key takes effect if no other call
   t.is(a.state.get('orders'), 2)
 })
 
+test('health() reports an update that a blocked event loop delays', async (t) => {
+  await using tc = await createTestCluster(2, { profile })
+  const script = new URL('update-blocked.process.ts', import.meta.url)
+  const member = await MemberProcess.forTest(t, script, { SEED: (tc.clusters as Five)[0].self.address })
+  t.deepEqual(await member.call('report'), [false, true, false])
+})
+
 test('a failed link stops the updates of its two ends only, and both report it', async (t) => {
   await using tc = await createTestCluster(5, { profile, logger: {} })
   const [a, b, c, d, e] = tc.clusters as Five

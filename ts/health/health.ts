@@ -63,6 +63,7 @@ export type ProblemCode =
   | 'http-unprotected'
   | 'memory-low'
   | 'overload'
+  | 'event-loop-blocked'
   | 'state-differs'
   | 'store-filling'
   | 'state-behind'
@@ -340,6 +341,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
       ? `the state of this member has differed from that of ${detail} for ${formatDuration(facts.lastingMs)}, and anti-entropy has not repaired it: keys may be permanently missing`
       : `the state of ${member} has differed from that of this member for ${formatDuration(facts.lastingMs)}, and anti-entropy has not repaired it: keys may be permanently missing`,
     'Use `hearsay kv list` to find the member that is missing keys, and check whether its `limits` are lower. Move its `storage` directory away, if it has one, and restart it to fetch the whole state. Please report a bug.',
+  ],
+  'event-loop-blocked': ({ facts }) => [
+    `an atomic update has waited for ${formatDuration(facts.waitedMs)}, while the event loop of this member was blocked for ${formatDuration(facts.blockedMs)}`,
+    'Give this process more CPU, check for throttling, or move long computations to a worker thread.',
   ],
   'limiter-full': ({ detail, facts }) => [
     `the rate limiters of ${show(detail)} have more keys than \`keysMax\` (${facts.keysMax}): ${facts.evicted} open windows were evicted, ${facts.blocks} of them over their limit`,

@@ -8,7 +8,7 @@ export function addProbe(cluster: object, probe: HealthProbe): void {
   if (native !== undefined) healthProbes.push(probe)
 }
 
-/** Runs the health checks that integrations have added with `addProbe`, and returns their warnings. */
+/** Runs the health checks that features and integrations have added, and returns their warnings. */
 export function probeFindings(cluster: object): Finding[] {
   const found = internalsOf(cluster).healthProbes.flatMap((probe) => probe() ?? [])
   return found.map((finding) => ({ ...finding, own: false, member: '', address: '' }))

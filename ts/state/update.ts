@@ -4,8 +4,10 @@ import { beginWait, endWait } from '../common/alive.js'
 import { AbortError, codeOf, HearsayError, messageOf, throwIfAborted } from '../common/errors.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import type { NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
-import { after, type Timer } from '../common/timers.js'
+import { after, performance, type Timer } from '../common/timers.js'
 import type { WaitOptions } from '../common/wait.js'
+import { blockedMs } from '../health/blocked.js'
+import type { HealthProbe } from '../internals.js'
 import type { CheckedFence, FenceOptions } from './fence.js'
 import type { Outcome, Round, Rounds } from './round.js'
 
@@ -15,6 +17,8 @@ const DEFAULT_TIMEOUT_MS = 30_000
 const PENDING_CALLS_MAX = 65_536
 /** Maximum keys that one member updates concurrently. Calls for other keys are queued. */
 const CONCURRENT_KEYS_MAX = 256
+/** `health()` reports a call that has waited this long, if the event loop was blocked for half of that time. */
+const STALLED_MS = 10_000
 
 /** Options of `state.update`. */
 export interface UpdateOptions extends WaitOptions, FenceOptions {
@@ -55,6 +59,9 @@ export interface Update {
 
 interface PendingUpdate {
   readonly update: Update
+  readonly startedAt: number
+  /** The value of `blockedMs()` at the start. */
+  readonly blockedBeforeMs: number
   /**
    * The caller's async context. It is restored for the caller's function, which runs in a batch with others.
    */
@@ -118,6 +125,8 @@ export class Updates {
       const fail = (error: Error): void => this.#settleCall(key, queue, call, { thrown: error })
       const call: PendingUpdate = {
         update,
+        startedAt: performance.now(),
+        blockedBeforeMs: blockedMs(),
         context: new AsyncResource('hearsay.update'),
         timer: after(timeoutMs, () => fail(this.#timeoutError(queue, call, timeoutMs))),
         abort: () => fail(new AbortError(signal?.reason, mayHaveRun(queue, call))),
@@ -131,6 +140,22 @@ export class Updates {
       onAbort(signal, call.abort)
       this.#startWaitingQueues()
     })
+  }
+
+  /** Reports a call that cannot finish, because the key's lock is released while the event loop is blocked (`U9`). */
+  readonly probe: HealthProbe = () => {
+    const [now, totalMs] = [performance.now(), blockedMs()]
+    for (const { calls } of this.#queues.values()) {
+      const [oldest] = calls
+      if (oldest === undefined) continue
+      const facts = {
+        waitedMs: Math.round(now - oldest.startedAt),
+        blockedMs: totalMs - oldest.blockedBeforeMs,
+      }
+      if (facts.waitedMs >= STALLED_MS && 2 * facts.blockedMs >= facts.waitedMs)
+        return { code: 'event-loop-blocked', detail: '', facts }
+    }
+    return undefined
   }
 
   #createQueue(key: string): PerKeyQueue {

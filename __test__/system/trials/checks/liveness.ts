@@ -42,7 +42,7 @@ const UNREACHABLE = [
   'state-behind',
 ]
 const FULL = ['update-value-missing', 'store-full', 'memory-low', 'writes-refused']
-const SLOW = ['overload', 'state-behind']
+const SLOW = ['overload', 'state-behind', 'event-loop-blocked']
 /** The problems that name a fault as the cause. Faults that are not listed make members unreachable. */
 const CAUSES: Partial<Record<Injected['kind'], string[]>> = {
   entries: FULL,
