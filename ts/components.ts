@@ -17,6 +17,7 @@ import { LockObserver } from './coordination/observer.js'
 import { Rings } from './coordination/ring.js'
 import { type FailureKind, Failures } from './health/failures.js'
 import { type Health, HealthWatch } from './health/health.js'
+import { addProbe } from './health/probes.js'
 import { fallbacksOf, internalsOf, limitReporterOf } from './internals.js'
 import { Announcer } from './members/announcer.js'
 import type { ClusterEvents } from './members/events.js'
@@ -223,7 +224,7 @@ export class Components {
     internals.roundTrips = roundTrips
     internals.responsiveness = this.peerView
     internals.locks = this.locks
-    internals.healthProbes.push(stateHost.updates.probe)
+    addProbe(cluster, stateHost.updates.probe)
     internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
     internals.valueBytesMax = options.limits?.valueBytesMax
     internals.label = options.cluster

@@ -2,7 +2,7 @@ import type { Finding } from '../addon/reader.js'
 import { type HealthProbe, internalsOf } from '../internals.js'
 import { UnprotectedHandlers } from './unprotected.js'
 
-/** Lets an integration add a warning to the health of a running cluster. */
+/** Lets a feature or an integration add a warning to the health of a running cluster. */
 export function addProbe(cluster: object, probe: HealthProbe): void {
   const { native, healthProbes } = internalsOf(cluster)
   if (native !== undefined) healthProbes.push(probe)
