@@ -15,6 +15,7 @@ import { type Listened, Traffic } from './traffic.js'
 
 const SEED = Number(process.env.SEED ?? 1)
 const MUTATIONS = Number(process.env.MUTATIONS ?? 60)
+const USE_TIMEOUT_MS = 120_000
 /** Topics whose payload is ignored or defined by the application, so that every shape is valid. */
 const OPAQUE = [
   /^(socket\.io|plain) alive$/,
@@ -57,7 +58,11 @@ async function start(name: string): Promise<Cluster> {
 /** Uses each integration once. Its calls may fail, but only with typed errors. */
 async function exercise(server: Everything): Promise<void> {
   const round = rounds++
-  const uses = Object.values(server.uses).map(async (use) => use(round))
+  // Some clients wait without a timeout, and would otherwise hang the whole run.
+  const overdue = sleep(USE_TIMEOUT_MS, undefined, { ref: false })
+  const uses = Object.entries(server.uses).map(async ([name, use]) =>
+    Promise.race([use(round), overdue.then(() => Promise.reject(new Error(`${name} did not finish`)))]),
+  )
   for (const result of await Promise.allSettled(uses)) {
     if (result.status === 'rejected' && !(result.reason instanceof HearsayError)) errors.push(result.reason)
   }
