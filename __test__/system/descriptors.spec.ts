@@ -27,6 +27,23 @@ async function startLimited(t: ExecutionContext, seed: Cluster): Promise<MemberP
 const shortageOf = async (member: MemberProcess): Promise<Problem | undefined> =>
   (await member.call<Problem[]>('problems')).find(({ code }) => code === 'out-of-descriptors')
 
+/** Callers without a stream are answered by datagram. Repeating the calls keeps all streams open. */
+const callFrom = (callers: readonly Cluster[]) =>
+  Promise.all(callers.map((cluster) => cluster.request('limited', 'ping', 0, { timeoutMs: 60_000 })))
+
+async function keepCalling(callers: readonly Cluster[], forMs: number): Promise<void> {
+  for (const end = performance.now() + forMs; performance.now() < end; await sleep(100)) await callFrom(callers)
+}
+
+async function exhaustDescriptors(callers: readonly Cluster[], limited: MemberProcess): Promise<void> {
+  const members = callers.length + 1
+  await Promise.all(callers.map((cluster) => cluster.waitFor({ members, timeoutMs: 60_000 })))
+  await until(async () => (await callFrom(callers)) && shortageOf(limited))
+}
+
+const untilReplicated = (callers: readonly Cluster[]) =>
+  until(async () => (await callFrom(callers)) && callers.every(({ state }) => state.has('large')))
+
 test('a member without free descriptors says so, blames no port, and catches up afterwards', async (t) => {
   await using members = await createPatientCluster(1)
   const peer = members.clusters[0] as Cluster
@@ -57,15 +74,24 @@ test('a member without free descriptors says so, blames no port, and catches up 
 test('callers cannot use up the descriptors that replication needs', async (t) => {
   await using members = await createPatientCluster(40)
   const limited = await startLimited(t, members.clusters[0] as Cluster)
-  await Promise.all(members.clusters.map((cluster) => cluster.waitFor({ members: 41, timeoutMs: 60_000 })))
-  // Callers without a stream are answered by datagram. Repeating the calls keeps all streams open.
-  const callFromAll = () =>
-    Promise.all(
-      members.clusters.map((cluster) => cluster.request('limited', 'ping', 0, { timeoutMs: 60_000 })),
-    )
-  await until(async () => (await callFromAll()) && shortageOf(limited))
+  await exhaustDescriptors(members.clusters, limited)
 
   await limited.call('set', 'large', largeValue())
-  await until(async () => (await callFromAll()) && members.clusters.every(({ state }) => state.has('large')))
-  t.deepEqual(new Set(await callFromAll()), new Set(['pong']))
+  await untilReplicated(members.clusters)
+  t.deepEqual(new Set(await callFrom(members.clusters)), new Set(['pong']))
+})
+
+test('the reserved descriptors suffice for replication and for the liveness connections of new members', async (t) => {
+  const patienceMs = 30_000
+  await using callers = await createPatientCluster(40, { failureDetector: { patienceMs, lines: false } })
+  const limited = await startLimited(t, callers.clusters[0] as Cluster)
+  await exhaustDescriptors(callers.clusters, limited)
+  // The streams of the join close when they are idle, and message streams take their descriptors.
+  await keepCalling(callers.clusters, 16_000)
+
+  for (let i = 0; i < 20; i++) await callers.add({ failureDetector: { patienceMs, lines: true } })
+  await keepCalling(callers.clusters, 5_000)
+
+  await limited.call('set', 'large', largeValue())
+  await t.notThrowsAsync(untilReplicated(callers.clusters))
 })

@@ -28,8 +28,13 @@ pub(crate) fn limit() -> Option<u64> {
     None
 }
 
-/// Whether a new socket took one of the last descriptors: a sixteenth of the limit, and at most 256. Message
-/// streams leave these to replication, joins and the application.
+/// How many descriptors message streams leave to replication, joins and the application. The minimum allows
+/// for liveness connections, which stay open and can all end up in the reserve.
+fn reserve(limit: u64) -> u64 {
+    (limit / 16).clamp(64, 256).min(limit / 4)
+}
+
+/// Whether a new socket took one of the last descriptors, which form the [`reserve`].
 ///
 /// The system always assigns the lowest free number, so all descriptors below the socket's are in use.
 pub(crate) fn is_reserved(socket: &Socket) -> bool {
@@ -37,5 +42,5 @@ pub(crate) fn is_reserved(socket: &Socket) -> bool {
     let number = u64::try_from(std::os::fd::AsRawFd::as_raw_fd(socket)).ok();
     #[cfg(not(unix))]
     let (number, _) = (None::<u64>, socket);
-    number.zip(limit()).is_some_and(|(number, limit)| number >= limit - (limit / 16).min(256))
+    number.zip(limit()).is_some_and(|(number, limit)| number >= limit - reserve(limit))
 }
