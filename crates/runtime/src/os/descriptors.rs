@@ -29,7 +29,7 @@ pub(crate) fn limit() -> Option<u64> {
 }
 
 /// How many descriptors message streams leave to replication, joins and the application. The minimum allows
-/// for liveness connections, which stay open and can all end up in the reserve.
+/// for the usual number of liveness connections, which stay open and also use the reserve.
 fn reserve(limit: u64) -> u64 {
     (limit / 16).clamp(64, 256).min(limit / 4)
 }
@@ -43,4 +43,14 @@ pub(crate) fn is_reserved(socket: &Socket) -> bool {
     #[cfg(not(unix))]
     let (number, _) = (None::<u64>, socket);
     number.zip(limit()).is_some_and(|(number, limit)| number >= limit - reserve(limit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_is_as_documented() {
+        assert_eq!([96, 256, 1_024, 2_048, u64::MAX].map(reserve), [24, 64, 64, 128, 256]);
+    }
 }
