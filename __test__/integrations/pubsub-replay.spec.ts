@@ -1,8 +1,9 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { createPubSub } from 'graphql-yoga'
 import { createResumableStreamContext } from 'resumable-stream/generic'
 import { installedVersion } from '../../ts/common/supported.js'
-import type { Cluster } from '../../ts/index.js'
+import { type Cluster, lazyCluster } from '../../ts/index.js'
 import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { eventTarget } from '../../ts/integrations/pubsub.js'
@@ -256,7 +257,7 @@ test('resumable-stream resumes a stream on another server', async (t) => {
 // Readers detect a crashed writer from 2.2.13.
 const withCrashDetection = /^2\.2\.1[0-2]$/.test(installedVersion(import.meta.url, 'resumable-stream') ?? '')
   ? test.skip
-  : test
+  : test.serial
 
 withCrashDetection(
   'a resumable stream closes when its writer leaves, and can then be restarted',
@@ -327,4 +328,54 @@ test.serial('leave() does not wait when no other server accepts the retained eve
   await a.leave({ timeoutMs: 600_000 })
   await until(() => b.size === 1)
   t.is(b.member(name)?.liveness, 'left')
+})
+
+withCrashDetection('resuming a stream fails if its writer does not answer', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const clients = resumableStream(tc.clusters[0] as Cluster)
+  const context = createResumableStreamContext({ waitUntil: null, ...clients })
+  await context.createNewResumableStream('chat', () => new ReadableStream())
+  await clients.subscriber.unsubscribe('resumable-stream:rs:request:chat')
+  const errors: string[] = []
+  // Only a punctual timer can leave a call pending, so the calls are many and spread out.
+  for (let i = 0; i < 40; i++) {
+    context.resumeExistingStream('chat').catch((error) => errors.push(error.message))
+    await sleep(5)
+  }
+  await until(() => errors.length === 40)
+  t.deepEqual(new Set(errors), new Set(['Timeout waiting for ack']))
+})
+
+withCrashDetection('stopping a member ends its readers and its pending resumes', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const clients = resumableStream(tc.clusters[0] as Cluster)
+  const context = createResumableStreamContext({ waitUntil: null, doneWatchdogIntervalMs: 50, ...clients })
+  await context.createNewResumableStream('chat', () => new ReadableStream())
+  const reading = read(await resume(() => context.resumeExistingStream('chat')))
+  await clients.subscriber.unsubscribe('resumable-stream:rs:request:chat')
+  const pending = t.throwsAsync(context.resumeExistingStream('chat'), { message: 'Timeout waiting for ack' })
+  await new Promise(setImmediate)
+  await tc.stopAll()
+  await Promise.all([reading, pending])
+  // Without readers, a call reports the stop again.
+  await until(() => context.hasExistingStream('chat').catch(({ code }) => code === 'ERR_HEARSAY_STOPPED'))
+})
+
+withCrashDetection('a reader closes when a lazy member leaves, and does not start another', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const { a, make } = streams(tc)
+  const lazy = lazyCluster({ profile: 'local', seeds: tc.clusters.map(({ self }) => self.address) })
+  t.teardown(() => lazy.leave())
+  await a.createNewResumableStream('chat', make)
+  await (await lazy()).ready({ timeoutMs: 60_000 })
+  const b = createResumableStreamContext({
+    waitUntil: null,
+    doneWatchdogIntervalMs: 50,
+    ...resumableStream(lazy),
+  })
+  const stream = await resume(() => b.resumeExistingStream('chat'))
+  t.truthy(stream)
+  await lazy.leave()
+  await read(stream)
+  await until(() => tc.clusters[0]?.size === 1)
 })

@@ -3,6 +3,7 @@ import { type AnyCluster, type ClusterSource, spreadToAll, untilSynced } from '.
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { either, isRecord, isString } from '../../common/shapes.js'
 import { checkVersion } from '../../common/supported.js'
+import { setImmediate, sleep } from '../../common/timers.js'
 import { FirstUse } from '../../first-use.js'
 import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
@@ -20,6 +21,11 @@ const CLAIM_TTL_MS = 30_000
  * can delay the decision by several seconds.
  */
 const CLAIM_TIMEOUT_MS = 2_000
+/**
+ * When its 1,000 ms timer for the writer's answer fires, resumable-stream unsubscribes, and then rejects only if
+ * more than 1,000 ms have passed. Without this delay, a punctual timer leaves the call pending forever.
+ */
+const UNSUBSCRIBE_DELAY_MS = 5
 
 const isMessage = either(isString, isPart)
 /**
@@ -27,6 +33,8 @@ const isMessage = either(isString, isPart)
  * here, because resumable-stream parses them without any checks.
  */
 const RESUME_CHANNEL_INFIX = ':rs:request:'
+/** Part of the name of every channel on which a reader receives a stream. */
+const READER_CHANNEL_INFIX = ':rs:chunk:'
 
 function isResumeRequest(message: unknown): message is string {
   const request: unknown = attempt(() => JSON.parse(message as string))
@@ -97,18 +105,21 @@ export function resumableStream(
   const clients = new FirstUse(cluster, (started) => createClients(started, name))
   // resumable-stream connects when its context is created, which can be during a build.
   const connect = async (): Promise<void> => {}
+  // The timers of readers must not restart a member that has left, because their subscriptions ended with it.
+  const useAsReader = <R>(work: (opened: Clients) => Promise<R>): Promise<R> =>
+    clients.opened?.readerChannels.size ? work(clients.opened) : clients.use(work)
   return {
     publisher: {
       connect,
       publish: (...args) => clients.use(({ publisher }) => publisher.publish(...args)),
       set: (...args) => clients.use(({ publisher }) => publisher.set(...args)),
-      get: (key) => clients.use(({ publisher }) => publisher.get(key)),
+      get: (key) => useAsReader(({ publisher }) => publisher.get(key)),
       incr: (key) => clients.use(({ publisher }) => publisher.incr(key)),
     },
     subscriber: {
       connect,
       subscribe: (...args) => clients.use(({ subscriber }) => subscriber.subscribe(...args)),
-      unsubscribe: (channel) => clients.use(({ subscriber }) => subscriber.unsubscribe(channel)),
+      unsubscribe: (channel) => useAsReader(({ subscriber }) => subscriber.unsubscribe(channel)),
     },
   }
 }
@@ -116,6 +127,7 @@ export function resumableStream(
 interface Clients {
   publisher: Omit<StreamPublisher, 'connect'>
   subscriber: Omit<StreamSubscriber, 'connect'>
+  readerChannels: ReadonlySet<string>
 }
 
 function createClients(cluster: AnyCluster, name: string): Clients {
@@ -123,6 +135,7 @@ function createClients(cluster: AnyCluster, name: string): Clients {
   const inbound = new Inbound(space)
   const sender = randomUUID()
   const unsubscribers = new Map<string, (() => void)[]>()
+  const readerChannels = new Set<string>()
   const topic = (channel: string): string => topicOf(space, channel)
 
   const read = (key: string): string | undefined => inbound.get(topic(key), isString)
@@ -167,7 +180,13 @@ function createClients(cluster: AnyCluster, name: string): Clients {
     },
     async get(key) {
       await untilSynced(cluster)
-      return read(key) ?? null
+      try {
+        return read(key) ?? null
+      } catch (error) {
+        // Readers call this from timers. After a stop, an error would crash the process or keep them open.
+        if (codeOf(error) === 'ERR_HEARSAY_STOPPED' && readerChannels.size > 0) return null
+        throw error
+      }
     },
     async incr(key) {
       const mayStart = read(key) === undefined && (await claim(key))
@@ -194,11 +213,15 @@ function createClients(cluster: AnyCluster, name: string): Clients {
           callback(message)
       })
       unsubscribers.set(channel, [...(unsubscribers.get(channel) ?? []), unsubscribe])
+      if (channel.includes(READER_CHANNEL_INFIX)) readerChannels.add(channel)
     },
     async unsubscribe(channel) {
       for (const unsubscribe of unsubscribers.get(channel) ?? []) unsubscribe()
       unsubscribers.delete(channel)
+      await sleep(UNSUBSCRIBE_DELAY_MS)
+      // A reader that has timed out calls `get` once more.
+      setImmediate(() => readerChannels.delete(channel))
     },
   }
-  return { publisher, subscriber }
+  return { publisher, subscriber, readerChannels }
 }
