@@ -16,6 +16,7 @@ import {
   toArray,
 } from 'rxjs'
 import { Cluster, type HearsayError } from '../../ts/index.js'
+import { values } from '../../ts/integrations/common/values.js'
 import { HearsayModule } from '../../ts/integrations/nestjs.js'
 import {
   HearsayClient,
@@ -250,4 +251,14 @@ withProcessingHooks('the NestJS processing hooks run around a message handler', 
   t.is(await lastValueFrom(client.send('two', 0)), 2)
   await t.throwsAsync(lastValueFrom(client.send('fails', 0)), { code: 'ERR_HEARSAY_RESPONDER' })
   t.deepEqual(calls, ['start two', 'value', 'value', 'end', 'start fails', 'end'])
+})
+
+test('a reply that neither ends nor continues its observable fails the call', async (t) => {
+  await using cluster = await Cluster.start()
+  cluster.namespace('nestjs', { codec: values }).respond('message echo', (call) => (call as ReadPacket).data)
+  const client = new HearsayClient(cluster)
+  const call = (reply: object) => firstValueFrom(client.send('echo', reply))
+  t.is(await call({ packet: { response: 1, isDisposed: true } }), 1)
+  for (const reply of [{}, { packet: {} }, { packet: { response: 1, isDisposed: false } }])
+    await t.throwsAsync(call(reply), { code: 'ERR_HEARSAY_CODEC' })
 })

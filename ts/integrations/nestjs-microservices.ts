@@ -83,9 +83,9 @@ const hasReplyFields = recordOf<Reply>({
   packet: optional(isRecord),
   more: optional(tupleOf<[string, number]>(isString, isCount)),
 })
-/** Validates a reply. It must have `packet` or `more`, or the client's observable would stay open forever. */
+/** Validates a reply. Without `more` or a final packet, the client's observable would stay open forever. */
 const isReply = (value: unknown): value is Reply =>
-  hasReplyFields(value) && (value.packet ?? value.more) !== undefined
+  hasReplyFields(value) && Boolean(value.more || value.packet?.isDisposed || value.packet?.err)
 
 /** The context that `@Ctx()` injects into a handler. */
 export class HearsayContext extends BaseRpcContext<

@@ -71,10 +71,15 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
   const tcp = createTcpServer(aedes.handle).listen(0, '127.0.0.1')
   await once(tcp, 'listening')
   const login = (clientId: string) =>
-    connectAsync(`mqtt://127.0.0.1:${(tcp.address() as AddressInfo).port}`, {
-      ...{ clientId, clean: false, reconnectPeriod: 0 },
-      will: { topic: 'gone', payload: Buffer.from(name) },
-    })
+    connectAsync(
+      `mqtt://127.0.0.1:${(tcp.address() as AddressInfo).port}`,
+      {
+        ...{ clientId, clean: false, reconnectPeriod: 0 },
+        will: { topic: 'gone', payload: Buffer.from(name) },
+      },
+      // Reject if the broker closes the connection.
+      false,
+    )
   const mqtt = (await login(name)).on('error', () => {})
   const closed = new Promise<void>((resolve) => mqtt.once('close', resolve))
   await mqtt.subscribeAsync('rooms/#', { qos: 2 })

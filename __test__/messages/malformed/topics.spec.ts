@@ -15,7 +15,7 @@ import { type Listened, Traffic } from './traffic.js'
 
 const SEED = Number(process.env.SEED ?? 1)
 const MUTATIONS = Number(process.env.MUTATIONS ?? 60)
-const USE_TIMEOUT_MS = 120_000
+const USE_TIMEOUT_MS = 90_000
 /** Topics whose payload is ignored or defined by the application, so that every shape is valid. */
 const OPAQUE = [
   /^(socket\.io|plain) alive$/,
@@ -60,12 +60,13 @@ async function exercise(server: Everything): Promise<void> {
   const round = rounds++
   // Some clients wait without a timeout, and would otherwise hang the whole run.
   const overdue = sleep(USE_TIMEOUT_MS, undefined, { ref: false })
-  const uses = Object.entries(server.uses).map(async ([name, use]) =>
-    Promise.race([use(round), overdue.then(() => Promise.reject(new Error(`${name} did not finish`)))]),
-  )
-  for (const result of await Promise.allSettled(uses)) {
-    if (result.status === 'rejected' && !(result.reason instanceof HearsayError)) errors.push(result.reason)
-  }
+  const uses = Object.entries(server.uses).map(([name, use]) => {
+    const used = (async () => use(round))().catch((error) => {
+      if (!(error instanceof HearsayError)) errors.push(error)
+    })
+    return Promise.race([used, overdue.then(() => Promise.reject(new Error(`${name} did not finish`)))])
+  })
+  await Promise.all(uses)
 }
 
 /** Sends `bytes` on a topic: as a request to the first member, or as a broadcast. */
