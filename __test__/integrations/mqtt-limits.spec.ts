@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { Aedes } from 'aedes'
@@ -302,4 +303,22 @@ test('Subscriptions.match() agrees with a naive matcher under random adds and re
     const found = all.match(topic.join('/')).map(([, one]) => one.topic)
     t.deepEqual(found.sort(), filters.filter((one) => matches(one.split('/'), topic)).sort())
   }
+})
+
+test('a broker that outlives its member emits no error when it looks for wills', async (t) => {
+  await using tc = await createTestCluster(1)
+  const cluster = tc.clusters[0] as Cluster
+  const persistence = new HearsayPersistence(cluster)
+  const aedes = await Aedes.createBroker({
+    mq: new HearsayEmitter(cluster),
+    persistence,
+    heartbeatInterval: 10,
+  })
+  t.teardown(() => aedes.close())
+  const errors: unknown[] = []
+  aedes.on('error' as never, (error: unknown) => errors.push(error))
+  await cluster.stop()
+  // The broker looks for wills every four heartbeats.
+  await sleep(200)
+  t.deepEqual(errors, [])
 })

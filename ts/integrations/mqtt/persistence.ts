@@ -767,7 +767,13 @@ export class HearsayPersistence {
 
   /** Streams the will messages of clients whose brokers are not in `brokers`. */
   streamWill(brokers: Record<string, unknown> = {}): Readable {
-    const wills = this.#inbound.entries(WILL_PREFIX, isPacket)
+    let wills: [string, Packet][] = []
+    try {
+      wills = this.#inbound.entries(WILL_PREFIX, isPacket)
+    } catch (error) {
+      // aedes calls this from a timer, where the error of a stopped member would crash the process.
+      if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
+    }
     return Readable.from(
       wills.map(([, will]) => will).filter(({ brokerId = '' }) => brokers[brokerId] === undefined),
     )
