@@ -1,5 +1,6 @@
 // A member that blocks its event loop during an update, until a file exists. `SEED` is the address to join.
 import { existsSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Cluster, type HearsayError } from '../../ts/index.js'
 import { answer } from '../support/calls.mjs'
 
@@ -28,6 +29,14 @@ answer({
     const during = isReported()
     await call
     return [before, during, isReported()]
+  },
+  /** Returns whether `health()` blames a block that ended before a slow update began. */
+  async reportEarlierBlock(idleMs: number) {
+    await sleep(idleMs)
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 7_000)
+    void cluster.state.update('orders', () => 2, { timeoutMs: 90_000 }).catch(() => {})
+    await sleep(10_500)
+    return isReported()
   },
   async update(step: string, file: string) {
     let runs = 0

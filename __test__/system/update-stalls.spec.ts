@@ -64,6 +64,16 @@ test('health() reports an update that a blocked event loop delays', async (t) =>
   t.deepEqual(await member.call('report'), [false, true, false])
 })
 
+for (const [loop, idleMs] of Object.entries({ busy: 0, idle: 4_000 })) {
+  test(`health() does not blame an earlier block for a slow update: ${loop} event loop`, async (t) => {
+    await using tc = await createTestCluster(2, { profile, logger: {} })
+    const script = new URL('update-blocked.process.ts', import.meta.url)
+    const member = await MemberProcess.forTest(t, script, { SEED: (tc.clusters as Five)[0].self.address })
+    for (const index of [0, 1]) tc.isolate(index)
+    t.false(await member.call('reportEarlierBlock', idleMs))
+  })
+}
+
 test('a failed link stops the updates of its two ends only, and both report it', async (t) => {
   await using tc = await createTestCluster(5, { profile, logger: {} })
   const [a, b, c, d, e] = tc.clusters as Five

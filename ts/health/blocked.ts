@@ -101,3 +101,15 @@ export function blockedMs(): number {
   if (watchers > 0 && isIdle && longestIntervalMs() > 0) measureBlockedTime()
   return Math.round(blocked)
 }
+
+/**
+ * An upper bound of {@link blockedMs} that includes a block which no timer has measured yet. Use it as a
+ * baseline, so that such a block is not attributed to the time after this call.
+ */
+export function blockedBaselineMs(): number {
+  const measured = blockedMs()
+  const unmeasured = isIdle
+    ? (performance.eventLoopUtilization?.().active ?? 0) - activeMsAtLastMeasurement
+    : performance.now() - measuredAt - BUSY_INTERVAL_MS
+  return measured + Math.max(0, Math.round(unmeasured))
+}

@@ -6,7 +6,7 @@ import type { LimitReached } from '../common/reached-limits.js'
 import type { NoSchema, SchemaShape, ValueOf } from '../common/schema.js'
 import { after, performance, type Timer } from '../common/timers.js'
 import type { WaitOptions } from '../common/wait.js'
-import { blockedMs } from '../health/blocked.js'
+import { blockedBaselineMs, blockedMs } from '../health/blocked.js'
 import type { HealthProbe } from '../internals.js'
 import type { CheckedFence, FenceOptions } from './fence.js'
 import type { Outcome, Round, Rounds } from './round.js'
@@ -60,7 +60,7 @@ export interface Update {
 interface PendingUpdate {
   readonly update: Update
   readonly startedAt: number
-  /** The value of `blockedMs()` at the start. */
+  /** The value of `blockedBaselineMs()` at the start. */
   readonly blockedBeforeMs: number
   /**
    * The caller's async context. It is restored for the caller's function, which runs in a batch with others.
@@ -126,7 +126,7 @@ export class Updates {
       const call: PendingUpdate = {
         update,
         startedAt: performance.now(),
-        blockedBeforeMs: blockedMs(),
+        blockedBeforeMs: blockedBaselineMs(),
         context: new AsyncResource('hearsay.update'),
         timer: after(timeoutMs, () => fail(this.#timeoutError(queue, call, timeoutMs))),
         abort: () => fail(new AbortError(signal?.reason, mayHaveRun(queue, call))),
