@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { parseArgs } from 'node:util'
 import { install, setup, setupDev } from './build/setup.mjs'
-import { QUICK_CRATES, QUICK_FILES } from './build/tiers.mjs'
+import { QUICK_CRATES } from './build/tiers.mjs'
 import { run, tools } from './build/tools.mjs'
 
 const { cargo } = tools
@@ -84,7 +84,10 @@ const TIERS = {
         'every feature with real sockets and the unoptimised addon; one seed of each simulation',
         setupDev,
         // Most tests wait for timers and sockets, so several files share a core.
-        [`--concurrency=${Math.min(2 * availableParallelism() + 1, 12)}`, ...QUICK_FILES],
+        [
+          `--concurrency=${Math.min(2 * availableParallelism() + 1, 12)}`,
+          '--config=scripts/build/ava-quick.config.mjs',
+        ],
         { HEARSAY_SIM_SEEDS: process.env.HEARSAY_SIM_SEEDS ?? '1' },
       ),
       cargo: cargoPart("tests of the addon's crates, unoptimised, except slow_*", QUICK_CRATES, [
