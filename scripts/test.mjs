@@ -69,7 +69,7 @@ const CHECKS = {
   tsc: {
     summary: 'types of the library, its tests and benchmarks',
     needs: install,
-    line: [...tools.tsc, '-p', 'tsconfig.test.json'],
+    line: [...tools.typecheck, '-p', 'tsconfig.test.json'],
   },
 }
 

@@ -48,6 +48,7 @@ export const tools = {
   npm: npmScript === undefined ? ['npm'] : [process.execPath, npmScript],
   napi: [process.execPath, join(ROOT, 'node_modules/@napi-rs/cli/dist/cli.js')],
   tsc: [process.execPath, join(ROOT, 'node_modules/typescript/bin/tsc')],
+  typecheck: [process.execPath, join(ROOT, 'node_modules/typescript7/bin/tsc')],
   ava: [process.execPath, join(ROOT, 'node_modules/ava/entrypoints/cli.mjs')],
   biome: [process.execPath, join(ROOT, 'node_modules/@biomejs/biome/bin/biome')],
   typedoc: [process.execPath, join(ROOT, 'node_modules/typedoc/bin/typedoc')],
