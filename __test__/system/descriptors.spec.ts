@@ -32,7 +32,8 @@ const callFrom = (callers: readonly Cluster[]) =>
   Promise.all(callers.map((cluster) => cluster.request('limited', 'ping', 0, { timeoutMs: 60_000 })))
 
 async function keepCalling(callers: readonly Cluster[], forMs: number): Promise<void> {
-  for (const end = performance.now() + forMs; performance.now() < end; await sleep(100)) await callFrom(callers)
+  for (const end = performance.now() + forMs; performance.now() < end; await sleep(100))
+    await callFrom(callers)
 }
 
 async function exhaustDescriptors(callers: readonly Cluster[], limited: MemberProcess): Promise<void> {
