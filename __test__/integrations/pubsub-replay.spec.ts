@@ -3,7 +3,7 @@ import test from 'ava'
 import { createPubSub } from 'graphql-yoga'
 import { createResumableStreamContext } from 'resumable-stream/generic'
 import { installedVersion } from '../../ts/common/supported.js'
-import { type Cluster, lazyCluster } from '../../ts/index.js'
+import { Cluster, lazyCluster } from '../../ts/index.js'
 import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { eventTarget } from '../../ts/integrations/pubsub.js'
@@ -331,13 +331,13 @@ test.serial('leave() does not wait when no other server accepts the retained eve
 })
 
 withCrashDetection('resuming a stream fails if its writer does not answer', async (t) => {
-  await using tc = await createPatientCluster(1)
-  const clients = resumableStream(tc.clusters[0] as Cluster)
+  await using cluster = await Cluster.start()
+  const clients = resumableStream(cluster)
   const context = createResumableStreamContext({ waitUntil: null, ...clients })
   await context.createNewResumableStream('chat', () => new ReadableStream())
   await clients.subscriber.unsubscribe('resumable-stream:rs:request:chat')
   const errors: string[] = []
-  // Only a punctual timer can leave a call pending, so the calls are many and spread out.
+  // A call can stay pending only if its timeout fires exactly on time, so make many calls.
   for (let i = 0; i < 40; i++) {
     context.resumeExistingStream('chat').catch((error) => errors.push(error.message))
     await sleep(5)

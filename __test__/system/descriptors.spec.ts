@@ -84,6 +84,7 @@ test('callers cannot use up the descriptors that replication needs', async (t) =
 
 test('the reserved descriptors suffice for replication and for the liveness connections of new members', async (t) => {
   const patienceMs = 30_000
+  // The first members open no liveness connections, so that all later ones must use the reserve.
   await using callers = await createPatientCluster(40, { failureDetector: { patienceMs, lines: false } })
   const limited = await startLimited(t, callers.clusters[0] as Cluster)
   await exhaustDescriptors(callers.clusters, limited)
