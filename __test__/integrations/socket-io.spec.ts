@@ -179,11 +179,16 @@ for (const [what, restarts] of [
     await prompt
     await tc.kill(2)
     const seeds = [(tc.clusters[1] as Cluster).self.address]
-    if (restarts) await server(t, await tc.add({ name: 'm2', seeds }))
+    if (restarts) {
+      const [, restartedPort] = await server(t, await tc.add({ name: 'm2', seeds }))
+      await client(t, restartedPort)
+    }
     tc.heal()
     await late
-    await until(async () => (await a.fetchSockets()).length === 2)
-    t.is(await a.of('/').adapter.serverCount(), restarts ? 3 : 2)
+    // `a` discovers the running servers one by one. Each has a client, so this waits for all of them.
+    const running = restarts ? 3 : 2
+    await until(async () => (await a.fetchSockets()).length === running)
+    t.is(await a.of('/').adapter.serverCount(), running)
   })
 }
 
