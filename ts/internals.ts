@@ -25,6 +25,8 @@ export interface ClusterInternals {
 
   /** The addon's handle. Cleared when the member has stopped. */
   native?: NativeCluster | undefined
+  /** Resolves when the member has stopped. */
+  stopped?: Promise<void>
   log?: Log
   telemetry?: Telemetry
   locks?: Locks

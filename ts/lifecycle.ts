@@ -85,6 +85,7 @@ export class Lifecycle implements ComponentHost {
     )
     this.#lifetime = new Lifetime(Boolean(options.storage), () => this.#releaseAfterStop(stoppedError()))
     this.components = new Components(cluster, options, this)
+    internalsOf(cluster).stopped = this.stopped
   }
 
   get phase(): Phase {

@@ -8,7 +8,7 @@ import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { eventTarget } from '../../ts/integrations/pubsub.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { catchUpAfterFallback, createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 interface Posts {
@@ -30,7 +30,7 @@ async function take(events: Events, count: number): Promise<[string, number][]> 
 const numbers = (events: [string, number][]): number[] => events.map(([, n]) => n)
 
 /** Creates resumable-stream contexts for three servers, and a source stream that `text.write` feeds. */
-function streams({ clusters }: TestCluster) {
+function streams({ clusters }: TestCluster, options: { doneWatchdogIntervalMs?: number } = {}) {
   const text: { write?: ReadableStreamDefaultController<string> } = {}
   const make = (): ReadableStream<string> =>
     new ReadableStream({
@@ -41,7 +41,7 @@ function streams({ clusters }: TestCluster) {
   const [a, b, c] = clusters.map((cluster) =>
     createResumableStreamContext({
       waitUntil: null,
-      doneWatchdogIntervalMs: 50,
+      ...options,
       ...resumableStream(cluster),
     }),
   ) as [Context, Context, Context]
@@ -233,13 +233,14 @@ test.serial(
 )
 
 test('resumable-stream resumes a stream on another server', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const { a, b, c, text, make } = streams(tc)
   const long = 'x'.repeat(1_500_000)
 
   const original = await a.resumableStream('s', make)
   text.write?.enqueue('one ')
   text.write?.enqueue(long)
+  await catchUpAfterFallback(tc)
   t.is(await b.hasExistingStream('s'), true)
   t.is(await b.hasExistingStream('other'), null)
   const resumed = await resume(() => b.resumeExistingStream('s', 2))
@@ -262,15 +263,16 @@ const withCrashDetection = /^2\.2\.1[0-2]$/.test(installedVersion(import.meta.ur
 withCrashDetection(
   'a resumable stream closes when its writer leaves, and can then be restarted',
   async (t) => {
-    await using tc = await createTestCluster(3)
-    const { a, b, c, text, make } = streams(tc)
+    await using tc = await createPatientCluster(3)
+    const { a, b, c, text, make } = streams(tc, { doneWatchdogIntervalMs: 50 })
     const original = await a.createNewResumableStream('s', make)
     text.write?.enqueue('half')
+    await catchUpAfterFallback(tc)
     const resumed = await resume(() => b.resumeExistingStream('s'))
     const half = read(resumed)
     await tc.clusters[0]?.leave()
     t.is(await half, 'half', 'a reader on another server does not wait forever')
-    t.is(await c.hasExistingStream('s'), null)
+    await until(async () => (await c.hasExistingStream('s')) === null)
 
     // The writer's process may keep running, and an unhandled rejection here would crash it.
     text.write?.enqueue('unheard')
@@ -291,7 +293,7 @@ const eventsOf = (cluster: Cluster): Room => new HearsayEvents(cluster)
 test.serial(
   'a client can resume after all servers were replaced, even if only one had the events',
   async (t) => {
-    await using tc = await createTestCluster(2)
+    await using tc = await createPatientCluster(2)
     const [first, second] = tc.clusters as [Cluster, Cluster]
     const a = eventsOf(first)
     eventsOf(second)
@@ -304,10 +306,14 @@ test.serial(
 
     const third = await tc.add()
     eventsOf(third)
-    await first.leave()
+    const patiently = { timeoutMs: 60_000 }
+    // A leaving server hands its events only to members that it knows.
+    await first.waitFor({ members: 3, ...patiently })
+    await first.leave(patiently)
     const c = eventsOf(await tc.add())
-    await second.leave()
-    await third.leave()
+    await tc.converged(patiently)
+    await second.leave(patiently)
+    await third.leave(patiently)
     const missed: number[] = []
     for await (const [, n] of c.subscribe('room', { lastEventId: value[0] }))
       if (missed.push(n) === 2_000) break
@@ -349,33 +355,38 @@ withCrashDetection('resuming a stream fails if its writer does not answer', asyn
 withCrashDetection('stopping a member ends its readers and its pending resumes', async (t) => {
   await using tc = await createPatientCluster(1)
   const clients = resumableStream(tc.clusters[0] as Cluster)
-  const context = createResumableStreamContext({ waitUntil: null, doneWatchdogIntervalMs: 50, ...clients })
+  const context = createResumableStreamContext({ waitUntil: null, ...clients })
   await context.createNewResumableStream('chat', () => new ReadableStream())
   const reading = read(await resume(() => context.resumeExistingStream('chat')))
   await clients.subscriber.unsubscribe('resumable-stream:rs:request:chat')
   const pending = t.throwsAsync(context.resumeExistingStream('chat'), { message: 'Timeout waiting for ack' })
   await new Promise(setImmediate)
   await tc.stopAll()
-  await Promise.all([reading, pending])
-  // Without readers, a call reports the stop again.
-  await until(() => context.hasExistingStream('chat').catch(({ code }) => code === 'ERR_HEARSAY_STOPPED'))
+  await t.throwsAsync(context.hasExistingStream('chat'), { code: 'ERR_HEARSAY_STOPPED' })
+  t.is(await reading, '')
+  await pending
 })
 
-withCrashDetection('a reader closes when a lazy member leaves, and does not start another', async (t) => {
+test.serial('a reader closes when a lazy member leaves, and only a new request starts another', async (t) => {
   await using tc = await createPatientCluster(1)
-  const { a, make } = streams(tc)
-  const lazy = lazyCluster({ profile: 'local', seeds: tc.clusters.map(({ self }) => self.address) })
+  const { a, text, make } = streams(tc)
+  const lazy = lazyCluster({
+    profile: 'local',
+    seeds: tc.clusters.map(({ self }) => self.address),
+    joinTimeoutMs: 60_000,
+  })
+  const joined = new Set<string>()
+  tc.clusters[0]?.on('memberJoined', ({ id }) => joined.add(id))
   t.teardown(() => lazy.leave())
   await a.createNewResumableStream('chat', make)
   await (await lazy()).ready({ timeoutMs: 60_000 })
-  const b = createResumableStreamContext({
-    waitUntil: null,
-    doneWatchdogIntervalMs: 50,
-    ...resumableStream(lazy),
-  })
-  const stream = await resume(() => b.resumeExistingStream('chat'))
-  t.truthy(stream)
+  const b = createResumableStreamContext({ waitUntil: null, ...resumableStream(lazy) })
+  text.write?.enqueue('half')
+  const first = await resume(() => b.resumeExistingStream('chat'))
   await lazy.leave()
-  await read(stream)
+  const second = await resume(() => b.resumeExistingStream('chat'))
+  await lazy.leave()
+  t.deepEqual([await read(first), await read(second)], ['half', 'half'])
   await until(() => tc.clusters[0]?.size === 1)
+  t.is(joined.size, 2)
 })

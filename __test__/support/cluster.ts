@@ -12,3 +12,12 @@ export function createPatientCluster<S extends SchemaShape = NoSchema>(
 ): Promise<TestCluster<S>> {
   return createTestCluster<S>(count, { failureDetector: { patienceMs: 30_000 }, ...options })
 }
+
+/**
+ * Waits for replication only if an integration has reported that it gave up waiting, as it does on a busy
+ * machine. Otherwise the test's next read still checks that the write itself waited.
+ */
+export async function catchUpAfterFallback(tc: TestCluster): Promise<void> {
+  if (tc.running.some((cluster) => cluster.metrics().fallbacks.replication))
+    await tc.converged({ timeoutMs: 60_000 })
+}

@@ -3,11 +3,12 @@ import { type AnyCluster, type ClusterSource, spreadToAll, untilSynced } from '.
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { either, isRecord, isString } from '../../common/shapes.js'
 import { checkVersion } from '../../common/supported.js'
-import { setImmediate, sleep } from '../../common/timers.js'
+import { nextTick, sleep } from '../../common/timers.js'
 import { FirstUse } from '../../first-use.js'
-import { fallbacksOf, roundTripsOf } from '../../internals.js'
+import { fallbacksOf, internalsOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler } from '../common/parts.js'
+import { shared } from '../common/shared.js'
 import { topicOf } from '../common/topic.js'
 import { values } from '../common/values.js'
 
@@ -35,6 +36,8 @@ const isMessage = either(isString, isPart)
 const RESUME_CHANNEL_INFIX = ':rs:request:'
 /** Part of the name of every channel on which a reader receives a stream. */
 const READER_CHANNEL_INFIX = ':rs:chunk:'
+/** The message with which resumable-stream's protocol closes a reader. The package does not export it. */
+const END_OF_STREAM = '\n\n\nDONE_SENTINEL_hasdfasudfyge374%$%^$EDSATRTYFtydryrte\n'
 
 function isResumeRequest(message: unknown): message is string {
   const request: unknown = attempt(() => JSON.parse(message as string))
@@ -105,29 +108,52 @@ export function resumableStream(
   const clients = new FirstUse(cluster, (started) => createClients(started, name))
   // resumable-stream connects when its context is created, which can be during a build.
   const connect = async (): Promise<void> => {}
-  // The timers of readers must not restart a member that has left, because their subscriptions ended with it.
-  const useAsReader = <R>(work: (opened: Clients) => Promise<R>): Promise<R> =>
-    clients.opened?.readerChannels.size ? work(clients.opened) : clients.use(work)
   return {
     publisher: {
       connect,
       publish: (...args) => clients.use(({ publisher }) => publisher.publish(...args)),
       set: (...args) => clients.use(({ publisher }) => publisher.set(...args)),
-      get: (key) => useAsReader(({ publisher }) => publisher.get(key)),
+      get: (key) =>
+        clients.opened?.getAfterTimeout(key) ?? clients.use(({ publisher }) => publisher.get(key)),
       incr: (key) => clients.use(({ publisher }) => publisher.incr(key)),
     },
     subscriber: {
       connect,
       subscribe: (...args) => clients.use(({ subscriber }) => subscriber.subscribe(...args)),
-      unsubscribe: (channel) => useAsReader(({ subscriber }) => subscriber.unsubscribe(channel)),
+      // A closing reader must not restart a member that has left.
+      unsubscribe: (channel) =>
+        clients.opened?.readers.has(channel)
+          ? clients.opened.subscriber.unsubscribe(channel)
+          : clients.use(({ subscriber }) => subscriber.unsubscribe(channel)),
     },
   }
 }
 
+interface Reader {
+  callback(message: string): void
+  /** Whether the writer has answered. Until then, resumable-stream's own timeout ends the reader. */
+  isAnswered: boolean
+}
+
+/** A member's readers, by channel. Contexts share them, because an application may create one per request. */
+const readersOf = shared('resumable-stream readers', (cluster: AnyCluster) => {
+  const readers = new Map<string, Reader>()
+  // Subscriptions end with the member, so close its readers. Their clients can then resume elsewhere.
+  void internalsOf(cluster).stopped?.then(() => {
+    for (const { callback, isAnswered } of readers.values()) if (isAnswered) callback(END_OF_STREAM)
+  })
+  return readers
+})
+
 interface Clients {
   publisher: Omit<StreamPublisher, 'connect'>
   subscriber: Omit<StreamSubscriber, 'connect'>
-  readerChannels: ReadonlySet<string>
+  readers: ReadonlyMap<string, Reader>
+  /**
+   * Serves the `get` with which a reader follows its timeout, and returns undefined for any other. That call
+   * must not restart a member or reject, because resumable-stream would leave the rejection unhandled.
+   */
+  getAfterTimeout(key: string): Promise<string | null> | undefined
 }
 
 function createClients(cluster: AnyCluster, name: string): Clients {
@@ -135,7 +161,8 @@ function createClients(cluster: AnyCluster, name: string): Clients {
   const inbound = new Inbound(space)
   const sender = randomUUID()
   const unsubscribers = new Map<string, (() => void)[]>()
-  const readerChannels = new Set<string>()
+  const readers = readersOf(cluster, name)
+  let hasReaderJustTimedOut = false
   const topic = (channel: string): string => topicOf(space, channel)
 
   const read = (key: string): string | undefined => inbound.get(topic(key), isString)
@@ -180,13 +207,7 @@ function createClients(cluster: AnyCluster, name: string): Clients {
     },
     async get(key) {
       await untilSynced(cluster)
-      try {
-        return read(key) ?? null
-      } catch (error) {
-        // Readers call this from timers. After a stop, an error would crash the process or keep them open.
-        if (codeOf(error) === 'ERR_HEARSAY_STOPPED' && readerChannels.size > 0) return null
-        throw error
-      }
+      return read(key) ?? null
     },
     async incr(key) {
       const mayStart = read(key) === undefined && (await claim(key))
@@ -206,22 +227,36 @@ function createClients(cluster: AnyCluster, name: string): Clients {
   const subscriber: Clients['subscriber'] = {
     async subscribe(channel, callback) {
       const parts = new Reassembler(cluster)
+      const reader: Reader = { callback, isAnswered: false }
       const unsubscribe = inbound.subscribe(topic(channel), isMessage, (payload) => {
         const message = typeof payload === 'string' ? payload : parts.add(payload)?.toString()
         if (message === undefined) return
+        reader.isAnswered = true
         if (!channel.includes(RESUME_CHANNEL_INFIX) || inbound.accepts(message, isResumeRequest))
           callback(message)
       })
       unsubscribers.set(channel, [...(unsubscribers.get(channel) ?? []), unsubscribe])
-      if (channel.includes(READER_CHANNEL_INFIX)) readerChannels.add(channel)
+      if (channel.includes(READER_CHANNEL_INFIX)) readers.set(channel, reader)
     },
     async unsubscribe(channel) {
       for (const unsubscribe of unsubscribers.get(channel) ?? []) unsubscribe()
       unsubscribers.delete(channel)
+      const reader = readers.get(channel)
+      readers.delete(channel)
+      if (!channel.includes(READER_CHANNEL_INFIX) || reader?.isAnswered) return
       await sleep(UNSUBSCRIBE_DELAY_MS)
-      // A reader that has timed out calls `get` once more.
-      setImmediate(() => readerChannels.delete(channel))
+      // The reader calls `get` as soon as this promise resolves, before any other request can run.
+      hasReaderJustTimedOut = true
+      nextTick(() => {
+        hasReaderJustTimedOut = false
+      })
     },
   }
-  return { publisher, subscriber, readerChannels }
+
+  const getAfterTimeout: Clients['getAfterTimeout'] = (key) => {
+    if (!hasReaderJustTimedOut) return undefined
+    hasReaderJustTimedOut = false
+    return publisher.get(key).catch(() => null)
+  }
+  return { publisher, subscriber, readers, getAfterTimeout }
 }
