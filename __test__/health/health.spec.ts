@@ -4,24 +4,13 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { isRunning, nativeOf } from '../../ts/addon/natives.js'
-import { Cluster, type ClusterOptions, type Problem, type ProblemCode } from '../../ts/index.js'
+import { Cluster, type ClusterOptions, type ProblemCode } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { holdPort } from '../support/ports.mjs'
+import { problemEvent } from '../support/problem-event.js'
 import { until } from '../support/until.js'
 
 const key = (fill: number): Buffer => Buffer.alloc(32, fill)
-
-/** Resolves with the problem when `cluster` emits the event `type` for `code`. */
-async function problemEvent(
-  cluster: Cluster,
-  code: ProblemCode,
-  type: 'problem' | 'problemEnded' = 'problem',
-): Promise<Problem> {
-  for (;;) {
-    const [problem] = (await once(cluster, type)) as [Problem]
-    if (problem.code === code) return problem
-  }
-}
 
 test('the manual documents exactly the existing problem codes', (t) => {
   const source = readFileSync(new URL('../../ts/health/health.ts', import.meta.url), 'utf8')

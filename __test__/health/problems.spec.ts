@@ -4,6 +4,7 @@ import { nativeOf } from '../../ts/addon/natives.js'
 import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
+import { problemEvent } from '../support/problem-event.js'
 import { until } from '../support/until.js'
 
 /** Polls until `cluster` has a problem with `code`, and returns it. */
@@ -247,9 +248,7 @@ test('a member that advertises an unreachable address reports udp-closed', async
   await using a = await Cluster.start({ name: 'a', logger: {} })
   const options = { name: 'b', advertise: '127.0.0.1:9', seeds: [a.self.address], joinTimeoutMs: 10 }
   await using b = await Cluster.start({ ...options, logger: {} })
-  let found: Problem
-  do [found] = (await once(b, 'problem')) as [Problem]
-  while (found.code !== 'udp-closed')
+  const found = await problemEvent(b, 'udp-closed')
   t.regex(found.remedy, /check that other members can reach it/)
   t.is(a.size, 1)
 })

@@ -1,4 +1,3 @@
-import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 import test from 'ava'
 import { Server } from 'socket.io'
@@ -16,20 +15,13 @@ import { HearsayEvents } from '../../ts/integrations/pubsub.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { internalsOf, limitReporterOf } from '../../ts/internals.js'
 import { Inbound } from '../../ts/messages/inbound.js'
+import { problemEvent } from '../support/problem-event.js'
 
 const BUSY = { code: 'ERR_HEARSAY_BUSY' }
 
 /** The evidence of each `limit-reached` warning. */
 const reached = (cluster: Cluster): Problem['evidence'][] =>
   cluster.health().problems.flatMap(({ code, evidence }) => (code === 'limit-reached' ? [evidence] : []))
-
-/** Resolves to the next `limit-reached` warning that `cluster` emits as `event`. */
-async function next(cluster: Cluster, event: 'problem' | 'problemEnded'): Promise<Problem> {
-  for (;;) {
-    const [problem] = (await once(cluster, event)) as [Problem]
-    if (problem.code === 'limit-reached') return problem
-  }
-}
 
 test('a limit is reported until a minute after it was last reached, and announced once', (t) => {
   const limits = new ReachedLimits()
@@ -48,14 +40,14 @@ test('a limit is reported until a minute after it was last reached, and announce
 
 test('a reached limit is a warning that emits problem, and problemEnded when it has expired', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
-  const began = next(cluster, 'problem')
+  const began = problemEvent(cluster, 'limit-reached', 'problem')
   t.throws(() => {
     for (let count = 0; count <= 1_024; count++) cluster.namespace(`tenant-${count}`)
   }, BUSY)
   const expected = { severity: 'warning', evidence: { detail: 'namespaces', max: 1_024 } }
   t.like(await began, expected)
   t.true(cluster.health().healthy)
-  const ended = next(cluster, 'problemEnded')
+  const ended = problemEvent(cluster, 'limit-reached', 'problemEnded')
   // Backdate the limit, and trigger a check with another one.
   internalsOf(cluster).reachedLimits.record('namespaces', 1_024, Number.NEGATIVE_INFINITY)
   limitReporterOf(cluster)('others', 1)
@@ -219,7 +211,7 @@ test("an overflow of the addon's event queue is reported", async (t) => {
     const native = internalsOf(cluster).native as object
     const drainOnce = (buffer: Buffer) => Reflect.deleteProperty(native, 'drain') && record.copy(buffer)
     Object.defineProperty(native, 'drain', { value: drainOnce, configurable: true })
-    const began = next(cluster, 'problem')
+    const began = problemEvent(cluster, 'limit-reached', 'problem')
     await cluster.updateTags({ wakes: 'the event loop' })
     t.deepEqual((await began).evidence, limit)
   }

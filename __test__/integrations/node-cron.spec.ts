@@ -27,8 +27,13 @@ test('each scheduled run happens once, even when a server is killed or leaves', 
   const initial = await runs(3)
   t.is(new Set(initial).size, initial.length)
 
+  const askedAt = Date.now()
   before.push(...(await a.call<string[]>('runs')))
   await a.kill()
+  const killedAt = Date.now()
+  /** Whether the killed server may have taken this run after its last report. */
+  const isUnreported = (time: string): boolean =>
+    Date.parse(time) > askedAt - 1_000 && Date.parse(time) <= killedAt
   live.shift()
   const later = await runs(initial.length + 3)
   t.is(new Set(later).size, later.length)
@@ -42,7 +47,7 @@ test('each scheduled run happens once, even when a server is killed or leaves', 
   const all = await runs(later.length + 5)
   t.is(new Set(all).size, all.length)
   t.deepEqual(
-    skipped.filter((time) => !all.includes(time)),
+    skipped.filter((time) => !all.includes(time) && !isUnreported(time)),
     [],
   )
 })

@@ -352,6 +352,8 @@ test('a client is recovered if it reconnects before its old server notices the d
   )) as [[Server, number], [Server, number]]
   await untilServerCount(2, a, b)
   const before = await client(t, from)
+  // It would otherwise reconnect and take its session back.
+  before.io.reconnection(false)
   const { id } = before
   const delivered = once(before as never, 'say')
   b.emit('say', 1)

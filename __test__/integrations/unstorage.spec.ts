@@ -5,7 +5,7 @@ import { type Cache, cache } from '../../ts/cache/index.js'
 import { Cluster } from '../../ts/index.js'
 import { type DriverOptions, hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster } from '../../ts/testing.js'
-import { createPatientCluster } from '../support/cluster.js'
+import { catchUpAfterFallback, createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
 /** The driver options for each kind of backing store. */
@@ -17,13 +17,14 @@ const PLACES: Readonly<Record<string, (cluster: Cluster) => DriverOptions>> = {
 
 for (const [place, options] of Object.entries(PLACES)) {
   test(`items written on one server are visible on all: ${place}`, async (t) => {
-    await using tc = await createTestCluster(3)
+    await using tc = await createPatientCluster(3)
     const all = tc.clusters.map((cluster) => createStorage({ driver: hearsayDriver(options(cluster)) }))
     const [a, b, c] = all as [Storage, Storage, Storage]
     await a.setItem('users:1', { name: 'Ann' })
     await b.setItem('users:2', 'Bob')
     await c.setItem('pages:home', 7)
     await a.setItemRaw('bytes', Buffer.from([0, 255, 10]))
+    await catchUpAfterFallback(tc)
     for (const storage of all) {
       t.deepEqual(await storage.getItem('users:1'), { name: 'Ann' })
       t.deepEqual((await storage.getKeys()).sort(), ['bytes', 'pages:home', 'users:1', 'users:2'])
@@ -33,9 +34,11 @@ for (const [place, options] of Object.entries(PLACES)) {
       t.deepEqual(Buffer.from((await storage.getItemRaw('bytes')) as Uint8Array), Buffer.from([0, 255, 10]))
     }
     await b.removeItem('pages:home')
+    await catchUpAfterFallback(tc)
     t.deepEqual(await Promise.all(all.map((storage) => storage.hasItem('pages:home'))), [false, false, false])
     t.is((await a.getKeys()).length, 3)
     await c.clear()
+    await catchUpAfterFallback(tc)
     t.deepEqual(await Promise.all(all.map((storage) => storage.getKeys())), [[], [], []])
     await a.setItem('short', 1, { ttl: 0.05 })
     await until(async () => !(await b.hasItem('short')))
@@ -57,6 +60,7 @@ test('watch() reports the changes of other servers until it is stopped', async (
   t.deepEqual(received, ['update x', 'remove x'])
   await end()
   await a.setItem('y', 1)
+  await catchUpAfterFallback(tc)
   t.is(await b.getItem('y'), 1)
   t.is(received.length, 2)
 })

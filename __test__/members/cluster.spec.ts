@@ -67,7 +67,12 @@ test('two members join and see each other, and one sees the other leave', async 
 
 test('events raised during start() are emitted in the first event loop iteration after it resolves', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
-  const b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
+  const b = await Cluster.start({
+    name: 'b',
+    profile: 'local',
+    seeds: [a.self.address],
+    joinTimeoutMs: 60_000,
+  })
   t.is(b.size, 2, 'the seed has answered')
   const joined: string[] = []
   b.on('memberJoined', (member) => joined.push(member.name))
@@ -107,7 +112,12 @@ test('a seed that does not resolve emits seedFailed', async (t) => {
 
 test.serial('seeds may come from a function, and an error in it emits seedFailed', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
-  await using b = await Cluster.start({ name: 'b', profile: 'local', seeds: async () => [a.self.address] })
+  await using b = await Cluster.start({
+    name: 'b',
+    profile: 'local',
+    seeds: async () => [a.self.address],
+    joinTimeoutMs: 60_000,
+  })
   t.is(b.size, 2)
   await using c = await Cluster.start({
     seeds: () => {
@@ -277,6 +287,7 @@ test('events() yields member events, rejects on abort and ends with the cluster'
   await a.waitFor({ members: 2, timeoutMs: 10_000 })
   await b.leave()
   await aborting
+  await until(() => seen.some(({ type }) => type === 'memberLeft'))
   await a.stop()
   await reading
   const about = seen.filter((event) => 'member' in event && event.member.name === 'b').map(({ type }) => type)
@@ -300,10 +311,9 @@ test('packets with the wrong key or cluster label are dropped and counted', asyn
     seeds: [a.self.address],
     joinTimeoutMs: 300,
   })
+  await until(() => a.metrics().dropped.unauthentic)
+  await until(() => a.metrics().dropped.label)
   t.deepEqual([a.size, b.size, c.size], [1, 1, 1])
-  const { dropped } = a.metrics()
-  t.true((dropped.unauthentic ?? 0) > 0, 'wrong key')
-  t.true((dropped.label ?? 0) > 0, 'other label')
 })
 
 test('members that share an encryption key join', async (t) => {

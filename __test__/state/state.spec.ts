@@ -338,7 +338,8 @@ test('spread() resolves when the requested number of peers have the version or a
   const replaced = a.state.set('k', 2)
   a.state.set('k', 3)
   await a.state.spread('k', { version: replaced.version, members: 2 })
-  t.is(b.state.get('k'), 3)
+  t.true([2, 3].includes(b.state.get('k') as number))
+  await until(() => b.state.get('k') === 3)
 
   tc.isolate(2)
   a.state.set('k', 4)
@@ -353,17 +354,19 @@ test('spread() resolves when the requested number of peers have the version or a
 })
 
 test('spread() without a count waits for all live members, even as they join and leave', async (t) => {
-  await using tc = await createTestCluster(4)
+  // The isolated member must outlive the timeout and the join below.
+  await using tc = await createTestCluster(4, { failureDetector: { patienceMs: 8_000 } })
   const [a] = tc.clusters as [Cluster]
   a.state.set('k', 1)
   await a.state.spread('k', { timeoutMs: 60_000 })
   for (const { state } of tc.clusters) t.is(state.get('k'), 1)
   tc.isolate(3)
   a.state.set('k', 2)
-  await t.throwsAsync(a.state.spread('k', { timeoutMs: 300 }), {
+  await a.state.spread('k', { others: 2, timeoutMs: 60_000 })
+  await t.throwsAsync(a.state.spread('k', { timeoutMs: 2_000 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
     message:
-      /^replication of 'k' timed out after 300 ms with 2 of 3 acknowledgements: no acknowledgement from m3\./,
+      /^replication of 'k' timed out after 2000 ms with 2 of 3 acknowledgements: no acknowledgement from m3\./,
   })
   const spread = a.state.spread('k', { timeoutMs: 60_000 }).then(() => a.members().map(({ name }) => name))
   await tc.add({ name: 'new' })

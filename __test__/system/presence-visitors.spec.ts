@@ -1,4 +1,4 @@
-import { once } from 'node:events'
+import { on, once } from 'node:events'
 import test from 'ava'
 import { io } from 'socket.io-client'
 import { MemberProcess, nodeCommand } from '../support/member-process.mjs'
@@ -24,7 +24,6 @@ test('no visitor ends the server of the chat, whatever they send', async (t) => 
   const ada = visit('ada')
   await once(ada as never, 'people')
   ada.emit('say', 'hello')
-  let said = ''
-  while (said !== 'ada: hello') [said] = await once(ada as never, 'said')
+  for await (const [said] of on(ada as never, 'said')) if (said === 'ada: hello') break
   t.is(server.child.exitCode, null)
 })
