@@ -7,6 +7,7 @@ import { Cluster, lazyCluster } from '../../ts/index.js'
 import { HearsayEvents } from '../../ts/integrations/pubsub/events.js'
 import { resumableStream } from '../../ts/integrations/pubsub/resumable-stream.js'
 import { eventTarget } from '../../ts/integrations/pubsub.js'
+import { currentMember } from '../../ts/lazy-cluster.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { catchUpAfterFallback, createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
@@ -367,7 +368,7 @@ withCrashDetection('stopping a member ends its readers and its pending resumes',
   await pending
 })
 
-test.serial('a reader closes when a lazy member leaves, and only a new request starts another', async (t) => {
+test.serial('a reader closes when a lazy member leaves, and does not start another', async (t) => {
   await using tc = await createPatientCluster(1)
   const { a, text, make } = streams(tc)
   const lazy = lazyCluster({
@@ -375,8 +376,6 @@ test.serial('a reader closes when a lazy member leaves, and only a new request s
     seeds: tc.clusters.map(({ self }) => self.address),
     joinTimeoutMs: 60_000,
   })
-  const joined = new Set<string>()
-  tc.clusters[0]?.on('memberJoined', ({ id }) => joined.add(id))
   t.teardown(() => lazy.leave())
   await a.createNewResumableStream('chat', make)
   await (await lazy()).ready({ timeoutMs: 60_000 })
@@ -387,6 +386,34 @@ test.serial('a reader closes when a lazy member leaves, and only a new request s
   const second = await resume(() => b.resumeExistingStream('chat'))
   await lazy.leave()
   t.deepEqual([await read(first), await read(second)], ['half', 'half'])
-  await until(() => tc.clusters[0]?.size === 1)
-  t.is(joined.size, 2)
+  await new Promise(setImmediate)
+  t.is(await currentMember(), undefined)
+})
+
+withCrashDetection('a resume that times out does not restart a lazy member', async (t) => {
+  const lazy = lazyCluster({ profile: 'local' })
+  t.teardown(() => lazy.leave())
+  const clients = resumableStream(lazy)
+  const context = createResumableStreamContext({ waitUntil: null, ...clients })
+  await context.createNewResumableStream('chat', () => new ReadableStream())
+  await clients.subscriber.unsubscribe('resumable-stream:rs:request:chat')
+  const pending = t.throwsAsync(context.resumeExistingStream('chat'), { message: 'Timeout waiting for ack' })
+  await new Promise(setImmediate)
+  await lazy.leave()
+  // A second member starts and leaves while the resume is pending.
+  t.is(await context.hasExistingStream('chat'), null)
+  await lazy.leave()
+  await pending
+  t.is(await currentMember(), undefined)
+})
+
+test('a stop does not mistake a writer for a reader because of its stream ID', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const { a, text, make } = streams(tc)
+  await a.createNewResumableStream('x:rs:chunk:y', make)
+  text.write?.enqueue('half')
+  const stream = await resume(() => a.resumeExistingStream('x:rs:chunk:y'))
+  // The writer would fail to parse the end of a stream, with an unhandled rejection.
+  await tc.stopAll()
+  t.is(await read(stream), 'half')
 })

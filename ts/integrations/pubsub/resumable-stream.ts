@@ -45,6 +45,10 @@ function isResumeRequest(message: unknown): message is string {
   return typeof (request.skipCharacters ?? 0) !== 'object'
 }
 
+/** A request channel ends with the stream's ID, which can contain any text. */
+const isReaderChannel = (channel: string): boolean =>
+  channel.includes(READER_CHANNEL_INFIX) && !channel.includes(RESUME_CHANNEL_INFIX)
+
 const isCount = (value: string): boolean => /^\d+$/.test(value)
 
 /**
@@ -55,7 +59,10 @@ function ignoreStopped(error: unknown): void {
   if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
 }
 
-/** The `publisher` option of `createResumableStreamContext`. */
+/**
+ * The `publisher` option of `createResumableStreamContext`. With `lazyCluster`, a call starts a new member if
+ * the previous one has left.
+ */
 export interface StreamPublisher {
   /** Does nothing, because there is no connection to open. */
   connect(): Promise<void>
@@ -108,39 +115,61 @@ export function resumableStream(
   const clients = new FirstUse(cluster, (started) => createClients(started, name))
   // resumable-stream connects when its context is created, which can be during a build.
   const connect = async (): Promise<void> => {}
+  /** The clients of each reader, by channel. A closing reader must not restart a member that has left. */
+  const readerClients = new Map<string, Clients>()
+  /** Set between a reader's timeout and the `get` that follows it. */
+  let timedOutOn: Clients | undefined
+
+  const unsubscribe = async (opened: Clients, channel: string): Promise<void> => {
+    const hasTimedOut = readerClients.delete(channel) && !opened.answeredReaders.has(channel)
+    await opened.subscriber.unsubscribe(channel)
+    if (!hasTimedOut) return
+    await sleep(UNSUBSCRIBE_DELAY_MS)
+    // The reader calls `get` as soon as this promise resolves, before any other request can run.
+    timedOutOn = opened
+    nextTick(() => {
+      timedOutOn = undefined
+    })
+  }
+
   return {
     publisher: {
       connect,
       publish: (...args) => clients.use(({ publisher }) => publisher.publish(...args)),
       set: (...args) => clients.use(({ publisher }) => publisher.set(...args)),
-      get: (key) =>
-        clients.opened?.getAfterTimeout(key) ?? clients.use(({ publisher }) => publisher.get(key)),
+      get(key) {
+        if (timedOutOn === undefined) return clients.use(({ publisher }) => publisher.get(key))
+        const { publisher } = timedOutOn
+        timedOutOn = undefined
+        // resumable-stream would leave a rejection unhandled.
+        return publisher.get(key).catch(() => null)
+      },
       incr: (key) => clients.use(({ publisher }) => publisher.incr(key)),
     },
     subscriber: {
       connect,
-      subscribe: (...args) => clients.use(({ subscriber }) => subscriber.subscribe(...args)),
-      // A closing reader must not restart a member that has left.
-      unsubscribe: (channel) =>
-        clients.opened?.readers.has(channel)
-          ? clients.opened.subscriber.unsubscribe(channel)
-          : clients.use(({ subscriber }) => subscriber.unsubscribe(channel)),
+      subscribe: (channel, callback) =>
+        clients.use((opened) => {
+          if (isReaderChannel(channel)) readerClients.set(channel, opened)
+          return opened.subscriber.subscribe(channel, callback)
+        }),
+      unsubscribe(channel) {
+        const own = readerClients.get(channel)
+        return own ? unsubscribe(own, channel) : clients.use((opened) => unsubscribe(opened, channel))
+      },
     },
   }
 }
 
-interface Reader {
-  callback(message: string): void
-  /** Whether the writer has answered. Until then, resumable-stream's own timeout ends the reader. */
-  isAnswered: boolean
-}
-
-/** A member's readers, by channel. Contexts share them, because an application may create one per request. */
-const readersOf = shared('resumable-stream readers', (cluster: AnyCluster) => {
-  const readers = new Map<string, Reader>()
-  // Subscriptions end with the member, so close its readers. Their clients can then resume elsewhere.
+/**
+ * The callbacks of a member's readers whose writer has answered, by channel. Contexts share them, because an
+ * application may create one per request.
+ */
+const answeredReadersOf = shared('resumable-stream readers', (cluster: AnyCluster) => {
+  const readers = new Map<string, (message: string) => void>()
+  // Subscriptions end with the member, so close these readers. The others time out by themselves.
   void internalsOf(cluster).stopped?.then(() => {
-    for (const { callback, isAnswered } of readers.values()) if (isAnswered) callback(END_OF_STREAM)
+    for (const callback of readers.values()) callback(END_OF_STREAM)
   })
   return readers
 })
@@ -148,12 +177,7 @@ const readersOf = shared('resumable-stream readers', (cluster: AnyCluster) => {
 interface Clients {
   publisher: Omit<StreamPublisher, 'connect'>
   subscriber: Omit<StreamSubscriber, 'connect'>
-  readers: ReadonlyMap<string, Reader>
-  /**
-   * Serves the `get` with which a reader follows its timeout, and returns undefined for any other. That call
-   * must not restart a member or reject, because resumable-stream would leave the rejection unhandled.
-   */
-  getAfterTimeout(key: string): Promise<string | null> | undefined
+  answeredReaders: ReadonlyMap<string, unknown>
 }
 
 function createClients(cluster: AnyCluster, name: string): Clients {
@@ -161,8 +185,7 @@ function createClients(cluster: AnyCluster, name: string): Clients {
   const inbound = new Inbound(space)
   const sender = randomUUID()
   const unsubscribers = new Map<string, (() => void)[]>()
-  const readers = readersOf(cluster, name)
-  let hasReaderJustTimedOut = false
+  const answeredReaders = answeredReadersOf(cluster, name)
   const topic = (channel: string): string => topicOf(space, channel)
 
   const read = (key: string): string | undefined => inbound.get(topic(key), isString)
@@ -227,36 +250,20 @@ function createClients(cluster: AnyCluster, name: string): Clients {
   const subscriber: Clients['subscriber'] = {
     async subscribe(channel, callback) {
       const parts = new Reassembler(cluster)
-      const reader: Reader = { callback, isAnswered: false }
       const unsubscribe = inbound.subscribe(topic(channel), isMessage, (payload) => {
         const message = typeof payload === 'string' ? payload : parts.add(payload)?.toString()
         if (message === undefined) return
-        reader.isAnswered = true
+        if (isReaderChannel(channel)) answeredReaders.set(channel, callback)
         if (!channel.includes(RESUME_CHANNEL_INFIX) || inbound.accepts(message, isResumeRequest))
           callback(message)
       })
       unsubscribers.set(channel, [...(unsubscribers.get(channel) ?? []), unsubscribe])
-      if (channel.includes(READER_CHANNEL_INFIX)) readers.set(channel, reader)
     },
     async unsubscribe(channel) {
       for (const unsubscribe of unsubscribers.get(channel) ?? []) unsubscribe()
       unsubscribers.delete(channel)
-      const reader = readers.get(channel)
-      readers.delete(channel)
-      if (!channel.includes(READER_CHANNEL_INFIX) || reader?.isAnswered) return
-      await sleep(UNSUBSCRIBE_DELAY_MS)
-      // The reader calls `get` as soon as this promise resolves, before any other request can run.
-      hasReaderJustTimedOut = true
-      nextTick(() => {
-        hasReaderJustTimedOut = false
-      })
+      answeredReaders.delete(channel)
     },
   }
-
-  const getAfterTimeout: Clients['getAfterTimeout'] = (key) => {
-    if (!hasReaderJustTimedOut) return undefined
-    hasReaderJustTimedOut = false
-    return publisher.get(key).catch(() => null)
-  }
-  return { publisher, subscriber, readers, getAfterTimeout }
+  return { publisher, subscriber, answeredReaders }
 }
