@@ -368,6 +368,7 @@ test('a client is recovered if it reconnects before its old server notices the d
       transports: ['websocket'],
       forceNew: true,
       autoConnect: false,
+      reconnection: false,
     })
     t.teardown(() => again.disconnect())
     Object.assign(again, { _pid, _lastOffset })

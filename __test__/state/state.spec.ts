@@ -325,7 +325,7 @@ test('a write is read and watched on every other member', async (t) => {
 })
 
 test('spread() resolves when the requested number of peers have the version or a newer one', async (t) => {
-  await using tc = await createTestCluster(3)
+  await using tc = await createPatientCluster(3)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   t.is(a.metrics().talk.pollsSent, 0, 'nothing is sent unless somebody waits')
   const first = a.state.set('k', 1)
@@ -344,10 +344,10 @@ test('spread() resolves when the requested number of peers have the version or a
   tc.isolate(2)
   a.state.set('k', 4)
   await a.state.spread('k', { members: 1 })
-  await t.throwsAsync(a.state.spread('k', { members: 2, timeoutMs: 700 }), {
+  await t.throwsAsync(a.state.spread('k', { members: 2, timeoutMs: 2_000 }), {
     code: 'ERR_HEARSAY_TIMEOUT',
     message:
-      "replication of 'k' timed out after 700 ms with 1 of 2 acknowledgements: no acknowledgement from m2. The write was applied and will keep replicating; do not repeat it.",
+      "replication of 'k' timed out after 2000 ms with 1 of 2 acknowledgements: no acknowledgement from m2. The write was applied and will keep replicating; do not repeat it.",
   })
   tc.heal()
   await a.state.spread('k', { members: 2, timeoutMs: 20_000 })

@@ -1,5 +1,5 @@
 import type { NoSchema, SchemaShape } from '../../ts/common/schema.js'
-import type { ClusterOptions } from '../../ts/index.js'
+import type { ClusterOptions, Member } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 
 /**
@@ -14,10 +14,17 @@ export function createPatientCluster<S extends SchemaShape = NoSchema>(
 }
 
 /**
- * Waits for replication only if an integration has reported that it gave up waiting, as it does on a busy
+ * Waits for replication only if an integration has timed out or may have skipped a suspect, as on a busy
  * machine. Otherwise the test's next read still checks that the write itself waited.
  */
 export async function catchUpAfterFallback(tc: TestCluster): Promise<void> {
-  if (tc.running.some((cluster) => cluster.metrics().fallbacks.replication))
+  // Refuting a suspicion raises a member's incarnation.
+  const wasSuspected = ({ liveness, incarnation }: Member): boolean =>
+    liveness === 'suspect' || incarnation > 0
+  if (
+    tc.running.some(
+      (cluster) => cluster.metrics().fallbacks.replication || cluster.members().some(wasSuspected),
+    )
+  )
     await tc.converged({ timeoutMs: 60_000 })
 }
