@@ -307,14 +307,13 @@ test.serial(
 
     const third = await tc.add()
     eventsOf(third)
-    const patiently = { timeoutMs: 60_000 }
     // A leaving server hands its events only to members that it knows.
-    await first.waitFor({ members: 3, ...patiently })
-    await first.leave(patiently)
+    await first.waitFor({ members: 3, timeoutMs: 60_000 })
+    await first.leave()
     const c = eventsOf(await tc.add())
-    await tc.converged(patiently)
-    await second.leave(patiently)
-    await third.leave(patiently)
+    await tc.converged({ timeoutMs: 60_000 })
+    await second.leave()
+    await third.leave()
     const missed: number[] = []
     for await (const [, n] of c.subscribe('room', { lastEventId: value[0] }))
       if (missed.push(n) === 2_000) break

@@ -1,5 +1,5 @@
 import type { NoSchema, SchemaShape } from '../../ts/common/schema.js'
-import type { ClusterOptions, Member } from '../../ts/index.js'
+import type { ClusterOptions } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 
 /**
@@ -18,13 +18,7 @@ export function createPatientCluster<S extends SchemaShape = NoSchema>(
  * machine. Otherwise the test's next read still checks that the write itself waited.
  */
 export async function catchUpAfterFallback(tc: TestCluster): Promise<void> {
-  // Refuting a suspicion raises a member's incarnation.
-  const wasSuspected = ({ liveness, incarnation }: Member): boolean =>
-    liveness === 'suspect' || incarnation > 0
-  if (
-    tc.running.some(
-      (cluster) => cluster.metrics().fallbacks.replication || cluster.members().some(wasSuspected),
-    )
-  )
+  const metrics = tc.running.map((cluster) => cluster.metrics())
+  if (metrics.some(({ fallbacks, detector }) => fallbacks.replication || detector.suspicions))
     await tc.converged({ timeoutMs: 60_000 })
 }
