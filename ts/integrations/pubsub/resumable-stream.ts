@@ -45,7 +45,7 @@ function isResumeRequest(message: unknown): message is string {
   return typeof (request.skipCharacters ?? 0) !== 'object'
 }
 
-/** A request channel ends with the stream's ID, which can contain any text. */
+/** Excludes request channels, because they end with a stream ID, which can contain the reader infix. */
 const isReaderChannel = (channel: string): boolean =>
   channel.includes(READER_CHANNEL_INFIX) && !channel.includes(RESUME_CHANNEL_INFIX)
 
@@ -115,7 +115,7 @@ export function resumableStream(
   const clients = new FirstUse(cluster, (started) => createClients(started, name))
   // resumable-stream connects when its context is created, which can be during a build.
   const connect = async (): Promise<void> => {}
-  /** The clients of each reader, by channel. A closing reader must not restart a member that has left. */
+  /** Where each reader subscribed, by channel. It unsubscribes there, so that it never restarts a lazy member. */
   const readerClients = new Map<string, Clients>()
   /** Set between a reader's timeout and the `get` that follows it. */
   let timedOutOn: Clients | undefined
