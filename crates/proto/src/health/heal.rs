@@ -166,6 +166,14 @@ impl Heal {
             .take_if(|missed| settled.has_reached(missed.until) && (is_from_other_side || quiet(missed)));
     }
 
+    /// Records a complete download of the entries from `sources`. Under overload, a download can finish
+    /// although no comparison does. It must start late enough that lock holders have heard of this member.
+    pub fn record_copy(&mut self, now: Mono, started_at: Mono, sources: &[MemberId]) {
+        let is_from_other_side = sources.iter().all(|source| self.revived.contains(now, source));
+        let delay = if is_from_other_side { QUIET_DELAY } else { SAME_SIDE_QUIET_DELAY };
+        self.missed.take_if(|missed| missed.since + delay <= started_at);
+    }
+
     /// Whether this member may lack writes that lock holders made while they could not reach it.
     pub fn may_lack_lock_writes(&self, now: Mono) -> bool {
         self.missed.as_ref().is_some_and(|missed| missed.progress_at + HEAL_DURATION_MAX > now)
@@ -277,5 +285,20 @@ mod tests {
         heal.record_entry(at(50), Second(150));
         assert!(heal.may_lack_lock_writes(at(54)));
         assert!(heal.has_abandoned_catch_up(at(55)), "a new write is no progress");
+    }
+
+    #[test]
+    fn copy_counts_only_if_it_must_include_the_missed_writes() {
+        let at = |seconds| Mono(0) + Duration::from_secs(seconds);
+        let (other_side, same_side) = (MemberId(1), MemberId(2));
+        let counts = |started, sources: &[MemberId]| {
+            let mut heal = Heal::new();
+            let now = Now { mono: at(10), wall: crate::time::Wall(100_000) };
+            heal.record_considered_absent_by(now, Second(100), other_side);
+            heal.record_copy(at(20), at(started), sources);
+            !heal.may_lack_lock_writes(at(20))
+        };
+        assert!(counts(11, &[other_side]) && counts(15, &[same_side]));
+        assert!(!counts(10, &[other_side]) && !counts(14, &[same_side, other_side]));
     }
 }

@@ -65,7 +65,7 @@ impl Join {
         let welcomed = PullSource { round_trip, ..PullSource::new((seed.id(), seed.address()), admitted) };
         self.welcomed_by = Some(welcomed);
         let source = self.peers.first().map_or(welcomed, |peer| PullSource::new(*peer, false));
-        self.pull = Some(Pull::new(Tree::Members, source));
+        self.pull = Some(Pull::new(now, Tree::Members, source));
         self.request_announcement(now, source, roster);
         self.send_pull(now, roster);
     }
@@ -223,7 +223,7 @@ impl Join {
                 }
                 self.phase = Phase::PullingEntries;
                 let source = PullSource { stream_failed: false, ..source };
-                let pull = self.pull.insert(Pull::new(Tree::Entries, source));
+                let pull = self.pull.insert(Pull::new(now, Tree::Entries, source));
                 pull.is_announced = is_announced;
                 // A slow source on this machine is busy rather than far.
                 if source.round_trip.is_far() && source.address.ip() != roster.me().address().ip() {
@@ -235,7 +235,12 @@ impl Join {
             Tree::Entries => {
                 self.finish_join(now);
                 if is_complete && !self.readiness.lacks_entries() && !self.is_store_full() {
-                    self.handle_entries_pulled(source.id, pull.is_some_and(|p| !p.has_unsynced_source));
+                    let from_synced = pull.filter(|p| !p.has_unsynced_source);
+                    if let Some(Pull { started_at, tried, .. }) = &from_synced {
+                        let sources = tried.iter().copied().chain([source.id]).collect();
+                        self.actions.push_back(JoinAction::StateCopied { started_at: *started_at, sources });
+                    }
+                    self.handle_entries_pulled(source.id, from_synced.is_some());
                 }
             }
         }
@@ -245,7 +250,7 @@ impl Join {
     pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, roster: &Roster) {
         if let Some(profile) = roster.profile(from).filter(|_| self.pull.is_none()) {
             let source = PullSource::new((profile.id, profile.address), true);
-            self.pull.insert(Pull::new(Tree::Entries, source)).is_announced = true;
+            self.pull.insert(Pull::new(now, Tree::Entries, source)).is_announced = true;
             self.send_pull(now, roster);
         }
     }

@@ -58,6 +58,7 @@ struct ArrivedPage {
 pub(super) struct Pull {
     pub(super) tree: Tree,
     pub(super) source: PullSource,
+    pub(super) started_at: Mono,
     /// The peers that this download used before the current one. Their late pages are still accepted.
     pub(super) tried: Vec<MemberId>,
     pub(super) tries: u32,
@@ -87,10 +88,11 @@ pub(super) struct Pull {
 }
 
 impl Pull {
-    pub(super) fn new(tree: Tree, source: PullSource) -> Pull {
+    pub(super) fn new(now: Mono, tree: Tree, source: PullSource) -> Pull {
         Pull {
             tree,
             source,
+            started_at: now,
             tried: Vec::new(),
             tries: 0,
             tries_total: 0,

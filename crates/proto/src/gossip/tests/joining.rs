@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::network::{World, address};
-use crate::Seed;
-use crate::member::Liveness;
+use super::network::{World, address, config};
+use crate::member::{Liveness, Tags};
 use crate::output::Event;
+use crate::{Config, Seed};
 
 fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
@@ -97,4 +97,26 @@ fn merge_of_two_clusters_is_logged_once_with_the_address_that_caused_it() {
     world.run(secs(5));
     assert_eq!(merged(&world, 2), [format!(r#"{{"address":"{}"}}"#, address(1))]);
     assert!((0..4).all(|host| merged(&world, host).len() == 1), "each member logs it once");
+}
+
+#[test]
+fn restarted_member_that_the_cluster_contacts_may_lock_once_it_has_copied_the_state() {
+    let mut world = World::new();
+    // Repair is too slow to finish before the member falls back to a download.
+    let slow = Config { bytes_per_second_max: 10_000, ..config() };
+    let running = world.add_with(slow, "running", Tags::new(), 0);
+    for n in 0..2_000 {
+        world.command(running, |g, now| g.set(now, n.to_string().as_bytes(), [1; 100].into(), None)).unwrap();
+    }
+    let late = world.add("late", 0);
+    world.hosts[late].gossip.join.set_restored_entries(true);
+    // No member runs at its seed, so its join times out.
+    world.join(late, 9);
+    world.run_until(secs(30), |w| !w.hosts[late].gossip.join.is_joining());
+    world.join(running, late);
+    world.run_until(secs(1), |w| w.hosts[late].gossip.health.heal.may_lack_lock_writes(w.mono));
+    world.run_until(secs(120), |w| w.hosts[late].gossip.join.is_ready());
+    let (gossip, now) = (&world.hosts[late].gossip, world.now_of(late));
+    assert!((0..2_000).all(|n| gossip.get(now, n.to_string().as_bytes()).is_some()));
+    assert!(gossip.may_lock(now));
 }
