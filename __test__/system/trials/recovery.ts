@@ -21,10 +21,12 @@ async function defects(fleet: Fleet, since: number): Promise<string[]> {
   const features = featuresOf(fleet.topology)
   const all = await Promise.all(members.map(({ process }) => process.call('status')))
   const found = new Set<string>()
-  for (const [n, { members: seen, ring, worked, view }] of all.entries()) {
+  for (const [n, { members: seen, ring, hasDeadVoter, worked, view }] of all.entries()) {
     const { id } = (members[n] as Member).run
     if (seen.join() !== names) found.add(`${id} has a wrong member list`)
     if (ring.join() !== names) found.add(`${id} has a wrong ring`)
+    // Until a lost voter is replaced, the next fault counts as simultaneous with its loss.
+    if (hasDeadVoter) found.add(`${id} lists a dead voter`)
     if (view === undefined) found.add(`${id} is not ready`)
     else if (view.present !== present) found.add(`${id} has wrong ephemeral keys`)
     for (const feature of features)

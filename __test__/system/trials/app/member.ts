@@ -35,6 +35,7 @@ export interface Status {
   /** The names of the live members, sorted. */
   members: string[]
   ring: string[]
+  hasDeadVoter: boolean
   worked: Partial<Record<Feature, number>>
   root: string
   /** Undefined until the member is ready. */
@@ -137,6 +138,7 @@ const calls: Partial<MemberCalls> = {
           .map(({ name }) => name)
           .sort(),
         ring: ring(),
+        hasDeadVoter: cluster.voters().some(({ status }) => status === 'dead'),
         worked: journal.worked,
         root: String(cluster.root()),
         view: calls.view?.(),

@@ -56,6 +56,19 @@ test('a flood may delay repair only if the machine is saturated for most of it',
   t.is(allowed('lock', [700, 700, 700], fault('pause', [1], 0, 500)), 0)
 })
 
+test('a flood that saturates the machine excuses a starting member until it is ready', (t) => {
+  const allowed = (service: 'lock' | 'request', slot: number, queuedMs: number) =>
+    new Assumptions(
+      historyOf({
+        runs: [run('a'), run('b', { start: 1_000, readyAt: 20_000 })],
+        faults: [fault('flood', [0], 0, 90_000)],
+        delays: [{ start: 0, end: 90_000, ms: 0, queuedMs, isPause: false }],
+      }),
+    ).outagesAllowed(service, slot)
+  t.deepEqual(allowed('lock', 1, 900), [{ start: 1_000, end: 20_000 }])
+  t.deepEqual([allowed('lock', 1, 700), allowed('lock', 0, 900), allowed('request', 1, 900)], [[], [], []])
+})
+
 test('neither a DNS outage nor a key rotation excuses a failed request', (t) => {
   const calls = [call('request', 'a', 20_000, { result: 'ERR_HEARSAY_TIMEOUT' })]
   for (const kind of ['dns', 'rotation'] as const)

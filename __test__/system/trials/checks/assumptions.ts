@@ -200,8 +200,19 @@ export class Assumptions {
       if (service === 'deletes' && this.during(episode, LIMITS).length > 0)
         for (const { start, end } of this.during(episode, ['pause']))
           allowed.push({ start, end: end + FULL_REPAIR_MS })
+      if (!isAmong(['request', 'heard'], service)) allowed.push(...this.#overloadedStarts(episode, slot))
       return allowed
     })
+  }
+
+  /** "Replication can carry the write rate." Otherwise a starting member is slow to copy the state. */
+  #overloadedStarts(episode: Span, slot: number): Span[] {
+    return this.during(episode, ['flood']).flatMap((flood) =>
+      this.#schedule.runs
+        .filter((run) => run.slot === slot && flood.start < run.start && run.start < flood.end)
+        .map(({ start, readyAt, end }) => ({ start, end: Math.min(readyAt ?? end, flood.end) }))
+        .filter((copying) => this.#isSaturated(copying)),
+    )
   }
 
   /** "Locks and updates continue after the loss of any one host, or any one zone", if there are three. */
