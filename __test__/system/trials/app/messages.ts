@@ -63,4 +63,10 @@ export function startMessages(work: Workload): void {
     if (kind < 7) return journal.record({ op: 'request' }, (call) => request(call, name, 'work'))
     return journal.record({ op: 'send' }, ({ id }) => cluster.send(name, 'mail', id, { timeoutMs }))
   })
+  // A busy member makes so few random calls that they may include no request within the recovery time.
+  work.every(2_000, () => {
+    const others = cluster.members().filter(({ id }) => id !== cluster.self.id)
+    const other = others[draw(others.length)]
+    return other && journal.record({ op: 'request' }, (call) => request(call, other.name, 'work'))
+  })
 }
