@@ -33,13 +33,14 @@ export const replicationTimeoutMs = (cluster: object, lanMs: number = REPLICATIO
  * timeout, replication continues in the background.
  */
 export async function spreadToAll(
-  cluster: Pick<AnyCluster, 'members'>,
+  cluster: Pick<AnyCluster, 'members' | 'self'>,
   state: State,
   key: string,
   version?: string,
 ): Promise<void> {
-  const others = cluster.members({ liveness: 'alive' }).length - 1
-  if (others <= 0) return
+  const own = cluster.self.id
+  const others = cluster.members({ liveness: 'alive' }).filter(({ id }) => id !== own).length
+  if (others === 0) return
   await state.spread(key, { version, others, timeoutMs: replicationTimeoutMs(cluster) }).catch((error) => {
     if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') fallbacksOf(cluster).record('replication')
   })

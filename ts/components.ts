@@ -159,7 +159,7 @@ export class Components {
       undecodable: () => countMalformed(cluster),
       responderFailed: (topic, error) => this.#recordFailure('responder', { topic }, error),
     })
-    this.durability = new Durability({ native, name, pending })
+    this.durability = new Durability({ native, pending })
     const stateHost = {
       native,
       codec,

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { readMembers } from '../../ts/addon/packed.js'
+import { spreadToAll } from '../../ts/any-cluster.js'
 import { cache } from '../../ts/cache/index.js'
 import { type Answer, Cluster } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
@@ -122,6 +123,31 @@ test('leave() rejects a pending spread() with ERR_HEARSAY_STOPPED', async (t) =>
   const waits = t.throwsAsync(a.state.spread('k', { others: 2, timeoutMs: 600_000 }))
   await a.leave()
   t.like(await waits, { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('a responder that writes after its member has announced the leave waits for every other member', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [asked, done] = [gate(), gate()]
+  b.respond('work', () => {
+    asked.open()
+    return done.opened
+  })
+  const answer = a.request(b.self.name, 'work', null, { timeoutMs: 60_000 })
+  await asked.opened
+  const left = b.leave({ timeoutMs: 120_000 })
+  await once(a, 'memberLeft')
+
+  const acknowledged = () => b.metrics().talk.seenReceived
+  await b.state.setAndSpread('k', 1, { timeoutMs: 60_000 })
+  t.deepEqual([acknowledged(), a.state.get('k')], [1, 1])
+
+  const requested: unknown[] = []
+  const state = { spread: async (_: string, { others }: { others: number }) => void requested.push(others) }
+  await spreadToAll(b, state as never, 'k')
+  t.deepEqual(requested, [1])
+  done.open()
+  await Promise.all([left, answer])
 })
 
 // Serial, because its writes stall the threads that all members in this file share.

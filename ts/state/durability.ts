@@ -1,4 +1,4 @@
-import { type NativeEvent, readMembers } from '../addon/packed.js'
+import { type NativeEvent, readMember } from '../addon/packed.js'
 import { type Acknowledged, DEFAULT_TIMEOUT_MS, type PendingCalls } from '../addon/pending.js'
 import { linkedAbortController } from '../common/abort.js'
 import { callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
@@ -15,12 +15,19 @@ const MEMBER_COUNT_EVENTS: ReadonlySet<string> = new Set([
   'memberLeft',
 ])
 
+const hasAnnouncedLeave = (native: NativeCluster): boolean => readMember(native.me())?.liveness === 'left'
+
+/** A leaving member can still write, but is no longer among the live members. */
+function countLivePeers(native: NativeCluster): number {
+  // The native thread can announce the leave between two calls, so the count is read again after it.
+  const withSelf = native.liveCount()
+  return hasAnnouncedLeave(native) ? native.liveCount() : withSelf - 1
+}
+
 /** @internal What {@link Durability} needs from its cluster. */
 export interface DurabilityHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
-  /** Name of this member. */
-  name: string
   pending: PendingCalls
 }
 
@@ -87,7 +94,7 @@ export class Durability {
       try {
         const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
         return await this.#host.pending.waitForAcks(
-          (n) => n.spread(key, version, n.liveCount() - 1, remainingMs),
+          (n) => n.spread(key, version, countLivePeers(n), remainingMs),
           controller.signal,
         )
       } catch (error) {
@@ -103,8 +110,7 @@ export class Durability {
   /** Whether this member is leaving or has stopped. */
   #hasLeft(): boolean {
     try {
-      const members = readMembers(this.#host.native().members())
-      return members.some(({ name, liveness }) => name === this.#host.name && liveness === 'left')
+      return hasAnnouncedLeave(this.#host.native())
     } catch {
       return true
     }

@@ -571,7 +571,9 @@ export class HearsayPersistence {
       if (to.every(({ topic }) => topic !== undefined)) queued.matched = true
       const wanted = new Set(to.map(({ clientId }) => outgoingKey(clientId, packet)))
       const keys = [...wanted].filter((key) => this.#enqueue(key, queued))
-      if (packet.qos !== 2 || keys.length === 0 || this.#cluster.members().length === 1) return
+      if (packet.qos !== 2 || keys.length === 0) return
+      const own = this.#cluster.self.id
+      if (this.#cluster.members().every(({ id }) => id === own)) return
       const timeoutMs = replicationTimeoutMs(this.#cluster, REPLICATION_TIMEOUT_MS)
       const replicated = keys.map((key) =>
         this.#state

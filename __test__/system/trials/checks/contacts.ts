@@ -17,6 +17,8 @@ import { podOf } from '../topology.js'
 import { type Assumptions, type Excuse, excuseFor } from './assumptions.js'
 
 const NEVER = Number.POSITIVE_INFINITY
+/** TCP's longest retransmission timeout. */
+const TCP_BACKOFF_MS = 120_000
 const BLOCKED = 'a server was blocked'
 
 export class Contacts {
@@ -81,10 +83,14 @@ export class Contacts {
   olderBackoffs(sender: Run, receiver: Run): Excuse[] {
     if (!sender.isOlder) return []
     return this.#assumptions
-      .during(sender, ['partition', 'link'])
+      .during(sender, ['partition', 'link', 'loss'])
       .filter((fault) => this.#whySeparated(fault, sender.slot, receiver.slot) !== undefined)
       .filter((fault) => !this.absences(sender, receiver).some((span) => overlap(span, fault)))
-      .map(({ start, end }) => ({ start, end: 2 * end - start, reason: 'an older member waits for TCP' }))
+      .map(({ kind, start, end }) => ({
+        start,
+        end: end + (kind === 'loss' ? TCP_BACKOFF_MS : end - start),
+        reason: 'an older member waits for TCP',
+      }))
   }
 
   /** Why these processes may not have heard from each other at some time in this span. */
@@ -97,9 +103,12 @@ export class Contacts {
    * that it lists as live, and must list each member unless a fault or a start has separated the two.
    */
   whySkipped(call: Call, member: Run): string | undefined {
-    if (call.run === member.id || call.sees?.includes(member.memberId as string)) return undefined
-    if (member.stoppedAt < call.end) return 'the member had exited'
+    if (call.run === member.id) return undefined
     const caller = this.#history.runs.find(({ id }) => id === call.run) as Run
+    if (call.op === 'spread' && caller.isOlder && caller.stoppedAt < call.end)
+      return 'an older member was leaving'
+    if (call.sees?.includes(member.memberId as string)) return undefined
+    if (member.stoppedAt < call.end) return 'the member had exited'
     // A member stays live while its event loop is blocked.
     const separations = this.separations(caller, member).filter(({ reason }) => reason !== BLOCKED)
     return excuseFor([this.beforeMeeting(caller, member), ...separations, ...this.#assumptions.starved], call)
