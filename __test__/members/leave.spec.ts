@@ -125,29 +125,46 @@ test('leave() rejects a pending spread() with ERR_HEARSAY_STOPPED', async (t) =>
   t.like(await waits, { code: 'ERR_HEARSAY_STOPPED' })
 })
 
-test('a responder that writes after its member has announced the leave waits for every other member', async (t) => {
-  await using tc = await createPatientCluster(2)
-  const [a, b] = tc.clusters as [Cluster, Cluster]
+/** Resolves when `leaver` has announced its leave. A responder keeps it running until the result is called. */
+async function leaveWhileResponding(leaver: Cluster, caller: Cluster) {
   const [asked, done] = [gate(), gate()]
-  b.respond('work', () => {
+  leaver.respond('work', () => {
     asked.open()
     return done.opened
   })
-  const answer = a.request(b.self.name, 'work', null, { timeoutMs: 60_000 })
+  const answer = caller.request(leaver.self.name, 'work', null, { timeoutMs: 120_000 })
   await asked.opened
-  const left = b.leave({ timeoutMs: 120_000 })
-  await once(a, 'memberLeft')
+  const left = leaver.leave({ timeoutMs: 120_000 })
+  await once(caller, 'memberLeft')
+  return () => {
+    done.open()
+    return Promise.all([left, answer])
+  }
+}
 
+test('a responder that writes after its member has announced the leave waits for every other member', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const finish = await leaveWhileResponding(b, a)
   const acknowledged = () => b.metrics().talk.seenReceived
   await b.state.setAndSpread('k', 1, { timeoutMs: 60_000 })
   t.deepEqual([acknowledged(), a.state.get('k')], [1, 1])
 
-  const requested: unknown[] = []
-  const state = { spread: async (_: string, { others }: { others: number }) => void requested.push(others) }
-  await spreadToAll(b, state as never, 'k')
-  t.deepEqual(requested, [1])
-  done.open()
-  await Promise.all([left, answer])
+  const waits: string[] = []
+  await spreadToAll(b, { spread: async (key: string) => void waits.push(key) } as never, 'k')
+  t.deepEqual(waits, ['k'])
+  await finish()
+})
+
+test('a leaving member does not wait for a member that has left after it', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  const finish = await leaveWhileResponding(b, a)
+  await until(() => c.size === 2)
+  await c.leave({ timeoutMs: 60_000 })
+  await b.state.setAndSpread('k', 1)
+  t.is(a.state.get('k'), 1)
+  await finish()
 })
 
 // Serial, because its writes stall the threads that all members in this file share.

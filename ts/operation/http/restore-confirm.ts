@@ -18,14 +18,14 @@ const REPLICATION_RATE_MIN = 100
  * Each key needs its own confirmation, because keys can arrive in any order.
  */
 export async function confirmReplicated(
-  { size }: OperatedCluster,
+  cluster: OperatedCluster,
   host: StateHost,
   keys: readonly string[],
   bytes: number,
 ): Promise<string[]> {
-  if (size === 1) return []
+  if (isAlone(cluster)) return []
   const timeoutMs = callAddon(host.native(), (n) => n.detectionMs()) + Math.ceil(bytes / REPLICATION_RATE_MIN)
-  const step = Math.min(AWAITED_KEYS_MAX, Math.ceil(AWAITED_ACKS_MAX / size))
+  const step = Math.min(AWAITED_KEYS_MAX, Math.ceil(AWAITED_ACKS_MAX / cluster.size))
   for (let at = 0; at < keys.length; at += step) {
     // An entry can be purged during the earlier waits.
     const waits = keys
@@ -54,9 +54,14 @@ export async function confirmFlushed(
   }
   if (older.length > 0)
     warnings.push(`members of an older release cannot confirm that the data is on disk: ${older.join(', ')}`)
-  if (!isOnDisk && cluster.size === 1)
+  if (!isOnDisk && isAlone(cluster))
     warnings.push(
       `the only copy is in the memory of ${cluster.self.name}: keep that member running until other members are ready`,
     )
   return { warnings, unconfirmed }
+}
+
+/** `size` would not do, because it omits a leaving member itself. */
+function isAlone(cluster: OperatedCluster): boolean {
+  return cluster.members().every(({ id }) => id === cluster.self.id)
 }

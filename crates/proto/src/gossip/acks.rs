@@ -115,6 +115,7 @@ impl Gossip {
         if self.handle_handover_poll(from, &ids) {
             return;
         }
+        self.report_departures(from);
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =
             ids.into_iter().partition(|&id| self.knows_record(id, false));
         self.acks.record_query(now.mono, from, missing.into_iter());
@@ -137,7 +138,10 @@ impl Gossip {
 
     pub(super) fn handle_seen(&mut self, now: Now, from: MemberId, ids: &[RumorId]) {
         self.rumors.handle_seen(now, ids);
-        self.acks.handle_seen(from, ids);
+        // A late acknowledgement from a member that is gone must not replace that of a live one.
+        if self.roster.is_live(from) {
+            self.acks.handle_seen(from, ids);
+        }
         self.with_updates(now, |updates, cx| updates.handle_seen(cx, from, ids));
         self.handover.handle_seen(now.mono, from, ids);
     }

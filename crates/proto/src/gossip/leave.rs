@@ -12,6 +12,10 @@ use crate::time::{Mono, Now};
 /// If the leave timer fires more than this late, the process is assumed to have been paused, and the leave
 /// announcement gets more time to propagate.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
+/// A leaving member may also have missed the departures of this time before its own.
+const MISSED_DEPARTURES_MARGIN: Duration = Duration::from_secs(1);
+/// Maximum departures in one report to a leaving member.
+const REPORTED_DEPARTURES_MAX: usize = 16;
 
 /// The phase of a graceful leave.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,6 +109,24 @@ impl Gossip {
             self.relay.put_own_member(now.mono, me, id);
         }
         self.leave = self.announcing_phase(now, until);
+    }
+
+    /// If the peer `to` has announced its leave, tells it who else has left. Gossip no longer reaches
+    /// that peer, so it would wait for their acknowledgements.
+    pub(super) fn report_departures(&mut self, to: MemberId) {
+        let (Some(Liveness::Left), Some(left_at)) = (self.roster.liveness(to), self.roster.gone_since(to))
+        else {
+            return;
+        };
+        let missed = self.roster.gone().take_while(|(_, at)| *at + MISSED_DEPARTURES_MARGIN >= left_at);
+        let claims = missed.filter_map(|(id, _)| self.accusation_of(id));
+        let mut claims: Vec<_> =
+            claims.filter(|claim| claim.id != to && claim.liveness == Liveness::Left).collect();
+        // A random choice lets several peers cover a long list.
+        for _ in 0..claims.len().min(REPORTED_DEPARTURES_MAX) {
+            let claim = claims.swap_remove(self.rng.below(claims.len()));
+            self.post_claim(to, claim);
+        }
     }
 
     fn end_leave(&mut self, now: Now) {

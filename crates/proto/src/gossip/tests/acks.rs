@@ -185,3 +185,22 @@ fn early_poll_is_confirmed_when_a_newer_version_arrives() {
     net.run(ms(100));
     assert_eq!(seen(&net), 1);
 }
+
+#[test]
+fn late_acknowledgement_of_a_member_that_has_left_does_not_count() {
+    let mut net = members(3, 1);
+    net.command(1, |g, now| g.leave(now, secs(2)));
+    net.run(secs(3));
+    net.isolate(2);
+    let gone = net.hosts[1].gossip.id();
+    let waiter = net.command(0, |g, now| {
+        g.set(now, b"k", b"1"[..].into(), None).unwrap();
+        let waiter = g.spread(now, b"k", None, 1, ms(500)).unwrap();
+        let entry = g.store.entry_at(g.roster.hasher().key_hash(b"k")).unwrap();
+        let id = g.roster.hasher().entry_rumor(&entry);
+        g.handle_seen(now, gone, &[id]);
+        waiter
+    });
+    net.run(secs(1));
+    assert_eq!(net.confirmed(0, waiter), Some((0, 1)));
+}
