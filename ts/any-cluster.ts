@@ -39,12 +39,9 @@ export async function spreadToAll(
   version?: string,
 ): Promise<void> {
   const own = cluster.self.id
-  const peers = cluster.members().filter(({ id }) => id !== own)
-  const others = peers.filter(({ liveness }) => liveness === 'alive').length
+  const others = cluster.members({ liveness: 'alive' }).filter(({ id }) => id !== own).length
   if (others === 0) return
-  // A fixed count skips suspects, but does not follow joins and leaves.
-  const count = others < peers.length ? { others } : {}
-  await state.spread(key, { version, ...count, timeoutMs: replicationTimeoutMs(cluster) }).catch((error) => {
+  await state.spread(key, { version, others, timeoutMs: replicationTimeoutMs(cluster) }).catch((error) => {
     if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') fallbacksOf(cluster).record('replication')
   })
 }

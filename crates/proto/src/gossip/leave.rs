@@ -12,7 +12,7 @@ use crate::time::{Mono, Now};
 /// If the leave timer fires more than this late, the process is assumed to have been paused, and the leave
 /// announcement gets more time to propagate.
 const PAUSE_THRESHOLD: Duration = Duration::from_millis(50);
-/// A leaving member may also have missed the departures of this time before its own.
+/// Departures up to this long before a member's own leave are also reported to it.
 const MISSED_DEPARTURES_MARGIN: Duration = Duration::from_secs(1);
 /// Maximum departures in one report to a leaving member.
 const REPORTED_DEPARTURES_MAX: usize = 16;
@@ -111,7 +111,7 @@ impl Gossip {
         self.leave = self.announcing_phase(now, until);
     }
 
-    /// If the peer `to` has announced its leave, tells it who else has left. Gossip no longer reaches
+    /// If the peer `to` has announced its leave, reports other leaves to it. Gossip no longer reaches
     /// that peer, so it would wait for their acknowledgements.
     pub(super) fn report_departures(&mut self, to: MemberId) {
         let (Some(Liveness::Left), Some(left_at)) = (self.roster.liveness(to), self.roster.gone_since(to))
