@@ -162,6 +162,7 @@ test('a leaving member does not wait for a member that has left after it', async
   const finish = await leaveWhileResponding(b, a)
   await until(() => c.size === 2)
   await c.leave({ timeoutMs: 60_000 })
+  await until(() => a.size === 1)
   await b.state.setAndSpread('k', 1)
   t.is(a.state.get('k'), 1)
   await finish()

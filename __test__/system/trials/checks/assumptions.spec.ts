@@ -69,6 +69,19 @@ test('a flood that saturates the machine excuses a starting member until it is r
   t.deepEqual([allowed('lock', 1, 700), allowed('lock', 0, 900), allowed('request', 1, 900)], [[], [], []])
 })
 
+test('a broken link excuses a starting member only if it leads to the only seed', (t) => {
+  const allowed = (seeds: number, link: number[], start: number) =>
+    new Assumptions(
+      historyOf({
+        topology: topologyWith({ seeds }),
+        runs: [run('a'), run('b'), run('c', { start, readyAt: 95_000 })],
+        faults: [fault('link', link, 0, 90_000)],
+      }),
+    ).outagesAllowed('request', 2)
+  t.deepEqual(allowed(1, [0, 2], 1_000), [{ start: 1_000, end: 90_000 }])
+  t.deepEqual([allowed(2, [0, 2], 1_000), allowed(1, [1, 2], 1_000), allowed(1, [0, 2], -10)], [[], [], []])
+})
+
 test('neither a DNS outage nor a key rotation excuses a failed request', (t) => {
   const calls = [call('request', 'a', 20_000, { result: 'ERR_HEARSAY_TIMEOUT' })]
   for (const kind of ['dns', 'rotation'] as const)

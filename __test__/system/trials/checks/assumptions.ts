@@ -201,18 +201,31 @@ export class Assumptions {
         for (const { start, end } of this.during(episode, ['pause']))
           allowed.push({ start, end: end + FULL_REPAIR_MS })
       if (!isAmong(['request', 'heard'], service)) allowed.push(...this.#overloadedStarts(episode, slot))
-      return allowed
+      return [...allowed, ...this.#startsWithoutSeed(episode, slot)]
     })
+  }
+
+  /** For each process that starts in a slot during a fault, the time until it is ready or the fault is over. */
+  #startsDuring(fault: Injected, slot: number): Span[] {
+    return this.#schedule.runs
+      .filter((run) => run.slot === slot && fault.start < run.start && run.start < fault.end)
+      .map(({ start, readyAt, end }) => ({ start, end: Math.min(readyAt ?? end, fault.end) }))
   }
 
   /** "Replication can carry the write rate." Otherwise a starting member is slow to copy the state. */
   #overloadedStarts(episode: Span, slot: number): Span[] {
-    return this.during(episode, ['flood']).flatMap((flood) =>
-      this.#schedule.runs
-        .filter((run) => run.slot === slot && flood.start < run.start && run.start < flood.end)
-        .map(({ start, readyAt, end }) => ({ start, end: Math.min(readyAt ?? end, flood.end) }))
-        .filter((copying) => this.#isSaturated(copying)),
-    )
+    return this.during(episode, ['flood'])
+      .flatMap((flood) => this.#startsDuring(flood, slot))
+      .filter((copying) => this.#isSaturated(copying))
+  }
+
+  /** A starting member cannot join while its link to the only seed is down. */
+  #startsWithoutSeed(episode: Span, slot: number): Span[] {
+    const { topology } = this.#schedule
+    if (topology.seeds > 1 || isSeed(topology, slot)) return []
+    return this.during(episode, ['link'])
+      .filter(({ slots }) => slots.includes(slot) && slots.some((other) => isSeed(topology, other)))
+      .flatMap((link) => this.#startsDuring(link, slot))
   }
 
   /** "Locks and updates continue after the loss of any one host, or any one zone", if there are three. */
