@@ -89,3 +89,9 @@ export function hasTags(
 ): boolean {
   return Object.entries(wanted).every(([tag, value]) => Object.hasOwn(tags, tag) && tags[tag] === value)
 }
+
+/** @internal Whether no other member is live. Unlike `size === 1`, this is also correct during a leave. */
+export function isAlone(cluster: { readonly self: Member; members(): Member[] }): boolean {
+  const own = cluster.self.id
+  return cluster.members().every(({ id }) => id === own)
+}

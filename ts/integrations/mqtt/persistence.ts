@@ -14,6 +14,7 @@ import { type Check, integer, object } from '../../common/check.js'
 import { countDropped } from '../../common/dropped.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
+import { isAlone } from '../../common/member.js'
 import { perProcess } from '../../common/per-process.js'
 import {
   either,
@@ -571,9 +572,7 @@ export class HearsayPersistence {
       if (to.every(({ topic }) => topic !== undefined)) queued.matched = true
       const wanted = new Set(to.map(({ clientId }) => outgoingKey(clientId, packet)))
       const keys = [...wanted].filter((key) => this.#enqueue(key, queued))
-      if (packet.qos !== 2 || keys.length === 0) return
-      const own = this.#cluster.self.id
-      if (this.#cluster.members().every(({ id }) => id === own)) return
+      if (packet.qos !== 2 || keys.length === 0 || isAlone(this.#cluster)) return
       const timeoutMs = replicationTimeoutMs(this.#cluster, REPLICATION_TIMEOUT_MS)
       const replicated = keys.map((key) =>
         this.#state

@@ -1,5 +1,7 @@
 // Confirms that restored entries have reached the other members and their disks.
+
 import { callAddon } from '../../common/errors.js'
+import { isAlone } from '../../common/member.js'
 import type { StateHost } from '../../state/state.js'
 import type { OperatedCluster } from '../operated.js'
 import { FLUSH_TIMEOUT_MS } from '../operator/flush.js'
@@ -59,9 +61,4 @@ export async function confirmFlushed(
       `the only copy is in the memory of ${cluster.self.name}: keep that member running until other members are ready`,
     )
   return { warnings, unconfirmed }
-}
-
-/** `size` would not do, because it omits a leaving member itself. */
-function isAlone(cluster: OperatedCluster): boolean {
-  return cluster.members().every(({ id }) => id === cluster.self.id)
 }

@@ -120,12 +120,12 @@ impl Gossip {
         };
         let missed = self.roster.gone().take_while(|(_, at)| *at + MISSED_DEPARTURES_MARGIN >= left_at);
         let claims = missed.filter_map(|(id, _)| self.accusation_of(id));
-        let mut claims: Vec<_> =
+        let claims: Vec<_> =
             claims.filter(|claim| claim.id != to && claim.liveness == Liveness::Left).collect();
         // A random choice lets several peers cover a long list.
-        for _ in 0..claims.len().min(REPORTED_DEPARTURES_MAX) {
-            let claim = claims.swap_remove(self.rng.below(claims.len()));
-            self.post_claim(to, claim);
+        let chosen = self.rng.distinct(REPORTED_DEPARTURES_MAX, claims.len());
+        for claim in chosen.into_iter().filter_map(|index| claims.get(index)) {
+            self.post_claim(to, claim.clone());
         }
     }
 
