@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto'
 import type { ServerResponse } from 'node:http'
 import { Reader } from '../../addon/reader.js'
 import { attempt, callAddon, HearsayError, messageOf } from '../../common/errors.js'
+import { isAlone } from '../../common/member.js'
 import { plainJson } from '../../common/plain.js'
 import { after, epochMs, setImmediate } from '../../common/timers.js'
 import { writeBuffersOf } from '../../common/write-buffers.js'
@@ -57,7 +58,7 @@ export function checkSynced(
     ...cluster.health().reasons,
   ]
   const rebuild =
-    purpose === 'restore' && cluster.size === 1
+    purpose === 'restore' && isAlone(cluster)
       ? '. If the whole cluster is lost, restore into a member without seeds: hearsay agent --allow-backup'
       : ''
   throw new HttpError(503, `${causes.join('; ')}. Retry, or use another member${rebuild}`)
