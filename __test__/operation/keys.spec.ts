@@ -155,6 +155,54 @@ test('a member that was unreachable during a rotation receives the broadcasts se
   t.deepEqual(heard, ['before', 'under the old key', 'under the new key'])
 })
 
+/** Records the broadcasts that a member receives, and counts those that it reports as lost. */
+function listen(cluster: Cluster) {
+  const seen = { heard: [] as unknown[], lost: 0 }
+  cluster.subscribe('all', (payload) => void seen.heard.push(payload))
+  cluster.on('lagged', ({ source, dropped }) => {
+    if (source === 'broadcasts') seen.lost += dropped
+  })
+  return seen
+}
+
+/** Outlasts a test, so that the expiry of a broadcast cannot unblock the later ones. */
+const broadcastRetentionMs = 600_000
+
+test('a member that starts after a rotation receives the broadcasts of a sender that was partitioned during it', async (t) => {
+  await using tc = await createTestCluster(2, { keys: [OLD], profile: 'lan', broadcastRetentionMs })
+  const [peer, sender] = tc.clusters as [Cluster, Cluster]
+  const atPeer = listen(peer)
+  sender.broadcast('all', 'before')
+  await until(() => atPeer.heard.length === 1)
+  tc.isolate(1)
+  sender.broadcast('all', 'under the old key')
+  await sleep(2_000)
+  for (const keys of [[OLD, NEW], [NEW, OLD], [NEW]])
+    for (const cluster of [peer, sender]) await cluster.rotateKeys(keys)
+  const joiner = await tc.add({ keys: [NEW] })
+  const atJoiner = listen(joiner)
+  // The peer tells the joiner to start where its own copy of the sender's log ends.
+  await sleep(3_000)
+  sender.broadcast('all', 'under the new key')
+  tc.heal()
+  await until(() => atJoiner.heard.length === 1 && atPeer.heard.length === 3)
+  t.deepEqual(atJoiner, { heard: ['under the new key'], lost: 0 })
+  t.deepEqual(atPeer, { heard: ['before', 'under the old key', 'under the new key'], lost: 0 })
+})
+
+test('a member that never had a key reports its broadcasts as lost, and receives the later ones', async (t) => {
+  await using tc = await createTestCluster(2, { keys: [OLD], profile: 'lan', broadcastRetentionMs })
+  const [sender, receiver] = tc.clusters as [Cluster, Cluster]
+  const seen = listen(receiver)
+  await sender.rotateKeys([new Uint8Array(32).fill(3)])
+  for (const n of [1, 2]) sender.broadcast('all', n)
+  await new Promise(setImmediate)
+  for (const cluster of [sender, receiver]) await cluster.rotateKeys([NEW])
+  sender.broadcast('all', 3)
+  await until(() => seen.heard.length > 0 && seen.lost >= 2)
+  t.deepEqual(seen, { heard: [3], lost: 2 })
+})
+
 test('after the procedure for a leaked key, its holder can no longer send, read or change anything', async (t) => {
   await using tc = await createTestCluster(3, { keys: [OLD], profile: 'lan' })
   const [a, b, holder] = tc.clusters as [Cluster, Cluster, Cluster]

@@ -42,6 +42,11 @@ pub trait Seal {
     fn seal(&self, name: &ChunkName, text: &mut Vec<u8>);
     /// The plaintext of a sealed chunk, if it is authentic. `space` is a scratch buffer.
     fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], space: &'a mut Vec<u8>) -> Option<&'a [u8]>;
+    /// Whether the host has authenticated this chunk without its key. If [`Seal::open`] fails for such a
+    /// chunk, this member lacks the key, and the stream is not at fault.
+    fn is_verified(&self, _name: &ChunkName) -> bool {
+        false
+    }
 }
 
 /// An encrypted batch of consecutive broadcasts from one sender, as it is stored and sent.
@@ -53,7 +58,7 @@ pub struct Chunk {
     /// When the sender wrote the chunk, by this member's clock.
     pub(crate) created_at: Mono,
     /// Hashes of the chunk's topics. Empty for another member's chunk, unless this member may have to relay
-    /// it.
+    /// it and has its key.
     pub(crate) topics: Vec<u32>,
 }
 
@@ -120,7 +125,11 @@ pub struct ChunkMessage<'a> {
     pub payload: &'a [u8],
 }
 
-/// Decrypts and parses a chunk into its sender's name and its messages. `space` is a scratch buffer.
+/// The sender's name and the messages of a decrypted chunk.
+pub type ChunkContent<'a> = (&'a str, Vec<ChunkMessage<'a>>);
+
+/// Decrypts and parses a chunk; `None` if it is authentic, but this member lacks its key. `space` is a
+/// scratch buffer.
 ///
 /// # Errors
 /// [`Malformed`] if the chunk fails authentication or parsing.
@@ -129,16 +138,24 @@ pub fn read<'a>(
     sealed: &'a [u8],
     seal: &dyn Seal,
     space: &'a mut Vec<u8>,
-) -> Result<(&'a str, Vec<ChunkMessage<'a>>), Malformed> {
-    seal.open(name, sealed, space).and_then(|text| parse(name, text)).ok_or(Malformed)
+) -> Result<Option<ChunkContent<'a>>, Malformed> {
+    // Each message takes several bytes, which bounds the count even if the chunk cannot be decrypted.
+    let is_count_valid = (1..=sealed.len()).contains(&(name.count as usize));
+    if !is_count_valid || name.first.checked_add(u64::from(name.count)).is_none() {
+        return Err(Malformed);
+    }
+    match seal.open(name, sealed, space) {
+        Some(text) => parse(name, text).map(Some).ok_or(Malformed),
+        None if seal.is_verified(name) => Ok(None),
+        None => Err(Malformed),
+    }
 }
 
 /// Parses a chunk's plaintext into the sender's name and the messages; `None` if any part is malformed.
-fn parse<'a>(name: &ChunkName, text: &'a [u8]) -> Option<(&'a str, Vec<ChunkMessage<'a>>)> {
+fn parse<'a>(name: &ChunkName, text: &'a [u8]) -> Option<ChunkContent<'a>> {
     let mut r = Reader::new(text);
     let from = r.short_text().ok()?;
-    if !(1..=NAME_BYTES_MAX).contains(&from.len()) || name.first.checked_add(u64::from(name.count)).is_none()
-    {
+    if !(1..=NAME_BYTES_MAX).contains(&from.len()) {
         return None;
     }
     let count = usize::try_from(name.count).ok()?;
@@ -149,5 +166,5 @@ fn parse<'a>(name: &ChunkName, text: &'a [u8]) -> Option<(&'a str, Vec<ChunkMess
         let payload = r.take(payload_bytes).ok()?;
         messages.push(ChunkMessage { number: name.first + messages.len() as u64, topic, payload });
     }
-    (messages.len() == count && !messages.is_empty()).then_some((from, messages))
+    (messages.len() == count).then_some((from, messages))
 }

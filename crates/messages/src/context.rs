@@ -106,7 +106,7 @@ mod tests {
         let (mut topics, mut received, mut space) =
             (Subscriptions::default(), Received::default(), Vec::new());
         topics.add("a").unwrap();
-        let (from, messages) = read(&chunk.name, &chunk.sealed, &Plain, &mut space).unwrap();
+        let (from, messages) = read(&chunk.name, &chunk.sealed, &Plain, &mut space).unwrap().unwrap();
         topics.deliver((from, &messages), since, &mut received);
         received.0
     }

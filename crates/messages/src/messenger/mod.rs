@@ -315,7 +315,13 @@ impl Messenger {
     fn report_lagged(&mut self, dropped: u64) {
         if dropped > 0 {
             self.metrics.lost = self.metrics.lost.saturating_add(dropped);
-            self.actions.push_back(MessengerAction::Emit(Event::BroadcastsLagged { dropped }));
+            match self.actions.back_mut() {
+                // Thousands of chunks can be lost in a row.
+                Some(MessengerAction::Emit(Event::BroadcastsLagged { dropped: total })) => {
+                    *total = total.saturating_add(dropped);
+                }
+                _ => self.actions.push_back(MessengerAction::Emit(Event::BroadcastsLagged { dropped })),
+            }
         }
     }
 

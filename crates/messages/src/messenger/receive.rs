@@ -10,7 +10,7 @@ use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
 use super::Messenger;
-use crate::chunk::{Chunk, ChunkMessage, Malformed, Seal, read, topic_hash};
+use crate::chunk::{Chunk, ChunkContent, ChunkMessage, ChunkName, Malformed, Seal, read, topic_hash};
 use crate::context::CONTEXT_TOPIC;
 use crate::frames::{Announced, ChunkHead, DatagramMessage, Head};
 use crate::host::{Delivery, MessengerAction, Sink};
@@ -186,10 +186,13 @@ impl Messenger {
             return Ok(());
         }
         let mut space = Vec::new();
-        let (sender_name, messages) = read(&name, &sealed, seal, &mut space)?;
+        let content = read(&name, &sealed, seal, &mut space)?;
         // Only a member that forwards chunks needs their topics.
         let has_topics = span.is_some() || !self.is_direct();
-        let topics = if has_topics { topics_of(&messages) } else { Vec::new() };
+        let topics = match &content {
+            Some((_, messages)) if has_topics => topics_of(messages),
+            _ => Vec::new(),
+        };
         let created_at = Mono(now.0.saturating_sub(u64::from(announced.head.age_ms) * 1_000_000));
         let chunk = |sealed, topics| Arc::new(Chunk { name, sealed, created_at, topics });
         let age = Duration::from_millis(announced.head.age_ms.into());
@@ -224,7 +227,7 @@ impl Messenger {
         let next = next.filter(|next| base <= *next);
         let to = &mut Delivery { now, seal, sink };
         if let Some(next) = next {
-            self.deliver_chunk(name.sender, (sender_name, &messages), next, to.sink);
+            self.deliver_chunk((name, created_at), content, next, to.sink);
         }
         // The messages are no longer borrowed, so an owned buffer need not be copied.
         let chunk = retained.unwrap_or_else(|| chunk(sealed.into_owned(), topics));
@@ -308,18 +311,21 @@ impl Messenger {
         self.skip_gap(sender, to)
     }
 
-    /// Delivers the new messages of a sender's next chunk, from the number `next` on.
+    /// Delivers the new messages of a sender's next chunk, from the number `next` on. Passes over a chunk
+    /// without `content`, because every other copy needs the same missing key (`H4`).
     fn deliver_chunk(
         &mut self,
-        sender: MemberId,
-        messages: (&str, &[ChunkMessage<'_>]),
+        (name, created_at): (ChunkName, Mono),
+        content: Option<ChunkContent<'_>>,
         next: u64,
         sink: &mut dyn Sink,
     ) {
-        let Some(log) = self.remote.get_mut(sender) else { return };
-        self.metrics.delivered += self.topics.deliver(messages, next, sink);
-        if let Some(last) = messages.1.last() {
-            log.advance_to(last.number + 1);
+        let Some(log) = self.remote.get_mut(name.sender) else { return };
+        log.advance_to(name.end());
+        if let Some((sender_name, messages)) = content {
+            self.metrics.delivered += self.topics.deliver((sender_name, &messages), next, sink);
+        } else if created_at > self.started_at {
+            self.report_lagged(name.end().saturating_sub(next.max(name.first)));
         }
     }
 
@@ -349,8 +355,8 @@ impl Messenger {
                 continue;
             }
             let mut space = Vec::new();
-            let (name, messages) = read(&chunk.name, &chunk.sealed, to.seal, &mut space)?;
-            self.deliver_chunk(sender, (name, &messages), next, to.sink);
+            let content = read(&chunk.name, &chunk.sealed, to.seal, &mut space)?;
+            self.deliver_chunk((chunk.name, chunk.created_at), content, next, to.sink);
             self.remote.retain(chunk, self.settings.log_bytes_max);
         }
         self.remote.record_progress(to.now, sender);

@@ -42,8 +42,9 @@ impl Messenger {
             return false;
         }
         // A relay knows the subscriptions of its nearest neighbours only. If it relays to a wider range, it
-        // must get every chunk.
+        // must get every chunk. A chunk that this member cannot decrypt has no known topics to filter by.
         let must = !self.settings.interest
+            || chunk.topics.is_empty()
             || (chunk.name.sender == self.me && self.is_backup(to))
             || span.is_some_and(|span| self.ring.exceeds_fanout(span));
         let link = self.links.entry(to).or_insert_with(|| Link::new(now));

@@ -11,3 +11,16 @@ impl Seal for Plain {
         Some(sealed)
     }
 }
+
+/// Like [`Plain`], but cannot decrypt the chunk that starts at message 1.
+pub struct MissingKey;
+
+impl Seal for MissingKey {
+    fn seal(&self, _: &ChunkName, _: &mut Vec<u8>) {}
+    fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], _: &'a mut Vec<u8>) -> Option<&'a [u8]> {
+        (name.first != 1).then_some(sealed)
+    }
+    fn is_verified(&self, _: &ChunkName) -> bool {
+        true
+    }
+}

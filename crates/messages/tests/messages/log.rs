@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::Plain;
+use crate::common::{MissingKey, Plain};
 use hearsay_messages::{
-    ExchangeEvent, FailureReason, Messenger, MessengerAction, Settings, Sink, hello, status,
+    ExchangeEvent, FailureReason, Messenger, MessengerAction, Seal, Settings, Sink, hello, status,
 };
 use hearsay_proto::config::Config;
 use hearsay_proto::member::{MemberId, Tags};
@@ -57,6 +57,8 @@ struct Net {
     /// A member whose datagrams are held back in `late`.
     slow: Option<u64>,
     late: Vec<MessengerAction>,
+    /// A member that lacks the key of message 1 in each log.
+    keyless: Option<u64>,
 }
 
 impl Net {
@@ -75,6 +77,7 @@ impl Net {
             confirmed: Vec::new(),
             slow: None,
             late: Vec::new(),
+            keyless: None,
         };
         (1..=count).for_each(|id| net.start(id));
         net
@@ -178,10 +181,11 @@ impl Net {
         let now = self.now;
         let Some(frame) = self.messenger(from).next_frame(now, MemberId(to), stream) else { return false };
         let (messenger, received) = self.members.get_mut(&to).unwrap();
-        let announced = messenger.handle_frame(now, MemberId(from), &frame.head, &Plain, received).unwrap();
+        let seal: &dyn Seal = if self.keyless == Some(to) { &MissingKey } else { &Plain };
+        let announced = messenger.handle_frame(now, MemberId(from), &frame.head, seal, received).unwrap();
         if let Some(announced) = announced {
             let sealed = &frame.chunk.unwrap().sealed;
-            messenger.handle_chunk(now, MemberId(from), &announced, sealed, &Plain, received).unwrap();
+            messenger.handle_chunk(now, MemberId(from), &announced, sealed, seal, received).unwrap();
         }
         true
     }
@@ -528,6 +532,25 @@ fn unflushed_messages_survive_a_change_of_member_id() {
     net.broadcast(3, "a", "third");
     net.run(SHORT);
     assert_eq!((net.received(2), net.lagged), (vec!["first", "second", "third"], 0));
+}
+
+#[test]
+fn a_missing_key_costs_only_that_member_and_only_that_chunk() {
+    for (fanout, keyless) in [33, 3].into_iter().flat_map(|fanout| (2..=12).map(move |id| (fanout, id))) {
+        let mut net = Net::new(0);
+        (net.fanout, net.keyless) = (fanout, Some(keyless));
+        (1..=12).for_each(|id| net.start(id));
+        (2..=12).for_each(|id| net.subscribe(id, "a"));
+        for text in ["0", "1", "2"] {
+            net.broadcast(1, "a", text);
+            net.run(SHORT);
+        }
+        for id in 2..=12 {
+            let expected = if id == keyless { &["0", "2"][..] } else { &["0", "1", "2"] };
+            assert_eq!(net.received(id), expected, "member {id}, fanout {fanout}, keyless {keyless}");
+        }
+        assert_eq!(net.lagged, 1);
+    }
 }
 
 #[test]

@@ -151,9 +151,10 @@ impl Handle {
         if self.is_stopped() {
             return Err(self.shared.stopped_error());
         }
-        self.shared.sealer.set_keys(keys)?;
+        crate::seal::validate_keys(keys)?;
+        // Chunks come first, because a stream under a new key would otherwise bring chunks that count as lost.
         self.messages.seal.set_keys(keys);
-        Ok(())
+        self.shared.sealer.set_keys(keys)
     }
 
     /// Leaves gracefully, then stops. Within `timeout`, it notifies the peers and finishes the queries

@@ -144,7 +144,12 @@ impl Seal for ChunkSealer {
     }
 
     fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-        self.open_with_grace_period(self.retention, name, sealed, buffer)
+        self.decrypt(true, name, sealed, buffer)
+    }
+
+    /// With keys, a chunk either matched its digest or was decrypted on arrival. See [`StrictSealer`].
+    fn is_verified(&self, _: &ChunkName) -> bool {
+        self.ring.is_some()
     }
 }
 
@@ -159,16 +164,19 @@ impl Seal for StrictSealer<'_> {
     }
 
     fn open<'a>(&self, name: &ChunkName, sealed: &'a [u8], buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-        let grace = if self.unverified == Some(*name) { Duration::ZERO } else { self.sealer.retention };
-        self.sealer.open_with_grace_period(grace, name, sealed, buffer)
+        self.sealer.decrypt(self.is_verified(name), name, sealed, buffer)
+    }
+
+    fn is_verified(&self, name: &ChunkName) -> bool {
+        self.unverified != Some(*name) && self.sealer.is_verified(name)
     }
 }
 
 impl ChunkSealer {
-    /// Decrypts a chunk with a current key, or with one that was removed less than `grace` ago.
-    fn open_with_grace_period<'a>(
+    /// Decrypts a chunk with a current key, or, if the chunk is verified, with a recently removed one.
+    fn decrypt<'a>(
         &self,
-        grace: Duration,
+        is_verified: bool,
         name: &ChunkName,
         sealed: &'a [u8],
         buffer: &'a mut Vec<u8>,
@@ -190,13 +198,20 @@ impl ChunkSealer {
         }
         let keys: Vec<[u8; 32]> = {
             let ring = lock(ring);
+            let grace = if is_verified { self.retention } else { Duration::ZERO };
             let removed_keys =
                 ring.removed_keys.iter().filter(|(at, _)| at.elapsed() < grace).map(|(_, key)| key);
             ring.keys.iter().chain(removed_keys).copied().collect()
         };
-        let (key, found) =
-            keys.iter().map(|key| (key, cipher(key, name.sender.0))).find(|(_, cipher)| open(cipher))?;
+        let found = keys.iter().map(|key| (key, cipher(key, name.sender.0))).find(|(_, cipher)| open(cipher));
         let mut ring = lock(ring);
+        let Some((key, found)) = found else {
+            if is_verified {
+                // The chunk is retained for peers that have its key, and they need its digest.
+                ring.keys_differed_at = Some(Instant::now());
+            }
+            return None;
+        };
         if ring.keys.first() == Some(key) {
             if ring.peer_ciphers.len() >= CACHED_CIPHERS_MAX {
                 ring.peer_ciphers.clear();
@@ -276,6 +291,18 @@ mod tests {
         assert!(opens(&new, &name(3), &sealed(&old, 3)));
         new.retention = Duration::ZERO;
         assert!(!opens(&new, &name(5), &sealed(&old, 5)));
+    }
+
+    #[test]
+    fn needs_digests_after_a_chunk_under_an_unknown_key_only_if_it_is_verified() {
+        let (chunk, peer) =
+            (sealed(&ChunkSealer::new("x", &[A], HOUR), 1), ChunkSealer::new("x", &[B], HOUR));
+        for (unverified, expected) in [(Some(name(1)), false), (None, true)] {
+            let seal = peer.requiring_current_key_for(unverified);
+            assert_eq!(seal.open(&name(1), &chunk, &mut Vec::new()), None);
+            assert_eq!((seal.is_verified(&name(1)), peer.needs_digests()), (expected, expected));
+        }
+        assert!(!ChunkSealer::new("x", &[], HOUR).is_verified(&name(1)), "a wrong checksum is corruption");
     }
 
     #[test]

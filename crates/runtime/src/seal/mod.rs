@@ -382,7 +382,7 @@ impl SenderCache {
     }
 }
 
-fn validate_keys(keys: &[[u8; 32]]) -> Result<(), Error> {
+pub(crate) fn validate_keys(keys: &[[u8; 32]]) -> Result<(), Error> {
     if keys.is_empty() {
         return Err(Error::Keys("at least one key is needed"));
     }
