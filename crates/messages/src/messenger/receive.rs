@@ -311,8 +311,8 @@ impl Messenger {
         self.skip_gap(sender, to)
     }
 
-    /// Delivers the new messages of a sender's next chunk, from the number `next` on. Passes over a chunk
-    /// without `content`, because every other copy needs the same missing key (`H4`).
+    /// Delivers the new messages of a sender's next chunk, from the number `next` on. `content` is `None` if
+    /// this member lacks the key. The chunk is then skipped, because every copy needs that key (`H4`).
     fn deliver_chunk(
         &mut self,
         (name, created_at): (ChunkName, Mono),

@@ -152,7 +152,8 @@ impl Handle {
             return Err(self.shared.stopped_error());
         }
         crate::seal::validate_keys(keys)?;
-        // Chunks come first, because a stream under a new key would otherwise bring chunks that count as lost.
+        // Update the chunk keys first. A stream that opens under a new key could otherwise deliver chunks that
+        // cannot be decrypted yet, and these would be skipped as lost.
         self.messages.seal.set_keys(keys);
         self.shared.sealer.set_keys(keys)
     }

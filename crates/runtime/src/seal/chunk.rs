@@ -147,7 +147,8 @@ impl Seal for ChunkSealer {
         self.decrypt(true, name, sealed, buffer)
     }
 
-    /// With keys, a chunk either matched its digest or was decrypted on arrival. See [`StrictSealer`].
+    /// With keys, every accepted chunk has matched its digest or was decrypted on arrival. An arriving chunk
+    /// must therefore be opened through [`ChunkSealer::requiring_current_key_for`].
     fn is_verified(&self, _: &ChunkName) -> bool {
         self.ring.is_some()
     }
