@@ -10,8 +10,8 @@ const NEEDS = 'Node.js 20.19 or later on Linux, macOS or Windows'
 
 const BUILD = shellBlock(
   [
-    'npm run setup                  # once, in a clone: needs Rust 1.90 and a C compiler, and takes some minutes',
-    'npm run pack                   # writes hearsay-0.1.0.tgz',
+    'npm run setup',
+    'npm run pack',
     'cd ../my-app && npm install ../hearsay/hearsay-0.1.0.tgz',
   ].join('\n'),
 )
@@ -19,7 +19,7 @@ const BUILD = shellBlock(
 /** For each file the texts for the time before and after the first release. */
 const TEXTS = {
   'README.md': {
-    before: `hearsay is not on npm yet. Until then, install it from a clone of this repository:
+    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes some minutes. In a clone of this repository, run:
 
 ${BUILD}
 
@@ -29,7 +29,7 @@ ${BUILD}
 You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,
   },
   'docs/getting-started.md': {
-    before: `hearsay is not on npm yet. Until then, install it from a clone of its repository:
+    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes some minutes. In a clone of its repository, run:
 
 ${BUILD}`,
     after: shellBlock('npm install hearsay'),
