@@ -8,7 +8,7 @@ import { Host, World } from './cache-model.js'
 import { Regions } from './regions.js'
 
 const { first: FROM, count: SEEDS } = seeds(1)
-/** A run that selects its seeds, such as the quick tier, runs only those. */
+/** A run that selects its seeds runs only those. */
 const RUNS_REGRESSIONS = !process.env.HEARSAY_SIM_SEEDS
 
 /** For each kind of trouble also the seeds that have shown a fault. */

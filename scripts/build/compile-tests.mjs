@@ -4,10 +4,8 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
+import { COMPILED } from './tiers.mjs'
 import { ROOT } from './tools.mjs'
-
-/** The output directory, relative to the repository. */
-export const COMPILED = '.cache/tests'
 
 /**
  * @param {string} directory

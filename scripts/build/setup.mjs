@@ -11,6 +11,19 @@ import { fingerprint, isFresh, isMain, markFresh, ROOT, run, temporary, tools } 
 
 const say = (text) => process.stderr.write(`hearsay: ${text}\n`)
 
+/** @type {{ name: string, seconds: number }[]} */
+const buildTimes = []
+
+/** Returns the steps that have finished since the last call, with their times. */
+export const takeBuildTimes = () => buildTimes.splice(0)
+
+/** @type {(name: string, began: number) => void} */
+function finished(name, began) {
+  const seconds = (performance.now() - began) / 1000
+  buildTimes.push({ name, seconds })
+  say(`${name}: done in ${seconds.toFixed(1)} s`)
+}
+
 async function step(name, text, print, isThere, work, check) {
   if (isThere && isFresh(name, print())) return
   await check?.()
@@ -22,7 +35,7 @@ async function step(name, text, print, isThere, work, check) {
   }
   // Computed again, because the build of the addon writes the loader and its types, which belong to the fingerprint.
   markFresh(name, print())
-  say(`done in ${((performance.now() - began) / 1000).toFixed(1)} s`)
+  finished(name, began)
 }
 
 /** Throws if a program is missing that the build of the addon needs. The message says how to install it. */
@@ -46,16 +59,25 @@ const binaries = (root) => readdirSync(join(root, 'native')).filter((name) => na
 
 const versionOf = (root) => JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')).version
 
-/** Installs the locked npm packages, unless they are installed. */
+/**
+ * No package may run a script while it is installed: our own one would start this file again. The warnings are only about test
+ * dependencies that ask for a newer Node.js.
+ */
+export const NPM_CI = [...tools.npm, 'ci', '--no-audit', '--no-fund', '--ignore-scripts', '--loglevel=error']
+
+/** @type {Promise<void> | undefined} */
+let installation
+
+/** Installs the locked npm packages, unless they are installed. Concurrent callers share one installation. */
 export function install() {
-  return step(
+  installation ??= step(
     'install',
     'installing the locked npm packages',
     () => fingerprint(['package-lock.json'], process.version),
     existsSync(join(ROOT, 'node_modules/.package-lock.json')),
-    // No package may run a script while it is installed. Our own one would start this file again.
-    [[...tools.npm, 'ci', '--no-audit', '--no-fund', '--ignore-scripts']],
+    [NPM_CI],
   )
+  return installation
 }
 
 /**
@@ -74,12 +96,19 @@ export async function setup({ installs = true } = {}) {
 /**
  * Prepares the library with the unoptimised addon, which builds several times faster. Returns the environment variables that make a
  * process load that addon.
+ *
+ * @param {() => Promise<unknown>} [buildJavaScript] runs while the addon compiles; by default it installs all packages and writes `dist`
  */
-export async function setupDev() {
+export async function setupDev(buildJavaScript = () => install().then(compile)) {
   await checkCompilers()
   say('building the unoptimised addon (takes a minute or two the first time)')
+  const began = performance.now()
+  const addon = buildDevAddon().then((env) => {
+    finished('unoptimised addon', began)
+    return env
+  })
   // Both must finish before a failure is reported, or a build would outlive this process.
-  const results = await Promise.allSettled([buildDevAddon(), install().then(compile)])
+  const results = await Promise.allSettled([addon, buildJavaScript()])
   for (const { status, reason } of results) if (status === 'rejected') throw reason
   return results[0].value
 }

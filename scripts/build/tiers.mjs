@@ -1,4 +1,6 @@
-// What the quick tier of the tests includes. The full tier includes everything.
+// Which crates and files each tier of the tests includes.
+
+const SIMULATORS = ['hearsay-sim', 'hearsay-fuzz', 'hearsay-explore']
 
 /**
  * The crates of the quick tier. Cargo picks the features of dependencies by this selection, so the addon and the Rust tests share their
@@ -6,14 +8,30 @@
  */
 export const QUICK_CRATES = [
   '--workspace',
-  ...['sim', 'fuzz', 'explore', 'bench'].flatMap((name) => ['--exclude', `hearsay-${name}`]),
+  ...[...SIMULATORS, 'hearsay-bench'].flatMap((name) => ['--exclude', name]),
 ]
 
-/** The directories that only the full tier runs, because their tests are slow or need the shipped addon. */
-const FULL_ONLY = ['system', 'package']
+/** The crates whose tests need an optimised build. */
+export const SIM_CRATES = SIMULATORS.flatMap((name) => ['-p', name])
 
-/** The ava patterns of the quick tier. */
-export const QUICK_FILES = ['__test__/**/*.spec.ts', ...FULL_ONLY.map((name) => `!__test__/${name}/**`)]
+/** The directories whose tests need the shipped addon. */
+const SHIPPED = ['system', 'package']
 
-/** Whether an argument of ava names a file or directory that only the full tier runs. */
-export const needsShippedAddon = (path) => FULL_ONLY.includes(/^[^!]*__test__[\\/](\w+)/.exec(path)?.[1])
+/** The ava patterns of the simulations, of everything that only the full tier runs, and of the quick tier. */
+export const SIM_FILES = ['__test__/simulation/**']
+export const FULL_FILES = [...SHIPPED.map((name) => `__test__/${name}/**`), ...SIM_FILES]
+export const QUICK_FILES = ['__test__/**/*.spec.ts', ...FULL_FILES.map((pattern) => `!${pattern}`)]
+
+/** Whether an argument of ava names a file or directory whose tests need the shipped addon. */
+export const needsShippedAddon = (path) => SHIPPED.includes(/^[^!]*__test__[\\/](\w+)/.exec(path)?.[1])
+
+/** The directory of the compiled tests, relative to the repository. */
+export const COMPILED = '.cache/tests'
+
+/**
+ * Turns an ava pattern of sources into one of compiled files.
+ *
+ * @type {(pattern: string) => string}
+ */
+export const compiledPath = (pattern) =>
+  pattern.replace('__test__', `${COMPILED}/__test__`).replace(/\.ts$/, '.js')

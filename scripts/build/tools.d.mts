@@ -1,6 +1,9 @@
 // The types of the functions in tools.mjs that TypeScript files use.
 
 export interface RunOptions {
+  captures?: boolean
+  collect?: boolean
+  yields?: boolean
   quiet?: boolean
   silent?: boolean
   toStderr?: boolean
@@ -9,12 +12,14 @@ export interface RunOptions {
 }
 
 export const ROOT: string
-export const tools: Record<'npm' | 'ts' | 'cargo', string[]>
+export const tools: Record<'npm' | 'ts' | 'cargo' | 'ava' | 'biome' | 'typecheck' | 'typedoc', string[]>
 export function run(
   line: string[],
   options?: RunOptions,
 ): Promise<{ code: number; output: string; stdout: string }>
 export function must(line: string[], options?: RunOptions): Promise<string>
+export function temporary(name: string): string
+export function fingerprint(paths: string[], extra?: string): string
 export function choose(given: string | undefined, all: string[]): string[]
 export function tally(): { say(ok: boolean | undefined, text: string): void; end(): void }
 export function isFresh(step: string, print: string): boolean

@@ -9,11 +9,7 @@ const shellBlock = (text) => `\`\`\`sh\n${text}\n\`\`\``
 const NEEDS = 'Node.js 20.19 or later on Linux, macOS or Windows'
 
 const BUILD = shellBlock(
-  [
-    'npm run setup',
-    'npm run pack',
-    'cd ../my-app && npm install ../hearsay/hearsay-0.1.0.tgz',
-  ].join('\n'),
+  ['npm run setup', 'npm run pack', 'cd ../my-app && npm install ../hearsay/hearsay-0.1.0.tgz'].join('\n'),
 )
 
 /** For each file the texts for the time before and after the first release. */

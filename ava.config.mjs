@@ -1,0 +1,23 @@
+// @ts-check
+// The ava configuration of every tier, of the workflows and of plain `npx ava`.
+import { availableParallelism } from 'node:os'
+
+/** The files that take minutes. They start first, so that the short files run beside them. */
+const LONG = /\b(netns|regions|idle|trials|site|install)\.spec\./
+
+/** @type {(file: string) => number} */
+const rank = (file) => (LONG.test(file) ? 0 : 1)
+
+export default {
+  files: ['__test__/**/*.spec.ts'],
+  extensions: { ts: 'module' },
+  nodeArguments: ['--import=@oxc-node/core/register'],
+  require: ['./scripts/test/worker-setup.cjs'],
+  environmentVariables: { npm_config_loglevel: 'notice' },
+  workerThreads: false,
+  timeout: '2m',
+  // Most tests wait for timers and sockets, so several files share a core. Without this, ava runs two files at a time in CI.
+  concurrency: Math.min(2 * availableParallelism() + 1, 12),
+  /** @type {(a: string, b: string) => number} */
+  sortTestFiles: (a, b) => rank(a) - rank(b) || a.localeCompare(b),
+}

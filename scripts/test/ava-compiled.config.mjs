@@ -1,0 +1,9 @@
+// @ts-check
+// The ava configuration of the tiers. It compiles the sources once, because the TypeScript loader would do that again for each test file.
+import config from '../../ava.config.mjs'
+import { compileTests } from '../build/compile-tests.mjs'
+import { compiledPath } from '../build/tiers.mjs'
+
+await compileTests()
+
+export default { ...config, files: config.files.map(compiledPath), extensions: ['js'], nodeArguments: [] }

@@ -1,0 +1,163 @@
+// @ts-check
+// The parts of each tier. No test belongs to both the quick tier and the rest of the full tier.
+import { install, setup, setupDev } from '../build/setup.mjs'
+import {
+  compiledPath,
+  FULL_FILES,
+  QUICK_CRATES,
+  QUICK_FILES,
+  SIM_CRATES,
+  SIM_FILES,
+} from '../build/tiers.mjs'
+import { run, tools } from '../build/tools.mjs'
+import { slowTests } from './cargo-output.mjs'
+
+const { cargo } = tools
+const git = ['git', '-c', 'safe.directory=*']
+
+/**
+ * @typedef {object} Part
+ * @property {string} summary
+ * @property {string[]} line the command
+ * @property {() => Promise<string[] | undefined>} [select] returns further arguments, or undefined if the part cannot run here
+ * @property {() => Promise<NodeJS.ProcessEnv | void>} [needs] its set-up, which may return environment variables
+ * @property {string[]} [compile] a command that compiles it in advance, at the lowest priority
+ * @property {boolean} [isForeground] runs beside the other parts, and prints its output as it arrives
+ * @property {boolean} [yields] runs at the lowest priority, which suits a part that has no timeouts
+ * @property {boolean} [isBuild] is listed among the builds, because it mostly compiles
+ * @property {RegExp} [passed] with `failed`, finds the numbers of tests in the output; without them the part counts as one test
+ * @property {RegExp} [failed]
+ * @property {RegExp} [skipped]
+ * @property {RegExp} [failure] finds the report of each failed test, which the summary repeats
+ * @property {string} [hint] what to do if it fails, where its own output does not say so
+ * @property {string} [component] the cargo subcommand, if a minimal Rust installation lacks it; rustup then adds it
+ */
+
+/** @type {(summary: string, needs: NonNullable<Part['needs']>, files: string[]) => Part} */
+const avaPart = (summary, needs, files) => ({
+  summary,
+  needs,
+  isForeground: true,
+  line: [...tools.ava, '--tap', '--config=scripts/test/ava-compiled.config.mjs', ...files.map(compiledPath)],
+  passed: /^# pass (\d+)/gm,
+  failed: /^# fail (\d+)/gm,
+  skipped: /^# skip (\d+)/gm,
+  failure: /^not ok .*(?:\r?\n {2}.*){0,14}/gm,
+})
+
+/**
+ * @param {string} summary
+ * @param {string[]} selection the crates and their profile
+ * @param {(slow: string[]) => string[]} [filter] turns the names of the slow tests into filters; without it, all tests run
+ * @returns {Part}
+ */
+function cargoPart(summary, selection, filter) {
+  const test = [...cargo, 'test', '--locked', '--no-fail-fast', '--color=never', ...selection]
+  const list = async () => (await run([...test, '--', '--list'], { quiet: true })).stdout
+  return {
+    summary,
+    line: test,
+    select: async () => (filter === undefined ? [] : ['--', '--exact', ...filter(slowTests(await list()))]),
+    compile: [...test, '--no-run'],
+    passed: /^test result: .*?(\d+) passed;/gm,
+    failed: /^test result: .*? (\d+) failed;/gm,
+    skipped: /^test result: .*? (\d+) ignored;/gm,
+    failure: /^---- .* stdout ----(?:\r?\n.*){0,4}/gm,
+  }
+}
+
+/** Finds the counts in the last line of a script that uses `tally`. */
+const TALLY = {
+  passed: /^(\d+) passed, /gm,
+  failed: /^\d+ passed, (\d+) failed/gm,
+  skipped: /^\d+ passed, .* (\d+) skipped/gm,
+}
+
+/** @type {(line: string[]) => Promise<boolean>} */
+export const succeeds = async (line) => (await run(line, { quiet: true, silent: true })).code === 0
+
+/** @type {Record<string, Part>} */
+const QUICK = {
+  biome: {
+    summary: 'format and lint of TypeScript, JavaScript and JSON',
+    needs: install,
+    line: [...tools.biome, 'check', '--error-on-warnings', '.'],
+  },
+  rustfmt: { summary: 'format of Rust', component: 'fmt', line: [...cargo, 'fmt', '--all', '--check'] },
+  tsc: {
+    summary: 'types of the library, its tests, benchmarks and scripts',
+    needs: install,
+    line: [...tools.typecheck, '--build', 'tsconfig.test.json', 'scripts/test'],
+  },
+  ava: avaPart('every feature, with real sockets and the unoptimised addon', setupDev, QUICK_FILES),
+  cargo: cargoPart("tests of the addon's crates, unoptimised, except slow_*", QUICK_CRATES, (slow) =>
+    slow.flatMap((name) => ['--skip', name]),
+  ),
+}
+
+/** @type {Part} */
+const SIM = {
+  ...cargoPart('the simulator, the model checker and the fuzz targets', [
+    ...SIM_CRATES,
+    '--profile',
+    'checked',
+  ]),
+  yields: true,
+}
+
+/** @type {Record<string, Part>} */
+const REST = {
+  drift: {
+    summary: 'the committed loader and types are those of the build',
+    needs: setup,
+    isForeground: true,
+    line: [...git, 'diff', '--exit-code', '--', 'native'],
+    // Without git there is nothing to compare.
+    select: async () => ((await succeeds([...git, 'rev-parse', '--is-inside-work-tree'])) ? [] : undefined),
+    hint: 'the build wrote another loader or other types: git add native, and commit it',
+  },
+  system: avaPart('system, package and simulation tests, with the shipped addon', setup, FULL_FILES),
+  slow: cargoPart("slow_* of the addon's crates", QUICK_CRATES, (slow) => slow),
+  workflows: {
+    summary: 'lint of the workflows and of deployment files, where the linters are installed',
+    yields: true,
+    line: [process.execPath, 'scripts/build/lint-workflows.mjs'],
+    ...TALLY,
+  },
+  docs: {
+    summary: 'every public name is documented',
+    needs: install,
+    yields: true,
+    line: [...tools.typedoc, '--emit', 'none'],
+  },
+  targets: {
+    summary: 'lint of the Rust code for macOS and Windows',
+    needs: install,
+    yields: true,
+    isBuild: true,
+    line: [...tools.ts, 'scripts/build/lint-targets.ts', 'aarch64-apple-darwin', 'x86_64-pc-windows-msvc'],
+    ...TALLY,
+  },
+  clippy: {
+    summary: 'lint of Rust',
+    component: 'clippy',
+    yields: true,
+    isBuild: true,
+    line: [...cargo, 'clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings'],
+  },
+  sim: SIM,
+}
+
+/**
+ * Each tier runs its stages one after the other.
+ *
+ * @type {Record<string, { command: string, stages: Record<string, Part>[] }>}
+ */
+export const TIERS = {
+  quick: { command: 'npm test', stages: [QUICK] },
+  full: { command: 'npm run test:full', stages: [QUICK, REST] },
+  sim: {
+    command: 'npm run test:sim',
+    stages: [{ ava: avaPart('the TypeScript protocols in virtual time', setupDev, SIM_FILES), cargo: SIM }],
+  },
+}
