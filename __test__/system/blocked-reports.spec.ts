@@ -2,6 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 import type { OwnBlock } from '../../ts/common/responsiveness.js'
@@ -9,6 +10,8 @@ import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { fallbacksOf, responsivenessOf } from '../../ts/internals.js'
+import { bundle } from '../support/bundle.js'
+import { child } from '../support/child.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
@@ -172,3 +175,22 @@ test.serial(
     t.deepEqual(await read, [null, { cookie: {} }])
   },
 )
+
+test('a block of an idle event loop counts if the measuring timer is the first to run after it', async (t) => {
+  const module = pathToFileURL(await bundle(new URL('../../ts/health/blocked.ts', import.meta.url)))
+  // The only long timer is the one that measures an idle loop.
+  const { stdout, stderr } = await child(`
+    const set = setTimeout
+    globalThis.setTimeout = (measure, ms) => set(() => {
+      if (ms < 5_000) return measure()
+      const before = blockedMs()
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_000)
+      measure()
+      console.log(blockedMs() - before)
+      process.exit()
+    }, ms)
+    const { blockedMs, watchLoop } = await import(${JSON.stringify(module)})
+    watchLoop()
+    set(() => {}, 600_000)`)
+  t.true(Number(stdout) >= 1_900, stdout + stderr)
+})

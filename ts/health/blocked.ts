@@ -48,8 +48,10 @@ function measureBlockedTime(): void {
   const active = performance.eventLoopUtilization?.().active ?? 0
   const worked = active - activeMsAtLastMeasurement
   const longest = longestIntervalMs()
-  if (isIdle) blocked += Math.min(worked, longest)
-  if (!isIdle && passed > BUSY_INTERVAL_MS + BLOCKED_THRESHOLD_MS) blocked += passed - BUSY_INTERVAL_MS
+  const overdue = passed - (isIdle ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS)
+  const late = overdue > BLOCKED_THRESHOLD_MS ? overdue : 0
+  // After a block, this timer may run before the native timer has recorded it.
+  blocked += isIdle ? Math.min(worked, Math.max(longest, late)) : late
   if (longest > 0) {
     intervals?.reset()
     isIdle = false
