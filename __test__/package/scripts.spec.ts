@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 
@@ -30,6 +30,28 @@ test('npm test lists its parts, and refuses one that is not there', async (t) =>
   const unknown = await node(script, ['--only', 'avva'])
   t.is(unknown.code, 2)
   t.regex(unknown.stderr, /^there is no part 'avva'/)
+})
+
+test('only Rust tests whose own name starts with slow_ count as slow', async (t) => {
+  const { slowTests } = await import(pathToFileURL(join(scripts, 'test/cargo-output.mjs')).href)
+  const slow = ['slow_at_the_top', 'store::tests::slow_oracle']
+  const others = ['events::a_slow_reader', 'slow_peers::are_delayed', 'too_slow_to_vote']
+  t.deepEqual(slowTests([...others, ...slow].map((name) => `${name}: test\n`).join('')), slow)
+})
+
+test('each Rust test program gets its own time', async (t) => {
+  const { programTimes } = await import(pathToFileURL(join(scripts, 'test/cargo-output.mjs')).href)
+  const result = (seconds: number) => `test result: ok. 1 passed; 0 failed; finished in ${seconds}s`
+  const output = [
+    '     Running unittests src/lib.rs (target/debug/deps/hearsay_proto-251510b99afa6f51)',
+    '     Running tests\\heap.rs (target\\debug\\deps\\heap-d26a13823ffadc8e.exe)',
+    result(13.12),
+    result(0.5),
+  ]
+  t.deepEqual(programTimes(output.join('\n')), [
+    { name: 'src/lib.rs (hearsay_proto)', seconds: 13.12 },
+    { name: 'tests\\heap.rs (heap)', seconds: 0.5 },
+  ])
 })
 
 test('installed from a git URL without Rust, it says what is missing and what to do', async (t) => {

@@ -134,7 +134,7 @@ function bundle(options) {
 
 generate()
 rmSync(DIST, { recursive: true, force: true })
-const { code } = await run([...tools.tsc, '-p', 'tsconfig.json'])
+const { code } = await run([...tools.typecheck, '-p', 'tsconfig.json'])
 process.exitCode = code
 if (code === 0) {
   declarations()

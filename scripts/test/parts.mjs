@@ -45,19 +45,32 @@ const avaPart = (summary, needs, files) => ({
   failure: /^not ok .*(?:\r?\n {2}.*){0,14}/gm,
 })
 
+/** @type {(selection: string[]) => string[]} */
+const cargoTest = (selection) => [
+  ...cargo,
+  'test',
+  '--locked',
+  '--no-fail-fast',
+  '--color=never',
+  ...selection,
+]
+
+/** @type {(selection: string[]) => Promise<string[]>} */
+const slowIn = async (selection) =>
+  slowTests((await run([...cargoTest(selection), '--', '--list'], { quiet: true })).stdout)
+
 /**
  * @param {string} summary
  * @param {string[]} selection the crates and their profile
- * @param {(slow: string[]) => string[]} [filter] turns the names of the slow tests into filters; without it, all tests run
+ * @param {() => Promise<string[]>} [filter] returns the full names of the tests to run or to `--skip`; without it, all tests run
  * @returns {Part}
  */
 function cargoPart(summary, selection, filter) {
-  const test = [...cargo, 'test', '--locked', '--no-fail-fast', '--color=never', ...selection]
-  const list = async () => (await run([...test, '--', '--list'], { quiet: true })).stdout
+  const test = cargoTest(selection)
   return {
     summary,
     line: test,
-    select: async () => (filter === undefined ? [] : ['--', '--exact', ...filter(slowTests(await list()))]),
+    select: async () => (filter === undefined ? [] : ['--', '--exact', ...(await filter())]),
     compile: [...test, '--no-run'],
     passed: /^test result: .*?(\d+) passed;/gm,
     failed: /^test result: .*? (\d+) failed;/gm,
@@ -90,8 +103,8 @@ const QUICK = {
     line: [...tools.typecheck, '--build', 'tsconfig.test.json', 'scripts/test'],
   },
   ava: avaPart('every feature, with real sockets and the unoptimised addon', setupDev, QUICK_FILES),
-  cargo: cargoPart("tests of the addon's crates, unoptimised, except slow_*", QUICK_CRATES, (slow) =>
-    slow.flatMap((name) => ['--skip', name]),
+  cargo: cargoPart("tests of the addon's crates, unoptimised, except slow_*", QUICK_CRATES, async () =>
+    (await slowIn(QUICK_CRATES)).flatMap((name) => ['--skip', name]),
   ),
 }
 
@@ -105,6 +118,9 @@ const SIM = {
   yields: true,
 }
 
+/** Of the addon's crates, only these slow tests take longer than an optimised build of them. */
+const PROTO = ['-p', 'hearsay-proto', '--lib', '--profile', 'checked']
+
 /** @type {Record<string, Part>} */
 const REST = {
   drift: {
@@ -117,7 +133,18 @@ const REST = {
     hint: 'the build wrote another loader or other types: git add native, and commit it',
   },
   system: avaPart('system, package and simulation tests, with the shipped addon', setup, FULL_FILES),
-  slow: cargoPart("slow_* of the addon's crates", QUICK_CRATES, (slow) => slow),
+  proto: {
+    ...cargoPart("slow_* of the protocol's unit tests, optimised", PROTO, () => slowIn(PROTO)),
+    yields: true,
+  },
+  slow: cargoPart(
+    "the other slow_* of the addon's crates, in the quick tier's build",
+    QUICK_CRATES,
+    async () => {
+      const optimised = await slowIn(PROTO)
+      return (await slowIn(QUICK_CRATES)).filter((name) => !optimised.includes(name))
+    },
+  ),
   workflows: {
     summary: 'lint of the workflows and of deployment files, where the linters are installed',
     yields: true,

@@ -4,16 +4,20 @@ import test from 'ava'
 import { parse as parseYaml } from 'yaml'
 import { parse } from '../../../ts/cli/command.js'
 import { COMMAND_GROUPS } from '../../../ts/cli/groups.js'
-import { filesIn, type Listing, listings, listingsIn, read, root } from './manual.js'
+import { filesIn, type Listing, listings, listingsIn, listingsOf, read, root } from './manual.js'
 
 const { scripts } = JSON.parse(read('package.json'))
 const commands = (await Promise.all(COMMAND_GROUPS.map(([, load]) => load()))).flat()
 
-/** The simple commands of a shell listing as words, without comments, redirections and leading variables. */
-function commandsOf({ language, code }: Listing): string[][] {
+/** The lines of a shell listing that the reader types. */
+function typedLines({ language, code }: Listing): string[] {
   const lines = code.replaceAll('\\\n', ' ').split('\n')
-  const typed = language === 'console' ? lines.filter((line) => line.startsWith('$ ')) : lines
-  return typed
+  return language === 'console' ? lines.filter((line) => line.startsWith('$ ')) : lines
+}
+
+/** The simple commands of a shell listing as words, without comments, redirections and leading variables. */
+function commandsOf(listing: Listing): string[][] {
+  return typedLines(listing)
     .flatMap((line) => line.replace(/^\$ |\s#.*|\s[<>]+ \S+|\$\(.*?\)/g, '').split(/\s(?:&&?|\\?\|)(?:\s|$)/))
     .map((command) => command.replace(/^\s*(\w+=\S*\s+)*(npx )?/, '').match(/'[^']*'|"[^"]*"|\S+/g) ?? [])
 }
@@ -99,6 +103,40 @@ test('the scripts, commands, flags and files that the manual names exist', (t) =
     'cargo run -p hearsay-sim -- crash --no-such-flag',
   ])
     t.is(faultsOf({ page: 'README.md', line: 1, language: 'sh', code }).length, 1, code)
+})
+
+/**
+ * Whether interactive zsh, the default shell of macOS, treats the line differently from bash. It has no
+ * comments, fails on a pattern that matches no file, and expands a word that starts with `=`.
+ */
+function breaksInZsh(line: string): boolean {
+  const unquoted = line.replace(/\\.|'[^']*'|"(?:\\.|[^"\\])*"|\$[?*#]/g, '_')
+  return /(^|\s)(#|=\S)|[*?]|\S\[|\[\S/.test(unquoted)
+}
+
+test('every shell listing can be pasted into zsh', (t) => {
+  const pages = filesIn('.').filter((file) => file.endsWith('.md'))
+  const shell = pages.flatMap(listingsOf).filter(({ language }) => /^(sh|bash|shell|console)$/.test(language))
+  t.true(shell.some(({ page }) => page.endsWith('CONTRIBUTING.md')))
+  t.deepEqual(
+    shell.flatMap((listing) =>
+      typedLines(listing)
+        .filter(breaksInZsh)
+        .map((line) => `${listing.page}: ${line}`),
+    ),
+    [],
+  )
+  for (const line of [
+    'npm test  # quick',
+    '# first',
+    'curl host/?a=1',
+    'kv list flags/*',
+    'pip install a[b]',
+    'echo =a',
+  ])
+    t.true(breaksInZsh(line), line)
+  for (const line of ["curl 'host/?a=1#b'", 'echo $?', '[ -f a ]', 'a=1 npm test'])
+    t.false(breaksInZsh(line), line)
 })
 
 test('JSON and YAML listings parse', (t) => {

@@ -24,21 +24,24 @@ export interface Listing {
   runs?: boolean
 }
 
+/** All code in a Markdown file. */
+export function listingsOf(page: string): Listing[] {
+  const text = read(page)
+  return [...text.matchAll(/^ *```(\w*)([^\n]*)\n(.*?)^ *```|`([^`\n]+)`/gms)].map(
+    ({ 1: language = 'inline', 2: flag, 3: block, 4: inline = '', index }) => ({
+      page,
+      line: text.slice(0, index).split('\n').length + (block === undefined ? 0 : 1),
+      language,
+      code: block ?? inline,
+      runs: flag === ' run',
+    }),
+  )
+}
+
 /** All code in the README and the manual. */
 export const listings: Listing[] = ['README.md', ...filesIn('docs')]
   .filter((file) => file.endsWith('.md'))
-  .flatMap((page) => {
-    const text = read(page)
-    return [...text.matchAll(/^ *```(\w*)([^\n]*)\n(.*?)^ *```|`([^`\n]+)`/gms)].map(
-      ({ 1: language = 'inline', 2: flag, 3: block, 4: inline = '', index }) => ({
-        page,
-        line: text.slice(0, index).split('\n').length + (block === undefined ? 0 : 1),
-        language,
-        code: block ?? inline,
-        runs: flag === ' run',
-      }),
-    )
-  })
+  .flatMap(listingsOf)
 
 export const listingsIn = (...languages: string[]): Listing[] =>
   listings.filter(({ language }) => languages.includes(language))
