@@ -6,7 +6,7 @@ import { HearsayError } from './common/errors.js'
 import { perProcess } from './common/per-process.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
 import { isNextBuild, starters } from './first-use.js'
-import { leaveNow } from './operation/leave-now.js'
+import { leaveAtExit } from './operation/leave-now.js'
 import { environmentOptions, nameVariable } from './options/environment.js'
 import type { ClusterOptions } from './options/options.js'
 
@@ -106,16 +106,12 @@ function startMember(configured: ClusterOptions | undefined): MemberStart {
       if (slot.start === start) slot.start = undefined
       throw isOwn ? error : nameVariable(error)
     }
-    if (!process.listeners('exit').includes(leaveAtExit)) process.once('exit', leaveAtExit)
+    leaveAtExit(start.cluster)
     notifyStartListeners()
     return start.cluster
   }
   const start: MemberStart = { started: run(), options, isProvisional: configured === undefined }
   return start
-}
-
-function leaveAtExit(): void {
-  if (slot.start?.cluster !== undefined) leaveNow(slot.start.cluster)
 }
 
 async function leave(): Promise<void> {

@@ -20,6 +20,7 @@ import { Owner } from '../../ts/cache/owner.js'
 import type { Peers } from '../../ts/cache/peers.js'
 import { parts, readRequest, type Stamp, toBytes } from '../../ts/cache/wire.js'
 import { attach } from '../../ts/common/attached.js'
+import { monotonicEpochMs } from '../../ts/common/timers.js'
 import { type Cluster, HashRing } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
@@ -286,7 +287,7 @@ test.serial('the Next.js and Keyv adapters accept keys and tags of any length', 
   const [pages] = (await settled([cache(cluster, 'pages')])) as [Cache<unknown>]
   const handler = nextUseCacheHandler(async () => ({ cluster, pages }))
   const [key, path] = ['k'.repeat(3_000), `_N_T_/${'%E6%9D%B1'.repeat(100)}`]
-  const times = { stale: 0, timestamp: Date.now() - 1, expire: 100, revalidate: 50 }
+  const times = { stale: 0, timestamp: monotonicEpochMs() - 1, expire: 100, revalidate: 50 }
   const value = (): ReadableStream => new Blob(['page']).stream()
   await handler.set(key, Promise.resolve({ value: value(), tags: [path], ...times }))
   t.deepEqual((await handler.get(key, []))?.tags, [path])
@@ -742,7 +743,7 @@ test.serial("a 'use cache' entry expires with its tag even if the writer's clock
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const ahead = 60_000
   // Simulate a second instance with a clock that is ahead.
-  b.namespace('next-use-cache', { codec: 'json' }).respond('clock', () => Date.now() + ahead)
+  b.namespace('next-use-cache', { codec: 'json' }).respond('clock', () => monotonicEpochMs() + ahead)
   const handler = nextUseCacheHandler(async () => ({ cluster: a, pages: cache(a, 'pages') }))
   const keep = async (timestamp: number): Promise<void> => {
     const value = new Blob(['text']).stream() as never
@@ -750,11 +751,11 @@ test.serial("a 'use cache' entry expires with its tag even if the writer's clock
     await handler.set('page', Promise.resolve({ value, tags: ['news'], ...times }))
   }
   await cache(a, 'pages').delete('nothing', { timeoutMs: 60_000 })
-  await keep(Date.now() + ahead)
+  await keep(monotonicEpochMs() + ahead)
   t.truthy(await handler.get('page', []))
   await handler.updateTags(['news'])
   t.is(await handler.get('page', []), undefined)
-  await keep(Date.now() + ahead + 60_000)
+  await keep(monotonicEpochMs() + ahead + 60_000)
   t.truthy(await handler.get('page', []), 'what is made later is kept')
   await handler.updateTags(['news'], { expire: 60 })
   t.is((await handler.get('page', []))?.revalidate, 100, 'made after that as well')
@@ -769,7 +770,7 @@ test.serial(
     b.namespace('next-use-cache', { codec: 'json' }).respond('clock', never)
     const pages = { get: async () => undefined, set: never } as unknown as Cache<unknown>
     const handler = nextUseCacheHandler(async () => ({ cluster: a, pages }))
-    const times = { stale: 10, expire: 1_000, revalidate: 100, timestamp: Date.now() }
+    const times = { stale: 10, expire: 1_000, revalidate: 100, timestamp: monotonicEpochMs() }
     const value = new Blob(['text']).stream() as never
     await handler.set('page', Promise.resolve({ value, tags: ['news'], ...times }))
     t.truthy(await handler.get('page', []))

@@ -262,3 +262,19 @@ test('a reply that neither ends nor continues its observable fails the call', as
   for (const reply of [{}, { packet: {} }, { packet: { response: 1, isDisposed: false } }])
     await t.throwsAsync(call(reply), { code: 'ERR_HEARSAY_CODEC' })
 })
+
+test.serial('in local development, a signal closes the application without the default delay', async (t) => {
+  const { env } = process
+  process.env = {}
+  t.teardown(() => {
+    process.env = env
+  })
+  const root = { module: class App {}, imports: [HearsayModule.forRoot()] }
+  const app = await NestFactory.createApplicationContext(root, { logger: false })
+  const cluster = app.get(Cluster)
+  const delays: unknown[] = []
+  cluster.shutdown = async (options) => void delays.push(options?.delayMs)
+  await (app.close as (signal?: string) => Promise<void>)('SIGTERM')
+  t.deepEqual(delays, [])
+  t.false(cluster.health().live)
+})

@@ -3,6 +3,7 @@ import { nativeOf } from '../../ts/addon/natives.js'
 import { type Cache, cache, nextUseCacheHandler } from '../../ts/cache/index.js'
 import { SharedTags } from '../../ts/cache/next/tags.js'
 import { Cluster } from '../../ts/index.js'
+import { child } from '../support/child.js'
 import { until } from '../support/until.js'
 
 test.serial("a failed read of 'use cache' is a miss", async (t) => {
@@ -47,4 +48,32 @@ test('a member that fails to share tags is stopped, so that another can replace 
   await tags.joined()
   await until(() => members[0]?.health().live === false)
   t.is(tags.cluster, undefined)
+})
+
+test("'use cache' revalidations survive steps of the wall clock", async (t) => {
+  // hearsay keeps the `Date.now` that it finds when it is loaded, so replace it first.
+  const stepped = 'const wall = Date.now; globalThis.stepMs = 0; Date.now = () => wall() + stepMs'
+  const { stdout, stderr } = await child(
+    `
+    import { nextUseCacheHandler } from './ts/cache/index.ts'
+    const cluster = await Cluster.start()
+    const stored = new Map()
+    const pages = { get: async (key) => stored.get(key), set: async (key, entry) => stored.set(key, entry) }
+    const handler = nextUseCacheHandler(async () => ({ cluster, pages }))
+    const isServed = async (key) => (await handler.get(key, [])) !== undefined
+    const render = async (key) => {
+      const times = { timestamp: performance.timeOrigin + performance.now(), stale: 300, revalidate: 600, expire: 900 }
+      await handler.set(key, Promise.resolve({ value: new Blob(['page']).stream(), tags: [key], ...times }))
+      return isServed(key)
+    }
+    for (stepMs of [-3_600_000, 3_600_000]) {
+      const key = 'page' + stepMs
+      const first = await render(key)
+      await handler.updateTags([key])
+      console.log(first, await isServed(key), await render(key))
+    }
+    await cluster.stop()`,
+    { nodeArguments: [`--import=data:text/javascript,${encodeURIComponent(stepped)}`] },
+  )
+  t.is(stdout, 'true false true\n'.repeat(2), stderr)
 })

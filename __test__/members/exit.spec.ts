@@ -134,3 +134,24 @@ const isUnix = process.platform !== 'win32'
     t.is(code, 0)
   },
 )
+
+test('stopped members leave no process-wide listener, which would keep a Jest test file in memory', async (t) => {
+  const { stdout, stderr } = await child(`
+    import { hasSubscribers } from 'node:diagnostics_channel'
+    import { lazyCluster } from './ts/index.ts'
+    import { cache, nextUseCacheHandler } from './ts/cache/index.ts'
+    const listeners = () => process.eventNames().flatMap((name) => process.listeners(name)).length
+    const channels = () => ['net.server.socket', 'http.server.request.start'].filter(hasSubscribers).length
+    const lazy = lazyCluster()
+    const before = listeners()
+    const cluster = await Cluster.start()
+    await nextUseCacheHandler(async () => ({ cluster, pages: cache(cluster, 'pages') })).getExpiration([])
+    await Cluster.start({ bind: 'invalid' }).catch(() => {})
+    await Cluster.start({ signal: AbortSignal.abort() }).catch(() => {})
+    await lazy()
+    await cluster.stop()
+    console.log(channels())
+    await lazy.leave()
+    console.log(channels(), listeners() - before)`)
+  t.is(stdout, '2\n0 0\n', stderr)
+})

@@ -1,14 +1,17 @@
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { createServer, get, type ServerResponse } from 'node:http'
 import http2 from 'node:http2'
 import { createServer as createSecureServer, get as getSecurely } from 'node:https'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, createServer as createTcpServer, type Server as TcpServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
+import fastify from 'fastify'
 import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { WebSocket, WebSocketServer } from 'ws'
 import { Cluster } from '../../ts/index.js'
+import { defaultDelayMs } from '../../ts/operation/shutdown.js'
 import { until } from '../support/until.js'
 
 test('shutdown() leaves the cluster even if server.close() throws', async (t) => {
@@ -198,3 +201,114 @@ for (const kind of ['h2c', 'TLS', 'TLS with HTTP/1'] as const) {
     await ended
   })
 }
+
+/** Accepts connections and hands them to `server`, as a primary process does. Resolves with the port. */
+async function handConnectionsTo(t: ExecutionContext, server: TcpServer): Promise<number> {
+  const primary = createTcpServer((socket) => server.emit('connection', socket)).listen(0, '127.0.0.1')
+  t.teardown(() => primary.close())
+  await once(primary, 'listening')
+  return (primary.address() as AddressInfo).port
+}
+
+for (const kind of ['http', 'http that also listens', 'https', 'h2c'] as const) {
+  test(`shutdown() lets a request finish on a connection that was handed to a server of ${kind}`, async (t) => {
+    const cluster = await Cluster.start()
+    const server: TcpServer =
+      kind === 'h2c'
+        ? http2.createServer()
+        : kind === 'https'
+          ? createSecureServer({ ...SHARED, pskCallback: () => psk })
+          : createServer()
+    if (kind === 'http that also listens') await once(server.listen(0, '127.0.0.1'), 'listening')
+    const port = await handConnectionsTo(t, server)
+    const tls = {
+      ...SHARED,
+      pskCallback: () => ({ psk, identity: 'a' }),
+      checkServerIdentity: () => undefined,
+    }
+    const body =
+      kind === 'h2c'
+        ? http2.connect(`http://127.0.0.1:${port}`).request().toArray()
+        : once((kind === 'https' ? getSecurely : get)({ ...tls, host: '127.0.0.1', port }), 'response').then(
+            ([response]) => response.toArray(),
+          )
+    const [, response] = await once(server, 'request')
+
+    // The connection is kept alive after the response, and must not delay the shutdown until its timeout.
+    const ended = cluster.shutdown({ server, delayMs: 0, timeoutMs: 600_000 })
+    await once(server, 'close')
+    // Outlast several sweeps of idle connections.
+    await sleep(500)
+    t.true(cluster.health().live)
+    response.end('done')
+    t.is((await body).join(''), 'done')
+    await ended
+  })
+}
+
+test('shutdown() closes handed connections that outlast timeoutMs, and handed WebSockets with code 1001', async (t) => {
+  const cluster = await Cluster.start()
+  const server = createServer((_request, response) => void response.write('begun'))
+  const sockets = new WebSocketServer({ server })
+  const port = await handConnectionsTo(t, server)
+  const client = new WebSocket(`ws://127.0.0.1:${port}`)
+  await once(client, 'open')
+  const closed = once(client, 'close')
+  const { body } = await fetch(`http://127.0.0.1:${port}`)
+  await cluster.shutdown({ server: [server, sockets], delayMs: 0, timeoutMs: 500 })
+  t.is((await closed)[0], 1001)
+  await t.throwsAsync(new Response(body).text())
+})
+
+test.serial('shutdown() skips its default delay only in local development', async (t) => {
+  const { env } = process
+  t.teardown(() => {
+    process.env = env
+  })
+  const delayWith = (variables: NodeJS.ProcessEnv, member: Cluster): number => {
+    process.env = variables
+    return defaultDelayMs(member)
+  }
+  await using local = await Cluster.start()
+  await using reachable = await Cluster.start({ bind: '0.0.0.0:0', keys: [psk] })
+  t.is(delayWith({ NODE_ENV: 'production' }, local), 5_000)
+  t.is(delayWith({ KUBERNETES_SERVICE_HOST: '127.0.0.1' }, local), 5_000)
+  t.is(delayWith({}, reachable), 5_000)
+  const other = await Cluster.start({ seeds: [local.self.address] })
+  await until(() => local.size === 2)
+  t.is(delayWith({}, local), 5_000)
+  await other.leave()
+  await until(() => local.size === 1)
+
+  // Timers fire in the order of their deadlines, however busy the machine is.
+  let hasClosed = false
+  const close = async (): Promise<void> => {
+    hasClosed = true
+  }
+  void local.shutdown({ server: { close } })
+  await sleep(100)
+  t.true(hasClosed)
+})
+
+test("the guide's Fastify listing runs the close hooks and finishes its event streams", async (t) => {
+  const guide = readFileSync(new URL('../../docs/shutdown.md', import.meta.url), 'utf8')
+  const listing = /## Fastify[\s\S]*?```js\n([\s\S]*?)```/.exec(guide)?.[1] ?? ''
+  const cluster = await Cluster.start()
+  const app = fastify()
+  const hooks: string[] = []
+  app.addHook('preClose', async () => void hooks.push('preClose'))
+  app.addHook('onClose', async () => void hooks.push(`onClose with ${cluster.size} member`))
+  let terminate = async (): Promise<void> => {}
+  const fakeProcess = {
+    once(_signal: string, handler: typeof terminate): void {
+      terminate = handler
+    },
+    exit: () => hooks.push('exit'),
+  }
+  const body = listing.replace(/^import .*\n/gm, '')
+  new Function('app', 'cluster', 'process', body)(app, cluster, fakeProcess)
+  const response = await fetch(`${await app.listen({ port: 0, host: '127.0.0.1' })}/events`)
+  await terminate()
+  await t.notThrowsAsync(response.text())
+  t.deepEqual(hooks, ['preClose', 'onClose with 1 member', 'exit'])
+})

@@ -50,6 +50,11 @@ export const DELAY_MAX_MS = 2_147_483_647
 /** Milliseconds since the Unix epoch. */
 export const epochMs: () => number = Date.now
 
+const timeOrigin = globalThis.performance.timeOrigin
+
+/** Like {@link epochMs}, but unaffected by steps of the wall clock since the process started. */
+export const monotonicEpochMs = (): number => timeOrigin + performance.now()
+
 const originalWait = wait
 
 /**

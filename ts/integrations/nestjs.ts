@@ -8,7 +8,7 @@ import { HttpAdapterHost } from '@nestjs/core'
 import { Cluster } from '../cluster.js'
 import { checkVersion } from '../common/supported.js'
 import type { LazyCluster } from '../lazy-cluster.js'
-import type { ClosableServer } from '../operation/shutdown.js'
+import { type ClosableServer, defaultDelayMs } from '../operation/shutdown.js'
 import type { ClusterOptions } from '../options/options.js'
 
 checkVersion('@nestjs/core')
@@ -20,7 +20,7 @@ const CLOSE_TIMEOUT_MS = 3_600_000
 export interface HearsayModuleOptions {
   /**
    * How long to keep serving after a shutdown signal while `health().ready` is `false`, in milliseconds: 0 to
-   * 600,000. Default 5,000.
+   * 600,000. Default 5,000, or 0 in local development, as for `cluster.shutdown`.
    *
    * It lets load balancers remove the instance. `app.close()` without a signal does not wait.
    */
@@ -41,7 +41,7 @@ export interface ClusterOptionsFactory
  */
 function shutdownHooks(
   cluster: Cluster,
-  delayMs: number,
+  chosenDelayMs: number | undefined,
   host?: HttpAdapterHost,
   lazy?: LazyCluster,
 ): object {
@@ -50,6 +50,7 @@ function shutdownHooks(
   return {
     /** Fails readiness, and resolves after `delayMs`, when load balancers have had time to notice. */
     async beforeApplicationShutdown(signal?: string): Promise<void> {
+      const delayMs = chosenDelayMs ?? defaultDelayMs(cluster)
       if (signal === undefined || delayMs === 0) return
       await new Promise<void>((resolve, reject) => {
         // Pass `cluster.shutdown` a fake server that stands for the application. `shutdown` calls its `close`
@@ -110,7 +111,7 @@ export class HearsayModule {
     imports = [],
     inject = [],
     useFactory,
-    delayMs = 5_000,
+    delayMs,
   }: ClusterOptionsFactory): DynamicModule {
     let lazy: LazyCluster | undefined
     const start = async (...injected: unknown[]): Promise<Cluster> => {

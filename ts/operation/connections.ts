@@ -1,6 +1,24 @@
 import { once } from 'node:events'
 import { type Server, Socket } from 'node:net'
+import { getOrMake } from '../common/maps.js'
+import { perProcess } from '../common/per-process.js'
 import { setImmediate } from '../common/timers.js'
+
+/** The properties that Node.js adds to a server's sockets. An upgraded connection has no `parser`. */
+interface ServerSocket extends Socket {
+  server?: unknown
+  parser?: unknown
+  /** The response in progress. */
+  _httpMessage?: unknown
+}
+
+const handedSockets = perProcess('handed TLS sockets', () => new WeakMap<Server, Set<Socket>>())
+
+/** Adds a TLS connection to {@link socketsOf}, for a server that did not accept that connection itself. */
+export function recordHandedSocket(server: Server, socket: Socket): void {
+  const sockets = getOrMake(handedSockets, server, () => new Set<Socket>())
+  if (!sockets.has(socket)) sockets.add(socket.once('close', () => sockets.delete(socket)))
+}
 
 /**
  * Lists a server's open sockets, including the WebSockets that `closeAllConnections` misses. It relies on the
@@ -8,9 +26,19 @@ import { setImmediate } from '../common/timers.js'
  */
 export function socketsOf(server: Server): Socket[] {
   const { _getActiveHandles: list } = process as { _getActiveHandles?: () => unknown[] }
+  // HTTP/2 keeps the server in a private property.
   const isOurs = (handle: unknown): handle is Socket =>
-    handle instanceof Socket && (handle as { server?: unknown }).server === server
-  return list?.call(process).filter(isOurs) ?? []
+    handle instanceof Socket &&
+    ((handle as ServerSocket).server === server ||
+      Object.getOwnPropertySymbols(handle).some(
+        (key) => key.description === 'server' && Reflect.get(handle, key) === server,
+      ))
+  return [...(list?.call(process).filter(isOurs) ?? []), ...(handedSockets.get(server) ?? [])]
+}
+
+/** Whether an HTTP/1 connection has a request in flight, or is still waiting for its first request. */
+export function isServingRequest({ destroyed, parser, _httpMessage, bytesWritten }: ServerSocket): boolean {
+  return !destroyed && Boolean(parser) && (Boolean(_httpMessage) || bytesWritten === 0)
 }
 
 /**

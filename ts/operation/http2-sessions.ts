@@ -1,5 +1,4 @@
 // Before Node.js 24, closing an HTTP/2 server leaves its sessions open, and the server does not list them.
-import { subscribe } from 'node:diagnostics_channel'
 import type { Http2Session, Http2Stream } from 'node:http2'
 import type { Server, Socket } from 'node:net'
 import { getOrMake } from '../common/maps.js'
@@ -48,10 +47,7 @@ export class Http2Sessions {
   }
 }
 
-const tracked = perProcess('HTTP/2 sessions', () => ({
-  byServer: new WeakMap<Server, Http2Sessions>(),
-  isSubscribed: false,
-}))
+const sessionsByServer = perProcess('HTTP/2 sessions', () => new WeakMap<Server, Http2Sessions>())
 
 /**
  * Returns a server's sessions, or undefined if it is not an HTTP/2 server. `accepted` is a connection whose
@@ -59,18 +55,5 @@ const tracked = perProcess('HTTP/2 sessions', () => ({
  */
 export function http2SessionsOf(server: Server, accepted?: Socket): Http2Sessions | undefined {
   if (!('updateSettings' in server)) return undefined
-  return getOrMake(tracked.byServer, server, () => new Http2Sessions(server, accepted))
-}
-
-/**
- * Tracks the sessions of each HTTP/2 server from its next connection on. This cannot wait for `shutdown`,
- * because nothing leads from a server to an idle TLS session.
- */
-export function trackHttp2Sessions(): void {
-  if (tracked.isSubscribed) return
-  tracked.isSubscribed = true
-  subscribe('net.server.socket', (message) => {
-    const { socket } = message as { socket: Socket & { server?: Server | null } }
-    if (socket.server) http2SessionsOf(socket.server, socket)
-  })
+  return getOrMake(sessionsByServer, server, () => new Http2Sessions(server, accepted))
 }

@@ -2,7 +2,7 @@ import { nativeOf } from '../addon/natives.js'
 import { attachedCaches } from '../common/attached.js'
 import { attempt } from '../common/errors.js'
 import { writeBuffersOf } from '../common/write-buffers.js'
-import { roundTripsOf } from '../internals.js'
+import { internalsOf, roundTripsOf } from '../internals.js'
 
 /**
  * How long an exiting process waits for each of two steps: handing cached values to other members, and
@@ -31,4 +31,11 @@ export function leaveNow(cluster: object): void {
   } catch {
     // The member has stopped, so the process can exit.
   }
+}
+
+/** @internal Leaves the cluster when the process exits, unless the member has stopped by then. */
+export function leaveAtExit(cluster: object): void {
+  const leave = (): void => leaveNow(cluster)
+  process.once('exit', leave)
+  void internalsOf(cluster).stopped?.then(() => process.off('exit', leave))
 }

@@ -1,18 +1,22 @@
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http'
 import { Server as NetServer } from 'node:net'
+import { nativeOf } from '../addon/natives.js'
 import { type Check, integer, object, wrong } from '../common/check.js'
+import { attempt } from '../common/errors.js'
 import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
 import { internalsOf } from '../internals.js'
-import { destroyConnections, hasNoHttpConnections } from './connections.js'
+import { isLoopback } from '../options/check.js'
+import { variable } from '../options/environment.js'
+import { destroyConnections, hasNoHttpConnections, isServingRequest, socketsOf } from './connections.js'
 import { http2SessionsOf } from './http2-sessions.js'
 import type { OperatedCluster } from './operated.js'
 
 /**
  * A server that `cluster.shutdown` can close: anything whose `close` takes a callback or returns a promise.
  *
- * Examples are a server of `node:http` or `node:http2`, `app.server` of Fastify, `app.getHttpServer()` of
- * NestJS, Socket.IO's `io` and a `WebSocketServer` of `ws`.
+ * Examples are a server of `node:http` or `node:http2`, `app` and `app.server` of Fastify,
+ * `app.getHttpServer()` of NestJS, Socket.IO's `io` and a `WebSocketServer` of `ws`.
  */
 export interface ClosableServer
   extends Partial<Pick<HttpServer, 'closeIdleConnections' | 'closeAllConnections'>> {
@@ -29,6 +33,9 @@ export interface ShutdownOptions {
   /**
    * How long to keep accepting requests after the readiness probe starts failing, in milliseconds: at most
    * 600,000. Default 5,000.
+   *
+   * The default is 0 in local development: the member is alone and bound to loopback, `NODE_ENV` is not
+   * `production`, and the process does not run in Kubernetes.
    */
   delayMs?: number | undefined
   /**
@@ -122,16 +129,24 @@ async function close(
     if (server instanceof NetServer) cuts.push(destroyConnections(server))
   }
   await new Promise<void>((resolve) => {
-    const closeIdle = (): void => {
+    let hasClosed = false
+    const sweep = (): void => {
       // Requests that started before keep-alive was disabled leave their connections open, so close those
       // when idle.
       server.closeIdleConnections?.()
-      if (!mayCut || sessions?.mayBeOpen || !(server instanceof NetServer && hasNoHttpConnections(server)))
-        return
-      mayCut = false
-      cut()
+      if (!(server instanceof NetServer) || sessions?.mayBeOpen) return
+      if (hasClosed) {
+        // `close` does not wait for connections that were handed to the server, as by a primary process.
+        const sockets = socketsOf(server)
+        if (sockets.length === 0 || (mayCut && !sockets.some(isServingRequest))) done()
+      } else if (mayCut && cuts.length === 0 && hasNoHttpConnections(server)) cut()
     }
-    const idle = setInterval(closeIdle, IDLE_SWEEP_INTERVAL_MS)
+    const closed = (): void => {
+      hasClosed = true
+      if (server instanceof NetServer) sweep()
+      else done()
+    }
+    const idle = setInterval(sweep, IDLE_SWEEP_INTERVAL_MS)
     const done = (): void => {
       clearInterval(idle)
       limit.cancel()
@@ -145,11 +160,11 @@ async function close(
     })
     // An error means that the server was already closed, which must not keep the member from leaving.
     try {
-      const closing = server.close(done)
-      if (closing instanceof Promise) closing.then(done, done)
+      const closing = server.close(closed)
+      if (closing instanceof Promise) closing.then(closed, closed)
       for (const client of webSocketsOf(server)) client.close(WEBSOCKET_GOING_AWAY)
     } catch {
-      done()
+      closed()
     }
   })
   // The server reports that it has closed before the `close` listeners of its WebSockets have run. Wait for
@@ -158,12 +173,24 @@ async function close(
   await Promise.all(cuts)
 }
 
+/** The default of `delayMs`. No load balancer needs time to remove a process on a developer's machine. */
+export function defaultDelayMs(cluster: OperatedCluster): number {
+  const isDeployed =
+    variable('NODE_ENV') === 'production' || variable('KUBERNETES_SERVICE_HOST') !== undefined
+  const isLocal = attempt(() => cluster.size === 1 && isLoopback(nativeOf(cluster).localAddress()))
+  return isLocal && !isDeployed ? 0 : 5_000
+}
+
 /**
  * Implements `Cluster.shutdown`: drains the servers, then leaves the cluster. Repeated calls return the first
  * call's promise.
  */
 export function shutDown(cluster: OperatedCluster, options: ShutdownOptions): Promise<void> {
-  const { server = [], delayMs = 5_000, timeoutMs = 10_000 } = checkShutdownOptions(options, '')
+  const {
+    server = [],
+    delayMs = defaultDelayMs(cluster),
+    timeoutMs = 10_000,
+  } = checkShutdownOptions(options, '')
   const end = async (): Promise<void> => {
     for (const closable of server) disableKeepAlive(closable)
     await sleep(delayMs)

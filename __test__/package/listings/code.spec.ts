@@ -8,7 +8,7 @@ const APPS: [RegExp, string][] = [
   [/Nest on Fastify/, 'ExpressApp & FastifyApp & NestApp'],
   [/nestjs\.md/, 'NestApp'],
   [/koa-session/, 'KoaApp'],
-  [/app\.register/, 'FastifyApp'],
+  [/app\.(register|addHook)/, 'FastifyApp'],
   [/./, 'ExpressApp'],
 ]
 

@@ -2,12 +2,12 @@ import { spreadToAll, untilSynced } from '../../any-cluster.js'
 import type { Cluster } from '../../cluster.js'
 import { attempt, codeOf } from '../../common/errors.js'
 import { isAnything, isNumber, optional, recordOf } from '../../common/shapes.js'
-import { epochMs, setImmediate } from '../../common/timers.js'
+import { monotonicEpochMs, setImmediate } from '../../common/timers.js'
 import { isNextBuild } from '../../first-use.js'
 import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
-import { leaveNow } from '../../operation/leave-now.js'
+import { leaveAtExit } from '../../operation/leave-now.js'
 import { nameOf } from '../names.js'
 import type { Cache, CacheCluster } from '../types.js'
 
@@ -18,6 +18,8 @@ const TTL_MAX_MS = 30 * 86_400 * SECOND_MS
 const CLOCK_TOPIC = 'clock'
 /** How long a revalidation waits for the clocks of other instances. */
 const CLOCK_TIMEOUT_MS = 500
+
+// Next.js timestamps entries with `monotonicEpochMs`, so all times in this file come from that clock.
 
 /**
  * A `'use cache'` entry. `timestamp` is in milliseconds since the Unix epoch, and the durations are in
@@ -103,11 +105,11 @@ async function createHandlerState(parts: NextCacheParts | undefined): Promise<Ha
   const { cluster, pages } = parts
   // Next.js exits right after its last request, so transfer the cached pages to other members during the
   // exit.
-  process.once('exit', () => leaveNow(cluster))
+  leaveAtExit(cluster)
   const tags = cluster.namespace('next-use-cache', { codec: 'json' })
   const inbound = new Inbound(tags)
   // This throws if another handler in this process already responds, which is fine.
-  attempt(() => inbound.respond(CLOCK_TOPIC, isAnything, () => epochMs()))
+  attempt(() => inbound.respond(CLOCK_TOPIC, isAnything, () => monotonicEpochMs()))
   const latestClock = async (): Promise<number> => {
     const others = cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== cluster.self.name)
     const clocks = others.map(({ name }) => {
@@ -117,7 +119,7 @@ async function createHandlerState(parts: NextCacheParts | undefined): Promise<Ha
         return 0
       })
     })
-    return Math.max(epochMs(), ...(await Promise.all(clocks)))
+    return Math.max(monotonicEpochMs(), ...(await Promise.all(clocks)))
   }
   let publish: HandlerState['publish'] = async () => {}
   try {
@@ -166,7 +168,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
   const updating = new Set<readonly string[]>()
   let isWarned = false
   const latest = (inbound: Inbound, names: readonly string[], what: 'staleAt' | 'expiredAt'): number => {
-    const now = epochMs()
+    const now = monotonicEpochMs()
     const times = names.map((name) => {
       const tag = inbound.get(nameOf(name), isTag) ?? {}
       const at = tag[what] ?? 0
@@ -189,7 +191,7 @@ export function nextUseCacheHandler(open: () => Promise<NextCacheParts | undefin
       const { body, ...entry } = found
       const names = [...entry.tags, ...softTags]
       for (const tags of updating) if (names.some((name) => tags.includes(name))) return undefined
-      const isOver = entry.timestamp + entry.expire * SECOND_MS < epochMs()
+      const isOver = entry.timestamp + entry.expire * SECOND_MS < monotonicEpochMs()
       if (isOver || latest(held.inbound, names, 'expiredAt') >= entry.timestamp) return undefined
       const isStale = latest(held.inbound, names, 'staleAt') >= entry.timestamp
       return {
