@@ -24,7 +24,7 @@ import type { Published } from './members/announcer.js'
 import { toClusterEvent } from './members/events.js'
 import { fatalErrorOf, Lifetime } from './members/lifetime.js'
 import { logEvent } from './members/log-records.js'
-import { PortSharing } from './members/port-sharing.js'
+import { PortSharing, warnOfLoneWorker } from './members/port-sharing.js'
 import { READS_STREAMS } from './messages/transport.js'
 import { binding, type NativeCluster } from './native.js'
 import type { Metrics } from './operation/metrics/metrics.js'
@@ -177,6 +177,7 @@ export class Lifecycle implements ComponentHost {
       this.#pendingStartStep = joined
       if (openAddress(this.#options, this.native, false)) log.write('warn', { bind }, UNENCRYPTED_WARNING)
       warnOfMistakes(this.#options, log)
+      warnOfLoneWorker(this.#options, log, () => this.callOr(0, (native) => native.liveCount()) === 1)
       warnOfReadableStore(this.#options.storage?.path, log)
       health.update()
       const join = typeof seeds === 'function' ? joining.discover(seeds) : this.#firstJoin

@@ -1,6 +1,7 @@
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { seedCensusOf } from '../../ts/internals.js'
+import { child } from '../support/child.js'
 import { freePort } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
@@ -39,5 +40,25 @@ for (const form of ['no seeds', 'their own port', 'a function'] as const) {
     t.is(await second.lock('invoice', () => 'held'), 'held')
     t.deepEqual([await second.claim('report'), await first.claim('report')], [true, false])
     t.like(seedCensusOf(second), { hasReachedCluster: true, reached: 1, isAlone: false })
+  })
+}
+
+for (const [manager, setUp] of Object.entries({
+  'node:cluster': "process.send = () => {}; process.getBuiltinModule('node:cluster').isWorker = true",
+  PM2: "process.env.NODE_APP_INSTANCE = '1'",
+})) {
+  test(`a worker of ${manager} warns once if its options cannot lead it to the other workers`, async (t) => {
+    const { stderr } = await child(`
+      const members = [await Cluster.start({ name: 'no-worker' })]
+      ${setUp}
+      const start = async (options) => members.push(await Cluster.start(options))
+      await start({ name: 'fixed-port', bind: '127.0.0.1:${await freePort()}' })
+      await start({ name: 'joined' })
+      await start({ name: 'seeded', seeds: [members.at(-1).self.address] })
+      await start({ name: 'lone' })
+      await start({ name: 'second' })
+      await new Promise((resolve) => setTimeout(resolve, 3_100))
+      await Promise.all(members.map((member) => member.stop()))`)
+    t.regex(stderr, /^hearsay: lone: this worker is not connected to the other workers\. .*bind: .*\n$/)
   })
 }

@@ -3,7 +3,10 @@ import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { warnOnce } from '../common/check.js'
 import { codeOf, type HearsayError } from '../common/errors.js'
+import type { Log } from '../common/log.js'
 import { perProcess } from '../common/per-process.js'
+import { after } from '../common/timers.js'
+import type { CheckedOptions } from '../options/check.js'
 import type { Waiters } from './ready.js'
 
 /** Maximum member names that `startNamed` tries after name conflicts, including the configured name. */
@@ -18,6 +21,9 @@ const NAME_CHECK_TIMEOUT_MS = 10_000
  */
 const BASE_NAME_BYTES_MAX = 119
 
+/** How long a worker without seeds has to call `join`, or to be joined, before it warns. */
+const LONE_WORKER_GRACE_MS = 3_000
+
 /**
  * The name conflict errors after which `startNamed` retries with another name, because the conflict is with
  * another copy of this process.
@@ -26,6 +32,8 @@ const resolvableConflicts = new WeakSet<object>()
 
 /** The `bind` option of each running member in this thread that has a fixed port. */
 const binds = perProcess('binds', () => new Map<PortSharing, string>())
+
+const loneWorker = perProcess('lone worker', () => ({ hasWarned: false }))
 
 /** One attempt to start a member. */
 interface StartAttempt<T> {
@@ -120,13 +128,32 @@ export class PortSharing {
 /** The port of `host:port`. */
 const portOf = (address: string): string => address.slice(address.lastIndexOf(':') + 1)
 
+/** Whether this is a worker of `node:cluster`. Loads it lazily, because it costs memory. */
+const isClusterWorker = (): boolean =>
+  process.send !== undefined &&
+  (process.getBuiltinModule('node:cluster') as unknown as typeof cluster).isWorker
+
+/** Warns once if this process is one of several workers, and its options cannot lead it to the others. */
+export function warnOfLoneWorker({ bind, seeds }: CheckedOptions, log: Log, isAlone: () => boolean): void {
+  if (portOf(bind) !== '0' || typeof seeds === 'function' || seeds.length > 0) return
+  // PM2 also numbers an application's only process, with 0.
+  if (!(Number(process.env.NODE_APP_INSTANCE) > 0 || isClusterWorker())) return
+  after(LONE_WORKER_GRACE_MS, () => {
+    if (loneWorker.hasWarned || !isAlone()) return
+    loneWorker.hasWarned = true
+    log.advise(
+      { bind },
+      'this worker is not connected to the other workers',
+      "Each worker has its own state, locks and leaders. Set the same fixed port in all workers, as in bind: '127.0.0.1:7946' or HEARSAY_BIND.",
+    )
+  }).unref()
+}
+
 /**
  * Whether a process manager runs several copies of this process, and the address `other` is on this machine.
  */
 function sharesProcessManager(other: string): boolean {
-  // Loaded lazily, because it costs memory and few processes need it.
-  const { isWorker } = process.getBuiltinModule('node:cluster') as unknown as typeof cluster
-  if (!isWorker && process.env.NODE_APP_INSTANCE === undefined) return false
+  if (!isClusterWorker() && process.env.NODE_APP_INSTANCE === undefined) return false
   const host = other.slice(0, other.lastIndexOf(':')).replace(/^\[|\]$/g, '')
   const addresses = Object.values(networkInterfaces()).flat()
   return isIP(host) !== 0 && addresses.some((address) => address?.address === host)
