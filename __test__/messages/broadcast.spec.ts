@@ -3,6 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Lagged } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { child } from '../support/child.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
 
@@ -209,4 +210,25 @@ test.serial('drained() times out while a slow member has a backlog', async (t) =
   await t.throwsAsync(sent.drained({ timeoutMs: 0 }), { code: 'ERR_HEARSAY_TIMEOUT' })
   tc.heal()
   await sent.drained({ timeoutMs: 60_000 })
+})
+
+test('under the permission model, messages arrive without a socket in JavaScript', async (t) => {
+  const flag = process.allowedNodeEnvironmentFlags.has('--permission')
+    ? '--permission'
+    : '--experimental-permission'
+  const { stdout, stderr } = await child(
+    `
+    import { createHook } from 'node:async_hooks'
+    let sockets = 0
+    createHook({ init: (_id, type) => void (sockets += type === 'TCPWRAP') }).enable()
+    const a = await Cluster.start()
+    const b = await Cluster.start({ seeds: [a.self.address] })
+    await a.waitFor({ members: 2 })
+    const heard = new Promise((resolve) => b.subscribe('chat', resolve))
+    a.broadcast('chat', 'hello')
+    console.log(await heard, sockets)
+    await Promise.all([a.stop(), b.stop()])`,
+    { nodeArguments: [flag, '--allow-addons', '--allow-fs-read=*'] },
+  )
+  t.is(stdout, 'hello 0\n', stderr)
 })

@@ -31,9 +31,11 @@ const SHORT_PAYLOAD_BYTES = 4 << 10
 
 /**
  * Whether Node.js reads the message streams itself, which saves a thread switch per message. On Windows, in
- * other runtimes and in worker threads the addon reads them.
+ * other runtimes and in worker threads the addon reads them. It also does under the permission model, which
+ * can forbid JavaScript to use sockets.
  */
-export const READS_STREAMS: boolean = process.platform !== 'win32' && isMainThread && IS_NODE
+export const READS_STREAMS: boolean =
+  process.platform !== 'win32' && isMainThread && IS_NODE && process.permission === undefined
 
 /** A request of another member. */
 export interface RequestMessage extends Incoming {
