@@ -54,6 +54,21 @@ async function typed(cluster: Cluster, plain: Plain, user: User): Promise<void> 
   await users.set('1', user)
   await users.get('1', { load: () => user })
 
+  // The compiler infers the result of a function with untyped parameters in a later pass.
+  const byId = cache(cluster, 'users', { load: (id) => Promise.resolve({ ...user, name: id }) })
+  assertType<Same<Awaited<ReturnType<typeof byId.get>>['since'], string>>()
+  const tagged = cache(cluster, 'users', {
+    async load(id, { tags }) {
+      tags.push(id)
+      return id === '' ? undefined : user
+    },
+  })
+  assertType<Same<NonNullable<Awaited<ReturnType<typeof tagged.get>>>['since'], string>>()
+  const plainById = cache(cluster, 'plain', { load: (_id) => plain })
+  assertType<Same<typeof plainById, Cache<Plain>>>()
+  const generic = <T>(find: (id: string) => T): Cache<T> => cache(cluster, 'x', { load: (id) => find(id) })
+  generic(() => plain)
+
   // The same conversions apply without `load`.
   const sessions = cache<User>(cluster, 'sessions')
   await sessions.set('1', user)

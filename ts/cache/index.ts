@@ -39,6 +39,12 @@ export type {
 type IfChangedByJson<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : unknown
 
 /**
+ * Like `IfChangedByJson`, but also accepts an unknown type. The compiler checks an overload once before it
+ * infers `V` from a `load` with untyped parameters, and would otherwise skip the overload.
+ */
+type IfLoadChangedByJson<V> = [unknown] extends [V] ? unknown : IfChangedByJson<V>
+
+/**
  * Opens a distributed cache, shared by all members that open the same name.
  *
  * A missing value is loaded once for the whole cluster, which prevents a stampede. Without `load`, `get`
@@ -59,7 +65,7 @@ type IfChangedByJson<V> = [V, FromJson<V>] extends [FromJson<V>, V] ? never : un
 export function cache<V>(
   cluster: CacheCluster,
   name: string,
-  options: CacheOptions & { load: Load<V> } & IfChangedByJson<V>,
+  options: CacheOptions & { load: Load<V> } & IfLoadChangedByJson<V>,
 ): Cache<V, FromJson<V>>
 export function cache<V>(
   cluster: CacheCluster,
