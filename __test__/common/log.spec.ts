@@ -159,3 +159,22 @@ test('pino prints the error of a failed leader, and no duplicate name field', as
   t.is(heard[0]?.error, failure)
   t.is(heard[0]?.name, 'worker')
 })
+
+test('a winston logger gets the message, the fields and the error in one object', async (t) => {
+  const lines: string[] = []
+  // Like winston, this logger ignores a second argument's text, and has no serializer for errors.
+  const logger = {
+    transports: [],
+    warn(line: object): void {
+      if (this === logger) lines.push(JSON.stringify(line))
+    },
+  }
+  await using cluster = await Cluster.start({ name: 'worker', logger })
+  const failure = new Error('the mail server refuses the login')
+  const task = cluster.lead('digest', () => Promise.reject(failure))
+  await until(() => lines.length > 0)
+  task.stop()
+  const line = JSON.parse(lines[0] ?? '')
+  t.like(line, { self: 'worker', task: 'digest', err: { message: failure.message, stack: failure.stack } })
+  t.regex(line.message, /lead/)
+})

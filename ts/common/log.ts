@@ -3,7 +3,7 @@ import { throwLater } from './errors.js'
 import { plain } from './plain.js'
 import { epochMs, setImmediate } from './timers.js'
 
-/** A pino-compatible logger. Levels without a method are not logged. */
+/** A pino-compatible logger, or a winston logger. Levels without a method are not logged. */
 export interface Logger {
   /** Logs details, such as each member that joins or leaves. */
   debug?(fields: object, message: string): void
@@ -47,7 +47,7 @@ export class Log {
   #setWanted: (wanted: boolean) => void = () => {}
 
   constructor(logger: Logger | undefined, common: { name: string; cluster: string }) {
-    this.#logger = logger ?? {}
+    this.#logger = logger !== undefined && 'transports' in logger ? adaptWinston(logger) : (logger ?? {})
     this.#hasLogger = logger !== undefined
     this.#identity = { cluster: common.cluster, self: common.name }
   }
@@ -126,6 +126,20 @@ export class Log {
     this.write('warn', { ...fields, remedy }, message)
     this.alarm(message, remedy)
   }
+}
+
+/**
+ * Adapts a winston logger, which would take the fields for the message. It gets one object, so that it does not
+ * treat `%` in a message as a placeholder. Errors become plain objects, because it would print them as `{}`.
+ */
+function adaptWinston(winston: Logger): Logger {
+  const levels = (LEVELS as readonly LogLevel[]).filter((level) => winston[level] !== undefined)
+  const method = (level: LogLevel) => (fields: { err?: unknown }, message: string) => {
+    const { err } = fields
+    const error = err instanceof Error && { err: { ...err, message: err.message, stack: err.stack } }
+    ;(winston[level] as (line: object) => void)({ ...fields, ...error, message })
+  }
+  return Object.fromEntries(levels.map((level) => [level, method(level)]))
 }
 
 const ignore = (): void => {}

@@ -183,8 +183,9 @@ export interface ClusterOptions {
    */
   codec?: Codec | undefined
   /**
-   * A pino-compatible logger (docs/observability.md#logs). Each line has this member's name in `self`, and
-   * any error in `err`. Without a logger, only serious problems are printed to stderr. Default none.
+   * A pino-compatible or winston logger (docs/observability.md#logs). Each line has this member's name in
+   * `self`, and any error in `err`. Without a logger, only serious problems are printed to stderr. Default
+   * none.
    */
   logger?: Logger | undefined
   /**
