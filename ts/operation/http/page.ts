@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
 import { createRequire } from 'node:module'
+import { attempt } from '../../common/errors.js'
 import { HttpError, sendText } from './reply.js'
 
 interface Page {
@@ -9,7 +10,8 @@ interface Page {
   readonly policy: string
 }
 
-let page: Page | undefined
+// Read the file now, because a deployment can remove it while this process runs. A request reports a failure.
+let page: Page | undefined = attempt(loadPage)
 
 /**
  * Reads the live web page's HTML file, and builds a Content Security Policy that allows only the page's own

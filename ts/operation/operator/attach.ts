@@ -5,8 +5,7 @@ import type { OperatedCluster } from '../operated.js'
 
 /**
  * Registers the handlers that answer the command line and the live web page on this member: status reports,
- * lock lists and key changes. Their code is loaded on first use. `failed` receives errors that cannot be sent
- * in an answer.
+ * lock lists and key changes. `failed` receives errors that cannot be sent in an answer.
  */
 export function serveOperators(
   cluster: OperatedCluster,
@@ -14,11 +13,11 @@ export function serveOperators(
   failed: (error: unknown) => void,
 ): void {
   expectMalformed(cluster)
-  const load = () => import('./serve.js')
-  router.respond(OPERATOR_TOPIC, async (request) => (await load()).answer(cluster, request))
+  // Load the code now, because a deployment can remove its file while this process runs.
+  const loading = import('./serve.js')
+  loading.catch(failed)
+  router.respond(OPERATOR_TOPIC, async (request) => (await loading).answer(cluster, request))
   router.subscribe(OPERATOR_TOPIC, (sent) => {
-    load()
-      .then(({ receive }) => receive(cluster, sent), failed)
-      .catch(failed)
+    loading.then(({ receive }) => receive(cluster, sent)).catch(failed)
   })
 }
