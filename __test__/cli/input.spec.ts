@@ -7,7 +7,9 @@ import { Args } from '../../ts/cli/args.js'
 import { COMMAND_GROUPS } from '../../ts/cli/groups.js'
 import { readKeys } from '../../ts/cli/keys-file.js'
 import { readValue } from '../../ts/cli/state.js'
+import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
+import { commandsOn } from '../support/backups.js'
 import { hearsay, main, start } from '../support/cli.js'
 
 test('JSON with quotes stripped by the shell is rejected unless --string is given', async (t) => {
@@ -186,4 +188,40 @@ test('help states the unit of every duration', async (t) => {
       (await hearsay([...name.split(' '), '--help'])).stdout,
       /without a unit means seconds|in milliseconds/,
     )
+})
+
+test('a misspelled JSON literal stays text, with a warning', async (t) => {
+  await using a = await Cluster.start()
+  const run = await commandsOn(a)
+  for (const text of ['False', 'None']) {
+    t.regex((await run(['kv', 'set', 'flag', text])).stderr, /warning: .* is truthy.*--string/)
+    t.is(a.state.get('flag'), text)
+  }
+  t.like(await run(['kv', 'set', 'flag', 'False', '--string']), { code: 0, stderr: '' })
+})
+
+test('a prefix that looks like a pattern gets a hint, and an empty --prefix a warning', async (t) => {
+  await using a = await Cluster.start()
+  const run = await commandsOn(a)
+  a.state.set('flags/beta', true)
+  a.state.set('stars/*', 5)
+  counters(a, 'views', { expose: true })
+  const { stdout: backup } = await run(['backup', '-'])
+  const hint = /warning: 'flags\/\*' is a prefix, not a pattern.*Try 'flags\/'/
+  for (const command of ['kv list', 'kv export', 'counters views', 'restore - --prefix']) {
+    const { stdout, stderr } = await run([...command.split(' '), 'flags/*'], backup)
+    t.is(stdout, '')
+    t.regex(stderr, hint, command)
+  }
+  t.like(await run(['kv', 'list', 'stars/*']), { stdout: 'stars/*\n', stderr: '' })
+
+  a.state.set('flags/beta', false)
+  const restored = await run(['restore', '-', '--prefix', '', '--overwrite'], backup)
+  t.regex(restored.stderr, /warning: --prefix is empty/)
+  t.true(a.state.get('flags/beta'))
+
+  const { url } = await a.listen({ port: 0 })
+  const watching = start(['kv', 'watch', 'flags/*'], { HEARSAY_HTTP: url })
+  await a.stop()
+  t.regex((await watching.ended).stderr, hint)
 })

@@ -2,6 +2,7 @@
 import { plain } from '../common/plain.js'
 import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
+import { warnOfPattern } from './input.js'
 
 async function printNames({ client, json, output }: Context, kind: 'namespaces' | 'counters'): Promise<void> {
   const names = (await client.request<Record<typeof kind, string[]>>(`v1/${kind}`))[kind]
@@ -28,6 +29,7 @@ const counters: Command = {
       pathWithSegment('v1/counters/', name),
       { query: [['prefix', prefix]] },
     )
+    if (entries.length === 0) warnOfPattern(prefix)
     context.output(entries, entries.map(({ key, value }) => `${plain(key)}\t${value}\n`).join(''))
   },
 }

@@ -1,5 +1,6 @@
-// Reads values from stdin, and recognises text that was meant to be JSON.
+// Reads values from stdin, and recognises input that was probably meant differently.
 import { attempt } from '../common/errors.js'
+import { plain } from '../common/plain.js'
 import { UsageError } from './args.js'
 import { readExactText } from './text-file.js'
 
@@ -53,6 +54,10 @@ export function warnOfSuspiciousText(text: string, isStdin: boolean): void {
   const silence = 'Pass --string if that is intended.'
   if (isStdin && text.trim() === '')
     warn(`stdin is empty, so the value is the text ${JSON.stringify(text)}. ${silence}`)
+  else if (/^\s*(?:true|false|null|none|nil|undefined)\s*$/i.test(text))
+    warn(
+      `the value is the text ${JSON.stringify(text.trim())}, which is truthy. JSON has true, false and null, in lower case. ${silence}`,
+    )
   else if (text.includes('\0'))
     warn(
       `the value has NUL characters, like UTF-16 without a byte order mark, and is taken as text. ${silence}`,
@@ -65,4 +70,12 @@ export function warnOfSuspiciousText(text: string, isStdin: boolean): void {
     warn(
       `the value is taken as text, because its JSON has a comment, a fence or other text around it. ${silence}`,
     )
+}
+
+/** Warns if a key prefix looks like a pattern, such as `flags/*`. */
+export function warnOfPattern(prefix: string): void {
+  const at = prefix.search(/[*?]/)
+  if (at < 0) return
+  const remedy = at === 0 ? 'Omit it for all keys.' : `Try '${plain(prefix.slice(0, at))}'.`
+  warn(`'${plain(prefix)}' is a prefix, not a pattern, so ${prefix[at]} matches only itself. ${remedy}`)
 }

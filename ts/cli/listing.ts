@@ -2,6 +2,7 @@
 import { plainJson } from '../common/plain.js'
 import { type Args, UsageError } from './args.js'
 import type { Context } from './command.js'
+import { warnOfPattern } from './input.js'
 
 /** The `--namespace` option, which all `kv` commands take. */
 export const NAMESPACE_OPTION = {
@@ -60,6 +61,7 @@ export async function* fetchEntryPages(
     if (hasValues) query.push(['values', 'true'])
     if (after !== undefined) query.push(['after', after])
     const page = await client.request<Page>(statePath(args, 'state'), { query })
+    if (after === undefined && page.keys.length === 0) warnOfPattern(prefix)
     yield page.entries ?? page.keys.map((key) => ({ key }))
     after = page.keys.at(-1)
     more = page.more

@@ -2,6 +2,7 @@ import { COUNTERS_NAMESPACE_PREFIX } from '../common/counter-layout.js'
 import { plain } from '../common/plain.js'
 import type { BackupEntry } from '../operation/http/backup-format.js'
 import { type Args, CommandFailed } from './args.js'
+import { warnOfPattern } from './input.js'
 
 /** Maximum number of a backup's namespaces that an error lists. */
 const LISTED_NAMESPACES_MAX = 20
@@ -62,6 +63,7 @@ export class Selection {
       ...[...this.#unmatchedPrefixes].map((prefix) => `prefix '${plain(prefix)}'`),
     ]
     if (unmatched.length === 0) return
+    for (const prefix of this.#unmatchedPrefixes) warnOfPattern(prefix)
     const seen = [...this.#seenNamespaces].map(describeNamespace).join(', ') || 'no keys'
     throw new CommandFailed(`no key is selected for ${unmatched.join(', ')}; the backup includes ${seen}`)
   }

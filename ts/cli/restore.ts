@@ -40,6 +40,8 @@ class Restore {
     const { args, colour, output } = this.#context
     const backup = await readHeader(this.#source())
     this.#showHeader(backup)
+    if (args.texts('prefix').includes(''))
+      this.#warn('--prefix is empty, as from an unset variable, so it selects every key')
     const target: Partial<RestoreAnswer> = await this.#request([], { dryRun: true })
     const { stored = 0, cluster, free } = target
     if (backup.cluster !== undefined && cluster !== undefined && backup.cluster !== cluster)

@@ -4,7 +4,7 @@ import { CommandFailed, parseDuration, UsageError } from './args.js'
 import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { stdout } from './data-file.js'
-import { isBrokenJson, readStdin, warnOfSuspiciousText } from './input.js'
+import { isBrokenJson, readStdin, warnOfPattern, warnOfSuspiciousText } from './input.js'
 import { type Entry, fetchEntryPages, formatValue, NAMESPACE_OPTION, statePath } from './listing.js'
 import { paint, show } from './text.js'
 
@@ -156,6 +156,7 @@ const watch: Command = {
   options: NAMESPACE_OPTION,
   arguments: [0, 1],
   async run({ client, words: [prefix = ''], args, colour, output }) {
+    warnOfPattern(prefix)
     for await (const { type, data } of client.stream(pathWithSegment(statePath(args, 'watch/'), prefix))) {
       const [tone, value] =
         type === 'set' ? (['good', ` ${formatValue(data)}`] as const) : (['warn', ''] as const)
