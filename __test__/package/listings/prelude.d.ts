@@ -106,3 +106,4 @@ declare function runImport(signal: AbortSignal): Promise<void>
 declare function sendReport(day: string, signal?: AbortSignal): Promise<void>
 declare function store(document: unknown): Promise<void>
 declare function userOf(request: import('node:http').IncomingMessage): string
+declare module 'vitest'
