@@ -6,6 +6,8 @@ import { afterSignal } from '../support/signals.js'
 
 const examples = fileURLToPath(new URL('../../examples', import.meta.url))
 
+const ORDER_NUMBERS = Array.from({ length: 23 }, (_, index) => index + 1).join(' ')
+
 /** What each example prints, run as its first lines say. */
 const SAYS = {
   cache: [
@@ -30,6 +32,17 @@ const SAYS = {
     'first is killed',
     'second: hello ada',
     'second: hello stranger',
+  ],
+  fastify: [
+    'the leader is old-1',
+    'old-1 is killed: its stream is cut, and the next leader counts 5 orders',
+    ...[1, 2, 3].map(
+      (n) =>
+        `new-${n} replaces a server, which exits with code ${afterSignal(0)}: its stream is ${afterSignal(0) === 0 ? 'finished' : 'cut'}`,
+    ),
+    `placed:   ${ORDER_NUMBERS}`,
+    `received: ${ORDER_NUMBERS}`,
+    'the leader counts 23 orders',
   ],
   'feature-flags': [
     'the second server shows the old checkout',
@@ -109,6 +122,12 @@ for (const [name, lines] of Object.entries(SAYS)) {
     t.deepEqual(stdout.trim().split('\n'), lines)
   })
 }
+
+test('the example fastify compiles in strict mode', async (t) => {
+  const tsc = `${examples}/../node_modules/typescript7/bin/tsc`
+  const compiled = promisify(execFile)(process.execPath, [tsc, '-p', `${examples}/fastify`])
+  t.like(await compiled.catch((error) => error), { stdout: '', stderr: '' })
+})
 
 test('the library alone loads none of what the integrations serve', async (t) => {
   const script = "require('hearsay'); console.log(Object.keys(require.cache).join('\\n'))"

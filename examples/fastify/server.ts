@@ -1,0 +1,27 @@
+// Starts the service, and shuts it down gracefully.
+import { Cluster } from 'hearsay'
+import { ready, seeds } from '../processes.mjs'
+import { buildApp, type Schema } from './app.ts'
+
+const { SERVER_NAME, PORT = '0', SHUTDOWN_DELAY_MS } = process.env
+
+async function start() {
+  const cluster = await Cluster.start<Schema>({ name: SERVER_NAME, seeds: seeds() })
+  const app = buildApp(cluster)
+  await app.listen({ host: '127.0.0.1', port: Number(PORT) })
+  return { app, cluster }
+}
+
+// Register the handlers first: process 1 of a container never gets a signal that it does not handle.
+for (const signal of ['SIGTERM', 'SIGINT'] as const) {
+  process.once(signal, async () => {
+    const { app, cluster } = await starting
+    const delayMs = SHUTDOWN_DELAY_MS === undefined ? undefined : Number(SHUTDOWN_DELAY_MS)
+    await cluster.shutdown({ server: [app, app.server], delayMs })
+    process.exit(0)
+  })
+}
+
+const starting = start()
+const { app, cluster } = await starting
+ready('http', app.server, cluster)
