@@ -1,18 +1,24 @@
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
 import { parseAllDocuments } from 'yaml'
+import { scratch } from '../support/backups.js'
 import { hearsay } from '../support/cli.js'
 import { freePort } from '../support/ports.mjs'
+import { until } from '../support/until.js'
 
 const example = new URL('../../examples/deployment/', import.meta.url)
 const manifest = readFileSync(new URL('kubernetes.yaml', example), 'utf8')
 const resources = parseAllDocuments(manifest).map((document) => document.toJS())
 const specOf = (kind: string) => resources.find((resource) => resource.kind === kind)?.spec
 const { replicas, template: pod } = specOf('Deployment')
+const statefulSet = parseAllDocuments(readFileSync(new URL('statefulset.yaml', example), 'utf8'))
+  .map((document) => document.toJS())
+  .find(({ kind }) => kind === 'StatefulSet').spec
 
 /** The variables that a pod gets from its node, and from the Secret that the manifest's comment creates. */
 function injectedVariables(nodeName: string): Record<string, string> {
@@ -50,6 +56,45 @@ test('the disruption budget allows one eviction of these pods at a time', (t) =>
     maxUnavailable: 1,
     selector: { matchLabels: pod.metadata.labels },
   })
+})
+
+test('both manifests meet the restricted Pod Security Standard, and get no variables from Services', (t) => {
+  const [, user] = /^USER (\d+)/m.exec(readFileSync(new URL('Dockerfile', example), 'utf8')) ?? []
+  for (const { spec } of [pod, statefulSet.template]) {
+    t.like(spec, {
+      enableServiceLinks: false,
+      securityContext: {
+        runAsNonRoot: true,
+        runAsUser: Number(user),
+        seccompProfile: { type: 'RuntimeDefault' },
+      },
+      containers: [{ securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } } }],
+    })
+  }
+})
+
+test("the StatefulSet's pods start together, store on their volumes and answer their probes", async (t) => {
+  const { securityContext, containers } = statefulSet.template.spec
+  const [{ env, volumeMounts, livenessProbe, readinessProbe }] = containers
+  const { value: path } = env.find(({ name }: { name: string }) => name === 'STORAGE_PATH')
+  t.is(statefulSet.podManagementPolicy, 'Parallel')
+  t.is(securityContext.fsGroup, securityContext.runAsGroup)
+  t.is(volumeMounts[0].name, statefulSet.volumeClaimTemplates[0].metadata.name)
+  t.true(path.startsWith(`${volumeMounts[0].mountPath}/`))
+  t.like(pod.spec.containers[0], { livenessProbe, readinessProbe })
+
+  const STORAGE_PATH = join(scratch(t), path)
+  const server = spawn(process.execPath, [fileURLToPath(new URL('server.mjs', example))], {
+    env: { ...process.env, HEARSAY_BIND: '127.0.0.1:0', PORT: '0', STORAGE_PATH },
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  t.teardown(async () => {
+    if (server.kill('SIGKILL')) await once(server, 'exit')
+  })
+  const [, port] = /port (\d+)/.exec(String(await once(server.stdout, 'data'))) ?? []
+  t.true(existsSync(STORAGE_PATH))
+  for (const probe of ['/healthz', livenessProbe.httpGet.path, readinessProbe.httpGet.path])
+    await until(async () => (await fetch(`http://127.0.0.1:${port}${probe}`)).ok)
 })
 
 test("commands in a pod have full access, and the member's zone is its node", async (t) => {

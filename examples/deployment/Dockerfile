@@ -7,7 +7,8 @@ COPY hearsay-0.1.0.tgz ./
 RUN npm install --no-audit --no-fund express@5 ./hearsay-0.1.0.tgz
 # </install>
 COPY server.mjs ./
-USER node
+# The user `node`, as a number, so that Kubernetes can verify `runAsNonRoot`.
+USER 1000:1000
 EXPOSE 8080 7946/tcp 7946/udp 7947
 # Node.js itself is process 1, so that SIGTERM reaches it.
 CMD ["node", "server.mjs"]

@@ -1,4 +1,6 @@
-# HEARSAY_KEYS=$(openssl rand -base64 32) docker compose up --build --scale api=3
+# Compose reads .env for every command. Create it once, and keep it secret:
+# (umask 077; echo "HEARSAY_KEYS=$(openssl rand -base64 32)" > .env)
+# docker compose up --build --scale api=3
 services:
   api:
     build: .

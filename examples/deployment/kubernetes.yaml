@@ -50,6 +50,14 @@ spec:
     spec:
       # After SIGTERM: 5 s in which requests still arrive, 10 s for those in flight, up to 4 s to leave the cluster.
       terminationGracePeriodSeconds: 30
+      # Otherwise a Service named `metrics` would set METRICS_PORT to a URL.
+      enableServiceLinks: false
+      # With the container's securityContext, this meets the `restricted` Pod Security Standard.
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        seccompProfile: { type: RuntimeDefault }
       # Locks survive the loss of a node only if the pods run on at least three nodes.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
@@ -68,6 +76,9 @@ spec:
       containers:
         - name: api
           image: registry.example/api:1
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
           env:
             - name: HEARSAY_SEEDS
               value: api-members:7946
@@ -96,6 +107,6 @@ spec:
             httpGet: { path: /readyz, port: http }
             periodSeconds: 2
           livenessProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /healthz, port: http }
             periodSeconds: 10
             failureThreshold: 6

@@ -14,6 +14,7 @@ const {
   METRICS_PORT = '7947',
   PORT = '8080',
   SHUTDOWN_DELAY_MS = '5000',
+  STORAGE_PATH,
   ZONE,
 } = process.env
 
@@ -38,6 +39,7 @@ starting = Cluster.start({
   seeds: HEARSAY_SEEDS.split(',').filter((seed) => seed !== ''),
   keys: HEARSAY_KEYS?.split(','),
   tags: ZONE ? { zone: ZONE } : {},
+  ...(STORAGE_PATH && { storage: { path: STORAGE_PATH } }),
 })
 const cluster = await starting
 
@@ -55,7 +57,9 @@ const app = express()
 app.get('/', (_request, response) => response.json(cluster.members().map(({ name }) => name)))
 // A partition changes neither of them: it must not take every server out of service, and a restart would not bring the others back.
 app.get('/readyz', (_request, response) => response.sendStatus(cluster.health().ready ? 200 : 503))
-app.get('/livez', (_request, response) => response.sendStatus(cluster.health().live ? 200 : 503))
+app.get(['/healthz', '/livez'], (_request, response) =>
+  response.sendStatus(cluster.health().live ? 200 : 503),
+)
 
 server = app.listen(Number(PORT))
 await once(server, 'listening')
