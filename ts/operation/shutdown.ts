@@ -7,7 +7,6 @@ import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
 import { internalsOf } from '../internals.js'
 import { isLoopback } from '../options/check.js'
-import { variable } from '../options/environment.js'
 import { destroyConnections, hasNoHttpConnections, isServingRequest, socketsOf } from './connections.js'
 import { http2SessionsOf } from './http2-sessions.js'
 import type { OperatedCluster } from './operated.js'
@@ -175,8 +174,7 @@ async function close(
 
 /** The default of `delayMs`. No load balancer needs time to remove a process on a developer's machine. */
 export function defaultDelayMs(cluster: OperatedCluster): number {
-  const isDeployed =
-    variable('NODE_ENV') === 'production' || variable('KUBERNETES_SERVICE_HOST') !== undefined
+  const isDeployed = process.env.NODE_ENV === 'production' || Boolean(process.env.KUBERNETES_SERVICE_HOST)
   const isLocal = attempt(() => cluster.size === 1 && isLoopback(nativeOf(cluster).localAddress()))
   return isLocal && !isDeployed ? 0 : 5_000
 }
