@@ -35,7 +35,7 @@ const linters = [
     find: () => which('kubernetes-validate', join(FOLDER, 'kubernetes', 'bin')),
     install: pip('kubernetes', KUBERNETES),
     env: { PYTHONPATH: join(FOLDER, 'kubernetes') },
-    args: ['--strict', 'examples/deployment/kubernetes.yaml'],
+    args: ['--strict', 'examples/deployment/kubernetes.yaml', 'examples/deployment/statefulset.yaml'],
   },
   {
     name: 'docker-compose',

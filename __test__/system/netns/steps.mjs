@@ -7,8 +7,8 @@ import { check, sum, until } from '../../support/until.mjs'
 import { range } from './cluster.mjs'
 import { PORT } from './lab.mjs'
 
-/** Members that are silent for longer may be declared dead: 1 s until the first suspicion, and `patienceMs`. */
-const SILENT_MS = 5_000
+/** Members that are silent for longer may be declared dead: 1 s until the first suspicion, and the profile's `patienceMs`. */
+const SILENT_MS = { local: 3_000, lan: 5_000, wan: 9_000 }
 
 /** Fails if members were told of a death since their events were read last. `of` says of whom. */
 async function noDeaths(cluster, of) {
@@ -147,7 +147,8 @@ export async function refuse(cluster, { ms, last = false, resets = false }) {
   // A busy machine needs seconds to change the rules of all hosts.
   const refusedMs = Math.round(performance.now() - start)
   const whole = await cluster.whole('after refusals')
-  if (refusedMs < SILENT_MS) await noDeaths(cluster, `members behind a firewall, after ${refusedMs} ms`)
+  if (refusedMs < SILENT_MS[cluster.profile])
+    await noDeaths(cluster, `members behind a firewall, after ${refusedMs} ms`)
   return { refusedMs, members: apart.length, resets, ...whole }
 }
 

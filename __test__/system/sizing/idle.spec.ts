@@ -1,3 +1,4 @@
+import { constants, setPriority } from 'node:os'
 import test from 'ava'
 import { obstacle } from '../netns/lab.mjs'
 import { MeteredCluster } from './metered.js'
@@ -8,6 +9,14 @@ const WINDOW_MS = 15_000
 const WINDOWS_MAX = 16
 
 const namespaced = obstacle() === undefined ? test.serial : test.serial.skip
+
+try {
+  // The members inherit this priority. On a busy machine, 100 of them would otherwise starve, suspect each
+  // other and never become idle.
+  setPriority(constants.priority.PRIORITY_HIGHEST)
+} catch {
+  // That needs root, like the network namespaces.
+}
 
 for (const count of [10, 100]) {
   namespaced(`with every feature open, an idle one of ${count} members sends at most 300 B/s`, async (t) => {
