@@ -5,7 +5,7 @@ import { check, sum, until } from '../../__test__/support/until.mjs'
 import { MEMBER } from './build.mjs'
 import { plotPhi } from './screen.mjs'
 
-const start = (name, seeds) => MemberProcess.start(name, seeds, {}, [process.execPath, MEMBER])
+const startMember = (name, seeds) => MemberProcess.start(name, seeds, {}, [process.execPath, MEMBER])
 
 const GREETINGS_MS = 3_000
 const INTERVAL_MS = 200
@@ -26,9 +26,9 @@ const sameRoots = (all) => new Set(all.map((view) => view.root)).size === 1
 async function join(demo) {
   const start = Date.now()
   const [first, ...rest] = demo.names
-  demo.members.push(await start(first, []))
+  demo.members.push(await startMember(first, []))
   demo.screen.line(`${first} listens on ${demo.members[0].address}, the seed of the others`)
-  demo.members.push(...(await Promise.all(rest.map((name) => start(name, [demo.members[0].address])))))
+  demo.members.push(...(await Promise.all(rest.map((name) => startMember(name, [demo.members[0].address])))))
   await untilViews(demo.members, 'five members in every view', 15_000, allSee(5))
   await untilViews(demo.members, 'equal roots', 15_000, sameRoots)
   demo.screen.line(
@@ -108,7 +108,7 @@ async function crash(demo) {
 
 async function partition(demo) {
   const seed = demo.members[0]
-  demo.members.push(await start(demo.names[4], [seed.address]))
+  demo.members.push(await startMember(demo.names[4], [seed.address]))
   await untilViews(demo.members, 'five members again', 15_000, allSee(5))
   demo.screen.line(`${demo.names[4]} restarted with the same name and rejoined`)
   const common = Array.from({ length: COMMON_KEYS }, (_, i) => [`common/${i}`, { i, value: VALUE }])

@@ -133,6 +133,11 @@ const REST = {
     hint: 'the build wrote another loader or other types: git add native, and commit it',
   },
   system: avaPart('system, package and simulation tests, with the shipped addon', setup, FULL_FILES),
+  demo: {
+    summary: 'every step of `npm run demo`',
+    isForeground: true,
+    line: [process.execPath, 'scripts/demo/main.mjs', '--json'],
+  },
   proto: {
     ...cargoPart("slow_* of the protocol's unit tests, optimised", PROTO, () => slowIn(PROTO)),
     yields: true,
