@@ -271,7 +271,7 @@ test.serial('shutdown() skips its default delay only in local development', asyn
   }
   await using local = await Cluster.start()
   await using reachable = await Cluster.start({ bind: '0.0.0.0:0', keys: [psk] })
-  t.is(delayWith({ NODE_ENV: 'production' }, local), 5_000)
+  for (const NODE_ENV of ['production', 'staging']) t.is(delayWith({ NODE_ENV }, local), 5_000)
   t.is(delayWith({ KUBERNETES_SERVICE_HOST: '127.0.0.1' }, local), 5_000)
   t.is(delayWith({}, reachable), 5_000)
   const other = await Cluster.start({ seeds: [local.self.address] })

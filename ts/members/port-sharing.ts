@@ -144,7 +144,7 @@ export function warnOfLoneWorker({ bind, seeds }: CheckedOptions, log: Log, isAl
     log.advise(
       { bind },
       'this worker is not connected to the other workers',
-      "Each worker has its own state, locks and leaders. Set the same fixed port in all workers, as in bind: '127.0.0.1:7946' or HEARSAY_BIND.",
+      "Each worker has its own state, locks and leaders. If there are several, set the same fixed port in all, as in bind: '127.0.0.1:7946' or HEARSAY_BIND.",
     )
   }).unref()
 }

@@ -33,8 +33,8 @@ export interface ShutdownOptions {
    * How long to keep accepting requests after the readiness probe starts failing, in milliseconds: at most
    * 600,000. Default 5,000.
    *
-   * The default is 0 in local development: the member is alone and bound to loopback, `NODE_ENV` is not
-   * `production`, and the process does not run in Kubernetes.
+   * The default is 0 in local development: the member is alone and bound to loopback, `NODE_ENV` is unset,
+   * `development` or `test`, and the process does not run in Kubernetes.
    */
   delayMs?: number | undefined
   /**
@@ -174,7 +174,8 @@ async function close(
 
 /** The default of `delayMs`. No load balancer needs time to remove a process on a developer's machine. */
 export function defaultDelayMs(cluster: OperatedCluster): number {
-  const isDeployed = process.env.NODE_ENV === 'production' || Boolean(process.env.KUBERNETES_SERVICE_HOST)
+  const { NODE_ENV = '', KUBERNETES_SERVICE_HOST } = process.env
+  const isDeployed = !['', 'development', 'test'].includes(NODE_ENV) || Boolean(KUBERNETES_SERVICE_HOST)
   const isLocal = attempt(() => cluster.size === 1 && isLoopback(nativeOf(cluster).localAddress()))
   return isLocal && !isDeployed ? 0 : 5_000
 }
