@@ -7,7 +7,11 @@
 //! A process that starts with a saved list *waits* until it has merged the directory of each voter in the newest
 //! list, and those voters have heard from their survivors. It also stops waiting if a member that is not waiting
 //! (a *voucher*) can supply the state.
+//!
+//! A running member waits in the same way if it may have been declared dead, and the voters that continued
+//! without it are gone before it has caught up (`U13`).
 
+mod absence;
 mod saved;
 #[cfg(test)]
 mod tests;
@@ -19,9 +23,10 @@ use std::time::Duration;
 
 use hearsay_locks::types::Term;
 
+use self::absence::Absence;
 use self::saved::{FORMER_IDS_KEPT, Saved};
 use self::wait::Wait;
-use crate::member::{HAS_STORAGE, MemberId};
+use crate::member::{HAS_STORAGE, Incarnation, MemberId};
 use crate::persistence::rows::{VoterList, Write};
 use crate::roster::Roster;
 use crate::time::{Mono, Now, Second};
@@ -43,12 +48,12 @@ pub struct ColdStartView<'a> {
     pub has_exited: &'a dyn Fn(MemberId) -> bool,
 }
 
-/// The peers that a waiting member must contact. Some may no longer be live.
+/// The peers that a member must contact to get the updates that it may lack. Some may no longer be live.
 pub struct Contacts {
     /// Peers to compare entries with.
     pub unmerged: Vec<MemberId>,
-    /// Peers to request a report from.
-    pub asked: Vec<MemberId>,
+    /// Peers to request a report from, besides a few random ones. `None` if no report is needed.
+    pub asked: Option<Vec<MemberId>>,
 }
 
 /// Tracks which storage directories may hold confirmed atomic updates that this member lacks.
@@ -56,6 +61,12 @@ pub struct Contacts {
 pub struct ColdStart {
     saved: Saved,
     wait: Option<Wait>,
+    /// Set while this member may have missed updates, but is not waiting. The saved voters then stay unchanged.
+    absence: Option<Absence>,
+    /// Since when voters that could continue without this member have been suspect or dead.
+    cut_off_since: Option<Mono>,
+    /// The newest incarnation of this member that a peer has suspected, and when this member first heard of that.
+    suspected: Option<(Incarnation, Mono)>,
     /// Whether an operator has given up all missing members, including those that this member has yet to hear of.
     gives_up_all: bool,
     /// The [`inputs`] from which `saved` was last computed.
@@ -93,7 +104,50 @@ impl ColdStart {
 
     /// Whether the cluster uses atomic updates, and this member has all the confirmed ones.
     pub fn is_current(&self) -> bool {
-        self.saved.voters.is_some() && self.wait.is_none()
+        self.saved.voters.is_some() && self.wait.is_none() && self.absence.is_none()
+    }
+
+    /// Whether the directory of another member can hold updates that this member lacks.
+    pub fn has_peer_directories(&self, roster: &Roster) -> bool {
+        self.saved.listed().any(|voter| voter.id != roster.my_id())
+    }
+
+    /// Records that the voters of `term` may have confirmed updates without this member, up to now.
+    pub fn record_absence(&mut self, now: Now, term: &Term) {
+        match (&mut self.wait, &mut self.absence) {
+            (Some(wait), _) => wait.forget_sources_if_running(),
+            (None, Some(absence)) => absence.extend(now),
+            (None, None) => {
+                self.absence = Some(Absence::new(now, term));
+                self.check_at = self.check_at.min(now.mono + CHECK_INTERVAL);
+            }
+        }
+    }
+
+    /// Records whether voters that could continue without this member are unreachable. Returns for how long they
+    /// had been until now.
+    pub fn track_cut_off(&mut self, now: Mono, is_cut_off: bool) -> Option<Duration> {
+        let before = self.cut_off_since;
+        self.cut_off_since = is_cut_off.then(|| before.unwrap_or(now));
+        before.map(|since| now.since(since))
+    }
+
+    /// Records a peer's suspicion of this member. Returns for how long that suspicion has been known.
+    pub fn track_suspicion(&mut self, now: Mono, incarnation: Incarnation) -> Duration {
+        self.suspected.take_if(|(known, _)| *known < incarnation);
+        now.since(self.suspected.get_or_insert((incarnation, now)).1)
+    }
+
+    /// Whether this member may have missed updates that no live member has.
+    fn has_lost_sources(&self, roster: &Roster) -> bool {
+        self.absence.as_ref().is_some_and(|absence| !absence.is_covered(roster))
+    }
+
+    /// Starts to wait for the directories of the saved voters, if those may have the only copy of an update.
+    fn await_lost_sources(&mut self, now: Mono, roster: &Roster) {
+        if let Some(absence) = self.absence.take_if(|absence| !absence.is_covered(roster)) {
+            self.wait = Some(Wait::after_absence(now, absence.given_up));
+        }
     }
 
     /// The sorted names of the members that must return before atomic updates may run.
@@ -108,7 +162,8 @@ impl ColdStart {
 
     /// Whether a directory is missing, or this member is still merging those that have returned.
     pub fn blocks_updates(&self, roster: &Roster) -> bool {
-        self.wait.as_ref().is_some_and(|wait| wait.blocks_updates(&self.saved, roster))
+        self.has_lost_sources(roster)
+            || self.wait.as_ref().is_some_and(|wait| wait.blocks_updates(&self.saved, roster))
     }
 
     /// For how long a directory has been missing; `None` if none is.
@@ -141,7 +196,8 @@ impl ColdStart {
 
     /// Handles a peer's report of its saved voter list, and of the IDs that have used its storage directory.
     pub fn handle_report(&mut self, now: Now, from: MemberId, report: &SavedVoters, roster: &Roster) {
-        if self.is_current() || report.base == 0 && self.saved.voters.is_none() {
+        self.await_lost_sources(now.mono, roster);
+        if self.is_current() || self.absence.is_some() || report.base == 0 && self.saved.voters.is_none() {
             return;
         }
         self.saved.adopt(VoterList { group: report.group, base: report.base, list: report.voters.clone() });
@@ -168,6 +224,22 @@ impl ColdStart {
         if let Some(wait) = &mut self.wait {
             wait.record_match(peer, settled);
         }
+        if let Some(absence) = &mut self.absence {
+            absence.record_match(peer, settled);
+        }
+    }
+
+    /// Records that an operator has removed the member `id`, which also gives up its directory.
+    pub fn record_removal(&mut self, id: MemberId) {
+        if !self.saved.is_listed(id) {
+            return;
+        }
+        if let Some(absence) = self.absence.as_mut().filter(|absence| !absence.given_up.contains(&id)) {
+            absence.given_up.push(id);
+        }
+        if let Some(wait) = self.wait.as_mut().filter(|wait| wait.is_running) {
+            wait.give_up(&[id]);
+        }
     }
 
     /// Records that all live members have taken part in an atomic update, which shows that none of them is
@@ -189,6 +261,7 @@ impl ColdStart {
     /// Stops waiting for all members that are missing.
     pub fn give_up_all(&mut self, now: Mono, roster: &Roster) {
         self.check_at = now;
+        self.await_lost_sources(now, roster);
         self.gives_up_all = self.give_up_where(roster, |_| true);
     }
 
@@ -214,15 +287,36 @@ impl ColdStart {
     }
 
     /// Stops waiting if possible, and from then on keeps the saved members up to date. Returns `None` if this
-    /// member is not waiting.
+    /// member has all confirmed updates.
     pub fn handle_timeout(&mut self, now: Mono, view: &ColdStartView<'_>) -> Option<Contacts> {
         let ColdStartView { roster, term, is_synced, presume_dead_after, has_exited } = *view;
+        // Without a quorum no update runs anyway, and the voters may only be partitioned.
+        if term.is_some_and(|term| term.is_quorum(&BTreeSet::new(), |id| roster.is_live(id))) {
+            self.await_lost_sources(now, roster);
+        }
         let waited = self.blocked_for(now, roster);
         if self.gives_up_all || waited.zip(presume_dead_after).is_some_and(|(waited, after)| waited >= after)
         {
             self.give_up_all(now, roster);
         }
+        if let Some(after) =
+            presume_dead_after.filter(|_| self.wait.as_ref().is_some_and(|wait| wait.is_running))
+        {
+            // The wait began only when the locks resumed, which may have taken that time already.
+            self.give_up_where(roster, |voter| {
+                roster.gone_since(voter.id).is_some_and(|since| since + after <= now)
+            });
+        }
         self.check_at = now + CHECK_INTERVAL;
+        self.absence.take_if(|absence| absence.is_over(now, roster));
+        if let Some(absence) = &self.absence {
+            self.derived_from = Some(inputs(term, roster));
+            // Compare with one voter at a time, because half of a large cluster may be returning.
+            let voters = absence.unmerged(roster);
+            self.next_asked += 1;
+            let voter = self.next_asked.checked_rem(voters.len()).and_then(|index| voters.get(index));
+            return Some(Contacts { unmerged: voter.copied().into_iter().collect(), asked: None });
+        }
         if let Some(wait) = &mut self.wait {
             // A member without storage may never have heard of the saved voters, and then cannot vouch. If it is a
             // live voter of the saved group, the cluster has not restarted.
@@ -266,7 +360,7 @@ impl ColdStart {
             self.next_asked = first + SURVIVOR_FANOUT;
             asked.extend((first..self.next_asked).filter_map(|index| roster.live_at(index)));
         }
-        Some(Contacts { unmerged: wait.unmerged(&self.saved, roster), asked })
+        Some(Contacts { unmerged: wait.unmerged(&self.saved, roster), asked: Some(asked) })
     }
 }
 

@@ -1,4 +1,4 @@
-//! The wait of a restarted member: which directories are missing, and whose entries it has yet to merge.
+//! The wait of a member that may lack updates: which directories are missing, and whose entries it has yet to merge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,11 +61,30 @@ pub(super) struct Wait {
     pub since: Mono,
     /// Whether [`MERGE_HOLD`] had passed at the last check.
     is_merge_slow: bool,
+    /// Whether this process missed the updates while it was running, and not during a restart (`U13`).
+    pub is_running: bool,
 }
 
 impl Wait {
     pub fn new(now: Mono) -> Wait {
         Wait { since: now, ..Wait::default() }
+    }
+
+    /// The wait of a running member. It has its state already, so only a match with a peer completes that.
+    pub fn after_absence(now: Mono, given_up: Vec<MemberId>) -> Wait {
+        Wait { given_up, is_synced_alone: true, is_running: true, ..Wait::new(now) }
+    }
+
+    /// Makes a running member merge all entries again, because it may have missed further updates.
+    pub fn forget_sources_if_running(&mut self) {
+        if self.is_running {
+            (self.successors, self.voucher) = (BTreeMap::new(), None);
+        }
+    }
+
+    /// Whether survivors may have formed a new group. They cannot while this process is a listed voter.
+    fn awaits_survivors(&self, saved: &Saved, roster: &Roster) -> bool {
+        !(self.is_running && saved.is_listed(roster.my_id()))
     }
 
     fn voucher(&self, roster: &Roster) -> Option<&Source> {
@@ -90,10 +109,11 @@ impl Wait {
         roster: &'a Roster,
     ) -> impl Iterator<Item = SavedVoter> + 'a {
         let is_open = move |id: MemberId| {
-            !(self.returned.contains(&id)
-                || self.given_up.contains(&id)
-                || saved.is_listed(id)
-                || saved.is_mine(id, roster))
+            self.awaits_survivors(saved, roster)
+                && !(self.returned.contains(&id)
+                    || self.given_up.contains(&id)
+                    || saved.is_listed(id)
+                    || saved.is_mine(id, roster))
         };
         let linked = self.linked.iter().filter(move |(id, _)| !saved.survivors.contains_key(id));
         let open = saved.survivors.iter().chain(linked).filter(move |(id, _)| is_open(**id));
@@ -170,6 +190,7 @@ impl Wait {
         };
         let may_run = || {
             self.is_merge_slow
+                || self.is_running
                 || self.voucher(roster).is_some_and(kept_running)
                 || self.has_merged(saved, roster)
         };
@@ -188,6 +209,7 @@ impl Wait {
         roster: &Roster,
     ) {
         self.successors.retain(|id, _| saved.is_listed(*id));
+        let awaits_survivors = self.awaits_survivors(saved, roster);
         let mut is_from_voter = false;
         for id in ids.iter().filter(|id| saved.is_listed(**id)) {
             let source = self.successors.entry(*id).or_insert_with(|| Source::new(now, from));
@@ -195,7 +217,7 @@ impl Wait {
                 // Entries that were merged through an earlier process need not be merged again.
                 *source = Source { is_merged: source.is_merged, ..Source::new(now, from) };
             }
-            source.awaits = survivors.to_vec();
+            source.awaits = if awaits_survivors { survivors.to_vec() } else { Vec::new() };
             is_from_voter = true;
         }
         if !saved.is_voter(roster) || self.linked.len() >= REPORTED_MEMBERS_MAX {

@@ -2,6 +2,7 @@
 //! atomic updates are blocked until the members that may have run last are back, because their storage
 //! may have the newest values (`U12`). Members exchange their saved voter lists to learn whom to wait for.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use hearsay_locks::types::LockRule;
 use super::Gossip;
 use crate::budget::Class;
 use crate::cold_start::{ColdStartView, Contacts, has_storage};
-use crate::member::MemberId;
+use crate::member::{Incarnation, MemberId};
 use crate::time::{Mono, Now};
 use crate::wire::{Message, SavedVoters};
 
@@ -18,7 +19,7 @@ use crate::wire::{Message, SavedVoters};
 const VOTER_LIST_FANOUT: usize = 3;
 
 impl Gossip {
-    /// The names of the missing voters that block updates after a full cluster restart, and how long updates
+    /// The names of the missing voters that block updates, and how long updates
     /// have been blocked. `None` if updates can run.
     pub fn awaited_voters(&self, now: Now) -> Option<(Vec<Arc<str>>, Duration)> {
         let waited = self.cold_start.blocked_for(now.mono, &self.roster).filter(|_| self.awaits_voters())?;
@@ -31,18 +32,64 @@ impl Gossip {
         if let Some((names, _)) = self.awaited_voters(now) {
             let names = names.join(", ");
             return Some(format!(
-                "after a restart of all members, updates wait for {names}, whose storage may have newer values; start that member with its \
+                "updates wait for {names}, whose storage may have newer values; start that member with its \
                  directory, or call forceLeave for it"
             ));
         }
-        if self.awaits_voters() {
-            return Some("after a restart of all members, updates wait until the members have merged their stored data".to_owned());
-        }
-        self.describe_missing_quorum()
+        let merging = "updates wait until the members have merged their stored data";
+        self.describe_missing_quorum().or_else(|| self.awaits_voters().then(|| merging.to_owned()))
     }
 
-    /// Whether atomic updates are blocked after a restart of all members. If
-    /// so, this member neither completes the reads of its own updates nor responds to those of peers.
+    /// Whether the voters for which `is_away` holds could confirm updates on their own.
+    fn could_continue_without_me(&self, is_away: impl Fn(MemberId) -> bool) -> bool {
+        let Some(term) = self.locks_term() else { return false };
+        let exited: BTreeSet<MemberId> =
+            term.voters.iter().copied().filter(|id| self.has_exit_evidence(*id)).collect();
+        term.is_quorum(&exited, |id| id != self.roster.my_id() && is_away(id))
+    }
+
+    /// Records that the other voters may have declared this member dead, and confirmed updates without it (`U13`).
+    pub(super) fn record_absence(&mut self, now: Now) {
+        if self.cold_start.has_peer_directories(&self.roster)
+            && self.could_continue_without_me(|_| true)
+            && let Some(term) = self.locking.locks.term()
+        {
+            self.cold_start.record_absence(now, term);
+        }
+    }
+
+    /// Checks whether this member has been paused or isolated for long enough to be declared dead. It cannot
+    /// rely on being told, because the members that declared it dead may have exited.
+    pub(super) fn detect_absence(&mut self, now: Now) {
+        if !self.cold_start.has_peer_directories(&self.roster) {
+            return;
+        }
+        let (patience, beat_period) = (self.config.detector.patience, self.config.detector.beat_period);
+        let was_paused = self.wait_deadline + patience <= now.mono;
+        if was_paused || self.detector.silence(now) >= patience.max(beat_period * 3 / 2) {
+            self.record_absence(now);
+        }
+    }
+
+    /// Checks whether a peer still suspects this member long after its refutation, because that peer cannot hear it.
+    pub(super) fn detect_unheard_refutation(&mut self, now: Now, incarnation: Incarnation) {
+        if self.cold_start.track_suspicion(now.mono, incarnation) >= self.config.detector.patience / 2 {
+            self.record_absence(now);
+        }
+    }
+
+    /// Checks whether this member is on the minority side of a partition. The other side may have suspected it
+    /// first, so half of the patience counts.
+    fn detect_minority(&mut self, now: Now) {
+        let is_cut_off = self.could_continue_without_me(|id| !self.roster.is_alive(id));
+        let lasted = self.cold_start.track_cut_off(now.mono, is_cut_off);
+        if lasted.is_some_and(|lasted| lasted >= self.config.detector.patience / 2) {
+            self.record_absence(now);
+        }
+    }
+
+    /// Whether atomic updates are blocked because a storage directory may have newer values. If so, this member
+    /// neither completes the reads of its own updates nor responds to those of peers.
     pub(super) fn awaits_voters(&self) -> bool {
         self.cold_start.blocks_updates(&self.roster) && !self.config.locks.lacks(LockRule::SavedVoters)
     }
@@ -113,6 +160,7 @@ impl Gossip {
     }
 
     pub(super) fn cold_start_timeout(&mut self, now: Now) {
+        self.detect_minority(now);
         let view = ColdStartView {
             roster: &self.roster,
             term: self.locking.locks.term(),
@@ -120,8 +168,7 @@ impl Gossip {
             presume_dead_after: self.config.locks.presume_dead_after.map(Duration::from_micros),
             has_exited: &|id| self.locking.locks.counts_as_exited(id),
         };
-        let Some(Contacts { unmerged, asked: mut peers }) = self.cold_start.handle_timeout(now.mono, &view)
-        else {
+        let Some(Contacts { unmerged, asked }) = self.cold_start.handle_timeout(now.mono, &view) else {
             return;
         };
         // Ask these members to compare entries now. In a large cluster, regular heartbeats might never reach
@@ -129,6 +176,7 @@ impl Gossip {
         for id in unmerged.into_iter().filter(|id| self.roster.is_live(*id)) {
             self.detector.confirm(now, id);
         }
+        let Some(mut peers) = asked else { return };
         peers.extend(self.roster.pick_live(&mut self.rng, VOTER_LIST_FANOUT));
         peers.retain(|id| *id != self.roster.my_id() && self.roster.is_live(*id));
         peers.sort_unstable();

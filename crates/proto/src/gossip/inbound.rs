@@ -140,6 +140,7 @@ impl Gossip {
         if self.roster.is_live(sender) {
             self.detect_own_partition(now);
         }
+        self.detect_absence(now);
         self.detector.handle_sender_alive(now, sender);
         self.send_accusation(now, sender);
         self.observed_addresses.handle_source(now.mono, sender, recorded, from, false, &mut self.rng);

@@ -347,6 +347,7 @@ impl Gossip {
     pub fn poll_output(&mut self, now: Now, buf: &mut Vec<u8>) -> Output {
         buf.clear();
         self.health.clocks.check_pause(now.mono, self.wait_deadline);
+        self.detect_absence(now);
         // Limit how often timers run in one call, so that a deadline stuck in the past cannot cause a busy
         // loop. At the limit, the host is told to wait for a millisecond.
         let mut passes = 0;

@@ -77,6 +77,7 @@ impl Gossip {
             ExitAction::GiveUp(id) => {
                 let at = self.locking.time(now);
                 self.locking.locks.remove_by_operator(at, id);
+                self.cold_start.record_removal(id);
             }
             ExitAction::Contest { address, new_id } => self.contest_address(now, address, new_id),
             ExitAction::Displaced(id) => {

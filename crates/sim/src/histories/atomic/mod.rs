@@ -1,6 +1,8 @@
 //! Randomized tests of `state.update` over the real locks, failure detector and store, checked for
 //! linearizability.
 
+#[cfg(test)]
+mod absences;
 mod check;
 mod history;
 #[cfg(test)]
