@@ -22,6 +22,7 @@ fn at(ip: &str) -> SocketAddr {
 /// A machine whose addresses are each in a /24 subnet.
 struct Host {
     gossip: Gossip,
+    port: u16,
     ips: Vec<IpAddr>,
     chosen: Vec<SocketAddr>,
     wait: Mono,
@@ -49,8 +50,12 @@ impl World {
 
     /// Adds a member that advertises the first of `ips`. With `automatic`, address discovery may change that.
     fn add(&mut self, ips: &[&str], seed: Option<&str>, automatic: bool) -> usize {
+        self.add_at(PORT, ips, seed, automatic)
+    }
+
+    fn add_at(&mut self, port: u16, ips: &[&str], seed: Option<&str>, automatic: bool) -> usize {
         let host = self.hosts.len();
-        let address = at(ips[0]);
+        let address = SocketAddr::new(at(ips[0]).ip(), port);
         let identity =
             Identity { name: format!("m{host}"), generation_stored: None, address, tags: Tags::new() };
         let mut gossip = Gossip::new(Config::lan(), identity, [host as u8 + 1; 32], self.clock()).unwrap();
@@ -67,7 +72,7 @@ impl World {
         }
         let seeds = seed.map(|ip| Seed { name: ip.to_owned(), addresses: Ok(vec![at(ip)]) });
         gossip.join(self.clock(), seeds.into_iter().collect());
-        self.hosts.push(Host { gossip, ips, chosen: Vec::new(), wait: Mono(0) });
+        self.hosts.push(Host { gossip, port, ips, chosen: Vec::new(), wait: Mono(0) });
         self.drain(host);
         host
     }
@@ -96,9 +101,9 @@ impl World {
     /// source.
     fn deliver(&mut self, host: usize, to: SocketAddr, bytes: &[u8]) {
         let source = self.hosts[host].ips.iter().copied().find(|&ip| same_subnet(ip, to.ip()));
-        let receiver = self.hosts.iter().position(|h| h.ips.contains(&to.ip()));
+        let receiver = self.hosts.iter().position(|h| h.ips.contains(&to.ip()) && h.port == to.port());
         if let (Some(source), Some(receiver)) = (source, receiver) {
-            let datagram = (receiver, SocketAddr::new(source, PORT), bytes.to_vec());
+            let datagram = (receiver, SocketAddr::new(source, self.hosts[host].port), bytes.to_vec());
             self.network.send(self.now + Duration::from_millis(1), datagram);
         }
     }
@@ -119,6 +124,21 @@ impl World {
                     self.drain(due);
                 }
             }
+        }
+    }
+
+    /// Gives the machine of all members this address beside loopback. They notice that one after another.
+    fn move_machine(&mut self, ip: &str) {
+        let ip = at(ip).ip();
+        self.hosts.iter_mut().for_each(|host| host.ips = vec![ip, at("127.0.0.1").ip()]);
+        for host in 0..self.hosts.len() {
+            let interfaces = if ip.is_loopback() { Vec::new() } else { vec![Interface { ip, prefix: 24 }] };
+            let (proposed, now) = (SocketAddr::new(ip, self.hosts[host].port), self.clock());
+            let local =
+                Local { interfaces, proposed, why: "guessed".to_owned(), by_seed: false, only: false };
+            self.hosts[host].gossip.handle_local(now, local);
+            self.drain(host);
+            self.run(Duration::from_secs(1));
         }
     }
 
@@ -187,4 +207,33 @@ fn a_member_on_all_interfaces_joins_a_seed_on_loopback() {
         }
         assert_eq!(world.address(1), at("10.9.0.1"), "other machines still reach it");
     }
+}
+
+#[test]
+fn members_on_one_machine_stay_together_offline_and_in_other_networks() {
+    let mut world = World::new();
+    for port in PORT..PORT + 3 {
+        world.add_at(port, &["10.0.0.1", "127.0.0.1"], Some("10.0.0.1"), true);
+    }
+    world.run(LONG);
+    for ip in ["127.0.0.1", "192.168.7.20", "10.5.0.9"] {
+        world.move_machine(ip);
+        for host in &world.hosts {
+            let known: Vec<IpAddr> =
+                host.gossip.members().iter().map(|member| member.address().ip()).collect();
+            assert_eq!(known, [at(ip).ip(); 3]);
+        }
+        world.run(LONG);
+        assert_eq!([0, 1, 2].map(|host| world.alive(host)), [3; 3], "at {ip}");
+    }
+}
+
+#[test]
+fn offline_member_keeps_its_address_if_it_has_peers_on_other_machines() {
+    let mut world = World::new();
+    world.add(&["10.0.0.1"], None, true);
+    world.add(&["10.0.0.2"], Some("10.0.0.1"), true);
+    world.run(LONG);
+    world.move_machine("127.0.0.1");
+    assert_eq!([world.address(0), world.address(1)], [at("10.0.0.1"), at("10.0.0.2")]);
 }

@@ -112,6 +112,8 @@ struct Query {
 /// the configured address and sends no queries.
 pub struct OwnAddress {
     local: Option<Local>,
+    /// The interfaces from before the machine last lost all of them.
+    last_interfaces: Vec<Interface>,
     queries: Vec<Query>,
     /// When a peer last confirmed the current address.
     confirmed_at: Option<Mono>,
@@ -127,6 +129,7 @@ impl Default for OwnAddress {
     fn default() -> OwnAddress {
         OwnAddress {
             local: None,
+            last_interfaces: Vec::new(),
             queries: Vec::new(),
             confirmed_at: None,
             round_ends_at: Mono::FAR,
@@ -164,18 +167,29 @@ impl OwnAddress {
         if self.local.as_ref()?.interfaces != before.interfaces {
             self.schedule_vote(now, ADDRESS_VOTE_DELAY);
         }
+        if !before.interfaces.is_empty() {
+            self.last_interfaces = before.interfaces;
+        }
+        let was_local = self.last_interfaces.iter().any(|interface| interface.ip == me.ip());
         let local = self.local.as_ref()?;
         // With no interfaces at all, keep the current address, which will probably work again when the
         // network returns.
         let gone = !local.interfaces.is_empty()
             && !local.has(me.ip())
-            && (before.has(me.ip()) || me.ip().is_loopback() || self.confirmed_at.is_none());
+            && (was_local || me.ip().is_loopback() || self.confirmed_at.is_none());
         let better = alone && local.by_seed && !self.is_confirmed(now);
         if me == proposed || !(gone || better) {
             return None;
         }
         self.confirmed_at = None;
         Some(AddressChoice { address: proposed, why })
+    }
+
+    /// The loopback address to advertise, if the machine is offline. It suits only peers on this machine.
+    pub fn offline_choice(&self, me: SocketAddr) -> Option<AddressChoice> {
+        let local = self.local.as_ref().filter(|local| local.interfaces.is_empty() && !local.only)?;
+        (local.proposed != me && local.proposed.ip().is_loopback())
+            .then(|| AddressChoice { address: local.proposed, why: local.why.clone() })
     }
 
     /// Whether `address` belongs to this machine. Always true before the host has reported its interfaces.

@@ -34,6 +34,8 @@ struct ObservedAddress {
     advertised: SocketAddr,
     /// The address that the peer's datagrams come from.
     source: SocketAddr,
+    /// When the first datagram came from `source`.
+    since: Mono,
     /// Whether datagrams are sent to `source`.
     uses_source: bool,
     /// Sequence numbers of the PINGs to `advertised` and to `source`.
@@ -74,7 +76,11 @@ impl ObservedAddresses {
         rng: &mut Rng,
     ) {
         if advertised == from {
-            self.0.remove(&id);
+            // Keep a check that has just begun. A peer with two interfaces sends from both, and each check would
+            // otherwise provoke new ones on both sides.
+            if self.0.get(&id).is_some_and(|w| w.uses_source || w.since + PING_INTERVAL <= now) {
+                self.0.remove(&id);
+            }
             return;
         }
         if let Some(observed) = self.0.get_mut(&id).filter(|w| w.advertised == advertised && w.source == from)
@@ -89,6 +95,7 @@ impl ObservedAddresses {
         let observed = ObservedAddress {
             advertised,
             source: from,
+            since: now,
             uses_source: proved,
             seqs,
             source_responds: proved,

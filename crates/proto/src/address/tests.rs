@@ -279,3 +279,26 @@ mod observed {
         assert_eq!(observed.len(), OBSERVED_MAX - 1);
     }
 }
+
+#[test]
+fn confirmed_address_changes_when_the_machine_returns_in_another_network() {
+    let mut case = Case::new();
+    let (asked, me) = (case.nonce(false), case.me);
+    case.own.handle_answer(case.now, asked, me, me, false);
+    assert_eq!(case.own.handle_local(at(5), local("127.0.0.1:7946", &[]), me, false), None);
+    let choice = case.own.handle_local(at(10), local("192.168.7.20:7946", &["192.168.7.20/24"]), me, false);
+    assert_eq!(choice.map(|choice| choice.address), Some(address("192.168.7.20:7946")));
+}
+
+#[test]
+fn peer_that_sends_from_two_addresses_is_checked_once() {
+    let (id, advertised, other) =
+        (crate::member::MemberId(7), address("127.0.0.1:7946"), address("10.9.0.1:7946"));
+    let (mut observed, mut rng) = (ObservedAddresses::default(), Rng::from_number(1));
+    let mut pings = 0;
+    for from in [other, advertised].repeat(10) {
+        observed.handle_source(at(1), id, advertised, from, false, &mut rng);
+        pings += observed.handle_timeout(at(1), &mut rng).len();
+    }
+    assert_eq!((pings, observed.address_of(id, advertised)), (2, advertised));
+}

@@ -1,13 +1,14 @@
 //! Connects address discovery (`J7`) to the engine. This member asks peers at which address they can reach it
 //! (REACH messages), and updates its advertised address from their responses.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::Gossip;
 use crate::address::{AddressChoice, Local, VOTERS};
 use crate::budget::Class;
 use crate::member::MemberId;
 use crate::output::Event;
+use crate::record::Record;
 use crate::time::{Mono, Now};
 use crate::wire::Message;
 
@@ -20,7 +21,30 @@ impl Gossip {
         if self.check_can_write().is_ok() {
             let (me, alone) = (self.roster.me().address(), self.is_alone());
             let choice = self.own_address.handle_local(now.mono, local, me, alone);
+            let choice =
+                choice.or_else(|| self.own_address.offline_choice(me).filter(|_| self.is_one_machine()));
             self.apply_address_choice(now, choice);
+            self.announce_move_to_neighbors(me);
+        }
+    }
+
+    /// Whether this member has peers, and all of them run on its machine.
+    fn is_one_machine(&self) -> bool {
+        let (me, members) = (self.roster.me().address().ip(), self.roster.not_left(true));
+        let is_here = |ip: IpAddr| ip == me || ip.is_loopback();
+        members.len() > 1 && members.iter().all(|member| is_here(member.address().ip()))
+    }
+
+    /// Sends this member's record to the peers that shared its former IP address. They have moved with the
+    /// machine, so gossip would not reach them at the addresses that they advertise.
+    fn announce_move_to_neighbors(&mut self, former: SocketAddr) {
+        let me = self.roster.me();
+        if me.address().ip() == former.ip() {
+            return;
+        }
+        for peer in self.roster.not_left(true).iter().filter(|peer| peer.address().ip() == former.ip()) {
+            let to = SocketAddr::new(me.address().ip(), peer.address().port());
+            self.post_to(to, Message::Record { hop: 0, record: Record::Member(me.clone()) }, Class::Members);
         }
     }
 
