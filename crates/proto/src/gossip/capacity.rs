@@ -72,6 +72,7 @@ impl Gossip {
 
     /// Counts a replicated entry that did not fit in the store, and notifies its writer.
     pub(super) fn record_rejected_write(&mut self, now: Now, writer: MemberId) {
+        self.health.capacity.record_missing_entry(now);
         if self.health.capacity.record_refused(now.mono, writer, &self.roster) {
             self.post(writer, Message::StoreFull, Class::Members);
         }

@@ -7,7 +7,7 @@ use super::records::Source;
 use crate::output::StreamId;
 use crate::time::Now;
 use crate::transfer::Delivered;
-use crate::wire::{self, Framing, HEADER_FEEDBACK, HEADER_UNREADY, Message};
+use crate::wire::{self, Framing, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_UNREADY, Message};
 
 impl Gossip {
     /// Handles a frame from a stream. The host must have decrypted and authenticated it.
@@ -39,7 +39,16 @@ impl Gossip {
             return;
         };
         let is_ready = decoded.header.flags & HEADER_UNREADY == 0;
-        let from = Sender { id: sender, address, in_session: false, is_ready, cluster: None, wall_ms: None };
+        let is_complete = is_ready && decoded.header.flags & HEADER_PARTIAL == 0;
+        let from = Sender {
+            id: sender,
+            address,
+            in_session: false,
+            is_ready,
+            is_complete,
+            cluster: None,
+            wall_ms: None,
+        };
         self.rumors.set_sender_feedback(decoded.header.flags & HEADER_FEEDBACK != 0);
         self.relay.handle_header(sender, decoded.header.flags);
         let mut messages = decoded.messages.into_iter();

@@ -18,8 +18,8 @@ use crate::replica::Known;
 use crate::sync::{self, Comparison, LocalRoots};
 use crate::time::{Now, Second};
 use crate::wire::{
-    self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HEADER_UNREADY,
-    HOP_COLD, Message, Page, Roots,
+    self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HEADER_PARTIAL,
+    HEADER_UNREADY, HOP_COLD, Message, Page, Roots,
 };
 
 /// Delay between admitting a joining member and first contacting it.
@@ -33,8 +33,10 @@ pub(super) struct Sender<'a> {
     /// Whether the datagram belongs to an anti-entropy session. If so, outdated liveness claims in it are
     /// answered with a correction (`S6`).
     pub in_session: bool,
-    /// Whether the sender has the complete state (`J1`).
+    /// Whether the sender is synced (`J1`).
     pub is_ready: bool,
+    /// Whether the sender is synced, and has had room for all entries since.
+    pub is_complete: bool,
     /// The CLUSTER message in the same datagram, which identifies the sender's cluster.
     pub cluster: Option<&'a Cluster>,
     /// The sender's wall clock, which is sent with join requests and their responses.
@@ -100,6 +102,7 @@ impl Gossip {
             address: from,
             in_session: contents.is_in_session,
             is_ready: decoded.header.flags & HEADER_UNREADY == 0,
+            is_complete: decoded.header.flags & (HEADER_UNREADY | HEADER_PARTIAL) == 0,
             cluster: contents.cluster.as_ref(),
             wall_ms: contents.wall_ms,
         };
@@ -402,10 +405,11 @@ impl Gossip {
         if entries == Compared::Differ && (self.is_repair_paused(now) || self.awaits_late_batches(now)) {
             entries = Compared::Not;
         }
-        self.record_peer_readiness(from, sender.is_ready);
+        self.record_peer_readiness(from, sender.is_complete);
         if entries == Compared::Equal {
             self.handover.record_match(from, settled, now.mono);
             self.record_match(now, from, settled, Matched::Beat);
+            self.health.capacity.record_match(now, settled, sender.is_complete);
         }
         if (members, entries) == (Compared::Equal, Compared::Equal) {
             self.record_equal_roots(now, from);
@@ -451,12 +455,13 @@ impl Gossip {
         if flags.entries != Compared::Not {
             self.join.record_comparable();
         }
-        self.record_peer_readiness(from, sender.is_ready);
+        self.record_peer_readiness(from, sender.is_complete);
         self.update_replication_lag(now, from, flags.entries);
         let entries = match flags.entries {
             Compared::Equal => {
                 self.handover.record_match(from, settled, at);
                 self.record_match(now, from, settled, Matched::Ack);
+                self.health.capacity.record_match(now, settled, sender.is_complete);
                 Compared::Equal
             }
             Compared::Differ | Compared::Far
@@ -607,7 +612,7 @@ impl Gossip {
             WelcomeVerdict::Join => {
                 self.merge_member(now, member, Source::Quiet);
                 self.detector.assume_round_trip(now.mono, member.id(), round_trip, &self.roster);
-                if from.is_ready {
+                if from.is_complete {
                     self.join.offer_source(now.mono, member, round_trip, &self.roster);
                 }
             }
@@ -692,7 +697,7 @@ impl Gossip {
 
     pub(super) fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
         let from = sender.id;
-        self.record_peer_readiness(from, sender.is_ready);
+        self.record_peer_readiness(from, sender.is_complete);
         // Check the timestamps of the entries first, because `handle_page` makes this member ready on the
         // last page, before that page's records are merged.
         let entries: Vec<_> = page.records.entries().collect();

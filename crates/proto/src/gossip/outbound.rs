@@ -14,8 +14,8 @@ use crate::record::{RumorId, Tree};
 use crate::relay::RelayContext;
 use crate::time::{Mono, Now};
 use crate::wire::{
-    self, CLAIMS_MAX, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_RELAYS, HEADER_UNREADY,
-    Header, Message,
+    self, CLAIMS_MAX, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_RELAYS,
+    HEADER_UNREADY, Header, Message,
 };
 
 /// Maximum number of queued messages. Further messages are dropped and counted as overload.
@@ -161,6 +161,7 @@ impl Gossip {
         let feedback = if self.rumors.wants_feedback() { HEADER_FEEDBACK } else { 0 };
         let flags = feedback | if self.relay.is_on() { HEADER_RELAYS } else { 0 };
         let flags = flags | if self.join.is_ready() { 0 } else { HEADER_UNREADY };
+        let flags = flags | if self.health.capacity.lacks_entries() { HEADER_PARTIAL } else { 0 };
         Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
     }
 

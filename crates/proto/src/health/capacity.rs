@@ -11,7 +11,7 @@ use crate::config::Config;
 use crate::member::MemberId;
 use crate::roster::Roster;
 use crate::tables::Recent;
-use crate::time::Mono;
+use crate::time::{Mono, Now, Second};
 
 /// Maximum number of members in each table of [`Capacity`]. A full table evicts its oldest member.
 const MEMBERS_MAX: usize = 256;
@@ -74,6 +74,8 @@ pub struct Capacity {
     /// The number of replicated or restored entries that were rejected since the store became full.
     entries_refused: u64,
     pause: Option<RepairPause>,
+    /// When an entry was last rejected because of this member's limits, until the member has caught up.
+    missed_at: Option<(Mono, Second)>,
     is_memory_exhausted: bool,
     /// The store size at which a value of the maximum size does not fit.
     limit_bytes: usize,
@@ -87,6 +89,7 @@ impl Capacity {
             full_members: Recent::new(MEMBERS_MAX, NOTICE_TTL),
             entries_refused: 0,
             pause: None,
+            missed_at: None,
             is_memory_exhausted: false,
             limit_bytes: config.limits.store_bytes_max.saturating_sub(config.limits.value_bytes_max),
         }
@@ -144,6 +147,23 @@ impl Capacity {
         self.pause.take_if(|pause| pause.peer == peer);
     }
 
+    /// Whether this member lacks entries that exceeded its limits, so that new members must not rely on its state.
+    pub fn lacks_entries(&self) -> bool {
+        self.missed_at.is_some()
+    }
+
+    pub fn record_missing_entry(&mut self, now: Now) {
+        self.missed_at = Some((now.mono, now.wall.second()));
+    }
+
+    /// Records that this member's entries equal a peer's as of the second `settled`. A peer that is not complete
+    /// may lack the same entries, so its match counts only if anti-entropy has long found none that does not fit.
+    pub fn record_match(&mut self, now: Now, settled: Second, is_peer_complete: bool) {
+        self.missed_at.take_if(|(at, second)| {
+            is_peer_complete && settled > *second || *at + REPAIR_PAUSE_MAX * 2 <= now.mono
+        });
+    }
+
     pub fn entries_refused(&self) -> u64 {
         self.entries_refused
     }
@@ -151,6 +171,8 @@ impl Capacity {
     /// Counts an entry that did not fit in the store.
     pub fn count_refused(&mut self) {
         self.entries_refused += 1;
+        // An entry from disk is older than any snapshot.
+        self.missed_at.get_or_insert((Mono(0), Second(0)));
     }
 
     /// Counts a replicated entry that did not fit in the store. Returns whether its writer must be sent

@@ -222,7 +222,7 @@ impl Join {
                     return;
                 }
                 self.phase = Phase::PullingEntries;
-                let source = PullSource { stream_failed: false, ..source };
+                let source = PullSource { stream_failed: false, ..self.source_of_entries(source) };
                 let pull = self.pull.insert(Pull::new(now, Tree::Entries, source));
                 pull.is_announced = is_announced;
                 // A slow source on this machine is busy rather than far.
@@ -244,6 +244,13 @@ impl Join {
                 }
             }
         }
+    }
+
+    /// The peer to download the entries from: the one that served the member list, unless it lacks entries.
+    fn source_of_entries(&self, current: PullSource) -> PullSource {
+        let suggested = self.peers.iter().map(|peer| PullSource::new(*peer, false));
+        let mut sources = [current].into_iter().chain(self.welcomed_by).chain(suggested);
+        sources.find(|source| !self.is_peer_partial(source.id)).unwrap_or(current)
     }
 
     /// Downloads all entries from `from`, for a member that has joined without them.

@@ -67,3 +67,60 @@ fn restore_counts_entries_that_do_not_fit_as_rejected() {
     assert_eq!(held(&world, b), KEYS / 2);
     assert_eq!(world.hosts[b].gossip.health.capacity.entries_refused(), KEYS as u64 / 2);
 }
+
+/// A seed with all keys, and `count` members that joined before the keys were written and have room for half.
+fn with_full_members(count: usize) -> World {
+    let mut small = config();
+    small.limits.entries_max = KEYS / 2;
+    let mut world = World::joined(1);
+    for n in 0..count {
+        let host = world.add_with(small.clone(), &format!("small{n}"), Tags::new(), 0);
+        world.join(host, 0);
+    }
+    world.run(secs(8));
+    for n in 0..KEYS {
+        world.command(0, |g, now| g.set(now, &key(n), b"v".as_slice().into(), None)).unwrap();
+    }
+    world.run(secs(8));
+    assert!((1..=count).all(|host| held(&world, host) == KEYS / 2 && world.hosts[host].gossip.is_ready()));
+    world
+}
+
+/// Joins a new member through `seed`, and returns how many keys it has when it becomes ready.
+fn held_when_ready(world: &mut World, seed: usize) -> usize {
+    let host = world.add(&format!("new{}", world.hosts.len()), 0);
+    world.join(host, seed);
+    world.run_until(secs(30), |w| w.hosts[host].gossip.is_ready());
+    held(world, host)
+}
+
+#[test]
+fn a_new_member_is_not_ready_with_the_part_of_the_state_that_a_full_member_has() {
+    for (count, seed) in [(1, 0), (1, 1), (3, 0), (3, 1)] {
+        assert_eq!(held_when_ready(&mut with_full_members(count), seed), KEYS, "{count} full, seed {seed}");
+    }
+}
+
+#[test]
+fn a_new_member_copies_a_full_member_if_no_other_is_left() {
+    for count in [1, 3] {
+        let mut world = with_full_members(count);
+        world.command(0, |g, now| g.leave(now, secs(2)));
+        world.run(secs(3));
+        world.hosts[0].up = false;
+        assert!(held_when_ready(&mut world, 1) >= KEYS / 2, "{count} full");
+    }
+}
+
+#[test]
+fn a_member_is_a_source_again_once_it_has_caught_up() {
+    let mut world = World::joined(2);
+    let lacks_entries = |world: &World| world.hosts[1].gossip.health.capacity.lacks_entries();
+    world.command(1, |g, _| g.set_memory_exhausted(true));
+    world.command(0, |g, now| g.set(now, &key(0), b"v".as_slice().into(), None)).unwrap();
+    world.run(secs(10));
+    world.command(1, |g, _| g.set_memory_exhausted(false));
+    assert!(lacks_entries(&world), "free memory alone brings no entry");
+    world.run_until(secs(60), |w| !lacks_entries(w));
+    assert_eq!(held(&world, 1), 1);
+}

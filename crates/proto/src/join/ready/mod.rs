@@ -310,7 +310,7 @@ impl Join {
         }
         let is_due =
             self.phase == Phase::Joined && self.pull.is_none() && self.readiness.pull_ready_at <= now;
-        if is_due && self.readiness.peers.is_ready(with) {
+        if is_due && self.readiness.peers.is_worth_pulling(with, roster) {
             self.readiness.pull_ready_at = now + PULL_RETRY_INTERVAL;
             self.pull_entries(now, with, roster);
         }
@@ -357,10 +357,15 @@ impl Join {
 
     /// Records whether a peer has the full state, as it reports in each datagram. This tells which peers may
     /// hold entries that this member lacks.
-    pub fn record_source(&mut self, id: MemberId, is_ready: bool, roster: &Roster) {
+    pub fn record_source(&mut self, id: MemberId, is_ready: bool, is_partial: bool, roster: &Roster) {
         if !self.readiness.ready {
-            self.readiness.peers.sources.record(id, is_ready, roster);
+            self.readiness.peers.sources.record(id, is_ready, is_partial, roster);
         }
+    }
+
+    /// Whether the peer `id` has reported that it rejected entries because of its limits.
+    pub(super) fn is_peer_partial(&self, id: MemberId) -> bool {
+        self.readiness.peers.sources.is_partial(id)
     }
 
     /// Records that a peer has died, left or restarted.

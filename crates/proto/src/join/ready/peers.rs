@@ -70,6 +70,12 @@ impl PeerSyncStatus {
         self.ready.get(&id) != Some(&false)
     }
 
+    /// Whether to download the entries of `id`. A part of the state is worth one download if no peer has more.
+    pub(super) fn is_worth_pulling(&self, id: MemberId, roster: &Roster) -> bool {
+        self.is_ready(id)
+            || self.sources.is_partial(id) && !self.has_matched && self.sources.are_all_unsynced(roster)
+    }
+
     /// Records a completed anti-entropy session with `id`. Returns whether enough sessions have completed to
     /// count the entries of both as equal.
     pub(super) fn record_session(&mut self, id: MemberId) -> bool {

@@ -18,6 +18,8 @@ const UNKNOWN_SOURCE_WAIT: Duration = Duration::from_secs(10);
 enum ReportedSyncStatus {
     Nothing,
     Unsynced,
+    /// Synced, but has since rejected entries because of its limits.
+    Partial,
     Synced,
 }
 
@@ -33,9 +35,13 @@ pub(super) struct StateSources {
 
 impl StateSources {
     /// Records a known member's report of whether it has the full state.
-    pub(super) fn record(&mut self, id: MemberId, is_synced: bool, roster: &Roster) {
-        self.members
-            .insert(id, if is_synced { ReportedSyncStatus::Synced } else { ReportedSyncStatus::Unsynced });
+    pub(super) fn record(&mut self, id: MemberId, is_synced: bool, is_partial: bool, roster: &Roster) {
+        let status = match (is_synced, is_partial) {
+            (false, _) => ReportedSyncStatus::Unsynced,
+            (true, true) => ReportedSyncStatus::Partial,
+            (true, false) => ReportedSyncStatus::Synced,
+        };
+        self.members.insert(id, status);
         self.had_synced |= is_synced;
         if self.members.len() > 2 * (roster.live_count() + roster.dead() + roster.left()) {
             self.members.retain(|id, _| roster.liveness(*id).is_some());
@@ -70,8 +76,11 @@ impl StateSources {
 
     /// Whether every live peer has reported that it does not have the full state.
     pub(super) fn are_all_unsynced(&self, roster: &Roster) -> bool {
-        roster
-            .live_ids()
-            .all(|id| id == roster.my_id() || self.members.get(&id) == Some(&ReportedSyncStatus::Unsynced))
+        let is_unsynced = |id| self.members.get(&id) == Some(&ReportedSyncStatus::Unsynced);
+        roster.live_ids().all(|id| id == roster.my_id() || is_unsynced(id) || self.is_partial(id))
+    }
+
+    pub(super) fn is_partial(&self, id: MemberId) -> bool {
+        self.members.get(&id) == Some(&ReportedSyncStatus::Partial)
     }
 }
