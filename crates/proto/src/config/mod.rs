@@ -263,6 +263,8 @@ pub enum RepairRule {
     Interrupted,
     /// `S10`: a key's tombstone is kept for as long as any overwritten version of the key required.
     Inheritance,
+    /// `S14`: when two histories meet, the established one wins.
+    Ranking,
 }
 
 impl AntiEntropy {

@@ -67,8 +67,8 @@ use crate::health::Health;
 use crate::join::Join;
 use crate::member::{
     EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, Incarnation, Liveness, Member, MemberId, Profile,
-    READS_PARTIAL_LISTS, REPORTS_BLOCKED_LOOP, RESERVES_STAMPS, SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags,
-    tags_bytes,
+    RANKS_HISTORIES, READS_PARTIAL_LISTS, REPORTS_BLOCKED_LOOP, RESERVES_STAMPS, SHORTENS_TOMBSTONES,
+    TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
@@ -229,6 +229,7 @@ impl Gossip {
                 | SHORTENS_TOMBSTONES
                 | READS_PARTIAL_LISTS
                 | REPORTS_BLOCKED_LOOP
+                | RANKS_HISTORIES
                 | voters::capabilities(&config)
                 | bulk::capabilities(&config),
             address: identity.address,

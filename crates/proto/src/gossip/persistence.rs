@@ -69,6 +69,7 @@ impl Gossip {
         match row {
             Write::Own(own) => {
                 self.store.clock.adopt(own.clock);
+                self.staleness.record_running(now, own.seen.second());
                 self.locking.previous_instance = Some(own.id);
                 self.cold_start.restore(now.mono, row);
             }
@@ -87,7 +88,9 @@ impl Gossip {
                 self.cold_start.restore(now.mono, row)
             }
             Write::History(table) => self.staleness.restore(table, &self.roster),
+            Write::Activity(saved) => self.staleness.restore_activity(now, saved),
             Write::Entry { key_hash, entry } => {
+                self.staleness.record_write(now, entry);
                 self.staleness.handle_accepted(entry.version.stamp);
                 let fits = hash.is_some_and(|hash| self.store.restore(now, *key_hash, entry, hash));
                 if !fits {
@@ -122,8 +125,10 @@ impl Gossip {
     /// startup, the host must save one such batch before any peer learns of this process, and then call
     /// [`Gossip::handle_persisted`].
     pub fn persist_own(&mut self, now: Now) -> Batch {
-        let history =
-            || self.staleness.summary(now, &self.roster).table.iter().map(|(id, t)| (*id, *t)).collect();
+        let history = || {
+            let table = self.staleness.summary(now, &self.roster).table.into_iter().collect();
+            [Write::History(table), Write::Activity(self.staleness.save_activity(now))]
+        };
         // Save the timestamp of the newest write instead of the wall clock, which may be wrong.
         let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
         self.persistence.save_clusters(self.join.cluster_ids(), &mut writes);

@@ -328,6 +328,7 @@ impl Gossip {
         match merged {
             MergedEntry::Accepted { entry, before } => {
                 self.staleness.handle_accepted(entry.version.stamp);
+                self.staleness.record_write(now, &entry);
                 let dropped_version = self.dropped.remove(&entry.key);
                 let renewed = before.is_some_and(|b| b.live && b.renewed);
                 if !renewed && (dropped_version != Some(entry.version) || entry.tombstone) {

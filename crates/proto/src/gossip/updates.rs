@@ -126,7 +126,7 @@ impl Gossip {
         if self.updates.fits_datagram(&entry) {
             // Bypass the usual replication, because the update sends the entry to every member itself. The
             // relay tree would batch the entry, which adds up to 20 ms to each hop.
-            self.notify_local_write(&entry, had_value);
+            self.notify_local_write(now, &entry, had_value);
             self.rumors.drop_entry(&entry.key);
         } else {
             self.publish_local_write(now, entry.clone(), had_value);

@@ -14,7 +14,7 @@ use self::rows::{Batch, Own, SavedPeer, Write};
 use crate::config::Config;
 use crate::member::MemberId;
 use crate::roster::Roster;
-use crate::time::{Mono, Now, Second, Stamp};
+use crate::time::{Mono, Now, Stamp};
 
 /// How long changes accumulate before a batch is written, unless a caller is waiting for them.
 pub const BATCH_DELAY: Duration = Duration::from_millis(100);
@@ -171,13 +171,13 @@ impl Persistence {
     }
 
     /// Starts a batch with this member's own row. If the member table has changed or a periodic save is due,
-    /// also adds the changed peers, and when this member last synchronized with each peer.
+    /// also adds the changed peers, and the rows that `history` returns.
     pub fn begin_batch(
         &mut self,
         now: Now,
         roster: &Roster,
         clock: Stamp,
-        history: impl FnOnce() -> Vec<(MemberId, Second)>,
+        history: impl FnOnce() -> [Write; 2],
     ) -> Vec<Write> {
         let me = roster.me();
         let own = Own {
@@ -193,7 +193,7 @@ impl Persistence {
             self.roster_changes = Some(roster.changes());
             self.members_since = None;
             self.history_at = now.mono;
-            writes.push(Write::History(history()));
+            writes.extend(history());
             self.add_changed_members(now.mono, roster, &mut writes);
         }
         writes

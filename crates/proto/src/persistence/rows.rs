@@ -66,6 +66,17 @@ impl VoterList {
     }
 }
 
+/// When a member's side of the cluster ran and wrote (`S14`).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct SavedActivity {
+    /// When the side last lost a member.
+    pub parted: Second,
+    /// The last write of each recent period.
+    pub wrote: Vec<Second>,
+    /// The last time of each recent period at which a member was running.
+    pub ran: Vec<Second>,
+}
+
 /// A row to write or remove. At startup, rows are loaded as the same variants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Write {
@@ -73,21 +84,33 @@ pub enum Write {
     Own(Own),
     /// For each peer, the second up to which this member has all of that peer's entries (`S7`).
     History(Vec<(MemberId, Second)>),
+    Activity(SavedActivity),
     /// A peer's row.
     Member(SavedPeer),
     /// Removes the row of the member with this name.
     NoMember(Arc<str>),
     /// The newest version of a key, by the hash of the key ([`crate::record::RecordHasher::key_hash`]).
-    Entry { key_hash: u64, entry: Arc<Entry> },
+    Entry {
+        key_hash: u64,
+        entry: Arc<Entry>,
+    },
     /// Removes the row of the key with this hash.
-    NoEntry { key_hash: u64 },
+    NoEntry {
+        key_hash: u64,
+    },
     /// The cluster's IDs. It has several if other clusters have merged into it.
     Clusters(Vec<u64>),
     /// The last lock vote of one process (`L22`). It counts only in the storage directory with the ID
     /// `directory`, so that a process with a copy of the directory cannot report it.
-    Vote { directory: u64, saved: Box<SavedVote> },
+    Vote {
+        directory: u64,
+        saved: Box<SavedVote>,
+    },
     /// Removes the vote of the process `id`.
-    NoVote { directory: u64, id: MemberId },
+    NoVote {
+        directory: u64,
+        id: MemberId,
+    },
     /// The voters that atomic updates wait for after a restart of all members.
     Voters(VoterList),
     /// The member IDs of the processes that have used this storage directory, oldest first.
@@ -103,6 +126,7 @@ pub enum Write {
 pub enum RowKey {
     Own,
     History,
+    Activity,
     Clusters,
     Vote { directory: u64, id: MemberId },
     Voters,
@@ -117,6 +141,7 @@ impl Write {
         match self {
             Write::Own(_) => RowKey::Own,
             Write::History(_) => RowKey::History,
+            Write::Activity(_) => RowKey::Activity,
             Write::Member(SavedPeer { name, .. }) | Write::NoMember(name) => RowKey::Member(name.clone()),
             Write::Entry { key_hash, .. } | Write::NoEntry { key_hash } => RowKey::Entry(*key_hash),
             Write::Clusters(_) => RowKey::Clusters,
@@ -175,6 +200,7 @@ layout! {
         address: SocketAddr,
         name: Arc<str> as Key,
     };
+    struct SavedActivity { parted: Second, wrote: Vec<Second> as U8<255>, ran: Vec<Second> as U8<255> };
     struct VoterList { group: u64, base: u64, list: Vec<SavedVoter> as U8<VOTERS_MAX> };
 }
 

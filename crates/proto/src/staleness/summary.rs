@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::activity::Activity;
 use crate::member::MemberId;
 use crate::time::Second;
 use crate::wire::Message;
@@ -22,6 +23,9 @@ pub struct HistorySummary {
     pub live_count: u16,
     /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,
+    /// When the sender's side ran and wrote; `None` from an earlier release. On the wire, it is the fourth to
+    /// sixth row that has the sender's ID.
+    pub activity: Option<Activity>,
 }
 
 /// The result of comparing two members' histories, from the local member's point of view.
@@ -42,12 +46,16 @@ impl HistorySummary {
     pub fn from_wire(from: MemberId, live_count: u16, rows: &[(MemberId, Second)]) -> HistorySummary {
         let mut own = rows.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
         let (began, up) = (own.next().unwrap_or_default(), own.next().unwrap_or_default());
+        let activity = match [own.nth(1), own.next(), own.next()] {
+            [Some(wrote), Some(ran), Some(parted)] => Some(Activity { wrote, ran, parted }),
+            _ => None,
+        };
         let mut table = BTreeMap::new();
         for &(id, t) in rows {
             let known = table.entry(id).or_insert_with(|| t);
             *known = t.max(*known);
         }
-        HistorySummary { live_count, began, up, table }
+        HistorySummary { live_count, began, up, table, activity }
     }
 
     /// Whether the sender is still copying another member's state. The sender signals this with an empty
@@ -58,6 +66,8 @@ impl HistorySummary {
 
     pub(super) fn message(&self, me: MemberId) -> Message {
         let rows = self.table.iter().map(|(id, t)| (*id, *t));
+        let activity = self.activity.iter().flat_map(|of| [of.wrote, of.ran, of.parted]);
+        let rows = rows.chain(activity.map(|t| (me, t)));
         // Repeat `began` in the last row. Without it, some earlier releases fall back to older rules for
         // deciding a conflict.
         let table = [(me, self.began), (me, self.up)].into_iter().chain(rows).chain([(me, self.began)]);
@@ -90,8 +100,16 @@ pub fn compare(
     if !is_conflict {
         return Reconciliation::Agree;
     }
-    // The side that sees more live members wins. Ties go to the side that kept running while the other was
-    // down, and then to the side with the smallest ID among the members that only one side has seen recently.
+    // Members forget a lost peer after a day. The sides then separated no later than either last lost one.
+    let last_shared = common.iter().map(|(a, b)| *a.min(b)).max().filter(|_| were_apart);
+    let (is_mine_absent, is_theirs_absent) =
+        mine.activity.zip(theirs.activity).map_or((false, false), |(a, b)| {
+            let since = last_shared.unwrap_or(a.parted.min(b.parted).max(mine.began.max(theirs.began)));
+            (a.was_absent(b, since, old_secs), b.was_absent(a, since, old_secs))
+        });
+    // A side that was down or idle while the other kept writing loses (`S14`). Otherwise the side that sees
+    // more live members wins. Ties go to the side that kept running while the other was down, and then to the
+    // side with the smallest ID among the members that only one side has seen recently.
     let kept_running = |of: Second, other: Second| of.0.saturating_sub(other.0) > old_secs / 4;
     let newest = common.iter().fold((Second(0), Second(0)), |(a, b), (x, y)| (a.max(*x), b.max(*y)));
     let saw_recently = |of: &HistorySummary, id: &MemberId| of.table.get(id).is_some_and(|t| *t >= before);
@@ -102,7 +120,9 @@ pub fn compare(
             .copied()
             .unwrap_or(MemberId(u64::MAX))
     };
-    let own = (mine.live_count, kept_running(newest.0, newest.1), smallest(theirs, mine), peer);
-    let other = (theirs.live_count, kept_running(newest.1, newest.0), smallest(mine, theirs), me);
+    let own =
+        (is_theirs_absent, mine.live_count, kept_running(newest.0, newest.1), smallest(theirs, mine), peer);
+    let other =
+        (is_mine_absent, theirs.live_count, kept_running(newest.1, newest.0), smallest(mine, theirs), me);
     if own > other { Reconciliation::Win } else { Reconciliation::Lose }
 }

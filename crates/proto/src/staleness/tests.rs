@@ -1,6 +1,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::activity::Activity;
 use super::*;
 use crate::member::{Generation, Incarnation, Liveness, Member, Profile, Tags};
 use crate::record::RecordHasher;
@@ -45,7 +46,7 @@ fn staleness() -> Staleness {
 
 fn summary(live_count: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
     let table = table.iter().map(|&(id, t)| (MemberId(id), second(t))).collect();
-    HistorySummary { live_count, began: second(began), up: second(began), table }
+    HistorySummary { live_count, began: second(began), up: second(began), table, activity: None }
 }
 
 /// The verdicts that `a` and `b` each compute.
@@ -72,6 +73,53 @@ fn side_with_fewer_live_members_loses() {
     let mine = summary(3, 0, &[(9, LATE), (8, LATE), (7, LATE), (1, 10)]);
     let other = summary(2, 0, &[(1, LATE), (2, LATE), (9, 10)]);
     assert_eq!(both(9, &mine, 1, &other), (Reconciliation::Win, Reconciliation::Lose));
+}
+
+fn with_activity(summary: &HistorySummary, [wrote, ran, parted]: [u64; 3]) -> HistorySummary {
+    let activity = Activity { wrote: second(wrote), ran: second(ran), parted: second(parted) };
+    HistorySummary { activity: Some(activity), ..summary.clone() }
+}
+
+#[test]
+fn side_that_was_down_or_idle_loses_whatever_its_size() {
+    const OLD: u64 = LATE - HALF as u64;
+    let (win, lose) = (Reconciliation::Win, Reconciliation::Lose);
+    let related =
+        (summary(1, 0, &[(1, LATE), (2, 1_000)]), summary(2, 0, &[(2, LATE), (3, LATE), (1, 1_000)]));
+    let forgotten = (summary(1, 0, &[(1, LATE)]), summary(2, 0, &[(2, LATE), (3, LATE)]));
+    for (small, large) in [related, forgotten] {
+        for (case, of_small, of_large, expected) in [
+            ("the large side was down", [OLD, OLD], [900, 1_000], (win, lose)),
+            ("it stopped soon after the split", [OLD, OLD], [9_000, 9_000], (win, lose)),
+            ("it only idled", [5_000, 5_000], [900, OLD], (win, lose)),
+            ("it had a short outage", [OLD, OLD], [OLD - 20_000, OLD - 20_000], (lose, win)),
+            ("it rarely writes", [OLD, OLD], [5_000, OLD], (lose, win)),
+            ("the small side only idled", [900, OLD], [5_000, 5_000], (lose, win)),
+            ("neither wrote", [900, OLD], [900, 1_000], (lose, win)),
+        ] {
+            let small = with_activity(&small, [of_small[0], of_small[1], 1_000]);
+            let large = with_activity(&large, [of_large[0], of_large[1], 1_000]);
+            assert_eq!(both(1, &small, 2, &large), expected, "{case}");
+            let earlier_release = HistorySummary { activity: None, ..large };
+            assert_eq!(both(1, &small, 2, &earlier_release), (lose, win), "{case}");
+        }
+    }
+}
+
+#[test]
+fn activity_counts_once_it_is_old_and_survives_restarts() {
+    let mut log = ActivityLog::new(HALF);
+    (0..100_000).step_by(100).for_each(|t| log.record_write(second(t), second(t)));
+    let mut saved = log.save(second(100_000));
+    assert!(saved.wrote.len() <= 16);
+    for restart in [LATE - 600, LATE - 300, LATE] {
+        log = ActivityLog::new(HALF);
+        log.restore(second(restart), &saved);
+        log.record_write(second(restart), second(restart));
+        saved = log.save(second(restart));
+    }
+    let Activity { wrote, ran, .. } = log.summary(second(LATE), second(LATE));
+    assert_eq!((wrote, ran), (second(99_900), second(100_000)));
 }
 
 #[test]
@@ -122,8 +170,10 @@ fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
 #[test]
 fn summary_round_trips_through_the_wire_format() {
     let mine = HistorySummary { up: second(9), ..summary(3, 7, &[(1, LATE), (2, 5)]) };
-    let Message::History { live_count, table } = mine.message(MemberId(1)) else { panic!("no HISTORY") };
-    assert_eq!(HistorySummary::from_wire(MemberId(1), live_count, &table), mine);
+    for mine in [with_activity(&mine, [11, 12, 13]), mine] {
+        let Message::History { live_count, table } = mine.message(MemberId(1)) else { panic!("no HISTORY") };
+        assert_eq!(HistorySummary::from_wire(MemberId(1), live_count, &table), mine);
+    }
 }
 
 #[test]

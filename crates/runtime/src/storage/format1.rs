@@ -86,7 +86,8 @@ pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
         Write::Vote { directory, saved } => export_vote(directory, &saved),
         Write::Voters(voters) => export_voters(&voters),
         Write::FormerIds(ids) => ids.into_iter().map(|id| id_row(FORMER_ID, id)).collect(),
-        Write::Survivor(_)
+        Write::Activity(_)
+        | Write::Survivor(_)
         | Write::NoSurvivor(_)
         | Write::NoMember(_)
         | Write::NoEntry { .. }

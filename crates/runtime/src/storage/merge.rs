@@ -52,6 +52,8 @@ impl StoreSummary {
             Write::Voters(voters) => self.voters.clone_from(voters),
             Write::FormerIds(ids) => self.former_ids.clone_from(ids),
             Write::Survivor(member) => self.survivors.push(member.clone()),
+            // The merged entries and the row of the newer member show the other store's activity.
+            Write::Activity(_) => {}
             Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_) => {}
         }
     }

@@ -13,7 +13,7 @@ use hearsay_base::codec::read_whole;
 use hearsay_locks::types::{LastVote, SavedVote, VotedTerms};
 use hearsay_proto::entry::{Entry, KEY_BYTES_MAX};
 use hearsay_proto::member::{MemberId, NAME_BYTES_MAX};
-use hearsay_proto::persistence::rows::{Own, Saved, SavedPeer, VoterList, Write};
+use hearsay_proto::persistence::rows::{Own, Saved, SavedActivity, SavedPeer, VoterList, Write};
 use hearsay_proto::wire::{Decode, Field, Form, Limits, Reader, Rest, SavedVoter, Sink, name_is_valid};
 
 const OWN: u8 = 1;
@@ -32,6 +32,9 @@ const NO_SURVIVOR: u8 = 13;
 /// Tags from this one on are for data that a member can do without. A reader skips such a row if it does not
 /// know the tag. Any other unknown row makes it reject the file.
 const FIRST_OPTIONAL: u8 = 128;
+const ACTIVITY: u8 = 129;
+/// The optional tags that this release knows.
+const KNOWN_OPTIONAL: [u8; 1] = [ACTIVITY];
 
 /// A row in the body of a batch.
 pub(super) struct Row<'a> {
@@ -72,6 +75,7 @@ impl<'a> Row<'a> {
         match (self.tag, self.key) {
             (OWN, []) => value(self.value, Own::read).filter(|own| is_name(&own.name)).map(Write::Own),
             (HISTORY, []) => value(self.value, <Rest>::read).map(Write::History),
+            (ACTIVITY, []) => read_whole(self.value).ok().map(Write::Activity),
             (MEMBER, key) => {
                 let name: Arc<str> = std::str::from_utf8(key).ok().filter(|name| is_name(name))?.into();
                 value(self.value, SavedPeer::read).map(|member| Write::Member(SavedPeer { name, ..member }))
@@ -189,7 +193,7 @@ impl Indexer {
         let previous_at = match row.tag {
             OWN => self.own.replace((at, row.parse()?)).map(|(at, _)| at),
             HISTORY => self.history.replace((at, row.parse()?)).map(|(at, _)| at),
-            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR => {
+            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | ACTIVITY => {
                 self.others.insert((row.tag, row.key.into()), at)
             }
             NO_MEMBER => self.others.remove(&(MEMBER, row.key.into())),
@@ -219,7 +223,8 @@ impl Index {
 
     /// Whether the row at offset `at` is the current one for its key.
     pub(super) fn is_valid(&self, at: u64, row: &Row<'_>) -> bool {
-        !matches!(row.tag, NO_MEMBER | NO_ENTRY | NO_VOTE | NO_SURVIVOR | FIRST_OPTIONAL..)
+        !matches!(row.tag, NO_MEMBER | NO_ENTRY | NO_VOTE | NO_SURVIVOR)
+            && (row.tag < FIRST_OPTIONAL || KNOWN_OPTIONAL.contains(&row.tag))
             && self.superseded.binary_search(&at).is_err()
     }
 }
@@ -240,6 +245,7 @@ pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
     match write {
         Write::Own(own) => put_row(OWN, &[], own, Own::put, out),
         Write::History(table) => put_row(HISTORY, &[], table, <Rest>::put, out),
+        Write::Activity(saved) => put_row(ACTIVITY, &[], saved, SavedActivity::put, out),
         Write::Member(member) => put_row(MEMBER, member.name.as_bytes(), member, SavedPeer::put, out),
         Write::NoMember(name) => put_row(NO_MEMBER, name.as_bytes(), &(), |(), _| {}, out),
         Write::Entry { key_hash, entry } => {
@@ -316,6 +322,14 @@ mod tests {
             (
                 entry(b"", Some(60_000)),
                 "0408001c0000000900000000000000050000000000000006000000000000000360ea00000000000001006b",
+            ),
+            (
+                Write::Activity(SavedActivity {
+                    parted: Second(1),
+                    wrote: vec![Second(2)],
+                    ran: vec![Second(3)],
+                }),
+                "8100000e0000000100000001020000000103000000",
             ),
             (Write::NoMember("api-2".into()), "050500000000006170692d32"),
             (Write::NoEntry { key_hash: 9 }, "060800000000000900000000000000"),

@@ -118,6 +118,33 @@ fn of_two_members_the_one_that_was_down_drops_its_past() {
 }
 
 #[test]
+fn two_members_that_were_down_lose_to_the_one_that_kept_working() {
+    let mut config = Config::local();
+    config.tombstone_lifetime = LIFETIME;
+    let mut world = World::new(1, 3, config);
+    world.add_disks(DISK_LATENCY);
+    world.start_whole(3);
+    world.command(0, |g, now| g.set(now, &key(0), key(0).into(), None));
+    world.run(Duration::from_secs(20));
+    (1..3).for_each(|host| world.crash(host));
+    world.run(Duration::from_secs(10));
+    world.command(0, |g, now| g.delete(now, &key(0)));
+    for n in 1..=8 {
+        world.run(LIFETIME / 6);
+        world.command(0, |g, now| g.set(now, &key(n), key(n).into(), None));
+    }
+    world.run(Duration::from_secs(1));
+    world.crash(0);
+    (1..3).for_each(|host| world.start(host, &[0, 1, 2]));
+    world.run(Duration::from_secs(8));
+    world.start(0, &[0, 1, 2]);
+    world.run(Duration::from_secs(30));
+    for (host, gossip) in world.members() {
+        assert_eq!((gossip.len(), gossip.get(world.clock(host), &key(0))), (8, None), "host {host}");
+    }
+}
+
+#[test]
 fn who_returns_soon_keeps_what_it_has() {
     for disk in [false, true] {
         let r = returning(1, 5, 0.3, disk, true);

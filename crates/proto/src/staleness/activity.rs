@@ -1,0 +1,135 @@
+//! Records when a history ran and wrote, so that a side that was down or idle loses a conflict (`S14`).
+//!
+//! The loser of a conflict drops only its old entries, so only activity that is as old counts. Members that
+//! have just returned from a long absence therefore gain nothing by running and writing since.
+
+use std::collections::BTreeMap;
+
+use crate::persistence::rows::SavedActivity;
+use crate::time::Second;
+
+/// Half of the tombstone lifetime is divided into this many periods, and each keeps only its latest time.
+const PERIODS: u32 = 8;
+/// A write this soon after a separation may still have reached the other side.
+const SEPARATION_MARGIN_SECS: u32 = 60;
+
+/// What a HISTORY message reports about the activity of the sender's side. Unknown times are 0.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Activity {
+    /// The last write that is old by now.
+    pub wrote: Second,
+    /// The last time at which a member was running, among the times that are old by now.
+    pub ran: Second,
+    /// When the side last lost a member.
+    pub parted: Second,
+}
+
+impl Activity {
+    /// Whether this side was idle or down while `other` kept writing. The two separated at `since`.
+    pub(super) fn was_absent(self, other: Activity, since: Second, old_secs: u32) -> bool {
+        let margin = SEPARATION_MARGIN_SECS.min(old_secs / PERIODS);
+        let was_idle = self.wrote <= since.plus(margin);
+        // A short outage must not outweigh a long time of running apart.
+        let ran_apart = self.ran.0.saturating_sub(since.0).min(old_secs);
+        let was_down = other.wrote > self.ran.plus(ran_apart);
+        was_down || was_idle && other.wrote > since.plus(margin)
+    }
+}
+
+/// The latest time of some event in each recent period, and in the last old period that has one.
+struct LatestTimes {
+    old_secs: u32,
+    by_period: BTreeMap<u32, Second>,
+}
+
+impl LatestTimes {
+    fn period_secs(&self) -> u32 {
+        (self.old_secs / PERIODS).max(1)
+    }
+
+    /// The last period that has begun to be old.
+    fn old_period(&self, now: Second) -> u32 {
+        now.minus(self.old_secs).0 / self.period_secs()
+    }
+
+    fn record(&mut self, now: Second, at: Second) {
+        let (at, old) = (at.min(now), self.old_period(now));
+        let latest = self.by_period.entry(at.0 / self.period_secs()).or_default();
+        *latest = at.max(*latest);
+        if self.by_period.len() > 2 * PERIODS as usize {
+            let first = self.by_period.range(..=old).next_back().map_or(0, |(period, _)| *period);
+            // Times in the future are left by a clock that was set back.
+            self.by_period.retain(|period, at| *period >= first && *at <= now);
+        }
+    }
+
+    fn last_old(&self, now: Second) -> Second {
+        self.by_period.range(..=self.old_period(now)).next_back().map_or(Second(0), |(_, at)| now.min(*at))
+    }
+
+    fn forget_old(&mut self, now: Second) {
+        let until = now.minus(self.old_secs);
+        self.by_period.retain(|_, at| *at > until);
+    }
+}
+
+/// The activity of this member, of its earlier processes, and of the members whose entries it has.
+pub(super) struct ActivityLog {
+    wrote: LatestTimes,
+    ran: LatestTimes,
+    parted: Second,
+}
+
+impl ActivityLog {
+    pub fn new(old_secs: u32) -> ActivityLog {
+        let times = || LatestTimes { old_secs, by_period: BTreeMap::new() };
+        ActivityLog { wrote: times(), ran: times(), parted: Second(0) }
+    }
+
+    pub fn record_write(&mut self, now: Second, at: Second) {
+        self.wrote.record(now, at);
+    }
+
+    pub fn record_running(&mut self, now: Second, at: Second) {
+        self.ran.record(now, at);
+    }
+
+    pub fn record_parting(&mut self, at: Second) {
+        self.parted = self.parted.max(at);
+    }
+
+    /// Adds the activity of a peer whose entries this member has.
+    pub fn merge(&mut self, now: Second, theirs: Activity) {
+        self.record_write(now, theirs.wrote);
+        self.record_running(now, theirs.ran);
+        self.record_parting(theirs.parted);
+    }
+
+    /// Forgets the activity behind the old entries, once this member has none.
+    pub fn forget_old(&mut self, now: Second) {
+        self.wrote.forget_old(now);
+        self.ran.forget_old(now);
+        self.parted = Second(0);
+    }
+
+    /// The activity to report. This member's side has been running since `up`.
+    pub fn summary(&self, now: Second, up: Second) -> Activity {
+        let old_until =
+            Second((self.ran.old_period(now) + 1).saturating_mul(self.ran.period_secs())).min(now);
+        let wrote = self.wrote.last_old(now);
+        let ran = if up < old_until { old_until } else { self.ran.last_old(now).max(wrote) };
+        Activity { wrote, ran, parted: self.parted.min(now) }
+    }
+
+    pub fn save(&mut self, now: Second) -> SavedActivity {
+        self.record_running(now, now);
+        let times = |of: &LatestTimes| of.by_period.values().copied().collect();
+        SavedActivity { parted: self.parted, wrote: times(&self.wrote), ran: times(&self.ran) }
+    }
+
+    pub fn restore(&mut self, now: Second, saved: &SavedActivity) {
+        saved.wrote.iter().for_each(|at| self.record_write(now, *at));
+        saved.ran.iter().for_each(|at| self.record_running(now, *at));
+        self.record_parting(saved.parted);
+    }
+}
