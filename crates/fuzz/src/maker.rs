@@ -6,6 +6,7 @@ use std::sync::Arc;
 use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term};
 use hearsay_locks::{Body, Holders, LockMessage};
 use hearsay_proto::entry::{Entry, Version};
+use hearsay_proto::history::{Birth, Births};
 use hearsay_proto::member::{
     Accuser, Claim, Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags,
 };
@@ -187,7 +188,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 53] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 54] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -247,6 +248,10 @@ const MESSAGES: [fn(&mut Maker) -> Message; 53] = [
         let (is_request, is_current, group, base) = (m.any(), m.any(), m.number(), m.number());
         let report = SavedVoters { is_request, is_current, group, base, voters, given_up, former_ids };
         Message::SavedVoters(report)
+    },
+    |m| {
+        let (own, oldest) = (Birth::of_group(m.number()), Birth::of_group(m.number()));
+        Message::Births { group: m.number(), births: Births { own, oldest } }
     },
     |m| Message::GroupsMerged { confirmed: m.any() },
     |m| Message::QuorumPoll { asked: m.number(), forced: m.any::<Option<ForcedTerm>>().map(Box::new) },

@@ -22,6 +22,7 @@ mod exits;
 pub mod gossip;
 mod handover;
 mod health;
+pub mod history;
 mod join;
 pub mod log_record;
 pub mod member;

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of `crates/proto` that components share, lowest first. Each may import only earlier ones.
-const SHARED: [&str; 21] = [
+const SHARED: [&str; 22] = [
     "rows_read",
     "census",
     "phi",
@@ -16,6 +16,7 @@ const SHARED: [&str; 21] = [
     "ring",
     "member",
     "entry",
+    "history",
     "record",
     "mtu",
     "metrics",

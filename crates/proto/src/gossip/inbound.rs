@@ -282,6 +282,10 @@ impl Gossip {
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
             Message::Reserve { key_hash, stamp, held } => {
                 if self.may_answer_update_read(from.id) {
+                    if let Some((mine, theirs)) = self.store.version_at(key_hash).zip(held) {
+                        self.store.ranking.observe(mine, theirs);
+                    }
+                    self.send_births_for_update(now, from.id, held);
                     self.with_updates(now, |updates, cx| {
                         updates.handle_reserve(cx, from.id, key_hash, stamp, held)
                     });
@@ -317,6 +321,7 @@ impl Gossip {
             Message::QuorumPoll { asked, forced } => self.handle_quorum_poll(now, from.id, asked, forced),
             Message::QuorumReport { asked, report } => self.handle_quorum_report(from.id, asked, *report),
             Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
+            Message::Births { group, births } => self.handle_births(group, births),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
             // These messages arrive only on streams, where `transfer` and `handle_frame` handle them.
             Message::Part { .. }

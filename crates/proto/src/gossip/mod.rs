@@ -23,6 +23,7 @@ mod frames;
 mod handover;
 mod handshakes;
 mod health;
+mod history;
 mod inbound;
 mod leave;
 mod liveness_connections;
@@ -361,6 +362,7 @@ impl Gossip {
             }
             self.run_actions(now);
             self.update_writers();
+            self.continue_group_history();
             if !self.ready.is_empty() || self.pack_next_datagrams(now) || self.queue_storage_batch(now) {
                 continue;
             }

@@ -21,18 +21,21 @@ pub(super) enum Notice {
     Moved,
     /// Tells the peer this member's wall clock.
     Clock,
+    /// Tells the peer of an older history, to which its entry has lost (`S14`).
+    Births,
 }
 
 /// For each kind of notice: the name of its table in audit errors, and the minimum interval between two
 /// notices to the same peer.
-const INTERVALS: [(&str, Duration); 4] = [
+const INTERVALS: [(&str, Duration); 5] = [
     ("notices", Duration::from_millis(200)),
     ("successors", Duration::from_secs(1)),
     ("moved", Duration::from_secs(10)),
     ("told clocks", CLOCK_SEND_INTERVAL),
+    ("told births", Duration::from_millis(200)),
 ];
 
-pub(super) struct NoticeLimiter([Recent<MemberId>; 4]);
+pub(super) struct NoticeLimiter([Recent<MemberId>; 5]);
 
 impl NoticeLimiter {
     pub(super) fn new() -> NoticeLimiter {

@@ -2,10 +2,11 @@
 
 use super::Gossip;
 use super::outbound::ReadyOutput;
+use crate::history::Birth;
 use crate::member::HAS_STORAGE;
 use crate::output::Output;
 use crate::persistence;
-use crate::persistence::rows::{Batch, Write};
+use crate::persistence::rows::{Batch, VoterList, Write};
 use crate::record::{EntryHash, RecordHasher};
 use crate::store::PREFETCHED_ENTRIES;
 use crate::time::Now;
@@ -66,6 +67,10 @@ impl Gossip {
     }
 
     fn restore_row(&mut self, now: Now, row: &Write, hash: Option<&EntryHash>) {
+        // A directory of an earlier release has no births, but its saved voters date its history.
+        if let Write::Voters(VoterList { group: group @ 1.., .. }) = row {
+            self.store.ranking.continue_from(Birth::of_group(*group));
+        }
         match row {
             Write::Own(own) => {
                 self.store.clock.adopt(own.clock);
@@ -88,6 +93,10 @@ impl Gossip {
                 self.cold_start.restore(now.mono, row)
             }
             Write::History(table) => self.staleness.restore(table, &self.roster),
+            Write::Births(births) => {
+                self.store.ranking.continue_from(births.own);
+                self.store.ranking.record_history(births.oldest);
+            }
             Write::Activity(saved) => self.staleness.restore_activity(now, saved),
             Write::Entry { key_hash, entry } => {
                 self.staleness.record_write(now, entry);
@@ -132,6 +141,7 @@ impl Gossip {
         // Save the timestamp of the newest write instead of the wall clock, which may be wrong.
         let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
         self.persistence.save_clusters(self.join.cluster_ids(), &mut writes);
+        self.persistence.save_births(self.store.ranking.births(), &mut writes);
         self.append_unsaved_votes(&mut writes);
         self.cold_start.save(&self.roster, &mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);

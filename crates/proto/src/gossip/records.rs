@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Gossip;
 use crate::budget::Class;
 use crate::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
+use crate::history::is_marked;
 use crate::member::{Claim, Liveness, Member, MemberId};
 use crate::output::{Change, ChangeKind, Event};
 use crate::record::{EntryHash, Record, RumorId, Tree};
@@ -226,6 +227,7 @@ impl Gossip {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
         self.staleness.handle_forgotten(old);
+        self.update_unranking_member(old);
         self.rumors.drop_claim(old);
         self.health.heal.forget(old);
         self.relay.forget(old);
@@ -361,6 +363,9 @@ impl Gossip {
             MergedEntry::Stale { newer } => {
                 if arrived.wanted || matches!(source, Source::Repair(_)) {
                     self.sync.handle_stale(now, from, newer);
+                }
+                if is_marked(version.writer) && self.store.version_of(key) < Some(version) {
+                    self.explain_demotion(now, from);
                 }
                 self.inherit_retention(now, key, version);
             }

@@ -3,20 +3,21 @@
 
 use super::Gossip;
 use crate::entry::Version;
+use crate::history::is_marked;
 use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::{Roster, ring_position};
 use crate::store::Retention;
 use crate::time::Now;
 
-/// Generates a random member ID. The ID is never 0, and avoids the bit pattern that marks an entry with a
-/// short tombstone (`S10`) in the writer field of a version.
+/// Generates a random member ID. The ID is never 0, and avoids the bit patterns that mark a short
+/// tombstone (`S10`) or a young history (`S14`) in the writer field of a version.
 pub(super) fn generate_member_id(rng: &mut Rng) -> MemberId {
     let id = MemberId(rng.u64().max(1));
-    if Retention::is_marked(id) { MemberId(id.0 ^ 1 << 8) } else { id }
+    if Retention::is_marked(id) || is_marked(id) { MemberId(id.0 ^ 1 << 14) } else { id }
 }
 
-/// The member that wrote this version. An entry with a short tombstone (`S10`) stores only the writer's ring
+/// The member that wrote this version. A marked version (`S10`, `S14`) stores only the writer's ring
 /// position, so its writer can be found only while that member is live.
 pub(super) fn writer_of(version: Version, roster: &Roster) -> MemberId {
     let Some(place) = Retention::writer_id_low_bits(version) else { return version.writer };

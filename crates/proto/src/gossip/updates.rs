@@ -10,6 +10,7 @@ use super::Gossip;
 use crate::budget::Class;
 use crate::detector::Detector;
 use crate::entry::{Entry, Version};
+use crate::history::Ranking;
 use crate::member::MemberId;
 use crate::output::{CallError, Event};
 use crate::roster::Roster;
@@ -19,6 +20,7 @@ use crate::updates::{
     PeerProbes, UpdateAction, UpdateContext, UpdateRule, UpdateStatus, UpdateStore, UpdateView, UpdateWrite,
     UpdateWritten, Updates, WritePlan,
 };
+use crate::wire::Message;
 
 impl UpdateStore for Store {
     fn get(&self, now: Now, key: &[u8]) -> Option<Arc<Entry>> {
@@ -35,6 +37,10 @@ impl UpdateStore for Store {
 
     fn version_at(&self, key_hash: u64) -> Option<Version> {
         Store::version_at(self, key_hash)
+    }
+
+    fn ranking(&self) -> &Ranking {
+        &self.ranking
     }
 
     fn clock(&mut self) -> &mut HybridClock {
@@ -182,6 +188,7 @@ impl Gossip {
         now: Now,
         input: impl FnOnce(&mut Updates, &mut UpdateContext<'_>) -> T,
     ) -> T {
+        self.continue_group_history();
         let mut cx = UpdateContext {
             now,
             awaits_voters: self.awaits_voters(),
@@ -201,7 +208,12 @@ impl Gossip {
 
     fn run_update_action(&mut self, now: Now, action: UpdateAction) {
         match action {
-            UpdateAction::Send { to, message } => self.post(to, message, Class::Entries),
+            UpdateAction::Send { to, message } => {
+                if let Message::Reserve { held, .. } = message {
+                    self.send_births_for_update(now, to, held);
+                }
+                self.post(to, message, Class::Entries);
+            }
             UpdateAction::ReadCompleted => self.record_completed_read(),
             UpdateAction::Advanced { request } => self.emit(Event::UpdateAdvanced { request }),
             UpdateAction::RevokeLock { request } => {

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use self::rows::{Batch, Own, SavedPeer, Write};
 use crate::config::Config;
+use crate::history::Births;
 use crate::member::MemberId;
 use crate::roster::Roster;
 use crate::time::{Mono, Now, Stamp};
@@ -63,6 +64,8 @@ pub struct Persistence {
     /// The cluster IDs that are on disk or being written. A cluster has several if other clusters have merged
     /// into it.
     clusters: Vec<u64>,
+    /// The births that are on disk or being written.
+    births: Option<Births>,
     started: Mono,
     forget_after: Duration,
     members_max: usize,
@@ -119,6 +122,14 @@ impl Persistence {
         // Stop the timer for saving members. If only the cluster IDs had changed, a batch would otherwise
         // stay due until the member table changes.
         self.members_since = None;
+    }
+
+    /// Appends the row of the births, if they have changed. They matter only together with entries, so they
+    /// need no batch of their own.
+    pub fn save_births(&mut self, births: Births, writes: &mut Vec<Write>) {
+        if births != Births::NONE && self.births.replace(births) != Some(births) {
+            writes.push(Write::Births(births));
+        }
     }
 
     /// Records that a caller is waiting for the first `changes_made` entry changes to reach the disk.

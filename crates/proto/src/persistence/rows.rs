@@ -8,6 +8,7 @@ use hearsay_base::layout;
 use hearsay_locks::types::{SavedVote, VOTERS_MAX};
 
 use crate::entry::Entry;
+use crate::history::Births;
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 use crate::time::{Second, Stamp, Wall};
 use crate::wire::SavedVoter;
@@ -85,6 +86,8 @@ pub enum Write {
     /// For each peer, the second up to which this member has all of that peer's entries (`S7`).
     History(Vec<(MemberId, Second)>),
     Activity(SavedActivity),
+    /// When this member's history began (`S14`).
+    Births(Births),
     /// A peer's row.
     Member(SavedPeer),
     /// Removes the row of the member with this name.
@@ -127,6 +130,7 @@ pub enum RowKey {
     Own,
     History,
     Activity,
+    Births,
     Clusters,
     Vote { directory: u64, id: MemberId },
     Voters,
@@ -142,6 +146,7 @@ impl Write {
             Write::Own(_) => RowKey::Own,
             Write::History(_) => RowKey::History,
             Write::Activity(_) => RowKey::Activity,
+            Write::Births(_) => RowKey::Births,
             Write::Member(SavedPeer { name, .. }) | Write::NoMember(name) => RowKey::Member(name.clone()),
             Write::Entry { key_hash, .. } | Write::NoEntry { key_hash } => RowKey::Entry(*key_hash),
             Write::Clusters(_) => RowKey::Clusters,

@@ -128,6 +128,12 @@ impl Store {
                 // expiry timer has not processed it yet. Add its remaining phases to the key's history.
                 states.splice(0..0, self.phases(&of_held, held, true));
             }
+            if held.version > meta.version {
+                // A demoted version (`S14`) must vanish from past Merkle roots too, because the members of
+                // the older history have never stored it.
+                self.timeline.erase(key_hash, old);
+                current = None;
+            }
             self.tree.replace(bucket, old.sum(), state.sum());
             self.count(held, bytes, false);
             self.quotas.count(&entry.key, held.tombstone, bytes, false);

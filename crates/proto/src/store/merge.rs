@@ -62,7 +62,8 @@ pub enum RefusedEntry {
 
 impl Store {
     /// Merges an entry into the store. The greater version wins, compared by timestamp and then by writer. Of
-    /// two entries with the same version, the tombstone wins.
+    /// two entries with the same version, the tombstone wins. Updates of a young history can lose despite their
+    /// timestamp (`S14`).
     pub fn merge(&mut self, now: Now, entry: &Arc<Entry>) -> MergedEntry {
         self.merge_hashed(now, entry, &self.hasher.entry(entry))
     }
@@ -169,7 +170,9 @@ impl Store {
             return MergedEntry::Refused(RefusedEntry::KeyHash);
         }
         let held = EntryMeta::of_row(&row);
-        if order > (held.version, held.phase()) {
+        self.ranking.observe(meta.version, held.version);
+        let by_version = self.ranking.compare(now.wall, meta.version, held.version);
+        if by_version.then(meta.phase().cmp(&held.phase())).is_gt() {
             let is_extension = !meta.tombstone && Retention::is_same_write(held.version, meta.version);
             let (live, renewed) = (self.is_visible(&row), is_extension || is_renewal(&row, &entry));
             let before = Replaced { version: held.version, live, renewed };
@@ -179,7 +182,7 @@ impl Store {
             return MergedEntry::Known;
         }
         let newer = row.rumor();
-        if self.timeline.has_changes_of(key_hash) {
+        if meta.version < held.version && self.timeline.has_changes_of(key_hash) {
             let current = self.key_state_of(&EntryHash { tag: newer.tag, ..*hash }, held);
             let states = self.phases(hash, meta, true);
             self.timeline.insert(key_hash, Some(current), &states);

@@ -17,6 +17,7 @@ use super::lifecycle::EntryMeta;
 use super::quotas::namespace_of;
 use crate::config::{Config, RepairRule};
 use crate::entry::{Entry, Version, is_ephemeral_ttl};
+use crate::history;
 use crate::member::MemberId;
 use crate::time::Now;
 
@@ -62,9 +63,10 @@ impl Retention {
     }
 
     /// The low 32 bits of the writer's member ID, which are all that a version with a short tombstone
-    /// retention keeps of the ID. `None` for an ordinary version.
+    /// retention or a young history's mark keeps of the ID. `None` for an ordinary version.
     pub fn writer_id_low_bits(version: Version) -> Option<u32> {
-        Retention::is_marked(version.writer).then_some((version.writer.0 >> 32) as u32)
+        (Retention::is_marked(version.writer) || history::is_marked(version.writer))
+            .then_some((version.writer.0 >> 32) as u32)
     }
 
     /// Whether the member `id` wrote this version.

@@ -186,6 +186,12 @@ impl Timeline {
         self.take_changes(key_hash);
     }
 
+    /// Like [`Timeline::forget`], for a key that is stored with the state `current` and about to be replaced.
+    pub fn erase(&mut self, key_hash: u64, current: KeyState) {
+        self.complete_last_change(key_hash, Some(current));
+        self.forget(key_hash);
+    }
+
     /// Removes a key's changes from the log and from the per-second sums, and returns them in chronological
     /// order.
     fn take_changes(&mut self, key_hash: u64) -> Vec<(u32, Change)> {

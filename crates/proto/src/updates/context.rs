@@ -7,6 +7,7 @@ use hearsay_locks::Locks;
 use hearsay_locks::types::Time;
 
 use crate::entry::{Entry, Version};
+use crate::history::Ranking;
 use crate::member::MemberId;
 use crate::roster::Roster;
 use crate::time::{HybridClock, Mono, Now};
@@ -41,6 +42,7 @@ pub trait UpdateStore {
     fn entry_at(&self, key_hash: u64) -> Option<Arc<Entry>>;
     fn version_of(&self, key: &[u8]) -> Option<Version>;
     fn version_at(&self, key_hash: u64) -> Option<Version>;
+    fn ranking(&self) -> &Ranking;
     /// The clock that issues the timestamps of this member's writes.
     fn clock(&mut self) -> &mut HybridClock;
 }
@@ -70,6 +72,11 @@ pub struct UpdateView<'a> {
 }
 
 impl UpdateView<'_> {
+    /// Whether the version `a` wins against `b`.
+    pub(super) fn outranks(self, a: Option<Version>, b: Option<Version>) -> bool {
+        self.store.ranking().outranks(self.now.wall, a, b)
+    }
+
     pub(super) fn holds_lock(self, request: u64) -> bool {
         self.locks.holds(self.lock_time, request)
     }

@@ -210,7 +210,8 @@ impl Updates {
         let Some(Round { stage: Stage::Prepared, basis, reserved, .. }) = round else {
             return WritePlan::Done(UpdateWritten::LockLost);
         };
-        let (read, mut version) = (basis.as_ref().and_then(|basis| basis.entry.clone()), *reserved);
+        let (read, reserved) = (basis.as_ref().and_then(|basis| basis.entry.clone()), *reserved);
+        let read_version = basis.as_ref().and_then(|basis| basis.version);
         let held = cx.store.version_of(key);
         // Write nothing if an unknown key stays without a value. Otherwise such updates would fill the store
         // with tombstones (`U7`).
@@ -223,8 +224,16 @@ impl Updates {
         }
         // If a plain `set` or `delete` has written a higher version since the reservation, take a new
         // timestamp so that this write wins.
+        let mut version = cx.store.ranking().mark(reserved, read_version);
         if held >= Some(version) || self.lacks(UpdateRule::Reserve) {
-            version.stamp = cx.store.clock().issue(cx.now.wall);
+            let stamp = cx.store.clock().issue(cx.now.wall);
+            version = cx.store.ranking().mark(Version { stamp, ..reserved }, read_version);
+        }
+        // The value of an older history has arrived since the read, so the result is void (`S14`).
+        if held < read_version && cx.view().outranks(held, read_version)
+            || cx.view().outranks(held, Some(version))
+        {
+            return WritePlan::Done(UpdateWritten::LockLost);
         }
         WritePlan::Store {
             entry: build_updated_entry(cx.now, key, version, write, read.as_deref()),
@@ -421,11 +430,17 @@ impl Updates {
         }
         let highest = self.reservations.reserve(cx.now.wall, key_hash, Version { stamp, writer: from });
         let held = cx.store.version_at(key_hash);
-        if held > peer_version
+        let is_newer = cx.view().outranks(held, peer_version);
+        if is_newer
             && !self.lacks(UpdateRule::Read)
             && let Some(entry) = cx.store.entry_at(key_hash)
         {
             self.send(from, self.entry_or_announcement(&entry, cx.roster.hasher()));
+        }
+        // The peer may not know yet that its version is demoted (`S14`), and would continue from it. It repeats
+        // the request once it has this member's entry.
+        if is_newer && held < peer_version {
+            return;
         }
         let rejected = self.rejected_version(cx.view(), key_hash);
         if let Some(version) = rejected {

@@ -65,7 +65,7 @@ impl Updates {
     /// The version of a key that did not fit in this member's store, if it is newer than the stored one.
     pub(super) fn rejected_version(&self, view: UpdateView<'_>, key_hash: u64) -> Option<Version> {
         let rejected = self.rejected.get(view.now.wall, key_hash)?;
-        (Some(rejected) > view.store.version_at(key_hash)).then_some(rejected)
+        view.outranks(Some(rejected), view.store.version_at(key_hash)).then_some(rejected)
     }
 
     /// Whether an update must wait before it reads, because this member's store has rejected a newer version
@@ -80,7 +80,8 @@ impl Updates {
     pub fn handle_rejected(&mut self, view: UpdateView<'_>, entry: &Entry, writer: MemberId) {
         let UpdateView { now, roster, store, .. } = view;
         let (me, key_hash, version) = (roster.my_id(), roster.hasher().key_hash(&entry.key), entry.version);
-        let is_reserved = self.reservations.of(key_hash) >= Some(version);
+        let is_reserved =
+            self.reservations.of(key_hash).is_some_and(|reserved| reserved.stamp >= version.stamp);
         if !is_reserved && self.rejected_version(view, key_hash).is_none() {
             return;
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::entry::Version;
+use crate::member::MemberId;
 use crate::time::Wall;
 
 /// Maximum number of keys whose reserved version is tracked. Beyond that, the lowest reservation is evicted,
@@ -29,7 +30,12 @@ impl Reservations {
         // that time, and no member accepts such a write.
         let is_valid = |version: &Version| !version.stamp.is_ahead(wall);
         let before = self.by_key_hash.get(&key_hash).copied();
-        let highest = before.into_iter().chain([self.floor]).filter(is_valid).fold(version, Version::max);
+        // Two callers must not both get the same timestamp, because a mark (`S14`) can reverse the order of
+        // their writes. A writer above all others makes the later caller start over.
+        let higher = |a: Version, b: Version| {
+            if a.stamp == b.stamp && a != b { Version { writer: MemberId(u64::MAX), ..a } } else { a.max(b) }
+        };
+        let highest = before.into_iter().chain([self.floor]).filter(is_valid).fold(version, higher);
         if let Some(before) = before {
             self.by_version.remove(&(before, key_hash));
         }
@@ -48,7 +54,6 @@ impl Reservations {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::MemberId;
     use crate::time::Stamp;
 
     const NOW: Wall = Wall(100_000);
@@ -64,6 +69,14 @@ mod tests {
         assert_eq!(table.reserve(NOW, 1, at(40)), at(50));
         assert_eq!(table.reserve(NOW, 2, at(40)), at(40));
         assert_eq!(table.reserve(NOW, 1, at(60)), at(60));
+    }
+
+    #[test]
+    fn second_caller_with_the_same_timestamp_must_start_over() {
+        let mut table = Reservations::default();
+        let second = Version { writer: MemberId(2), ..at(50) };
+        assert_eq!([(); 2].map(|()| table.reserve(NOW, 1, at(50))), [at(50); 2]);
+        assert!(table.reserve(NOW, 1, second) > second);
     }
 
     #[test]

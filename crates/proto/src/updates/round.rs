@@ -82,10 +82,9 @@ impl Updates {
             return true;
         }
         match round.stage {
-            Stage::Reserving => round
-                .answers
-                .get(&id)
-                .is_some_and(|peer_version| *peer_version <= held || self.lacks(UpdateRule::Read)),
+            Stage::Reserving => round.answers.get(&id).is_some_and(|peer_version| {
+                !view.outranks(*peer_version, held) || self.lacks(UpdateRule::Read)
+            }),
             Stage::Prepared => true,
             Stage::Confirming { .. } => round.answers.contains_key(&id),
         }

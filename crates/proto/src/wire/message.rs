@@ -13,6 +13,7 @@ use super::event_loop::LoopStatus;
 use super::forms::{Padded, Zeros, name_is_valid};
 use super::recovery::{ForcedTerm, QuorumReport};
 use crate::entry::{Entry, Version};
+use crate::history::Births;
 use crate::member::{Claim, Member, MemberId};
 use crate::record::{Record, RecordHasher, RumorId, Tree};
 use crate::time::{Second, Stamp};
@@ -648,6 +649,12 @@ messages! {
         82 "round_trip" RoundTrip { millis: u16 },
         /// Reports that the sender's event loop is blocked or has resumed, or acknowledges such a report (`E2`).
         86 "event_loop" EventLoop(status: LoopStatus),
+        /// Reports when the sender's history began, and the oldest history that it knows (`S14`).
+        87 "births" Births {
+            /// The sender's group of lock voters; 0 if it has none.
+            group: u64,
+            births: Births,
+        },
     }
 }
 

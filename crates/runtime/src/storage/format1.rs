@@ -87,6 +87,7 @@ pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
         Write::Voters(voters) => export_voters(&voters),
         Write::FormerIds(ids) => ids.into_iter().map(|id| id_row(FORMER_ID, id)).collect(),
         Write::Activity(_)
+        | Write::Births(_)
         | Write::Survivor(_)
         | Write::NoSurvivor(_)
         | Write::NoMember(_)

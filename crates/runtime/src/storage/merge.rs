@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_proto::entry::Version;
+use hearsay_proto::history::Births;
 use hearsay_proto::member::MemberId;
 use hearsay_proto::persistence::rows::{Own, RowKey, SavedPeer, VoterList, Write};
 use hearsay_proto::time::Second;
@@ -31,6 +32,7 @@ struct StoreSummary {
     clusters: BTreeSet<u64>,
     votes: BTreeMap<RowKey, Write>,
     voters: VoterList,
+    births: Option<Births>,
     former_ids: Vec<MemberId>,
     survivors: Vec<SavedVoter>,
 }
@@ -54,6 +56,7 @@ impl StoreSummary {
             Write::Survivor(member) => self.survivors.push(member.clone()),
             // The merged entries and the row of the newer member show the other store's activity.
             Write::Activity(_) => {}
+            Write::Births(births) => self.births = Some(*births),
             Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_) => {}
         }
     }
@@ -168,6 +171,10 @@ fn merge_lock_rows(mine: &StoreSummary, theirs: &StoreSummary) -> Vec<Write> {
     // A process votes in one directory, so a vote that both stores have comes from an interrupted merge.
     let votes = theirs.votes.iter().filter(|(key, _)| !mine.votes.contains_key(key));
     let mut writes: Vec<Write> = votes.map(|(_, vote)| vote.clone()).collect();
+    writes.extend(theirs.births.map(|theirs| {
+        let mine = mine.births.unwrap_or(theirs);
+        Write::Births(Births { own: mine.own.min(theirs.own), oldest: mine.oldest.min(theirs.oldest) })
+    }));
     if !theirs.former_ids.is_empty() {
         let added = theirs.former_ids.iter().filter(|id| !mine.former_ids.contains(id));
         writes.push(Write::FormerIds(mine.former_ids.iter().chain(added).copied().collect()));

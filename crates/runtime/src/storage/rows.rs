@@ -12,6 +12,7 @@ use std::sync::Arc;
 use hearsay_base::codec::read_whole;
 use hearsay_locks::types::{LastVote, SavedVote, VotedTerms};
 use hearsay_proto::entry::{Entry, KEY_BYTES_MAX};
+use hearsay_proto::history::Births;
 use hearsay_proto::member::{MemberId, NAME_BYTES_MAX};
 use hearsay_proto::persistence::rows::{Own, Saved, SavedActivity, SavedPeer, VoterList, Write};
 use hearsay_proto::wire::{Decode, Field, Form, Limits, Reader, Rest, SavedVoter, Sink, name_is_valid};
@@ -33,8 +34,9 @@ const NO_SURVIVOR: u8 = 13;
 /// know the tag. Any other unknown row makes it reject the file.
 const FIRST_OPTIONAL: u8 = 128;
 const ACTIVITY: u8 = 129;
+const BIRTHS: u8 = 130;
 /// The optional tags that this release knows.
-const KNOWN_OPTIONAL: [u8; 1] = [ACTIVITY];
+const KNOWN_OPTIONAL: [u8; 2] = [ACTIVITY, BIRTHS];
 
 /// A row in the body of a batch.
 pub(super) struct Row<'a> {
@@ -76,6 +78,7 @@ impl<'a> Row<'a> {
             (OWN, []) => value(self.value, Own::read).filter(|own| is_name(&own.name)).map(Write::Own),
             (HISTORY, []) => value(self.value, <Rest>::read).map(Write::History),
             (ACTIVITY, []) => read_whole(self.value).ok().map(Write::Activity),
+            (BIRTHS, []) => read_whole(self.value).ok().map(Write::Births),
             (MEMBER, key) => {
                 let name: Arc<str> = std::str::from_utf8(key).ok().filter(|name| is_name(name))?.into();
                 value(self.value, SavedPeer::read).map(|member| Write::Member(SavedPeer { name, ..member }))
@@ -193,7 +196,7 @@ impl Indexer {
         let previous_at = match row.tag {
             OWN => self.own.replace((at, row.parse()?)).map(|(at, _)| at),
             HISTORY => self.history.replace((at, row.parse()?)).map(|(at, _)| at),
-            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | ACTIVITY => {
+            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | ACTIVITY | BIRTHS => {
                 self.others.insert((row.tag, row.key.into()), at)
             }
             NO_MEMBER => self.others.remove(&(MEMBER, row.key.into())),
@@ -246,6 +249,7 @@ pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
         Write::Own(own) => put_row(OWN, &[], own, Own::put, out),
         Write::History(table) => put_row(HISTORY, &[], table, <Rest>::put, out),
         Write::Activity(saved) => put_row(ACTIVITY, &[], saved, SavedActivity::put, out),
+        Write::Births(births) => put_row(BIRTHS, &[], births, Births::put, out),
         Write::Member(member) => put_row(MEMBER, member.name.as_bytes(), member, SavedPeer::put, out),
         Write::NoMember(name) => put_row(NO_MEMBER, name.as_bytes(), &(), |(), _| {}, out),
         Write::Entry { key_hash, entry } => {
@@ -331,6 +335,7 @@ mod tests {
                 }),
                 "8100000e0000000100000001020000000103000000",
             ),
+            (Write::Births(Births::NONE), "82000010000000ffffffffffffffffffffffffffffffff"),
             (Write::NoMember("api-2".into()), "050500000000006170692d32"),
             (Write::NoEntry { key_hash: 9 }, "060800000000000900000000000000"),
             (Write::Clusters(vec![7]), "070000080000000700000000000000"),

@@ -7,6 +7,7 @@ use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term};
 use hearsay_locks::{Body, Holders, LockMessage};
 
 use super::*;
+use crate::history::{Birth, Births};
 
 fn term_of(id: MemberId) -> Term {
     Term { group: 9, number: 8, coordinator: id, voters: vec![id], base: 7, merged_into: None }
@@ -208,6 +209,10 @@ fn messages() -> Vec<Message> {
             former_ids: vec![id],
         }),
         Message::GroupsMerged { confirmed: true },
+        Message::Births {
+            group: 7,
+            births: Births { own: Birth::of_group(2 << 24), oldest: Birth::of_group(1 << 24) },
+        },
         Message::QuorumPoll { asked: 5, forced: Some(Box::new(ForcedTerm { term: term_of(id), view: 6 })) },
         Message::QuorumReport {
             asked: 5,

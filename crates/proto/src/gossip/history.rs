@@ -1,0 +1,66 @@
+//! Tells peers when this member's history began, so that all members rank versions alike (`S14`). Within one
+//! group of voters the group's ID says that, so an ordinary update sends nothing more.
+
+use super::Gossip;
+use super::notice_limiter::Notice;
+use crate::budget::Class;
+use crate::entry::Version;
+use crate::history::{Birth, Births, is_marked};
+use crate::member::{MemberId, RANKS_HISTORIES};
+use crate::time::Now;
+use crate::wire::Message;
+
+impl Gossip {
+    fn lock_group(&self) -> Option<u64> {
+        self.locks_term().map(|term| term.group)
+    }
+
+    /// Extends this member's history back to the bootstrap of its group of voters.
+    pub(super) fn continue_group_history(&mut self) {
+        if let Some(group) = self.lock_group() {
+            self.store.ranking.continue_from(Birth::of_group(group));
+        }
+    }
+
+    /// Call it when a member's liveness changes, or the member is removed.
+    pub(super) fn update_unranking_member(&mut self, id: MemberId) {
+        let is_older = self.roster.profile(id).is_some_and(|peer| peer.revision & RANKS_HISTORIES == 0);
+        self.store.ranking.set_unranking(id, is_older && self.roster.is_live(id));
+    }
+
+    pub(super) fn send_births(&mut self, to: MemberId) {
+        let births = self.store.ranking.births();
+        if births != Births::NONE {
+            // Use the traffic class of updates, so that their messages cannot overtake this one.
+            self.post(to, Message::Births { group: self.lock_group().unwrap_or(0), births }, Class::Entries);
+        }
+    }
+
+    /// Tells the sender of a demoted entry why the entry has lost.
+    pub(super) fn explain_demotion(&mut self, now: Now, to: MemberId) {
+        if self.notice_limiter.is_due(now.mono, Notice::Births, to) {
+            self.send_births(to);
+        }
+    }
+
+    /// Precedes a RESERVE that reports the version `held`, or its response. Members of a young group may not
+    /// know yet that the group continues an older history, and would mark or rank their updates wrongly.
+    pub(super) fn send_births_for_update(&mut self, now: Now, to: MemberId, held: Option<Version>) {
+        let ranking = &self.store.ranking;
+        let is_misleading = |birth| ranking.births().oldest < birth && ranking.is_young(now.wall, birth);
+        if held.is_none_or(|held| held.stamp.is_default() || is_marked(held.writer))
+            && self.lock_group().map(Birth::of_group).is_some_and(is_misleading)
+            || held.and_then(Birth::of_version).is_some_and(is_misleading)
+        {
+            self.send_births(to);
+        }
+    }
+
+    pub(super) fn handle_births(&mut self, group: u64, births: Births) {
+        // The updates of another group stay in their own history until the groups have merged.
+        if self.lock_group().is_none_or(|own| own == group) {
+            self.store.ranking.continue_from(births.own);
+        }
+        self.store.ranking.record_history(births.oldest);
+    }
+}
