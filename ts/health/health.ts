@@ -80,6 +80,7 @@ export type ProblemCode =
   | 'state-incomplete'
   | 'locks-not-bootstrapped'
   | 'lock-groups-merged'
+  | 'entries-discarded'
   | 'updates-waiting'
   | 'update-value-missing'
   | 'exit-refuted'
@@ -320,6 +321,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `two groups of voters granted locks independently until ${formatUtc(epochMs() - (facts.agoMs ?? 0))}, so a lock may have had two holders, and confirmed updates may be lost`,
     "Check the data that locks and `update` protect. To rule out a split brain, set `locks.bootstrap: 'manual'`.",
   ],
+  'entries-discarded': describeDiscards,
   'updates-waiting': ({ member, facts }) => [
     `all members have restarted, and updates have waited ${formatDuration(facts.waitedMs)} for ${member}, whose storage may have newer values`,
     `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
@@ -391,6 +393,24 @@ export function countByCode(problems: readonly Problem[]): Record<ProblemCode, n
 }
 
 /** Converts the raw result of a health check to a public `Problem`, by adding its message and remedy. */
+function describeDiscards({ detail, facts }: Finding): [message: string, remedy: string] {
+  const entries = (count = 0, why = ''): string[] =>
+    count === 0 ? [] : [`${count === 1 ? '1 entry' : `${count} entries`} ${why}`]
+  const causes = [
+    ...entries(facts.afterAbsence, 'that may have been deleted during its long absence'),
+    ...entries(
+      facts.youngUpdates,
+      'that `update` wrote before this member met an older cluster with the same keys',
+    ),
+  ]
+  const message = `this member has discarded ${causes.join(', and ')}`
+  const check = 'Check whether the cluster lacks values that you need.'
+  if (detail === '') return [message, `${check} With \`storage\`, a member saves discarded values to a file.`]
+  if (facts.saveFailed) return [message, `${check} They could not be saved: ${detail}`]
+  const restore = `hearsay restore ${quoteForShell(detail)} --prefix KEY --overwrite`
+  return [message, `${check} To get one back: ${restore}`]
+}
+
 function toProblem(found: Finding): Problem {
   const code = found.code as ProblemCode
   const [message, remedy] = PROBLEM_TEXTS[code](found)

@@ -40,10 +40,15 @@ pub enum Fact {
 impl LogRecord {
     /// Serializes the fields as a JSON object.
     pub fn facts_json(&self) -> String {
-        let mut json = String::new();
-        write_group(&self.facts, &mut json);
-        json
+        to_json(&self.facts)
     }
+}
+
+/// Serializes fields as a JSON object.
+pub fn to_json(facts: &[(&'static str, Fact)]) -> String {
+    let mut json = String::new();
+    write_group(facts, &mut json);
+    json
 }
 
 fn write_group(facts: &[(&'static str, Fact)], json: &mut String) {

@@ -39,6 +39,8 @@ pub(crate) struct SaveProgress {
     pub(crate) through: u64,
     /// The error message, while the disk is failing.
     pub(crate) failure: Option<Arc<str>>,
+    /// The path of the file with the last discarded values, or why it could not be written.
+    pub(crate) discard_file: Option<Result<String, String>>,
 }
 
 /// A member's engine behind its lock, and the state that its tasks share.
@@ -118,7 +120,7 @@ impl Shared {
     pub(crate) fn new(parts: SharedParts) -> Shared {
         // Entries that expired while the member was down count as unsaved changes, but a flush need not wait
         // for them.
-        let saved = SaveProgress { through: parts.gossip.persisted(), failure: None };
+        let saved = SaveProgress { through: parts.gossip.persisted(), failure: None, discard_file: None };
         Shared {
             gossip: FairMutex::new(parts.gossip),
             origin: parts.origin,

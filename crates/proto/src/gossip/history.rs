@@ -5,12 +5,18 @@ use super::Gossip;
 use super::notice_limiter::Notice;
 use crate::budget::Class;
 use crate::entry::Version;
+use crate::health::Discarded;
 use crate::history::{Birth, Births, is_marked};
 use crate::member::{MemberId, RANKS_HISTORIES};
 use crate::time::Now;
 use crate::wire::Message;
 
 impl Gossip {
+    /// The entries that this member has discarded in the last hour, because its history lost to another.
+    pub fn discarded(&self, now: Now) -> Vec<Discarded> {
+        self.discards.recent(now.mono)
+    }
+
     fn lock_group(&self) -> Option<u64> {
         self.locks_term().map(|term| term.group)
     }

@@ -52,6 +52,12 @@ impl Gossip {
         self.emit(Event::Logged(record));
     }
 
+    pub(super) fn log_discards(&mut self) {
+        for record in self.discards.take_log_records() {
+            self.emit(Event::Logged(record));
+        }
+    }
+
     /// Logs that the store has rejected an entry from another member.
     pub(super) fn log_rejected_entry(
         &mut self,

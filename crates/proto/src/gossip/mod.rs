@@ -63,8 +63,8 @@ use crate::detector::Detector;
 use crate::entry::{Key, Version};
 use crate::exits::ExitDetector;
 use crate::handover::Handover;
-pub use crate::health::ClockOff;
-use crate::health::Health;
+pub use crate::health::{ClockOff, DiscardReason, Discarded};
+use crate::health::{Discards, Health};
 use crate::join::Join;
 use crate::member::{
     EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, Incarnation, Liveness, Member, MemberId, Profile,
@@ -159,6 +159,7 @@ pub struct Gossip {
     /// The keys and versions of old entries that this member dropped after a long absence (`S7`), and has not
     /// downloaded again yet.
     dropped: BTreeMap<Key, Version>,
+    discards: Discards,
     join: Join,
     bootstrap: BootstrapPolicy,
     disk_wait: DiskWait,
@@ -255,6 +256,7 @@ impl Gossip {
             index: MemberIndex::default(),
             staleness: Staleness::new(&config, now),
             dropped: BTreeMap::new(),
+            discards: Discards::default(),
             join: Join::new(&config, now, &mut rng),
             own_address: OwnAddress::default(),
             observed_addresses: ObservedAddresses::default(),
@@ -321,6 +323,7 @@ impl Gossip {
         self.seed_contact_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
         self.split_brain_deadline() => self.split_brain_timeout(now),
         self.cold_start_deadline() => self.cold_start_timeout(now),
+        self.discards.deadline() => self.log_discards(),
         self.blocked.deadline() => self.blocked_timeout(now),
         self.handover.deadline() => self.handover_timeout(now),
         self.leave_deadline() => self.leave_timeout(now),

@@ -146,7 +146,10 @@ impl Gossip {
         self.cold_start.save(&self.roster, &mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
         let (recorded, taken) = self.store.unsaved_counts();
-        self.persistence.finish_batch(writes, recorded, taken)
+        Batch {
+            discarded: self.store.take_discarded(),
+            ..self.persistence.finish_batch(writes, recorded, taken)
+        }
     }
 
     /// Returns the next batch of unsaved changes during shutdown, or `None` if all are saved. Call

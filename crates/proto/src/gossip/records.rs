@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::Gossip;
 use crate::budget::Class;
 use crate::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
+use crate::health::DiscardReason;
 use crate::history::is_marked;
 use crate::member::{Claim, Liveness, Member, MemberId};
 use crate::output::{Change, ChangeKind, Event};
@@ -331,6 +332,9 @@ impl Gossip {
             MergedEntry::Accepted { entry, before } => {
                 self.staleness.handle_accepted(entry.version.stamp);
                 self.staleness.record_write(now, &entry);
+                if before.is_some_and(|before| before.version > version) {
+                    self.discards.record(now.mono, DiscardReason::YoungHistory, 1);
+                }
                 let dropped_version = self.dropped.remove(&entry.key);
                 let renewed = before.is_some_and(|b| b.live && b.renewed);
                 if !renewed && (dropped_version != Some(entry.version) || entry.tombstone) {

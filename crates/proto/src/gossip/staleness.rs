@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Gossip;
 use crate::entry::Entry;
-use crate::health::Moment;
+use crate::health::{DiscardReason, Moment};
 use crate::join::{JoinAction, Matched};
 use crate::member::{Generation, MemberId};
 use crate::output::{ChangeKind, Event};
@@ -98,6 +98,7 @@ impl Gossip {
         self.rumors.drop_entries_until(until);
         self.relay.drop_entries_until(until);
         let dropped = gone.len() as u64;
+        self.discards.record(now.mono, DiscardReason::LongAbsence, dropped);
         self.dropped.extend(gone);
         self.staleness.handle_pull(now, winner, false, &self.roster);
         // Cancel pending Merkle root comparisons and anti-entropy sessions, because they refer to the dropped

@@ -6,6 +6,7 @@
 
 mod capacity;
 mod clock;
+mod discards;
 mod heal;
 pub mod logging;
 mod replaced;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 pub use capacity::StoreLevel;
 pub use clock::{CLOCK_SEND_INTERVAL, ClockOff};
+pub use discards::{DiscardReason, Discarded, Discards};
 pub use heal::Moment;
 pub use reports::Lost;
 

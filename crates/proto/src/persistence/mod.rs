@@ -255,7 +255,7 @@ impl Persistence {
         if changes_made == taken {
             self.waiting_since = None;
         }
-        Batch { seq: self.seq, writes }
+        Batch { seq: self.seq, writes, discarded: Vec::new() }
     }
 
     /// Records that the batch `seq` is durable, even across a power loss. Returns `false` if that batch is

@@ -185,6 +185,8 @@ pub struct Batch {
     pub seq: u64,
     /// The rows, without duplicates.
     pub writes: Vec<Write>,
+    /// Discarded values, which the host must save to a backup file before it writes the rows (`S14`).
+    pub discarded: Vec<Arc<Entry>>,
 }
 
 // The on-disk encoding of row values.

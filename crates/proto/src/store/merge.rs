@@ -200,6 +200,9 @@ impl Store {
             self.memory.has_rejected = true;
             return MergedEntry::Refused(RefusedEntry::Full);
         }
+        if self.pages.unsaved.is_some() && self.discarded.len() < self.limits.entries_max {
+            self.discarded.extend(held.filter(|row| row.version > entry.version).map(|row| row.entry()));
+        }
         self.memory.intake.entries = self.memory.intake.entries.saturating_add(1);
         self.memory.intake.bytes = self.memory.intake.bytes.saturating_add(bytes);
         self.store_entry(hash, &entry);

@@ -56,6 +56,12 @@ impl Store {
         fits
     }
 
+    /// Takes the values that were discarded since the last call (`S14`), except those that no backup holds.
+    pub fn take_discarded(&mut self) -> Vec<Arc<Entry>> {
+        self.discarded.retain(|entry| !entry.tombstone && !entry.is_ephemeral());
+        std::mem::take(&mut self.discarded)
+    }
+
     /// The number of stored entries, including tombstones.
     pub fn rows(&self) -> usize {
         self.pages.rows

@@ -5,6 +5,7 @@
 //! new file. A row is *valid* unless a later row replaces or removes it.
 
 mod directories;
+mod discarded;
 #[cfg(any(test, feature = "fuzzing"))]
 #[cfg_attr(not(test), allow(dead_code))]
 #[allow(clippy::unwrap_used, reason = "a test double")]

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use hearsay_proto::persistence::rows::{Batch, Write};
 use tokio::sync::oneshot;
 
+use super::discarded::{self, DiscardFiles};
 use super::{DiskStore, Failure};
 use crate::error::Error;
 use crate::listener::Listener;
@@ -50,7 +51,13 @@ impl Writer {
         listener: Arc<dyn Listener>,
     ) -> Result<Writer, Error> {
         let (commands, received) = channel();
-        let writing = WriterThread { store, shared, listener, commands: received };
+        let writing = WriterThread {
+            store,
+            shared,
+            listener,
+            commands: received,
+            discard_files: DiscardFiles::default(),
+        };
         let thread = std::thread::Builder::new().name("hearsay-disk".to_owned());
         thread.spawn(move || writing.run()).map_err(Error::System)?;
         Ok(Writer { commands })
@@ -77,6 +84,7 @@ struct WriterThread {
     shared: Arc<Shared>,
     listener: Arc<dyn Listener>,
     commands: Receiver<Command>,
+    discard_files: DiscardFiles,
 }
 
 impl WriterThread {
@@ -86,7 +94,7 @@ impl WriterThread {
                 Ok(Command::Write(mut batch)) => {
                     if let Err(closing) = self.save(&mut batch) {
                         // The disk may have recovered since the last attempt.
-                        if closing.is_some() && self.write(&batch).is_ok() {
+                        if closing.is_some() && self.write(&mut batch).is_ok() {
                             self.report_saved(&batch);
                             self.save_remaining_changes();
                         }
@@ -168,9 +176,21 @@ impl WriterThread {
 
     /// Makes one attempt to write a batch. On a full disk, the changes queued behind the batch may be saved
     /// with it, because their deletes may free enough space.
-    fn write(&mut self, batch: &Batch) -> Result<(), Failure> {
+    fn write(&mut self, batch: &mut Batch) -> Result<(), Failure> {
+        self.save_discarded(batch);
         let waiting = |from| self.shared.with_while_stopping(|gossip, _| gossip.peek_unsaved(from));
         self.store.write_within_reserve(&batch.writes, &waiting)
+    }
+
+    /// Saves the values that a batch discards. A failure is only reported, because holding the batch back would
+    /// stop all later writes.
+    fn save_discarded(&mut self, batch: &mut Batch) {
+        let entries = std::mem::take(&mut batch.discarded);
+        let Some(Write::Own(own)) = batch.writes.first().filter(|_| !entries.is_empty()) else { return };
+        let saved = self.discard_files.save(&*self.store.files, &self.store.label, own, entries);
+        let path = self.store.path.with_file_name(discarded::FILES[0]);
+        let outcome = saved.map(|()| path.display().to_string()).map_err(|error| error.to_string());
+        self.shared.saved.send_modify(|saved| saved.discard_file = Some(outcome));
     }
 
     /// Notifies the engine and pending flushes that a batch is durable.
@@ -198,12 +218,12 @@ impl WriterThread {
     fn save_remaining_changes(&mut self) {
         let end = Instant::now() + FINAL_SAVE_TIMEOUT;
         while self.shared.failure().is_none() && Instant::now() < end {
-            let Some(batch) =
+            let Some(mut batch) =
                 self.shared.with_while_stopping(|gossip, now| gossip.persist_rest(now)).flatten()
             else {
                 return;
             };
-            if let Err(failure) = self.write(&batch) {
+            if let Err(failure) = self.write(&mut batch) {
                 return self.report_failure(failure);
             }
             self.report_saved(&batch);

@@ -1,0 +1,79 @@
+//! Counts the entries that this member has discarded because its history lost to another (`S14`), for
+//! `health()` and the log.
+
+use std::time::Duration;
+
+use crate::log_record::{Fact, LogLevel, LogRecord};
+use crate::time::Mono;
+
+/// How long `health()` reports a discard.
+const REPORT_TTL: Duration = Duration::from_secs(3_600);
+/// Discards are collected for this long before they are logged, so that a merge takes few lines.
+const LOG_DELAY: Duration = Duration::from_secs(1);
+
+/// Why entries were discarded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DiscardReason {
+    /// They were old, and this member may have missed their deletes (`S7`).
+    LongAbsence,
+    /// They were atomic updates of a young history, and an older history has the same keys.
+    YoungHistory,
+}
+
+impl DiscardReason {
+    /// The name in logs and health reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            DiscardReason::LongAbsence => "long-absence",
+            DiscardReason::YoungHistory => "young-history",
+        }
+    }
+}
+
+/// The recent discards for one reason.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Discarded {
+    pub reason: DiscardReason,
+    pub entries: u64,
+    /// When the last entry was discarded.
+    pub at: Mono,
+    unlogged: u64,
+}
+
+#[derive(Default)]
+pub struct Discards {
+    by_reason: [Option<Discarded>; 2],
+    log_at: Option<Mono>,
+}
+
+impl Discards {
+    pub fn record(&mut self, now: Mono, reason: DiscardReason, entries: u64) {
+        if entries == 0 {
+            return;
+        }
+        let slot = &mut self.by_reason[reason as usize];
+        let recent = slot.filter(|known| now < known.at + REPORT_TTL);
+        let (total, unlogged) = recent.map_or((0, 0), |known| (known.entries, known.unlogged));
+        *slot = Some(Discarded { reason, entries: total + entries, at: now, unlogged: unlogged + entries });
+        self.log_at.get_or_insert(now + LOG_DELAY);
+    }
+
+    pub fn recent(&self, now: Mono) -> Vec<Discarded> {
+        self.by_reason.iter().flatten().filter(|known| now < known.at + REPORT_TTL).copied().collect()
+    }
+
+    pub fn deadline(&self) -> Mono {
+        self.log_at.unwrap_or(Mono::FAR)
+    }
+
+    /// The log records for the discards since the last call.
+    pub fn take_log_records(&mut self) -> Vec<LogRecord> {
+        self.log_at = None;
+        let record = |known: &mut Discarded| {
+            let entries = Fact::Number(std::mem::take(&mut known.unlogged) as f64);
+            let facts = vec![("entries", entries), ("reason", Fact::Text(known.reason.name().into()))];
+            LogRecord { level: LogLevel::Warn, text: "discarded entries", facts }
+        };
+        self.by_reason.iter_mut().flatten().filter(|known| known.unlogged > 0).map(record).collect()
+    }
+}
