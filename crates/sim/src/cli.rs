@@ -84,6 +84,10 @@ pub enum Command {
     ///
     /// Rule for --without: handover.
     Leaves,
+    /// Randomized test of second histories and long absences: the established history wins
+    ///
+    /// Rule for --without: ranking.
+    Meetings,
     /// Randomized test of deletes, partitions and absences: no deleted value comes back
     ///
     /// Rule for --without, with --ttls: inheritance.

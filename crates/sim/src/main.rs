@@ -82,6 +82,12 @@ fn leaves(args: &Options) -> Result<bool, String> {
     Ok(args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some()))
 }
 
+fn meetings(args: &Options) -> Result<bool, String> {
+    let without = args.without(&[("ranking", RepairRule::Ranking)])?;
+    let run = |seed| hearsay_sim::histories::meetings::run(seed, without, args.trace.is_some());
+    Ok(args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some()))
+}
+
 fn messages(args: &Options, contexts: bool) -> Result<bool, String> {
     let broken = args.without(&Broken::ALL)?;
     let options = messages::Options {
@@ -206,6 +212,7 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         Command::Starts => starts(args)?,
         Command::Locks { only } => locks(args, only)?,
         Command::Atomic => atomic(args)?,
+        Command::Meetings => meetings(args)?,
         Command::Leaves => leaves(args)?,
         Command::Deletes { histories, without_s7, rough, ttls } => {
             let without = args.without(&[("inheritance", RepairRule::Inheritance)])?;

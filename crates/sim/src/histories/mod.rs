@@ -5,6 +5,7 @@ pub mod deletes;
 mod groups;
 pub mod leaves;
 pub mod locks;
+pub mod meetings;
 pub mod messages;
 mod operator;
 pub mod starts;

@@ -1,0 +1,328 @@
+//! Randomized test of two sides that meet: a second history, or members that return from a long absence.
+//! Members restart from disk before the meeting, and crash during the merge. The checks follow "Which history
+//! wins" in `docs/guarantees.md`, and use only what an application sees.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_locks::types::key_of;
+use hearsay_proto::config::RepairRule;
+use hearsay_proto::gossip::{UpdateTtl, UpdateWrite, UpdateWritten};
+use hearsay_proto::rng::Rng;
+use hearsay_proto::{Config, Event, Gossip};
+
+use super::Figures;
+use crate::world::World;
+
+/// The tombstone lifetime. A history is young for half of it.
+const LIFETIME: Duration = Duration::from_secs(240);
+const DISK_LATENCY: Duration = Duration::from_millis(10);
+const SECOND: Duration = Duration::from_secs(1);
+/// Maximum time for a step of an update, or for the members to converge.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+struct Meeting {
+    world: World,
+    rng: Rng,
+    /// The hosts of the side that must win, and of the other side.
+    winners: Range<usize>,
+    losers: Range<usize>,
+    has_disks: bool,
+    /// What every member must read after the merge.
+    expected: BTreeMap<String, Option<u8>>,
+    figures: Figures,
+    trace: bool,
+}
+
+/// Plays the meeting of one seed. Returns its figures, and the guarantee that it violated.
+pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Option<String>) {
+    let mut rng = Rng::from_number(seed ^ 0x6d65_6574);
+    let split = 1 + rng.below(3);
+    let hosts = split + 1 + rng.below(3);
+    let mut config = Config::lan();
+    config.tombstone_lifetime = LIFETIME;
+    config.anti_entropy.without = without;
+    let mut world = World::new(seed, hosts, config);
+    world.locks = true;
+    let has_disks = rng.chance(0.7);
+    if has_disks {
+        world.add_disks(DISK_LATENCY);
+    }
+    let (winners, losers, expected, figures) = (0..split, split..hosts, BTreeMap::new(), Figures::default());
+    let mut meeting = Meeting { world, rng, winners, losers, has_disks, expected, figures, trace };
+    let outcome = match seed % 4 {
+        0 | 1 => meeting.second_history(),
+        2 => meeting.long_absence(),
+        _ => meeting.forgotten_members(),
+    };
+    let failure = outcome.err().or_else(|| meeting.world.checker.failure.clone());
+    (meeting.figures, failure)
+}
+
+impl Meeting {
+    /// A young history loses its updates of the keys that the older one has, and keeps everything else.
+    fn second_history(&mut self) -> Result<(), String> {
+        let (winners, losers) = (self.winners.clone(), self.losers.clone());
+        self.start(&winners);
+        self.set(&winners, "config", Some(7))?;
+        self.set(&winners, "plain", Some(1))?;
+        for _ in 0..4 {
+            self.increment(&winners, "orders")?;
+        }
+        let age = if self.rng.chance(0.3) { LIFETIME / 2 } else { SECOND };
+        self.world.run(age);
+        self.maybe_restart(&winners);
+
+        self.start(&losers);
+        self.increment(&losers, "own")?;
+        self.set(&losers, "own plain", Some(1))?;
+        self.set(&losers, "plain", Some(2))?;
+        self.increment(&winners, "own plain")?;
+        self.increment(&winners, "late")?;
+        self.increment(&winners, "late")?;
+        if self.rng.chance(0.5) {
+            self.increment(&winners, "orders")?;
+        }
+        for key in ["orders", "config", "late"] {
+            let host = self.pick(&losers);
+            self.update(host, key)?;
+        }
+        self.maybe_restart(&losers);
+        self.maybe_restart(&winners);
+        self.merge()
+    }
+
+    /// A side that keeps working wins against one that is down or idle meanwhile.
+    fn long_absence(&mut self) -> Result<(), String> {
+        let (winners, losers, all) = (self.winners.clone(), self.losers.clone(), 0..self.losers.end);
+        self.start(&all);
+        self.set(&all, "deleted", Some(1))?;
+        self.set(&all, "kept", Some(1))?;
+        self.world.run(20 * SECOND);
+        let is_down = self.has_disks && self.rng.chance(0.6);
+        self.note(if is_down { "outages" } else { "idle sides" });
+        self.world.network.partition(|host| u32::from(losers.contains(&host)));
+        losers.clone().filter(|_| is_down).for_each(|host| self.world.crash(host));
+        self.world.run(20 * SECOND);
+        self.set(&winners, "deleted", None)?;
+        for n in 0..6 + self.rng.below(4) {
+            self.world.run(LIFETIME / 6);
+            self.set(&winners, &format!("work/{n}"), Some(1))?;
+        }
+        self.maybe_restart(&winners);
+        if is_down {
+            self.start(&losers);
+        }
+        self.set(&losers, "recent", Some(1))?;
+        self.merge()
+    }
+
+    /// Members of an older history do not roll back a history that is no longer young.
+    fn forgotten_members(&mut self) -> Result<(), String> {
+        let (winners, losers) = (self.winners.clone(), self.losers.clone());
+        self.note("forgotten sides");
+        self.start(&losers);
+        self.update(losers.start, "orders")?;
+        self.start(&winners);
+        for _ in 0..3 {
+            self.increment(&winners, "orders")?;
+        }
+        self.world.run(20 * SECOND);
+        self.set(&winners, "work", Some(1))?;
+        self.world.run(LIFETIME * 3 / 4);
+        self.maybe_restart(&losers);
+        self.merge()
+    }
+
+    fn note(&mut self, what: &'static str) {
+        self.figures.count(what, 1);
+        if self.trace {
+            println!("{:?} {what}; winners {:?}, losers {:?}", self.world.now, self.winners, self.losers);
+        }
+    }
+
+    fn pick(&mut self, side: &Range<usize>) -> usize {
+        side.start + self.rng.below(side.len())
+    }
+
+    fn start(&mut self, side: &Range<usize>) {
+        let seeds: Vec<usize> = side.clone().collect();
+        side.clone().for_each(|host| self.world.start(host, &seeds));
+        self.world.run(8 * SECOND);
+    }
+
+    fn maybe_restart(&mut self, side: &Range<usize>) {
+        self.world.run(SECOND);
+        if self.has_disks && self.rng.chance(0.4) {
+            self.note("restarts of a side");
+            side.clone().for_each(|host| self.world.crash(host));
+            self.start(side);
+        }
+    }
+
+    fn set(&mut self, side: &Range<usize>, key: &str, value: Option<u8>) -> Result<(), String> {
+        let host = self.pick(side);
+        let write = |gossip: &mut Gossip, now| match value {
+            Some(value) => gossip.set(now, key.as_bytes(), Arc::from([value]), None).is_ok(),
+            None => gossip.delete(now, key.as_bytes()).is_ok(),
+        };
+        self.world.command(host, write).filter(|is_written| *is_written).ok_or("a write failed")?;
+        self.expected.insert(key.to_owned(), value);
+        self.world.run(SECOND / 2);
+        Ok(())
+    }
+
+    /// Makes an update that must survive the merge.
+    fn increment(&mut self, side: &Range<usize>, key: &str) -> Result<u8, String> {
+        let host = self.pick(side);
+        let value = self.update(host, key)?;
+        self.expected.insert(key.to_owned(), Some(value));
+        Ok(value)
+    }
+
+    /// Adds 1 to a key with the steps of `state.update`, and returns the result.
+    fn update(&mut self, host: usize, name: &str) -> Result<u8, String> {
+        let key = name.as_bytes();
+        // Groups that merge revoke their locks, so a round can fail before it has written.
+        for _ in 0..5 {
+            let lock = |gossip: &mut Gossip, now| {
+                gossip.attend_locks(now);
+                gossip.lock_for_update(now, key_of(key), TIMEOUT).ok()
+            };
+            let request = self.world.command(host, lock).flatten().ok_or("a lock request failed")?;
+            let written = self.write_under_lock(host, request, key);
+            let is_confirmed = written.is_some() && self.await_progress(host, request);
+            self.world.command(host, |gossip, now| {
+                gossip.end_update(request, key);
+                gossip.unlock(now, request);
+            });
+            if let Some(value) = written {
+                return is_confirmed.then_some(value).ok_or(format!("an update of {name} was not confirmed"));
+            }
+        }
+        let problem = self.world.command(host, |gossip, now| gossip.updates_problem(now)).flatten();
+        Err(format!("host {host} cannot update {name} at {:?}: {problem:?}", self.world.now))
+    }
+
+    fn write_under_lock(&mut self, host: usize, request: u64, key: &[u8]) -> Option<u8> {
+        self.await_progress(host, request).then_some(())?;
+        self.world.command(host, |gossip, now| gossip.begin_update(now, request, key))?.ok()?;
+        self.await_progress(host, request).then_some(())?;
+        self.world.command(host, |gossip, now| {
+            let value = gossip.read_update(now, request, key).map_or(0, |value| value[0]) + 1;
+            let write =
+                UpdateWrite { value: Some(Arc::from([value])), ttl: UpdateTtl::Unchanged, fence: None };
+            matches!(gossip.write_update(now, request, key, write), Ok(UpdateWritten::Yes)).then_some(value)
+        })?
+    }
+
+    /// Runs until a lock is granted or its update advances. Returns false if that fails.
+    fn await_progress(&mut self, host: usize, awaited: u64) -> bool {
+        let until = self.world.now + TIMEOUT;
+        while self.world.now < until && !self.world.is_stopped() {
+            for (_, _, event) in
+                std::mem::take(&mut self.world.lock_events).into_iter().filter(|of| of.1 == host)
+            {
+                if self.trace {
+                    println!("{:?} host {host} hears {event:?}", self.world.now);
+                }
+                match event {
+                    Event::LockGranted { request, .. } | Event::UpdateAdvanced { request }
+                        if request == awaited =>
+                    {
+                        return true;
+                    }
+                    Event::LockLost { request } | Event::LockRefused { request, .. }
+                        if request == awaited =>
+                    {
+                        return false;
+                    }
+                    _ => {}
+                }
+            }
+            self.world.command(host, |gossip, now| gossip.attend_locks(now));
+            self.world.run(Duration::from_millis(20));
+        }
+        false
+    }
+
+    /// Connects the sides, crashes members meanwhile, and checks what all members read afterwards.
+    fn merge(&mut self) -> Result<(), String> {
+        let (winners, losers, all) = (self.winners.clone(), self.losers.clone(), 0..self.losers.end);
+        self.world.lock_events.clear();
+        self.world.network.heal();
+        let (mut from, mut to) = (self.pick(&losers), self.pick(&winners));
+        if self.rng.chance(0.3) {
+            (from, to) = (to, from);
+        }
+        self.world.join(from, to);
+        let crashes = if self.has_disks { self.rng.below(3) } else { 0 };
+        for _ in 0..crashes {
+            let (host, wait) = (self.pick(&all), if self.rng.chance(0.5) { SECOND / 20 } else { 4 * SECOND });
+            self.world.run(self.rng.up_to(wait));
+            self.note("crashes during a merge");
+            self.world.crash(host);
+            self.world.run(self.rng.up_to(2 * SECOND));
+            self.world.start(host, &all.clone().collect::<Vec<_>>());
+        }
+        // An update as soon as the sides share their voters may overtake the merge of the entries.
+        let group = |gossip: &Gossip| gossip.locks_term().map(|term| term.group);
+        let is_one = |world: &World| {
+            world.views_full() && world.members().all(|(_, of)| group(of) == world.gossip(0).and_then(group))
+        };
+        if let Some(&Some(last)) = self.expected.get("orders").filter(|_| self.rng.chance(0.5)) {
+            self.world.run_until(TIMEOUT, SECOND / 50, is_one).ok_or("the groups of voters do not merge")?;
+            self.note("updates during a merge");
+            self.check_next_order(last)?;
+        }
+        self.world.run_until(TIMEOUT, SECOND / 2, World::is_whole).ok_or("the members do not converge")?;
+        self.world.run(5 * SECOND);
+        for (host, gossip) in self.world.members() {
+            let now = self.world.clock(host);
+            for (key, expected) in &self.expected {
+                let found = gossip.value(now, key.as_bytes()).map(|value| value[0]);
+                if found != *expected {
+                    return Err(format!("host {host} reads {found:?} for {key}, not {expected:?}"));
+                }
+            }
+            let discarded: u64 = gossip.discarded(now).iter().map(|of| of.entries).sum();
+            self.figures.count("discarded entries", discarded as usize);
+            let must_report = self.expected.contains_key("kept") || self.expected.contains_key("config");
+            if must_report && crashes == 0 && losers.contains(&host) && discarded == 0 {
+                return Err(format!("host {host} does not report what it has discarded"));
+            }
+        }
+        self.expected.get("orders").copied().flatten().map_or(Ok(()), |last| self.check_next_order(last))
+    }
+
+    fn check_next_order(&mut self, last: u8) -> Result<(), String> {
+        let next = self.increment(&(0..self.losers.end), "orders")?;
+        if next == last + 1 { Ok(()) } else { Err(format!("order {next} follows {last}")) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::histories::play;
+
+    #[test]
+    fn slow_the_established_history_wins() {
+        let summary = play(0..16, 1, false, |seed| run(seed, None, false));
+        assert_eq!(summary.failures, []);
+        for drawn in ["restarts of a side", "crashes during a merge", "discarded entries"] {
+            assert!(summary.figures.of(drawn) > 0, "no {drawn}: {summary}");
+        }
+    }
+
+    #[test]
+    fn slow_without_the_ranking_second_histories_and_absent_sides_destroy_data() {
+        for first_seed in [0, 2] {
+            let run = |seed| run(seed, Some(RepairRule::Ranking), false);
+            let summary = play((first_seed..80).step_by(4), 1, true, run);
+            assert_eq!(summary.failed, 1, "{summary}");
+        }
+    }
+}
