@@ -57,7 +57,7 @@ pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Opt
         2 => meeting.long_absence(),
         _ => meeting.forgotten_members(),
     };
-    let failure = outcome.err().or_else(|| meeting.world.checker.failure.clone());
+    let failure = outcome.err().or_else(|| meeting.world.checker.failures.first().cloned());
     (meeting.figures, failure)
 }
 
