@@ -323,7 +323,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   ],
   'entries-discarded': describeDiscards,
   'updates-waiting': ({ member, facts }) => [
-    `all members have restarted, and updates have waited ${formatDuration(facts.waitedMs)} for ${member}, whose storage may have newer values`,
+    `updates have waited ${formatDuration(facts.waitedMs)} for ${member}, whose storage may have newer values`,
     `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'update-value-missing': ({ facts }) => [

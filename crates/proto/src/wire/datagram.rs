@@ -12,9 +12,6 @@ use crate::record::Record;
 /// Maximum number of messages in one datagram or frame, including messages of unknown kinds.
 pub const MESSAGES_MAX: usize = 16_384;
 
-/// [`Header`] flag: the sender has rejected entries for lack of room, and still lacks them (`J1`).
-pub const HEADER_PARTIAL: u8 = 0x10;
-
 /// Whether messages are sent in a datagram or in a frame of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Framing {
