@@ -174,8 +174,9 @@ async function close(
 
 /** The default of `delayMs`. No load balancer needs time to remove a process on a developer's machine. */
 export function defaultDelayMs(cluster: OperatedCluster): number {
-  const { NODE_ENV = '', KUBERNETES_SERVICE_HOST } = process.env
-  const isDeployed = !['', 'development', 'test'].includes(NODE_ENV) || Boolean(KUBERNETES_SERVICE_HOST)
+  const isDeployed =
+    !['', 'development', 'test'].includes(process.env.NODE_ENV ?? '') ||
+    Boolean(process.env.KUBERNETES_SERVICE_HOST)
   const isLocal = attempt(() => cluster.size === 1 && isLoopback(nativeOf(cluster).localAddress()))
   return isLocal && !isDeployed ? 0 : 5_000
 }
