@@ -10,6 +10,9 @@ import { succeeds } from './parts.mjs'
 /** @import { Part } from './parts.mjs' */
 /** @import { Row, Time } from './report.mjs' */
 
+/** Has a file for each part, to which its test processes append their times. */
+const TIMES = temporary('times')
+
 /** @type {(began: number) => number} */
 const secondsSince = (began) => (performance.now() - began) / 1_000
 
@@ -48,7 +51,7 @@ async function runPart(name, part, env) {
   const selected = part.select === undefined ? [] : await part.select()
   if (selected === undefined) return row(name, { skipped: 1 })
 
-  const times = join(temporary('times'), 'files')
+  const times = join(TIMES, name)
   writeFileSync(times, '')
   const heading = `\n--- ${name}\n`
   if (isForeground) process.stderr.write(heading)
