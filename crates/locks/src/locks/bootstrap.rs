@@ -137,6 +137,8 @@ pub struct Bootstrap {
     pub probation: Option<Probation>,
     /// When this voter first and last encountered another group (`L19`).
     pub rival_seen_at: Option<(Time, Time)>,
+    /// The term of an older group that this member has forwarded to the coordinator of its current term.
+    pub forwarded_rival: Option<Term>,
     /// Of the members that want to bootstrap a group, the one with the smallest ID, and when this preference
     /// expires. All members agree only to that member, so competing bootstraps converge quickly.
     pub preferred_initiator: Option<(MemberId, Time)>,
@@ -332,6 +334,12 @@ impl Locks {
         urgent: bool,
         bootstrap_at: Option<Time>,
     ) {
+        // The response counts toward the end of a probation, so it must not hide another group (`L23`).
+        if self.term.as_ref().is_some_and(|term| term.coordinator == from)
+            && let Some(rival) = self.bootstrap.forwarded_rival.clone()
+        {
+            self.send(from, Body::Term(rival));
+        }
         let is_behind = |term: &Term| {
             // Send the term to a member that has no group even if all its voters have exited, because locks
             // granted in that term may still be held.

@@ -66,7 +66,10 @@ impl Locks {
         }
         match &mut self.coordinator {
             Some(coordinator) => coordinator.begin_merge_into(self.now, theirs),
-            None if from != mine.coordinator => self.send(mine.coordinator, Body::Term(theirs)),
+            None if from != mine.coordinator => {
+                self.bootstrap.forwarded_rival = Some(theirs.clone());
+                self.send(mine.coordinator, Body::Term(theirs));
+            }
             None => {}
         }
     }

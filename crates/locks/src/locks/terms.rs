@@ -95,6 +95,7 @@ impl Locks {
         }
         self.bootstrap.first_term_at.get_or_insert(self.now);
         self.bootstrap.voters_at_join.retain(|id| begun.voters.contains(id));
+        self.bootstrap.forwarded_rival = None;
         self.promise = None;
         self.term = Some(begun);
         self.update_probation(is_other_group, start.holders.is_some());

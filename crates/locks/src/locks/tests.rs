@@ -1,4 +1,4 @@
-//! The cost of a large cluster's first locks.
+//! The first locks of a large cluster.
 
 use super::*;
 use crate::peer::Peer;
@@ -110,4 +110,27 @@ fn a_waiting_member_retries_less_often_in_a_large_cluster() {
     let requests =
         sent.filter(|(_, message)| matches!(message.body, Body::Sync { .. } | Body::Lock { .. })).count();
     assert!((4..=7).contains(&requests), "{requests} requests in 2 s");
+}
+
+#[test]
+fn a_member_reports_an_older_group_again_whenever_its_coordinator_asks() {
+    let (mut member, coordinator, other) = (member(0, 0), MemberId(1), MemberId(2));
+    let term = |group, coordinator| Term {
+        group,
+        number: 1,
+        coordinator,
+        voters: vec![coordinator],
+        base: 1,
+        merged_into: None,
+    };
+    let (own, older) = (term(7, coordinator), term(3, other));
+    member.handle(START, coordinator, LockMessage { group: 7, term: 1, body: Body::Term(own.clone()) });
+    member.handle(START, other, LockMessage { group: 3, term: 1, body: Body::Term(older.clone()) });
+    // The first report is lost.
+    while member.poll_message().is_some() {}
+    let body = Body::Ask { urgent: false, bootstrap_at: None };
+    member.handle(START, coordinator, LockMessage { group: 7, term: 1, body });
+    let sent: Vec<_> =
+        std::iter::from_fn(|| member.poll_message()).map(|(to, sent)| (to, sent.body)).collect();
+    assert_eq!(sent, [(coordinator, Body::Term(older)), (coordinator, Body::Term(own))]);
 }
