@@ -102,13 +102,19 @@ pub fn compare(
     }
     // Members forget a lost peer after a day. The sides then separated no later than either last lost one.
     let last_shared = common.iter().map(|(a, b)| *a.min(b)).max().filter(|_| were_apart);
-    let (is_mine_absent, is_theirs_absent) =
-        mine.activity.zip(theirs.activity).map_or((false, false), |(a, b)| {
+    // Whether `of` was down or idle while `to` kept writing (`S14`), and whether `to` had also split off from it.
+    // A side that split off has lost a member, and is no younger than the other's last write.
+    let absence = |of: &HistorySummary, to: &HistorySummary| {
+        of.activity.zip(to.activity).map_or((false, false), |(a, b)| {
             let since = last_shared.unwrap_or(a.parted.min(b.parted).max(mine.began.max(theirs.began)));
-            (a.was_absent(b, since, old_secs), b.was_absent(a, since, old_secs))
-        });
-    // A side that was down or idle while the other kept writing loses (`S14`). Otherwise the side that sees
-    // more live members wins. Ties go to the side that kept running while the other was down, and then to the
+            let was_absent = a.was_absent(b, since, old_secs);
+            (was_absent, was_absent && (were_apart || b.parted > Second(0) && to.began <= a.wrote))
+        })
+    };
+    let (is_mine_absent, is_mine_outdated) = absence(mine, theirs);
+    let (is_theirs_absent, is_theirs_outdated) = absence(theirs, mine);
+    // Absence outweighs size only after a split, because a stray process would otherwise replace the whole state
+    // of a quiet cluster. Further ties go to the side that kept running while the other was down, and then to the
     // side with the smallest ID among the members that only one side has seen recently.
     let kept_running = |of: Second, other: Second| of.0.saturating_sub(other.0) > old_secs / 4;
     let newest = common.iter().fold((Second(0), Second(0)), |(a, b), (x, y)| (a.max(*x), b.max(*y)));
@@ -120,9 +126,21 @@ pub fn compare(
             .copied()
             .unwrap_or(MemberId(u64::MAX))
     };
-    let own =
-        (is_theirs_absent, mine.live_count, kept_running(newest.0, newest.1), smallest(theirs, mine), peer);
-    let other =
-        (is_mine_absent, theirs.live_count, kept_running(newest.1, newest.0), smallest(mine, theirs), me);
+    let own = (
+        is_theirs_outdated,
+        mine.live_count,
+        is_theirs_absent,
+        kept_running(newest.0, newest.1),
+        smallest(theirs, mine),
+        peer,
+    );
+    let other = (
+        is_mine_outdated,
+        theirs.live_count,
+        is_mine_absent,
+        kept_running(newest.1, newest.0),
+        smallest(mine, theirs),
+        me,
+    );
     if own > other { Reconciliation::Win } else { Reconciliation::Lose }
 }

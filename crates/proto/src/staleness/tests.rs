@@ -107,6 +107,20 @@ fn side_that_was_down_or_idle_loses_whatever_its_size() {
 }
 
 #[test]
+fn stray_process_that_writes_does_not_beat_a_quiet_cluster() {
+    const OLD: u64 = LATE - HALF as u64;
+    for (case, [wrote, ran], stray_parted) in [
+        ("the cluster was idle", [4_000, OLD], 0),
+        ("the cluster was down", [6_000, 7_000], 0),
+        ("the stray side has lost a member of its own", [4_000, OLD], 5_500),
+    ] {
+        let cluster = with_activity(&summary(2, 0, &[(2, LATE), (3, LATE)]), [wrote, ran, 1_000]);
+        let stray = with_activity(&summary(1, 5_000, &[(1, LATE)]), [OLD, OLD, stray_parted]);
+        assert_eq!(both(1, &stray, 2, &cluster), (Reconciliation::Lose, Reconciliation::Win), "{case}");
+    }
+}
+
+#[test]
 fn activity_counts_once_it_is_old_and_survives_restarts() {
     let mut log = ActivityLog::new(HALF);
     (0..100_000).step_by(100).for_each(|t| log.record_write(second(t), second(t)));

@@ -39,8 +39,13 @@ struct Meeting {
 /// Plays the meeting of one seed. Returns its figures, and the guarantee that it violated.
 pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed ^ 0x6d65_6574);
-    let split = 1 + rng.below(3);
-    let hosts = split + 1 + rng.below(3);
+    let (one, other) = (1 + rng.below(3), 1 + rng.below(3));
+    // Between sides that never shared a state, size decides first.
+    let (split, hosts) = match seed % 8 {
+        3 => (one.max(other), one + other),
+        7 => (one + 1, one + 1 + one.min(other)),
+        _ => (one, one + other),
+    };
     let mut config = Config::lan();
     config.tombstone_lifetime = LIFETIME;
     config.anti_entropy.without = without;
@@ -55,6 +60,7 @@ pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Opt
     let outcome = match seed % 4 {
         0 | 1 => meeting.second_history(),
         2 => meeting.long_absence(),
+        _ if seed % 8 == 7 => meeting.stray_writers(),
         _ => meeting.forgotten_members(),
     };
     let failure = outcome.err().or_else(|| meeting.world.checker.failures.first().cloned());
@@ -133,6 +139,22 @@ impl Meeting {
         self.set(&winners, "work", Some(1))?;
         self.world.run(LIFETIME * 3 / 4);
         self.maybe_restart(&losers);
+        self.merge()
+    }
+
+    /// A smaller side that never had the state does not replace it, although only that side has written since.
+    fn stray_writers(&mut self) -> Result<(), String> {
+        let (winners, losers) = (self.winners.clone(), self.losers.clone());
+        self.note("stray sides");
+        self.start(&winners);
+        self.set(&winners, "data", Some(1))?;
+        self.world.run(LIFETIME / 4);
+        self.start(&losers);
+        self.world.run(30 * SECOND);
+        self.set(&losers, "stray", Some(1))?;
+        // The losing side drops this write, because it is old by the time of the merge.
+        self.expected.insert("stray".to_owned(), None);
+        self.world.run(LIFETIME * 3 / 4);
         self.merge()
     }
 
