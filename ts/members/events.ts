@@ -82,8 +82,8 @@ export type ClusterEvents = {
   /** Another live member has this name, so this member stops. */
   nameConflict: [other: Member]
   /**
-   * This member was unreachable for over 12 hours. It has dropped its old keys and is fetching the cluster's
-   * state.
+   * This member's side lost a merge after over 12 hours apart. It has dropped its old keys and is fetching
+   * the cluster's state.
    */
   rejoined: [rejoined: Rejoined]
   /**

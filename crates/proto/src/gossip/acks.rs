@@ -11,6 +11,7 @@ use crate::entry::{Entry, Version};
 use crate::member::MemberId;
 use crate::output::CallError;
 use crate::record::{Record, RumorId};
+use crate::store::Retention;
 use crate::time::Now;
 use crate::wire::{Message, PolledKey};
 
@@ -61,7 +62,7 @@ impl Gossip {
         // The write may be in a batch already, so queue it again.
         if self.relay.awaits_collector()
             && let Some(entry) = self.store.entry_at(key_hash)
-            && entry.version.writer == self.roster.my_id()
+            && Retention::is_written_by(entry.version, self.roster.my_id())
             && age(now, entry.version) < EXPEDITED_WRITE_AGE_MAX
         {
             let (id, record) = (self.roster.hasher().entry_rumor(&entry), Record::Entry(entry));
@@ -127,8 +128,9 @@ impl Gossip {
     /// Handles POLL_KEYS, in which a peer asks whether this member has certain versions of keys. Versions
     /// that are stored or superseded are acknowledged now, and the others when they arrive.
     pub(super) fn handle_poll_keys(&mut self, now: Now, from: MemberId, keys: &[PolledKey]) {
-        let (held, missing): (Vec<PolledKey>, Vec<PolledKey>) =
-            keys.iter().partition(|key| self.store.version_at(key.key_hash) >= Some(key.version));
+        let (held, missing): (Vec<PolledKey>, Vec<PolledKey>) = keys.iter().partition(|key| {
+            !self.store.ranking.outranks(now.wall, Some(key.version), self.store.version_at(key.key_hash))
+        });
         self.acks.record_key_query(now.mono, from, &missing);
         let seen: Vec<RumorId> = held.iter().map(PolledKey::id).collect();
         if !seen.is_empty() {

@@ -42,6 +42,13 @@ impl Gossip {
         }
     }
 
+    /// Precedes HISTORY, which precedes the exchange of entries. A member without values has none to defend.
+    pub(super) fn send_births_for_merge(&mut self, to: MemberId) {
+        if !self.store.is_empty() {
+            self.send_births(to);
+        }
+    }
+
     /// Tells the sender of a demoted entry why the entry has lost.
     pub(super) fn explain_demotion(&mut self, now: Now, to: MemberId) {
         if self.notice_limiter.is_due(now.mono, Notice::Births, to) {
