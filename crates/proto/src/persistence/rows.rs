@@ -72,6 +72,8 @@ impl VoterList {
 pub struct SavedActivity {
     /// When the side last lost a member.
     pub parted: Second,
+    /// When the side's state began.
+    pub origin: Second,
     /// The last write of each recent period.
     pub wrote: Vec<Second>,
     /// The last time of each recent period at which a member was running.
@@ -207,7 +209,12 @@ layout! {
         address: SocketAddr,
         name: Arc<str> as Key,
     };
-    struct SavedActivity { parted: Second, wrote: Vec<Second> as U8<255>, ran: Vec<Second> as U8<255> };
+    struct SavedActivity {
+        parted: Second,
+        origin: Second,
+        wrote: Vec<Second> as U8<255>,
+        ran: Vec<Second> as U8<255>,
+    };
     struct VoterList { group: u64, base: u64, list: Vec<SavedVoter> as U8<VOTERS_MAX> };
 }
 

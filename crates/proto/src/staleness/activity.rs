@@ -10,8 +10,12 @@ use crate::time::Second;
 
 /// Half of the tombstone lifetime is divided into this many periods, and each keeps only its latest time.
 const PERIODS: u32 = 8;
-/// A write this soon after a separation may still have reached the other side.
-const SEPARATION_MARGIN_SECS: u32 = 60;
+
+/// Times this close count as equal: a write that soon after a separation may still have reached the other side,
+/// and the first members of a cluster start one after the other.
+fn margin_secs(old_secs: u32) -> u32 {
+    60.min(old_secs / PERIODS)
+}
 
 /// What a HISTORY message reports about the activity of the sender's side. Unknown times are 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -22,12 +26,20 @@ pub struct Activity {
     pub ran: Second,
     /// When the side last lost a member.
     pub parted: Second,
+    /// When the side's state began. Members copy it with the state and save it, so related sides agree on it.
+    pub origin: Second,
 }
 
 impl Activity {
+    /// Whether this side has evidently split off from `other`, although the two have forgotten each other. A
+    /// process that started with the cluster and missed it has the same origin, but has not lost a member.
+    pub(super) fn has_split_from(self, other: Activity, old_secs: u32) -> bool {
+        self.parted > Second(0) && self.origin.0.abs_diff(other.origin.0) <= margin_secs(old_secs)
+    }
+
     /// Whether this side was idle or down while `other` kept writing. The two separated at `since`.
     pub(super) fn was_absent(self, other: Activity, since: Second, old_secs: u32) -> bool {
-        let margin = SEPARATION_MARGIN_SECS.min(old_secs / PERIODS);
+        let margin = margin_secs(old_secs);
         let was_idle = self.wrote <= since.plus(margin);
         // A short outage must not outweigh a long time of running apart.
         let ran_apart = self.ran.0.saturating_sub(since.0).min(old_secs);
@@ -78,12 +90,14 @@ pub(super) struct ActivityLog {
     wrote: LatestTimes,
     ran: LatestTimes,
     parted: Second,
+    /// The earliest origin that a peer or the disk has reported.
+    origin: Option<Second>,
 }
 
 impl ActivityLog {
     pub fn new(old_secs: u32) -> ActivityLog {
         let times = || LatestTimes { old_secs, by_period: BTreeMap::new() };
-        ActivityLog { wrote: times(), ran: times(), parted: Second(0) }
+        ActivityLog { wrote: times(), ran: times(), parted: Second(0), origin: None }
     }
 
     pub fn record_write(&mut self, now: Second, at: Second) {
@@ -98,38 +112,55 @@ impl ActivityLog {
         self.parted = self.parted.max(at);
     }
 
+    fn record_origin(&mut self, at: Second) {
+        if at > Second(0) {
+            self.origin = Some(self.origin_with(at));
+        }
+    }
+
+    fn origin_with(&self, began: Second) -> Second {
+        self.origin.map_or(began, |origin| origin.min(began))
+    }
+
     /// Adds the activity of a peer whose entries this member has.
     pub fn merge(&mut self, now: Second, theirs: Activity) {
         self.record_write(now, theirs.wrote);
         self.record_running(now, theirs.ran);
         self.record_parting(theirs.parted);
+        self.record_origin(theirs.origin);
     }
 
     /// Forgets the activity behind the old entries, once this member has none.
     pub fn forget_old(&mut self, now: Second) {
         self.wrote.forget_old(now);
         self.ran.forget_old(now);
-        self.parted = Second(0);
+        (self.parted, self.origin) = (Second(0), None);
     }
 
-    /// The activity to report. This member's side has been running since `up`.
-    pub fn summary(&self, now: Second, up: Second) -> Activity {
+    /// The activity to report. This member's side has been running since `up`, and its entries go back to `began`.
+    pub fn summary(&self, now: Second, up: Second, began: Second) -> Activity {
         let old_until =
             Second((self.ran.old_period(now) + 1).saturating_mul(self.ran.period_secs())).min(now);
         let wrote = self.wrote.last_old(now);
         let ran = if up < old_until { old_until } else { self.ran.last_old(now).max(wrote) };
-        Activity { wrote, ran, parted: self.parted.min(now) }
+        Activity { wrote, ran, parted: self.parted.min(now), origin: self.origin_with(began).min(now) }
     }
 
-    pub fn save(&mut self, now: Second) -> SavedActivity {
+    pub fn save(&mut self, now: Second, began: Second) -> SavedActivity {
         self.record_running(now, now);
         let times = |of: &LatestTimes| of.by_period.values().copied().collect();
-        SavedActivity { parted: self.parted, wrote: times(&self.wrote), ran: times(&self.ran) }
+        SavedActivity {
+            parted: self.parted,
+            origin: self.origin_with(began),
+            wrote: times(&self.wrote),
+            ran: times(&self.ran),
+        }
     }
 
     pub fn restore(&mut self, now: Second, saved: &SavedActivity) {
         saved.wrote.iter().for_each(|at| self.record_write(now, *at));
         saved.ran.iter().for_each(|at| self.record_running(now, *at));
         self.record_parting(saved.parted);
+        self.record_origin(saved.origin);
     }
 }

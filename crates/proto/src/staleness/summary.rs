@@ -24,7 +24,7 @@ pub struct HistorySummary {
     /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,
     /// When the sender's side ran and wrote; `None` from an earlier release. On the wire, it is the fourth to
-    /// sixth row that has the sender's ID.
+    /// seventh row that has the sender's ID.
     pub activity: Option<Activity>,
 }
 
@@ -46,8 +46,10 @@ impl HistorySummary {
     pub fn from_wire(from: MemberId, live_count: u16, rows: &[(MemberId, Second)]) -> HistorySummary {
         let mut own = rows.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
         let (began, up) = (own.next().unwrap_or_default(), own.next().unwrap_or_default());
-        let activity = match [own.nth(1), own.next(), own.next()] {
-            [Some(wrote), Some(ran), Some(parted)] => Some(Activity { wrote, ran, parted }),
+        let activity = match [own.nth(1), own.next(), own.next(), own.next()] {
+            [Some(wrote), Some(ran), Some(parted), Some(origin)] => {
+                Some(Activity { wrote, ran, parted, origin })
+            }
             _ => None,
         };
         let mut table = BTreeMap::new();
@@ -66,7 +68,7 @@ impl HistorySummary {
 
     pub(super) fn message(&self, me: MemberId) -> Message {
         let rows = self.table.iter().map(|(id, t)| (*id, *t));
-        let activity = self.activity.iter().flat_map(|of| [of.wrote, of.ran, of.parted]);
+        let activity = self.activity.iter().flat_map(|of| [of.wrote, of.ran, of.parted, of.origin]);
         let rows = rows.chain(activity.map(|t| (me, t)));
         // Repeat `began` in the last row. Without it, some earlier releases fall back to older rules for
         // deciding a conflict.
@@ -103,12 +105,11 @@ pub fn compare(
     // Members forget a lost peer after a day. The sides then separated no later than either last lost one.
     let last_shared = common.iter().map(|(a, b)| *a.min(b)).max().filter(|_| were_apart);
     // Whether `of` was down or idle while `to` kept writing (`S14`), and whether `to` had also split off from it.
-    // A side that split off has lost a member, and is no younger than the other's last write.
     let absence = |of: &HistorySummary, to: &HistorySummary| {
         of.activity.zip(to.activity).map_or((false, false), |(a, b)| {
             let since = last_shared.unwrap_or(a.parted.min(b.parted).max(mine.began.max(theirs.began)));
             let was_absent = a.was_absent(b, since, old_secs);
-            (was_absent, was_absent && (were_apart || b.parted > Second(0) && to.began <= a.wrote))
+            (was_absent, was_absent && (!common.is_empty() || b.has_split_from(a, old_secs)))
         })
     };
     let (is_mine_absent, is_mine_outdated) = absence(mine, theirs);

@@ -76,7 +76,12 @@ fn side_with_fewer_live_members_loses() {
 }
 
 fn with_activity(summary: &HistorySummary, [wrote, ran, parted]: [u64; 3]) -> HistorySummary {
-    let activity = Activity { wrote: second(wrote), ran: second(ran), parted: second(parted) };
+    let activity = Activity {
+        wrote: second(wrote),
+        ran: second(ran),
+        parted: if parted == 0 { Second(0) } else { second(parted) },
+        origin: summary.began,
+    };
     HistorySummary { activity: Some(activity), ..summary.clone() }
 }
 
@@ -109,31 +114,41 @@ fn side_that_was_down_or_idle_loses_whatever_its_size() {
 #[test]
 fn stray_process_that_writes_does_not_beat_a_quiet_cluster() {
     const OLD: u64 = LATE - HALF as u64;
-    for (case, [wrote, ran], stray_parted) in [
-        ("the cluster was idle", [4_000, OLD], 0),
-        ("the cluster was down", [6_000, 7_000], 0),
-        ("the stray side has lost a member of its own", [4_000, OLD], 5_500),
+    for (case, [wrote, ran], [stray_began, stray_parted]) in [
+        ("the cluster was idle", [4_000, OLD], [5_000, 0]),
+        ("the cluster was down", [6_000, 7_000], [5_000, 0]),
+        ("the stray side has lost a member of its own", [4_000, OLD], [5_000, 5_500]),
+        ("it is also older than the cluster", [6_000, 7_000], [100, 5_500]),
+        ("it started with the cluster", [6_000, 7_000], [2_000, 0]),
     ] {
-        let cluster = with_activity(&summary(2, 0, &[(2, LATE), (3, LATE)]), [wrote, ran, 1_000]);
-        let stray = with_activity(&summary(1, 5_000, &[(1, LATE)]), [OLD, OLD, stray_parted]);
+        let cluster = with_activity(&summary(2, 2_000, &[(2, LATE), (3, LATE)]), [wrote, ran, 3_000]);
+        let stray = with_activity(&summary(1, stray_began, &[(1, LATE)]), [OLD, OLD, stray_parted]);
         assert_eq!(both(1, &stray, 2, &cluster), (Reconciliation::Lose, Reconciliation::Win), "{case}");
     }
+}
+
+#[test]
+fn member_that_alone_returned_from_a_power_cut_beats_the_others() {
+    const OLD: u64 = LATE - HALF as u64;
+    let survivor = with_activity(&summary(1, 0, &[(1, LATE), (8, 1_000), (9, 1_000)]), [OLD, OLD, 0]);
+    let others = with_activity(&summary(2, 0, &[(2, LATE), (8, 1_000), (9, 1_000)]), [900, 1_000, 0]);
+    assert_eq!(both(1, &survivor, 2, &others), (Reconciliation::Win, Reconciliation::Lose));
 }
 
 #[test]
 fn activity_counts_once_it_is_old_and_survives_restarts() {
     let mut log = ActivityLog::new(HALF);
     (0..100_000).step_by(100).for_each(|t| log.record_write(second(t), second(t)));
-    let mut saved = log.save(second(100_000));
+    let mut saved = log.save(second(100_000), second(7));
     assert!(saved.wrote.len() <= 16);
     for restart in [LATE - 600, LATE - 300, LATE] {
         log = ActivityLog::new(HALF);
         log.restore(second(restart), &saved);
         log.record_write(second(restart), second(restart));
-        saved = log.save(second(restart));
+        saved = log.save(second(restart), second(restart));
     }
-    let Activity { wrote, ran, .. } = log.summary(second(LATE), second(LATE));
-    assert_eq!((wrote, ran), (second(99_900), second(100_000)));
+    let Activity { wrote, ran, origin, .. } = log.summary(second(LATE), second(LATE), second(LATE));
+    assert_eq!((wrote, ran, origin), (second(99_900), second(100_000), second(7)));
 }
 
 #[test]

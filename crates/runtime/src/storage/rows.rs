@@ -330,10 +330,11 @@ mod tests {
             (
                 Write::Activity(SavedActivity {
                     parted: Second(1),
+                    origin: Second(4),
                     wrote: vec![Second(2)],
                     ran: vec![Second(3)],
                 }),
-                "8100000e0000000100000001020000000103000000",
+                "81000012000000010000000400000001020000000103000000",
             ),
             (Write::Births(Births::NONE), "82000010000000ffffffffffffffffffffffffffffffff"),
             (Write::NoMember("api-2".into()), "050500000000006170692d32"),
