@@ -89,9 +89,9 @@ test('shutdown() closes connections that outlast timeoutMs', async (t) => {
   const cluster = await Cluster.start()
   const server = createServer((_request, response) => void response.write('begun')).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  const { body } = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  const response = await fetch(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
   await cluster.shutdown({ server: [server], delayMs: 0, timeoutMs: 50 })
-  await t.throwsAsync(new Response(body).text())
+  await t.throwsAsync(response.text())
   t.throws(() => cluster.state.get('k'))
 })
 
@@ -254,10 +254,10 @@ test('shutdown() closes handed connections that outlast timeoutMs, and handed We
   const client = new WebSocket(`ws://127.0.0.1:${port}`)
   await once(client, 'open')
   const closed = once(client, 'close')
-  const { body } = await fetch(`http://127.0.0.1:${port}`)
+  const response = await fetch(`http://127.0.0.1:${port}`)
   await cluster.shutdown({ server: [server, sockets], delayMs: 0, timeoutMs: 500 })
   t.is((await closed)[0], 1001)
-  await t.throwsAsync(new Response(body).text())
+  await t.throwsAsync(response.text())
 })
 
 test.serial('shutdown() skips its default delay only in local development', async (t) => {
