@@ -232,7 +232,8 @@ test('delete() returns the amount that it subtracts, so concurrent callers lose 
     added += 6
   }
   const adding = setInterval(add, 5)
-  t.teardown(() => clearInterval(adding))
+  // Declared last, so that it is disposed before the members.
+  using _ = { [Symbol.dispose]: () => clearInterval(adding) }
   for (let round = 0; round < 10; round++) {
     const taken = sets.slice(1).map((set) => set.delete('acme', { timeoutMs }))
     add()

@@ -211,7 +211,8 @@ test('sustained overload is reported with the number of drops, but a burst is no
   const problem = await problemEvent(a, 'overload')
   t.like(problem, { severity: 'error' })
   t.true(Number(problem.evidence.dropped) > 0)
-  t.regex(problem.remedy, /bytesPerSecondMax/)
+  // While the member is short of CPU, the remedy names that instead.
+  await until(() => a.health().problems.some(({ remedy }) => remedy.includes('bytesPerSecondMax')))
   t.like(a.health(), { live: true, healthy: false })
 })
 
