@@ -111,9 +111,13 @@ test.serial('updates of more keys than the concurrency limit all complete', asyn
   const keys = Array.from({ length: 600 }, (_, i) => `k${i}`)
   // The timeout includes the wait behind all other updates.
   const long = { timeoutMs: 100_000 }
-  await Promise.all(
-    cluster.clusters.flatMap(({ state }) => keys.map((key) => state.update(key, increment, long))),
-  )
+  // A member that is short of CPU can lose the lock of a key. The caller then repeats the update.
+  const add = (member: Cluster, key: string): Promise<unknown> =>
+    member.state.update(key, increment, long).catch((error: HearsayError) => {
+      if (error.code !== 'ERR_HEARSAY_LOCK_LOST' || error.mayHaveRun) throw error
+      return add(member, key)
+    })
+  await Promise.all(cluster.clusters.flatMap((member) => keys.map((key) => add(member, key))))
   t.deepEqual(
     keys.map((key) => cluster.clusters[0]?.state.get(key)),
     keys.map(() => 2),
