@@ -102,7 +102,8 @@ test('claims survive a full restart with storage, and a rolling restart without 
   t.true((await claimAll(tc.running, jobs('kept', 20))).every((got) => got.length === 1))
   for (const index of [0, 1, 2]) {
     await tc.clusters[index]?.leave()
-    await tc.add()
+    // Its seed is the next member to leave.
+    await (await tc.add()).ready()
   }
   t.true((await claimAll(tc.running, jobs('kept', 20))).every((got) => got.length === 0))
 })

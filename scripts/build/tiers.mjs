@@ -17,9 +17,31 @@ export const SIM_CRATES = SIMULATORS.flatMap((name) => ['-p', name])
 /** The directories whose tests need the shipped addon. */
 const SHIPPED = ['system', 'package']
 
+/** Files that cost seconds of CPU time for the edge cases of a feature. Another file tests that feature in the quick tier. */
+const EDGE_CASES = [
+  'cli/data',
+  'cli/input',
+  'cli/keys-file',
+  'cli/output',
+  'common/abort',
+  'health/reached-limits',
+  'integrations/better-auth-plugins',
+  'integrations/mqtt-limits',
+  'integrations/rate-limit-deploy',
+  'integrations/socket-io-input',
+  'messages/malformed/topics',
+  'operation/http-input',
+  'repository/documented-commands',
+  'tools/simulate',
+]
+
 /** The ava patterns of the simulations, of everything that only the full tier runs, and of the quick tier. */
 export const SIM_FILES = ['__test__/simulation/**']
-export const FULL_FILES = [...SHIPPED.map((name) => `__test__/${name}/**`), ...SIM_FILES]
+export const FULL_FILES = [
+  ...SHIPPED.map((name) => `__test__/${name}/**`),
+  ...SIM_FILES,
+  ...EDGE_CASES.map((name) => `__test__/${name}.spec.ts`),
+]
 export const QUICK_FILES = ['__test__/**/*.spec.ts', ...FULL_FILES.map((pattern) => `!${pattern}`)]
 
 /** Whether an argument of ava names a file or directory whose tests need the shipped addon. */

@@ -132,7 +132,11 @@ const REST = {
     select: async () => ((await succeeds([...git, 'rev-parse', '--is-inside-work-tree'])) ? [] : undefined),
     hint: 'the build wrote another loader or other types: git add native, and commit it',
   },
-  system: avaPart('system, package and simulation tests, with the shipped addon', setup, FULL_FILES),
+  system: avaPart(
+    'system, package, simulation and edge-case tests, with the shipped addon',
+    setup,
+    FULL_FILES,
+  ),
   demo: {
     summary: 'every step of `npm run demo`',
     isForeground: true,
