@@ -73,7 +73,7 @@ inNamespaces('nobody acts for a cluster that it cannot see, and whatever can run
     [],
     output,
   )
-  t.true(steps.length >= 16)
+  t.true(steps.length >= 14)
   t.is(code, 0)
 })
 

@@ -3,7 +3,8 @@
 export const PORT: number
 
 export class Lab {
-  connect(machines: Record<string, Record<string, string[]>>): void
+  connect(machines: Record<string, Record<string, string[]>>, networks?: string[]): void
+  attach(name: string, machine: Record<string, string[]>, mac?: string): void
   ip(machine: string, command: string): void
   launcher(machine: string): string[]
   run(machine: string, line: string[]): void

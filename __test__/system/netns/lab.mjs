@@ -40,23 +40,26 @@ export class Lab {
   }
 
   /** Adds machines. `machines` has for each its addresses with prefix on each network, such as `{ a: { lan: ['10.9.0.1/24'] } }`. */
-  connect(machines) {
+  connect(machines, networks = new Set(Object.values(machines).flatMap((machine) => Object.keys(machine)))) {
     const hub = this.#make('hub')
-    const networks = new Set(Object.values(machines).flatMap((machine) => Object.keys(machine)))
     for (const network of networks) {
       sh(['ip', '-n', hub, 'link', 'add', network, 'type', 'bridge'])
       sh(['ip', '-n', hub, 'link', 'set', network, 'up'])
     }
-    for (const [name, machine] of Object.entries(machines)) {
-      const full = this.#make(name)
-      for (const [network, addresses] of Object.entries(machine)) {
-        const port = `${name}-${network}`
-        const ends = ['type', 'veth', 'peer', 'name', network, 'netns', full]
-        sh(['ip', '-n', hub, 'link', 'add', port, ...ends])
-        sh(['ip', '-n', hub, 'link', 'set', port, 'master', network, 'up'])
-        for (const address of addresses) this.ip(name, `addr add ${address} dev ${network} nodad`)
-        this.ip(name, `link set ${network} up`)
-      }
+    for (const [name, machine] of Object.entries(machines)) this.attach(name, machine)
+  }
+
+  /** Adds one machine to networks that `connect` has created. With `mac`, its interfaces get that hardware address. */
+  attach(name, machine, mac) {
+    const hub = this.#full.hub
+    const full = this.#make(name)
+    for (const [network, addresses] of Object.entries(machine)) {
+      const port = `${name}-${network}`
+      const ends = ['type', 'veth', 'peer', 'name', network, ...(mac ? ['address', mac] : []), 'netns', full]
+      sh(['ip', '-n', hub, 'link', 'add', port, ...ends])
+      sh(['ip', '-n', hub, 'link', 'set', port, 'master', network, 'up'])
+      for (const address of addresses) this.ip(name, `addr add ${address} dev ${network} nodad`)
+      this.ip(name, `link set ${network} up`)
     }
   }
 

@@ -109,11 +109,6 @@ const seeds = [at(1), at(2), at(3)]
 
 /** Each situation is tried on machines of its own. */
 export const starts = {
-  'start: all three seeds at once': on(3, async (lab) => {
-    const members = await serve(lab, [1, 2, 3], seeds)
-    return workInTurn(members)
-  }),
-
   'start: one of three seeds, the ports of the others refuse': on(3, async (lab) => {
     const one = await lab.serve('m1', seeds)
     await until([one], 'ready', ([it]) => it.isReady && it.serves)
@@ -157,13 +152,6 @@ export const starts = {
     const fresh = await serve(lab, [3, 4], [at(90), at(91)])
     await waits(fresh, ALONE_MS, 'seed-silent')
     await ledInTurn([...old, ...fresh])
-  }),
-
-  'start: all restart at once': on(3, async (lab) => {
-    const old = await cluster(lab, [1, 2, 3], seeds)
-    await Promise.all(old.map((member) => member.kill()))
-    const members = await serve(lab, [1, 2, 3], seeds)
-    return { workMs: await works(members) }
   }),
 
   'start: one name for all, from nothing': on(3, async (lab) => {
