@@ -32,7 +32,9 @@ test('claims find another relay when theirs leaves', async (t) => {
   const [a, relay, b] = tc.clusters as [Cluster, Cluster, Cluster]
   tc.cut(0, 2)
   t.deepEqual(await winners([a, b], 'first relay'), ONCE)
-  await tc.add({ seeds: [relay.self.address] })
+  const next = await tc.add({ seeds: [relay.self.address] })
+  // The relay is its only seed.
+  await next.ready()
   await relay.leave()
   t.deepEqual(await winners([a, b], 'second relay'), ONCE)
 })
