@@ -8,9 +8,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of `crates/proto` that components share, lowest first. Each may import only earlier ones.
-const SHARED: [&str; 22] = [
+const SHARED: [&str; 23] = [
     "rows_read",
-    "census",
+    "join_status",
     "phi",
     "merkle",
     "ring",
@@ -31,15 +31,15 @@ const SHARED: [&str; 22] = [
     "bulk",
     "replica",
     "roster",
+    "seeds",
 ];
 /// Modules of `hearsay-base` that `lib.rs` re-exports. Any module may import them.
 const BASE: [&str; 4] = ["bucket", "rng", "tables", "time"];
 /// The engine's components, which must not import each other.
-const COMPONENTS: [&str; 18] = [
+const COMPONENTS: [&str; 15] = [
     "blocked",
-    "bootstrap",
+    "forming",
     "health",
-    "exits",
     "updates",
     "handover",
     "staleness",
@@ -50,10 +50,8 @@ const COMPONENTS: [&str; 18] = [
     "sync",
     "join",
     "transfer",
-    "recovery",
     "acks",
     "persistence",
-    "cold_start",
 ];
 const ENGINE: &str = "gossip";
 
@@ -251,7 +249,7 @@ fn crates_depend_downward_only() {
     let allowed: BTreeMap<&str, &[&str]> = BTreeMap::from([
         ("base", &[][..]),
         ("locks", &["hearsay-base"][..]),
-        ("explore", &["hearsay-base", "hearsay-locks"][..]),
+        ("explore", &["hearsay-base", "hearsay-locks", "hearsay-proto"][..]),
         ("proto", &["hearsay-base", "hearsay-locks"][..]),
         ("messages", &["hearsay-base", "hearsay-proto"][..]),
         ("runtime", &["hearsay-base", "hearsay-locks", "hearsay-messages", "hearsay-proto"][..]),

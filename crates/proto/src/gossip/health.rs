@@ -104,7 +104,7 @@ impl Gossip {
                 &self.roster,
             ),
             unresolved_seeds: if is_alone { self.join.unresolved_seeds() } else { Vec::new() },
-            waits: self.join.waits_for_seeds(),
+            waits: self.with_view(|view| self.forming.waits_for_seeds(view)),
             unreachable: (self.detector.unreachable(now))
                 .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))
                 .collect(),
@@ -220,7 +220,7 @@ impl Gossip {
     /// Handles the rejection of this member's HELLO by a cluster that has reached its member limit.
     pub(crate) fn handle_cluster_full(&mut self, now: Now, from: SocketAddr) {
         if self.join.has_pending_hello(now, from) {
-            self.join.record_unjoinable(now.mono);
+            self.forming.record_unjoinable(now.mono);
             self.health.reports.record_refused_as_full(now.mono, from, None);
         }
     }

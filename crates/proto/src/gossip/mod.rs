@@ -12,13 +12,12 @@ mod beats;
 mod blocked;
 mod bulk;
 mod capacity;
-mod census;
 mod claims;
 mod clock;
-mod cold_start;
 mod commands;
 mod contents;
 mod ephemeral;
+mod forming;
 mod frames;
 mod handover;
 mod handshakes;
@@ -54,14 +53,13 @@ use crate::acks::ReplicationAcks;
 use crate::address::{OBSERVED_MAX, ObservedAddresses, OwnAddress};
 use crate::blocked::BlockedLoops;
 pub use crate::blocked::{BlockReport, OwnBlocks};
-use crate::bootstrap::{BootstrapPolicy, DiskWait};
 use crate::budget::Budget;
-use crate::cold_start::ColdStart;
 use crate::config::Config;
 pub use crate::config::Seed;
 use crate::detector::Detector;
 use crate::entry::{Key, Version};
-use crate::exits::ExitDetector;
+use crate::forming::Forming;
+pub use crate::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus};
 use crate::handover::Handover;
 pub use crate::health::{ClockOff, DiscardReason, Discarded};
 use crate::health::{Discards, Health};
@@ -76,7 +74,6 @@ use crate::mtu::MtuDiscovery;
 use crate::output::{CallError, Event, Output, StreamId};
 use crate::persistence::Persistence;
 use crate::record::RecordHasher;
-pub use crate::recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
 use crate::relay::Relay;
 use crate::rng::Rng;
 use crate::roster::{GENERATION_AHEAD_MAX, Roster};
@@ -93,10 +90,10 @@ use crate::wire;
 
 use arriving_peers::ArrivingPeers;
 use beats::PendingBeats;
+pub use forming::BootstrapProblem;
 pub use health::HealthSignals;
 use leave::Leave;
 pub use liveness_connections::ConnectionPeer;
-pub use locks::BootstrapProblem;
 use notice_limiter::NoticeLimiter;
 use outbound::{Outbox, ReadyOutput};
 pub use persistence::HashedRows;
@@ -161,15 +158,13 @@ pub struct Gossip {
     dropped: BTreeMap<Key, Version>,
     discards: Discards,
     join: Join,
-    bootstrap: BootstrapPolicy,
-    disk_wait: DiskWait,
+    forming: Forming,
     own_address: OwnAddress,
     observed_addresses: ObservedAddresses,
     mtu: MtuDiscovery,
     transfer: Transfer,
     acks: ReplicationAcks,
     updates: Updates,
-    cold_start: ColdStart,
     persistence: Persistence,
     messenger: messages::MessengerLink,
     ephemerals: ephemeral::Ephemerals,
@@ -201,7 +196,6 @@ pub struct Gossip {
     /// address other than the one it advertises.
     pull_source: Option<(MemberId, SocketAddr)>,
     locking: locks::Locking,
-    exits: ExitDetector,
     voters: voters::Voters,
     /// Whether this member has stopped because of a name conflict.
     conflicted: bool,
@@ -264,9 +258,7 @@ impl Gossip {
             transfer: Transfer::new(&config, now),
             acks: ReplicationAcks::new(now),
             updates: Updates::new(&config),
-            bootstrap: BootstrapPolicy::default(),
-            disk_wait: DiskWait::new(now),
-            cold_start: ColdStart::default(),
+            forming: Forming::new(&config, now),
             persistence: Persistence::new(now, &config),
             messenger: messages::MessengerLink::default(),
             ephemerals: ephemeral::Ephemerals::default(),
@@ -290,7 +282,6 @@ impl Gossip {
             handover: Handover::new(&config),
             pull_source: None,
             locking: locks::Locking::new(locks),
-            exits: ExitDetector::new(&config),
             voters: voters::Voters::default(),
             conflicted: false,
             rng,
@@ -319,10 +310,9 @@ impl Gossip {
         self.renewal_deadline() => self.renew_ephemerals(now),
         self.roster.deadline() => self.forget_members(now),
         self.health.heal.deadline() => self.end_heal(now),
-        self.locking.deadline(self.exits.deadline()) => self.locks_timeout(now),
-        self.seed_contact_deadline() => self.join.call_seeds(now.mono, &self.roster, &mut self.rng),
+        self.with_view(|view| self.forming.deadline(view, &self.locking.locks))
+            => self.with_lock_input(now, Forming::handle_timeout),
         self.split_brain_deadline() => self.split_brain_timeout(now),
-        self.cold_start_deadline() => self.cold_start_timeout(now),
         self.discards.deadline() => self.log_discards(),
         self.blocked.deadline() => self.blocked_timeout(now),
         self.handover.deadline() => self.handover_timeout(now),
@@ -342,7 +332,7 @@ impl Gossip {
     fn forget_members(&mut self, now: Now) {
         for member in self.roster.handle_timeout(now.mono) {
             self.remove_member_state(now, member.id());
-            self.forget_lock_peer(member.id());
+            self.forming.forget(&mut self.locking.locks, member.id());
             self.emit(Event::MemberForgotten(member));
         }
     }

@@ -76,7 +76,7 @@ impl Gossip {
                 self.store.clock.adopt(own.clock);
                 self.staleness.record_running(now, own.seen.second());
                 self.locking.previous_instance = Some(own.id);
-                self.cold_start.restore(now.mono, row);
+                self.forming.restore(now.mono, row);
             }
             Write::Member(row) => {
                 if self.persistence.restore(row) {
@@ -90,7 +90,7 @@ impl Gossip {
             }
             Write::Vote { directory, saved } => self.restore_vote(*directory, saved),
             Write::Voters(_) | Write::FormerIds(_) | Write::Survivor(_) => {
-                self.cold_start.restore(now.mono, row)
+                self.forming.restore(now.mono, row)
             }
             Write::History(table) => self.staleness.restore(table, &self.roster),
             Write::Births(births) => {
@@ -143,7 +143,7 @@ impl Gossip {
         self.persistence.save_clusters(self.join.cluster_ids(), &mut writes);
         self.persistence.save_births(self.store.ranking.births(), &mut writes);
         self.append_unsaved_votes(&mut writes);
-        self.cold_start.save(&self.roster, &mut writes);
+        self.forming.cold_start.save(&self.roster, &mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
         let (recorded, taken) = self.store.unsaved_counts();
         Batch {
@@ -162,7 +162,7 @@ impl Gossip {
             return Some(batch);
         }
         let (recorded, taken) = self.store.unsaved_counts();
-        let has_unsaved = recorded > taken || self.cold_start.has_unsaved(&self.roster);
+        let has_unsaved = recorded > taken || self.forming.cold_start.has_unsaved(&self.roster);
         (self.persistence.is_on() && has_unsaved).then(|| self.persist_own(now))
     }
 
@@ -180,7 +180,7 @@ impl Gossip {
         self.append_unsaved_votes(&mut writes);
         // Include the voter list. Otherwise a full disk would keep an outdated list after this member voted
         // for a new one.
-        self.cold_start.save(&self.roster, &mut writes);
+        self.forming.cold_start.save(&self.roster, &mut writes);
         writes
     }
 
@@ -194,7 +194,7 @@ impl Gossip {
     pub(super) fn queue_storage_batch(&mut self, now: Now) -> bool {
         let (recorded, taken) = self.store.unsaved_counts();
         self.persistence.record_changes(now.mono, recorded, taken, &self.roster, self.join.cluster_ids());
-        let has_voters = self.persistence.is_on() && self.cold_start.has_unsaved(&self.roster);
+        let has_voters = self.persistence.is_on() && self.forming.cold_start.has_unsaved(&self.roster);
         self.persistence.await_votes(self.locking.locks.unsaved_votes().0 || has_voters);
         let due = self.persistence.deadline(taken) <= now.mono;
         if due {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::Gossip;
 use crate::budget::Class;
 use crate::config::RepairRule;
+use crate::forming::Forming;
 use crate::member::MemberId;
 use crate::time::{Mono, Now, Second};
 use crate::wire::{AWAITS_MAX, Message};
@@ -18,11 +19,11 @@ impl Gossip {
     }
 
     pub(super) fn ready_timeout(&mut self, now: Now) {
-        let has_met = self.has_met(now);
-        self.send_hello_to_open_seeds(now);
+        let has_met = self.with_forming(now, Forming::has_met);
+        self.with_forming(now, Forming::search_open_seeds);
         self.join.set_awaits_dead_source(!self.awaited_members(now).is_empty());
-        let census = self.seed_census();
-        self.join.apply_census(now.mono, &census, &self.roster);
+        let is_held = self.with_forming(now, |forming, cx| forming.holds_cold_start(now.mono, &cx.view));
+        self.join.set_held(is_held);
         for id in self.join.take_comparisons(now.mono, has_met, &self.roster, &mut self.rng) {
             self.detector.confirm(now, id);
         }

@@ -214,7 +214,9 @@ impl Gossip {
                 }
                 self.post(to, message, Class::Entries);
             }
-            UpdateAction::ReadCompleted => self.record_completed_read(),
+            UpdateAction::ReadCompleted => {
+                self.with_forming(now, |forming, cx| forming.record_completed_read(cx))
+            }
             UpdateAction::Advanced { request } => self.emit(Event::UpdateAdvanced { request }),
             UpdateAction::RevokeLock { request } => {
                 self.unlock(now, request);

@@ -7,8 +7,6 @@ use std::net::SocketAddr;
 
 use super::{HelloReason, Join, JoinAction};
 use crate::member::MemberId;
-use crate::roster::Roster;
-use crate::time::Mono;
 use crate::wire::Message;
 
 impl Join {
@@ -35,10 +33,9 @@ impl Join {
     }
 
     /// Handles the ACK of a known member. Returns whether it answers a PING to a seed address.
-    pub fn handle_ack(&mut self, now: Mono, from: MemberId, seq: u32, roster: &Roster) -> bool {
+    pub fn handle_ack(&mut self, from: MemberId, seq: u32) -> bool {
         let Some(address) = self.seeds.take_alias_ping(seq) else { return false };
         self.seeds.record_welcome(address, from);
-        self.check_bootstrap_ready(now, roster);
         true
     }
 }

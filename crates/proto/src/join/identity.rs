@@ -194,7 +194,7 @@ impl Join {
         if self.identity.add(ids) && !joins {
             self.identity.announce_at = now;
             self.identity.announcements_left = CLUSTER_ID_ANNOUNCEMENTS;
-            if !had_none && self.readiness.since + STARTUP_PERIOD <= now {
+            if !had_none && self.seeds.search_since() + STARTUP_PERIOD <= now {
                 self.actions.push_back(JoinAction::Merged { from });
             }
         }

@@ -43,6 +43,7 @@ pub struct MemberHashes {
 }
 
 /// All members that this member knows, including itself.
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct Roster {
     hasher: RecordHasher,
     hash_seed: u64,
@@ -76,6 +77,18 @@ pub struct Roster {
     changes: u64,
     members_max: usize,
     forget_after: Duration,
+}
+
+/// The indexes and counters follow from the hashed fields.
+#[cfg(feature = "explore")]
+impl std::hash::Hash for Roster {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        (self.me, &self.gone, &self.retired, self.changes).hash(state);
+        for Member { profile, incarnation, liveness } in &self.slots {
+            let Profile { name, generation, id, revision, address, tags } = &**profile;
+            (name, generation, id, revision, address, tags, incarnation, liveness).hash(state);
+        }
+    }
 }
 
 /// A fast, non-cryptographic keyed hash of `v`.

@@ -1,11 +1,6 @@
 //! Connects the locks to the engine: sends their messages, passes their events to the user, and reports
 //! exits, pauses and sleep to them.
 
-mod bootstrap;
-mod calls;
-mod exits;
-mod recovery;
-mod seeds;
 mod split_brain;
 
 use std::sync::Arc;
@@ -17,16 +12,13 @@ use hearsay_locks::types::{
 use hearsay_locks::{Body, LockMessage, Locks, LocksState};
 
 use super::Gossip;
-use crate::bootstrap::FarSeeds;
 use crate::budget::Class;
-use crate::exits::SeedChecks;
+use crate::forming::{Context, Forming, LockClock};
 use crate::member::{EXTENDS_AGREEMENTS, MemberId};
 use crate::output::{CallError, Event, LockRefusal};
 use crate::persistence::rows::Write;
-use crate::recovery::Recovery;
 use crate::time::{Mono, Now};
 use crate::wire::{self, Message};
-pub use bootstrap::BootstrapProblem;
 use split_brain::SplitBrain;
 
 /// The initial value of the clock that the locks use, in microseconds. It starts at one hour, so that times
@@ -42,7 +34,7 @@ const REPORTED_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// How long after a pause of this process lock errors still name the pause as their cause.
 const PAUSE_REASON_TTL: Duration = Duration::from_secs(2);
 
-/// The locks of this member, and the state of seeds, storage and system sleep on which they depend.
+/// The locks of this member, and the state of storage and system sleep on which they depend.
 pub(super) struct Locking {
     pub(super) locks: Locks,
     /// The total time that the machine has been suspended, in microseconds. The monotonic clock omits this
@@ -50,12 +42,9 @@ pub(super) struct Locking {
     slept: Time,
     /// When this process last resumed, and how long it had been paused or asleep.
     pause: Option<(Mono, Duration)>,
-    seed_checks: SeedChecks,
-    far_seeds: FarSeeds,
     split_brain: SplitBrain,
     /// Whether this member was invited to vote while it lacked writes (`U8`).
     has_ignored_invitation: bool,
-    pub(super) recovery: Recovery,
     /// The ID of the storage directory in which this member saves its lock votes (`L22`).
     directory: Option<u64>,
     /// The member ID of the process that last used the storage directory.
@@ -72,11 +61,8 @@ impl Locking {
             locks,
             slept: 0,
             pause: None,
-            seed_checks: SeedChecks::default(),
-            far_seeds: FarSeeds::default(),
             split_brain: SplitBrain::default(),
             has_ignored_invitation: false,
-            recovery: Recovery::default(),
             directory: None,
             previous_instance: None,
             saving: 0,
@@ -90,23 +76,15 @@ impl Locking {
     }
 
     pub(super) fn clock(&self, now: Now) -> Time {
-        self.clock_at(now.mono)
+        self.lock_clock().at(now.mono)
     }
 
-    fn clock_at(&self, at: Mono) -> Time {
-        LOCK_CLOCK_START + self.slept + at.0 / 1_000
+    pub(super) fn lock_clock(&self) -> LockClock {
+        LockClock { offset: LOCK_CLOCK_START + self.slept }
     }
 
-    /// When the next timer of the locks or of the exit detector is due. `exits_due` is the exit detector's
-    /// deadline, on the clock of the locks.
-    pub(super) fn deadline(&self, exits_due: Time) -> Mono {
-        let due = match self.locks.deadline().min(exits_due) {
-            Time::MAX => Mono::FAR,
-            at => {
-                Mono(at.saturating_sub(LOCK_CLOCK_START + self.slept).saturating_add(1).saturating_mul(1_000))
-            }
-        };
-        due.min(self.far_seeds.deadline()).min(self.far_seeds.lookup_deadline())
+    pub(super) fn resumed_at(&self) -> Option<Mono> {
+        self.pause.map(|(resumed_at, _)| resumed_at)
     }
 }
 
@@ -166,36 +144,10 @@ impl Gossip {
     pub fn lock(&mut self, now: Now, key: LockKey, timeout: Duration) -> Result<u64, CallError> {
         self.check_not_leaving()?;
         let at = self.locking.time(now);
-        self.update_locks_joined(at);
+        self.with_lock_input(now, Forming::update_locks);
         let timeout = Time::try_from(timeout.as_micros()).unwrap_or(Time::MAX / 2);
         let request = self.locking.locks.lock(at, key, timeout);
         request.ok_or(CallError::TooMany { what: "held locks and lock requests", max: REQUESTS_MAX })
-    }
-
-    fn update_locks_joined(&mut self, at: Time) {
-        // Bring the seed information up to date now, because a lone member may bootstrap a group of voters
-        // during its first `lock` call.
-        let counts = self.locking.locks.needs_unknown_seeds_at(at) && !self.presumes_unknown_seeds_dead(at);
-        let unknown_seeds = if counts { self.unknown_seeds().len() } else { 0 };
-        let joined = self.check_unseen_seeds(at);
-        self.locking.locks.set_joined(joined, unknown_seeds);
-        self.update_placement(self.roster.my_id());
-    }
-
-    /// Whether `locks.presumeDeadAfterMs` has passed since the join. From then on, seeds that have never
-    /// responded are presumed dead (`L14`).
-    pub(crate) fn presumes_unknown_seeds_dead(&self, at: Time) -> bool {
-        self.bootstrap.presumes_seeds_dead(at, self.config.locks.presume_dead_after)
-    }
-
-    /// The seeds that this member has never seen as members, but at which a process may be running.
-    pub(crate) fn unknown_seeds(&self) -> Vec<String> {
-        let mut unknown_seeds = self.seed_census().missing();
-        if !unknown_seeds.is_empty() {
-            let known = self.exits.addresses().collect();
-            unknown_seeds.retain(|seed| !self.join.knows_seed(&self.roster, seed, &known));
-        }
-        unknown_seeds
     }
 
     /// Releases a lock, or cancels a pending request.
@@ -236,14 +188,14 @@ impl Gossip {
             return Some("locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once".to_owned());
         }
         let Some(state) = self.locks_state() else {
-            if self.join.waits_for_seeds() {
+            if self.with_view(|view| self.forming.waits_for_seeds(view)) {
                 return Some(
                     "this member has not joined a cluster yet, because no seed has answered".to_owned(),
                 );
             }
             let census = self.seed_census();
             let (here, unseen) = (census.reached(), census.missing());
-            if !self.bootstrap.has_seen_majority() && !unseen.is_empty() {
+            if !self.forming.has_seen_majority() && !unseen.is_empty() {
                 let (all, unseen) = (here + unseen.len(), unseen.join(", "));
                 return Some(format!(
                     "before the first lock, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
@@ -251,9 +203,10 @@ impl Gossip {
             }
             let dead: Vec<Arc<str>> = self.roster.dead_ids().filter_map(|id| self.name_of(id)).collect();
             let mut missing = "a majority of the members must answer before the first lock".to_owned();
-            for (what, names) in
-                [("dead:", dead.join(", ")), ("not seen yet:", self.unknown_seeds().join(", "))]
-            {
+            for (what, names) in [
+                ("dead:", dead.join(", ")),
+                ("not seen yet:", self.with_view(|view| self.forming.unknown_seeds(view)).join(", ")),
+            ] {
                 if !names.is_empty() {
                     missing += &format!("; {what} {names}");
                 }
@@ -264,7 +217,11 @@ impl Gossip {
         let named = absent.clone().filter_map(|v| {
             let how = if v.presence == Presence::Exited { "exited" } else { "dead" };
             let which = if self.roster.liveness(v.id).is_some() { "" } else { "an earlier process, " };
-            Some(format!("{} ({which}{how} for {} s)", self.exits.name_of(v.id)?, v.since.as_secs()))
+            Some(format!(
+                "{} ({which}{how} for {} s)",
+                self.forming.exits().name_of(v.id)?,
+                v.since.as_secs()
+            ))
         });
         let (mut missing, absent): (Vec<String>, usize) = (named.collect(), absent.count());
         if absent == 0 {
@@ -334,36 +291,36 @@ impl Gossip {
         })
     }
 
-    pub(crate) fn locks_timeout(&mut self, now: Now) {
+    /// Like [`Gossip::with_forming`], for an input that can make this member bootstrap or lead a group of voters.
+    pub(super) fn with_lock_input<R>(
+        &mut self,
+        now: Now,
+        input: impl FnOnce(&mut Forming, &mut Context<'_>) -> R,
+    ) -> R {
         self.detect_pause(now);
-        let at = self.locking.time(now);
-        self.update_locks_joined(at);
-        self.with_exits(now, |exits, cx| exits.handle_timeout(cx));
-        self.locking.locks.handle_timeout(at);
-        self.send_hello_to_open_seeds(now);
-        self.ping_far_seeds(now);
-        self.look_up_far_seeds(now);
+        self.update_placement(self.roster.my_id());
+        self.with_forming(now, input)
     }
 
     pub(crate) fn handle_locks(&mut self, now: Now, from: MemberId, message: LockMessage) {
-        if let Body::Caller { id } = message.body {
-            return self.record_caller(now, id);
-        }
         if self.defers_invitation(&message) {
             self.locking.has_ignored_invitation = true;
             return self.compare_with_inviter(now, from);
         }
         let at = self.locking.time(now);
-        self.update_locks_joined(at);
-        if self.locking.locks.is_bootstrap_query(from, &message) {
-            self.send_hello_to_unseen_seeds(now);
-        }
         let voted_in = self.own_voter_group().filter(|_| !self.locking.locks.is_retiring(at));
         let (had_term, was_working) = (self.locks_term().is_some(), !self.locking.locks.lacks_group_at(at));
-        self.locking.locks.handle(at, from, message);
+        self.with_lock_input(now, |forming, cx| forming.handle_lock_message(cx, from, message));
         self.detect_group_switch(now, was_working);
-        if !had_term {
-            self.handle_first_term(now, from);
+        // A joining member normally learns of the voters before it is ready. If it became ready first, and the
+        // group is older than this process, it got its state only from other restarted seeds. It then lacks the
+        // writes of lock holders.
+        let is_older = |term: &Term| term.bootstrapped_at_ms() < self.roster.me().profile.generation.0;
+        if !had_term && self.join.is_ready() && self.locks_term().is_some_and(is_older) {
+            let clock = self.advertised_clock(now).second();
+            self.health.heal.record_considered_absent_by(now, clock, from);
+            // That call ignores a peer that was only just contacted, such as another restarted seed.
+            self.health.heal.record_missed_writes(now, clock);
         }
         self.record_removal_from_voters(now, voted_in);
     }
@@ -373,12 +330,6 @@ impl Gossip {
         if !self.health.heal.may_lack_updates() && std::mem::take(&mut self.locking.has_ignored_invitation) {
             self.locking.locks.report_catch_up();
         }
-    }
-
-    /// Removes a dead or departed member from the locks and the exit detector.
-    pub(crate) fn forget_lock_peer(&mut self, id: MemberId) {
-        self.exits.forget(id);
-        self.locking.locks.forget(id);
     }
 
     /// Gives up all locks, because this process continues under a new ID.
@@ -410,7 +361,7 @@ impl Gossip {
 
     /// Sends the newest known lock coordinator and voter list along with a heartbeat, if that is due.
     pub(crate) fn piggyback_term(&mut self, now: Now, to: MemberId) {
-        if self.exits.is_addressable(to) {
+        if self.forming.exits().is_addressable(to) {
             let at = self.locking.time(now);
             if let Some(message) = self.locking.locks.heartbeat_piggyback(at) {
                 self.post(to, Message::Locks(Box::new(message)), Class::Detector);
@@ -440,7 +391,7 @@ impl Gossip {
     pub(crate) fn run_next_lock_action(&mut self, now: Now) -> bool {
         self.detect_pause(now);
         if let Some((to, message)) = self.locking.locks.poll_message() {
-            if self.exits.is_contested(to) {
+            if self.forming.exits().is_contested(to) {
                 return true;
             }
             // An older release drops the whole datagram if it does not know the kind of a lock message.
@@ -487,7 +438,7 @@ impl Gossip {
             }
             Some(LockEvent::Left) => self.announce_leave(now),
             Some(LockEvent::Began(term)) => {
-                self.resume_seed_calls(now);
+                self.with_forming(now, Forming::resume_calls);
                 self.emit(Event::LockTerm(Box::new(term)));
             }
             None => return false,

@@ -40,8 +40,9 @@ fn large_cluster() -> World {
 fn a_join_reads_few_members() {
     let mut world = large_cluster();
     let join = rows_read::by(|| announce(&mut world, MEMBERS));
-    let Gossip { roster, detector, exits, .. } = &mut world.hosts[0].gossip;
-    let contest = rows_read::by(|| assert_eq!(exits.instances_sharing_address(address(MEMBERS), roster), []));
+    let Gossip { roster, detector, forming, .. } = &mut world.hosts[0].gossip;
+    let contest =
+        rows_read::by(|| assert_eq!(forming.exits().instances_sharing_address(address(MEMBERS), roster), []));
     let connections = rows_read::by(|| assert_ne!(detector.connection_partners(roster, &[]), []));
     let anti_entropy = rows_read::by(|| _ = MemberIndex::default().view(roster));
     assert_eq!((contest, anti_entropy), (2, 0));

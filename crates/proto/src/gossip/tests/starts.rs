@@ -4,7 +4,7 @@
 use super::network::{World, address};
 use super::secs;
 use crate::Seed;
-use crate::census::SeedState;
+use crate::forming::SeedState;
 use crate::member::{HAS_LOCKS, MemberId};
 use crate::rng::Rng;
 

@@ -2,18 +2,7 @@
 //! call this *ready*, after `cluster.ready()`.
 //!
 //! A joining member is synced once it has pulled all entries from a synced member, or its entries match that
-//! member's. A member that bootstrapped a cluster is synced:
-//!
-//! - immediately, if it is its only seed;
-//! - after [`OTHER_SEEDS_TIMEOUT`], if it is one of several seeds, because the others may be gone
-//!   permanently;
-//! - otherwise only when a seed responds, because a cluster may be running that it cannot reach yet.
-//!
-//! The same waits apply to members that have found only each other, such as workers that share a port.
-//!
-//! Many platforms add a process to DNS, or start the next one, only after its readiness probe passes. A
-//! waiting member may therefore accept traffic before it is synced, once it knows that no process runs at its
-//! seeds ([`Join::may_serve`]).
+//! member's. Whether a member may declare its own state complete instead is decided in `forming`.
 
 mod peers;
 mod sources;
@@ -21,7 +10,7 @@ mod sources;
 use std::time::Duration;
 
 use super::{Join, JoinAction, Phase};
-use crate::census::{Census, SeedState, SyncWait};
+use crate::join_status::JoinStatus;
 use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::Roster;
@@ -35,19 +24,6 @@ pub(super) const PULL_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum share of a member's bandwidth for answering requests to compare entries, even if all members send
 /// them. The answers bypass the bandwidth budget, so the requesters must limit their rate.
 const COMPARISON_BANDWIDTH_SHARE: f64 = 1.0 / 8.0;
-
-/// A member that has bootstrapped alone delays reporting its state as complete for this long, after each sign
-/// of an existing cluster that it cannot join.
-const UNJOINABLE_CLUSTER_WAIT: Duration = Duration::from_secs(30);
-
-/// If DNS has no address for any seed, a member waits this long and then considers its own state complete.
-/// This breaks a deadlock: DNS may list only processes that pass their readiness probe, and the probe may
-/// wait for `ready()`.
-const SEEDS_MISSING_FROM_DNS_TIMEOUT: Duration = Duration::from_secs(25);
-
-/// A member that is itself a seed waits this long for the other seeds to resolve and respond, and then
-/// considers its own state complete.
-const OTHER_SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For this long after joining, a member that has no entries yet declines to serve downloads, so that joining
 /// members try another peer. Afterwards it serves them, because a member with too much clock skew to compare
@@ -77,29 +53,13 @@ pub(super) struct Readiness {
     pub(super) ready: bool,
     /// Whether [`JoinAction::Ready`](super::JoinAction::Ready) has been emitted.
     is_reported: bool,
-    /// When this member started looking for peers.
-    pub(super) since: Mono,
-    /// Since when DNS has had no address for any seed. [`Mono::FAR`] if a seed has an address, or if the
-    /// lookup failed.
-    unlisted_since: Mono,
-    /// Since when no process has been running at any seed address. [`Mono::FAR`] if a process may be running.
-    vacant_since: Mono,
-    /// Whether this member may accept traffic while it is still waiting for its seeds.
-    serves: bool,
     /// Whether the latest census kept this member from becoming synced with its peers.
     is_held: bool,
-    /// Whether this member has met another seed or a saved peer.
-    has_found_cluster: bool,
-    /// Whether the port that this member shares has been among its seeds.
-    pub(super) shares_seed_port: bool,
     /// Whether any peer has been able to compare entries with this member, which requires similar clocks.
     comparable: bool,
     /// When to download all entries again if no peer has been able to compare entries by then; [`Mono::FAR`]
     /// if not needed.
     pub(super) pull_at: Mono,
-    /// Until this time, a member that has bootstrapped alone does not become synced, because it has seen
-    /// signs of a cluster that it cannot join.
-    unjoinable_until: Mono,
     /// The newest timestamp among the entries that were rejected for being ahead of the local clock, and are
     /// still missing. 0 if there are none.
     refused_until: Second,
@@ -126,16 +86,9 @@ impl Readiness {
         Readiness {
             ready: false,
             is_reported: false,
-            since: now.mono,
-            unlisted_since: Mono::FAR,
-            vacant_since: Mono::FAR,
-            serves: false,
             is_held: false,
-            has_found_cluster: false,
-            shares_seed_port: false,
             comparable: false,
             pull_at: Mono::FAR,
-            unjoinable_until: Mono(0),
             refused_until: Second(0),
             incomplete_at: now,
             complete_from: Second(0),
@@ -184,7 +137,7 @@ impl Join {
 
     /// Whether this member has the full state. In a cluster where no member has it yet, matching the entries
     /// of one peer is enough.
-    pub fn is_synced_or_matched(&self) -> bool {
+    fn is_synced_or_matched(&self) -> bool {
         let peers = &self.readiness.peers;
         self.is_ready() || self.awaits_match() && peers.has_matched && !peers.knows_of_synced_member()
     }
@@ -196,13 +149,6 @@ impl Join {
         self.is_ready() || self.phase == Phase::Joined && lacks
     }
 
-    /// Whether this member is ready for traffic: it has the full state, or no process has been running at its
-    /// seeds for [`OTHER_SEEDS_TIMEOUT`]. Locks, job claims and other users of the state still wait for
-    /// [`Join::is_ready`].
-    pub fn may_serve(&self) -> bool {
-        self.is_ready() || self.readiness.serves && self.is_searching()
-    }
-
     /// Whether this member has met peers, but cannot become synced with them because they have found no seed.
     pub fn is_held_by_census(&self) -> bool {
         self.readiness.is_held
@@ -210,65 +156,30 @@ impl Join {
             && !self.readiness.peers.knows_of_synced_member()
     }
 
-    /// Whether this member's join has found no cluster, and the member is not synced yet.
-    pub(super) fn is_searching(&self) -> bool {
-        self.phase == Phase::Bootstrapped && !self.readiness.ready || self.is_held_by_census()
-    }
-
-    /// When members that have found only each other stop waiting for their seeds.
-    fn wait_ends_at(&self, wait: SyncWait) -> Mono {
-        let Readiness { since, unlisted_since, unjoinable_until, .. } = self.readiness;
-        match wait {
-            SyncWait::None => Mono(0),
-            SyncWait::Search => (since + OTHER_SEEDS_TIMEOUT).max(unjoinable_until),
-            SyncWait::Listing => (unlisted_since + SEEDS_MISSING_FROM_DNS_TIMEOUT).max(unjoinable_until),
-            SyncWait::Seed => Mono::FAR,
-        }
-    }
-
-    /// Decides whether this member may become synced by matching peers that are not synced either. Call it
+    /// Sets whether this member must not become synced by matching peers that are not synced either. Call it
     /// before [`Join::take_comparisons`].
-    pub fn apply_census(&mut self, now: Mono, census: &Census, roster: &Roster) {
-        let readiness = &mut self.readiness;
-        readiness.has_found_cluster = readiness.has_found_cluster || self.seeds.has_found_peer(roster);
-        if !self.is_seed && census.has(SeedState::Own) && !readiness.shares_seed_port {
-            (readiness.shares_seed_port, readiness.since) = (true, now);
-        }
-        self.readiness.is_held =
-            !self.readiness.has_found_cluster && now < self.wait_ends_at(census.sync_wait());
+    pub fn set_held(&mut self, is_held: bool) {
+        self.readiness.is_held = is_held;
     }
 
-    /// Tracks for how long no process has been running at any seed, and lets this member accept traffic after
-    /// [`OTHER_SEEDS_TIMEOUT`].
-    pub fn check_seeds_vacant(&mut self, now: Mono, census: &Census) {
-        if !self.is_searching() || self.readiness.serves {
-            return;
-        }
-        let readiness = &mut self.readiness;
-        if !census.is_vacant() {
-            readiness.vacant_since = Mono::FAR;
-            return;
-        }
-        readiness.vacant_since = readiness.vacant_since.min(now);
-        readiness.serves =
-            readiness.vacant_since + OTHER_SEEDS_TIMEOUT <= now && readiness.unjoinable_until <= now;
-    }
-
-    /// Records that this member is one of its own seeds. Restarts the wait for the other seeds, because they
-    /// may only just have resolved.
-    pub(super) fn become_seed(&mut self, now: Mono) {
-        if !std::mem::replace(&mut self.is_seed, true) {
-            self.readiness.since = now;
+    /// Stops waiting for a cluster at the seeds, because an operator has confirmed that none runs (`L24`).
+    pub fn give_up_seeds(&mut self, roster: &Roster) {
+        self.readiness.is_held = false;
+        if self.phase == Phase::Bootstrapped && self.awaits_match() && roster.live_count() == 1 {
+            self.become_ready();
         }
     }
 
-    /// Updates the timers that limit the wait for the seeds, after a DNS lookup of the seeds.
-    pub(super) fn record_seeds(&mut self, now: Mono, roster: &Roster) {
-        if self.seeds.includes_me(roster.me().address()) {
-            self.become_seed(now);
+    pub fn status(&self) -> JoinStatus {
+        JoinStatus {
+            has_joined: self.phase == Phase::Joined,
+            started_alone: self.phase == Phase::Bootstrapped,
+            is_synced: self.is_ready(),
+            is_synced_or_matched: self.is_synced_or_matched(),
+            has_all_it_can_store: self.has_all_it_can_store(),
+            is_held: self.is_held_by_census(),
+            is_found_by_cluster: self.is_seed_found_by_cluster(),
         }
-        let since = self.readiness.unlisted_since.min(now);
-        self.readiness.unlisted_since = if self.seeds.are_all_missing_from_dns() { since } else { Mono::FAR };
     }
 
     /// Records that a peer was able to compare entries with this member, so that anti-entropy can deliver the
@@ -514,23 +425,8 @@ impl Join {
         self.readiness.is_store_full
     }
 
-    /// Records a sign of a cluster that this member cannot join, because of a wrong encryption key or clock
-    /// skew. A member that has bootstrapped alone then waits longer before it becomes synced. A member that
-    /// is already synced is unaffected, so that unauthenticated senders cannot disable it.
-    pub fn record_unjoinable(&mut self, now: Mono) {
-        self.readiness.unjoinable_until = now + UNJOINABLE_CLUSTER_WAIT;
-    }
-
-    /// Stops waiting for a cluster at the seeds, because an operator has confirmed that none runs (`L24`).
-    pub fn give_up_seeds(&mut self, roster: &Roster) {
-        (self.readiness.has_found_cluster, self.readiness.is_held) = (true, false);
-        if self.phase == Phase::Bootstrapped && self.awaits_match() && roster.live_count() == 1 {
-            self.become_ready();
-        }
-    }
-
     /// Marks this member as synced, and emits `Ready` unless it already has.
-    pub(super) fn become_ready(&mut self) {
+    pub fn become_ready(&mut self) {
         (self.readiness.ready, self.readiness.is_held) = (true, false);
         self.readiness.is_store_full = false;
         self.readiness.peers = PeerSyncStatus::default();
@@ -540,31 +436,9 @@ impl Join {
     }
 
     /// Whether this member is a seed that started alone and has since been found by a cluster with state. It
-    /// must wait for that state, even if anti-entropy takes longer than [`OTHER_SEEDS_TIMEOUT`].
+    /// must wait for that state, even if anti-entropy outlasts its search for the other seeds.
     fn is_seed_found_by_cluster(&self) -> bool {
         let is_found = self.readiness.comparable && self.readiness.peers.knows_of_synced_member();
-        self.phase == Phase::Bootstrapped && self.is_seed && is_found
-    }
-
-    /// When a bootstrapped member stops waiting for its seeds and becomes synced.
-    pub(super) fn give_up_seeds_at(&self) -> Mono {
-        if self.readiness.ready || self.is_seed_found_by_cluster() || self.phase != Phase::Bootstrapped {
-            return Mono::FAR;
-        }
-        self.wait_ends_at(if self.is_seed { SyncWait::Search } else { SyncWait::Listing })
-    }
-
-    /// Marks a member that has bootstrapped alone as synced, if it has no other seeds or has waited long
-    /// enough for them.
-    pub(super) fn check_bootstrap_ready(&mut self, now: Mono, roster: &Roster) {
-        if self.phase != Phase::Bootstrapped || self.readiness.ready {
-            return;
-        }
-        let is_only_seed = !self.awaits_seeds
-            && roster.live_count() == 1
-            && self.seeds.resolve_only_to_me(roster.me().address());
-        if is_only_seed || self.give_up_seeds_at() <= now {
-            self.become_ready();
-        }
+        self.phase == Phase::Bootstrapped && self.seeds.lists_me() && is_found
     }
 }

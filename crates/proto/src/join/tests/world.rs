@@ -11,6 +11,7 @@ use hearsay_base::testing::{Network, Step};
 use crate::budget::{Budget, Class};
 use crate::config::{Config, Seed};
 use crate::entry::{Entry, Version};
+use crate::forming::{Census, Forming, LockClock, Observations, SeedState, View};
 use crate::join::{HOP_REFUSED, HelloVerdict, Join, JoinAction, Phase, PullProgress, WelcomeVerdict};
 use crate::member::{Generation, Incarnation, Liveness, Member, MemberId, Profile};
 use crate::output::StreamId;
@@ -59,6 +60,8 @@ pub(super) struct Peer {
     pub(super) island: u8,
     pub(super) roster: Roster,
     pub(super) join: Join,
+    pub(super) forming: Forming,
+    config: Config,
     pub(super) transfer: Transfer,
     pub(super) budget: Budget,
     pub(super) rng: Rng,
@@ -72,7 +75,29 @@ pub(super) struct Peer {
     pub(super) pages: Vec<(u64, bool)>,
 }
 
+struct NoObservations;
+
+impl Observations for NoObservations {}
+
 impl Peer {
+    pub(super) fn view(&self) -> View<'_> {
+        View {
+            config: &self.config,
+            roster: &self.roster,
+            seeds: self.join.seeds(),
+            observed: &NoObservations,
+            join: self.join.status(),
+            is_leaving: false,
+            clock: LockClock { offset: 1 },
+            resumed_at: None,
+        }
+    }
+    pub(super) fn census(&self, port_state: impl Fn(SocketAddr) -> SeedState) -> Census {
+        Census::take(&self.view(), port_state)
+    }
+    pub(super) fn waits_for_seeds(&self) -> bool {
+        self.forming.waits_for_seeds(&self.view())
+    }
     pub(super) fn count(&self, fit: impl Fn(&JoinAction) -> bool) -> usize {
         self.log.iter().filter(|(_, a)| fit(a)).count()
     }
@@ -167,6 +192,8 @@ impl World {
             island: 0,
             roster,
             join,
+            forming: Forming::new(&self.config, self.now),
+            config: self.config.clone(),
             transfer: Transfer::new(&self.config, self.now),
             budget: Budget::new(self.config.datagram_rate(), self.now.mono),
             rng,
@@ -451,7 +478,7 @@ impl World {
                 let to = p.roster.profile(sender).unwrap().address;
                 self.send(n, to, ack);
             }
-            Message::Ack { seq, .. } => _ = p.join.handle_ack(now.mono, sender, seq, &p.roster),
+            Message::Ack { seq, .. } => _ = p.join.handle_ack(sender, seq),
             Message::Pull { tree, cursor } => {
                 let allowance = p.budget.available(now.mono, Class::Members);
                 let pages = p.join.serve_pull(now, tree, cursor, allowance, &p.roster, &|_| None);
@@ -471,6 +498,9 @@ impl World {
         let now = self.now;
         loop {
             let p = &mut self.peers[n];
+            if p.forming.founds_at(&p.view()) <= now.mono {
+                p.join.become_ready();
+            }
             if let Some(action) = p.join.poll_action() {
                 match &action {
                     JoinAction::SendTo { to, message } => {
@@ -566,7 +596,7 @@ impl World {
 
 fn deadline(p: &Peer) -> Mono {
     let contact = if p.contact_every.is_some() { p.contact_at } else { Mono::FAR };
-    p.join.deadline().min(p.transfer.deadline()).min(contact)
+    p.join.deadline().min(p.transfer.deadline()).min(contact).min(p.forming.founds_at(&p.view()))
 }
 
 struct Served<'a> {

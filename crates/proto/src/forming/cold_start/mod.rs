@@ -13,6 +13,7 @@
 
 mod absence;
 mod saved;
+mod steps;
 #[cfg(test)]
 mod tests;
 mod wait;
@@ -58,6 +59,7 @@ pub struct Contacts {
 
 /// Tracks which storage directories may hold confirmed atomic updates that this member lacks.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct ColdStart {
     saved: Saved,
     wait: Option<Wait>,

@@ -3,6 +3,8 @@
 //! The *initiator* polls all reachable members for a [`QuorumReport`]. It has no timers: the operator's call
 //! repeats [`Recovery::step`], so an abandoned call leaves nothing running.
 
+mod steps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -35,6 +37,7 @@ pub struct RecoveryCall {
 
 /// What a recovery gives up.
 #[derive(Clone, PartialEq, Debug)]
+#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct RecoveryPlan {
     /// A checksum of what is given up, and of the terms that are replaced.
     pub id: u64,
@@ -63,7 +66,7 @@ pub enum RecoveryStatus {
     Recovered(RecoveryPlan),
 }
 
-/// What the engine must do after a step.
+/// What to do after a step.
 #[derive(PartialEq, Debug)]
 pub enum RecoveryAction {
     /// Request a report from these members, which must first adopt the `forced` term.
@@ -72,6 +75,7 @@ pub enum RecoveryAction {
     Force { plan: RecoveryPlan, known: Vec<Term>, base: u64, candidates: Vec<MemberId> },
 }
 
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 struct Forced {
     at: Mono,
     plan: RecoveryPlan,
@@ -82,6 +86,7 @@ struct Forced {
 
 /// A confirmed call's check that the lost processes do not answer. After a partition has healed, they stay
 /// listed as dead for a while.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 struct Probe {
     started: Mono,
     until: Mono,
@@ -92,6 +97,7 @@ struct Probe {
 
 /// The initiator's state. Its tables have at most one row for each peer or lost process.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Recovery {
     polled_at: BTreeMap<MemberId, Mono>,
     /// Each report with the time of its request.
@@ -121,7 +127,7 @@ impl Recovery {
         }
     }
 
-    /// The addresses to ping after a step. Unless it is `None`, the engine must also contact the seeds.
+    /// The addresses to ping after a step. Unless it is `None`, the seeds must be contacted too.
     pub fn take_pings(&mut self) -> Option<Vec<SocketAddr>> {
         self.pings.take()
     }

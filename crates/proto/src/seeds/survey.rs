@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::{SeedAddress, Seeds};
-use crate::census::{Census, SeedState};
 use crate::member::MemberId;
 use crate::roster::Roster;
 
@@ -22,22 +21,27 @@ fn peer_finder(roster: &Roster) -> impl Fn(&SeedAddress) -> Option<MemberId> + '
     }
 }
 
+/// What the member table and DNS show about one seed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Sighting<'a> {
+    /// The address of the worker whose port this member shares.
+    PortOwner(SocketAddr),
+    Member(SocketAddr),
+    /// An address without a live member.
+    Unclaimed(SocketAddr),
+    /// A name for which DNS has no address.
+    Unlisted(&'a str),
+    /// A name whose lookup failed.
+    Unresolved(&'a str),
+}
+
 impl Seeds {
-    /// Takes the census. `port_state` classifies an address that has no live member.
+    /// Lists the seeds other than this member.
     ///
     /// A member counts once, however many addresses lead to it. For the same reason, only IPv4 counts if a
     /// name has both IPv4 and IPv6 addresses.
-    pub(in crate::join) fn census(
-        &self,
-        roster: &Roster,
-        includes_me: bool,
-        port_state: &dyn Fn(SocketAddr) -> SeedState,
-    ) -> Census {
+    pub fn survey(&self, roster: &Roster) -> Vec<Sighting<'_>> {
         let (me, peer_at) = (roster.me().address(), peer_finder(roster));
-        let mut census = Census::default();
-        if includes_me {
-            census.add(me.to_string(), SeedState::Own);
-        }
         let mut peers: BTreeMap<SocketAddr, Option<MemberId>> = BTreeMap::new();
         for host in &self.hosts {
             let has_ipv4 = host.targets.iter().any(|t| t.address.is_ipv4());
@@ -48,26 +52,19 @@ impl Seeds {
             }
         }
         let mut seen = BTreeSet::new();
-        for (address, peer) in peers {
-            let state = match peer {
-                Some(id) if self.is_port_owner(id, roster) => SeedState::Own,
-                Some(id) if seen.insert(id) => SeedState::Live,
-                Some(_) => continue,
-                None => port_state(address),
-            };
-            census.add(address.to_string(), state);
-        }
-        for host in self.hosts.iter().filter(|host| host.unresolved) {
-            census.add(
-                host.name.clone(),
-                if host.vacant { SeedState::Unlisted } else { SeedState::Unresolved },
-            );
-        }
-        census
+        let addresses = peers.into_iter().filter_map(|(address, peer)| match peer {
+            Some(id) if self.is_port_owner(id, roster) => Some(Sighting::PortOwner(address)),
+            Some(id) => seen.insert(id).then_some(Sighting::Member(address)),
+            None => Some(Sighting::Unclaimed(address)),
+        });
+        let names = self.hosts.iter().filter(|host| host.unresolved).map(|host| {
+            if host.vacant { Sighting::Unlisted(&host.name) } else { Sighting::Unresolved(&host.name) }
+        });
+        addresses.chain(names).collect()
     }
 
     /// The live peers at seed addresses.
-    pub(in crate::join) fn live_seeds(&self, roster: &Roster) -> BTreeSet<MemberId> {
+    pub fn live_seeds(&self, roster: &Roster) -> BTreeSet<MemberId> {
         self.hosts.iter().flat_map(|host| &host.targets).filter_map(peer_finder(roster)).collect()
     }
 
@@ -82,7 +79,7 @@ impl Seeds {
     ///
     /// A saved peer that kept running on this machine does not count either, because it may be a worker that
     /// is waiting for the same seeds. If it has the state, this member becomes synced by copying that.
-    pub(in crate::join) fn has_found_peer(&self, roster: &Roster) -> bool {
+    pub fn has_found_peer(&self, roster: &Roster) -> bool {
         let (me, peer_at) = (roster.me().address(), peer_finder(roster));
         self.other_addresses(me).any(|target| {
             let sibling = target.saved_peer.filter(|_| target.address.ip() == me.ip()).map(|(id, _)| id);
@@ -93,7 +90,7 @@ impl Seeds {
 
     /// For each saved peer, the live member that has replaced it. Empty if a saved peer is still running,
     /// because the cluster has then not restarted. Peers on this machine are left out unless `includes_local`.
-    pub(in crate::join) fn successors(&self, roster: &Roster, includes_local: bool) -> Vec<Option<MemberId>> {
+    pub fn successors(&self, roster: &Roster, includes_local: bool) -> Vec<Option<MemberId>> {
         let me = roster.me();
         let hash = |name: &str| roster.hasher().key_hash(name.as_bytes());
         let saved: Vec<_> = self.remembered.iter().filter_map(|t| Some((t.address, t.saved_peer?))).collect();

@@ -6,7 +6,7 @@
 //! reuse them. The locks crate itself applies two more kinds of evidence, which need no input from gossip: a
 //! storage directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
 
-mod seeds;
+mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,8 +16,6 @@ use std::time::Duration;
 use hearsay_base::Backoff;
 use hearsay_locks::Locks;
 use hearsay_locks::types::{Time, with_drift_margin};
-
-pub use seeds::SeedChecks;
 
 use crate::config::Config;
 use crate::member::{HAS_LOCKS, Incarnation, Liveness, MemberId, Profile};
@@ -39,7 +37,7 @@ const REFUTED_TTL: Duration = Duration::from_secs(600);
 /// The retry delays for a ping that finds out which process is at an address that several members advertise.
 const PING_RETRY: Backoff = Backoff::with_doublings(Duration::from_millis(100), 3);
 
-/// An action that the exit detector asks the engine to execute. Actions must be executed in order.
+/// An action that the exit detector asks [`Forming`](super::Forming) to execute. Actions must be executed in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExitAction {
     /// Send a PING to this address.
@@ -62,7 +60,7 @@ pub enum ExitAction {
     Refuted(MemberId),
 }
 
-/// What the [`ExitDetector`] needs from the engine to handle an input.
+/// What the [`ExitDetector`] needs to handle an input.
 pub struct ExitContext<'a> {
     pub now: Mono,
     /// The current time on the clock of the locks.
@@ -136,6 +134,7 @@ pub fn is_port_refusal_trusted(seed: SocketAddr, me: &Profile, is_interface: boo
 }
 
 /// What the exit detector tracks about the process of another member that supports locks.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 struct Instance {
     name: Arc<str>,
     /// The address in the process's latest member record.
@@ -160,6 +159,7 @@ struct Instance {
 
 /// A ping that finds out which process is at an address that several members advertise. It is repeated until
 /// some process answers.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 struct AddressPing {
     seq: u32,
     tries: u32,
@@ -167,6 +167,7 @@ struct AddressPing {
 }
 
 /// Tracks the other process instances, and pings them when their exit or their address is in doubt.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct ExitDetector {
     /// The longest time for which a lock lease can outlast its last renewal.
     lease_max: Time,

@@ -1,5 +1,5 @@
 use super::*;
-use crate::census::SeedState::*;
+use crate::forming::SeedState::*;
 use crate::time::{Mono, Now, Wall};
 
 const SECOND: Time = 1_000 * MS;

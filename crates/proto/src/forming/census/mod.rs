@@ -3,6 +3,14 @@
 //! The census counts configured seeds, never processes. Workers that share a port find each other without a
 //! network, so their number says nothing about the rest of the cluster.
 
+use std::net::SocketAddr;
+
+use super::View;
+use crate::seeds::Sighting;
+
+/// Stands for the seeds until their first lookup has finished.
+const PENDING_SEEDS: &str = "seeds()";
+
 /// What a member knows about one seed address, or about a seed that has no address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SeedState {
@@ -42,6 +50,27 @@ pub struct Census {
 }
 
 impl Census {
+    /// Takes the census. `port_state` classifies an address that has no live member.
+    pub fn take(view: &View<'_>, port_state: impl Fn(SocketAddr) -> SeedState) -> Census {
+        let mut census = Census::default();
+        if view.seeds.lists_me() {
+            census.add(view.roster.me().address().to_string(), SeedState::Own);
+        }
+        for sighting in view.seeds.survey(view.roster) {
+            match sighting {
+                Sighting::PortOwner(at) => census.add(at.to_string(), SeedState::Own),
+                Sighting::Member(at) => census.add(at.to_string(), SeedState::Live),
+                Sighting::Unclaimed(at) => census.add(at.to_string(), port_state(at)),
+                Sighting::Unlisted(name) => census.add(name.to_owned(), SeedState::Unlisted),
+                Sighting::Unresolved(name) => census.add(name.to_owned(), SeedState::Unresolved),
+            }
+        }
+        if view.seeds.is_pending() {
+            census.add(PENDING_SEEDS.to_owned(), SeedState::Unresolved);
+        }
+        census
+    }
+
     /// Adds a seed. All addresses of this member's own port count as one seed.
     pub fn add(&mut self, seed: String, state: SeedState) {
         if state != SeedState::Own || !self.has(SeedState::Own) {
@@ -82,7 +111,7 @@ impl Census {
     }
 
     /// The threshold of `ready()`.
-    pub fn sync_wait(&self) -> SyncWait {
+    pub(super) fn sync_wait(&self) -> SyncWait {
         if self.has(SeedState::Live) || self.seeds.is_empty() {
             SyncWait::None
         } else if self.has(SeedState::Own) {

@@ -3,18 +3,16 @@
 //! locks, in microseconds.
 
 mod disks;
-mod far_seeds;
 
 use std::time::Duration;
 
 use hearsay_base::RoundTrip;
 use hearsay_locks::types::{MS, Time};
 
-use crate::census::{Census, SeedState};
+use super::{Census, SeedState};
 use crate::config::Config;
 use crate::member::MemberId;
 pub use disks::DiskWait;
-pub use far_seeds::{FarSeeds, is_always_pinged};
 
 /// Maximum time after the join for which a member waits to learn whether its remaining seeds are running.
 const SEED_DISCOVERY_TIMEOUT: Time = 5_250 * MS;
@@ -45,6 +43,7 @@ pub fn call_wait(config: &Config, interval: Duration, is_forwarded: bool) -> Tim
 
 /// What a member has concluded from its seeds so far.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct BootstrapPolicy {
     joined_at: Time,
     has_seen_majority: bool,

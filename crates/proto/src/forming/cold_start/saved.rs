@@ -20,6 +20,7 @@ const FORMER_IDS_KEPT_WHILE_WAITING: usize = 16_384;
 pub(super) type Names = BTreeMap<MemberId, Arc<str>>;
 
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub(super) struct Saved {
     /// `None` until this member learns that the cluster uses atomic updates.
     pub voters: Option<VoterList>,

@@ -14,6 +14,7 @@ use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
+pub use survey::Sighting;
 
 /// Maximum addresses across all seeds. Further ones are ignored.
 const SEED_ADDRESSES_MAX: usize = 256;
@@ -32,6 +33,7 @@ const NO_ADDRESS: &str = "DNS has no address for this name";
 const UNREACHABLE: &str = "advertised address unreachable";
 
 /// The address of a seed, or of a peer that was saved to disk before this member restarted.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 struct SeedAddress {
     address: SocketAddr,
     /// Number of join requests (HELLO) sent to this address since it last admitted this member.
@@ -64,6 +66,7 @@ impl SeedAddress {
 
 /// Backoff state for reporting one seed's failures.
 #[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 struct FailureReport {
     report_at: Mono,
     /// Number of reports since the seed last responded.
@@ -71,6 +74,7 @@ struct FailureReport {
 }
 
 /// A seed as the user configured it, with its resolved addresses.
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
 struct SeedHost {
     name: String,
     unresolved: bool,
@@ -101,11 +105,12 @@ impl SeedHost {
 }
 
 /// The name of a failed seed, and the error.
-pub(super) type SeedFailure = (String, String);
+pub type SeedFailure = (String, String);
 
 /// All addresses at which other members may be found.
 #[derive(Default)]
-pub(super) struct Seeds {
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+pub struct Seeds {
     hosts: Vec<SeedHost>,
     /// Peer addresses that were saved to disk before this member restarted. Their failures are not reported,
     /// because the user did not configure them. Also has the address in `port_owner`.
@@ -123,11 +128,59 @@ pub(super) struct Seeds {
     failure_reports: BTreeMap<String, FailureReport>,
     /// The addresses of unanswered pings, by sequence number. `None` until a seed responds from another address.
     alias_pings: Option<BTreeMap<u32, SocketAddr>>,
+    /// Whether the first lookup is still running. Until it finishes, this member cannot conclude that it is alone.
+    is_pending: bool,
+    /// Whether this member has been in its own seed list, or has had no seeds.
+    lists_me: bool,
+    search_since: Mono,
+    unlisted_since: Option<Mono>,
 }
 
 impl Seeds {
+    /// Whether the first lookup of the seeds is still running.
+    pub fn is_pending(&self) -> bool {
+        self.is_pending
+    }
+
+    /// Sets [`Seeds::is_pending`], and returns its previous value.
+    pub fn set_pending(&mut self, is_pending: bool) -> bool {
+        std::mem::replace(&mut self.is_pending, is_pending)
+    }
+
+    /// Whether all seeds have been resolved.
+    pub fn are_resolved(&self) -> bool {
+        !self.is_pending && !self.has_unresolved()
+    }
+
+    /// Whether this member is a seed, or has none. Only then may it found a cluster alone (`J1`).
+    pub fn lists_me(&self) -> bool {
+        self.lists_me
+    }
+
+    /// Records that this member is one of its own seeds. Restarts the search for the other seeds, because they
+    /// may only just have resolved.
+    pub fn record_self(&mut self, now: Mono) {
+        if !std::mem::replace(&mut self.lists_me, true) {
+            self.search_since = now;
+        }
+    }
+
+    /// When this member started looking for peers.
+    pub fn search_since(&self) -> Mono {
+        self.search_since
+    }
+
+    pub fn begin_search(&mut self, now: Mono) {
+        self.search_since = now;
+    }
+
+    /// Since when DNS has had no address for any seed. [`Mono::FAR`] if a seed has an address, or its lookup failed.
+    pub fn unlisted_since(&self) -> Mono {
+        self.unlisted_since.unwrap_or(Mono::FAR)
+    }
+
     /// Adds the address of a peer that was saved to disk before this member restarted.
-    pub(super) fn remember(&mut self, address: SocketAddr, id: MemberId, name: u64, rng: &mut Rng) {
+    pub fn remember(&mut self, address: SocketAddr, id: MemberId, name: u64, rng: &mut Rng) {
         self.remembered_so_far += 1;
         let target = SeedAddress { saved_peer: Some((id, name)), ..SeedAddress::new(address) };
         if self.remembered.len() < SAVED_PEERS_MAX {
@@ -138,15 +191,16 @@ impl Seeds {
     }
 
     /// Adds the worker that owns this member's configured port. It is a way to join, but not a seed.
-    pub(super) fn set_port_owner(&mut self, address: SocketAddr) {
+    pub fn set_port_owner(&mut self, address: SocketAddr) {
         self.port_owner = Some(address);
         if self.saved_peer_at(address).is_none() {
             self.remembered.push(SeedAddress::new(address));
         }
     }
 
-    /// Replaces all seeds. Returns the lookup failures to report, and whether any address is new.
-    pub(super) fn replace(&mut self, now: Mono, seeds: Vec<Seed>) -> (Vec<SeedFailure>, bool) {
+    /// Replaces all seeds of the member at `me`. Returns the lookup failures to report, and whether any address
+    /// is new.
+    pub fn replace(&mut self, now: Mono, me: SocketAddr, seeds: Vec<Seed>) -> (Vec<SeedFailure>, bool) {
         // Forget which seed addresses are this member's own, because its address may have changed. They are
         // detected again when a HELLO comes back.
         self.own.clear();
@@ -204,12 +258,16 @@ impl Seeds {
         let current: BTreeSet<SocketAddr> = targets.map(|t| t.address).collect();
         self.hello_sent_at.retain(|address, _| current.contains(address));
         self.alias_pings.iter_mut().for_each(|pings| pings.retain(|_, address| current.contains(address)));
+        if self.includes_me(me) {
+            self.record_self(now);
+        }
+        self.unlisted_since = self.are_all_missing_from_dns().then(|| self.unlisted_since().min(now));
         (failures, fresh)
     }
 
     /// Clears the report backoff of seeds that the user has explicitly requested, so that their next failure
     /// is reported.
-    pub(super) fn reset_report_backoff(&mut self, seeds: &[Seed]) {
+    pub fn reset_report_backoff(&mut self, seeds: &[Seed]) {
         for seed in seeds {
             if let Some(backoff) = self.failure_reports.get_mut(&seed.name) {
                 backoff.report_at = Mono(0);
@@ -228,7 +286,7 @@ impl Seeds {
     }
 
     /// Marks an address as this member's own. Returns false if it is unknown or already marked.
-    pub(super) fn mark_own(&mut self, address: SocketAddr) -> bool {
+    pub fn mark_own(&mut self, address: SocketAddr) -> bool {
         if self.own.len() >= SEED_ADDRESSES_MAX || self.find(address).is_none() || !self.own.insert(address) {
             return false;
         }
@@ -241,19 +299,19 @@ impl Seeds {
     }
 
     /// Records that a HELLO to `address` came back to this member. Returns whether it is a seed address.
-    pub(super) fn record_loop(&mut self, address: SocketAddr) -> bool {
+    pub fn record_loop(&mut self, address: SocketAddr) -> bool {
         let mut targets = self.hosts.iter_mut().flat_map(|h| &mut h.targets);
         let target = targets.find(|t| t.address == address);
         target.map(|t| t.loops = true).is_some()
     }
 
     /// Whether the user configured `address`, as a seed or as the port that this member shares.
-    pub(super) fn is_configured(&self, address: SocketAddr) -> bool {
+    pub fn is_configured(&self, address: SocketAddr) -> bool {
         self.is_seed(address) || self.port_owner == Some(address)
     }
 
     /// Whether `address` is a seed, directly or through a DNS name.
-    pub(super) fn is_seed(&self, address: SocketAddr) -> bool {
+    pub fn is_seed(&self, address: SocketAddr) -> bool {
         self.is_in_first_seeds(address, usize::MAX)
     }
 
@@ -262,12 +320,12 @@ impl Seeds {
     }
 
     /// The name hash of the peer that had `address` before this member restarted.
-    pub(super) fn saved_name_hash_at(&self, address: SocketAddr) -> Option<u64> {
+    pub fn saved_name_hash_at(&self, address: SocketAddr) -> Option<u64> {
         self.saved_peer_at(address).map(|(_, name)| name)
     }
 
     /// Whether the peer that had `address` before this member restarted has the ID `id`.
-    pub(super) fn is_saved_peer(&self, address: SocketAddr, id: MemberId) -> bool {
+    pub fn is_saved_peer(&self, address: SocketAddr, id: MemberId) -> bool {
         self.saved_peer_at(address).is_some_and(|(met, _)| met == id)
     }
 
@@ -299,7 +357,7 @@ impl Seeds {
 
     /// Seed addresses that have left a join request unanswered. A request that has not timed out yet does not
     /// count.
-    pub(super) fn silent_addresses(&self, me: SocketAddr) -> Vec<SocketAddr> {
+    pub fn silent_addresses(&self, me: SocketAddr) -> Vec<SocketAddr> {
         let late = |h: &'_ SeedHost| {
             let over = u32::from(h.tried_at.is_some());
             h.targets
@@ -311,34 +369,29 @@ impl Seeds {
         self.hosts.iter().flat_map(late).collect()
     }
 
-    /// The addresses of all seeds and saved peers, except this member's own.
-    pub(super) fn others(&self, me: SocketAddr) -> Vec<SocketAddr> {
-        self.other_addresses(me).map(|t| t.address).collect()
-    }
-
     /// Whether any seed or saved peer has an address that is not this member's own.
-    pub(super) fn has_others(&self, me: SocketAddr) -> bool {
+    pub fn has_others(&self, me: SocketAddr) -> bool {
         self.other_addresses(me).next().is_some()
     }
 
     /// Whether any seed failed to resolve.
-    pub(super) fn has_unresolved(&self) -> bool {
+    fn has_unresolved(&self) -> bool {
         self.hosts.iter().any(|h| h.unresolved)
     }
 
     /// Seeds that failed to resolve, each with its error.
-    pub(super) fn unresolved(&self) -> Vec<(String, String)> {
+    pub fn unresolved(&self) -> Vec<(String, String)> {
         let unresolved = self.hosts.iter().filter(|h| h.unresolved);
         unresolved.map(|h| (h.name.clone(), h.error.clone())).collect()
     }
 
     /// Whether there are seeds, and DNS has no address for any of them.
-    pub(super) fn are_all_missing_from_dns(&self) -> bool {
+    fn are_all_missing_from_dns(&self) -> bool {
         !self.hosts.is_empty() && self.hosts.iter().all(|h| h.vacant)
     }
 
     /// Whether this member is one of its own seeds, or has none.
-    pub(super) fn includes_me(&self, me: SocketAddr) -> bool {
+    pub fn includes_me(&self, me: SocketAddr) -> bool {
         let mut targets = self.hosts.iter().flat_map(|h| &h.targets);
         self.hosts.is_empty() || targets.any(|t| self.is_mine(me, t))
     }
@@ -352,19 +405,19 @@ impl Seeds {
 
     /// Whether `seed` is, or last resolved to, this member's own address or an address in `known`. `seed` is
     /// an address or DNS name from the census.
-    pub(super) fn is_known(&self, me: SocketAddr, seed: &str, known: &BTreeSet<SocketAddr>) -> bool {
+    pub fn is_known(&self, me: SocketAddr, seed: &str, known: &BTreeSet<SocketAddr>) -> bool {
         let is_known = |at: SocketAddr| known.contains(&at) || self.is_mine(me, &SeedAddress::new(at));
         let mut former = self.hosts.iter().filter(|h| h.name == seed).flat_map(|h| &h.former);
         seed.parse().is_ok_and(is_known) || former.any(|at| is_known(*at))
     }
 
     /// Whether all seeds resolve, and only to this member's own addresses.
-    pub(super) fn resolve_only_to_me(&self, me: SocketAddr) -> bool {
+    pub fn resolve_only_to_me(&self, me: SocketAddr) -> bool {
         !self.has_unresolved() && !self.has_others(me)
     }
 
     /// Whether any address other than `except` has had no HELLO since `since`.
-    pub(super) fn has_untried(&self, me: SocketAddr, since: Mono, except: Option<SocketAddr>) -> bool {
+    pub fn has_untried(&self, me: SocketAddr, since: Mono, except: Option<SocketAddr>) -> bool {
         self.other_addresses(me).any(|t| self.is_untried(t, since) && Some(t.address) != except)
     }
 
@@ -373,7 +426,7 @@ impl Seeds {
     }
 
     /// Whether a HELLO was sent to `address` within the last `time`.
-    pub(super) fn was_tried_within(&self, address: SocketAddr, now: Mono, time: Duration) -> bool {
+    pub fn was_tried_within(&self, address: SocketAddr, now: Mono, time: Duration) -> bool {
         self.hello_sent_at.get(&address).is_some_and(|at| now.since(*at) < time)
     }
 
@@ -387,7 +440,7 @@ impl Seeds {
 
     /// Picks the next address for a join request. Chooses between the seeds and the saved peers with equal
     /// probability, and then takes the least recently tried address.
-    pub(super) fn pick(&self, me: SocketAddr, rng: &mut Rng) -> Option<SocketAddr> {
+    pub fn pick(&self, me: SocketAddr, rng: &mut Rng) -> Option<SocketAddr> {
         let (seeds, met): (Vec<&SeedAddress>, Vec<&SeedAddress>) =
             (self.seed_addresses(me).collect(), self.remembered_addresses(me).collect());
         let of_seeds = met.is_empty() || !seeds.is_empty() && rng.chance(0.5);
@@ -410,15 +463,25 @@ impl Seeds {
     }
 
     /// The addresses of the first `count` seeds that have no live member.
-    pub(super) fn unclaimed_seed_addresses(&self, roster: &Roster, count: usize) -> Vec<SocketAddr> {
+    pub fn unclaimed_seed_addresses(&self, roster: &Roster, count: usize) -> Vec<SocketAddr> {
         let me = roster.me().address();
         let targets = self.hosts.iter().take(count).flat_map(|h| &h.targets);
         let unclaimed = self.filter_unclaimed(targets.filter(|t| !self.is_mine(me, t)), roster);
         unclaimed.into_iter().map(|t| t.address).collect()
     }
 
+    /// The addresses of the first `count` seeds that have no live member. If this member is alone, all addresses,
+    /// including those of its saved peers.
+    pub fn addresses_to_find(&self, roster: &Roster, count: usize) -> Vec<SocketAddr> {
+        if roster.live_count() == 1 {
+            self.other_addresses(roster.me().address()).map(|t| t.address).collect()
+        } else {
+            self.unclaimed_seed_addresses(roster, count)
+        }
+    }
+
     /// The live member at `address`, if any.
-    pub(super) fn live_at(&self, address: SocketAddr, roster: &Roster) -> Option<MemberId> {
+    pub fn live_at(&self, address: SocketAddr, roster: &Roster) -> Option<MemberId> {
         let targets = self.hosts.iter().flat_map(|h| &h.targets).chain(&self.remembered);
         let answered = targets.filter(|t| t.address == address).find_map(|t| t.answered_by);
         let has_address = |id: &MemberId| roster.profile(*id).is_some_and(|p| p.address == address);
@@ -429,13 +492,13 @@ impl Seeds {
     }
 
     /// Whether one of the first `count` seeds has this address.
-    pub(super) fn is_in_first_seeds(&self, address: SocketAddr, count: usize) -> bool {
+    pub fn is_in_first_seeds(&self, address: SocketAddr, count: usize) -> bool {
         self.hosts.iter().take(count).any(|h| h.targets.iter().any(|t| t.address == address))
     }
 
     /// Picks the least recently tried address without a live member. Prefers seeds that have had no HELLO
     /// since `since`.
-    pub(super) fn pick_unclaimed(&self, roster: &Roster, since: Mono, rng: &mut Rng) -> Option<SocketAddr> {
+    pub fn pick_unclaimed(&self, roster: &Roster, since: Mono, rng: &mut Rng) -> Option<SocketAddr> {
         let me = roster.me().address();
         let mut new = self.filter_unclaimed(self.seed_addresses(me), roster);
         new.retain(|t| self.is_untried(t, since));
@@ -446,19 +509,14 @@ impl Seeds {
     }
 
     /// Whether any address without a live member, other than `except`, has had no HELLO since `since`.
-    pub(super) fn has_untried_unclaimed(
-        &self,
-        roster: &Roster,
-        since: Mono,
-        except: Option<SocketAddr>,
-    ) -> bool {
+    pub fn has_untried_unclaimed(&self, roster: &Roster, since: Mono, except: Option<SocketAddr>) -> bool {
         let unclaimed = self.filter_unclaimed(self.other_addresses(roster.me().address()), roster);
         unclaimed.iter().any(|t| self.is_untried(t, since) && Some(t.address) != except)
     }
 
     /// Records that a HELLO was sent to `address`. Returns whether the address is a seed that has ignored all
     /// earlier HELLOs.
-    pub(super) fn record_hello_sent(&mut self, now: Mono, address: SocketAddr) -> bool {
+    pub fn record_hello_sent(&mut self, now: Mono, address: SocketAddr) -> bool {
         self.hello_sent_at.insert(address, now);
         let Some((target, tried_at)) = self.find(address) else { return false };
         let is_seed = tried_at.is_some();
@@ -471,14 +529,14 @@ impl Seeds {
     }
 
     /// Records that `address` has answered a join request with a CHALLENGE.
-    pub(super) fn record_challenge(&mut self, address: SocketAddr) {
+    pub fn record_challenge(&mut self, address: SocketAddr) {
         if let Some((target, _)) = self.find(address) {
             target.challenged = true;
         }
     }
 
     /// Records that the member `by` at `address` has admitted this member with a WELCOME.
-    pub(super) fn record_welcome(&mut self, address: SocketAddr, by: MemberId) {
+    pub fn record_welcome(&mut self, address: SocketAddr, by: MemberId) {
         if self.port_owner == Some(address) {
             self.port_owner_id = Some(by);
             self.remembered
@@ -499,12 +557,12 @@ impl Seeds {
         }
     }
 
-    pub(super) fn is_port_owner_address(&self, address: SocketAddr) -> bool {
+    pub fn is_port_owner_address(&self, address: SocketAddr) -> bool {
         self.port_owner == Some(address)
     }
 
     /// Records that a seed has admitted this member from another address than the one that was contacted.
-    pub(super) fn expect_aliases(&mut self, guess: SocketAddr) {
+    pub fn expect_aliases(&mut self, guess: SocketAddr) {
         if let Some((target, _)) = self.find(guess) {
             // If the guess was wrong, this seed must be reported as silent.
             target.challenged = false;
@@ -513,7 +571,7 @@ impl Seeds {
     }
 
     /// Records a ping to `address`, and returns its sequence number. Returns `None` if no ping is needed.
-    pub(super) fn track_alias_ping(&mut self, address: SocketAddr, seq: impl FnOnce() -> u32) -> Option<u32> {
+    pub fn track_alias_ping(&mut self, address: SocketAddr, seq: impl FnOnce() -> u32) -> Option<u32> {
         self.alias_pings.as_ref()?;
         self.find(address)?;
         let seq = seq();
@@ -522,17 +580,12 @@ impl Seeds {
     }
 
     /// The address to which the ping with this sequence number was sent.
-    pub(super) fn take_alias_ping(&mut self, seq: u32) -> Option<SocketAddr> {
+    pub fn take_alias_ping(&mut self, seq: u32) -> Option<SocketAddr> {
         self.alias_pings.as_mut()?.remove(&seq)
     }
 
     /// Times out unresponsive seeds, and returns the failures to report.
-    pub(super) fn take_failures(
-        &mut self,
-        now: Mono,
-        timeout: Duration,
-        roster: &Roster,
-    ) -> Vec<SeedFailure> {
+    pub fn take_failures(&mut self, now: Mono, timeout: Duration, roster: &Roster) -> Vec<SeedFailure> {
         let due = |h: &SeedHost| h.fails_at(timeout).is_some_and(|at| at <= now);
         if !self.hosts.iter().any(due) {
             return Vec::new();
@@ -556,7 +609,7 @@ impl Seeds {
     }
 
     /// When [`Seeds::take_failures`] is due.
-    pub(super) fn deadline(&self, timeout: Duration) -> Mono {
+    pub fn deadline(&self, timeout: Duration) -> Mono {
         self.hosts.iter().filter_map(|h| h.fails_at(timeout)).min().unwrap_or(Mono::FAR)
     }
 }

@@ -1,0 +1,109 @@
+//! What the host can read from [`Forming`].
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::forming::{Census, Forming};
+use crate::gossip::Gossip;
+use crate::member::MemberId;
+use crate::time::Now;
+
+/// Why a member that needs a lock has no group of voters.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum BootstrapProblem {
+    /// `locks.bootstrap` is `'manual'`, and no operator has bootstrapped the locks.
+    Manual,
+    /// Too few members or seeds are reachable. The text names the missing ones.
+    NoQuorum(String),
+}
+
+impl Gossip {
+    /// What this member knows about each of its seeds.
+    pub fn seed_census(&self) -> Census {
+        self.with_view(|view| self.forming.census(view))
+    }
+
+    /// See [`Forming::has_reached_cluster`].
+    pub fn has_reached_cluster(&self) -> bool {
+        self.with_view(|view| self.forming.has_reached_cluster(view, &self.locking.locks))
+    }
+
+    /// See [`Forming::lacks_cluster`].
+    pub fn lacks_cluster(&self) -> bool {
+        self.with_view(|view| self.forming.lacks_cluster(view, &self.locking.locks))
+    }
+
+    /// See [`Forming::may_serve`].
+    pub fn may_serve(&self) -> bool {
+        self.with_view(|view| self.forming.may_serve(view))
+    }
+
+    /// See [`Forming::may_claim`].
+    pub fn may_claim(&mut self, now: Now) -> bool {
+        self.with_forming(now, Forming::may_claim)
+    }
+
+    /// See [`Forming::is_first_caller`].
+    pub fn is_first_caller(&self) -> bool {
+        self.with_view(|view| Forming::is_first_caller(view, &self.locking.locks))
+    }
+
+    /// See [`Forming::has_lost_seeds`].
+    pub fn has_lost_seeds(&self) -> bool {
+        self.with_view(|view| Forming::has_lost_seeds(view, &self.locking.locks))
+    }
+
+    /// See [`Forming::has_exit_evidence`].
+    pub fn has_exit_evidence(&self, id: MemberId) -> bool {
+        self.with_view(|view| self.forming.has_exit_evidence(view, &self.locking.locks, id))
+    }
+
+    /// The members whose processes the locks consider exited. This includes members that are only presumed to
+    /// have exited, which is enough to restore a lost quorum of voters (`L15`).
+    pub fn locks_exited(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.locking.locks.exited()
+    }
+
+    /// The name and address of each member that was wrongly considered exited and then answered a ping,
+    /// within the last ten minutes.
+    pub fn refuted_exits(&self, now: Now) -> Vec<(Arc<str>, SocketAddr)> {
+        self.forming.exits().refuted(now.mono)
+    }
+
+    /// Why this member has no group of voters, if that needs an operator's attention.
+    pub fn bootstrap_problem(&self) -> Option<BootstrapProblem> {
+        if self.locking.locks.awaits_operator() {
+            return Some(BootstrapProblem::Manual);
+        }
+        let is_stalled = self.locking.locks.is_bootstrap_stalled() && self.locks_state().is_none();
+        is_stalled.then(|| self.describe_missing_voters()).flatten().map(BootstrapProblem::NoQuorum)
+    }
+
+    /// See [`Forming::blocks_updates`].
+    pub(in crate::gossip) fn awaits_voters(&self) -> bool {
+        self.with_view(|view| self.forming.blocks_updates(view))
+    }
+
+    /// The names of the missing voters that block updates, and how long updates have been blocked. `None` if
+    /// updates can run.
+    pub fn awaited_voters(&self, now: Now) -> Option<(Vec<Arc<str>>, Duration)> {
+        let cold_start = &self.forming.cold_start;
+        let waited = cold_start.blocked_for(now.mono, &self.roster).filter(|_| self.awaits_voters())?;
+        Some((cold_start.missing(&self.roster), waited))
+    }
+
+    /// Explains to the user why atomic updates cannot run, for example which voters are missing. `None` if
+    /// there is no known problem.
+    pub fn updates_problem(&self, now: Now) -> Option<String> {
+        if let Some((names, _)) = self.awaited_voters(now) {
+            let names = names.join(", ");
+            return Some(format!(
+                "updates wait for {names}, whose storage may have newer values; start that member with its \
+                 directory, or call forceLeave for it"
+            ));
+        }
+        let merging = "updates wait until the members have merged their stored data";
+        self.describe_missing_quorum().or_else(|| self.awaits_voters().then(|| merging.to_owned()))
+    }
+}
