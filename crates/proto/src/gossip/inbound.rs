@@ -9,14 +9,13 @@ use super::contents::DatagramSummary;
 use super::notice_limiter::Notice;
 use super::records::{MerkleTrees, Source, find_record, with_dead_as_suspect};
 use crate::budget::Class;
-use crate::census::SeedState;
 use crate::detector::AckMatch;
 use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
 use crate::member::{Claim, Liveness, Member, MemberId};
 use crate::record::{Record, RumorId, Tree};
 use crate::replica::Known;
 use crate::sync::{self, Comparison, LocalRoots};
-use crate::time::{Now, Second};
+use crate::time::{Mono, Now, Second};
 use crate::wire::{
     self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HEADER_PARTIAL,
     HEADER_UNREADY, HOP_COLD, Message, Page, Roots,
@@ -80,12 +79,12 @@ impl Gossip {
             return;
         }
         self.join.handle_sender_alive(now, sender);
-        self.locking.recovery.handle_sender(sender);
         let contents = DatagramSummary::of(&decoded.messages);
-        if contents.has_direct_ack {
-            self.pass_acks_to_exits(now, from, sender, &decoded.messages);
-        }
-        self.with_exits(now, |exits, cx| exits.handle_sender(cx, from, sender));
+        let acks = decoded.messages.iter().take_while(|_| contents.has_direct_ack).filter_map(|m| match *m {
+            Message::Ack { seq, origin: None, .. } => Some(seq),
+            _ => None,
+        });
+        self.with_forming(now, |forming, cx| forming.handle_datagram(cx, from, sender, acks));
         if self.roster.liveness(sender).is_none() && !contents.has_join_message {
             self.handle_unknown_sender(now, from, sender, decoded.header.flags & HEADER_UNREADY == 0);
             return;
@@ -124,16 +123,6 @@ impl Gossip {
         }
         if !is_known {
             self.record_sender_synced(now, &decoded.header);
-        }
-    }
-
-    /// Passes the ACKs that were not relayed to the exit detector. This includes ACKs from unknown senders,
-    /// because the exit detector pings addresses to learn which process runs there.
-    fn pass_acks_to_exits(&mut self, now: Now, from: SocketAddr, sender: MemberId, messages: &[Message]) {
-        for message in messages {
-            if let Message::Ack { seq, origin: None, .. } = *message {
-                self.with_exits(now, |exits, cx| exits.handle_ack(cx, from, sender, seq));
-            }
         }
     }
 
@@ -187,7 +176,7 @@ impl Gossip {
             return;
         }
         self.traffic.dropped_unknown_sender += 1;
-        self.handle_caller(now, sender, is_ready);
+        self.with_forming(now, |forming, cx| forming.handle_caller(cx, sender, is_ready));
         self.send_challenge(now, from, sender);
     }
 
@@ -202,7 +191,7 @@ impl Gossip {
             Message::Hello { cookie, spread, member } => {
                 // A HELLO without cluster IDs only checks who owns the port.
                 if from.cluster.is_some() {
-                    self.handle_caller(now, from.id, from.is_ready);
+                    self.with_forming(now, |forming, cx| forming.handle_caller(cx, from.id, from.is_ready));
                 }
                 self.handle_hello(now, cookie, spread, &member, from);
             }
@@ -281,7 +270,7 @@ impl Gossip {
             Message::PollKeys(keys) => self.handle_poll_keys(now, from.id, &keys),
             Message::Seen(ids) => self.handle_seen(now, from.id, &ids),
             Message::Reserve { key_hash, stamp, held } => {
-                if self.may_answer_update_read(from.id) {
+                if self.with_forming(now, |forming, cx| forming.handle_update_read(cx, from.id)) {
                     if let Some((mine, theirs)) = self.store.version_at(key_hash).zip(held) {
                         self.store.ranking.observe(mine, theirs);
                     }
@@ -315,11 +304,15 @@ impl Gossip {
             Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
             Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),
             Message::Survivors(report) => {
-                self.cold_start.handle_survivors(now, from.id, &report, &self.roster)
+                self.forming.cold_start.handle_survivors(now, from.id, &report, &self.roster)
             }
-            Message::SavedVoters(report) => self.handle_saved_voters(now, from.id, &report),
+            Message::SavedVoters(report) => {
+                self.with_forming(now, |forming, cx| forming.handle_saved_voters(cx, from.id, &report))
+            }
             Message::QuorumPoll { asked, forced } => self.handle_quorum_poll(now, from.id, asked, forced),
-            Message::QuorumReport { asked, report } => self.handle_quorum_report(from.id, asked, *report),
+            Message::QuorumReport { asked, report } => {
+                self.forming.handle_quorum_report(from.id, Mono(asked), *report)
+            }
             Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
             Message::Births { group, births } => self.handle_births(group, births),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
@@ -444,7 +437,7 @@ impl Gossip {
         let from = sender.id;
         if self.observed_addresses.handle_ack(now.mono, from, seq)
             || self.mtu.handle_ack(now.mono, seq)
-            || self.join.handle_ack(now.mono, from, seq, &self.roster)
+            || self.join.handle_ack(from, seq)
         {
             return;
         }
@@ -544,9 +537,7 @@ impl Gossip {
                 }
                 // Peers that were told of this caller wait for its record (`L17`).
                 let is_awaited = has_cluster
-                    && self.roster.liveness(member.id()).is_none()
-                    && self.may_precede_bootstrap(now)
-                    && self.seed_census().has(SeedState::Own);
+                    && self.with_forming(now, |forming, cx| forming.must_announce(cx, member.id()));
                 self.admit_member(now, member, at, spread || is_awaited);
             }
             HelloVerdict::Reply { message } => self.post_to(at, message, Class::Detector),
@@ -592,7 +583,7 @@ impl Gossip {
         if let Some(welcome) = welcome {
             self.send_join_message(now, member.address(), at, welcome);
             self.piggyback_term_on_welcome(member.id());
-            self.piggyback_saved_voters(member.id());
+            self.with_forming(now, |forming, cx| forming.handle_admitted(cx, member.id()));
         }
     }
 
@@ -607,7 +598,7 @@ impl Gossip {
         if self.join.has_pending_hello(now, from.address)
             && self.health.clocks.check_excessive_skew(now, member, from.wall_ms)
         {
-            self.join.record_unjoinable(now.mono);
+            self.forming.record_unjoinable(now.mono);
             return;
         }
         let round_trip = self.join.handshake_round_trip(now.mono, from.address);

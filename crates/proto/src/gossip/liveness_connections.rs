@@ -37,7 +37,7 @@ impl Gossip {
 
     /// The address for a liveness connection to this member.
     pub fn connection_address(&self, id: MemberId) -> Option<SocketAddr> {
-        let address = self.roster.profile(id).map(|p| p.address).or(self.exits.address_of(id))?;
+        let address = self.roster.profile(id).map(|p| p.address).or(self.forming.exits().address_of(id))?;
         Some(self.observed_addresses.stream_to(address))
     }
 
@@ -68,7 +68,7 @@ impl Gossip {
     /// Records that the liveness connection to a member has opened or closed.
     pub fn handle_connection(&mut self, now: Now, id: MemberId, is_open: bool) {
         self.detector.handle_connection(now, id, is_open);
-        self.handle_far_disconnect(now, id);
+        self.with_forming(now, |forming, cx| forming.handle_connection(cx, id));
         self.report_missing_connection(id);
     }
 
@@ -99,7 +99,7 @@ impl Gossip {
         for member in self.detector.take_port_checks() {
             self.output(Output::CheckPorts(member));
         }
-        for check in self.take_seed_checks(now) {
+        for check in self.with_forming(now, |forming, cx| forming.take_port_checks(cx)) {
             self.output(Output::CheckSeed(check));
         }
         for at in self.detector.take_survivor_checks(now.mono, &self.roster) {
@@ -128,7 +128,7 @@ impl Gossip {
         if self.has_stopped() {
             return;
         }
-        self.record_exit_witness(now, id, None);
+        self.with_forming(now, |forming, cx| forming.handle_witness(cx, id, None));
         if self.roster.is_live(id) {
             self.log_process_exit(id);
             self.suspect_member(now, id, Accuser::witness(self.roster.my_id()));

@@ -232,7 +232,7 @@ impl Gossip {
         self.rumors.drop_claim(old);
         self.health.heal.forget(old);
         self.relay.forget(old);
-        self.with_exits(now, |exits, _| exits.handle_replaced(old));
+        self.with_forming(now, |forming, cx| forming.handle_replaced(cx, old));
         self.observed_addresses.forget(old);
     }
 

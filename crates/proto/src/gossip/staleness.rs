@@ -25,8 +25,7 @@ impl Gossip {
             self.health.heal.record_voter_match(moment);
             self.report_catch_up();
         }
-        self.disk_wait.record_match(now.mono, peer, moment.local);
-        self.cold_start.record_match(peer, moment.local);
+        self.forming.record_match(now.mono, peer, moment.local);
         self.health.capacity.end_pause(peer);
         // Count the match towards readiness only if its time is not far in the future. A member whose clock
         // is far behind rejects newer entries, so such a match does not prove that it has them all.
