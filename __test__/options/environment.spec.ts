@@ -27,6 +27,7 @@ test('variables are trimmed, and lists may have one item per line', (t) => {
     HEARSAY_ADVERTISE: ' 127.0.0.1:1\n',
     HEARSAY_CLUSTER: 'shop \n',
     HEARSAY_NAME: '\uFEFFweb 1\n',
+    HEARSAY_BOOTSTRAP_EXPECT: '2\n',
   }
   t.deepEqual(environmentOptions(env), {
     seeds: ['a:1', 'b:2', 'c:3', 'd:4'],
@@ -35,6 +36,7 @@ test('variables are trimmed, and lists may have one item per line', (t) => {
     advertise: '127.0.0.1:1',
     cluster: 'shop',
     name: 'web 1',
+    bootstrapExpect: 2,
   })
 })
 
@@ -46,6 +48,7 @@ test('the error for an invalid variable names it', async (t) => {
     'HEARSAY_ADVERTISE',
     'HEARSAY_NAME',
     'HEARSAY_CLUSTER',
+    'HEARSAY_BOOTSTRAP_EXPECT',
   ]) {
     const started = Cluster.start(
       environmentOptions({ HEARSAY_BIND: '127.0.0.1:0', [name]: `${'x'.repeat(300)}:y` }),

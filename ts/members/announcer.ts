@@ -157,7 +157,7 @@ export class Announcer {
 
   #printProblem({ code, message, remedy }: Problem): void {
     const alarm = (): void => this.#log.alarm(message, remedy)
-    if (code === 'seed-silent' || code === 'seed-unresolved') {
+    if (code === 'seed-silent' || code === 'seed-unresolved' || code === 'awaiting-members') {
       this.#seedWarningTimers.get(code)?.cancel()
       this.#seedWarningTimers.set(code, after(SEED_WARNING_DELAY_MS, alarm).unref())
     } else alarm()

@@ -250,6 +250,7 @@ const cluster = object(
     forgetDeadAfterMs: integer(1_000, 31_536_000_000),
     broadcastRetentionMs: integer(1_000, 3_600_000),
     joinTimeoutMs: integer(10, 600_000),
+    bootstrapExpect: integer(1, 65_535),
     // </top>
     locks: object({
       // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs

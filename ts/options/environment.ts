@@ -13,7 +13,8 @@ const list = (text: string | undefined): string[] =>
 
 /**
  * Reads cluster options from `HEARSAY_SEEDS`, `HEARSAY_KEYS`, `HEARSAY_BIND`, `HEARSAY_ADVERTISE`,
- * `HEARSAY_CLUSTER` and `HEARSAY_NAME`. Returns undefined if neither seeds nor a bind address are set.
+ * `HEARSAY_CLUSTER`, `HEARSAY_NAME` and `HEARSAY_BOOTSTRAP_EXPECT`. Returns undefined if neither seeds nor a
+ * bind address are set.
  *
  * Without `HEARSAY_KEYS`, `keys` is explicitly undefined, so `health()` warns if other machines can reach the
  * member. `HEARSAY_KEYS=none` opts out of encryption.
@@ -23,6 +24,7 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
   const [bind, advertise, cluster, name] = ['BIND', 'ADVERTISE', 'CLUSTER', 'NAME'].map((option) =>
     variable(`HEARSAY_${option}`, env),
   )
+  const expected = variable('HEARSAY_BOOTSTRAP_EXPECT', env)
   if (seeds.length === 0 && bind === undefined) return undefined
   return {
     seeds,
@@ -31,6 +33,7 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
     ...(advertise === undefined ? {} : { advertise }),
     ...(cluster === undefined ? {} : { cluster }),
     ...(name === undefined ? {} : { name }),
+    ...(expected === undefined ? {} : { bootstrapExpect: Number(expected) }),
   }
 }
 
@@ -39,9 +42,11 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
  * invalid option.
  */
 export function nameVariable(error: unknown): never {
-  const [option] = /^(?:seeds|keys|bind|advertise|cluster|name)\b/.exec(messageOf(error)) ?? []
+  const [option] =
+    /^(?:seeds|keys|bind|advertise|cluster|name|bootstrapExpect)\b/.exec(messageOf(error)) ?? []
   if (option === undefined || codeOf(error) !== 'ERR_HEARSAY_OPTION') throw error
-  throw new HearsayError('ERR_HEARSAY_OPTION', `HEARSAY_${option.toUpperCase()}: ${messageOf(error)}`, {
+  const name = option.replace(/[A-Z]/g, '_$&').toUpperCase()
+  throw new HearsayError('ERR_HEARSAY_OPTION', `HEARSAY_${name}: ${messageOf(error)}`, {
     cause: error,
   })
 }

@@ -218,6 +218,13 @@ export interface ClusterOptions {
    * 1000.
    */
   joinTimeoutMs?: number | undefined
+  /**
+   * How many members must meet before they form a new cluster. Until then they are not ready, and grant no
+   * lock, update or claim. Workers that share a port count once. A member that finds a running cluster, or
+   * remembers one in its `storage`, does not wait. Set more than half of your deployment's size on all
+   * members. 1..65535; default 1.
+   */
+  bootstrapExpect?: number | undefined
   // </top>
   /** Distributed locks and leader election. */
   locks?:

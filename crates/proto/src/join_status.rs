@@ -15,6 +15,8 @@ pub struct JoinStatus {
     pub has_all_it_can_store: bool,
     /// This member has met peers, but may not become synced with them.
     pub is_held: bool,
+    /// This member is not synced, but has heard of a member that is.
+    pub knows_synced_member: bool,
     /// This member is a seed that started alone, and a cluster with state has found it since.
     pub is_found_by_cluster: bool,
 }

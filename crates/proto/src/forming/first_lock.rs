@@ -55,6 +55,9 @@ impl Forming {
     /// Remembers whether more than half of the seeds are members. Call it before and after the seeds change, and
     /// when this member becomes synced.
     pub fn record_census(&mut self, Context { view, .. }: &mut Context<'_>) {
+        if view.join.is_synced {
+            self.objections.record_cluster();
+        }
         if !self.bootstrap.has_seen_majority() {
             let census = self.census(view);
             self.bootstrap.record_census(&census, view.join.is_synced);
@@ -69,9 +72,8 @@ impl Forming {
     /// Whether this member has reached the cluster that its seeds name: it has seen more than half of them, or
     /// knows a group of voters.
     pub fn has_reached_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
-        locks.term().is_some()
-            || self.has_seen_majority()
-            || self.census(view).has_majority(view.join.is_synced)
+        let has_majority = || self.has_seen_majority() || self.census(view).has_majority(view.join.is_synced);
+        locks.term().is_some() || !self.is_founding_forbidden(view) && has_majority()
     }
 
     /// Whether this member has no peers, or has found only processes on its own machine and no other seed.
@@ -153,6 +155,9 @@ impl Forming {
     /// more than half of the seeds that may be running. Otherwise the other seeds might form an unreachable cluster
     /// with its own locks.
     fn may_bootstrap(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.is_founding_forbidden(&cx.view) {
+            return false;
+        }
         if cx.locks.term().is_some() {
             return true;
         }

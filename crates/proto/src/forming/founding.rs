@@ -68,7 +68,9 @@ impl Forming {
     /// When a member that started alone stops waiting for its seeds, and founds a cluster.
     pub(crate) fn founds_at(&self, view: &View<'_>) -> Mono {
         let View { roster, seeds, join, .. } = *view;
-        if !join.started_alone || join.is_synced || join.is_found_by_cluster {
+        // Expected members compare their entries instead, because the last one to arrive may have the state.
+        let needs_peers = || self.objections.expects_members() || self.is_founding_forbidden(view);
+        if !join.started_alone || join.is_synced || join.is_found_by_cluster || needs_peers() {
             Mono::FAR
         } else if !seeds.is_pending()
             && roster.live_count() == 1
@@ -90,6 +92,7 @@ impl Forming {
             founding.port_seed_since.get_or_insert(now);
         }
         !founding.has_found_cluster && now < founding.wait_ends_at(view, census.sync_wait())
+            || self.is_founding_forbidden(view)
     }
 
     /// Whether this member has reached no seed, and must keep waiting for one because it is not a seed itself.
@@ -100,7 +103,8 @@ impl Forming {
     /// Whether the host may route traffic to this member: it is synced, or it only waits for seeds at which no
     /// process runs. Locks, claims and other users of the state wait until it is synced.
     pub fn may_serve(&self, view: &View<'_>) -> bool {
-        (view.join.is_synced || self.founding.serves && is_searching(view)) && !view.is_leaving
+        let is_vacant = || self.founding.serves && is_searching(view) && !self.is_founding_forbidden(view);
+        (view.join.is_synced || is_vacant()) && !view.is_leaving
     }
 
     /// Records a sign of a cluster that this member cannot join, such as a wrong encryption key or clock skew. A

@@ -11,6 +11,7 @@ mod exits;
 mod far_seeds;
 mod first_lock;
 mod founding;
+mod objections;
 mod ports;
 mod recovery;
 mod view;
@@ -27,6 +28,7 @@ pub use cold_start::ColdStart;
 pub use exits::{ExitDetector, Witnesses};
 use far_seeds::FarSeeds;
 use founding::Founding;
+use objections::Objections;
 use ports::SeedChecks;
 use recovery::Recovery;
 pub use recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
@@ -36,6 +38,7 @@ pub use view::{Action, Context, LockClock, Observations, View};
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Forming {
     founding: Founding,
+    objections: Objections,
     bootstrap: BootstrapPolicy,
     disk_wait: DiskWait,
     ports: SeedChecks,
@@ -52,6 +55,7 @@ impl Forming {
     pub fn new(config: &Config, now: Now) -> Forming {
         Forming {
             founding: Founding::default(),
+            objections: Objections::new(config),
             bootstrap: BootstrapPolicy::default(),
             disk_wait: DiskWait::new(now),
             ports: SeedChecks::default(),
@@ -65,6 +69,9 @@ impl Forming {
 
     /// Restores a row of the storage directory. Rows can come in any order.
     pub fn restore(&mut self, now: Mono, row: &Write) {
+        if matches!(row, Write::Clusters(ids) if !ids.is_empty()) {
+            self.objections.record_cluster();
+        }
         self.cold_start.restore(now, row);
     }
 

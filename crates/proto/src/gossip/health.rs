@@ -45,6 +45,8 @@ pub struct HealthSignals {
     pub is_alone: bool,
     /// Whether this member waits indefinitely for a seed to respond.
     pub waits: bool,
+    /// While this member waits for `bootstrapExpect` members, how many have met and how many are expected.
+    pub awaited_members: Option<(usize, usize)>,
     /// Live members that respond to pings through other members but not directly (`D18`), and for how long.
     pub unreachable: Vec<(Member, Duration)>,
     /// Members beyond the supported round trip, farthest first, each with its round trip.
@@ -105,6 +107,7 @@ impl Gossip {
             ),
             unresolved_seeds: if is_alone { self.join.unresolved_seeds() } else { Vec::new() },
             waits: self.with_view(|view| self.forming.waits_for_seeds(view)),
+            awaited_members: self.with_view(|view| self.forming.awaited_members(view)),
             unreachable: (self.detector.unreachable(now))
                 .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))
                 .collect(),

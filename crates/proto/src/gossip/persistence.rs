@@ -86,6 +86,7 @@ impl Gossip {
             }
             Write::Clusters(ids) => {
                 self.persistence.restore_clusters(ids);
+                self.forming.restore(now.mono, row);
                 ids.iter().for_each(|id| self.join.restore_cluster(*id));
             }
             Write::Vote { directory, saved } => self.restore_vote(*directory, saved),
@@ -140,7 +141,7 @@ impl Gossip {
         };
         // Save the timestamp of the newest write instead of the wall clock, which may be wrong.
         let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
-        self.persistence.save_clusters(self.join.cluster_ids(), &mut writes);
+        self.persistence.save_clusters(self.forming.ids_to_save(self.join.cluster_ids()), &mut writes);
         self.persistence.save_births(self.store.ranking.births(), &mut writes);
         self.append_unsaved_votes(&mut writes);
         self.forming.cold_start.save(&self.roster, &mut writes);
@@ -193,7 +194,8 @@ impl Gossip {
     /// Queues a batch of changes for the host to save to disk, if one is due. Returns whether it did.
     pub(super) fn queue_storage_batch(&mut self, now: Now) -> bool {
         let (recorded, taken) = self.store.unsaved_counts();
-        self.persistence.record_changes(now.mono, recorded, taken, &self.roster, self.join.cluster_ids());
+        let clusters = self.forming.ids_to_save(self.join.cluster_ids());
+        self.persistence.record_changes(now.mono, recorded, taken, &self.roster, clusters);
         let has_voters = self.persistence.is_on() && self.forming.cold_start.has_unsaved(&self.roster);
         self.persistence.await_votes(self.locking.locks.unsaved_votes().0 || has_voters);
         let due = self.persistence.deadline(taken) <= now.mono;

@@ -18,7 +18,7 @@ use crate::member::{
 use crate::rng::Rng;
 use crate::time::{Mono, Now};
 use crate::updates::UpdateRule;
-use crate::wire::{HEADER_CLUSTER, HEADER_PARTIAL, HEADER_UNREADY, Header};
+use crate::wire::{HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_UNREADY, Header};
 
 /// Bit offset within a member ID of the hash that identifies the member's machine. The hash sits in the
 /// middle, because the lower 32 bits set the ring position and the top bits order the IDs, so both must stay
@@ -141,6 +141,7 @@ impl Gossip {
             let (at, is_synced) = (self.locking.clock(now), header.flags & HEADER_UNREADY == 0);
             let is_partial = header.flags & HEADER_PARTIAL != 0;
             self.join.record_source(header.sender, is_synced, is_partial, &self.roster);
+            self.forming.record_objection(header.sender, header.flags & HEADER_OBJECTS != 0);
             self.locking.locks.set_peer_synced(at, header.sender, is_synced);
         }
         is_member

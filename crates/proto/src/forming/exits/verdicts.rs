@@ -50,6 +50,7 @@ impl Forming {
     /// Drops a member that the member table has forgotten.
     pub fn forget(&mut self, locks: &mut Locks, id: MemberId) {
         self.exits.forget(id);
+        self.objections.forget(id);
         locks.forget(id);
     }
 

@@ -125,7 +125,7 @@ impl Forming {
             is_blocked: locks.is_vote_blocked(),
             can_bootstrap: locks.can_bootstrap_with(&Vec::from_iter(peers.iter().copied())),
             is_synced: cx.view.join.is_synced && has_updates,
-            lacks_seeds: !self.census(&cx.view).missing().is_empty(),
+            lacks_seeds: !self.census(&cx.view).missing().is_empty() || self.objects(&cx.view),
             is_truncated: false,
             view: checksum(peers.iter().copied().chain([me])),
             token_floor: locks.token_floor(),
@@ -138,6 +138,7 @@ impl Forming {
     pub fn give_up_missing(&mut self, cx: &mut Context<'_>) {
         self.cold_start.give_up_all(cx.now.mono, cx.view.roster);
         self.founding.has_found_cluster = true;
+        self.objections.record_cluster();
         self.resume_calls(cx);
     }
 }

@@ -17,7 +17,7 @@ use crate::member::MemberId;
 use crate::output::{Event, SeedCheck};
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
-use crate::wire::Message;
+use crate::wire::{HEADER_OBJECTS, Message};
 pub use queries::BootstrapProblem;
 
 struct Observed<'a> {
@@ -136,6 +136,11 @@ impl Gossip {
         self.report_missing_connection(id);
         self.update_placement(id);
         self.with_forming(now, |forming, cx| forming.handle_member(cx, id));
+    }
+
+    /// The header flag that keeps peers from founding a cluster, if this member objects to that.
+    pub(super) fn objection_flag(&self) -> u8 {
+        if self.with_view(|view| self.forming.objects(view)) { HEADER_OBJECTS } else { 0 }
     }
 
     /// Notes an absence (`U13`) if this member has been paused or isolated.

@@ -188,6 +188,11 @@ impl Gossip {
             return Some("locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once".to_owned());
         }
         let Some(state) = self.locks_state() else {
+            if let Some((met, expected)) = self.with_view(|view| self.forming.awaited_members(view)) {
+                return Some(format!(
+                    "a new cluster needs {expected} members (bootstrapExpect), and has {met}"
+                ));
+            }
             if self.with_view(|view| self.forming.waits_for_seeds(view)) {
                 return Some(
                     "this member has not joined a cluster yet, because no seed has answered".to_owned(),

@@ -8,7 +8,8 @@ use hearsay_base::testing::{Network, Step};
 
 use crate::gossip::{Gossip, Identity};
 use crate::member::Tags;
-use crate::output::{Event, Output, StreamId};
+use crate::output::{Event, Output, SeedCheck, StreamId};
+use crate::persistence::rows::{RowKey, Write};
 use crate::rng::Rng;
 use crate::time::{Mono, Now, Wall};
 use crate::wire::HEADER_BYTES;
@@ -28,6 +29,8 @@ enum Packet {
     Frame(StreamId, Vec<u8>),
     Writable(StreamId),
     Closed(StreamId),
+    Saved(u64),
+    Refused(SeedCheck),
 }
 
 pub struct Host {
@@ -42,6 +45,8 @@ pub struct Host {
     /// The number of datagrams sent. `longest` is the size of the largest, in bytes.
     pub sent: usize,
     pub longest: usize,
+    /// The rows of the storage directory, which outlives the process. `None` without storage.
+    pub disk: Option<BTreeMap<RowKey, Write>>,
     /// The remote host and its stream ID, for each open stream.
     streams: BTreeMap<StreamId, (usize, StreamId)>,
 }
@@ -57,6 +62,8 @@ pub struct World {
     /// Partitioned pairs of hosts, lower index first. They cannot exchange datagrams or open streams, but
     /// streams that are already open keep working.
     pub cut: BTreeSet<(usize, usize)>,
+    /// Addresses whose ports a check finds closed.
+    pub closed: BTreeSet<SocketAddr>,
     /// A host whose datagrams are all lost. It still receives.
     pub muted: Option<usize>,
     /// The probability that a datagram is lost.
@@ -84,6 +91,7 @@ impl World {
             network: Network::default(),
             serial: 0,
             cut: BTreeSet::new(),
+            closed: BTreeSet::new(),
             muted: None,
             loss: 0.0,
             frame_delay: DELAY,
@@ -134,6 +142,7 @@ impl World {
             ahead_ms,
             sent: 0,
             longest: 0,
+            disk: None,
             streams: BTreeMap::new(),
         });
         host
@@ -141,14 +150,21 @@ impl World {
 
     /// Replaces a host's engine with a new process at the same address.
     pub fn restart(&mut self, host: usize, name: &str) {
-        let identity = Identity {
-            name: name.into(),
-            generation_stored: None,
-            address: address(host),
-            tags: Tags::new(),
-        };
+        self.restart_with(config(), host, name);
+    }
+
+    /// Like [`World::restart`], with this configuration. The process opens the host's storage directory, if any.
+    pub fn restart_with(&mut self, config: Config, host: usize, name: &str) {
+        let (now, address) = (self.now_of(host), self.hosts[host].address);
+        let identity = Identity { name: name.into(), generation_stored: None, address, tags: Tags::new() };
         let seed = std::array::from_fn(|_| self.rng.u32() as u8);
-        self.hosts[host].gossip = Gossip::new(config(), identity, seed, self.now_of(host)).unwrap();
+        let mut gossip = Gossip::new(config, identity, seed, now).unwrap();
+        if let Some(disk) = &self.hosts[host].disk {
+            gossip.enable_persistence(now);
+            gossip.use_directory(host as u64 + 1);
+            gossip.restore(now, &Vec::from_iter(disk.values().cloned()));
+        }
+        self.hosts[host].gossip = gossip;
         self.hosts[host].streams.clear();
     }
 
@@ -229,8 +245,21 @@ impl World {
                         self.put(DELAY, host, Packet::Writable(stream));
                     }
                 }
+                Output::CheckSeed(check) if self.closed.contains(&check.at) => {
+                    self.put(DELAY, host, Packet::Refused(check));
+                }
                 Output::RefreshLivenessConnections | Output::CheckPorts(_) | Output::CheckSeed(_) => {}
-                Output::Persist(_) => panic!("nothing is to be saved"),
+                Output::Persist(batch) => {
+                    let disk = self.hosts[host].disk.as_mut().unwrap();
+                    for row in batch.writes {
+                        _ = if row.is_removal() {
+                            disk.remove(&row.key())
+                        } else {
+                            disk.insert(row.key(), row)
+                        };
+                    }
+                    self.put(DELAY, host, Packet::Saved(batch.seq));
+                }
                 Output::Close { stream } => {
                     if let Some((to, theirs)) = self.hosts[host].streams.remove(&stream) {
                         self.hosts[to].streams.remove(&theirs);
@@ -291,5 +320,7 @@ fn deliver(g: &mut Gossip, now: Now, packet: Packet) {
         Packet::Frame(stream, plain) => g.handle_frame(now, stream, &plain),
         Packet::Writable(stream) => g.handle_stream_writable(now, stream),
         Packet::Closed(stream) => g.handle_stream_closed(now, stream),
+        Packet::Saved(seq) => g.handle_persisted(seq),
+        Packet::Refused(check) => g.handle_seed_refused(now, check),
     }
 }

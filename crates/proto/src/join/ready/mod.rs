@@ -178,6 +178,7 @@ impl Join {
             is_synced_or_matched: self.is_synced_or_matched(),
             has_all_it_can_store: self.has_all_it_can_store(),
             is_held: self.is_held_by_census(),
+            knows_synced_member: self.readiness.peers.sources.had_synced,
             is_found_by_cluster: self.is_seed_found_by_cluster(),
         }
     }

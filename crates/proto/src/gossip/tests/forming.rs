@@ -1,0 +1,160 @@
+//! Tests the order of evidence by which members form a cluster (`docs/protocol/forming.md`).
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::network::{World, config};
+use super::secs;
+use crate::member::HAS_LOCKS;
+use crate::output::Event;
+use crate::{Config, Seed};
+
+fn expecting(bootstrap_expect: usize) -> Config {
+    Config { bootstrap_expect, ..config() }
+}
+
+fn seed(at: SocketAddr) -> Seed {
+    Seed { name: at.to_string(), addresses: Ok(vec![at]) }
+}
+
+/// Hosts that are all down, each with its own IP address.
+fn hosts(count: usize, has_storage: bool) -> World {
+    let mut world = World::new();
+    for host in 0..count {
+        world.add("unstarted", 0);
+        world.hosts[host].address = SocketAddr::from(([10, 0, 0, host as u8 + 1], 7946));
+        world.hosts[host].disk = has_storage.then(BTreeMap::new);
+        world.hosts[host].up = false;
+    }
+    world
+}
+
+impl World {
+    fn seeds(&self, hosts: &[usize]) -> Vec<Seed> {
+        hosts.iter().map(|host| seed(self.hosts[*host].address)).collect()
+    }
+
+    fn spawn(&mut self, host: usize, config: Config) {
+        self.restart_with(config, host, &format!("m{host}"));
+        self.hosts[host].gossip.add_capabilities(HAS_LOCKS);
+        self.hosts[host].events.clear();
+        self.hosts[host].up = true;
+    }
+
+    fn boot_with(&mut self, host: usize, config: Config, seeds: Vec<Seed>) {
+        self.spawn(host, config);
+        self.command(host, |g, now| g.join(now, seeds));
+    }
+
+    fn boot(&mut self, hosts: &[usize], seeds: &[usize]) {
+        hosts.iter().for_each(|host| self.boot_with(*host, config(), self.seeds(seeds)));
+    }
+
+    /// Starts a worker on the machine of `owner`, whose port it shares.
+    fn boot_worker(&mut self, host: usize, owner: usize, config: Config, seeds: &[usize]) {
+        let (owner, seeds) = (self.hosts[owner].address, self.seeds(seeds));
+        self.hosts[host].address = SocketAddr::new(owner.ip(), 40_000 + host as u16);
+        self.spawn(host, config);
+        self.command(host, |g, now| g.join_through_port_owner(now, owner));
+        self.run(secs(1) / 10);
+        self.command(host, |g, now| g.refresh_seeds(now, seeds));
+    }
+
+    fn power_off(&mut self, hosts: &[usize]) {
+        hosts.iter().for_each(|host| self.hosts[*host].up = false);
+    }
+
+    fn stop(&mut self, host: usize) {
+        self.command(host, |g, now| g.leave(now, secs(2)));
+        self.run(secs(3));
+        self.power_off(&[host]);
+    }
+
+    /// Whether each running member is synced or accepts traffic.
+    fn readiness(&self) -> Vec<bool> {
+        self.hosts
+            .iter()
+            .filter(|host| host.up)
+            .map(|host| host.gossip.is_ready() || host.gossip.may_serve())
+            .collect()
+    }
+
+    /// Runs until the request is granted or refused.
+    fn is_granted(&mut self, host: usize, wanted: u64) -> bool {
+        let result = |world: &World| {
+            world.hosts[host].events.iter().find_map(|event| match event {
+                Event::LockGranted { request, .. } if *request == wanted => Some(true),
+                Event::LockRefused { request, .. } if *request == wanted => Some(false),
+                _ => None,
+            })
+        };
+        self.run_until(secs(120), |world| result(world).is_some());
+        result(self).unwrap()
+    }
+
+    /// Whether the member gets a lock within `timeout`. It keeps the lock.
+    fn locks(&mut self, host: usize, timeout: Duration) -> bool {
+        let request = self.command(host, |g, now| g.lock(now, 1, timeout)).unwrap();
+        self.is_granted(host, request)
+    }
+}
+
+#[test]
+fn a_new_cluster_waits_for_the_expected_members() {
+    let mut world = hosts(5, false);
+    world.boot_with(0, expecting(3), world.seeds(&[0]));
+    world.boot_with(1, expecting(3), world.seeds(&[0]));
+    world.boot_worker(3, 0, expecting(3), &[0]);
+    assert!(!world.locks(0, secs(30)));
+    assert_eq!(world.readiness(), [false; 3]);
+    assert_eq!(world.hosts[1].gossip.health_signals(world.now_of(1)).awaited_members, Some((2, 3)));
+    world.boot_with(2, expecting(3), world.seeds(&[0]));
+    world.run(secs(4));
+    assert_eq!(world.readiness(), [true; 4]);
+    assert!(world.locks(1, secs(3)));
+
+    [3, 2, 1].into_iter().for_each(|host| world.stop(host));
+    world.boot_with(4, expecting(3), world.seeds(&[0]));
+    world.run(secs(2));
+    assert_eq!(world.readiness(), [true; 2], "a member that finds a cluster does not wait");
+}
+
+#[test]
+fn a_member_without_the_option_does_not_found_a_cluster_beside_waiting_members() {
+    let mut world = hosts(2, false);
+    world.boot_with(0, expecting(3), world.seeds(&[0]));
+    world.boot(&[1], &[0]);
+    assert!(!world.locks(1, secs(30)));
+    assert_eq!(world.readiness(), [false; 2]);
+}
+
+#[test]
+fn only_a_directory_of_a_formed_cluster_lifts_the_expectation() {
+    let mut world = hosts(2, true);
+    for _ in 0..2 {
+        world.boot_with(0, expecting(2), world.seeds(&[0]));
+        world.run(secs(15));
+        assert_eq!(world.readiness(), [false]);
+    }
+    world.boot_with(1, expecting(2), world.seeds(&[0]));
+    world.run(secs(10));
+    [1, 0].into_iter().for_each(|host| world.stop(host));
+    world.boot_with(0, expecting(2), world.seeds(&[0]));
+    world.run(secs(11));
+    assert_eq!(world.readiness(), [true]);
+}
+
+#[test]
+fn a_waiting_seed_copies_the_state_of_the_cluster_that_finds_it() {
+    let mut world = hosts(2, false);
+    (0..2).for_each(|host| world.boot_with(host, expecting(2), world.seeds(&[0])));
+    world.run(secs(5));
+    world.command(1, |g, now| g.set(now, b"k", b"v"[..].into(), None)).unwrap();
+    world.isolate(0);
+    world.boot_with(0, expecting(2), world.seeds(&[0]));
+    assert!(!world.locks(0, secs(30)));
+    world.cut.clear();
+    world.run_until(secs(15), |world| world.hosts[0].gossip.is_ready());
+    assert!(world.hosts[0].gossip.get(world.now_of(0), b"k").is_some());
+}
