@@ -72,6 +72,8 @@ pub struct Joined {
     /// This member has finished joining the cluster, so it would know of any other members. Until then it
     /// must not bootstrap a group of voters (`L17`).
     pub ready: bool,
+    /// This member's own seeds forbid a new group, so it agrees to no peer's bootstrap either.
+    pub objects: bool,
     /// When this member had first contacted all its seeds.
     pub at: Time,
     /// Members of an existing group may not have had time to contact this member, so a bootstrap must wait
@@ -370,7 +372,8 @@ impl Locks {
         if bootstrap_at.is_some() && is_first {
             self.bootstrap.preferred_initiator = Some((from, self.now + self.agreement_ttl()));
         }
-        let agrees = bootstrap_at.filter(|_| !bound && !has_priority && is_first);
+        let agrees =
+            bootstrap_at.filter(|_| !bound && !has_priority && is_first && !self.bootstrap.joined.objects);
         if let Some(asked) = agrees {
             self.agree_to_bootstrap(from, asked);
             self.withdraw_bootstrap();
@@ -542,6 +545,12 @@ impl Locks {
 
     fn has_agreed(&self, id: MemberId) -> bool {
         self.bootstrap.agreements.get(&id).is_some_and(|at| self.now < at + AGREEMENT_TTL)
+    }
+
+    /// The live peers that have responded to this member's bootstrap, but have not agreed to it.
+    pub fn dissenters(&self) -> impl Iterator<Item = MemberId> + '_ {
+        let responded = self.bootstrap.peers_without_group.iter().copied();
+        responded.filter(|id| self.bootstrap.proposed_at > 0 && self.is_alive(*id) && !self.has_agreed(*id))
     }
 
     fn have_all_agreed(&self) -> bool {

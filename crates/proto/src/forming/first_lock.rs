@@ -151,7 +151,7 @@ impl Forming {
         unknown
     }
 
-    /// Whether this member may bootstrap a group of voters with the members that it sees. It must first have seen
+    /// Whether this member may bootstrap a group of voters, or agree to a peer's bootstrap. It must first have seen
     /// more than half of the seeds that may be running. Otherwise the other seeds might form an unreachable cluster
     /// with its own locks.
     fn may_bootstrap(&mut self, cx: &mut Context<'_>) -> bool {
@@ -189,10 +189,12 @@ impl Forming {
             && seeds.are_resolved()
             && (1..Time::MAX).contains(&vacant_at)
             && vacant_at > self.bootstrap.joined_at();
+        let may_bootstrap = self.may_bootstrap(cx);
         // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks wait for
         // those themselves before they bootstrap.
         Joined {
-            ready: (view.join.is_synced_or_matched || is_alone) && self.may_bootstrap(cx),
+            ready: (view.join.is_synced_or_matched || is_alone) && may_bootstrap,
+            objects: !may_bootstrap,
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
             sees_all: self.ports.sees_all(),

@@ -130,6 +130,10 @@ impl Forming {
         if cx.locks.is_bootstrap_query(from, &message) {
             // A member that has joined through another seed would contact these only after many seconds (`J4`).
             cx.actions.extend(self.ports.addresses().map(Action::Search));
+            if cx.locks.term().is_none() && !self.has_seen_majority() {
+                // Seeds that turn out to be stopped do not count, which may give this member its majority.
+                cx.locks.request_seed_check(cx.at());
+            }
         }
         let had_term = cx.locks.term().is_some();
         cx.locks.handle(cx.at(), from, message);

@@ -29,6 +29,9 @@ const LOCK_CLOCK_START: Time = 3_600_000_000;
 const RECOVERY_ADVICE: &str = "restore the network or the seeds first; if you have confirmed that the missing \
                                processes have stopped, run `hearsay recover`";
 
+/// Maximum number of members that an error names for not agreeing to a bootstrap.
+const NAMED_DISSENTERS_MAX: usize = 8;
+
 /// If this process was paused for at least this long, lock errors name the pause as their cause.
 const REPORTED_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// How long after a pause of this process lock errors still name the pause as their cause.
@@ -204,6 +207,13 @@ impl Gossip {
                 let (all, unseen) = (here + unseen.len(), unseen.join(", "));
                 return Some(format!(
                     "before the first lock, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
+                ));
+            }
+            let dissenters = self.locking.locks.dissenters().filter_map(|id| self.name_of(id));
+            let dissenters = Vec::from_iter(dissenters.take(NAMED_DISSENTERS_MAX)).join(", ");
+            if !dissenters.is_empty() {
+                return Some(format!(
+                    "before the first lock, every member must have seen more than half of its own seeds; not agreed yet: {dissenters}"
                 ));
             }
             let dead: Vec<Arc<str>> = self.roster.dead_ids().filter_map(|id| self.name_of(id)).collect();

@@ -158,3 +158,27 @@ fn a_waiting_seed_copies_the_state_of_the_cluster_that_finds_it() {
     world.run_until(secs(15), |world| world.hosts[0].gossip.is_ready());
     assert!(world.hosts[0].gossip.get(world.now_of(0), b"k").is_some());
 }
+
+#[test]
+fn a_member_agrees_to_no_bootstrap_that_its_own_seeds_forbid() {
+    let mut world = hosts(4, false);
+    world.boot(&[0, 1], &[0, 1, 2]);
+    assert!(world.locks(0, secs(20)));
+    world.cut.extend([(0, 2), (1, 2), (0, 3), (1, 3)]);
+    world.boot(&[2], &[0, 1, 2]);
+    world.boot(&[3], &[2]);
+    assert!(!world.locks(3, secs(25)));
+    let why = world.hosts[3].gossip.describe_missing_voters().unwrap();
+    assert!(why.ends_with("not agreed yet: m2"), "{why}");
+}
+
+#[test]
+fn a_member_agrees_to_a_bootstrap_once_its_other_seeds_are_found_stopped() {
+    let mut world = hosts(4, false);
+    world.hosts.iter_mut().enumerate().for_each(|(host, h)| h.address = super::address(host));
+    world.boot(&[0], &[0, 2, 3]);
+    world.run(secs(11));
+    world.boot(&[1], &[0]);
+    world.closed.extend([2, 3].map(super::address));
+    assert!(world.locks(1, secs(10)));
+}
