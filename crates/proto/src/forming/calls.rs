@@ -16,7 +16,7 @@ use crate::seeds::Sighting;
 use crate::time::Mono;
 
 /// Minimum interval at which a member sends HELLO to the seed addresses that have no live member.
-const SEED_CALL_INTERVAL_MIN: Duration = Duration::from_millis(250);
+pub(super) const SEED_CALL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The interval between HELLOs to a vacant seed address grows by this much per live member. The address
 /// therefore gets eight HELLOs a second from a cluster of any size.
 const INTERVAL_PER_MEMBER: Duration = Duration::from_millis(125);
@@ -36,7 +36,7 @@ fn knows_cluster(view: &View<'_>, locks: &Locks) -> bool {
     locks.term().is_some() || view.join.has_all_it_can_store
 }
 
-fn may_call(view: &View<'_>, locks: &Locks) -> bool {
+pub(super) fn may_call(view: &View<'_>, locks: &Locks) -> bool {
     knows_cluster(view, locks) && !view.is_leaving && !view.config.locks.lacks(LockRule::CallSeeds)
 }
 

@@ -14,6 +14,7 @@ mod founding;
 mod objections;
 mod ports;
 mod recovery;
+mod silent_seeds;
 mod view;
 
 use hearsay_locks::{Body, LockMessage, Locks};
@@ -32,6 +33,7 @@ use objections::Objections;
 use ports::SeedChecks;
 use recovery::Recovery;
 pub use recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
+use silent_seeds::SilentSeeds;
 pub use view::{Action, Context, LockClock, Observations, View};
 
 /// The state machine that forms a cluster.
@@ -44,6 +46,7 @@ pub struct Forming {
     ports: SeedChecks,
     /// When this member last called its seeds; `None` while it has none to call.
     called_at: Option<Mono>,
+    silent_seeds: SilentSeeds,
     far_seeds: FarSeeds,
     exits: ExitDetector,
     /// The storage directories that may hold updates that this member lacks.
@@ -60,6 +63,7 @@ impl Forming {
             disk_wait: DiskWait::new(now),
             ports: SeedChecks::default(),
             called_at: None,
+            silent_seeds: SilentSeeds::default(),
             far_seeds: FarSeeds::default(),
             exits: ExitDetector::new(config),
             cold_start: ColdStart::default(),
@@ -86,6 +90,7 @@ impl Forming {
         self.founds_at(view)
             .min(self.locks_deadline(view, locks))
             .min(self.next_call_at(view, locks))
+            .min(self.silent_seeds.deadline())
             .min(cold_start)
     }
 
@@ -102,6 +107,7 @@ impl Forming {
         if self.next_call_at(&cx.view, cx.locks) <= now {
             self.call_seeds(cx);
         }
+        self.silent_seeds.ping(cx);
         if self.cold_start_deadline(&cx.view, cx.locks) <= now {
             self.run_cold_start_timer(cx);
         }

@@ -43,6 +43,11 @@ pub trait Observations {
         true
     }
 
+    /// Whether a live peer has stopped responding: it is suspect or being probed, or this member is isolated.
+    fn is_silent(&self, _now: Now, _id: MemberId) -> bool {
+        false
+    }
+
     fn round_trip(&self, _id: MemberId) -> RoundTrip {
         RoundTrip::NEAR
     }

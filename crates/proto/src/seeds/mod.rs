@@ -315,6 +315,11 @@ impl Seeds {
         self.is_in_first_seeds(address, usize::MAX)
     }
 
+    /// Whether the member `id`, which advertises `address`, is a seed.
+    pub fn has_member(&self, id: MemberId, address: SocketAddr) -> bool {
+        self.hosts.iter().flat_map(|h| &h.targets).any(|t| t.address == address || t.answered_by == Some(id))
+    }
+
     fn saved_peer_at(&self, address: SocketAddr) -> Option<(MemberId, u64)> {
         self.remembered.iter().find(|t| t.address == address)?.saved_peer
     }

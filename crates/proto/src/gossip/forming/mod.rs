@@ -53,6 +53,11 @@ impl Observations for Observed<'_> {
         self.detector.phi(now, id, self.roster).is_some_and(|phi| phi < self.phi_threshold)
     }
 
+    fn is_silent(&self, now: Now, id: MemberId) -> bool {
+        self.detector.has_other_witness(id, self.roster.my_id()).is_some()
+            || self.detector.isolated_for(now).is_some()
+    }
+
     fn round_trip(&self, id: MemberId) -> RoundTrip {
         self.detector.round_trips().to(id)
     }

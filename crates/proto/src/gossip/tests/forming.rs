@@ -182,3 +182,20 @@ fn a_member_agrees_to_a_bootstrap_once_its_other_seeds_are_found_stopped() {
     world.closed.extend([2, 3].map(super::address));
     assert!(world.locks(1, secs(10)));
 }
+
+#[test]
+fn a_survivor_finds_a_rebooted_seed_that_it_still_lists_as_live() {
+    for down in [12, 15, 18, 21] {
+        let mut world = hosts(3, false);
+        world.boot(&[0], &[0]);
+        world.boot_worker(1, 0, config(), &[0]);
+        world.boot(&[2], &[0]);
+        world.run(secs(5));
+        world.power_off(&[0, 1]);
+        world.run(secs(down));
+        assert_eq!(world.hosts[2].gossip.live_count(), 3);
+        world.boot(&[0], &[0]);
+        world.run(secs(1) / 2);
+        assert!(world.hosts[0].gossip.roster.is_live(world.id(2)), "after {down} s");
+    }
+}
