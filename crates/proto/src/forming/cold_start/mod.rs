@@ -254,6 +254,13 @@ impl ColdStart {
         is_first
     }
 
+    /// Records that this member takes part in an atomic update, which the dead members miss.
+    pub fn record_participation(&mut self, roster: &Roster) {
+        if self.is_current() && self.saved.record_missed_update(roster) {
+            self.derived_from = None;
+        }
+    }
+
     /// Stops waiting for the member called `name`. Returns false if it is not blocking atomic updates.
     pub fn give_up(&mut self, now: Mono, name: &str, roster: &Roster) -> bool {
         self.check_at = now;

@@ -19,12 +19,24 @@ const FORMER_IDS_KEPT_WHILE_WAITING: usize = 16_384;
 /// Member names by ID.
 pub(super) type Names = BTreeMap<MemberId, Arc<str>>;
 
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum DeadMember {
+    /// It died before the first update, so it waits for no directory.
+    Unaware,
+    /// It has missed no update yet.
+    Current,
+    /// It has missed an update. It cannot continue without a saved voter's directory (`U13`), so it is not awaited.
+    Behind,
+}
+
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub(super) struct Saved {
     /// `None` until this member learns that the cluster uses atomic updates.
     pub voters: Option<VoterList>,
     pub survivors: Names,
+    /// What each dead member knows of the updates. `None` until the survivors are first derived.
+    dead: Option<BTreeMap<MemberId, DeadMember>>,
     /// The process that last used this directory.
     pub previous: Option<Own>,
     /// The member IDs of the processes that have used this directory, oldest first.
@@ -167,20 +179,27 @@ impl Saved {
     }
 
     /// Updates the survivors from the member table. A voter saves all other members with storage that may be
-    /// running. Any other member saves only the next one on the ring. These links lead to the members that join
+    /// running with all updates. Any other member saves only the next one on the ring. These links lead to the members that join
     /// after the last voter has stopped.
     pub fn update_survivors(&mut self, has_exited: &dyn Fn(MemberId) -> bool, roster: &Roster) {
         let me = roster.my_id();
         if !has_storage(me, roster) {
             return;
         }
+        let known = self.dead.take();
+        let state = |id| match &known {
+            Some(known) => known.get(&id).copied().unwrap_or(DeadMember::Current),
+            None => DeadMember::Unaware,
+        };
+        let dead: BTreeMap<_, _> = roster.dead_ids().map(|id| (id, state(id))).collect();
         let survivor = |id: MemberId| {
             let profile =
                 roster.profile(id).filter(|_| id != me && has_storage(id, roster) && !self.is_listed(id))?;
             Some((id, profile.name.clone()))
         };
         let survivors = if self.is_voter(roster) {
-            let unreachable = roster.dead_ids().filter(|id| !has_exited(*id));
+            let unreachable =
+                roster.dead_ids().filter(|id| !has_exited(*id) && state(*id) != DeadMember::Behind);
             roster.live_ids().chain(unreachable).filter_map(survivor).collect()
         } else {
             let first = roster.ring_index(me).unwrap_or_else(|index| index);
@@ -188,6 +207,19 @@ impl Saved {
             ring.filter_map(survivor).take(1).collect()
         };
         self.set_survivors(survivors);
+        self.dead = Some(dead);
+    }
+
+    /// Records that an update runs without the dead members. Returns whether the survivors may have changed.
+    pub fn record_missed_update(&mut self, roster: &Roster) -> bool {
+        let mut current =
+            self.dead.iter_mut().flatten().filter(|(_, state)| **state == DeadMember::Current).peekable();
+        // A member without storage could pass the state on to a dead member that returns, and leave no record.
+        if current.peek().is_none() || !roster.live_ids().all(|id| has_storage(id, roster)) {
+            return false;
+        }
+        current.for_each(|(_, state)| *state = DeadMember::Behind);
+        true
     }
 
     fn set_survivors(&mut self, survivors: Names) {

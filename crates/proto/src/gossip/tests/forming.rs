@@ -98,6 +98,20 @@ impl World {
         let request = self.command(host, |g, now| g.lock(now, 1, timeout)).unwrap();
         self.is_granted(host, request)
     }
+
+    /// Whether the member completes the read of an atomic update within `timeout` of getting its lock.
+    fn updates(&mut self, host: usize, timeout: Duration) -> bool {
+        let request = self.command(host, |g, now| g.lock_for_update(now, 2, secs(30))).unwrap();
+        assert!(self.is_granted(host, request));
+        self.hosts[host].events.clear();
+        self.command(host, |g, now| g.begin_update(now, request, b"k")).unwrap();
+        let has_read =
+            |w: &World| w.hosts[host].events.iter().any(|e| matches!(e, Event::UpdateAdvanced { .. }));
+        let until = self.mono + timeout;
+        self.run_until(timeout * 2, |world| has_read(world) || world.mono >= until);
+        self.command(host, |g, now| (g.end_update(request, b"k"), g.unlock(now, request)));
+        has_read(self)
+    }
 }
 
 #[test]
@@ -197,5 +211,26 @@ fn a_survivor_finds_a_rebooted_seed_that_it_still_lists_as_live() {
         world.boot(&[0], &[0]);
         world.run(secs(1) / 2);
         assert!(world.hosts[0].gossip.roster.is_live(world.id(2)), "after {down} s");
+    }
+}
+
+#[test]
+fn a_restart_awaits_a_lost_host_only_if_it_has_missed_no_update() {
+    for has_missed_update in [true, false] {
+        let mut world = hosts(3, true);
+        world.boot(&[0, 1, 2], &[0, 1, 2]);
+        world.run(secs(5));
+        assert!(world.updates(0, secs(1)));
+        world.run(secs(3));
+        world.power_off(&[2]);
+        world.run(secs(26));
+        assert!(!has_missed_update || world.updates(0, secs(1)));
+        world.run(secs(1));
+        world.power_off(&[0, 1]);
+        world.boot(&[0, 1], &[0, 1, 2]);
+        world.run(secs(15));
+        let awaited = world.hosts[0].gossip.awaited_voters(world.now_of(0)).map(|(names, _)| names);
+        assert_eq!(awaited, (!has_missed_update).then(|| vec!["m2".into()]));
+        assert!(!has_missed_update || world.updates(0, secs(2)));
     }
 }
