@@ -126,8 +126,8 @@ impl Locks {
     /// Marks members that have been dead for `presume_dead_after` as exited (`L14`).
     pub(super) fn presume_dead_exited(&mut self) {
         let Some(after) = self.config.presume_dead_after else { return };
-        let is_over = |id: &MemberId| self.peers.get(id).is_some_and(|p| self.now >= p.since + after);
-        let exited: Vec<MemberId> = self.peers.dead().filter(is_over).collect();
+        let exited: Vec<MemberId> =
+            self.presumable().filter(|(_, p)| self.now >= p.since + after).map(|(id, _)| id).collect();
         for id in exited {
             self.handle_peer(self.now, id, Presence::Exited);
             self.remove_by_operator(self.now, id);
@@ -136,8 +136,17 @@ impl Locks {
 
     pub(super) fn presumed_exit_deadline(&self) -> Time {
         let Some(after) = self.config.presume_dead_after else { return Time::MAX };
-        let dead = self.peers.dead().filter_map(|id| self.peers.get(&id));
-        dead.map(|p| p.since.saturating_add(after)).min().unwrap_or(Time::MAX)
+        self.presumable().map(|(_, p)| p.since.saturating_add(after)).min().unwrap_or(Time::MAX)
+    }
+
+    /// The peers to which `presume_dead_after` applies: the dead ones, and voters whose exit became known too
+    /// late to continue without them (`L13`).
+    fn presumable(&self) -> impl Iterator<Item = (MemberId, &Peer)> {
+        let voters =
+            self.term.iter().filter(|_| self.is_voter_without_quorum()).flat_map(|term| &term.voters);
+        let is_late = |p: &Peer| p.presence == Presence::Exited && !p.is_excludable && !p.is_removed;
+        let late = voters.copied().filter(move |id| self.peers.get(id).is_some_and(is_late));
+        self.peers.dead().chain(late).filter_map(|id| Some((id, self.peers.get(&id)?)))
     }
 
     fn evict_oldest_exited_peer(&mut self) {

@@ -20,8 +20,8 @@ const TERM_POLL_INTERVAL: Time = 150 * MS;
 /// while this process is paused.
 const TERM_POLL_ROUNDS_MAX: u32 = 100;
 
-/// A check that no live member knows a later term. After an operator removes voters, the remaining voters run
-/// this check before they continue without the removed ones (`L15`).
+/// A check that no live member knows a later term. The remaining voters run it before they continue without
+/// voters that an operator has removed, or that new processes have replaced (`L15`).
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TermPoll {
@@ -48,9 +48,9 @@ impl Locks {
     /// Marks the exited voters and proposed voters that may be excluded from the quorum, once this voter has
     /// ruled out that they elected a later term (`L15`).
     pub(super) fn tick_revival(&mut self) {
-        if !self.is_voter_without_quorum()
-            || !self.term.as_ref().is_some_and(|term| self.is_removed_by_operator(term))
-        {
+        let are_all_back = self.bootstrap.joined.are_all_back && !self.has_dead_peer();
+        let may_poll = |term: &Term| are_all_back || self.is_removed_by_operator(term);
+        if !self.is_voter_without_quorum() || !self.term.as_ref().is_some_and(may_poll) {
             self.vote.poll = None;
         } else {
             self.tick_poll();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hearsay_base::RoundTrip;
 use hearsay_locks::Locks;
-use hearsay_locks::types::LockRule;
+use hearsay_locks::types::{LockRule, Time};
 
 use super::bootstrap::call_wait;
 use super::far_seeds::is_always_pinged;
@@ -38,6 +38,11 @@ fn knows_cluster(view: &View<'_>, locks: &Locks) -> bool {
 
 pub(super) fn may_call(view: &View<'_>, locks: &Locks) -> bool {
     knows_cluster(view, locks) && !view.is_leaving && !view.config.locks.lacks(LockRule::CallSeeds)
+}
+
+/// How long running members need to contact a process that has restarted.
+pub(super) fn wait_for_calls(view: &View<'_>) -> Time {
+    call_wait(view.config, SEED_CALL_INTERVAL_MIN, view.roster.me().profile.is_forwarded())
 }
 
 /// The number of live members in this member's region, including itself.
@@ -109,8 +114,7 @@ impl Forming {
     /// Whether members of an existing cluster may not have had time to contact this one.
     pub(super) fn awaits_calls(&self, cx: &Context<'_>) -> bool {
         let (at, view) = (cx.at(), &cx.view);
-        let wait = call_wait(view.config, SEED_CALL_INTERVAL_MIN, view.roster.me().profile.is_forwarded())
-            + self.bootstrap.handshake_wait(at, |id| view.is_known(id));
+        let wait = wait_for_calls(view) + self.bootstrap.handshake_wait(at, |id| view.is_known(id));
         let resumed_at = view.resumed_at.map_or(0, |resumed| view.clock.at(resumed));
         self.bootstrap.awaits_calls(at, resumed_at, wait) && !view.config.locks.lacks(LockRule::AwaitCalls)
     }

@@ -5,9 +5,11 @@ use std::net::SocketAddr;
 use hearsay_locks::types::{LockRule, Time};
 use hearsay_locks::{Joined, Locks};
 
+use super::calls::wait_for_calls;
 use super::exits::is_port_refusal_trusted;
+use super::objections::count_members;
 use super::{Action, Census, Context, Forming, SeedState, View};
-use crate::member::HAS_LOCKS;
+use crate::member::{HAS_LOCKS, MemberId};
 use crate::output::SeedCheck;
 
 /// A seed that started this much earlier than this member has been found by all running members. The margin
@@ -165,6 +167,24 @@ impl Forming {
         self.has_seen_majority() || cx.view.join.is_synced && self.presumes_seeds_dead(cx)
     }
 
+    /// Whether the quorum is lost, although a restart of all members would bootstrap a new group. New voters could
+    /// be running elsewhere, so the new processes first get the time to be called.
+    fn are_all_back(&mut self, cx: &Context<'_>) -> bool {
+        let (view, locks) = (&cx.view, &*cx.locks);
+        let is_back = |id: &MemberId| {
+            view.roster.is_live(*id)
+                || locks.counts_as_exited(*id) && self.exits.is_replaced(*id, view.roster)
+        };
+        let are_back =
+            locks.term().is_some_and(|term| !locks.can_decide() && term.voters.iter().all(is_back))
+                && !view.config.locks.is_bootstrap_manual
+                && view.join.has_all_it_can_store
+                && count_members(view.roster, self.objections.expected) == self.objections.expected
+                && self.census(view).is_complete();
+        self.all_back_since = are_back.then(|| self.all_back_since.unwrap_or(cx.at()));
+        self.all_back_since.is_some_and(|since| cx.at() >= since + wait_for_calls(view))
+    }
+
     /// Updates the list of seeds whose ports are checked. Returns the progress of the join and the results of those
     /// checks, from which the locks decide whether to bootstrap a group of voters.
     fn check_unseen_seeds(&mut self, cx: &mut Context<'_>) -> Joined {
@@ -198,6 +218,7 @@ impl Forming {
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
             sees_all: self.ports.sees_all(),
+            are_all_back: self.are_all_back(cx),
             vacant_at,
             joining_members,
         }
@@ -237,6 +258,7 @@ impl Forming {
 
     /// Handles a port check that found both the UDP and the TCP port closed.
     pub fn handle_ports_closed(&mut self, cx: &mut Context<'_>, check: SeedCheck) {
+        self.with_exits(cx, |exits, cx| exits.handle_ports_closed(cx, check.at));
         if self.ports.handle_refused(check) {
             self.run_lock_timers(cx);
         }

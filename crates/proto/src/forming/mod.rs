@@ -17,6 +17,7 @@ mod recovery;
 mod silent_seeds;
 mod view;
 
+use hearsay_locks::types::Time;
 use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::config::Config;
@@ -49,6 +50,8 @@ pub struct Forming {
     silent_seeds: SilentSeeds,
     far_seeds: FarSeeds,
     exits: ExitDetector,
+    /// Since when new processes have been running in place of all missing voters.
+    all_back_since: Option<Time>,
     /// The storage directories that may hold updates that this member lacks.
     pub cold_start: ColdStart,
     recovery: Recovery,
@@ -66,6 +69,7 @@ impl Forming {
             silent_seeds: SilentSeeds::default(),
             far_seeds: FarSeeds::default(),
             exits: ExitDetector::new(config),
+            all_back_since: None,
             cold_start: ColdStart::default(),
             recovery: Recovery::default(),
         }
@@ -121,6 +125,8 @@ impl Forming {
     fn run_lock_timers(&mut self, cx: &mut Context<'_>) {
         self.update_locks(cx);
         self.with_exits(cx, |exits, cx| exits.handle_timeout(cx));
+        let checks = self.exits.take_port_checks(cx.at(), cx.locks);
+        cx.actions.extend(checks.into_iter().map(Action::CheckPorts));
         cx.locks.handle_timeout(cx.at());
         self.search_open_seeds(cx);
         self.ping_far_seeds(cx);

@@ -10,6 +10,7 @@ use super::exits::Witnesses;
 use crate::config::Config;
 use crate::join_status::JoinStatus;
 use crate::member::{Claim, MemberId};
+use crate::output::SeedCheck;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::seeds::Seeds;
@@ -145,6 +146,9 @@ pub enum Action {
     /// Send HELLO to this address, unless it has a live member or has just been tried.
     Search(SocketAddr),
     LookUpSeeds,
+    /// Check the ports at an address, and call [`Forming::handle_ports_closed`](super::Forming::handle_ports_closed)
+    /// if both are closed.
+    CheckPorts(SeedCheck),
     /// Compare entries with this member now.
     Compare(MemberId),
     /// Mark this member as synced, because it founds a cluster.

@@ -92,6 +92,11 @@ impl Census {
         self.states().filter(|state| matches!(state, SeedState::Own | SeedState::Live)).count()
     }
 
+    /// Whether every seed is a live member.
+    pub fn is_complete(&self) -> bool {
+        self.reached() == self.seeds.len()
+    }
+
     /// The seeds at which an unreachable member may be running.
     pub fn missing(&self) -> Vec<String> {
         let may_run = |state| !matches!(state, SeedState::Own | SeedState::Live | SeedState::Stopped);

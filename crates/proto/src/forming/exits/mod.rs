@@ -6,6 +6,7 @@
 //! reuse them. The locks crate itself applies two more kinds of evidence, which need no input from gossip: a
 //! storage directory that was taken over (`L22`), and `locks.presumeDeadAfterMs`.
 
+mod reboots;
 mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +19,7 @@ use hearsay_locks::Locks;
 use hearsay_locks::types::{Time, with_drift_margin};
 
 use crate::config::Config;
-use crate::member::{HAS_LOCKS, Incarnation, Liveness, MemberId, Profile};
+use crate::member::{Generation, HAS_LOCKS, Incarnation, Liveness, MemberId, Profile};
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::rows_read;
@@ -137,6 +138,7 @@ pub fn is_port_refusal_trusted(seed: SocketAddr, me: &Profile, is_interface: boo
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 struct Instance {
     name: Arc<str>,
+    generation: Generation,
     /// The address in the process's latest member record.
     address: SocketAddr,
     /// The newest incarnation number, or `None` once the member has left. It distinguishes a graceful leave,
@@ -178,6 +180,9 @@ pub struct ExitDetector {
     /// Processes that have lost their address to another process, each with the time at which its lock leases
     /// will all have expired.
     expiring: BTreeMap<MemberId, Time>,
+    /// Addresses that an instance has recently lost, each with the time until which its host's other ports are checked.
+    rebooted: BTreeMap<SocketAddr, Time>,
+    ports_checked_at: Time,
     /// Pending pings to processes that sent a message after they had supposedly exited or lost their address.
     /// The message may have been delayed, so only an answer proves that they run. Each value is the ping's
     /// sequence number, and whether the locks considered the process exited.
@@ -194,6 +199,8 @@ impl ExitDetector {
             by_address: BTreeSet::new(),
             pings: BTreeMap::new(),
             expiring: BTreeMap::new(),
+            rebooted: BTreeMap::new(),
+            ports_checked_at: 0,
             checks: Recent::new(DOUBTED_EXITS_MAX, CHECK_TIMEOUT),
             refuted: Recent::new(DOUBTED_EXITS_MAX, REFUTED_TTL),
         }
@@ -222,7 +229,7 @@ impl ExitDetector {
 
     pub fn deadline(&self) -> Time {
         let pings = self.pings.values().map(|ping| ping.due);
-        pings.chain(self.expiring.values().copied()).min().unwrap_or(Time::MAX)
+        pings.chain(self.expiring.values().copied()).fold(self.port_checks_at(), Time::min)
     }
 
     /// Drops all doubt about whether the process `id` still has its address, and stops pinging that address.
@@ -294,6 +301,7 @@ impl ExitDetector {
         let is_back = liveness.is_live() && before.is_some_and(|instance| !instance.is_live);
         let instance = Instance {
             name: profile.name.clone(),
+            generation: profile.generation,
             address,
             incarnation: Some(incarnation).filter(|_| !has_left),
             is_live: liveness.is_live(),
@@ -382,7 +390,7 @@ impl ExitDetector {
             }
             if is_own {
                 // No ping is needed, because the address is this member's own.
-                actions.extend(self.record_address_lost(cx.lock_time, id));
+                actions.extend(self.record_takeover(cx.lock_time, id));
             } else {
                 let ping = || AddressPing { seq: cx.rng.u32(), tries: 0, due: cx.lock_time };
                 self.pings.entry(id).or_insert_with(ping);
@@ -474,7 +482,7 @@ impl ExitDetector {
                 self.clear_contest(id);
                 Vec::new()
             }
-            Some(id) => self.record_address_lost(cx.lock_time, id).into_iter().collect(),
+            Some(id) => self.record_takeover(cx.lock_time, id).into_iter().collect(),
             None => Vec::new(),
         }
     }

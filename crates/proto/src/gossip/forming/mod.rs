@@ -14,7 +14,7 @@ use crate::detector::Detector;
 use crate::forming::{Action, Context, Forming, Observations, View, Witnesses};
 use crate::join::Join;
 use crate::member::MemberId;
-use crate::output::{Event, SeedCheck};
+use crate::output::{Event, Output, SeedCheck};
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
 use crate::wire::{HEADER_OBJECTS, Message};
@@ -125,6 +125,9 @@ impl Gossip {
             Action::Call(to) => self.join.call_seed(now.mono, to, &self.roster),
             Action::Search(at) => self.join.send_hello_if_unseen(now, at, &self.roster),
             Action::LookUpSeeds => self.emit(Event::SeedLookupDue),
+            // Behind NAT, the advertised address may refuse traffic although the peer runs.
+            Action::CheckPorts(check) if self.observed_addresses.address_for(check.at) != check.at => {}
+            Action::CheckPorts(check) => self.output(Output::CheckSeed(check)),
             Action::Compare(id) => self.detector.confirm(now, id),
             Action::Found => self.join.become_ready(),
             Action::DoubtExit(id) => self.detector.doubt_exit(id),

@@ -234,3 +234,46 @@ fn a_restart_awaits_a_lost_host_only_if_it_has_missed_no_update() {
         assert!(!has_missed_update || world.updates(0, secs(2)));
     }
 }
+
+/// Two servers. The first has the coordinator and `workers` more processes, and reboots.
+fn reboot_coordinator(config: &Config, workers: usize, seeds: &[usize]) -> World {
+    let mut world = hosts(5, false);
+    [0, 1].into_iter().for_each(|host| world.boot_with(host, config.clone(), world.seeds(seeds)));
+    (2..2 + workers).for_each(|host| world.boot_worker(host, 0, config.clone(), seeds));
+    world.command(0, |g, now| g.permit_bootstrap(now, secs(30))).unwrap();
+    assert!(world.locks(0, secs(30)));
+    world.run(secs(8));
+    assert_eq!(world.hosts[1].gossip.voters().len(), 2 + workers);
+    world.power_off(&[0, 2, 3]);
+    world.run(secs(25));
+    world.boot_with(0, config.clone(), world.seeds(seeds));
+    world
+}
+
+#[test]
+fn locks_resume_when_the_coordinator_of_two_servers_has_rebooted() {
+    assert!(reboot_coordinator(&config(), 0, &[0, 1]).locks(1, secs(20)));
+}
+
+#[test]
+fn workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed() {
+    let mut world = reboot_coordinator(&config(), 2, &[0, 1]);
+    assert!(!world.locks(1, secs(35)), "they may be paused");
+    world.closed.extend([2, 3].map(|host| world.hosts[host].address));
+    assert!(world.locks(1, secs(20)));
+}
+
+#[test]
+fn a_survivor_waits_for_missing_seeds_and_for_a_manual_bootstrap() {
+    let mut manual = config();
+    manual.locks.is_bootstrap_manual = true;
+    assert!(!reboot_coordinator(&manual, 0, &[0, 1]).locks(1, secs(40)));
+    assert!(!reboot_coordinator(&config(), 0, &[0, 1, 4]).locks(1, secs(40)));
+}
+
+#[test]
+fn presume_dead_after_also_covers_a_voter_whose_address_was_taken() {
+    let mut presuming = config();
+    presuming.set("locks.presumeDeadAfterMs", "30000").unwrap();
+    assert!(reboot_coordinator(&presuming, 0, &[0, 1, 4]).locks(1, secs(50)));
+}

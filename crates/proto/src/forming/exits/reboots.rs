@@ -1,0 +1,84 @@
+//! Accounts for the other processes of a host that has rebooted (`L14`).
+//!
+//! Workers that share a port get new ports at each start, so no process takes over their addresses. Once a new
+//! process has answered in place of an instance, the host is known to be reachable. Its older dead instances then
+//! count as displaced if their ports are closed.
+
+use std::net::SocketAddr;
+
+use hearsay_locks::Locks;
+use hearsay_locks::types::{MS, Time};
+
+use super::{ExitAction, ExitContext, ExitDetector};
+use crate::member::MemberId;
+use crate::output::SeedCheck;
+use crate::roster::Roster;
+use crate::tables::make_room;
+
+/// How long the ports are checked. An isolated member first needs this time to declare the instances dead.
+const CHECK_DURATION: Time = 60_000 * MS;
+/// Linux reports about one closed UDP port a second to another host.
+const CHECK_INTERVAL: Time = 1_000 * MS;
+/// Maximum number of hosts, and of checks at a time. A full table evicts its oldest host.
+const CHECKS_MAX: usize = 8;
+
+impl ExitDetector {
+    /// Records that another process has answered at the address of `id`.
+    pub(super) fn record_takeover(&mut self, at: Time, id: MemberId) -> Option<ExitAction> {
+        let address = self.address_of(id)?;
+        make_room(&mut self.rebooted, &address, CHECKS_MAX, |until| *until);
+        self.rebooted.insert(address, at + CHECK_DURATION);
+        self.record_address_lost(at, id)
+    }
+
+    pub(super) fn port_checks_at(&self) -> Time {
+        if self.rebooted.is_empty() { Time::MAX } else { self.ports_checked_at + CHECK_INTERVAL }
+    }
+
+    /// The dead instances that started before a process that has taken over an address on their host.
+    fn left_behind<'a>(&'a self, locks: &'a Locks) -> impl Iterator<Item = (SocketAddr, MemberId)> + 'a {
+        self.rebooted.keys().flat_map(move |taken| {
+            let newest = self.instances_at(*taken).map(|(_, instance)| instance.generation).max();
+            let ports = (SocketAddr::new(taken.ip(), 0), MemberId(0))
+                ..(SocketAddr::new(taken.ip(), u16::MAX), MemberId(u64::MAX));
+            self.by_address.range(ports).copied().filter(move |(_, id)| {
+                let is_open = |i: &super::Instance| !i.is_live && !i.is_forwarded && i.displaced_at.is_none();
+                self.instances.get(id).is_some_and(|i| is_open(i) && Some(i.generation) < newest)
+                    && !locks.counts_as_exited(*id)
+            })
+        })
+    }
+
+    /// The port checks that are due.
+    pub(in crate::forming) fn take_port_checks(&mut self, at: Time, locks: &Locks) -> Vec<SeedCheck> {
+        if at < self.port_checks_at() {
+            return Vec::new();
+        }
+        self.ports_checked_at = at;
+        self.rebooted.retain(|_, until| at < *until);
+        self.left_behind(locks)
+            .take(CHECKS_MAX)
+            .map(|(address, _)| SeedCheck { at: address, requested_at: at })
+            .collect()
+    }
+
+    /// Handles a check that found both ports at `address` closed.
+    pub(in crate::forming) fn handle_ports_closed(
+        &mut self,
+        cx: &ExitContext<'_>,
+        address: SocketAddr,
+    ) -> Vec<ExitAction> {
+        let ids: Vec<MemberId> =
+            self.left_behind(cx.locks).filter(|(at, _)| *at == address).map(|(_, id)| id).collect();
+        ids.into_iter().filter_map(|id| self.record_address_lost(cx.lock_time, id)).collect()
+    }
+
+    /// Whether a newer process runs on the host of the exited instance `id`.
+    pub(in crate::forming) fn is_replaced(&self, id: MemberId, roster: &Roster) -> bool {
+        // An exited instance is dropped when a new process takes its name and address.
+        let Some(old) = self.instances.get(&id) else { return true };
+        roster
+            .live_profiles()
+            .any(|new| new.address.ip() == old.address.ip() && new.generation > old.generation)
+    }
+}
