@@ -16,10 +16,6 @@ use super::census::SyncWait;
 use super::{Census, Forming, SeedState, View};
 use crate::time::Mono;
 
-/// A member that has bootstrapped alone delays reporting its state as complete for this long, after each sign
-/// of an existing cluster that it cannot join.
-const UNJOINABLE_CLUSTER_WAIT: Duration = Duration::from_secs(30);
-
 /// If DNS has no address for any seed, a member waits this long and then considers its own state complete.
 /// This breaks a deadlock: DNS may list only processes that pass their readiness probe, and the probe may
 /// wait for `ready()`.
@@ -40,8 +36,6 @@ pub(super) struct Founding {
     pub has_found_cluster: bool,
     /// Since when the port that this member shares has been among its seeds.
     port_seed_since: Option<Mono>,
-    /// Until this time, this member founds nothing, because it has seen signs of a cluster that it cannot join.
-    unjoinable_until: Mono,
 }
 
 impl Founding {
@@ -50,10 +44,8 @@ impl Founding {
         let since = view.seeds.search_since().max(self.port_seed_since.unwrap_or_default());
         match wait {
             SyncWait::None => Mono(0),
-            SyncWait::Search => (since + OTHER_SEEDS_TIMEOUT).max(self.unjoinable_until),
-            SyncWait::Listing => {
-                (view.seeds.unlisted_since() + SEEDS_MISSING_FROM_DNS_TIMEOUT).max(self.unjoinable_until)
-            }
+            SyncWait::Search => since + OTHER_SEEDS_TIMEOUT,
+            SyncWait::Listing => view.seeds.unlisted_since() + SEEDS_MISSING_FROM_DNS_TIMEOUT,
             SyncWait::Seed => Mono::FAR,
         }
     }
@@ -68,8 +60,8 @@ impl Forming {
     /// When a member that started alone stops waiting for its seeds, and founds a cluster.
     pub(crate) fn founds_at(&self, view: &View<'_>) -> Mono {
         let View { roster, seeds, join, .. } = *view;
-        // Expected members compare their entries instead, because the last one to arrive may have the state.
-        let needs_peers = || self.objections.expects_members() || self.is_founding_forbidden(view);
+        // A member that has objected compares its entries instead, because the peer that it awaited may have the state.
+        let needs_peers = || self.objections.may_object() || self.is_founding_forbidden(view);
         if !join.started_alone || join.is_synced || join.is_found_by_cluster || needs_peers() {
             Mono::FAR
         } else if !seeds.is_pending()
@@ -107,18 +99,12 @@ impl Forming {
         (view.join.is_synced || is_vacant()) && !view.is_leaving
     }
 
-    /// Records a sign of a cluster that this member cannot join, such as a wrong encryption key or clock skew. A
-    /// member that is already synced is unaffected, so that unauthenticated senders cannot disable it.
-    pub fn record_unjoinable(&mut self, now: Mono) {
-        self.founding.unjoinable_until = now + UNJOINABLE_CLUSTER_WAIT;
-    }
-
     /// Tracks for how long no process has been running at any seed, and lets this member accept traffic after
     /// [`OTHER_SEEDS_TIMEOUT`].
     pub(crate) fn record_vacancy(&mut self, now: Mono, census: &Census) {
         let founding = &mut self.founding;
         founding.vacant_since = census.is_vacant().then(|| founding.vacant_since.unwrap_or(now));
         let has_waited = founding.vacant_since.is_some_and(|since| since + OTHER_SEEDS_TIMEOUT <= now);
-        founding.serves |= has_waited && founding.unjoinable_until <= now;
+        founding.serves |= has_waited;
     }
 }

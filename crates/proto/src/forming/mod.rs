@@ -95,12 +95,14 @@ impl Forming {
             .min(self.locks_deadline(view, locks))
             .min(self.next_call_at(view, locks))
             .min(self.silent_seeds.deadline())
+            .min(self.objections.deadline())
             .min(cold_start)
     }
 
     /// Runs the timers that are due, including those of the locks.
     pub fn handle_timeout(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
+        self.objections.expire_signs(now);
         if self.founds_at(&cx.view) <= now {
             // The other timers must see this member as synced.
             return cx.actions.push(Action::Found);

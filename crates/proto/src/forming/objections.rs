@@ -1,13 +1,21 @@
 //! Objections to founding a cluster (`J11`). A member that objects does not become synced by itself and supports
 //! no bootstrap. It says so in each datagram, so that peers with other options or seeds wait too.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use super::{Forming, View};
 use crate::config::Config;
 use crate::member::{MemberId, Profile, SHARES_PORT};
 use crate::roster::Roster;
+use crate::tables::make_room;
+use crate::time::Mono;
+
+/// How long a sign of a cluster that this member cannot join counts.
+const UNJOINABLE_CLUSTER_WAIT: Duration = Duration::from_secs(30);
+/// Maximum number of addresses with such a sign. A full table evicts its oldest sign.
+const SIGNS_MAX: usize = 16;
 
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub(super) struct Objections {
@@ -15,22 +23,44 @@ pub(super) struct Objections {
     pub expected: usize,
     /// Whether this member or its storage directory has been part of a cluster.
     remembers_cluster: bool,
+    /// The addresses of processes that this member cannot join, each with the time until which that counts.
+    signs: BTreeMap<SocketAddr, Mono>,
     /// The peers whose latest datagram had an objection.
     peers: BTreeSet<MemberId>,
 }
 
 impl Objections {
     pub fn new(config: &Config) -> Objections {
-        Objections { expected: config.bootstrap_expect, remembers_cluster: false, peers: BTreeSet::new() }
+        Objections {
+            expected: config.bootstrap_expect,
+            remembers_cluster: false,
+            signs: BTreeMap::new(),
+            peers: BTreeSet::new(),
+        }
     }
 
     pub fn record_cluster(&mut self) {
         self.remembers_cluster = true;
+        self.signs.clear();
         self.peers.clear();
     }
 
     pub fn forget(&mut self, id: MemberId) {
         self.peers.remove(&id);
+    }
+
+    /// When the next sign expires.
+    pub fn deadline(&self) -> Mono {
+        self.signs.values().copied().min().unwrap_or(Mono::FAR)
+    }
+
+    pub fn expire_signs(&mut self, now: Mono) {
+        self.signs.retain(|_, until| now < *until);
+    }
+
+    /// Whether this member would object without its peers.
+    pub fn may_object(&self) -> bool {
+        self.expects_members() || !self.signs.is_empty()
     }
 
     /// Whether `bootstrapExpect` applies to this member.
@@ -67,9 +97,19 @@ impl Forming {
             .filter(|(met, _)| *met < expected)
     }
 
-    /// Whether this member objects to founding a cluster.
+    /// Records a sign of a cluster at `address` that this member cannot join, such as a wrong encryption key or
+    /// clock skew. A member that is synced is unaffected, so that unauthenticated senders cannot disable it.
+    pub fn record_unjoinable(&mut self, now: Mono, address: SocketAddr) {
+        make_room(&mut self.objections.signs, &address, SIGNS_MAX, |until| *until);
+        self.objections.signs.insert(address, now + UNJOINABLE_CLUSTER_WAIT);
+    }
+
+    /// Whether this member objects to founding a cluster: it expects more members, or has seen a sign of a cluster
+    /// at an address that has no live member.
     pub fn objects(&self, view: &View<'_>) -> bool {
+        let is_foreign = |at: &SocketAddr| view.seeds.live_at(*at, view.roster).is_none();
         self.awaited_members(view).is_some()
+            || !has_found_cluster(view) && self.objections.signs.keys().any(is_foreign)
     }
 
     /// Records whether the latest datagram of a member had an objection.

@@ -36,7 +36,7 @@ pub struct HealthSignals {
     pub detection_delay: Duration,
     /// Wall clocks that differ too much from the others, each with its member's name.
     pub clocks: Vec<(ClockOff, Option<Arc<str>>)>,
-    /// The addresses of unresponsive seeds. Reported only if this member is alone, or if there are
+    /// The addresses of unresponsive seeds. Reported only if this member is alone or not synced, or if there are
     /// more unresponsive seeds than live members.
     pub silent_seeds: Vec<SocketAddr>,
     /// Seeds that failed to resolve, each with the reason. Reported only while this member is alone.
@@ -102,7 +102,7 @@ impl Gossip {
             silent_seeds: health.silent_seeds(
                 now.mono,
                 self.join.silent_seeds(&self.roster),
-                is_alone,
+                is_alone || !self.join.has_all_it_can_store(),
                 &self.roster,
             ),
             unresolved_seeds: if is_alone { self.join.unresolved_seeds() } else { Vec::new() },
@@ -223,7 +223,7 @@ impl Gossip {
     /// Handles the rejection of this member's HELLO by a cluster that has reached its member limit.
     pub(crate) fn handle_cluster_full(&mut self, now: Now, from: SocketAddr) {
         if self.join.has_pending_hello(now, from) {
-            self.forming.record_unjoinable(now.mono);
+            self.forming.record_unjoinable(now.mono, from);
             self.health.reports.record_refused_as_full(now.mono, from, None);
         }
     }

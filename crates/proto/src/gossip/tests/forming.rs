@@ -61,6 +61,15 @@ impl World {
         self.command(host, |g, now| g.refresh_seeds(now, seeds));
     }
 
+    /// Runs for `seconds`, during which `host` keeps finding a process with other keys at `seed`.
+    fn reject(&mut self, host: usize, seed: usize, seconds: u64) {
+        let at = self.hosts[seed].address;
+        for _ in 0..seconds {
+            self.command(host, |g, now| g.record_unjoinable(now, at));
+            self.run(secs(1));
+        }
+    }
+
     fn power_off(&mut self, hosts: &[usize]) {
         hosts.iter().for_each(|host| self.hosts[*host].up = false);
     }
@@ -276,4 +285,31 @@ fn presume_dead_after_also_covers_a_voter_whose_address_was_taken() {
     let mut presuming = config();
     presuming.set("locks.presumeDeadAfterMs", "30000").unwrap();
     assert!(reboot_coordinator(&presuming, 0, &[0, 1, 4]).locks(1, secs(50)));
+}
+
+#[test]
+fn a_seed_that_rejects_the_key_keeps_all_new_members_from_founding_a_cluster() {
+    let mut world = hosts(3, false);
+    world.boot(&[1], &[0, 1]);
+    world.reject(1, 0, 15);
+    world.boot(&[2], &[0, 1, 2]);
+    let request = world.command(2, |g, now| g.lock(now, 1, secs(30))).unwrap();
+    world.reject(1, 0, 40);
+    assert!(!world.is_granted(2, request));
+    assert_eq!(world.readiness(), [false; 2]);
+    world.run(secs(35));
+    assert_eq!(world.readiness(), [true; 2], "the sign has expired");
+    world.reject(1, 0, 2);
+    assert_eq!(world.readiness(), [true; 2], "a sign does not disable a synced member");
+}
+
+#[test]
+fn a_sign_of_another_cluster_is_void_once_that_seed_is_a_member() {
+    let mut world = hosts(2, false);
+    world.boot(&[1], &[0, 1]);
+    world.reject(1, 0, 15);
+    assert_eq!(world.readiness(), [false]);
+    world.boot(&[0], &[0, 1]);
+    world.run(secs(4));
+    assert_eq!(world.readiness(), [true; 2]);
 }

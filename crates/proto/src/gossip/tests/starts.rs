@@ -110,7 +110,7 @@ fn check(form: Form, workers: usize, has_storage: bool, who: Restart, fault: Fau
             world.command(host, |g, now| g.refresh_seeds(now, seeds));
         }
         if fault == Fault::Key {
-            world.command(host, |g, now| g.record_unjoinable(now));
+            world.command(host, |g, now| g.record_unjoinable(now, address(1)));
         }
     }
     world.run(secs(20));
