@@ -213,7 +213,7 @@ impl Forming {
         // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks wait for
         // those themselves before they bootstrap.
         Joined {
-            ready: (view.join.is_synced_or_matched || is_alone) && may_bootstrap,
+            ready: (view.join.is_synced_or_matched && !view.join.is_held || is_alone) && may_bootstrap,
             objects: !may_bootstrap,
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),

@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use super::balancers::has_only_shared_seeds;
 use super::census::SyncWait;
 use super::{Census, Forming, SeedState, View};
 use crate::time::Mono;
@@ -78,12 +79,16 @@ impl Forming {
     /// Whether this member must not yet become synced by matching peers that are not synced either.
     pub fn holds_cold_start(&mut self, now: Mono, view: &View<'_>) -> bool {
         let census = self.census(view);
+        let is_guess = self.objections.expected == 1
+            && !self.objections.remembers_cluster
+            && has_only_shared_seeds(view);
         let founding = &mut self.founding;
         founding.has_found_cluster = founding.has_found_cluster || view.seeds.has_found_peer(view.roster);
         if !view.seeds.lists_me() && census.has(SeedState::Own) {
             founding.port_seed_since.get_or_insert(now);
         }
         !founding.has_found_cluster && now < founding.wait_ends_at(view, census.sync_wait())
+            || is_guess && now < founding.wait_ends_at(view, SyncWait::Search)
             || self.is_founding_forbidden(view)
     }
 

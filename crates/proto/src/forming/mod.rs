@@ -3,6 +3,7 @@
 //!
 //! [`Forming`] reads a [`View`] of the members and seeds, drives the locks, and returns [`Action`]s.
 
+mod balancers;
 mod bootstrap;
 mod calls;
 mod census;
@@ -47,6 +48,8 @@ pub struct Forming {
     ports: SeedChecks,
     /// When this member last called its seeds; `None` while it has none to call.
     called_at: Option<Mono>,
+    /// When a lone member next tries its seeds from new ports.
+    next_flows_at: Mono,
     silent_seeds: SilentSeeds,
     far_seeds: FarSeeds,
     exits: ExitDetector,
@@ -66,6 +69,7 @@ impl Forming {
             disk_wait: DiskWait::new(now),
             ports: SeedChecks::default(),
             called_at: None,
+            next_flows_at: Mono(0),
             silent_seeds: SilentSeeds::default(),
             far_seeds: FarSeeds::default(),
             exits: ExitDetector::new(config),

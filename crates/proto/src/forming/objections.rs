@@ -22,7 +22,7 @@ pub(super) struct Objections {
     /// `bootstrapExpect`.
     pub expected: usize,
     /// Whether this member or its storage directory has been part of a cluster.
-    remembers_cluster: bool,
+    pub remembers_cluster: bool,
     /// The addresses of processes that this member cannot join, each with the time until which that counts.
     signs: BTreeMap<SocketAddr, Mono>,
     /// The peers whose latest datagram had an objection.

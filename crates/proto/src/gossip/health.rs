@@ -45,6 +45,8 @@ pub struct HealthSignals {
     pub is_alone: bool,
     /// Whether this member waits indefinitely for a seed to respond.
     pub waits: bool,
+    /// A seed address that has led only back to this member, if it has founded a cluster and is alone.
+    pub looped_seed: Option<SocketAddr>,
     /// While this member waits for `bootstrapExpect` members, how many have met and how many are expected.
     pub awaited_members: Option<(usize, usize)>,
     /// Live members that respond to pings through other members but not directly (`D18`), and for how long.
@@ -107,6 +109,7 @@ impl Gossip {
             ),
             unresolved_seeds: if is_alone { self.join.unresolved_seeds() } else { Vec::new() },
             waits: self.with_view(|view| self.forming.waits_for_seeds(view)),
+            looped_seed: self.join.seeds().looped().next().filter(|_| others == 0 && self.join.is_ready()),
             awaited_members: self.with_view(|view| self.forming.awaited_members(view)),
             unreachable: (self.detector.unreachable(now))
                 .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))

@@ -63,6 +63,21 @@ impl Seeds {
         addresses.chain(names).collect()
     }
 
+    /// The seed addresses that led back to this member.
+    pub fn looped(&self) -> impl Iterator<Item = SocketAddr> + '_ {
+        self.hosts.iter().flat_map(|host| &host.targets).filter(|t| t.loops).map(|t| t.address)
+    }
+
+    /// The seed addresses at which a member with another IP address has responded.
+    pub fn forwarded<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = SocketAddr> + 'a {
+        let is_forwarded = |t: &&SeedAddress| {
+            t.answered_by
+                .and_then(|id| roster.profile(id))
+                .is_some_and(|peer| peer.address.ip() != t.address.ip())
+        };
+        self.hosts.iter().flat_map(|host| &host.targets).filter(is_forwarded).map(|t| t.address)
+    }
+
     /// The live peers at seed addresses.
     pub fn live_seeds(&self, roster: &Roster) -> BTreeSet<MemberId> {
         self.hosts.iter().flat_map(|host| &host.targets).filter_map(peer_finder(roster)).collect()

@@ -1,6 +1,6 @@
 //! Resolves the seeds periodically, because DNS records can change (`J4`).
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use hearsay_proto::time::Now;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::metrics::Count;
 use crate::net::resolve::resolve_seeds;
 use crate::shared::{SeedNames, Shared};
 
@@ -145,6 +146,20 @@ async fn resolve_periodically(
                 let next = if live_members > 1 { resolve_interval(live_members).mul_f64(0.9 + jitter() / 5.0) } else { pause };
                 seeds_at = Instant::now() + next;
             }
+        }
+    }
+}
+
+/// Sends the engine's HELLOs that need a new UDP port, so that a load balancer chooses another backend for each.
+pub(crate) fn send_from_new_ports(shared: &Shared) {
+    let mut sealed = Vec::new();
+    for (to, plain) in shared.with(Gossip::take_new_flows).unwrap_or_default() {
+        if shared.faults.is_cut(to) || shared.sealer.seal(&plain, &mut sealed).is_err() {
+            continue;
+        }
+        // A new socket has an empty buffer, so the call does not block. The next round repeats a failed one.
+        if UdpSocket::bind((shared.local.ip(), 0)).and_then(|socket| socket.send_to(&sealed, to)).is_err() {
+            shared.counters.send_errors.one();
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::member::MemberId;
 use crate::output::{Event, Output, SeedCheck};
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
-use crate::wire::{HEADER_OBJECTS, Message};
+use crate::wire::{self, Framing, HEADER_OBJECTS, Message};
 pub use queries::BootstrapProblem;
 
 struct Observed<'a> {
@@ -158,6 +158,22 @@ impl Gossip {
                 (now.mono.since(self.wait_deadline.min(now.mono)), self.detector.silence(now));
             self.with_forming(now, |forming, cx| forming.detect_absence(cx, pause, silence));
         }
+    }
+
+    /// Datagrams that the host must encrypt and send, each from a new UDP port. They find the members behind a load
+    /// balancer. Call it about once a second.
+    pub fn take_new_flows(&mut self, now: Now) -> Vec<(SocketAddr, Vec<u8>)> {
+        let addresses = self.with_forming(now, Forming::take_new_flows);
+        let datagram = |to| {
+            let hello = self.join.hello_for_new_flow(now.mono, to, &self.roster);
+            let mut plain = Vec::new();
+            wire::begin(&self.header(), &mut plain);
+            for message in [hello, self.join.cluster_for_hello(to, &self.roster)] {
+                wire::encode_message(&message, &mut plain, Framing::Datagram);
+            }
+            (to, plain)
+        };
+        addresses.into_iter().map(datagram).collect()
     }
 
     /// Lets this member bootstrap a group of voters without first waiting to be contacted by running members.

@@ -1,7 +1,7 @@
 //! Tests the order of evidence by which members form a cluster (`docs/protocol/forming.md`).
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::network::{World, config};
@@ -312,4 +312,54 @@ fn a_sign_of_another_cluster_is_void_once_that_seed_is_a_member() {
     world.boot(&[0], &[0, 1]);
     world.run(secs(4));
     assert_eq!(world.readiness(), [true; 2]);
+}
+
+const VIRTUAL_IP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100)), 7946);
+
+impl World {
+    /// Starts a member whose seed is the virtual IP, and whose own port is pinned to `backend`.
+    fn boot_behind_balancer(&mut self, host: usize, backend: usize) {
+        self.pinned.insert((host, VIRTUAL_IP), self.hosts[backend].address);
+        self.boot_with(host, config(), vec![seed(VIRTUAL_IP)]);
+    }
+
+    /// Runs for `seconds`, and passes datagrams from new ports to the running hosts in turn.
+    fn balance(&mut self, seconds: u64) {
+        let backends = Vec::from_iter((0..self.hosts.len()).filter(|host| self.hosts[*host].up));
+        let mut turns = backends.iter().cycle();
+        for _ in 0..seconds {
+            self.run(secs(1));
+            for &host in &backends {
+                let from = SocketAddr::new(self.hosts[host].address.ip(), 50_000);
+                for ((_, plain), to) in
+                    self.command(host, |g, now| g.take_new_flows(now)).iter().zip(&mut turns)
+                {
+                    self.command(*to, |g, now| g.handle_datagram(now, from, plain));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn new_members_find_the_cluster_behind_a_virtual_ip() {
+    // Each new member reaches itself, or they reach each other.
+    for backends in [[1, 2], [2, 1]] {
+        let mut world = hosts(3, false);
+        world.boot_behind_balancer(0, 0);
+        world.balance(12);
+        assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).looped_seed, Some(VIRTUAL_IP));
+        assert!(world.locks(0, secs(10)));
+        world.command(0, |g, now| g.set(now, b"k", b"v"[..].into(), None)).unwrap();
+        world.boot_behind_balancer(1, backends[0]);
+        world.boot_behind_balancer(2, backends[1]);
+        let request = world.command(1, |g, now| g.lock(now, 1, secs(15))).unwrap();
+        world.run(secs(4));
+        assert_eq!(world.readiness(), [true, false, false]);
+        world.balance(5);
+        assert!(
+            world.hosts.iter().all(|h| h.gossip.is_ready() && h.gossip.get(world.now_of(0), b"k").is_some())
+        );
+        assert!(!world.is_granted(1, request));
+    }
 }

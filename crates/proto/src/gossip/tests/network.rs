@@ -64,6 +64,8 @@ pub struct World {
     pub cut: BTreeSet<(usize, usize)>,
     /// Addresses whose ports a check finds closed.
     pub closed: BTreeSet<SocketAddr>,
+    /// For each host and virtual IP, the backend to which a load balancer has pinned its datagrams.
+    pub pinned: BTreeMap<(usize, SocketAddr), SocketAddr>,
     /// A host whose datagrams are all lost. It still receives.
     pub muted: Option<usize>,
     /// The probability that a datagram is lost.
@@ -92,6 +94,7 @@ impl World {
             serial: 0,
             cut: BTreeSet::new(),
             closed: BTreeSet::new(),
+            pinned: BTreeMap::new(),
             muted: None,
             loss: 0.0,
             frame_delay: DELAY,
@@ -213,6 +216,7 @@ impl World {
                 }
                 Output::Event(event) => self.hosts[host].events.push(event),
                 Output::Transmit { to } => {
+                    let to = self.pinned.get(&(host, to)).copied().unwrap_or(to);
                     self.hosts[host].sent += 1;
                     *self.kinds.entry(buf[HEADER_BYTES]).or_default() += 1;
                     self.hosts[host].longest = self.hosts[host].longest.max(buf.len());
