@@ -1,6 +1,7 @@
 //! Applies the census to what needs a whole cluster: the first lock (`L17`), the first claim (`C0`) and backups.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use hearsay_locks::types::{LockRule, Time};
 use hearsay_locks::{Joined, Locks};
@@ -15,6 +16,9 @@ use crate::output::SeedCheck;
 /// A seed that started this much earlier than this member has been found by all running members. The margin
 /// covers clock skew.
 const ESTABLISHED_SEED_AGE_MS: u64 = 120_000;
+
+/// How long claims wait for DNS to list a seed. Resolvers such as CoreDNS repeat "no such name" for 30 s.
+const NEGATIVE_CACHE_WAIT: Duration = Duration::from_secs(45);
 
 fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
     is_port_refusal_trusted(seed, &view.roster.me().profile, view.observed.has_interface(seed.ip()))
@@ -110,7 +114,7 @@ impl Forming {
 
     /// Whether this member has waited long enough for the members that may know of earlier claims (`C0`).
     pub fn may_claim(&mut self, cx: &mut Context<'_>) -> bool {
-        if !self.bootstrap.may_claim() && self.has_met(cx) {
+        if !self.bootstrap.may_claim() && self.has_met(cx) && !self.awaits_listing(cx) {
             let (now, view) = (cx.now.mono, &cx.view);
             let (census, is_new) = (self.census(view), !has_established_seed(view));
             // Workers of earlier starts stay saved for a day. A single machine must not wait for them each time.
@@ -127,6 +131,14 @@ impl Forming {
             self.bootstrap.record_claim_waits(&census, awaits_calls, awaits_disks);
         }
         self.bootstrap.may_claim()
+    }
+
+    /// Whether DNS may still be hiding the other members behind a cached "no such name".
+    fn awaits_listing(&self, Context { now, view, locks, .. }: &Context<'_>) -> bool {
+        let since = view.seeds.unlisted_since();
+        let has_found_cluster =
+            self.has_seen_majority() || locks.term().is_some() || view.seeds.has_found_peer(view.roster);
+        since <= now.mono && now.mono < since + NEGATIVE_CACHE_WAIT && !has_found_cluster
     }
 
     /// Reports to the locks whether this member may bootstrap a group. Call it before each lock request, because

@@ -47,6 +47,8 @@ pub fn call_wait(config: &Config, interval: Duration, is_forwarded: bool) -> Tim
 pub struct BootstrapPolicy {
     joined_at: Time,
     has_seen_majority: bool,
+    /// Whether DNS had no address for any seed at the last census, and no majority had been seen before.
+    is_unlisted: bool,
     has_met: bool,
     may_claim: bool,
     skips_call_wait: bool,
@@ -69,10 +71,10 @@ impl BootstrapPolicy {
     }
 
     /// Records that a lookup returned new addresses, so that conclusions from the earlier list no longer
-    /// hold. A member that is still starting also restarts its waits.
+    /// hold. A member that is still starting, or has never had an address to try, also restarts its waits.
     pub fn record_new_seeds(&mut self, at: Time, is_synced: bool) {
         self.has_seen_majority = false;
-        if !is_synced && self.joined_at > 0 {
+        if (!is_synced || self.is_unlisted) && self.joined_at > 0 {
             (self.joined_at, self.has_met) = (at, false);
         }
     }
@@ -81,6 +83,7 @@ impl BootstrapPolicy {
     /// this member is on the majority side of a partition.
     pub fn record_census(&mut self, census: &Census, is_synced: bool) {
         self.has_seen_majority |= census.has_majority(is_synced);
+        self.is_unlisted = census.is_unlisted();
     }
 
     /// Whether more than half of the current seeds have been members at one time.

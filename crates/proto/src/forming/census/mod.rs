@@ -121,11 +121,16 @@ impl Census {
             SyncWait::None
         } else if self.has(SeedState::Own) {
             if self.missing().is_empty() { SyncWait::None } else { SyncWait::Search }
-        } else if self.states().all(|state| state == SeedState::Unlisted) {
+        } else if self.is_unlisted() {
             SyncWait::Listing
         } else {
             SyncWait::Seed
         }
+    }
+
+    /// Whether there are seeds, and DNS has no address for any of them.
+    pub fn is_unlisted(&self) -> bool {
+        self.has(SeedState::Unlisted) && self.states().all(|state| state == SeedState::Unlisted)
     }
 
     /// Whether there is more than one seed. Only then do claims wait for running members to make contact.

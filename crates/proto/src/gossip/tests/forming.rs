@@ -363,3 +363,30 @@ fn new_members_find_the_cluster_behind_a_virtual_ip() {
         assert!(!world.is_granted(1, request));
     }
 }
+
+fn listed(world: &World, hosts: &[usize]) -> Vec<Seed> {
+    let addresses = Ok(hosts.iter().map(|host| world.hosts[*host].address).collect());
+    vec![Seed { name: "members:7946".to_owned(), addresses }]
+}
+
+fn may_claim(world: &mut World, host: usize) -> bool {
+    world.command(host, |g, now| g.is_ready() && g.may_claim(now))
+}
+
+#[test]
+fn claims_outwait_a_cached_answer_without_addresses() {
+    let mut world = hosts(4, false);
+    (0..4).for_each(|host| world.boot_with(host, config(), listed(&world, &[])));
+    world.run(secs(31));
+    assert_eq!(world.readiness(), [true; 4]);
+    for host in 0..3 {
+        assert!(!may_claim(&mut world, host));
+        let seeds = listed(&world, &[0, 1, 2]);
+        world.command(host, |g, now| g.refresh_seeds(now, seeds));
+        assert!(!may_claim(&mut world, host), "it must first meet the listed members");
+    }
+    world.run(secs(2));
+    assert!((0..3).all(|host| may_claim(&mut world, host) && world.hosts[host].gossip.live_count() == 3));
+    world.run(secs(13));
+    assert!(may_claim(&mut world, 3), "a name that never resolves does not block claims");
+}
