@@ -3,19 +3,16 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hearsay_locks::types::{LockRule, Time};
+use hearsay_locks::types::{LockRule, MS, Time};
 use hearsay_locks::{Joined, Locks};
 
+use super::bootstrap::ESTABLISHED_AGE;
 use super::calls::wait_for_calls;
 use super::exits::is_port_refusal_trusted;
 use super::objections::count_members;
 use super::{Action, Census, Context, Forming, SeedState, View};
 use crate::member::{HAS_LOCKS, MemberId};
 use crate::output::SeedCheck;
-
-/// A seed that started this much earlier than this member has been found by all running members. The margin
-/// covers clock skew.
-const ESTABLISHED_SEED_AGE_MS: u64 = 120_000;
 
 /// How long claims wait for DNS to list a seed. Resolvers such as CoreDNS repeat "no such name" for 30 s.
 const NEGATIVE_CACHE_WAIT: Duration = Duration::from_secs(45);
@@ -26,7 +23,7 @@ fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
 }
 
 fn has_established_seed(View { roster, seeds, .. }: &View<'_>) -> bool {
-    let before = roster.me().profile.generation.0.saturating_sub(ESTABLISHED_SEED_AGE_MS);
+    let before = roster.me().profile.generation.0.saturating_sub(ESTABLISHED_AGE / MS);
     seeds
         .live_seeds(roster)
         .into_iter()
@@ -79,7 +76,9 @@ impl Forming {
     /// knows a group of voters.
     pub fn has_reached_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
         let has_majority = || self.has_seen_majority() || self.census(view).has_majority(view.join.is_synced);
-        locks.term().is_some() || !self.is_founding_forbidden(view) && has_majority()
+        locks.term().is_some()
+            || view.join.is_synced && self.bootstrap.has_met_cluster()
+            || !self.is_founding_forbidden(view) && has_majority()
     }
 
     /// Whether this member has no peers, or has found only processes on its own machine and no other seed.

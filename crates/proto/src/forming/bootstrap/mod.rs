@@ -16,6 +16,8 @@ pub use disks::DiskWait;
 
 /// Maximum time after the join for which a member waits to learn whether its remaining seeds are running.
 const SEED_DISCOVERY_TIMEOUT: Time = 5_250 * MS;
+/// A seed that has run for this long has been found by all running members. The margin covers clock skew.
+pub const ESTABLISHED_AGE: Time = 120_000 * MS;
 /// A new member waits for this many calls from running members. Some may be lost, or arrive before the
 /// process listens.
 const CALLS_AWAITED: u32 = 4;
@@ -47,6 +49,8 @@ pub fn call_wait(config: &Config, interval: Duration, is_forwarded: bool) -> Tim
 pub struct BootstrapPolicy {
     joined_at: Time,
     has_seen_majority: bool,
+    /// Whether a majority that included another member has been seen, in this or an earlier list of seeds.
+    has_met_cluster: bool,
     /// Whether DNS had no address for any seed at the last census, and no majority had been seen before.
     is_unlisted: bool,
     has_met: bool,
@@ -73,6 +77,8 @@ impl BootstrapPolicy {
     /// Records that a lookup returned new addresses, so that conclusions from the earlier list no longer
     /// hold. A member that is still starting, or has never had an address to try, also restarts its waits.
     pub fn record_new_seeds(&mut self, at: Time, is_synced: bool) {
+        self.has_met_cluster |=
+            self.has_seen_majority && self.joined_at > 0 && at >= self.joined_at + ESTABLISHED_AGE;
         self.has_seen_majority = false;
         if (!is_synced || self.is_unlisted) && self.joined_at > 0 {
             (self.joined_at, self.has_met) = (at, false);
@@ -83,12 +89,19 @@ impl BootstrapPolicy {
     /// this member is on the majority side of a partition.
     pub fn record_census(&mut self, census: &Census, is_synced: bool) {
         self.has_seen_majority |= census.has_majority(is_synced);
+        self.has_met_cluster |= self.has_seen_majority && census.has(SeedState::Live);
         self.is_unlisted = census.is_unlisted();
     }
 
     /// Whether more than half of the current seeds have been members at one time.
     pub fn has_seen_majority(&self) -> bool {
         self.has_seen_majority
+    }
+
+    /// Whether this member has been in the cluster that its seeds named, even if the list has grown since. A list
+    /// that named only this member may have been incomplete, and counts only if it lasted.
+    pub fn has_met_cluster(&self) -> bool {
+        self.has_met_cluster
     }
 
     /// Whether seeds that have never responded are presumed dead, `after` the join (`L14`).

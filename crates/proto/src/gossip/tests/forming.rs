@@ -390,3 +390,16 @@ fn claims_outwait_a_cached_answer_without_addresses() {
     world.run(secs(13));
     assert!(may_claim(&mut world, 3), "a name that never resolves does not block claims");
 }
+
+#[test]
+fn a_member_has_still_reached_its_cluster_when_dns_lists_starting_pods() {
+    for (members, age, has_reached) in [(&[0, 1][..], 5, true), (&[0], 5, false), (&[0], 125, true)] {
+        let mut world = hosts(4, false);
+        members.iter().for_each(|host| world.boot_with(*host, config(), listed(&world, members)));
+        world.run(secs(age));
+        let seeds = listed(&world, &[0, 1, 2, 3]);
+        world.command(0, |g, now| g.refresh_seeds(now, seeds));
+        assert_eq!(world.hosts[0].gossip.has_reached_cluster(), has_reached, "{members:?} after {age} s");
+        assert!(!world.locks(0, secs(5)), "a new group still needs a majority of the longer list");
+    }
+}
