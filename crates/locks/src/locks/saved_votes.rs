@@ -118,6 +118,20 @@ impl Locks {
         self.saved_votes.evict_oldest_votes(last);
     }
 
+    /// The earlier process that cast the newest vote in this directory, if it was the only voter of its group and
+    /// had proposed no other.
+    pub fn saved_sole_voter(&self) -> Option<MemberId> {
+        let newest = self.saved_votes.instances.iter().max_by_key(|instance| token_bound(instance))?;
+        let is_sole = |term: &Term| term.voters == [newest.vote.id] && term.merged_into.is_none();
+        (is_sole(&newest.terms.as_ref()?.current) && proposal(newest).is_none_or(is_sole))
+            .then_some(newest.vote.id)
+    }
+
+    /// Whether an earlier process has voted with this storage directory.
+    pub fn has_saved_terms(&self) -> bool {
+        self.saved_votes.token_bound() > 0
+    }
+
     /// Returns whether any changes to the votes still need saving, and the total number of changes so far.
     pub fn unsaved_votes(&self) -> (bool, u64) {
         (self.saved_votes.has_storage && !self.saved_votes.unsaved.is_empty(), self.saved_votes.changes_made)

@@ -47,6 +47,9 @@ impl Forming {
 
     /// Records that a join has finished, with or without a seed's response.
     pub fn handle_join_end(&mut self, cx: &mut Context<'_>) {
+        if self.bootstrap.joined_at() == 0 {
+            self.memory.was_last_voter = self.was_last_voter(&cx.view, cx.locks);
+        }
         self.bootstrap.record_join_end(cx.at());
     }
 
@@ -77,7 +80,7 @@ impl Forming {
     pub fn has_reached_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
         let has_majority = || self.has_seen_majority() || self.census(view).has_majority(view.join.is_synced);
         locks.term().is_some()
-            || view.join.is_synced && self.bootstrap.has_met_cluster()
+            || view.join.is_synced && (self.bootstrap.has_met_cluster() || self.memory.was_last_voter)
             || !self.is_founding_forbidden(view) && has_majority()
     }
 
@@ -118,7 +121,7 @@ impl Forming {
             let (census, is_new) = (self.census(view), !has_established_seed(view));
             // Workers of earlier starts stay saved for a day. A single machine must not wait for them each time.
             let successors = if is_new {
-                view.seeds.successors(view.roster, census.has_several_seeds())
+                view.seeds.successors(view.roster, census.has_several_seeds(), &self.memory.left)
             } else {
                 Vec::new()
             };
@@ -143,15 +146,19 @@ impl Forming {
     /// Reports to the locks whether this member may bootstrap a group. Call it before each lock request, because
     /// a lone member may bootstrap during that call.
     pub fn update_locks(&mut self, cx: &mut Context<'_>) {
-        let counts = cx.locks.needs_unknown_seeds_at(cx.at()) && !self.presumes_seeds_dead(cx);
+        let is_bootstrapping = cx.locks.needs_unknown_seeds_at(cx.at());
+        self.memory.was_last_voter &= is_bootstrapping;
+        let counts = is_bootstrapping && !self.presumes_seeds_dead(cx);
         let unknown_seeds = if counts { self.unknown_seeds(&cx.view).len() } else { 0 };
         let joined = self.check_unseen_seeds(cx);
         cx.locks.set_joined(joined, unknown_seeds);
     }
 
-    /// Whether `locks.presumeDeadAfterMs` has passed since the join (`L14`).
+    /// Whether missing seeds do not count: the directory proves that they were gone, or `locks.presumeDeadAfterMs`
+    /// has passed since the join (`L14`).
     fn presumes_seeds_dead(&self, cx: &Context<'_>) -> bool {
-        self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
+        self.memory.was_last_voter
+            || self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
     }
 
     /// The seeds that this member has never seen as members, but at which a process may be running.

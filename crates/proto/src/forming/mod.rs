@@ -12,6 +12,7 @@ mod exits;
 mod far_seeds;
 mod first_lock;
 mod founding;
+mod memory;
 mod objections;
 mod ports;
 mod recovery;
@@ -31,6 +32,7 @@ pub use cold_start::ColdStart;
 pub use exits::{ExitDetector, Witnesses};
 use far_seeds::FarSeeds;
 use founding::Founding;
+use memory::Memory;
 use objections::Objections;
 use ports::SeedChecks;
 use recovery::Recovery;
@@ -42,6 +44,7 @@ pub use view::{Action, Context, LockClock, Observations, View};
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Forming {
     founding: Founding,
+    memory: Memory,
     objections: Objections,
     bootstrap: BootstrapPolicy,
     disk_wait: DiskWait,
@@ -64,6 +67,7 @@ impl Forming {
     pub fn new(config: &Config, now: Now) -> Forming {
         Forming {
             founding: Founding::default(),
+            memory: Memory::default(),
             objections: Objections::new(config),
             bootstrap: BootstrapPolicy::default(),
             disk_wait: DiskWait::new(now),

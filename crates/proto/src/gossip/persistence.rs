@@ -82,6 +82,7 @@ impl Gossip {
                 if self.persistence.restore(row) {
                     let name = self.roster.hasher().key_hash(row.name.as_bytes());
                     self.join.remember(row.address, row.id, name, &mut self.rng);
+                    self.forming.restore_peer(row);
                 }
             }
             Write::Clusters(ids) => {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use self::rows::{Batch, Own, SavedPeer, Write};
 use crate::config::Config;
 use crate::history::Births;
-use crate::member::MemberId;
+use crate::member::{Liveness, MemberId};
 use crate::roster::Roster;
 use crate::time::{Mono, Now, Stamp};
 
@@ -34,6 +34,7 @@ const SAVE_SYNC_TIMES_INTERVAL: Duration = Duration::from_secs(600);
 struct PeerRow {
     id: MemberId,
     revision: u64,
+    liveness: Liveness,
     /// Whether this process has seen the peer in its member table, as opposed to only loading the peer from
     /// disk.
     is_seen: bool,
@@ -103,7 +104,7 @@ impl Persistence {
             return false;
         }
         // Use revision 0, so that the row is rewritten once the peer appears in the member table.
-        let saved = PeerRow { id: member.id, revision: 0, is_seen: false };
+        let saved = PeerRow { id: member.id, revision: 0, liveness: member.liveness, is_seen: false };
         self.members.insert(member.name.clone(), saved);
         true
     }
@@ -216,9 +217,13 @@ impl Persistence {
         let me = roster.my_id();
         for member in roster.iter().filter(|m| m.id() != me) {
             let profile = &member.profile;
-            let saved = PeerRow { id: profile.id, revision: profile.revision, is_seen: true };
+            // A suspicion is too brief to be worth a write.
+            let liveness = if member.liveness.is_live() { Liveness::Alive } else { member.liveness };
+            let saved = PeerRow { id: profile.id, revision: profile.revision, liveness, is_seen: true };
             let known = self.members.get(&profile.name);
-            if known.is_some_and(|k| k.is_seen && (k.id, k.revision) == (saved.id, saved.revision)) {
+            if known.is_some_and(|k| {
+                k.is_seen && (k.id, k.revision, k.liveness) == (saved.id, saved.revision, liveness)
+            }) {
                 continue;
             }
             self.members.insert(profile.name.clone(), saved);

@@ -104,8 +104,14 @@ impl Seeds {
     }
 
     /// For each saved peer, the live member that has replaced it. Empty if a saved peer is still running,
-    /// because the cluster has then not restarted. Peers on this machine are left out unless `includes_local`.
-    pub fn successors(&self, roster: &Roster, includes_local: bool) -> Vec<Option<MemberId>> {
+    /// because the cluster has then not restarted. Peers on this machine are left out unless `includes_local`,
+    /// and so are the peers that had `left`.
+    pub fn successors(
+        &self,
+        roster: &Roster,
+        includes_local: bool,
+        left: &BTreeSet<MemberId>,
+    ) -> Vec<Option<MemberId>> {
         let me = roster.me();
         let hash = |name: &str| roster.hasher().key_hash(name.as_bytes());
         let saved: Vec<_> = self.remembered.iter().filter_map(|t| Some((t.address, t.saved_peer?))).collect();
@@ -114,7 +120,9 @@ impl Seeds {
         }
         let peers = roster.live_profiles().filter(|profile| profile.id != me.id());
         let mut unmatched: BTreeMap<u64, _> = peers.map(|profile| (hash(&profile.name), profile)).collect();
-        let awaited = saved.iter().filter(|(at, _)| includes_local || at.ip() != me.address().ip());
+        let awaited = saved
+            .iter()
+            .filter(|(at, (id, _))| !left.contains(id) && (includes_local || at.ip() != me.address().ip()));
         let named: Vec<_> = awaited.map(|(at, (_, name))| (*at, unmatched.remove(name))).collect();
         // Workers that share a port get new names and ports at each start, so only their IP address is known.
         let seeds = self.live_seeds(roster);

@@ -205,8 +205,13 @@ impl Gossip {
             let (here, unseen) = (census.reached(), census.missing());
             if !self.forming.has_seen_majority() && !unseen.is_empty() {
                 let (all, unseen) = (here + unseen.len(), unseen.join(", "));
+                let when = if self.locking.locks.has_saved_terms() {
+                    "after a restart"
+                } else {
+                    "before the first lock"
+                };
                 return Some(format!(
-                    "before the first lock, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
+                    "{when}, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
                 ));
             }
             let dissenters = self.locking.locks.dissenters().filter_map(|id| self.name_of(id));

@@ -403,3 +403,45 @@ fn a_member_has_still_reached_its_cluster_when_dns_lists_starting_pods() {
         assert!(!world.locks(0, secs(5)), "a new group still needs a majority of the longer list");
     }
 }
+
+/// Three members with storage, of which the first has taken a lock.
+fn cluster_with_storage() -> World {
+    let mut world = hosts(3, true);
+    world.boot(&[0, 1, 2], &[0, 1, 2]);
+    assert!(world.locks(0, secs(10)));
+    world.run(secs(5));
+    world
+}
+
+#[test]
+fn the_last_member_of_a_cluster_needs_no_seed_majority_after_a_restart() {
+    let mut world = cluster_with_storage();
+    [2, 1].into_iter().for_each(|host| world.stop(host));
+    for _ in 0..2 {
+        world.boot(&[0], &[0, 1, 2]);
+        assert!(world.locks(0, secs(20)));
+    }
+    world.power_off(&[0]);
+    world.boot(&[1], &[0, 1, 2]);
+    assert!(!world.locks(1, secs(30)), "this member was not the last");
+    let why = world.hosts[1].gossip.describe_missing_voters().unwrap();
+    assert!(why.starts_with("after a restart, more than half of the seeds"), "{why}");
+}
+
+#[test]
+fn the_first_claim_after_a_restart_awaits_only_peers_that_had_not_left() {
+    for has_left in [true, false] {
+        let mut world = cluster_with_storage();
+        if has_left {
+            world.stop(2);
+            world.run(secs(5));
+        }
+        world.power_off(&[0, 1, 2]);
+        world.boot(&[0, 1], &[0, 1]);
+        let claims = (0..50).any(|_| {
+            world.run(secs(1) / 10);
+            may_claim(&mut world, 0)
+        });
+        assert_eq!(claims, has_left);
+    }
+}
