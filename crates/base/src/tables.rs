@@ -123,7 +123,7 @@ impl<K: Ord + Copy, V> Timed<K, V> {
 }
 
 /// A bounded map whose entries expire after a fixed TTL. When it is full, the oldest entry is evicted.
-#[derive(Clone, Hash)]
+#[derive(Clone)]
 pub struct Recent<K, V = ()> {
     entries: BTreeMap<K, (Mono, V)>,
     max: usize,

@@ -83,7 +83,7 @@ impl Second {
 }
 
 /// A reading of both of the host's clocks, passed with every input.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
     /// Monotonic clock, for timers.
     pub mono: Mono,

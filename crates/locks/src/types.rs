@@ -213,6 +213,20 @@ pub enum LockRule {
     /// After a restart of all members, atomic updates wait for the voters of the newest saved term (`U12`).
     /// Locks do not need this rule.
     SavedVoters,
+    /// A member agrees to a bootstrap only if its own seeds allow one (`L17`).
+    OwnCensus,
+    /// A member pings the seeds that are silent but still listed as live (`L17`).
+    SilentSeeds,
+    /// The remaining voters continue once new processes have replaced the lost ones (`L15`). Only availability
+    /// needs this rule.
+    AllBack,
+    /// A dead member that has missed an update is not awaited after a restart (`U12`). Only availability needs
+    /// this rule.
+    MissedUpdates,
+    /// A member objects to founding a cluster while it has a sign of one that it cannot join (`J11`).
+    Signs,
+    /// A member searches behind shared seed addresses from new ports (`J1`).
+    NewFlows,
 }
 
 impl LockRule {

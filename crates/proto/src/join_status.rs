@@ -1,7 +1,7 @@
 //! What the join reports to the component that forms the cluster.
 
 /// How far a member has got in joining its cluster and copying the state (`J1`).
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct JoinStatus {
     /// A peer has admitted this member, and the downloads have finished or been abandoned.
     pub has_joined: bool,

@@ -7,6 +7,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use hearsay_locks::types::LockRule;
+
 use super::{Context, Forming, View};
 use crate::seeds::Sighting;
 
@@ -22,6 +24,9 @@ fn is_remote(view: &View<'_>, at: SocketAddr) -> bool {
 }
 
 fn shared_seeds(view: &View<'_>) -> BTreeSet<SocketAddr> {
+    if view.config.locks.lacks(LockRule::NewFlows) {
+        return BTreeSet::new();
+    }
     view.seeds.looped().chain(view.seeds.forwarded(view.roster).filter(|at| is_remote(view, *at))).collect()
 }
 

@@ -29,7 +29,7 @@ pub fn is_always_pinged(round_trip: RoundTrip) -> bool {
 
 /// The far seeds that this member pings.
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct FarSeeds {
     /// When the pings to each address stop.
     until: BTreeMap<SocketAddr, Mono>,
@@ -38,7 +38,7 @@ pub struct FarSeeds {
 }
 
 /// The lookups of the seeds while an exit is being confirmed.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 struct Lookups {
     next_at: Mono,
     until: Mono,

@@ -196,6 +196,7 @@ impl Forming {
         let are_back =
             locks.term().is_some_and(|term| !locks.can_decide() && term.voters.iter().all(is_back))
                 && !view.config.locks.is_bootstrap_manual
+                && !view.config.locks.lacks(LockRule::AllBack)
                 && view.join.has_all_it_can_store
                 && count_members(view.roster, self.objections.expected) == self.objections.expected
                 && self.census(view).is_complete();
@@ -232,7 +233,7 @@ impl Forming {
         // those themselves before they bootstrap.
         Joined {
             ready: (view.join.is_synced_or_matched && !view.join.is_held || is_alone) && may_bootstrap,
-            objects: !may_bootstrap,
+            objects: !may_bootstrap && !view.config.locks.lacks(LockRule::OwnCensus),
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
             sees_all: self.ports.sees_all(),

@@ -27,7 +27,7 @@ const SEEDS_MISSING_FROM_DNS_TIMEOUT: Duration = Duration::from_secs(25);
 const OTHER_SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Founding {
     /// Since when no process has been running at any seed address.
     vacant_since: Option<Mono>,

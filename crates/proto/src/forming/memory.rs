@@ -9,7 +9,7 @@ use crate::member::{Liveness, MemberId};
 use crate::persistence::rows::SavedPeer;
 
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Memory {
     /// The saved peers that had left. They handed their writes over, so their directories are not awaited.
     pub left: BTreeSet<MemberId>,

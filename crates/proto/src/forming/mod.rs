@@ -41,7 +41,7 @@ use silent_seeds::SilentSeeds;
 pub use view::{Action, Context, LockClock, Observations, View};
 
 /// The state machine that forms a cluster.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct Forming {
     founding: Founding,
     memory: Memory,

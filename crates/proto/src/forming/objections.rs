@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use hearsay_locks::types::LockRule;
+
 use super::{Forming, View};
 use crate::config::Config;
 use crate::member::{MemberId, Profile, SHARES_PORT};
@@ -17,7 +19,7 @@ const UNJOINABLE_CLUSTER_WAIT: Duration = Duration::from_secs(30);
 /// Maximum number of addresses with such a sign. A full table evicts its oldest sign.
 const SIGNS_MAX: usize = 16;
 
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Objections {
     /// `bootstrapExpect`.
     pub expected: usize,
@@ -107,7 +109,9 @@ impl Forming {
     /// Whether this member objects to founding a cluster: it expects more members, or has seen a sign of a cluster
     /// at an address that has no live member.
     pub fn objects(&self, view: &View<'_>) -> bool {
-        let is_foreign = |at: &SocketAddr| view.seeds.live_at(*at, view.roster).is_none();
+        let is_foreign = |at: &SocketAddr| {
+            view.seeds.live_at(*at, view.roster).is_none() && !view.config.locks.lacks(LockRule::Signs)
+        };
         self.awaited_members(view).is_some()
             || !has_found_cluster(view) && self.objections.signs.keys().any(is_foreign)
     }

@@ -36,7 +36,7 @@ const CHECK_INTERVAL: Time = 300 * MS;
 /// The seeds that are not live members, and the results of checking their ports. The list is updated only
 /// while this member has no group of voters.
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct SeedChecks {
     /// Each seed address, and when both of its ports were last found closed; 0 if never.
     addresses: BTreeMap<SocketAddr, Time>,

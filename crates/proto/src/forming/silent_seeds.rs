@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use hearsay_locks::types::LockRule;
+
 use super::calls::{SEED_CALL_INTERVAL_MIN, may_call};
 use super::{Context, Forming};
 use crate::member::MemberId;
@@ -14,7 +16,7 @@ use crate::time::Mono;
 const SILENT_SEEDS_MAX: usize = 8;
 
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct SilentSeeds {
     ids: BTreeSet<MemberId>,
     ping_at: Option<Mono>,
@@ -31,7 +33,7 @@ impl SilentSeeds {
         if now.mono < self.deadline() {
             return;
         }
-        let may_call = may_call(&view, cx.locks);
+        let may_call = may_call(&view, cx.locks) && !view.config.locks.lacks(LockRule::SilentSeeds);
         self.ids.retain(|id| may_call && view.roster.is_live(*id) && view.observed.is_silent(now, *id));
         self.ids.iter().filter_map(|id| view.address_of(*id)).for_each(|to| cx.ping(to));
         self.ping_at = (!self.ids.is_empty()).then(|| now.mono + SEED_CALL_INTERVAL_MIN);

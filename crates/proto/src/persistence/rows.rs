@@ -15,7 +15,6 @@ use crate::wire::SavedVoter;
 
 /// What a member saves about itself, to continue after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Own {
     pub name: Arc<str>,
     /// The generation of the process that wrote this row. The next process uses a larger generation, even if
@@ -48,7 +47,6 @@ pub struct SavedPeer {
 
 /// The lock voters that have a storage directory, as of one election term (`U12`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct VoterList {
     pub group: u64,
     /// The first fencing token of the election term. Tokens only increase, even across voter groups, so the

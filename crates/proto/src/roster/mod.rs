@@ -79,18 +79,6 @@ pub struct Roster {
     forget_after: Duration,
 }
 
-/// The indexes and counters follow from the hashed fields.
-#[cfg(feature = "explore")]
-impl std::hash::Hash for Roster {
-    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
-        (self.me, &self.gone, &self.retired, self.changes).hash(state);
-        for Member { profile, incarnation, liveness } in &self.slots {
-            let Profile { name, generation, id, revision, address, tags } = &**profile;
-            (name, generation, id, revision, address, tags, incarnation, liveness).hash(state);
-        }
-    }
-}
-
 /// A fast, non-cryptographic keyed hash of `v`.
 pub(crate) fn mix_u64(key: u64, v: u64) -> u64 {
     let m = u128::from(v ^ key) * 0x9E37_79B9_7F4A_7C15_u128;

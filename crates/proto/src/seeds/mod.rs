@@ -33,7 +33,7 @@ const NO_ADDRESS: &str = "DNS has no address for this name";
 const UNREACHABLE: &str = "advertised address unreachable";
 
 /// The address of a seed, or of a peer that was saved to disk before this member restarted.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 struct SeedAddress {
     address: SocketAddr,
     /// Number of join requests (HELLO) sent to this address since it last admitted this member.
@@ -66,7 +66,7 @@ impl SeedAddress {
 
 /// Backoff state for reporting one seed's failures.
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 struct FailureReport {
     report_at: Mono,
     /// Number of reports since the seed last responded.
@@ -74,7 +74,7 @@ struct FailureReport {
 }
 
 /// A seed as the user configured it, with its resolved addresses.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 struct SeedHost {
     name: String,
     unresolved: bool,
@@ -109,7 +109,7 @@ pub type SeedFailure = (String, String);
 
 /// All addresses at which other members may be found.
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct Seeds {
     hosts: Vec<SeedHost>,
     /// Peer addresses that were saved to disk before this member restarted. Their failures are not reported,

@@ -103,7 +103,6 @@ pub const GIVEN_UP_MAX: usize = 16;
 
 /// A lock voter that saves its state to disk, or a member with storage that may have become a voter.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct SavedVoter {
     pub id: MemberId,
     pub name: Arc<str>,
@@ -112,7 +111,6 @@ pub struct SavedVoter {
 /// A member's report on which voters' storage directories may hold confirmed atomic updates. After all
 /// members restart, atomic updates wait for these voters (`U12`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct SavedVoters {
     /// Whether the receiver must respond with its own report.
     pub is_request: bool,
@@ -132,7 +130,6 @@ pub struct SavedVoters {
 /// Completes a [`SavedVoters`] report with the members that may have kept running after those voters stopped
 /// (`U12`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Survivors {
     /// The `base` of the report that this one completes.
     pub base: u64,

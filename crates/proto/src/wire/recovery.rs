@@ -15,7 +15,6 @@ pub const LOST_PROCESSES_MAX: usize = 32;
 
 /// What one member knows about the quorum.
 #[derive(Clone, PartialEq, Debug, Default)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct QuorumReport {
     /// The member's vote does not count towards a quorum.
     pub is_blocked: bool,
@@ -38,7 +37,6 @@ pub struct QuorumReport {
 
 /// A missing voter, or an unreachable process that may still be running.
 #[derive(Clone, PartialEq, Debug)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct LostProcess {
     pub is_voter: bool,
     /// There is evidence of its exit (`L14`).
@@ -50,7 +48,6 @@ pub struct LostProcess {
 
 /// The last name and address of a process. Another process may have taken either since.
 #[derive(Clone, PartialEq, Debug)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct ProcessRecord {
     pub name: Arc<str>,
     pub address: SocketAddr,

@@ -13,7 +13,7 @@ const COMPARE_INTERVAL: Duration = Duration::from_millis(250);
 const COMPARISONS_PER_ROUND_MAX: usize = 16;
 
 /// Tracks whose entries a restarted member has merged.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct DiskWait {
     started: Now,
     merged: BTreeSet<MemberId>,

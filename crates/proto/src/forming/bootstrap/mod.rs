@@ -45,7 +45,7 @@ pub fn call_wait(config: &Config, interval: Duration, is_forwarded: bool) -> Tim
 
 /// What a member has concluded from its seeds so far.
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct BootstrapPolicy {
     joined_at: Time,
     has_seen_majority: bool,

@@ -12,7 +12,7 @@ use crate::member::MemberId;
 use crate::roster::Roster;
 use crate::time::{Mono, Now, Second};
 
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Absence {
     /// The term in which this member lost contact.
     term: Term,

@@ -59,7 +59,7 @@ pub struct Contacts {
 
 /// Tracks which storage directories may hold confirmed atomic updates that this member lacks.
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct ColdStart {
     saved: Saved,
     wait: Option<Wait>,

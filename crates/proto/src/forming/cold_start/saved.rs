@@ -19,7 +19,7 @@ const FORMER_IDS_KEPT_WHILE_WAITING: usize = 16_384;
 /// Member names by ID.
 pub(super) type Names = BTreeMap<MemberId, Arc<str>>;
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum DeadMember {
     /// It died before the first update, so it waits for no directory.
     Unaware,
@@ -30,7 +30,7 @@ enum DeadMember {
 }
 
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Saved {
     /// `None` until this member learns that the cluster uses atomic updates.
     pub voters: Option<VoterList>,

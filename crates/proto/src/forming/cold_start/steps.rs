@@ -105,13 +105,19 @@ impl Forming {
         if !self.cold_start.is_current() {
             self.report_saved_voters(cx, from, true);
         }
-        self.cold_start.record_participation(cx.view.roster);
+        self.record_participation(&cx.view);
         !self.blocks_updates(&cx.view)
+    }
+
+    fn record_participation(&mut self, view: &View<'_>) {
+        if !view.config.locks.lacks(LockRule::MissedUpdates) {
+            self.cold_start.record_participation(view.roster);
+        }
     }
 
     /// Records that all live members have responded to the read phase of a local update.
     pub fn record_completed_read(&mut self, cx: &mut Context<'_>) {
-        self.cold_start.record_participation(cx.view.roster);
+        self.record_participation(&cx.view);
         if cx.locks.term().is_some_and(|term| self.cold_start.record_update(term, cx.view.roster)) {
             self.report_saved_voters_to_all(cx);
         }

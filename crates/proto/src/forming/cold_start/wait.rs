@@ -22,7 +22,7 @@ const REPORTED_MEMBERS_MAX: usize = 16_384;
 
 /// A live member that may have newer entries than this member. It either uses the storage directory of a saved
 /// voter, or is not waiting.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 struct Source {
     id: MemberId,
     /// When the member first reported its saved voter list, by the local wall clock. The entries that it
@@ -41,7 +41,7 @@ impl Source {
 }
 
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Wait {
     /// For each saved voter, the member that now uses that voter's storage directory.
     successors: BTreeMap<MemberId, Source>,

@@ -135,7 +135,7 @@ pub fn is_port_refusal_trusted(seed: SocketAddr, me: &Profile, is_interface: boo
 }
 
 /// What the exit detector tracks about the process of another member that supports locks.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 struct Instance {
     name: Arc<str>,
     generation: Generation,
@@ -161,7 +161,7 @@ struct Instance {
 
 /// A ping that finds out which process is at an address that several members advertise. It is repeated until
 /// some process answers.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 struct AddressPing {
     seq: u32,
     tries: u32,
@@ -169,7 +169,7 @@ struct AddressPing {
 }
 
 /// Tracks the other process instances, and pings them when their exit or their address is in doubt.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct ExitDetector {
     /// The longest time for which a lock lease can outlast its last renewal.
     lease_max: Time,

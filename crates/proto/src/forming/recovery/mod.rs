@@ -37,7 +37,6 @@ pub struct RecoveryCall {
 
 /// What a recovery gives up.
 #[derive(Clone, PartialEq, Debug)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct RecoveryPlan {
     /// A checksum of what is given up, and of the terms that are replaced.
     pub id: u64,
@@ -75,7 +74,7 @@ pub enum RecoveryAction {
     Force { plan: RecoveryPlan, known: Vec<Term>, base: u64, candidates: Vec<MemberId> },
 }
 
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 struct Forced {
     at: Mono,
     plan: RecoveryPlan,
@@ -86,7 +85,7 @@ struct Forced {
 
 /// A confirmed call's check that the lost processes do not answer. After a partition has healed, they stay
 /// listed as dead for a while.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 struct Probe {
     started: Mono,
     until: Mono,
@@ -97,7 +96,7 @@ struct Probe {
 
 /// The initiator's state. Its tables have at most one row for each peer or lost process.
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct Recovery {
     polled_at: BTreeMap<MemberId, Mono>,
     /// Each report with the time of its request.
