@@ -72,6 +72,8 @@ pub struct Joined {
     /// This member has finished joining the cluster, so it would know of any other members. Until then it
     /// must not bootstrap a group of voters (`L17`).
     pub ready: bool,
+    /// This member's own seeds forbid a new group, so it agrees to no peer's bootstrap either.
+    pub objects: bool,
     /// When this member had first contacted all its seeds.
     pub at: Time,
     /// Members of an existing group may not have had time to contact this member, so a bootstrap must wait
@@ -79,6 +81,9 @@ pub struct Joined {
     pub awaits_calls: bool,
     /// Every seed address had a live member, as of the last time that this member had no group of voters.
     pub sees_all: bool,
+    /// Every seed has a live member, and a new process has replaced each voter that is gone. A restart of all
+    /// members would then bootstrap a new group, so the remaining voters may continue this one (`L15`).
+    pub are_all_back: bool,
     /// Members that have appeared at seed addresses that had no live member when `sees_all` was computed.
     pub joining_members: Vec<MemberId>,
     /// A time at which no process was running at any seed address that still has no known member. 0 if that
@@ -370,7 +375,8 @@ impl Locks {
         if bootstrap_at.is_some() && is_first {
             self.bootstrap.preferred_initiator = Some((from, self.now + self.agreement_ttl()));
         }
-        let agrees = bootstrap_at.filter(|_| !bound && !has_priority && is_first);
+        let agrees =
+            bootstrap_at.filter(|_| !bound && !has_priority && is_first && !self.bootstrap.joined.objects);
         if let Some(asked) = agrees {
             self.agree_to_bootstrap(from, asked);
             self.withdraw_bootstrap();
@@ -542,6 +548,12 @@ impl Locks {
 
     fn has_agreed(&self, id: MemberId) -> bool {
         self.bootstrap.agreements.get(&id).is_some_and(|at| self.now < at + AGREEMENT_TTL)
+    }
+
+    /// The live peers that have responded to this member's bootstrap, but have not agreed to it.
+    pub fn dissenters(&self) -> impl Iterator<Item = MemberId> + '_ {
+        let responded = self.bootstrap.peers_without_group.iter().copied();
+        responded.filter(|id| self.bootstrap.proposed_at > 0 && self.is_alive(*id) && !self.has_agreed(*id))
     }
 
     fn have_all_agreed(&self) -> bool {

@@ -59,7 +59,7 @@ pub struct Contacts {
 
 /// Tracks which storage directories may hold confirmed atomic updates that this member lacks.
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct ColdStart {
     saved: Saved,
     wait: Option<Wait>,
@@ -92,6 +92,11 @@ impl ColdStart {
         if self.saved.voters.is_some() {
             self.wait.get_or_insert_with(|| Wait::new(now));
         }
+    }
+
+    /// The ID of the process that last used this member's directory.
+    pub fn previous_id(&self) -> Option<MemberId> {
+        self.saved.previous.as_ref().map(|own| own.id)
     }
 
     /// Whether [`ColdStart::save`] has rows to write.
@@ -252,6 +257,13 @@ impl ColdStart {
             self.saved.update_voters(term, roster);
         }
         is_first
+    }
+
+    /// Records that this member takes part in an atomic update, which the dead members miss.
+    pub fn record_participation(&mut self, roster: &Roster) {
+        if self.is_current() && self.saved.record_missed_update(roster) {
+            self.derived_from = None;
+        }
     }
 
     /// Stops waiting for the member called `name`. Returns false if it is not blocking atomic updates.
