@@ -42,6 +42,33 @@ test('a first member is ready if its seed function lists no other member', async
   await b.ready({ members: 2, timeoutMs: 10_000 })
 })
 
+test('a new cluster waits for bootstrapExpect members, and a running one does not', async (t) => {
+  const options = { bootstrapExpect: 2, logger: {} }
+  const wait = { timeoutMs: 60_000 }
+  await using a = await Cluster.start(options)
+  const problem = () => a.health().problems.find(({ code }) => code === 'awaiting-members')
+  await until(problem)
+  t.like(problem(), { severity: 'error', evidence: { members: 1, expected: 2 } })
+  const brief = { timeoutMs: 2_000 }
+  await Promise.all([
+    t.throwsAsync(a.ready(brief), { code: 'ERR_HEARSAY_TIMEOUT' }),
+    t.throwsAsync(a.claim('job', brief), { code: 'ERR_HEARSAY_TIMEOUT' }),
+    t.throwsAsync(a.lock('job', brief), { code: 'ERR_HEARSAY_NO_QUORUM', message: /bootstrapExpect/ }),
+    t.throwsAsync(a.state.update('n', () => 1, brief), { code: 'ERR_HEARSAY_NO_QUORUM' }),
+  ])
+  t.false(a.health().ready)
+
+  await using b = await Cluster.start({ ...options, seeds: [a.self.address] })
+  await Promise.all([a.ready(wait), b.ready(wait)])
+  t.true(await a.claim('job', wait))
+  await until(() => problem() === undefined)
+
+  await b.leave()
+  await using c = await Cluster.start({ ...options, bootstrapExpect: 5, seeds: [a.self.address] })
+  t.is(await c.state.update('n', (n = 0) => n + 1, wait), 1)
+  t.true(c.health().ready)
+})
+
 test('a member whose seeds do not answer is not ready yet', async (t) => {
   await using a = await Cluster.start({ name: 'a', seeds: ['127.0.0.1:9'], joinTimeoutMs: 100 })
   await t.throwsAsync(a.ready({ timeoutMs: 300 }), { code: 'ERR_HEARSAY_TIMEOUT', message: /no seed/ })

@@ -44,7 +44,7 @@ async function agent(t: ExecutionContext, flags: string[]) {
   const [first = ''] = (await running.printed(/\n/)).split('\n')
   const { url: http, address }: { url: string; address: string } = JSON.parse(first)
   const run = (...args: string[]) => output(args, { HEARSAY_HTTP: http })
-  return { address, run, leave: () => run('leave').then(() => running.ended) }
+  return { address, http, run, leave: () => run('leave').then(() => running.ended) }
 }
 
 test.serial('ring finds the owners that cluster.ring finds with the same options', async (t) => {
@@ -133,6 +133,18 @@ test.serial('lock joins by DNS name with --cluster and --keys-file, after bootst
   const seed = address.replace('127.0.0.1', 'localhost')
   const command = [process.execPath, '-p', 'process.env.HEARSAY_LOCK_TOKEN']
   t.regex(await output(['lock', '--join', seed, ...flags, 'backup', '--', ...command]), /^\d+\r?\n$/)
+  await leave()
+})
+
+test.serial('an agent with --bootstrap-expect is ready once that many members have met', async (t) => {
+  const { address, http, leave } = await agent(t, ['--bootstrap-expect', '2'])
+  const isReady = async () => (await fetch(`${http}/readyz`)).ok
+  const health = async () => (await hearsay(['health'], { HEARSAY_HTTP: http })).stdout
+  await until(async () => (await health()).includes('awaiting-members'), { everyMs: 1_000 })
+  t.false(await isReady())
+  await using second = await Cluster.start({ seeds: [address], failureDetector })
+  await second.ready({ timeoutMs })
+  await until(isReady, { everyMs: 100 })
   await leave()
 })
 

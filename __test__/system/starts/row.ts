@@ -12,7 +12,7 @@ const PATIENCE_MS = 90_000
 const ATTEMPT_MS = 15_000
 
 const { row, program } = JSON.parse(process.argv[2] as string) as { row: Start; program: string }
-const { joinsDespiteFault, isReadyAlone, keepsState } = expected(row)
+const { joinsDespiteFault, isReadyAlone, formsCluster, keepsState } = expected(row)
 const all = [...SEEDS, HOLDER, ...(row.restart === 'member' ? [MEMBER] : [])]
 const restarted = { member: [MEMBER], seed: SEEDS.slice(0, 1), seeds: SEEDS, all }[row.restart]
 const faulty = restarted[0] as number
@@ -53,7 +53,7 @@ async function compete(n: number): Promise<number> {
   if (n === HOLDER) await sleep(3_000)
   await machines.start(n)
   const isAlone = n === faulty && !joinsDespiteFault
-  const isReady = !isAlone || isReadyAlone
+  const isReady = formsCluster && (!isAlone || isReadyAlone)
   const timeoutMs = isReady ? PATIENCE_MS : ATTEMPT_MS
   const [ready, locks, claims] = await Promise.all([
     call([n], 'ready', isAlone ? 1 : row.workers + 1, timeoutMs),
@@ -69,7 +69,7 @@ async function compete(n: number): Promise<number> {
     healths.map((health) => health.ready),
     isReady,
   )
-  if (isAlone)
+  if (isAlone || !formsCluster)
     check(
       `m${n} is healthy`,
       healths.map((health) => health.healthy),
@@ -83,7 +83,7 @@ async function restart(): Promise<void> {
   await Promise.all([machines.boot(restarted), sleep(downtimeMs)])
   machines.setFault(faulty, true)
   const wins = await Promise.all(restarted.map(compete))
-  check('new winners of the claim', [wins.reduce((a, b) => a + b)], keepsState ? 0 : 1)
+  check('new winners of the claim', [wins.reduce((a, b) => a + b)], keepsState || !formsCluster ? 0 : 1)
 }
 
 async function repair(): Promise<void> {

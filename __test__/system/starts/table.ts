@@ -54,6 +54,8 @@ export function expected({ seeds, storage, restart, fault }: Start) {
     joinsDespiteFault: fault === 'none' || (fault === 'dns' && !needsLookup),
     // health.md, "Readiness": only a seed becomes ready alone, and not with wrong keys.
     isReadyAlone: isSeed && fault !== 'key',
+    // protocol/forming.md: a seed with other keys may be a running cluster, so no member founds a new one.
+    formsCluster: restart !== 'all' || fault !== 'key',
     // jobs.md and storage.md: claims and values survive while a member runs, or on disk.
     keepsState: restart !== 'all' || storage,
   }
