@@ -23,8 +23,8 @@ pub struct HistorySummary {
     pub live_count: u16,
     /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,
-    /// When the sender's side ran and wrote; `None` from an earlier release. On the wire, it is the fourth to
-    /// seventh row that has the sender's ID.
+    /// When the sender's side ran and wrote. `None` from an earlier release, and if there is nothing to report. On
+    /// the wire, it is the fourth to seventh row that has the sender's ID.
     pub activity: Option<Activity>,
 }
 
@@ -39,6 +39,17 @@ pub enum Reconciliation {
     Win,
     /// One side may have missed deletes, and this member must drop its old entries.
     Lose,
+}
+
+/// What one side of a conflict did while the other side kept writing (`S14`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    /// It kept writing too, or its activity decides nothing.
+    Active,
+    /// It was down or idle after the other side had split off from it.
+    Outdated,
+    /// It was down or idle, and nothing shows that the other side ever had its state.
+    Dormant,
 }
 
 impl HistorySummary {
@@ -104,19 +115,26 @@ pub fn compare(
     }
     // Members forget a lost peer after a day. The sides then separated no later than either last lost one.
     let last_shared = common.iter().map(|(a, b)| *a.min(b)).max().filter(|_| were_apart);
-    // Whether `of` was down or idle while `to` kept writing (`S14`), and whether `to` had also split off from it.
-    let absence = |of: &HistorySummary, to: &HistorySummary| {
-        of.activity.zip(to.activity).map_or((false, false), |(a, b)| {
-            let since = last_shared.unwrap_or(a.parted.min(b.parted).max(mine.began.max(theirs.began)));
-            let was_absent = a.was_absent(b, since, old_secs);
-            (was_absent, was_absent && (!common.is_empty() || b.has_split_from(a, old_secs)))
-        })
+    let standing = |of: &HistorySummary, to: &HistorySummary| {
+        let Some((a, b)) = of.activity.zip(to.activity) else { return Standing::Active };
+        let since = last_shared.unwrap_or(a.parted.min(b.parted).max(mine.began.max(theirs.began)));
+        let has_split = !common.is_empty() || b.has_split_from(a, old_secs);
+        match (a.was_absent(b, since, old_secs), has_split) {
+            (true, true) => Standing::Outdated,
+            (was_absent, false) if was_absent || a.wrote <= b.origin => Standing::Dormant,
+            _ => Standing::Active,
+        }
     };
-    let (is_mine_absent, is_mine_outdated) = absence(mine, theirs);
-    let (is_theirs_absent, is_theirs_outdated) = absence(theirs, mine);
-    // Absence outweighs size only after a split, because a stray process would otherwise replace the whole state
-    // of a quiet cluster. Further ties go to the side that kept running while the other was down, and then to the
-    // side with the smallest ID among the members that only one side has seen recently.
+    let (my_standing, their_standing) = (standing(mine, theirs), standing(theirs, mine));
+    // A quiet cluster beside a stray writer looks the same as forgotten members beside a working cluster, so
+    // neither side may erase the other.
+    if my_standing == Standing::Dormant && mine.live_count >= theirs.live_count
+        || their_standing == Standing::Dormant && theirs.live_count >= mine.live_count
+    {
+        return Reconciliation::Agree;
+    }
+    // Ties in size go to the side that kept running while the other was down, and then to the side with the
+    // smallest ID among the members that only one side has seen recently.
     let kept_running = |of: Second, other: Second| of.0.saturating_sub(other.0) > old_secs / 4;
     let newest = common.iter().fold((Second(0), Second(0)), |(a, b), (x, y)| (a.max(*x), b.max(*y)));
     let saw_recently = |of: &HistorySummary, id: &MemberId| of.table.get(id).is_some_and(|t| *t >= before);
@@ -128,17 +146,15 @@ pub fn compare(
             .unwrap_or(MemberId(u64::MAX))
     };
     let own = (
-        is_theirs_outdated,
+        my_standing != Standing::Outdated,
         mine.live_count,
-        is_theirs_absent,
         kept_running(newest.0, newest.1),
         smallest(theirs, mine),
         peer,
     );
     let other = (
-        is_mine_outdated,
+        their_standing != Standing::Outdated,
         theirs.live_count,
-        is_mine_absent,
         kept_running(newest.1, newest.0),
         smallest(mine, theirs),
         me,

@@ -1,7 +1,6 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::activity::Activity;
 use super::*;
 use crate::member::{Generation, Incarnation, Liveness, Member, Profile, Tags};
 use crate::record::RecordHasher;
@@ -112,7 +111,7 @@ fn side_that_was_down_or_idle_loses_whatever_its_size() {
 }
 
 #[test]
-fn stray_process_that_writes_does_not_beat_a_quiet_cluster() {
+fn stray_process_that_writes_does_not_erase_a_quiet_cluster() {
     const OLD: u64 = LATE - HALF as u64;
     for (case, [wrote, ran], [stray_began, stray_parted]) in [
         ("the cluster was idle", [4_000, OLD], [5_000, 0]),
@@ -121,9 +120,30 @@ fn stray_process_that_writes_does_not_beat_a_quiet_cluster() {
         ("it is also older than the cluster", [6_000, 7_000], [100, 5_500]),
         ("it started with the cluster", [6_000, 7_000], [2_000, 0]),
     ] {
-        let cluster = with_activity(&summary(2, 2_000, &[(2, LATE), (3, LATE)]), [wrote, ran, 3_000]);
-        let stray = with_activity(&summary(1, stray_began, &[(1, LATE)]), [OLD, OLD, stray_parted]);
-        assert_eq!(both(1, &stray, 2, &cluster), (Reconciliation::Lose, Reconciliation::Win), "{case}");
+        // The members of a stopped cluster return one by one.
+        for size in [1, 3] {
+            let cluster = with_activity(&summary(size, 2_000, &[(2, LATE)]), [wrote, ran, 3_000]);
+            let stray = with_activity(&summary(1, stray_began, &[(1, LATE)]), [OLD, OLD, stray_parted]);
+            assert_eq!(
+                both(1, &stray, 2, &cluster),
+                (Reconciliation::Agree, Reconciliation::Agree),
+                "{case}"
+            );
+        }
+    }
+}
+
+#[test]
+fn forgotten_members_do_not_erase_a_cluster_that_began_without_them() {
+    const OLD: u64 = LATE - HALF as u64;
+    let (agree, win) =
+        ((Reconciliation::Agree, Reconciliation::Agree), (Reconciliation::Win, Reconciliation::Lose));
+    for (case, wrote) in [("it keeps writing", OLD), ("it wrote only at its start", 5_000)] {
+        for (size, expected) in [(1, win), (2, agree), (3, agree)] {
+            let cluster = with_activity(&summary(2, 5_000, &[(2, LATE)]), [wrote, OLD, 0]);
+            let forgotten = with_activity(&summary(size, 100, &[(1, LATE)]), [900, OLD, 1_000]);
+            assert_eq!(both(2, &cluster, 1, &forgotten), expected, "{case}, {size} forgotten");
+        }
     }
 }
 
