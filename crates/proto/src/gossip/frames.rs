@@ -58,6 +58,7 @@ impl Gossip {
             }
             match self.transfer.handle_message(now, stream, sender, message, &self.roster) {
                 Delivered::Nothing => {}
+                Delivered::OversizedEntry => self.health.capacity.record_missing_entry(now),
                 Delivered::Record { hop, record, repair } => {
                     let source = if repair { Source::Repair(hop) } else { Source::Rumor(hop) };
                     if self.handle_record(now, sender, &record, source) && repair {

@@ -17,12 +17,14 @@ use crate::wire::{self, Framing, Message, Page};
 /// application's messages.
 const INCOMPLETE_MESSAGES_MAX: usize = 64;
 
+/// The name of an encoded message that begins with this byte.
+fn kind_name(kind: Option<&u8>) -> Option<&'static str> {
+    kind.and_then(|kind| wire::kind_name(usize::from(*kind)))
+}
+
 /// Whether an encoded message that begins with this byte is a DIRECT_TO or an ANSWER.
 fn is_application_kind(kind: Option<&u8>) -> bool {
-    matches!(
-        kind.and_then(|kind| wire::kind_name(usize::from(*kind))),
-        Some("direct_message_to_run" | "answer")
-    )
+    matches!(kind_name(kind), Some("direct_message_to_run" | "answer"))
 }
 
 /// What the engine must do with a message that arrived on a stream.
@@ -42,10 +44,18 @@ pub enum Delivered {
     /// Handle this message as if it had arrived in a datagram (DIRECT, ANSWER, DONE, HISTORY, LOCKS, CLAIMS),
     /// or as part of a bulk transfer.
     Message(Message),
+    /// Record that this member lacks an entry, whose value is too large to be received. The stream is closed.
+    OversizedEntry,
 }
 
-/// Error: the parts exceed the maximum message size, or too many messages are incomplete.
-struct TooLong;
+/// Why the parts of a message are not buffered.
+#[derive(PartialEq)]
+enum PartError {
+    /// A record or page exceeds the maximum message size.
+    OversizedEntry,
+    /// Another message exceeds that size, or too many messages are incomplete.
+    OverLimit,
+}
 
 impl Transfer {
     /// Handles a message that the known peer `from` sent on a stream.
@@ -133,7 +143,12 @@ impl Transfer {
             Message::Part { last, bytes } => match self.reassemble(stream, last, &bytes, roster) {
                 Ok(Some(message)) => return self.handle_message(now, stream, from, message, roster),
                 Ok(None) => {}
-                Err(TooLong) => self.refuse(now, stream, roster),
+                Err(error) => {
+                    self.refuse(now, stream, roster);
+                    if error == PartError::OversizedEntry {
+                        return Delivered::OversizedEntry;
+                    }
+                }
             },
             Message::DirectTo { .. }
             | Message::Answer { .. }
@@ -157,7 +172,7 @@ impl Transfer {
         last: bool,
         bytes: &[u8],
         roster: &Roster,
-    ) -> Result<Option<Message>, TooLong> {
+    ) -> Result<Option<Message>, PartError> {
         let Some(s) = self.streams.get(&stream) else { return Ok(None) };
         let is_application = is_application_kind(s.parts.first().or(bytes.first()));
         let incomplete = self.streams.values().filter(|other| {
@@ -169,16 +184,17 @@ impl Transfer {
         let Some(s) = self.streams.get_mut(&stream) else { return Ok(None) };
         let bytes_max = INCOMPLETE_MESSAGES_MAX * self.parts_bytes_max;
         if s.parts.len() + bytes.len() > self.parts_bytes_max {
-            return Err(TooLong);
+            let is_entry = matches!(kind_name(s.parts.first()), Some("record" | "page"));
+            return Err(if is_entry { PartError::OversizedEntry } else { PartError::OverLimit });
         }
         if kept + bytes.len() > bytes_max {
             self.reached_limits.insert(("bytes of incomplete messages", bytes_max));
-            return Err(TooLong);
+            return Err(PartError::OverLimit);
         }
         if is_application && s.parts.is_empty() && count >= INCOMING_MESSAGE_STREAMS_MAX {
             self.reached_limits
                 .insert(("incoming gossip streams with messages", INCOMING_MESSAGE_STREAMS_MAX));
-            return Err(TooLong);
+            return Err(PartError::OverLimit);
         }
         if s.parts.is_empty() && !last && s.requested.ids().len() == 1 {
             s.arriving_record = s.requested.ids().first().copied();
