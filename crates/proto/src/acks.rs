@@ -224,12 +224,17 @@ impl ReplicationAcks {
     }
 
     /// Handles an entry that was written or merged here. If calls are waiting for an older version of its
-    /// key, an acknowledgement of this newer version now counts for them too.
-    pub fn handle_changed(&mut self, entry: &Entry, id: impl Fn() -> RumorId) {
+    /// key, an acknowledgement of this newer version now counts for them too. `outranks` is whether the entry
+    /// wins against a version.
+    pub fn handle_changed(
+        &mut self,
+        entry: &Entry,
+        outranks: impl Fn(Version) -> bool,
+        id: impl Fn() -> RumorId,
+    ) {
         let targets = self.waiters.values_mut().map(|waiter| &mut waiter.target);
         let mut newer = None;
-        for target in targets.filter(|target| target.key == entry.key && target.asked.version < entry.version)
-        {
+        for target in targets.filter(|target| target.key == entry.key && outranks(target.asked.version)) {
             target.newer = Some(*newer.get_or_insert_with(&id));
         }
     }
@@ -269,13 +274,17 @@ impl ReplicationAcks {
         !self.pending_polls.is_empty() || !self.pending_key_polls.is_empty()
     }
 
-    /// Removes the pending requests for this key that the newly arrived `version` satisfies. Returns each
+    /// Removes the pending requests for this key whose version a newly arrived entry `satisfies`. Returns each
     /// requester with the version ID to acknowledge.
-    pub fn take_key_requesters(&mut self, key_hash: u64, version: Version) -> Vec<(MemberId, RumorId)> {
+    pub fn take_key_requesters(
+        &mut self,
+        key_hash: u64,
+        satisfies: impl Fn(Version) -> bool,
+    ) -> Vec<(MemberId, RumorId)> {
         let first = (key_hash, MemberId(0), RumorId { bucket: 0, tag: 0 });
         let of_key = self.pending_key_polls.range(first..).take_while(|((hash, ..), _)| *hash == key_hash);
         let answered: Vec<(MemberId, RumorId)> =
-            of_key.filter(|(_, (asked, _))| *asked <= version).map(|((_, to, id), _)| (*to, *id)).collect();
+            of_key.filter(|(_, (asked, _))| satisfies(*asked)).map(|((_, to, id), _)| (*to, *id)).collect();
         for (to, id) in &answered {
             self.pending_key_polls.remove(&(key_hash, *to, *id));
         }

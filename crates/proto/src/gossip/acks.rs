@@ -49,7 +49,7 @@ impl Gossip {
                 tag: self.rumor_id_of_version(key, requested).tag,
             },
             newer: newest
-                .filter(|newest| *newest > requested)
+                .filter(|newest| self.store.ranking.compare(now.wall, *newest, requested).is_gt())
                 .map(|newest| self.rumor_id_of_version(key, newest)),
         };
         let latest = newest.unwrap_or(requested).max(requested);
@@ -92,14 +92,15 @@ impl Gossip {
 
     /// Reports a newly stored entry to the local callers that wait for its replication. Also acknowledges the
     /// entry to peers that asked about it before it arrived.
-    pub(super) fn acknowledge_entry(&mut self, entry: &Entry) {
+    pub(super) fn acknowledge_entry(&mut self, now: Now, entry: &Entry) {
+        let compare = |asked| self.store.ranking.compare(now.wall, entry.version, asked);
         if !self.acks.is_empty() {
             let hasher = self.roster.hasher();
-            self.acks.handle_changed(entry, || hasher.entry_rumor(entry));
+            self.acks.handle_changed(entry, |asked| compare(asked).is_gt(), || hasher.entry_rumor(entry));
         }
         if self.acks.has_pending_polls() {
             let hash = self.roster.hasher().entry(entry);
-            for (to, polled) in self.acks.take_key_requesters(hash.key_hash, entry.version) {
+            for (to, polled) in self.acks.take_key_requesters(hash.key_hash, |asked| compare(asked).is_ge()) {
                 self.post(to, Message::Seen(vec![polled]), Class::Entries);
             }
             let id = hash.rumor();

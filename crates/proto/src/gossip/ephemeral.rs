@@ -122,7 +122,7 @@ impl Gossip {
     pub(crate) fn renew_ephemerals(&mut self, now: Now) {
         self.ephemerals.next_batch = now.mono + RENEW_INTERVAL;
         for entry in self.store.renew_own_ephemerals(now, RENEW_BATCH_MAX) {
-            self.acknowledge_entry(&entry);
+            self.acknowledge_entry(now, &entry);
             self.spread_own(now, entry);
         }
         if self.join.is_joining() {

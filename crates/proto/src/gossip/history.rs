@@ -1,11 +1,11 @@
 //! Tells peers when this member's history began, so that all members rank versions alike (`S14`). Within one
-//! group of voters the group's ID says that, so an ordinary update sends nothing more.
+//! group of voters the group's ID says that, so an ordinary update or join sends nothing more.
 
 use super::Gossip;
 use super::notice_limiter::Notice;
 use crate::budget::Class;
 use crate::entry::Version;
-use crate::health::Discarded;
+use crate::health::{DiscardReason, Discarded};
 use crate::history::{Birth, Births, is_marked};
 use crate::member::{MemberId, RANKS_HISTORIES};
 use crate::time::Now;
@@ -15,6 +15,11 @@ impl Gossip {
     /// The entries that this member has discarded in the last hour, because its history lost to another.
     pub fn discarded(&self, now: Now) -> Vec<Discarded> {
         self.discards.recent(now.mono)
+    }
+
+    /// Counts young updates that the host has discarded while it merged storage directories.
+    pub fn record_discarded_updates(&mut self, now: Now, entries: u64) {
+        self.discards.record(now.mono, DiscardReason::YoungHistory, entries);
     }
 
     fn lock_group(&self) -> Option<u64> {
@@ -42,9 +47,17 @@ impl Gossip {
         }
     }
 
-    /// Precedes HISTORY, which precedes the exchange of entries. A member without values has none to defend.
-    pub(super) fn send_births_for_merge(&mut self, to: MemberId) {
-        if !self.store.is_empty() {
+    /// Whether `birth` is young, although this member knows an older history.
+    fn is_misleading(&self, now: Now, birth: Birth) -> bool {
+        self.store.ranking.births().oldest < birth && self.store.ranking.is_young(now.wall, birth)
+    }
+
+    /// Precedes a response to HISTORY, so that a new member continues this member's history. A group's ID normally
+    /// dates it well enough, and a member without values has none to defend.
+    pub(super) fn send_births_for_join(&mut self, now: Now, to: MemberId) {
+        if !self.store.is_empty()
+            && self.lock_group().map(Birth::of_group).is_none_or(|birth| self.is_misleading(now, birth))
+        {
             self.send_births(to);
         }
     }
@@ -59,8 +72,7 @@ impl Gossip {
     /// Precedes a RESERVE that reports the version `held`, or its response. Members of a young group may not
     /// know yet that the group continues an older history, and would mark or rank their updates wrongly.
     pub(super) fn send_births_for_update(&mut self, now: Now, to: MemberId, held: Option<Version>) {
-        let ranking = &self.store.ranking;
-        let is_misleading = |birth| ranking.births().oldest < birth && ranking.is_young(now.wall, birth);
+        let is_misleading = |birth| self.is_misleading(now, birth);
         if held.is_none_or(|held| held.stamp.is_default() || is_marked(held.writer))
             && self.lock_group().map(Birth::of_group).is_some_and(is_misleading)
             || held.and_then(Birth::of_version).is_some_and(is_misleading)

@@ -348,7 +348,7 @@ impl Gossip {
                 if !entry.version.stamp.is_default() && !entry.is_ephemeral() {
                     self.health.heal.record_entry(now.mono, entry.version.stamp.second());
                 }
-                self.acknowledge_entry(&entry);
+                self.acknowledge_entry(now, &entry);
                 self.notify_handover_of_entry(now, &entry, rumor);
                 let hop = match source {
                     Source::Relay(_) => None,
@@ -382,6 +382,8 @@ impl Gossip {
                 let writer = self.writer_of(version);
                 if why == RefusedEntry::Full {
                     self.record_rejected_write(now, writer);
+                } else if entry.value.len() > self.config.limits.value_bytes_max {
+                    self.health.capacity.record_missing_entry(now);
                 }
                 self.log_rejected_entry(now, from, entry, why);
                 if matches!(why, RefusedEntry::Full | RefusedEntry::Size) {

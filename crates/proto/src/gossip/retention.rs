@@ -39,7 +39,7 @@ impl Gossip {
     /// so that the superseded value cannot reappear. Replicates the entry if this changes it.
     pub(super) fn inherit_retention(&mut self, now: Now, key: &[u8], loser: Version) {
         if let Some(entry) = self.store.inherit_retention(now, key, loser) {
-            self.acknowledge_entry(&entry);
+            self.acknowledge_entry(now, &entry);
             self.spread_own(now, entry);
         }
     }

@@ -51,7 +51,6 @@ impl Gossip {
     pub(super) fn request_history(&mut self, now: Now, peer: MemberId) {
         let peer = self.staleness.history_partner(peer);
         if let Some(message) = self.staleness.next_request(now, peer, &self.roster) {
-            self.send_births_for_merge(peer);
             self.transfer.send(now, peer, message, &self.roster);
         }
     }
@@ -76,7 +75,7 @@ impl Gossip {
         let (verdict, reply) = self.staleness.handle_history(now, from, theirs, &self.roster);
         let was_requested = reply.is_none();
         if let Some(message) = reply {
-            self.send_births_for_merge(from);
+            self.send_births_for_join(now, from);
             self.transfer.answer(now, from, message, &self.roster);
         }
         match verdict {

@@ -11,10 +11,11 @@ use hearsay_proto::persistence::rows::Own;
 use hearsay_proto::time::Wall;
 use ring::digest::{Context, SHA256};
 
+use super::DiskStore;
 use super::files::{Files, OpenFile};
 
 /// The files that are kept, newest first.
-pub(super) const FILES: [&str; 3] = ["discarded-1.backup", "discarded-2.backup", "discarded-3.backup"];
+const FILES: [&str; 3] = ["discarded-1.backup", "discarded-2.backup", "discarded-3.backup"];
 const PARTIAL_FILE: &str = "discarded.partial";
 /// A merge discards its values in several batches. Those within this time of the first share a file.
 const SHARED_FILE_MS: u64 = 600_000;
@@ -31,7 +32,7 @@ pub(super) struct DiscardFiles {
 
 impl DiscardFiles {
     /// Durably adds `entries` to the first of [`FILES`]. After an error, the earlier files still exist.
-    pub fn save(
+    fn save(
         &mut self,
         files: &dyn Files,
         label: &str,
@@ -53,6 +54,17 @@ impl DiscardFiles {
         files.rename(PARTIAL_FILE, FILES[0])?;
         self.newest = (bytes <= SHARED_BYTES_MAX).then_some((since, values));
         files.sync()
+    }
+}
+
+impl DiskStore {
+    /// Saves discarded values. A failure is only recorded, because it must not stop later writes.
+    pub(super) fn save_discarded(&mut self, own: &Own, entries: Vec<Arc<Entry>>) {
+        if !entries.is_empty() {
+            let saved = self.discard_files.save(&*self.files, &self.label, own, entries);
+            let path = self.path.with_file_name(FILES[0]).display().to_string();
+            self.discard_file = Some(saved.map(|()| path).map_err(|error| error.to_string()));
+        }
     }
 }
 

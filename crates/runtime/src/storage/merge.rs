@@ -1,6 +1,6 @@
 //! Merges another store under the same storage path into this member's store.
 //!
-//! The newest version of each key wins, as in replication. A store is *stale* if it was unused for so long
+//! The versions of each key are ranked as in replication (`S14`). A store is *stale* if it was unused for so long
 //! that tombstones may have expired. A key found only in a stale store was either deleted later, or never
 //! reached the other store. It counts as deleted if it was written before the two stores were last in sync.
 
@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_proto::entry::Version;
-use hearsay_proto::history::Births;
+use hearsay_proto::entry::{Entry, Version};
+use hearsay_proto::history::{Births, Ranking, is_marked};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::persistence::rows::{Own, RowKey, SavedPeer, VoterList, Write};
-use hearsay_proto::time::Second;
+use hearsay_proto::time::{Second, Wall};
 use hearsay_proto::wire::SavedVoter;
 
 use super::{DiskStore, Failure, rows};
@@ -72,6 +72,13 @@ impl StoreSummary {
     }
 }
 
+/// Two versions of a key, of which at least one is an update of a young history.
+struct Rival {
+    key_hash: u64,
+    mine: Version,
+    theirs: Arc<Entry>,
+}
+
 /// Whether the store described by `left` was last used so long before `other` that it may have missed deletes
 /// whose tombstones have expired.
 fn is_stale(left: &Own, other: &Own, tombstone_lifetime: Duration) -> bool {
@@ -102,6 +109,8 @@ impl DiskStore {
             mine.own.as_ref().map_or((false, false), |own| (stale(own, &their_own), stale(&their_own, own)));
 
         let (mut body, mut failure, mut key_hashes) = (Vec::new(), None::<Failure>, BTreeSet::new());
+        // Marked versions can be ranked only once the births of both stores are known.
+        let mut rivals = Vec::new();
         other.read(|rows| {
             for row in rows {
                 let Write::Entry { key_hash, entry } = row else {
@@ -112,6 +121,11 @@ impl DiskStore {
                     key_hashes.insert(*key_hash);
                 }
                 let is_newer = match mine.entries.get(key_hash) {
+                    Some(version) if *version == entry.version => false,
+                    Some(version) if is_marked(version.writer) || is_marked(entry.version.writer) => {
+                        rivals.push(Rival { key_hash: *key_hash, mine: *version, theirs: Arc::clone(entry) });
+                        false
+                    }
                     Some(version) => entry.version > *version,
                     None => !(they_are_stale && was_known(&entry.version)),
                 };
@@ -123,6 +137,12 @@ impl DiskStore {
                 }
             }
         })?;
+        let mut ranking = Ranking::new(tombstone_lifetime, false);
+        for births in [mine.births, theirs.births].into_iter().flatten() {
+            ranking.record_history(births.oldest);
+        }
+        let last_seen = mine.own.as_ref().map_or(their_own.seen, |own| own.seen.max(their_own.seen));
+        self.rank_rivals(rivals, ranking, last_seen, &their_own, &mut body)?;
         if i_am_stale {
             let gone = mine
                 .entries
@@ -135,6 +155,42 @@ impl DiskStore {
         body.extend(rows::body(&merge_lock_rows(&mine, &theirs)));
         put_members(mine, &theirs, &their_own, &mut body);
         failure.map_or_else(|| self.add(&body), Err).map_err(|failure| failure.at(&at))
+    }
+
+    /// Appends the other store's entries that win at the time `wall` to `body`. Saves the values that lose although
+    /// they are newer.
+    fn rank_rivals(
+        &mut self,
+        rivals: Vec<Rival>,
+        mut ranking: Ranking,
+        wall: Wall,
+        own: &Own,
+        body: &mut Vec<u8>,
+    ) -> Result<(), Error> {
+        rivals.iter().for_each(|rival| ranking.observe(rival.mine, rival.theirs.version));
+        let (mut discarded, mut replaced) = (Vec::new(), BTreeSet::new());
+        for Rival { key_hash, mine, theirs } in rivals {
+            if ranking.compare(wall, theirs.version, mine).is_gt() {
+                replaced.extend((mine > theirs.version).then_some(key_hash));
+                rows::put(&Write::Entry { key_hash, entry: theirs }, body);
+            } else if theirs.version > mine {
+                discarded.push(theirs);
+            }
+        }
+        if !replaced.is_empty() {
+            self.read(|rows| {
+                discarded.extend(rows.iter().filter_map(|row| match row {
+                    Write::Entry { key_hash, entry } if replaced.contains(key_hash) => {
+                        Some(Arc::clone(entry))
+                    }
+                    _ => None,
+                }));
+            })?;
+        }
+        self.discarded_updates += discarded.len() as u64;
+        discarded.retain(|entry| !entry.tombstone);
+        self.save_discarded(own, discarded);
+        Ok(())
     }
 }
 

@@ -31,6 +31,7 @@ use std::path::{Path, PathBuf};
 use hearsay_proto::persistence::rows::{Own, Write};
 
 use crate::error::Error;
+use discarded::DiscardFiles;
 use files::Files;
 use log::{FORMAT, Log};
 use reserve::CompactionReserve;
@@ -98,6 +99,11 @@ pub(crate) struct DiskStore {
     /// Whether the directory must be synced before the next write, because the file's name in the directory
     /// may not be durable yet.
     needs_directory_sync: bool,
+    discard_files: DiscardFiles,
+    /// The path of the file with the last discarded values, or why it could not be written.
+    discard_file: Option<Result<String, String>>,
+    /// The number of young updates that were discarded when other stores were merged into this one.
+    pub(crate) discarded_updates: u64,
 }
 
 impl DiskStore {
@@ -125,6 +131,9 @@ impl DiskStore {
             reserve,
             has_voted: false,
             needs_directory_sync: false,
+            discard_files: DiscardFiles::default(),
+            discard_file: None,
+            discarded_updates: 0,
         };
         let opened = store.open_file().and_then(|log| log.map_or_else(|| store.create_file(), Ok));
         store.log = Some(opened.map_err(|failure| failure.at(&store.path))?);

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use hearsay_proto::persistence::rows::{Batch, Write};
 use tokio::sync::oneshot;
 
-use super::discarded::{self, DiscardFiles};
 use super::{DiskStore, Failure};
 use crate::error::Error;
 use crate::listener::Listener;
@@ -51,13 +50,7 @@ impl Writer {
         listener: Arc<dyn Listener>,
     ) -> Result<Writer, Error> {
         let (commands, received) = channel();
-        let writing = WriterThread {
-            store,
-            shared,
-            listener,
-            commands: received,
-            discard_files: DiscardFiles::default(),
-        };
+        let writing = WriterThread { store, shared, listener, commands: received };
         let thread = std::thread::Builder::new().name("hearsay-disk".to_owned());
         thread.spawn(move || writing.run()).map_err(Error::System)?;
         Ok(Writer { commands })
@@ -84,11 +77,11 @@ struct WriterThread {
     shared: Arc<Shared>,
     listener: Arc<dyn Listener>,
     commands: Receiver<Command>,
-    discard_files: DiscardFiles,
 }
 
 impl WriterThread {
     fn run(mut self) {
+        self.report_discard_file();
         let closing = loop {
             match self.commands.recv() {
                 Ok(Command::Write(mut batch)) => {
@@ -177,20 +170,19 @@ impl WriterThread {
     /// Makes one attempt to write a batch. On a full disk, the changes queued behind the batch may be saved
     /// with it, because their deletes may free enough space.
     fn write(&mut self, batch: &mut Batch) -> Result<(), Failure> {
-        self.save_discarded(batch);
+        if let Some(Write::Own(own)) = batch.writes.first() {
+            self.store.save_discarded(own, std::mem::take(&mut batch.discarded));
+            self.report_discard_file();
+        }
         let waiting = |from| self.shared.with_while_stopping(|gossip, _| gossip.peek_unsaved(from));
         self.store.write_within_reserve(&batch.writes, &waiting)
     }
 
-    /// Saves the values that a batch discards. A failure is only reported, because holding the batch back would
-    /// stop all later writes.
-    fn save_discarded(&mut self, batch: &mut Batch) {
-        let entries = std::mem::take(&mut batch.discarded);
-        let Some(Write::Own(own)) = batch.writes.first().filter(|_| !entries.is_empty()) else { return };
-        let saved = self.discard_files.save(&*self.store.files, &self.store.label, own, entries);
-        let path = self.store.path.with_file_name(discarded::FILES[0]);
-        let outcome = saved.map(|()| path.display().to_string()).map_err(|error| error.to_string());
-        self.shared.saved.send_modify(|saved| saved.discard_file = Some(outcome));
+    /// Publishes where the store has saved discarded values since the last call.
+    fn report_discard_file(&mut self) {
+        if let Some(outcome) = self.store.discard_file.take() {
+            self.shared.saved.send_modify(|saved| saved.discard_file = Some(outcome));
+        }
     }
 
     /// Notifies the engine and pending flushes that a batch is durable.

@@ -8,6 +8,7 @@ mod bulk;
 mod capacity;
 mod clocks;
 mod health;
+mod histories;
 mod joining;
 mod large;
 mod locks;

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hearsay_proto::entry::{Entry, Version};
+use hearsay_proto::history::{Birth, Ranking};
 use hearsay_proto::member::{Generation, Incarnation, MemberId};
 use hearsay_proto::time::{Second, Stamp, Wall};
 
@@ -351,6 +352,29 @@ fn merging_a_stale_store_keeps_its_unreplicated_keys_and_resurrects_no_deleted_k
         assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2, 3], "stale directory {left}");
         assert_eq!(store.own().unwrap().unwrap().generation, Generation(2));
         assert_eq!(directories.with_stores().unwrap(), [1]);
+    }
+}
+
+#[test]
+fn merging_stores_keeps_the_established_value_and_saves_the_young_update() {
+    let born = 100 * 24 * HOUR;
+    let mut young = Ranking::new(DAY, false);
+    young.continue_from(Birth::of_group(born << 16));
+    let (established, update) = (entry(1, born - HOUR, 1, 10), entry(1, born + 1_000, 2, 3));
+    let update = Arc::new(Entry { version: young.mark(update.version, None), ..Entry::clone(&update) });
+    for (number, seen, winner) in [(1, 2_000, &established), (2, 2_000, &established), (2, HOUR, &update)] {
+        let directories = MemoryDirectories::default();
+        leave(&directories, number, 1, born, &[], &[Arc::clone(&established)]);
+        leave(&directories, 3 - number, 2, born + seen, &[], &[Arc::clone(&update)]);
+        let mut store = open_in(&directories, "test", false, DAY).unwrap();
+        assert_eq!(state_of(&mut store)[&1], *winner, "directory {number}, {seen} ms");
+        let mut backup = [0; 1_024];
+        if let Some(mut file) = store.files.open("discarded-1.backup").unwrap() {
+            file.read(0, &mut backup).unwrap();
+        }
+        let is_saved = String::from_utf8_lossy(&backup).contains(r#"{"key":"key1","base64":"BwcH"}"#);
+        let is_discarded = *winner == established;
+        assert_eq!((is_saved, store.discarded_updates), (is_discarded, u64::from(is_discarded)));
     }
 }
 
