@@ -1,4 +1,4 @@
-//! Randomized test of two sides that meet: a second history, or members that return from a long absence.
+//! Randomized test of two sides that meet: a second history, or members that were absent or given up.
 //! Members restart from disk before the meeting, and crash during the merge. The checks follow "Which history
 //! wins" in `docs/guarantees.md`, and use only what an application sees.
 
@@ -11,13 +11,20 @@ use hearsay_locks::types::key_of;
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::gossip::{UpdateTtl, UpdateWrite, UpdateWritten};
 use hearsay_proto::rng::Rng;
+use hearsay_proto::time::{Mono, Now};
 use hearsay_proto::{Config, Event, Gossip};
 
 use super::Figures;
+use super::operator::Operator;
 use crate::world::World;
 
 /// The tombstone lifetime. A history is young for half of it.
 const LIFETIME: Duration = Duration::from_secs(240);
+/// How long a history is young with the default tombstone lifetime.
+const YOUTH: Duration = Duration::from_secs(3_600);
+/// A counter as in `hearsay/counters`: each member sets a key of its own to the sum of its additions, and a reset
+/// updates this key to the amount that readers subtract.
+const COUNTER: &str = "calls";
 const DISK_LATENCY: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
 /// Maximum time for a step of an update, or for the members to converge.
@@ -32,22 +39,56 @@ struct Meeting {
     has_disks: bool,
     /// What every member must read after the merge.
     expected: BTreeMap<String, Option<u8>>,
+    /// The counter's value after the merge.
+    counted: u8,
+    late: Option<Late>,
     figures: Figures,
     trace: bool,
 }
 
+/// The young side's order number, which may win if the merge is not finished in time.
+struct Late {
+    young_until: Mono,
+    order: u8,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Scenario {
+    SecondHistory,
+    LateMeeting,
+    LongAbsence,
+    ForgottenMembers,
+    StrayWriters,
+    Recovery,
+}
+
+/// Seeds take the scenarios in turn.
+const SCENARIOS: [Scenario; 8] = [
+    Scenario::SecondHistory,
+    Scenario::LongAbsence,
+    Scenario::ForgottenMembers,
+    Scenario::StrayWriters,
+    Scenario::SecondHistory,
+    Scenario::LongAbsence,
+    Scenario::LateMeeting,
+    Scenario::Recovery,
+];
+
 /// Plays the meeting of one seed. Returns its figures, and the guarantee that it violated.
 pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed ^ 0x6d65_6574);
+    let scenario = SCENARIOS[seed as usize % SCENARIOS.len()];
     let (one, other) = (1 + rng.below(3), 1 + rng.below(3));
-    // Between sides that never shared a state, size decides first.
-    let (split, hosts) = match seed % 8 {
-        3 => (one.max(other), one + other),
-        7 => (one + 1, one + 1 + one.min(other)),
+    let (split, hosts) = match scenario {
+        // A larger side that kept writing is the working cluster, and only a minority needs a recovery.
+        Scenario::StrayWriters => (one.max(other), one + other),
+        Scenario::Recovery => (one.min(2), 5),
         _ => (one, one + other),
     };
     let mut config = Config::lan();
-    config.tombstone_lifetime = LIFETIME;
+    if scenario != Scenario::LateMeeting {
+        config.tombstone_lifetime = LIFETIME;
+    }
     config.anti_entropy.without = without;
     let mut world = World::new(seed, hosts, config);
     world.locks = true;
@@ -55,16 +96,36 @@ pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Opt
     if has_disks {
         world.add_disks(DISK_LATENCY);
     }
-    let (winners, losers, expected, figures) = (0..split, split..hosts, BTreeMap::new(), Figures::default());
-    let mut meeting = Meeting { world, rng, winners, losers, has_disks, expected, figures, trace };
-    let outcome = match seed % 4 {
-        0 | 1 => meeting.second_history(),
-        2 => meeting.long_absence(),
-        _ if seed % 8 == 7 => meeting.stray_writers(),
-        _ => meeting.forgotten_members(),
+    let mut meeting = Meeting {
+        world,
+        rng,
+        winners: 0..split,
+        losers: split..hosts,
+        has_disks,
+        expected: BTreeMap::new(),
+        counted: 0,
+        late: None,
+        figures: Figures::default(),
+        trace,
+    };
+    let outcome = match scenario {
+        Scenario::SecondHistory => meeting.second_history(),
+        Scenario::LateMeeting => meeting.late_meeting(),
+        Scenario::LongAbsence => meeting.long_absence(),
+        Scenario::ForgottenMembers => meeting.forgotten_members(),
+        Scenario::StrayWriters => meeting.stray_writers(),
+        Scenario::Recovery => meeting.recovery(),
     };
     let failure = outcome.err().or_else(|| meeting.world.checker.failures.first().cloned());
     (meeting.figures, failure)
+}
+
+/// The sum of the additions to the counter that a member has.
+fn additions(gossip: &Gossip, now: Now, hosts: usize) -> u8 {
+    (0..hosts)
+        .filter_map(|host| gossip.value(now, format!("{COUNTER}/{host}").as_bytes()))
+        .map(|of| of[0])
+        .sum()
 }
 
 impl Meeting {
@@ -77,26 +138,94 @@ impl Meeting {
         for _ in 0..4 {
             self.increment(&winners, "orders")?;
         }
+        self.add(&winners)?;
+        let has_reset = self.rng.chance(0.5);
+        if has_reset {
+            self.counted -= self.reset(&winners)?;
+        }
         let age = if self.rng.chance(0.3) { LIFETIME / 2 } else { SECOND };
         self.world.run(age);
-        self.maybe_restart(&winners);
+        let is_down = self.has_disks && self.rng.chance(0.3);
+        if is_down {
+            self.note("older sides that were down");
+            winners.clone().for_each(|host| self.world.crash(host));
+        } else {
+            self.maybe_restart(&winners);
+        }
 
         self.start(&losers);
         self.increment(&losers, "own")?;
         self.set(&losers, "own plain", Some(1))?;
         self.set(&losers, "plain", Some(2))?;
-        self.increment(&winners, "own plain")?;
-        self.increment(&winners, "late")?;
-        self.increment(&winners, "late")?;
-        if self.rng.chance(0.5) {
-            self.increment(&winners, "orders")?;
+        self.add(&losers)?;
+        // A reset is an update, so it is undone if the older side has made one too.
+        self.counted -= self.reset(&losers)? * u8::from(!has_reset);
+        self.add(&losers)?;
+        if !is_down {
+            self.increment(&winners, "own plain")?;
+            self.increment(&winners, "late")?;
+            self.increment(&winners, "late")?;
+            self.add(&winners)?;
+            if self.rng.chance(0.5) {
+                self.increment(&winners, "orders")?;
+            }
         }
         for key in ["orders", "config", "late"] {
             let host = self.pick(&losers);
-            self.update(host, key)?;
+            self.update(host, key, &|old| old + 1)?;
         }
         self.maybe_restart(&losers);
-        self.maybe_restart(&winners);
+        if is_down {
+            self.start(&winners);
+        } else {
+            self.maybe_restart(&winners);
+        }
+        self.merge()
+    }
+
+    /// The sides meet within seconds of the end of the young history's first hour.
+    fn late_meeting(&mut self) -> Result<(), String> {
+        let (winners, losers) = (self.winners.clone(), self.losers.clone());
+        self.start(&winners);
+        for _ in 0..3 {
+            self.increment(&winners, "orders")?;
+        }
+        self.start(&losers);
+        let born_after = self.world.now;
+        let order = self.update(losers.start, "orders", &|old| old + 1)?;
+        self.late = Some(Late { young_until: born_after + (YOUTH - SECOND), order });
+        let early = self.rng.up_to(20 * SECOND);
+        self.world.run(YOUTH - early - self.world.now.since(born_after) + 5 * SECOND);
+        self.merge()
+    }
+
+    /// Updates after a quorum recovery survive the return of the members that it gave up.
+    fn recovery(&mut self) -> Result<(), String> {
+        let (winners, losers, all) = (self.winners.clone(), self.losers.clone(), 0..self.losers.end);
+        self.start(&all);
+        self.increment(&all, "orders")?;
+        let age = if self.rng.chance(0.5) { LIFETIME / 2 } else { 5 * SECOND };
+        self.world.run(age);
+        self.increment(&losers, "orders")?;
+        self.world.run(SECOND);
+        self.world.network.partition(|host| u32::from(losers.contains(&host)));
+        let is_down = self.has_disks && self.rng.chance(0.5);
+        losers.clone().filter(|_| is_down).for_each(|host| self.world.crash(host));
+        self.world.run(12 * SECOND);
+        let mut operator = Operator::new(&self.world, winners.start);
+        loop {
+            match operator.step(&mut self.world) {
+                Some(true) => break,
+                Some(false) => return Err("the quorum is not recovered".to_owned()),
+                None => self.world.run(Operator::INTERVAL),
+            }
+        }
+        self.note("recoveries");
+        self.increment(&winners, "orders")?;
+        self.increment(&winners, "new")?;
+        if is_down {
+            self.start(&losers);
+        }
         self.merge()
     }
 
@@ -113,6 +242,7 @@ impl Meeting {
         losers.clone().filter(|_| is_down).for_each(|host| self.world.crash(host));
         self.world.run(20 * SECOND);
         self.set(&winners, "deleted", None)?;
+        self.add(&winners)?;
         for n in 0..6 + self.rng.below(4) {
             self.world.run(LIFETIME / 6);
             self.set(&winners, &format!("work/{n}"), Some(1))?;
@@ -122,39 +252,52 @@ impl Meeting {
             self.start(&losers);
         }
         self.set(&losers, "recent", Some(1))?;
+        self.add(&losers)?;
         self.merge()
     }
 
     /// Members of an older history do not roll back a history that is no longer young.
     fn forgotten_members(&mut self) -> Result<(), String> {
         let (winners, losers) = (self.winners.clone(), self.losers.clone());
-        self.note("forgotten sides");
+        self.note(if losers.len() > winners.len() { "larger forgotten sides" } else { "forgotten sides" });
         self.start(&losers);
-        self.update(losers.start, "orders")?;
+        self.update(losers.start, "orders", &|old| old + 1)?;
+        let is_down = self.has_disks && self.rng.chance(0.3);
+        self.world.run(SECOND);
+        losers.clone().filter(|_| is_down).for_each(|host| self.world.crash(host));
         self.start(&winners);
         for _ in 0..3 {
             self.increment(&winners, "orders")?;
         }
         self.world.run(20 * SECOND);
-        self.set(&winners, "work", Some(1))?;
+        if self.rng.chance(0.7) {
+            self.add(&winners)?;
+        }
         self.world.run(LIFETIME * 3 / 4);
-        self.maybe_restart(&losers);
+        if is_down {
+            self.start(&losers);
+        } else {
+            self.maybe_restart(&losers);
+        }
         self.merge()
     }
 
-    /// A smaller side that never had the state does not replace it, although only that side has written since.
+    /// A side that never had the state does not erase it, although only that side has written since.
     fn stray_writers(&mut self) -> Result<(), String> {
         let (winners, losers) = (self.winners.clone(), self.losers.clone());
         self.note("stray sides");
         self.start(&winners);
         self.set(&winners, "data", Some(1))?;
         self.world.run(LIFETIME / 4);
+        let is_down = self.has_disks && self.rng.chance(0.5);
+        winners.clone().filter(|_| is_down).for_each(|host| self.world.crash(host));
         self.start(&losers);
         self.world.run(30 * SECOND);
         self.set(&losers, "stray", Some(1))?;
-        // The losing side drops this write, because it is old by the time of the merge.
-        self.expected.insert("stray".to_owned(), None);
         self.world.run(LIFETIME * 3 / 4);
+        if is_down {
+            self.start(&winners);
+        }
         self.merge()
     }
 
@@ -196,16 +339,33 @@ impl Meeting {
         Ok(())
     }
 
+    /// Adds to the counter.
+    fn add(&mut self, side: &Range<usize>) -> Result<(), String> {
+        let (host, amount) = (self.pick(side), 1 + self.rng.below(9) as u8);
+        let key = format!("{COUNTER}/{host}");
+        let before = self.expected.get(&key).copied().flatten().unwrap_or(0);
+        self.note("counter additions");
+        self.counted += amount;
+        self.set(&(host..host + 1), &key, Some(before + amount))
+    }
+
+    /// Resets the counter for the first time on this side, and returns the amount that it has subtracted.
+    fn reset(&mut self, side: &Range<usize>) -> Result<u8, String> {
+        let (host, hosts) = (self.pick(side), self.losers.end);
+        let sum = self.world.command(host, |gossip, now| additions(gossip, now, hosts)).unwrap_or(0);
+        self.update(host, COUNTER, &|_| sum)
+    }
+
     /// Makes an update that must survive the merge.
     fn increment(&mut self, side: &Range<usize>, key: &str) -> Result<u8, String> {
         let host = self.pick(side);
-        let value = self.update(host, key)?;
+        let value = self.update(host, key, &|old| old + 1)?;
         self.expected.insert(key.to_owned(), Some(value));
         Ok(value)
     }
 
-    /// Adds 1 to a key with the steps of `state.update`, and returns the result.
-    fn update(&mut self, host: usize, name: &str) -> Result<u8, String> {
+    /// Changes a key with the steps of `state.update`, and returns the result. A missing value counts as 0.
+    fn update(&mut self, host: usize, name: &str, change: &dyn Fn(u8) -> u8) -> Result<u8, String> {
         let key = name.as_bytes();
         // Groups that merge revoke their locks, so a round can fail before it has written.
         for _ in 0..5 {
@@ -214,7 +374,7 @@ impl Meeting {
                 gossip.lock_for_update(now, key_of(key), TIMEOUT).ok()
             };
             let request = self.world.command(host, lock).flatten().ok_or("a lock request failed")?;
-            let written = self.write_under_lock(host, request, key);
+            let written = self.write_under_lock(host, request, key, change);
             let is_confirmed = written.is_some() && self.await_progress(host, request);
             self.world.command(host, |gossip, now| {
                 gossip.end_update(request, key);
@@ -228,12 +388,18 @@ impl Meeting {
         Err(format!("host {host} cannot update {name} at {:?}: {problem:?}", self.world.now))
     }
 
-    fn write_under_lock(&mut self, host: usize, request: u64, key: &[u8]) -> Option<u8> {
+    fn write_under_lock(
+        &mut self,
+        host: usize,
+        request: u64,
+        key: &[u8],
+        change: &dyn Fn(u8) -> u8,
+    ) -> Option<u8> {
         self.await_progress(host, request).then_some(())?;
         self.world.command(host, |gossip, now| gossip.begin_update(now, request, key))?.ok()?;
         self.await_progress(host, request).then_some(())?;
         self.world.command(host, |gossip, now| {
-            let value = gossip.read_update(now, request, key).map_or(0, |value| value[0]) + 1;
+            let value = change(gossip.read_update(now, request, key).map_or(0, |value| value[0]));
             let write =
                 UpdateWrite { value: Some(Arc::from([value])), ttl: UpdateTtl::Unchanged, fence: None };
             matches!(gossip.write_update(now, request, key, write), Ok(UpdateWritten::Yes)).then_some(value)
@@ -300,7 +466,16 @@ impl Meeting {
             self.check_next_order(last)?;
         }
         self.world.run_until(TIMEOUT, SECOND / 2, World::is_whole).ok_or("the members do not converge")?;
+        let converged_at = self.world.now;
         self.world.run(5 * SECOND);
+        if let Some(late) = self.late.take() {
+            let is_late = converged_at > late.young_until;
+            self.note(if is_late { "merges after the hour" } else { "merges just within the hour" });
+            let order = self.world.command(0, |gossip, now| gossip.value(now, b"orders").map(|of| of[0]));
+            if is_late && order.flatten() == Some(late.order) {
+                self.expected.insert("orders".to_owned(), Some(late.order));
+            }
+        }
         for (host, gossip) in self.world.members() {
             let now = self.world.clock(host);
             for (key, expected) in &self.expected {
@@ -308,6 +483,11 @@ impl Meeting {
                 if found != *expected {
                     return Err(format!("host {host} reads {found:?} for {key}, not {expected:?}"));
                 }
+            }
+            let subtracted = gossip.value(now, COUNTER.as_bytes()).map_or(0, |value| value[0]);
+            let counted = additions(gossip, now, all.end).wrapping_sub(subtracted);
+            if counted != self.counted {
+                return Err(format!("host {host} counts {counted}, not {}", self.counted));
             }
             let discarded: u64 = gossip.discarded(now).iter().map(|of| of.entries).sum();
             self.figures.count("discarded entries", discarded as usize);
@@ -321,7 +501,11 @@ impl Meeting {
 
     fn check_next_order(&mut self, last: u8) -> Result<(), String> {
         let next = self.increment(&(0..self.losers.end), "orders")?;
-        if next == last + 1 { Ok(()) } else { Err(format!("order {next} follows {last}")) }
+        let late = self.late.take_if(|late| self.world.now > late.young_until);
+        if next == last + 1 || late.is_some_and(|late| next == late.order + 1) {
+            return Ok(());
+        }
+        Err(format!("order {next} follows {last}"))
     }
 }
 
@@ -334,16 +518,19 @@ mod tests {
     fn slow_the_established_history_wins() {
         let summary = play(0..16, 1, false, |seed| run(seed, None, false));
         assert_eq!(summary.failures, []);
-        for drawn in ["restarts of a side", "crashes during a merge", "discarded entries"] {
+        for drawn in
+            ["restarts of a side", "crashes during a merge", "discarded entries", "counter additions"]
+        {
             assert!(summary.figures.of(drawn) > 0, "no {drawn}: {summary}");
         }
     }
 
     #[test]
-    fn slow_without_the_ranking_second_histories_and_absent_sides_destroy_data() {
-        for first_seed in [0, 2] {
+    fn slow_without_the_ranking_each_kind_of_meeting_destroys_data() {
+        // A second history, a long absence and forgotten members.
+        for first_seed in 0..3 {
             let run = |seed| run(seed, Some(RepairRule::Ranking), false);
-            let summary = play((first_seed..80).step_by(4), 1, true, run);
+            let summary = play((first_seed..160).step_by(SCENARIOS.len()), 1, true, run);
             assert_eq!(summary.failed, 1, "{summary}");
         }
     }

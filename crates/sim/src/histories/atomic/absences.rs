@@ -7,7 +7,7 @@ use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 
 use super::restarts::Deployment;
-use super::users::Kind;
+use super::users::{Kind, Users};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -21,8 +21,13 @@ enum Fault {
 /// A cluster of voters with disks, and its hosts with the coordinator first.
 fn voters(count: usize, config: Config) -> (Deployment, Vec<usize>) {
     let deployment = Deployment::new(1, count, count, config);
+    let hosts = coordinator_first(&deployment, count);
+    (deployment, hosts)
+}
+
+fn coordinator_first(deployment: &Deployment, count: usize) -> Vec<usize> {
     let first = deployment.users.coordinator().unwrap();
-    (deployment, (0..count).map(|n| (first + n) % count).collect())
+    (0..count).map(|n| (first + n) % count).collect()
 }
 
 fn awaited(deployment: &Deployment, host: usize) -> usize {
@@ -188,4 +193,55 @@ fn a_pause_of_all_members_blocks_no_update_while_a_quorum_is_left() {
     end_faults(&mut deployment, &hosts[1..]);
     assert!(deployment.update(hosts[1], SECOND * 10));
     assert_eq!(deployment.users.failure, None);
+}
+
+#[test]
+fn a_survivor_of_two_says_how_to_resume_updates_after_the_coordinator_hung_and_was_killed() {
+    // After a longer hang the coordinator is dead already, so the survivor does not witness its exit.
+    for (hang_ms, remedy) in [(4_500, "call forceLeave"), (7_000, "hearsay recover")] {
+        let (mut deployment, hosts) = voters(2, Config::lan());
+        deployment.users.world.pause(hosts[0]);
+        deployment.users.run_for(Duration::from_millis(hang_ms));
+        deployment.stop(hosts[0], false);
+        assert!(!deployment.update(hosts[1], SECOND * 15), "{hang_ms} ms");
+        let problem = deployment.users.world.command(hosts[1], |gossip, now| gossip.updates_problem(now));
+        let problem = problem.flatten().unwrap();
+        assert!(problem.contains(&format!("m{}", hosts[0])) && problem.contains(remedy), "{problem}");
+    }
+}
+
+/// Lets voters without storage crash, immediately or after the others have caught up. If `is_replaced`, they restart.
+/// Returns whether the next update reads an old value, and whether its caller reports that updates may be lost.
+fn outlive_without_storage(
+    (count, absent, fault): Case,
+    is_replaced: bool,
+    catches_up: bool,
+) -> (bool, bool) {
+    let mut deployment = Deployment::start_all(Users::new(1, count, 0, Config::lan()), count, count);
+    let hosts = coordinator_first(&deployment, count);
+    let (present, absent) = hosts.split_at(count - absent);
+    miss_an_update(&mut deployment, present[0], absent, fault);
+    if catches_up {
+        end_faults(&mut deployment, absent);
+        deployment.users.run_for(SECOND * 10);
+    }
+    present.iter().for_each(|host| deployment.stop(*host, false));
+    end_faults(&mut deployment, absent);
+    present.iter().filter(|_| is_replaced).for_each(|host| deployment.start(*host));
+    deployment.update(absent[0], SECOND * 20);
+    let lost = deployment.users.world.command(absent[0], |gossip, now| gossip.updates_lost(now));
+    (deployment.users.failure.is_some_and(|why| why.contains("stale read")), lost.flatten().is_some())
+}
+
+#[test]
+fn without_storage_a_survivor_reports_the_updates_that_it_has_missed() {
+    for (case, is_replaced) in [
+        ((2, 1, Fault::Pause), false),
+        ((2, 1, Fault::Mute), false),
+        ((3, 1, Fault::Partition), false),
+        ((5, 2, Fault::Partition), true),
+    ] {
+        assert_eq!(outlive_without_storage(case, is_replaced, false), (true, true), "{case:?}");
+        assert_eq!(outlive_without_storage(case, is_replaced, true), (false, false), "{case:?}");
+    }
 }

@@ -13,17 +13,22 @@ const ROUNDS: usize = 3;
 /// Time in which every member has saved a confirmed update.
 const SAVED_WITHIN: Duration = Duration::from_millis(400);
 
-/// Members with disks. The first `seeds` hosts are the seeds of all.
+/// Members that can restart. The first `seeds` hosts are the seeds of all.
 pub struct Deployment {
     pub users: Users,
     seeds: Vec<usize>,
 }
 
 impl Deployment {
-    /// Starts all members, and runs one update.
+    /// Starts all members with disks, and runs one update.
     pub fn new(seed: u64, hosts: usize, seeds: usize, config: Config) -> Deployment {
         let mut users = Users::new(seed, hosts, 0, config);
         users.world.add_disks(Duration::from_millis(5));
+        Deployment::start_all(users, hosts, seeds)
+    }
+
+    /// Starts all members, and runs one update.
+    pub fn start_all(users: Users, hosts: usize, seeds: usize) -> Deployment {
         let mut deployment = Deployment { users, seeds: (0..seeds).collect() };
         (0..hosts).for_each(|host| deployment.start(host));
         deployment.users.run_for(Duration::from_secs(5));
