@@ -31,6 +31,11 @@ impl World {
         !known.is_empty() && known.iter().all(give_up)
     }
 
+    /// Allows members to count the running process of `host` as exited, as after a quorum recovery without it.
+    pub fn excuse_exit(&mut self, host: usize) {
+        self.exits.given_up.extend(self.gossip(host).map(Gossip::id));
+    }
+
     /// Whether the member of `host` has a record of any process of `other`.
     pub fn knows_host(&self, host: usize, other: usize) -> bool {
         !self.instances_of(host, other).is_empty()

@@ -212,6 +212,7 @@ impl Meeting {
         let is_down = self.has_disks && self.rng.chance(0.5);
         losers.clone().filter(|_| is_down).for_each(|host| self.world.crash(host));
         self.world.run(12 * SECOND);
+        losers.clone().for_each(|host| self.world.excuse_exit(host));
         let mut operator = Operator::new(&self.world, winners.start);
         loop {
             match operator.step(&mut self.world) {
