@@ -82,6 +82,7 @@ export type ProblemCode =
   | 'lock-groups-merged'
   | 'entries-discarded'
   | 'updates-waiting'
+  | 'updates-lost'
   | 'update-value-missing'
   | 'exit-refuted'
   | 'storage-failing'
@@ -325,6 +326,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   'updates-waiting': ({ member, facts }) => [
     `updates have waited ${formatDuration(facts.waitedMs)} for ${member}, whose storage may have newer values`,
     `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
+  ],
+  'updates-lost': ({ facts }) => [
+    `the voters exited while this member was paused or unreachable, and had no storage to wait for; their last writes and confirmed updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))} may be lost`,
+    'Check the data that locks and `update` protect. With `storage` on all members, updates wait for the exited voters instead.',
   ],
   'update-value-missing': ({ facts }) => [
     `updates of ${facts.keys === 1 ? '1 key' : `${facts.keys} keys`} time out, because a member had no room for the newest value and no live member has it`,

@@ -15,7 +15,7 @@ use crate::time::{Mono, Now, Second};
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub(super) struct Absence {
     /// The term in which this member lost contact.
-    term: Term,
+    pub term: Term,
     /// When this member was last out of contact.
     until: Now,
     /// The voters whose entries this member has matched since.

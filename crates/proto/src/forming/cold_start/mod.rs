@@ -12,6 +12,7 @@
 //! without it are gone before it has caught up (`U13`).
 
 mod absence;
+mod losses;
 mod saved;
 mod steps;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use std::time::Duration;
 use hearsay_locks::types::Term;
 
 use self::absence::Absence;
+use self::losses::Losses;
 use self::saved::{FORMER_IDS_KEPT, Saved};
 use self::wait::Wait;
 use crate::member::{HAS_STORAGE, Incarnation, MemberId};
@@ -65,6 +67,8 @@ pub struct ColdStart {
     wait: Option<Wait>,
     /// Set while this member may have missed updates, but is not waiting. The saved voters then stay unchanged.
     absence: Option<Absence>,
+    /// Tracks absences from voters that have no directory to wait for.
+    pub losses: Losses,
     /// Since when voters that could continue without this member have been suspect or dead.
     cut_off_since: Option<Mono>,
     /// The newest incarnation of this member that a peer has suspected, and when this member first heard of that.
@@ -223,6 +227,7 @@ impl ColdStart {
 
     /// Records that this member's entries match those of `peer` in the snapshot of second `settled`.
     pub fn record_match(&mut self, peer: MemberId, settled: Second) {
+        self.losses.record_match(peer, settled);
         if let Some(wait) = &mut self.wait {
             wait.record_match(peer, settled);
         }
@@ -233,6 +238,7 @@ impl ColdStart {
 
     /// Records that an operator has removed the member `id`, which also gives up its directory.
     pub fn record_removal(&mut self, id: MemberId) {
+        self.losses.accept(|voter| *voter == id);
         if !self.saved.is_listed(id) {
             return;
         }
@@ -262,6 +268,7 @@ impl ColdStart {
 
     /// Stops waiting for all members that are missing.
     pub fn give_up_all(&mut self, now: Mono, roster: &Roster) {
+        self.losses.accept(|_| true);
         self.check_at = now;
         self.await_lost_sources(now, roster);
         self.gives_up_all = self.give_up_where(roster, |_| true);

@@ -30,11 +30,15 @@ impl Forming {
 
     /// Records that the other voters may have declared this member dead, and confirmed updates without it.
     pub fn record_absence(&mut self, cx: &mut Context<'_>) {
-        if self.cold_start.has_peer_directories(cx.view.roster)
-            && self.could_continue_without_me(cx, |_| true)
-            && let Some(term) = cx.locks.term()
-        {
+        let term = cx.locks.term().filter(|_| self.could_continue_without_me(cx, |_| true));
+        let (Some(term), roster) = (term, cx.view.roster) else { return };
+        let has_directories = self.cold_start.has_peer_directories(roster);
+        if has_directories {
             self.cold_start.record_absence(cx.now, term);
+        }
+        let lacks_storage = |id: &MemberId| roster.profile(*id).is_some() && !has_storage(*id, roster);
+        if !has_directories || term.voters.iter().any(lacks_storage) {
+            self.cold_start.losses.record_absence(cx.now, term);
         }
     }
 
@@ -56,7 +60,7 @@ impl Forming {
 
     /// Checks whether this member is on the minority side of a partition. The other side may have suspected it
     /// first, so half of the patience counts.
-    fn detect_minority(&mut self, cx: &mut Context<'_>) {
+    pub fn detect_minority(&mut self, cx: &mut Context<'_>) {
         let is_cut_off = self.could_continue_without_me(cx, |id| !cx.view.roster.is_alive(id));
         let lasted = self.cold_start.track_cut_off(cx.now.mono, is_cut_off);
         if lasted.is_some_and(|lasted| lasted >= cx.view.config.detector.patience / 2) {

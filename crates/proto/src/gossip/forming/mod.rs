@@ -138,11 +138,22 @@ impl Gossip {
         self.with_forming(now, |forming, cx| forming.handle_member(cx, id));
     }
 
-    /// Notes an absence (`U13`) if this member has been paused or isolated.
+    /// Notes an absence (`U13`) if this member has been paused or isolated, and whether it has lost updates.
     pub(super) fn detect_absence(&mut self, now: Now) {
-        if self.forming.cold_start.has_peer_directories(&self.roster) {
-            let (pause, silence) =
-                (now.mono.since(self.wait_deadline.min(now.mono)), self.detector.silence(now));
+        let (term, cold_start) = (self.locking.locks.term(), &mut self.forming.cold_start);
+        let Some(term) = term else { return };
+        cold_start.losses.check(now.mono, term, &self.roster);
+        if term.voters == [self.roster.my_id()] {
+            return;
+        }
+        // With directories to wait for, the component's timer looks for a minority.
+        if cold_start.losses.take_roster_change(&self.roster)
+            && !cold_start.has_peer_directories(&self.roster)
+        {
+            self.with_forming(now, Forming::detect_minority);
+        }
+        let (pause, silence) = (now.mono.since(self.wait_deadline.min(now.mono)), self.detector.silence(now));
+        if pause.max(silence) >= self.config.detector.patience {
             self.with_forming(now, |forming, cx| forming.detect_absence(cx, pause, silence));
         }
     }

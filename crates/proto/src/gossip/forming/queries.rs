@@ -93,6 +93,12 @@ impl Gossip {
         Some((cold_start.missing(&self.roster), waited))
     }
 
+    /// The time since updates resumed without voters that may have had newer values, and had no storage. `None`
+    /// after an hour.
+    pub fn updates_lost(&self, now: Now) -> Option<Duration> {
+        self.forming.cold_start.losses.lost_ago(now.mono)
+    }
+
     /// Explains to the user why atomic updates cannot run, for example which voters are missing. `None` if
     /// there is no known problem.
     pub fn updates_problem(&self, now: Now) -> Option<String> {
