@@ -72,7 +72,8 @@ pub struct Joined {
     /// This member has finished joining the cluster, so it would know of any other members. Until then it
     /// must not bootstrap a group of voters (`L17`).
     pub ready: bool,
-    /// This member's own seeds forbid a new group, so it agrees to no peer's bootstrap either.
+    /// This member's own evidence forbids a new group. It agrees to no peer's bootstrap, and a group that it has
+    /// already bootstrapped stays on probation (`L23`).
     pub objects: bool,
     /// When this member had first contacted all its seeds.
     pub at: Time,

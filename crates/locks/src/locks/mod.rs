@@ -282,7 +282,7 @@ impl Locks {
 
     fn dispatch(&mut self, from: MemberId, message: LockMessage) {
         let LockMessage { group, term, body } = message;
-        self.record_probation_response(from, group);
+        self.record_probation_response(from, group, matches!(body, Body::Term(_)));
         self.record_poll_response(from, group, term);
         match body {
             Body::Known => return self.handle_known(from, group, term),

@@ -78,8 +78,8 @@ impl Locks {
     }
 
     /// During a new group's probation, records that the sender has joined the group, if the message header
-    /// names this group.
-    pub(super) fn record_probation_response(&mut self, from: MemberId, group: u64) {
+    /// names this group. Only the answer to ASK counts as a further response, because it cannot hide another group.
+    pub(super) fn record_probation_response(&mut self, from: MemberId, group: u64, is_answer: bool) {
         if let Some(probation) = &mut self.bootstrap.probation
             && self.term.as_ref().is_some_and(|term| term.group == group)
             && let Some(peer) = self.peers.get(&from)
@@ -90,7 +90,7 @@ impl Locks {
             probation.tally.unknown -= usize::from(was_unknown);
             probation.tally.joined += usize::from(is_new && is_alive);
             let (count, at) = probation.responses.entry(from).or_insert((1, self.now));
-            if self.now >= *at + RESPONSE_INTERVAL_MIN {
+            if is_answer && self.now >= *at + RESPONSE_INTERVAL_MIN {
                 (*count, *at) = (count.saturating_add(1), self.now);
                 probation.tally.confirmed += usize::from(*count == RESPONSES_NEEDED && is_alive);
             }
@@ -135,7 +135,7 @@ impl Locks {
     }
 
     /// Whether this member's new group must not grant locks yet, because a majority of the members has not
-    /// joined it or a competing group may still grant locks.
+    /// joined it, or another group may still grant locks.
     pub(super) fn is_blocked_by_probation(&self) -> bool {
         let Some(probation) = &self.bootstrap.probation else { return false };
         debug_assert!(self.peers.live_count() > 64 || probation.tally == self.count_responses(probation));
@@ -145,6 +145,7 @@ impl Locks {
             self.peers.newest_live().map(|(id, _)| id).filter(|id| probation.has_responded(*id, needed));
         let count = if needed == RESPONSES_NEEDED { confirmed } else { joined };
         self.active_rival_term().is_some()
+            || self.bootstrap.joined.objects
             || !self.is_majority(count, counted, &probation.peers_without_group)
     }
 

@@ -231,6 +231,20 @@ fn voters_get_no_holder_list_during_probation() {
 }
 
 #[test]
+fn only_answers_to_ask_count_toward_the_end_of_a_probation() {
+    let mut now = 60 * SECOND;
+    let mut initiator = initiator_with_an_unknown_seed(now);
+    initiator.handle_peer(now + 2 * MS, OTHER, Presence::Exited);
+    initiator.handle_peer(now + 2 * MS, MemberId(4), Presence::Alive);
+    for _ in 0..10 {
+        now += 300 * MS;
+        let Term { group, number, .. } = *initiator.term().unwrap();
+        initiator.handle(now, MemberId(4), LockMessage { group, term: number, body: Body::Known });
+    }
+    assert!(!is_granted_soon(&mut initiator, &mut now));
+}
+
+#[test]
 fn new_group_that_lost_a_voter_grants_nothing_until_a_majority_has_joined() {
     for gone in [Presence::Exited, Presence::Dead] {
         let mut now = 60 * SECOND;

@@ -98,7 +98,9 @@ impl World {
                 _ => None,
             })
         };
-        self.run_until(secs(120), |world| result(world).is_some());
+        while result(self).is_none() {
+            self.pass(secs(1) / 20);
+        }
         result(self).unwrap()
     }
 
@@ -444,4 +446,40 @@ fn the_first_claim_after_a_restart_awaits_only_peers_that_had_not_left() {
         });
         assert_eq!(claims, has_left);
     }
+}
+
+#[test]
+fn a_group_grants_nothing_if_a_sign_of_another_cluster_follows_its_bootstrap() {
+    let mut world = hosts(3, false);
+    world.boot(&[1, 2], &[0, 1, 2]);
+    let request = world.command(1, |g, now| g.lock(now, 1, secs(20))).unwrap();
+    world.run(secs(3));
+    assert!(world.hosts[1].gossip.locks_term().is_some());
+    world.reject(2, 0, 20);
+    assert!(!world.is_granted(1, request));
+}
+
+#[test]
+fn locks_resume_when_the_only_voter_continues_under_a_new_id() {
+    let mut world = hosts(3, false);
+    world.hosts[0].ahead_ms = 9_000;
+    world.boot(&[0, 1], &[0]);
+    world.run(secs(2));
+    // The next process has a lower generation than the one that the second member remembers.
+    world.hosts[0].ahead_ms = 0;
+    world.cut.extend([(0, 1), (1, 2)]);
+    world.boot(&[0], &[0]);
+    let mut declining = config();
+    declining.locks.declines_to_vote = true;
+    world.boot_with(2, declining, world.seeds(&[0]));
+    assert!(world.locks(0, secs(5)));
+    let first_id = world.id(0);
+    world.run(secs(10));
+    world.cut.clear();
+    world.run_until(secs(30), |world| world.id(0) != first_id);
+    assert!(
+        world.locks(1, secs(30)),
+        "{:?}",
+        Vec::from_iter(world.hosts.iter().map(|h| h.gossip.describe_missing_voters()))
+    );
 }
