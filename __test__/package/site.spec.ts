@@ -96,16 +96,16 @@ inBrowser('the guarantees and the reference tables fit the width of a phone', as
     route.fulfill({ path: join(dist, route.request().url().slice(SITE.length)) }),
   )
   for (const [name, selector] of Object.entries({
-    guarantees: 'details',
+    guarantees: '.vp-doc ul',
+    'guarantee-tests': '.vp-doc ul',
     options: 'table',
     errors: 'table',
     health: '#problems ~ table.has-prose',
   })) {
     await page.goto(`${SITE}${name}.html`, { timeout: 0 })
-    const overflows = await page.locator(`html, ${selector}`).evaluateAll((elements) => {
-      for (const element of elements) element.setAttribute('open', '')
-      return elements.map((element) => element.scrollWidth > element.clientWidth)
-    })
+    const overflows = await page.locator(`html, ${selector}`).evaluateAll((elements) =>
+      elements.map((element) => element.scrollWidth > element.clientWidth),
+    )
     t.true(overflows.length > 1, name)
     t.false(overflows.includes(true), name)
   }

@@ -95,20 +95,22 @@ test('one page lists the environment variables that the package reads, and no ot
 })
 
 test('every guarantee is stated once, and names tests that exist', (t) => {
-  const page = readFileSync(join(root, 'docs/guarantees.md'), 'utf8')
-  const entries = page
-    .split(/^### /m)
-    .slice(1)
-    .map((entry) => ({
-      title: entry.split('\n')[0],
-      tests: entry.split('<summary>Tests</summary>')[1] ?? '',
-    }))
+  const entriesOf = (page: string) =>
+    read(page)
+      .split(/^### /m)
+      .slice(1)
+      .map((text) => ({ title: text.split('\n')[0], text }))
+  const entries = entriesOf('docs/guarantee-tests.md')
   t.not(entries.length, 0)
+  t.deepEqual(
+    entries.map(({ title }) => title),
+    entriesOf('docs/guarantees.md').map(({ title }) => title),
+  )
   t.is(new Set(entries.map(({ title }) => title)).size, entries.length)
   const has = (file: string, title: string) =>
     readFileSync(join(root, file), 'utf8').replaceAll('\\', '').includes(title)
   const faults = entries.flatMap((entry) => {
-    const tests = [...entry.tests.matchAll(/^- \[(.+?)\]\(\.\.\/([^)]+)\)$/gm)]
+    const tests = [...entry.text.matchAll(/^- \[(.+?)\]\(\.\.\/([^)]+)\)$/gm)]
     if (tests.length === 0) return [`${entry.title}: no test`]
     return tests
       .filter(([, title = '', file = '']) => !has(file, title))

@@ -80,10 +80,13 @@ export default defineConfig({
       provider: 'local',
       options: {
         detailedView: true,
-        // A guide is a better first result than a signature or a protocol rule. VitePress sends this function to the browser as text.
+        // A guide is a better first result than a signature or a page for contributors. VitePress sends this function to the browser as text.
         miniSearch: {
           searchOptions: {
-            boostDocument: (id) => (id.includes('/reference/') ? 0.15 : id.includes('/protocol/') ? 0.4 : 1),
+            boostDocument: (id) => {
+              if (/\/(reference\/|guarantee-tests)/.test(id)) return 0.15
+              return /\/(protocol\/|architecture|simulator|whole-system-test)/.test(id) ? 0.4 : 1
+            },
           },
         },
       },
