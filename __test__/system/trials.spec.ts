@@ -47,7 +47,7 @@ test('the plans of 300 seeds have every trait, and stay within what the manual a
   for (const { seed, topology, episodes } of plans) {
     const { hosts, older } = topology
     t.true(hosts.length <= 12 && older.length < hosts.length && skewMs(topology) < 10_000, `seed ${seed}`)
-    t.true(roundTripMs(topology) <= (older.length > 0 ? 200 : 400), `seed ${seed}`)
+    t.true(roundTripMs(topology) <= 400, `seed ${seed}`)
     for (const { kind, slots } of episodes.flatMap((episode) => Object.values(episode)))
       if (['partition', 'link', 'loss', 'disk', 'host', 'lost'].includes(kind))
         t.is(wholePods(topology, slots).length, slots.length, `seed ${seed}: ${kind} splits no pod`)

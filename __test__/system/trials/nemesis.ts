@@ -67,9 +67,6 @@ export class Nemesis {
   /** The documented manual recovery: one `hearsay recover`, on any member, and the `force-leave` it advises. */
   operate(): Promise<void> {
     return this.#logged({ kind: 'operator', slots: slotsOf(this.#fleet.topology) }, async () => {
-      // The command changes nothing while older members are live.
-      const older = [...this.#fleet.older]
-      await this.#roll({ slots: older, graceful: true, upgrades: true })
       await this.#fleet.at(0).process.call('recoverQuorum')
       for (const { process } of this.#fleet.all) await process.call('giveUpDirectories')
     })
@@ -136,7 +133,7 @@ export class Nemesis {
     return this.#fleet.all.filter(({ name }) => names.includes(name)).map(({ run }) => run.slot)
   }
 
-  /** Only whole pods are upgraded, because an older worker cannot open the directory of an upgraded one. */
+  /** Only whole pods are upgraded, because the workers of a pod share one installation. */
   #upgrade({ slots, upgrades }: Omit<Fault, 'kind'>): void {
     if (!upgrades) return
     const { topology, older } = this.#fleet

@@ -195,9 +195,9 @@ function drawInterrupt(event: Fault, topology: Topology, dice: Dice): Fault & { 
 }
 
 function fits(kind: string, topology: Topology): boolean {
-  const { storage, keys, seedsBy, delaysMs, older, profile } = topology
-  // The delayed links cannot carry bulk writes, and neither can older members with the profile `wan`.
-  const isNarrow = delaysMs.length > 0 || (older.length > 0 && profile === 'wan')
+  const { storage, keys, seedsBy, delaysMs } = topology
+  // The delayed links cannot carry bulk writes.
+  const isNarrow = delaysMs.length > 0
   switch (kind) {
     case 'disk':
       return storage && !isNarrow

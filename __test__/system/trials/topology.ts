@@ -54,8 +54,6 @@ export const TRAITS = Object.keys(CHANCES) as Trait[]
 
 /** Limits the state of large and distant clusters, so that one machine can carry their traffic. */
 const SMALL_MEGABYTES = 2
-/** Older members may get no lock if the coordinator is over 200 ms away. */
-const MIXED_ROUND_TRIPS_MS = [40, 160]
 /** With jitter, the longest is at the end of the supported range. */
 const ROUND_TRIPS_MS = [80, 240, 320, 390]
 /** The delay of a host that is close to the switch. */
@@ -130,10 +128,8 @@ function canHave(trait: Trait, topology: Topology): boolean {
   switch (trait) {
     case 'delay':
     case 'zones':
-      return hosts > 1
-    // Older members can miss writes if their clocks differ.
     case 'skew':
-      return hosts > 1 && topology.older.length === 0
+      return hosts > 1
     // One key changes hands only a few times a second between regions, and all members update it.
     case 'large':
       return topology.delaysMs.length === 0
@@ -159,7 +155,7 @@ function add(trait: Trait, topology: Topology, dice: Dice): Partial<Topology> {
     case 'mixed':
       return { older: dice.some(pods, dice.between(1, pods.length - 1)) }
     case 'delay': {
-      const farMs = dice.pick(older.length > 0 ? MIXED_ROUND_TRIPS_MS : ROUND_TRIPS_MS) / 4
+      const farMs = dice.pick(ROUND_TRIPS_MS) / 4
       const near = dice.chance(0.5) ? dice.pick(hosts) : undefined
       return { delaysMs: perHost((host) => (host === near ? NEAR_MS : Math.floor(farMs))), megabytes }
     }
@@ -188,10 +184,8 @@ function add(trait: Trait, topology: Topology, dice: Dice): Partial<Topology> {
     case 'dns':
       return { seedsBy: trait, newAddresses: dice.chance(0.75) }
     case 'local':
-      return { profile: trait }
     case 'wan':
-      // Older members limit their state traffic to 256 kB/s.
-      return { profile: trait, ...(older.length > 0 && { megabytes: 0 }) }
+      return { profile: trait }
     case 'skew': {
       const [right, fastest] = dice.some(perHost((host) => host))
       const maxS = dice.pick([2, AHEAD_MAX_S])

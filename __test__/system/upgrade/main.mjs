@@ -2,7 +2,7 @@
 // and a rolling rollback. One member after the other is replaced, and keeps its storage directory. At each step, members of both releases
 // write, broadcast, request, lock and update. In between, all members change the release at once. Exits with 1 if anything is missing.
 
-import { deepStrictEqual, rejects } from 'node:assert'
+import { deepStrictEqual } from 'node:assert'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
@@ -12,7 +12,6 @@ import { parseArgs } from 'node:util'
 import { setup } from '../../../scripts/build/setup.mjs'
 import { until as wait } from '../../support/until.mjs'
 import { tryBursts } from './bursts.mjs'
-import { downgrade } from './downgrade.mjs'
 import { checkKeys } from './keys.mjs'
 import { checkRealtime } from './realtime.mjs'
 import { checkStores } from './stores.mjs'
@@ -164,10 +163,6 @@ async function replace(i, isNew) {
   await Promise.all([leaving.leave({ timeoutMs: AT_MOST_MS }), ...asked])
   members.splice(i, 1)
   await leaving.stop()
-  if (!isNew) {
-    await rejects(start(older, name, false), { code: 'ERR_HEARSAY_STORAGE', message: /another version/ })
-    await downgrade(join(data, name))
-  }
   members.splice(i, 0, await start(isNew ? newer : older, name, isNew))
   await members[i].cluster.ready({ timeoutMs: 60_000 })
 }
@@ -177,7 +172,6 @@ async function restartAll(isNew) {
   const stopped = members.splice(0).map(({ cluster }) => cluster)
   const [entries, selves] = [stopped[0].state.entries(), stopped.map((cluster) => cluster.self)]
   await Promise.all(stopped.map((cluster) => cluster.stop()))
-  if (!isNew) for (const { name } of selves) await downgrade(join(data, name))
   for (const { name, address } of selves) {
     members.push(await start(isNew ? newer : older, name, isNew, address))
     deepStrictEqual(members.at(-1).cluster.state.entries(), entries)

@@ -6,7 +6,6 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
-import { downgrade } from './downgrade.mjs'
 
 const timeoutMs = 60_000
 /** After this time a silent voter has been replaced, and is no longer certain of the voters. */
@@ -44,7 +43,6 @@ async function recover({ older, newer, faults }, isReplaced, isRollback) {
     const last = await tokenOf(b)
     await Promise.all([a.stop(), b.stop()])
     if (!isReplaced) await sleep(REPLACED_MS)
-    if (isRollback) for (const name of ['a', 'b']) await downgrade(join(directory, name))
     const after = isRollback ? older : newer
     await start(after, 'a', { bind: seeds[0], seeds })
     faults(survivor).heal()

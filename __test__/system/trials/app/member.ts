@@ -119,8 +119,6 @@ const calls: Partial<MemberCalls> = {
     const ring = startRing(work)
     let observeWeb: ((quiet: boolean) => Promise<unknown>) | undefined
     startCache(work, cache)
-    // A package of the previous release has only `forceLeave`.
-    const canRecover = typeof cluster.recoverQuorum === 'function'
     const forceLeave = async (names: readonly string[]) => {
       for (const name of names)
         await journal.record({ op: 'forceLeave', key: name }, () => cluster.forceLeave(name))
@@ -147,7 +145,6 @@ const calls: Partial<MemberCalls> = {
       voters: () => cluster.voters().map(({ name }) => name),
       rotateKeys: (keys) => journal.record({ op: 'rotateKeys' }, () => cluster.rotateKeys(keys)),
       async recoverQuorum() {
-        if (!canRecover) return forceLeave(cluster.members({ liveness: 'dead' }).map(({ name }) => name))
         const { plan } = await cluster.recoverQuorum()
         if (plan !== undefined)
           await journal.record({ op: 'recoverQuorum', key: plan }, () =>
@@ -155,7 +152,6 @@ const calls: Partial<MemberCalls> = {
           )
       },
       async giveUpDirectories() {
-        if (!canRecover) return
         const { status, directories } = await cluster.recoverQuorum()
         if (status === 'not-needed') await forceLeave(directories)
       },

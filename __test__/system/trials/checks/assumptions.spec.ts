@@ -127,19 +127,11 @@ test('seeds that move together excuse a second group only if they vanished', (t)
   t.regex(restart('lost', [0, 1], moving).secondGroup, /moved before they were declared dead/)
 })
 
-test('older members excuse only what the upgrade guide lists', (t) => {
-  t.is(restart('seeds', [0, 1, 2], { older: [3], seedsBy: 'dns' }).secondGroup, '')
-  t.is(restart('seeds', [0, 1, 2], { older: [0], seedsBy: 'function' }).secondGroup, '')
-  t.regex(
-    restart('seeds', [0, 1, 2], { older: [3], seedsBy: 'function' }).secondGroup,
-    /finds restarted seeds late/,
-  )
-  t.regex(restart('seeds', [0, 1, 2], { older: [3], locks: false }).secondGroup, /finds restarted seeds late/)
-  t.is(restart('crash', [3], { older: [3] }, outage).secondGroup, '')
-  t.regex(restart('crash', [2, 3], { ...workers, older: [2, 3] }, outage).secondGroup, /older workers/)
-  const keepsFlushed = (older: number[]) =>
-    restart('all', [0, 1, 2, 3], { older }).assumptions.lostValues[0]?.keepsFlushed
-  t.deepEqual([keepsFlushed([]), keepsFlushed([1])], [true, undefined])
+test('older members excuse neither a second group nor the loss of flushed values', (t) => {
+  t.is(restart('seeds', [0, 1, 2], { older: [3], seedsBy: 'function' }).secondGroup, '')
+  t.is(restart('seeds', [0, 1, 2], { older: [3], locks: false }).secondGroup, '')
+  t.is(restart('crash', [2, 3], { ...workers, older: [2, 3] }, outage).secondGroup, '')
+  t.true(restart('all', [0, 1, 2, 3], { older: [1] }).assumptions.lostValues[0]?.keepsFlushed)
 })
 
 test('the loss of one of three hosts or zones needs no operator', (t) => {

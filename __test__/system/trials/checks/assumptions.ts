@@ -1,5 +1,5 @@
 // Decides when the injected faults violate an assumption of docs/guarantees.md. It reads only the schedule,
-// never the result of a call. Beside older members, docs/upgrading.md has further exceptions.
+// never the result of a call.
 import type { Feature } from '../features.js'
 import { type Injected, overlap, type Run, type Schedule, type Span } from '../history.js'
 import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
@@ -13,8 +13,6 @@ const POWER_OFFS = ['host', 'lost']
 const [CONTACT_MS, CONTACT_TRIPS] = [3_000, 5]
 /** On a LAN, members have declared a killed process dead within this time. */
 const EXIT_MS = 1_000
-/** A cluster with up to so many members has only voters. */
-const ALL_VOTE_MAX = 3
 /** After a pause, the repair of a full member can wait this long. */
 const FULL_REPAIR_MS = 60_000
 /** Of a sample of about a second: the time in long waits for a CPU, or in all waits. */
@@ -96,10 +94,7 @@ export class Assumptions {
         .filter((episode) => this.during(episode, LIMITS).length > 0)
         .map((episode) => ({ ...episode, reason: 'members were full' })),
     ]
-    this.secondGroups = [
-      ...schedule.episodes.flatMap((episode) => this.#secondGroup(episode)),
-      ...splits.flatMap((split) => this.#olderWorkers(split)),
-    ]
+    this.secondGroups = schedule.episodes.flatMap((episode) => this.#secondGroup(episode))
     this.lostValues = schedule.episodes.flatMap((episode) => this.#lostValues(episode))
   }
 
@@ -145,17 +140,6 @@ export class Assumptions {
         queuedMs >= LAGGING_MS && start <= until && until < end ? end : until,
       at,
     )
-  }
-
-  /** The members of the previous release that ran in this span. */
-  olderIn(span: Span): Run[] {
-    return this.#schedule.runs.filter((run) => run.isOlder && overlap(run, span))
-  }
-
-  /** "Older members keep the timeouts of a LAN for sessions, rate limits and the cache." */
-  olderAtDistance(span: Span): string | undefined {
-    const isDistant = roundTripMs(this.#schedule.topology) > 0
-    return isDistant && this.olderIn(span).length > 0 ? 'older members keep the timeouts of a LAN' : undefined
   }
 
   /** Whether the documentation allows that locks or updates need manual recovery after this episode. */
@@ -342,19 +326,8 @@ export class Assumptions {
       // docs/quorum.md lists this cause of a split brain.
       if (topology.newAddresses && topology.seedsBy !== 'address' && isUnnoticed)
         add('most seeds moved before they were declared dead')
-      const hasOlderSurvivor = this.olderIn(fault).some(({ slot }) => !fault.slots.includes(slot))
-      if (hasOlderSurvivor && (topology.seedsBy === 'function' || !topology.locks))
-        add('an older member finds restarted seeds late')
     }
     return excuses
-  }
-
-  /** "Older workers that share a port and reach no seed" can grant a lock that is held elsewhere. */
-  #olderWorkers(split: Span): Excuse[] {
-    const { topology } = this.#schedule
-    return this.olderIn(split)
-      .filter(({ slot, start }) => start >= split.start && siblingsOf(topology, slot).length > 0)
-      .map(({ start }) => ({ start, end: split.end, reason: 'older workers may have reached no seed' }))
   }
 
   /** "One member keeps running, or `storage` is set", and "the quorum includes a member with the value". */
@@ -367,8 +340,6 @@ export class Assumptions {
       const [only] = restarts
       if (only === undefined || restarts.length > 1 || impairments.some(({ kind }) => kind !== 'starved'))
         return [{ ...episode, reason }]
-      if (all.length > ALL_VOTE_MAX && this.olderIn(only).length > 0)
-        return [{ ...episode, reason: 'older voters do not record the other members' }]
       const start = Math.max(...this.stoppedIn(only).map(({ stoppedAt }) => stoppedAt))
       return [{ start, end: start, reason, keepsFlushed: this.#schedule.topology.storage }]
     }

@@ -88,8 +88,7 @@ export function checkCache(history: History, assumptions: Assumptions, verdict: 
     const span = { start: (loads[0] as Call).start, end: (loads.at(-1) as Call).end }
     const excuse = history.episodes.some((episode) => overlap(episode, span))
       ? 'a fault can cause another load'
-      : (excuseFor([...assumptions.unsettled, ...assumptions.slow], span) ??
-        assumptions.olderAtDistance(span))
+      : excuseFor([...assumptions.unsettled, ...assumptions.slow], span)
     if (verdict.admits(CACHE, excuse) && loads.length > 1)
       verdict.fail(CACHE, span.end, `'${key}' was loaded ${loads.length} times`)
   }

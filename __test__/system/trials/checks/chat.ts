@@ -85,7 +85,6 @@ function whyMissed(client: Client, emit: Call, lags: Call[], context: Context): 
   let [due, reason] = [span.end, undefined as string | undefined]
   const delays = [
     ...contacts.separations(sender, client.server),
-    ...contacts.olderBackoffs(sender, client.server),
     ...assumptions.slow,
   ]
   for (const delay of delays.sort((a, b) => a.start - b.start)) {
@@ -142,7 +141,7 @@ function checkListed(list: Call, reader: Run, server: Run, clients: Client[], co
     const span = { start: start - ms, end }
     return (
       contacts.whyApart(reader, other, span) ??
-      excuseFor([...contacts.olderBackoffs(other, reader), ...assumptions.slow], span)
+      excuseFor(assumptions.slow, span)
     )
   }
   const listed = clients.filter((client) => items.includes(client.id))

@@ -17,8 +17,6 @@ import { podOf } from '../topology.js'
 import { type Assumptions, type Excuse, excuseFor } from './assumptions.js'
 
 const NEVER = Number.POSITIVE_INFINITY
-/** TCP's longest retransmission timeout. */
-const TCP_BACKOFF_MS = 120_000
 const BLOCKED = 'a server was blocked'
 
 export class Contacts {
@@ -79,20 +77,6 @@ export class Contacts {
     )
   }
 
-  /** When an older member's stream to a peer that it never declared dead "waits for TCP's next retransmission". */
-  olderBackoffs(sender: Run, receiver: Run): Excuse[] {
-    if (!sender.isOlder) return []
-    return this.#assumptions
-      .during(sender, ['partition', 'link', 'loss'])
-      .filter((fault) => this.#whySeparated(fault, sender.slot, receiver.slot) !== undefined)
-      .filter((fault) => !this.absences(sender, receiver).some((span) => overlap(span, fault)))
-      .map(({ kind, start, end }) => ({
-        start,
-        end: end + (kind === 'loss' ? TCP_BACKOFF_MS : end - start),
-        reason: 'an older member waits for TCP',
-      }))
-  }
-
   /** Why these processes may not have heard from each other at some time in this span. */
   whyApart(a: Run, b: Run, span: Span): string | undefined {
     return excuseFor([this.beforeMeeting(a, b), ...this.separations(a, b)], span)
@@ -105,8 +89,6 @@ export class Contacts {
   whySkipped(call: Call, member: Run): string | undefined {
     if (call.run === member.id) return undefined
     const caller = this.#history.runs.find(({ id }) => id === call.run) as Run
-    if (call.op === 'spread' && caller.isOlder && caller.stoppedAt < call.end)
-      return 'an older member was leaving'
     if (call.sees?.includes(member.memberId as string)) return undefined
     if (member.stoppedAt < call.end) return 'the member had exited'
     // A member stays live while its event loop is blocked.

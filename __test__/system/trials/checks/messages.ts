@@ -51,11 +51,6 @@ function checkBroadcasts(
       const sender = runs.get(call.run) as Run
       if (sender.fate !== 'left' && sender.fate !== 'finished' && !left.has(`${call.run} ${call.n}`))
         return 'its sender was killed'
-      const backoff = excuseFor(
-        contacts.olderBackoffs(sender, receiver).filter(({ end }) => end > receiver.stoppedAt),
-        call,
-      )
-      if (backoff !== undefined) return backoff
       // Between two members that keep running, a fault only delays a broadcast.
       const delivery = { start: call.start, end: call.start + DELIVERY_MS }
       const changes = [sender.start, sender.stoppedAt, receiver.start]

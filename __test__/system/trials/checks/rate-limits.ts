@@ -32,11 +32,9 @@ function hitsOf(history: History, assumptions: Assumptions): Hit[] {
     const whyApart =
       owner === undefined || owner.stoppedAt < hit.end
         ? 'the owner had exited'
-        : caller.isOlder && tripMs > 0
-          ? assumptions.olderAtDistance(hit)
-          : (contacts.whyApart(caller, owner, recent) ?? excuseFor(assumptions.starved, recent))
+        : (contacts.whyApart(caller, owner, recent) ?? excuseFor(assumptions.starved, recent))
     const isLate =
-      hit.end - hit.start >= TIMEOUT_MS + (caller.isOlder ? 0 : TIMEOUT_TRIPS * tripMs) &&
+      hit.end - hit.start >= TIMEOUT_MS + TIMEOUT_TRIPS * tripMs &&
       (assumptions.isDisturbed(hit) || assumptions.isBusy(hit, TIMEOUT_MS / 2))
     return { ...hit, whyApart, isLate }
   })
@@ -74,7 +72,7 @@ function isLossless(span: Span, isHandedOver: boolean, late: Hit[], assumptions:
     assumptions.stoppedIn(span).every(({ fate }) => fate !== 'killed') &&
     !late.some((hit) => overlap(hit, span)) &&
     !(isHandedOver && assumptions.isBusy(span, FORMER_OWNER_MS)) &&
-    (excuseFor(assumptions.disconnected, span) ?? assumptions.olderAtDistance(span)) === undefined
+    excuseFor(assumptions.disconnected, span) === undefined
   )
 }
 
@@ -116,9 +114,7 @@ export function checkRateLimits(history: History, assumptions: Assumptions, verd
       const begun = hits.filter((other) => other.start <= end)
       const repeated = local.get(hit) === undefined ? 0 : repeatedLocally(hit, local, assumptions)
       const [least, most] = [1 + counted.length, begun.length + repeated]
-      // "After a timeout, older servers can count a hit more than once."
-      const mayRepeat = !isExact && assumptions.olderIn(span).length > 0
-      if (n < least || (n > most && !mayRepeat))
+      if (n < least || n > most)
         verdict.fail(RATE_LIMITS, end, `${id} counted ${n} hits of '${key}' instead of ${least} to ${most}`)
       const twin = (isExact && !isHandedOver ? answered : shared).find(
         (other) => other.n === n && other.end < end,

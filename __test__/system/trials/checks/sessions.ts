@@ -13,8 +13,6 @@ import type { Verdict } from './verdict.js'
 const SESSIONS = 'Sessions'
 /** A change waits this long for a server on a LAN. After a timeout, changes skip it until it answers, and for at least `SKIP_MS`. */
 const [TIMEOUT_MS, SKIP_MS] = [500, 1_000]
-/** An older member forgets a change after this time, even if it has not replicated. */
-const OLDER_KEEPS_MS = 10_000
 
 /** Whether a change took as long as its timeout, during a fault or on a busy machine. */
 const hasTimedOut = (change: Call, assumptions: Assumptions): boolean =>
@@ -46,25 +44,14 @@ function timesSkipped(
 /** Why a server that was running may lack a change that has completed. */
 function whyUnconfirmed(
   change: Call,
-  writer: Run,
   reader: Run,
-  history: History,
   assumptions: Assumptions,
   contacts: Contacts,
 ): string | undefined {
   const recent = { start: change.start - assumptions.contactMs, end: change.end }
   if (assumptions.during(recent, ['pause', 'block', 'cpu']).some(({ slots }) => slots.includes(reader.slot)))
     return 'the server was paused or blocked'
-  if (writer.isOlder && roundTripMs(history.topology) > 0) return assumptions.olderAtDistance(change)
   return contacts.whySkipped(change, reader)
-}
-
-/** When a server may forget a confirmed change. Only an older member does, if a fault delays replication. */
-function forgottenAt(change: Call, reader: Run, assumptions: Assumptions): number {
-  const kept = { start: change.start, end: change.start + OLDER_KEEPS_MS }
-  const mayForget =
-    reader.isOlder && (assumptions.isDisturbed(kept) || excuseFor(assumptions.unsettled, kept) !== undefined)
-  return mayForget ? kept.end : Number.POSITIVE_INFINITY
 }
 
 /** Why a server that became ready after a change may not have received it with the state. */
@@ -114,20 +101,18 @@ export function checkSessions(history: History, assumptions: Assumptions, verdic
       if (later.length === 0) continue
       const writer = runs.get(change.run) as Run
       let excuse: string | undefined
-      let dueUntil = Number.POSITIVE_INFINITY
       if (reader === writer) excuse = undefined
       else if ((reader.readyAt ?? reader.end) > change.start)
         excuse = whyUncopied(change, writer, reader, history, assumptions)
       else {
-        dueUntil = forgottenAt(change, reader, assumptions)
         excuse = skipped.get(writer)?.some(({ start, end }) => start <= change.start && change.start <= end)
           ? 'a server did not answer in time'
-          : whyUnconfirmed(change, writer, reader, history, assumptions, contacts)
+          : whyUnconfirmed(change, reader, assumptions, contacts)
       }
       const isDue = verdict.admits(SESSIONS, excuse)
       const wrong = later.find(
-        ({ items = [], quiet, end }) =>
-          ((isDue && end < dueUntil) || (quiet && writer.fate === 'finished')) &&
+        ({ items = [], quiet }) =>
+          (isDue || (quiet && writer.fate === 'finished')) &&
           items.includes(session) !== isLogin,
       )
       if (wrong !== undefined)

@@ -50,11 +50,6 @@ test('histories that keep the guarantee of sessions pass', (t) => {
     'a busy machine delayed the answer': { calls: [login({ end: 500 }), sessions(600, [])], delays: busy },
     'the machine stays busy after a timeout': { calls: skipping('b'), delays: saturated(0, 6) },
     'a server starts during replication': replaced(100, login(), sessions(200, [], 'b2')),
-    'an older member forgets a login': {
-      calls: [login(), sessions(12_000, [])],
-      faults: flood,
-      runs: olderReader,
-    },
   }
   for (const [name, history] of Object.entries(kept)) t.is(found(checkSessions, history), '', name)
 })
@@ -73,7 +68,7 @@ test('each violation of sessions is noticed', (t) => {
     [/v600 lacks/, [login({ end: 500 }), sessions(600, [])]],
     [/v5 lacks/, { calls: [login({ sees: ['a', 'c'] }), sessions(5, [], 'c')], faults: partition }],
     [/v12000 has/, { calls: [login(), logout(), sessions(20, []), sessions(12_000, ['v0'])], faults: flood }],
-    [/v5 lacks/, { calls: [login(), sessions(5, [])], runs: olderReader, faults: flood }],
+    [/v12000 lacks/, { calls: [login(), sessions(12_000, [])], runs: olderReader, faults: flood }],
     [/v6000 lacks/, replaced(5_000, login(), sessions(6_000, [], 'b2'))],
     [
       /v50000 has/,
@@ -111,11 +106,6 @@ test('histories that keep the guarantee of rate limits pass', (t) => {
     'the owner counted at another member': {
       calls: [hit('a', 0, 1), hit('c', 10, 1, { from: 'b' }), hit('a', 20, 1)],
       faults: partition,
-    },
-    'an older member times out': {
-      calls: [hit('a', 0, 1), hit('b', 10, 1)],
-      runs: olderReader,
-      topology: topologyWith({ delaysMs: [40, 40, 40] }),
     },
   }
   for (const [name, history] of Object.entries(kept)) t.is(found(checkRateLimits, history), '', name)
@@ -201,11 +191,6 @@ test('histories that keep the guarantees of Socket.IO and presence pass', (t) =>
       list('online', 15_000, 'k'),
       list('online', 19_000),
     ],
-    'an older server waits for TCP': {
-      calls: [connected, list('online', 30_000)],
-      faults: later,
-      runs: olderReader,
-    },
     'each side has its own users': { calls: [connected, list('online', 19_000)], faults: later },
   }
   for (const [name, history] of Object.entries(kept)) t.is(found(checkChat, history), '', name)
@@ -244,7 +229,7 @@ test('each violation of Socket.IO and presence is noticed', (t) => {
       /Socket.IO: .* has the client k of b 5000 ms after it left/,
       [connected, closed, list('io fetch', 15_000, 'k')],
     ],
-    [/online v36000 lacks/, { calls: [connected, list('online', 36_000)], faults: later, runs: olderReader }],
+    [/online v30000 lacks/, { calls: [connected, list('online', 30_000)], faults: later, runs: olderReader }],
     [/lists a client twice/, [connected, list('online', 5_000, 'k', 'k')]],
     [/Presence: the online v30000 lacks/, { calls: [connected, list('online', 30_000)], faults: later }],
     [/Presence: .* 9000 ms after it left/, [connected, closed, list('online', 19_000, 'k')]],
