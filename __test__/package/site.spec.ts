@@ -103,9 +103,9 @@ inBrowser('the guarantees and the reference tables fit the width of a phone', as
     health: '#problems ~ table.has-prose',
   })) {
     await page.goto(`${SITE}${name}.html`, { timeout: 0 })
-    const overflows = await page.locator(`html, ${selector}`).evaluateAll((elements) =>
-      elements.map((element) => element.scrollWidth > element.clientWidth),
-    )
+    const overflows = await page
+      .locator(`html, ${selector}`)
+      .evaluateAll((elements) => elements.map((element) => element.scrollWidth > element.clientWidth))
     t.true(overflows.length > 1, name)
     t.false(overflows.includes(true), name)
   }

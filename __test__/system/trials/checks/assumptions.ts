@@ -3,7 +3,7 @@
 import type { Feature } from '../features.js'
 import { type Injected, overlap, type Run, type Schedule, type Span } from '../history.js'
 import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
-import { hostCount, isSeed, roundTripMs, siblingsOf, slotsOf, wholePods, zoneOf } from '../topology.js'
+import { hostCount, isSeed, roundTripMs, slotsOf, wholePods, zoneOf } from '../topology.js'
 
 /** Faults after which a running member may be unreachable. */
 const ISOLATING = ['partition', 'pause', 'link', 'loss', 'cpu', 'starved', 'unresolved']
@@ -13,6 +13,8 @@ const POWER_OFFS = ['host', 'lost']
 const [CONTACT_MS, CONTACT_TRIPS] = [3_000, 5]
 /** On a LAN, members have declared a killed process dead within this time. */
 const EXIT_MS = 1_000
+/** A cluster with up to so many members has only voters. */
+const ALL_VOTE_MAX = 3
 /** After a pause, the repair of a full member can wait this long. */
 const FULL_REPAIR_MS = 60_000
 /** Of a sample of about a second: the time in long waits for a CPU, or in all waits. */

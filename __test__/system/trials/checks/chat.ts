@@ -83,10 +83,7 @@ function whyMissed(client: Client, emit: Call, lags: Call[], context: Context): 
   const early = excuseFor([contacts.beforeMeeting(sender, client.server)], span)
   if (early !== undefined) return early
   let [due, reason] = [span.end, undefined as string | undefined]
-  const delays = [
-    ...contacts.separations(sender, client.server),
-    ...assumptions.slow,
-  ]
+  const delays = [...contacts.separations(sender, client.server), ...assumptions.slow]
   for (const delay of delays.sort((a, b) => a.start - b.start)) {
     if (!overlap(delay, { start: emit.start, end: due })) continue
     due = Math.max(due, delay.end + assumptions.contactMs)
@@ -139,10 +136,7 @@ function checkListed(list: Call, reader: Run, server: Run, clients: Client[], co
   const since = (at: number) => (at > start ? 0 : runningMs(history.delays, { start: at, end: start }))
   const whyStale = (other: Run, ms: number) => {
     const span = { start: start - ms, end }
-    return (
-      contacts.whyApart(reader, other, span) ??
-      excuseFor(assumptions.slow, span)
-    )
+    return contacts.whyApart(reader, other, span) ?? excuseFor(assumptions.slow, span)
   }
   const listed = clients.filter((client) => items.includes(client.id))
 

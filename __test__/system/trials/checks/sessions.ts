@@ -4,7 +4,7 @@
 import { runningMs } from '../delays.js'
 import { SESSION_MS } from '../features.js'
 import { type Call, callsOf, groupBy, type History, overlap, type Run, type Span } from '../history.js'
-import { roundTripMs, skewMs } from '../topology.js'
+import { skewMs } from '../topology.js'
 import { type Assumptions, excuseFor } from './assumptions.js'
 import { Contacts } from './contacts.js'
 import { replicatedMs } from './counters.js'
@@ -112,8 +112,7 @@ export function checkSessions(history: History, assumptions: Assumptions, verdic
       const isDue = verdict.admits(SESSIONS, excuse)
       const wrong = later.find(
         ({ items = [], quiet }) =>
-          (isDue || (quiet && writer.fate === 'finished')) &&
-          items.includes(session) !== isLogin,
+          (isDue || (quiet && writer.fate === 'finished')) && items.includes(session) !== isLogin,
       )
       if (wrong !== undefined)
         verdict.fail(
