@@ -85,8 +85,13 @@ export default defineConfig({
           searchOptions: {
             boostDocument: (id) => {
               if (/\/(reference\/|guarantee-tests)/.test(id)) return 0.15
-              return /\/(protocol\/|architecture|simulator|whole-system-test)/.test(id) ? 0.4 : 1
+              return /\/(protocol\/|architecture|simulator|whole-system-test|decisions)/.test(id) ? 0.4 : 1
             },
+            // In a question, these words would outrank its subject.
+            processTerm: (term) =>
+              /^(an?|the|how|what|which|why|when|much|many|do|does|can|i|my|is|are|to|of|in|for|with)$/i.test(term)
+                ? null
+                : term.toLowerCase(),
           },
         },
       },
