@@ -89,7 +89,9 @@ export default defineConfig({
             },
             // In a question, these words would outrank its subject.
             processTerm: (term) =>
-              /^(an?|the|how|what|which|why|when|much|many|do|does|can|i|my|is|are|to|of|in|for|with)$/i.test(term)
+              /^(an?|the|how|what|which|why|when|much|many|do|does|can|i|my|is|are|to|of|in|for|with)$/i.test(
+                term,
+              )
                 ? null
                 : term.toLowerCase(),
           },
