@@ -34,6 +34,7 @@ import { Keyring } from './operation/operator/keyring.js'
 import { type CheckedOptions, openAddress } from './options/check.js'
 import { Durability } from './state/durability.js'
 import { Rounds } from './state/round.js'
+import { SlowCalls } from './state/slow-calls.js'
 import { Updates } from './state/update.js'
 import { Watchers } from './state/watchers.js'
 
@@ -159,7 +160,8 @@ export class Components {
       undecodable: () => countMalformed(cluster),
       responderFailed: (topic, error) => this.#recordFailure('responder', { topic }, error),
     })
-    this.durability = new Durability({ native, pending })
+    const slowCalls = new SlowCalls(name, telemetry)
+    this.durability = new Durability({ native, pending, slowCalls })
     const stateHost = {
       native,
       codec,
@@ -167,7 +169,7 @@ export class Components {
       lagged: this.announcer.lagged.bind(this.announcer),
       failed,
       durability: this.durability,
-      updates: new Updates(new Rounds({ native, locks: this.locks }), limitReached),
+      updates: new Updates(new Rounds({ native, locks: this.locks }), limitReached, slowCalls),
       telemetry,
       requestOf: (lock: unknown) => this.locks.requestOf(lock),
     }
@@ -216,6 +218,7 @@ export class Components {
       began: (problem) => this.announcer.publish([{ type: 'problem', problem }]),
       ended: (problem) => this.announcer.publish([{ type: 'problemEnded', problem }]),
     })
+    this.peerView.onChange(() => this.health.checkSoon())
 
     const internals = internalsOf(cluster)
     internals.native = host.native
@@ -224,6 +227,8 @@ export class Components {
     internals.roundTrips = roundTrips
     internals.responsiveness = this.peerView
     internals.locks = this.locks
+    internals.router = this.router
+    internals.slowCalls = slowCalls
     addProbe(cluster, stateHost.updates.probe)
     internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
     internals.valueBytesMax = options.limits?.valueBytesMax

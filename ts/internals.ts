@@ -11,8 +11,10 @@ import { NO_DELAY, type RoundTrips } from './common/round-trips.js'
 import type { Telemetry } from './common/telemetry.js'
 import type { Locks } from './coordination/lock.js'
 import type { UnprotectedHandlers } from './health/unprotected.js'
+import type { MessageRouter } from './messages/router.js'
 import type { NativeCluster, SeedCensus } from './native.js'
 import type { Keyring } from './operation/operator/keyring.js'
+import type { SlowCalls } from './state/slow-calls.js'
 
 /**
  * The internal interface of one cluster: what other modules need beyond its public methods.
@@ -30,6 +32,8 @@ export interface ClusterInternals {
   log?: Log
   telemetry?: Telemetry
   locks?: Locks
+  router?: MessageRouter
+  slowCalls?: SlowCalls
   keyring?: Keyring
   roundTrips?: RoundTrips
   responsiveness?: Responsiveness
@@ -144,6 +148,13 @@ export function seedCensusOf(cluster: object): SeedCensus {
   const native = findInternals(cluster)?.native
   if (native === undefined) throw new HearsayError('ERR_HEARSAY_STOPPED', 'the member has stopped')
   return callAddon(native, (addon) => addon.seedCensus())
+}
+
+/** Returns a cluster's message router. Throws `ERR_HEARSAY_ARGUMENT` for anything but a cluster. */
+export function routerOf(cluster: object): MessageRouter {
+  const router = findInternals(cluster)?.router
+  if (router === undefined) throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'not a running cluster')
+  return router
 }
 
 /** Returns a cluster's encryption keys. Throws `ERR_HEARSAY_ARGUMENT` for anything but a cluster. */

@@ -324,6 +324,7 @@ export class Lifecycle implements ComponentHost {
         if (event.overflowed > 0) limitReporterOf(this.#cluster)('queued events', QUEUED_EVENTS_MAX)
         if (event.direct > 0)
           limitReporterOf(this.#cluster)('bytes of queued direct messages', QUEUED_DIRECT_BYTES_MAX)
+        if (event.messages > 0) health.recordLostMessages(event.messages)
         announcer.dropped('events', event.events)
         announcer.dropped('watch', event.changes)
         return announcer.dropped('broadcasts', event.messages)

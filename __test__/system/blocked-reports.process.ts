@@ -31,6 +31,12 @@ answer({
     PeerView.prototype.handlePing = handlePing
     return pings
   },
+  /** Holds one lock, and waits for another. */
+  async takeLocks(held: string, awaited: string) {
+    await cluster.namespace('jobs').lock(held)
+    void cluster.lock(awaited, { timeoutMs: 600_000 })
+    await cluster.lock('released', () => {})
+  },
   episode: () => view.ownEpisode(),
   hasReplicated: (id: string) => cluster.namespace('express-session').state.has(`+${id}`),
   /** Blocks until the file exists, and returns what the member knows in its next statement. */

@@ -12,6 +12,7 @@ import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { fallbacksOf, responsivenessOf } from '../../ts/internals.js'
 import { bundle } from '../support/bundle.js'
 import { child } from '../support/child.js'
+import { hearsay } from '../support/cli.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
@@ -55,6 +56,32 @@ async function hitAll(cluster: Cluster, options = {}): Promise<number[]> {
   store.init({ windowMs: 600_000 })
   return Promise.all(KEYS.map(async (key) => (await store.increment(key)).totalHits))
 }
+
+test('the locks of a blocked member are listed, and the health of its peers names it', async (t) => {
+  const { cluster, peer, directory, reported } = await startPair(t, { WORKER: '1' })
+  const env = { HEARSAY_HTTP: (await cluster.listen({ port: 0 })).url }
+  const held = await cluster.lock('import')
+  await peer.call('takeLocks', 'export "\x1b', 'import')
+  const resumed = peer.call('resume', join(directory, 'file'))
+  await reported()
+  const { stdout } = await hearsay(['locks'], env)
+  t.regex(stdout, /^export "\\u001b +lock +peer \(blocked\) .* jobs$/m)
+  t.regex(stdout, /WAITER.*\nimport +lock +peer \(blocked\) /)
+  t.notRegex(stdout, /released/)
+  t.regex(
+    (await hearsay(['health'], env)).stdout,
+    /^member-blocked: the event loop of peer has been blocked/m,
+  )
+  t.regex((await hearsay(['members'], env)).stdout, /^peer .* alive \(blocked\) /m)
+  // The native thread also follows a grant that the event loop has not seen.
+  await held.release()
+  await until(async () =>
+    /^import +lock +peer \(blocked\) +\d+ s +\d+$/m.test((await hearsay(['locks'], env)).stdout),
+  )
+  writeFileSync(join(directory, 'file'), '')
+  await resumed
+  await until(() => !cluster.health().problems.some(({ code }) => code === 'member-blocked'))
+})
 
 test('peers learn of each block, and the blocked member knows of it in its next statement', async (t) => {
   const { cluster, peer, view, directory, reported } = await startPair(

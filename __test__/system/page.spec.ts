@@ -101,6 +101,22 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   t.is(await page.evaluate('window.hurt'), undefined)
   self.state.delete(MARKUP)
 
+  // Memory, slow calls and topics: each name as text, and the payloads of a followed topic too.
+  self.state.set(`${MARKUP}/big`, 'x'.repeat(5_000))
+  await page.locator('.prefixes button', { hasText: MARKUP.slice(0, 20) }).click()
+  await page.locator('.largest tr', { hasText: `${MARKUP}/big` }).waitFor()
+  self.state.delete(`${MARKUP}/big`)
+  await t.throwsAsync(self.state.spread(MARKUP, { others: 9, timeoutMs: 200 }))
+  await page.locator('.slow tr', { hasText: MARKUP }).getByText('spread on api-1').waitFor()
+  const publishing = setInterval(() => tc.clusters[1]?.broadcast(MARKUP, MARKUP), 50)
+  t.teardown(() => clearInterval(publishing))
+  await page.locator('.topics button', { hasText: MARKUP }).click()
+  await page.locator('#followed pre', { hasText: `api-2 ${JSON.stringify(MARKUP)}` }).waitFor()
+  await picture('topics')
+  clearInterval(publishing)
+  await page.getByRole('button', { name: 'Close' }).click()
+  t.is(await page.locator('img').count(), 0)
+
   // A lock is shown with its holder until it is given back.
   const held = await self.lock(MARKUP)
   await page.locator('.locks tr', { hasText: MARKUP }).getByText('api-1', { exact: true }).waitFor()
@@ -198,5 +214,23 @@ test('a replaced member and steady writes leave nothing red, and a replica that 
   t.deepEqual(tiles.match(/changes?\b/g), ['changes'])
   t.like(await rounds(['5', '5', '5']), ['behind', 2])
   t.deepEqual(errors, [])
+  await page.close()
+})
+
+test('without a quorum, that problem comes first, and the last known locks stay listed', async (t) => {
+  await using own = await createTestCluster(3, { logger: {} })
+  const [self, , holder] = own.clusters as [Cluster, Cluster, Cluster]
+  await holder.lock('export')
+  await until(() => self.voters().length === 3)
+  const page = await (browser as Browser).newPage({ viewport: { width: 390, height: 900 } })
+  await page.goto((await self.listen({ port: 0 })).url)
+  await page.locator('.locks tr', { hasText: 'export' }).waitFor()
+  own.isolate(0)
+  await page.getByText('cluster: 1 alive, 2 dead').waitFor({ timeout: 90_000 })
+  await page.getByText('this member: no quorum').waitFor()
+  t.regex(await page.locator('#problems li').first().innerText(), /^no lock can be granted without a quorum/)
+  t.regex(await page.locator('.locks').innerText(), /export.*m2 \(last seen/s)
+  t.regex(await page.locator('#tiles').innerText(), /1 of 3\s+2 did not answer/)
+  t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0)
   await page.close()
 })

@@ -5,6 +5,7 @@ export const COMMAND_GROUPS: readonly (readonly [title: string, load: () => Prom
   [
     ['Run a member', async () => (await import('./agent.js')).agentCommands],
     ['Inspect the cluster', async () => (await import('./members.js')).memberCommands],
+    ['Find the cause of an incident', async () => (await import('./diagnose.js')).diagnoseCommands],
     ['Shared state', async () => (await import('./state.js')).stateCommands],
     ['Namespaces and counters', async () => (await import('./exposed.js')).exposedCommands],
     ['Export and import', async () => (await import('./transfer.js')).transferCommands],

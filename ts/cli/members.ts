@@ -17,7 +17,7 @@ const LIVENESS_TONES: Readonly<Record<Member['liveness'], Tone>> = {
 const STATUSES = ['alive', 'suspect', 'dead', 'left', 'all']
 
 const COLUMNS_HELP = [
-  'STATUS is alive, suspect (not answering, but not yet declared dead), dead or left. A dead member is marked as replaced if another member has started in its place.',
+  'STATUS is alive, suspect (not answering, but not yet declared dead), dead or left. A dead member is marked as replaced if another member has started in its place. A live member is marked as blocked if its event loop does not run.',
   'SINCE is when the queried member learned of the death or leave.',
   'PHI measures how overdue a heartbeat is: below 8 is normal, and 8 or more triggers a probe. Each member monitors only a few peers, and shows - for the rest.',
 ].join('\n')
@@ -65,6 +65,11 @@ async function selectMembers(context: Context): Promise<Shown[]> {
   return members.filter(matches)
 }
 
+function statusCell({ liveness, replaced, blocked }: Shown): Cell {
+  if (replaced) return ['dead (replaced)', 'soft']
+  return blocked ? [`${liveness} (blocked)`, 'warn'] : [liveness, LIVENESS_TONES[liveness]]
+}
+
 function renderMemberTable(members: readonly Shown[], { args, colour }: Context): string {
   const detailed = args.flag('detailed')
   const dated = members.some(({ goneAt }) => goneAt !== undefined)
@@ -80,7 +85,7 @@ function renderMemberTable(members: readonly Shown[], { args, colour }: Context)
   const rows = members.map((member): Cell[] => [
     plain(member.name),
     member.address,
-    member.replaced ? ['dead (replaced)', 'soft'] : [member.liveness, LIVENESS_TONES[member.liveness]],
+    statusCell(member),
     member.phi === null ? '-' : member.phi.toFixed(1),
     ...(dated ? [member.goneAt === undefined ? '' : formatUtc(member.goneAt)] : []),
     ...(detailed ? [member.id, String(member.generation), String(member.incarnation)] : []),

@@ -84,3 +84,25 @@ export function bytes(count: number): string {
   if (count < 1_000) return `${count} B`
   return count < 1e6 ? `${(count / 1e3).toFixed(1)} kB` : `${(count / 1e6).toFixed(1)} MB`
 }
+
+/** Formats a duration, such as `250 ms`, `3.5 s` or `12 min`. */
+export function duration(ms: number): string {
+  if (ms < 1_000) return `${Math.round(ms)} ms`
+  return ms < 600_000 ? `${Number((ms / 1_000).toFixed(1))} s` : `${Math.round(ms / 60_000)} min`
+}
+
+/** Maximum names that {@link listNames} shows. */
+const LISTED_NAMES_MAX = 3
+
+/** Formats the first few member names, and counts the rest. */
+export function listNames(names: readonly string[]): string {
+  const more = names.length > LISTED_NAMES_MAX ? ` and ${names.length - LISTED_NAMES_MAX} more` : ''
+  return plain(names.slice(0, LISTED_NAMES_MAX).join(', ')) + more
+}
+
+/** Formats one line for each member whose answer is missing. */
+export function silentMembers(silent: readonly { name: string; problem: string }[], colour: boolean): string {
+  return silent
+    .map(({ name, problem }) => `${paint(plain(`${name}: ${problem}`), 'warn', colour)}\n`)
+    .join('')
+}

@@ -11,6 +11,9 @@ export class Telemetry {
   readonly requests: Latencies = new Latencies()
   /** Time that `lock` waited, by namespace. */
   readonly lockWaits: Latencies = new Latencies()
+  /** Durations of `update` and `spread` calls, by namespace. */
+  readonly updates: Latencies = new Latencies()
+  readonly spreads: Latencies = new Latencies()
   readonly #name: () => string
 
   /** `name` returns the name of the member. */

@@ -5,7 +5,7 @@ import { attempt } from '../common/errors.js'
 import { FALLBACK_EFFECTS } from '../common/fallbacks.js'
 import { formatUtc, quoteForShell } from '../common/plain.js'
 import { after, clearInterval, epochMs, performance, setInterval, type Timer } from '../common/timers.js'
-import { fallbacksOf, internalsOf } from '../internals.js'
+import { fallbacksOf, internalsOf, responsivenessOf } from '../internals.js'
 import type { NativeCluster } from '../native.js'
 import type { Failures } from './failures.js'
 import { quotaRemedy, storeFillingText } from './limits.js'
@@ -23,6 +23,11 @@ export interface SeedTrouble {
 
 /** Maximum failing leader tasks and responders that `health()` lists as problems. */
 const REPORTED_CALLBACKS_MAX = 8
+/** Another member's blocked event loop is reported once it has lasted this long, for at most this many members. */
+const BLOCKED_MEMBER_MIN_MS = 2_000
+const REPORTED_BLOCKED_MEMBERS_MAX = 8
+/** How long lost messages are reported after the last loss. */
+const LOST_MESSAGES_TTL_MS = 300_000
 
 /**
  * How often the addon is polled for health problems. It normally reports them with an event, but cannot if
@@ -57,6 +62,8 @@ export type ProblemCode =
   | 'clock-off'
   | 'clocks-differ'
   | 'member-dead'
+  | 'member-blocked'
+  | 'messages-lost'
   | 'work-failing'
   | 'degraded'
   | 'no-keys'
@@ -262,6 +269,14 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   'member-dead': ({ member, address, facts }) => [
     `${member} at ${address} has been dead since ${formatUtc(epochMs() - (facts.deadMs ?? 0))}: its process exited or is unreachable`,
     `Check the log and the machine of ${member}, then restart it. If it will not come back: hearsay force-leave ${quoteForShell(member)}`,
+  ],
+  'member-blocked': ({ member, facts }) => [
+    `the event loop of ${member} has been blocked for ${formatDuration(facts.blockedMs)}: it answers no requests, and keeps its locks until \`locks.blockedMaxMs\``,
+    `Look for an endless loop or a long synchronous call in ${member}, or restart it. To see the locks that it holds: hearsay locks`,
+  ],
+  'messages-lost': ({ facts }) => [
+    `this member has missed ${facts.messages === 1 ? '1 message' : `${facts.messages} messages`} of its subscriptions, most recently ${formatDuration(facts.agoMs)} ago`,
+    'Reload whatever these messages keep up to date, for example on the event `lagged`. Look for a blocked event loop, a long partition, or a sender that ignores `backlogged`: hearsay topics',
   ],
   'work-failing': ({ detail, facts }) => [
     `${detail} (${facts.failures} times within five minutes)`,
@@ -484,6 +499,7 @@ export class HealthWatch {
   readonly #timer: NodeJS.Timeout
   #recheckTimer: Timer | undefined
   #reportedProblems = new Map<string, Problem>()
+  #lostMessages = { count: 0, at: Number.NEGATIVE_INFINITY }
 
   constructor(cluster: object, failures: Failures, host: HealthHost) {
     this.#host = host
@@ -516,7 +532,9 @@ export class HealthWatch {
    */
   #evaluateHealth(native: NativeCluster): Health {
     const { live, joined, findings } = readHealth(native.health())
-    const problems = [...findings, ...probeFindings(this.#cluster)].map(toProblem)
+    const problems = [...findings, ...probeFindings(this.#cluster), ...this.#deliveryFindings()].map(
+      toProblem,
+    )
     for (const { name, max } of internalsOf(this.#cluster).reachedLimits.recent()) {
       const code = 'limit-reached'
       // The addon enforces some of these limits too.
@@ -553,6 +571,28 @@ export class HealthWatch {
     }
     const reasons = problems.filter(({ severity }) => severity === 'error').map(({ message }) => message)
     return { healthy: reasons.length === 0, reasons, live, ready: live && joined, problems }
+  }
+
+  /** Finds the members with a blocked event loop, and recently lost messages. */
+  #deliveryFindings(): Finding[] {
+    const found = [...responsivenessOf(this.#cluster).reports()]
+      .filter(([, { forMs }]) => forMs >= BLOCKED_MEMBER_MIN_MS)
+      .slice(0, REPORTED_BLOCKED_MEMBERS_MAX)
+      .map(([member, { forMs }]): Finding => {
+        return { ...WARNING_DEFAULTS, code: 'member-blocked', member, facts: { blockedMs: forMs } }
+      })
+    const { count, at } = this.#lostMessages
+    const agoMs = Math.round(performance.now() - at)
+    if (agoMs < LOST_MESSAGES_TTL_MS)
+      found.push({ ...WARNING_DEFAULTS, code: 'messages-lost', facts: { messages: count, agoMs } })
+    return found
+  }
+
+  /** Reports broadcasts and direct messages that this member's subscribers will never get. */
+  recordLostMessages(count: number): void {
+    const [before, at] = [this.#lostMessages, performance.now()]
+    this.#lostMessages = { count: count + (at - before.at < LOST_MESSAGES_TTL_MS ? before.count : 0), at }
+    this.checkSoon()
   }
 
   /** Schedules a health check, for changes that the addon does not report, such as a failed callback. */

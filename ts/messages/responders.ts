@@ -63,6 +63,10 @@ export class Responders {
     this.#tracing = tracing
   }
 
+  get topics(): ReadonlyMap<string, Topic> {
+    return this.#responders
+  }
+
   /** Adds the responder of a topic; returns a function that removes it. */
   add(topic: Topic, responder: Handler, semaphore: Semaphore): () => void {
     const { full, short } = topic

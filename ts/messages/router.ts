@@ -19,19 +19,21 @@ import { readReply } from './replies.js'
 import { type Reply, Requests } from './requests.js'
 import { checkRespondOptions, Responders, type RespondersHost, type RespondOptions } from './responders.js'
 import { Subscriptions, type SubscriptionsHost } from './subscriptions.js'
+import { Taps } from './taps.js'
 import {
   type Encoding,
   encodeTopicPayload,
+  isOperatorTopic,
   OPERATOR_SPACE,
-  OPERATOR_TOPIC,
   resolveTopic,
   type Space,
+  type Topic,
 } from './topic.js'
 import { MessageTransport } from './transport.js'
 
 /**
  * @internal What {@link MessageRouter} needs from its cluster. The inherited callback `undecodable` is called
- * only for payloads on {@link OPERATOR_TOPIC}.
+ * only for payloads on the topics of operators.
  */
 export interface RouterHost extends Encoding, PublisherHost, RespondersHost, SubscriptionsHost {
   telemetry: Telemetry
@@ -47,6 +49,7 @@ export interface RouterHost extends Encoding, PublisherHost, RespondersHost, Sub
 export class MessageRouter {
   readonly transport: MessageTransport
   readonly tracing: Tracing
+  readonly taps: Taps = new Taps()
   readonly #host: RouterHost
   readonly #publisher: Publisher
   readonly #subscriptions: Subscriptions
@@ -89,7 +92,7 @@ export class MessageRouter {
   /** Describes a call for tracing, before its arguments are validated. */
   describe(operation: Operation['operation'], topic: unknown, space?: Space, member?: unknown): Operation {
     const peer = typeof member === 'string' ? member : undefined
-    const namespace = space?.name ?? (topic === OPERATOR_TOPIC ? OPERATOR_SPACE : undefined)
+    const namespace = space?.name ?? (isOperatorTopic(topic) ? OPERATOR_SPACE : undefined)
     return {
       operation,
       self: this.#host.name,
@@ -102,6 +105,7 @@ export class MessageRouter {
   broadcast(name: string, payload: unknown, space?: Space, context?: string): Sent {
     const topic = resolveTopic(name, space, this.#host)
     const bytes = encodeTopicPayload(topic, payload)
+    this.taps.notify?.('broadcast', topic, bytes)
     return this.#publisher.broadcast(topic.full, bytes, this.#subscriptions.has(topic.full), context)
   }
 
@@ -122,14 +126,9 @@ export class MessageRouter {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = checkWait(options, 'send')
     checkName(member)
     const topic = resolveTopic(name, space, this.#host)
-    await this.#publisher.send(
-      member,
-      topic.full,
-      encodeTopicPayload(topic, payload),
-      timeoutMs,
-      signal,
-      context,
-    )
+    const bytes = encodeTopicPayload(topic, payload)
+    this.taps.notify?.('send', topic, bytes, member)
+    await this.#publisher.send(member, topic.full, bytes, timeoutMs, signal, context)
   }
 
   async request(
@@ -152,14 +151,17 @@ export class MessageRouter {
         // Copy the bytes of a custom codec, which may reuse its buffer before a retry sends them again.
         const bytes = topic.codec === 'json' ? encoded : Buffer.from(encoded)
         this.#host.native()
-        const send: SendRequest = async (to, timeoutMs, signal) =>
-          readReply(to, topic, await this.#requests.send(to, full, bytes, timeoutMs, signal, context))
+        const send: SendRequest = async (to, timeoutMs, signal) => {
+          this.taps.notify?.('request', topic, bytes, to)
+          return readReply(to, topic, await this.#requests.send(to, full, bytes, timeoutMs, signal, context))
+        }
         answer = await traced(this.#balancer.request(member, full, options, send))
       } else {
         const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } =
           options === undefined ? {} : checkWait(options, 'request')
         checkName(member)
         const bytes = encodeTopicPayload(topic, payload)
+        this.taps.notify?.('request', topic, bytes, member)
         let reply: Reply
         try {
           reply = await this.#requests.send(
@@ -194,13 +196,20 @@ export class MessageRouter {
   ): Answers {
     const checked = checkQueryOptions(options)
     const topic = resolveTopic(name, space, this.#host)
-    return this.#queries.start(topic, encodeTopicPayload(topic, payload), checked, context, finished)
+    const bytes = encodeTopicPayload(topic, payload)
+    this.taps.notify?.('query', topic, bytes)
+    return this.#queries.start(topic, bytes, checked, context, finished)
   }
 
   respond(name: string, responder: Handler, options?: RespondOptions, space?: Space): () => void {
     checkHandler(responder)
     const semaphore = new Semaphore(checkRespondOptions(options))
     return this.#responders.add(resolveTopic(name, space, this.#host), responder, semaphore)
+  }
+
+  /** The topics that have subscribers and those that have a responder, by their names on the wire. */
+  listenedTopics(): ReadonlyMap<string, Topic>[] {
+    return [this.#subscriptions.topics, this.#responders.topics]
   }
 
   /** Routes an event of the addon. Errors that subscribers throw are added to `thrown`. */

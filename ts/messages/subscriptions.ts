@@ -44,6 +44,10 @@ export class Subscriptions {
     this.#startupBuffer = new StartupBuffer(host.failed, host.limitReached)
   }
 
+  get topics(): ReadonlyMap<string, Topic> {
+    return this.#subscriptions
+  }
+
   /** Whether a topic has a subscriber. `full` is the topic's name with its namespace prefix. */
   has(full: string): boolean {
     return this.#subscriptions.has(full)

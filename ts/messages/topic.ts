@@ -7,7 +7,19 @@ import { HearsayError } from '../common/errors.js'
  * JSON, whatever the cluster's codec.
  */
 export const OPERATOR_TOPIC = '\0hearsay/operator'
-/** The namespace under which tracing and metrics see `OPERATOR_TOPIC`, so that they treat it as internal. */
+/**
+ * Like `OPERATOR_TOPIC`, for requests about topics and slow calls. Earlier releases would log each of these as
+ * a failure if they arrived on `OPERATOR_TOPIC`.
+ */
+export const INSPECT_TOPIC = '\0hearsay/inspect'
+/** The topic on which the native thread of a member lists its locks (`crates/addon/src/lock_list.rs`). */
+export const LOCKS_TOPIC = '\0hearsay/locks'
+
+/** Whether a topic is one of those on which members serve the command line and the live page. */
+export const isOperatorTopic = (name: unknown): boolean =>
+  name === OPERATOR_TOPIC || name === INSPECT_TOPIC || name === LOCKS_TOPIC
+
+/** The namespace under which tracing and metrics see these topics, so that they treat them as internal. */
 export const OPERATOR_SPACE = 'hearsay/operator'
 
 /** @internal Prefix of all topics in namespaces. The namespace's name and U+0000 follow. */
@@ -54,7 +66,7 @@ export function resolveTopic(name: unknown, space: Space | undefined, root: Enco
   if (name.startsWith(SPACE_TOPICS) && name.includes('\0', 1)) {
     throw new HearsayError('ERR_HEARSAY_TOPIC', 'topics of this form are reserved for namespaces')
   }
-  if (name === OPERATOR_TOPIC) {
+  if (name.charCodeAt(0) === 0 && isOperatorTopic(name)) {
     return {
       full: name,
       short: name,

@@ -1,10 +1,11 @@
 import { type NativeEvent, readMember } from '../addon/packed.js'
 import { type Acknowledged, DEFAULT_TIMEOUT_MS, type PendingCalls } from '../addon/pending.js'
 import { linkedAbortController } from '../common/abort.js'
-import { callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
+import { attempt, callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
 import { performance } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
+import { type Awaited, outcomeOf, type SlowCalls } from './slow-calls.js'
 import { type Spread, spreadTimeoutError } from './spread.js'
 
 /** The events that change the number of live members. */
@@ -24,11 +25,15 @@ function countLivePeers(native: NativeCluster): number {
   return hasAnnouncedLeave(native) ? native.liveCount() : withSelf - 1
 }
 
+/** Has the addon wait for `count` acknowledgements of a write, and returns the ID of that wait. */
+type StartSpread = (native: NativeCluster, count: number, timeoutMs: number) => number
+
 /** @internal What {@link Durability} needs from its cluster. */
 export interface DurabilityHost {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   pending: PendingCalls
+  slowCalls: SlowCalls
 }
 
 /** @internal Waits until writes are replicated (`state.spread`) or on disk (`state.flush`). */
@@ -50,19 +55,42 @@ export class Durability {
    */
   async spread(key: string, shortKey: string, options: Spread & { timeoutMs: number }): Promise<void> {
     const { version, others, timeoutMs, signal } = options
-    const acknowledged =
-      others === undefined
-        ? await this.#spreadToAll(key, version, timeoutMs, signal)
-        : await this.#host.pending.waitForAcks((n) => n.spread(key, version, others, timeoutMs), signal)
-    if (acknowledged.count < acknowledged.of) {
-      if (this.#hasLeft()) throw stoppedError()
-      throw spreadTimeoutError(shortKey, timeoutMs, acknowledged)
+    const { pending, slowCalls } = this.#host
+    let waiter: number | undefined
+    const start: StartSpread = (native, count, ms) => {
+      waiter = native.spread(key, version, count, ms)
+      return waiter
     }
+    const wait = slowCalls.track('spread', key, () => this.#awaited(waiter))
+    let outcome = 'ok'
+    try {
+      const acknowledged =
+        others === undefined
+          ? await this.#spreadToAll(start, timeoutMs, signal)
+          : await pending.waitForAcks((native) => start(native, others, timeoutMs), signal)
+      if (acknowledged.count < acknowledged.of)
+        throw this.#hasLeft() ? stoppedError() : spreadTimeoutError(shortKey, timeoutMs, acknowledged)
+    } catch (error) {
+      outcome = outcomeOf(error)
+      throw error
+    } finally {
+      slowCalls.untrack(wait)
+      slowCalls.record(wait, wait.startedAt, outcome)
+    }
+  }
+
+  #awaited(waiter: number | undefined): Awaited | undefined {
+    const members = waiter === undefined ? [] : attempt(() => this.#host.native().awaitedForSpread(waiter))
+    return members?.length ? { reason: 'answer', members } : undefined
   }
 
   /** Waits like a `spread` to all live members, but resolves with the missing members after a timeout. */
   acknowledgements(key: string, timeoutMs: number): Promise<Acknowledged> {
-    return this.#spreadToAll(key, undefined, timeoutMs, undefined)
+    return this.#spreadToAll(
+      (native, count, ms) => native.spread(key, undefined, count, ms),
+      timeoutMs,
+      undefined,
+    )
   }
 
   /** Implements `State.flush`. */
@@ -82,8 +110,7 @@ export class Durability {
 
   /** Waits until all other live members have acknowledged a write, including members that join meanwhile. */
   async #spreadToAll(
-    key: string,
-    version: string | undefined,
+    start: StartSpread,
     timeoutMs: number,
     signal: AbortSignal | undefined,
   ): Promise<Acknowledged> {
@@ -94,7 +121,7 @@ export class Durability {
       try {
         const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
         return await this.#host.pending.waitForAcks(
-          (n) => n.spread(key, version, countLivePeers(n), remainingMs),
+          (n) => start(n, countLivePeers(n), remainingMs),
           controller.signal,
         )
       } catch (error) {

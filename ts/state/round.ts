@@ -1,7 +1,9 @@
 import { attempt, callAddon, codeOf, HearsayError, type HearsayErrorCode } from '../common/errors.js'
+import { stateKeyLockName } from '../common/lock-names.js'
 import { sleep } from '../common/timers.js'
 import type { NativeCluster, RoundStatus } from '../native.js'
 import type { CheckedFence } from './fence.js'
+import type { Awaited } from './slow-calls.js'
 
 /** Maximum members that an error message lists by name. */
 const LISTED_MEMBERS_MAX = 10
@@ -64,10 +66,37 @@ export class Rounds {
    * Describes what a `state.update` call is waiting for, for its timeout error. `round` is undefined until
    * this member holds the key's lock.
    */
-  explainTimeout(round: Round | undefined): { code: HearsayErrorCode; text: string } {
-    const voters = attempt(() => this.#host.native().missingQuorum())
-    if (typeof voters === 'string') return { code: 'ERR_HEARSAY_NO_QUORUM', text: `no quorum: ${voters}` }
-    return { code: 'ERR_HEARSAY_TIMEOUT', text: describeObstacle(round?.status()) }
+  explainTimeout(key: string, round: Round | undefined): { code: HearsayErrorCode; text: string } {
+    const voters = this.#read((native) => native.missingQuorum() ?? native.silentQuorum())
+    if (voters !== undefined) return { code: 'ERR_HEARSAY_NO_QUORUM', text: `no quorum: ${voters}` }
+    const status = round?.status()
+    const other = status?.obstacle === undefined ? this.#awaitedForLock(key) : undefined
+    const role = other?.isHolder ? 'queued behind' : 'waited for the lock coordinator'
+    const why = other === undefined ? '' : `; it ${role} ${other.name}`
+    return { code: 'ERR_HEARSAY_TIMEOUT', text: describeObstacle(status) + why }
+  }
+
+  /** What the updates of a key are waiting for at this moment, for the list of slow calls. */
+  awaited(key: string, round: Round | undefined): Awaited | undefined {
+    const { obstacle, members = [] } = round?.status() ?? {}
+    if (obstacle === 'silent') return { reason: 'answer', members }
+    if (obstacle === 'noRoom' || obstacle === 'missingValue') return { reason: 'room', members }
+    const other = this.#awaitedForLock(key)
+    if (other?.isHolder) return { reason: 'lock-holder', members: [other.name] }
+    if (obstacle === 'fewVoters' || this.#read((native) => native.missingQuorum()) !== undefined) {
+      const lost = this.#read((native) => native.voters())?.filter(({ status }) => status !== 'alive')
+      return { reason: 'quorum', members: lost?.flatMap(({ name }) => name ?? []) ?? [] }
+    }
+    return other && { reason: 'lock-coordinator', members: [other.name] }
+  }
+
+  #awaitedForLock(key: string): { name: string; isHolder: boolean } | undefined {
+    return this.#read((native) => native.awaitedForLock(stateKeyLockName(key)))
+  }
+
+  /** Returns undefined if the member has stopped. */
+  #read<T>(act: (native: NativeCluster) => T | null): T | undefined {
+    return attempt(() => act(this.#host.native())) ?? undefined
   }
 }
 

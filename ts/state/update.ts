@@ -10,6 +10,7 @@ import { blockedBaselineMs, blockedMs } from '../health/blocked.js'
 import type { HealthProbe } from '../internals.js'
 import type { CheckedFence, FenceOptions } from './fence.js'
 import type { Outcome, Round, Rounds } from './round.js'
+import { type Awaited, outcomeOf, type SlowCalls, type TrackedWait } from './slow-calls.js'
 
 /** Default of `timeoutMs`. */
 const DEFAULT_TIMEOUT_MS = 30_000
@@ -19,6 +20,8 @@ const PENDING_CALLS_MAX = 65_536
 const CONCURRENT_KEYS_MAX = 256
 /** `health()` reports a call that has waited this long, if the event loop was blocked for half of that time. */
 const STALLED_MS = 10_000
+
+const QUEUED: Awaited = { reason: 'queue', members: [] }
 
 /** Options of `state.update`. */
 export interface UpdateOptions extends WaitOptions, FenceOptions {
@@ -86,6 +89,7 @@ interface PerKeyQueue {
   round?: Round | undefined
   /** Whether the batch of calls in progress has written its result, or is about to. */
   mayHaveWritten: boolean
+  readonly wait: TrackedWait
 }
 
 /**
@@ -95,6 +99,7 @@ interface PerKeyQueue {
 export class Updates {
   readonly #rounds: Rounds
   readonly #limitReached: LimitReached
+  readonly #slowCalls: SlowCalls
   readonly #queues = new Map<string, PerKeyQueue>()
   /**
    * The queues that wait for their turn, with their keys. At most {@link CONCURRENT_KEYS_MAX} keys are
@@ -106,7 +111,8 @@ export class Updates {
   #activeKeyCount = 0
   #pendingCallCount = 0
 
-  constructor(rounds: Rounds, limitReached: LimitReached) {
+  constructor(rounds: Rounds, limitReached: LimitReached, slowCalls: SlowCalls) {
+    this.#slowCalls = slowCalls
     this.#rounds = rounds
     this.#limitReached = limitReached
   }
@@ -117,6 +123,7 @@ export class Updates {
     throwIfAborted(signal)
     if (this.#pendingCallCount >= PENDING_CALLS_MAX) {
       this.#limitReached('pending updates', PENDING_CALLS_MAX)
+      this.#slowCalls.measure('update', key, performance.now(), 'ERR_HEARSAY_BUSY')
       const text = `'${update.shortKey}' was not updated: ${PENDING_CALLS_MAX} updates of this member are pending`
       throw new HearsayError('ERR_HEARSAY_BUSY', text)
     }
@@ -128,7 +135,7 @@ export class Updates {
         startedAt: performance.now(),
         blockedBeforeMs: blockedBaselineMs(),
         context: new AsyncResource('hearsay.update'),
-        timer: after(timeoutMs, () => fail(this.#timeoutError(queue, call, timeoutMs))),
+        timer: after(timeoutMs, () => fail(this.#timeoutError(key, queue, call, timeoutMs))),
         abort: () => fail(new AbortError(signal?.reason, mayHaveRun(queue, call))),
         resolve,
         reject,
@@ -159,7 +166,10 @@ export class Updates {
   }
 
   #createQueue(key: string): PerKeyQueue {
-    const queue: PerKeyQueue = { calls: new Set(), mayHaveWritten: false }
+    const wait = this.#slowCalls.track('update', key, () =>
+      this.#waitingQueues.has(queue) ? QUEUED : this.#rounds.awaited(key, queue.round),
+    )
+    const queue: PerKeyQueue = { calls: new Set(), mayHaveWritten: false, wait }
     this.#queues.set(key, queue)
     this.#waitingQueues.set(queue, key)
     return queue
@@ -205,7 +215,11 @@ export class Updates {
       queue.round?.end()
       queue.round = undefined
       queue.mayHaveWritten = false
-      if (queue.calls.size > 0) this.#waitingQueues.set(queue, key)
+      const [oldest] = queue.calls
+      if (oldest !== undefined) {
+        queue.wait.startedAt = oldest.startedAt
+        this.#waitingQueues.set(queue, key)
+      }
       this.#activeKeyCount--
       this.#startWaitingQueues()
     }
@@ -256,17 +270,19 @@ export class Updates {
     endWait()
     call.timer.cancel()
     offAbort(call.update.signal, call.abort)
+    this.#slowCalls.record(queue.wait, call.startedAt, 'value' in result ? 'ok' : outcomeOf(result.thrown))
     if ('value' in result) call.resolve(result.value)
     else call.reject(result.thrown)
     if (queue.calls.size > 0) return
+    this.#slowCalls.untrack(queue.wait)
     this.#queues.delete(key)
     this.#waitingQueues.delete(queue)
     queue.locking?.abort()
     queue.round?.end()
   }
 
-  #timeoutError(queue: PerKeyQueue, call: PendingUpdate, timeoutMs: number): HearsayError {
-    const { code, text } = this.#rounds.explainTimeout(queue.round)
+  #timeoutError(key: string, queue: PerKeyQueue, call: PendingUpdate, timeoutMs: number): HearsayError {
+    const { code, text } = this.#rounds.explainTimeout(key, queue.round)
     const cause = new HearsayError(code, `timed out after ${timeoutMs} ms: ${text}`)
     return updateFailedError(call, cause, mayHaveRun(queue, call))
   }

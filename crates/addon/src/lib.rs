@@ -16,6 +16,8 @@ mod convert;
 mod events;
 mod idle_time;
 mod inbox;
+mod inspection;
+mod lock_list;
 mod locks;
 mod messaging;
 mod metrics;

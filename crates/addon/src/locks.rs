@@ -33,14 +33,18 @@ impl NativeCluster {
     /// number follows.
     #[napi]
     pub fn lock(&self, key: String, timeout_ms: f64) -> Result<f64, JsError> {
-        let request =
-            self.update(|gossip, now| gossip.lock(now, key_of(key.as_bytes()), millis(timeout_ms)))?;
+        let request = self.update(|gossip, now| {
+            let request = gossip.lock(now, key_of(key.as_bytes()), millis(timeout_ms));
+            // Add the name under the engine's lock, so that the grant cannot come first.
+            request.inspect(|request| self.lock_list().add(*request, key))
+        })?;
         Ok(self.handle()?.checked(request).map_err(js_error)? as f64)
     }
 
     /// Releases a lock, or cancels the request for it.
     #[napi]
     pub fn unlock(&self, request: f64) -> Result<(), JsError> {
+        self.lock_list().remove(request as u64);
         self.update(|gossip, now| gossip.unlock(now, request as u64))
     }
 

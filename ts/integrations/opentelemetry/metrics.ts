@@ -29,17 +29,18 @@ export function exportMetrics(cluster: Cluster, telemetry: Telemetry, meter: Met
     const make = type === 'counter' ? 'createObservableCounter' : 'createObservableGauge'
     observables.set(name, meter[make](toOtelName(name), { description: help, unit: unitOf(name) }))
   }
-  let tasks: readonly Sample[] = []
+  const previous = new Map<string, readonly Sample[]>()
 
   const observe = (result: BatchObservableResult): void => {
     for (const { name, samples } of attempt(read) ?? []) {
       const observable = observables.get(name)
       if (observable === undefined) continue
-      if (name === 'hearsay_leader') {
-        // Report 0 for the previous leader tasks before reporting the current ones. An SDK may otherwise keep
-        // repeating the last value of a task that has stopped.
-        for (const { labels } of tasks) result.observe(observable, 0, { ...labels, ...member })
-        tasks = samples
+      if (name === 'hearsay_leader' || name.startsWith('hearsay_namespace_')) {
+        // Report 0 for the previous tasks or namespaces before reporting the current ones. An SDK may
+        // otherwise keep repeating the last value of one that is gone.
+        for (const { labels } of previous.get(name) ?? [])
+          result.observe(observable, 0, { ...labels, ...member })
+        previous.set(name, samples)
       }
       for (const { labels, value } of samples) result.observe(observable, value, { ...labels, ...member })
     }

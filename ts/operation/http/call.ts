@@ -9,6 +9,8 @@ export interface RouteCall {
   readonly cluster: OperatedCluster
   /** The state of the namespace that the URL names, or `cluster.state` if it names none. */
   readonly state: State
+  /** The exposed namespace that the URL names, if any. */
+  readonly namespace: string | undefined
   readonly feed: EventFeed
   readonly request: MountedRequest
   readonly response: ServerResponse

@@ -4,7 +4,9 @@ import { clearInterval, epochMs, performance, setInterval } from '../../common/t
 import { internalsOf, limitReporterOf } from '../../internals.js'
 import type { ClusterEvent } from '../../members/events.js'
 import type { OperatedCluster } from '../operated.js'
-import { queryAllMembers } from '../operator/query.js'
+import { queryNativeThreads, queryResponsiveMembers, type SilentMember } from '../operator/query.js'
+import { REPORTED_LOCKS_MAX } from '../operator/report.js'
+import { rankedHealth } from './health.js'
 import { describeMembers } from './members.js'
 import { type EventStream, HttpError } from './reply.js'
 import { errorToJson } from './values.js'
@@ -102,7 +104,7 @@ export class EventFeed {
       self: cluster.self.name,
       members,
       root: cluster.root(),
-      health: cluster.health(),
+      health: rankedHealth(cluster),
     })
     if (options.log) for (const line of this.#recentLogLines) stream.send('log', line)
     this.#updateSampling()
@@ -131,7 +133,7 @@ export class EventFeed {
     // The member has stopped, and `run` is about to close the streams.
     if (members === undefined) return
     const phi = new Map<string, number>()
-    const health = cluster.health()
+    const health = rankedHealth(cluster)
     const shown = describeMembers(cluster, members, health)
     for (const { name, phi: value } of shown) {
       if (value !== null && name !== cluster.self.name) phi.set(name, value)
@@ -165,10 +167,17 @@ export class EventFeed {
     this.#reportsRequestedAt = performance.now()
     try {
       const at = epochMs()
-      for await (const answer of queryAllMembers(this.#cluster, { ask: 'report' }, REPORT_INTERVAL_MS)) {
+      const silent: SilentMember[] = []
+      for await (const answer of queryResponsiveMembers(
+        this.#cluster,
+        { ask: 'report' },
+        REPORT_INTERVAL_MS,
+      )) {
+        if ('problem' in answer) silent.push({ name: answer.from, problem: answer.problem })
         this.#sendToClients('report', { at, ...answer }, ({ samples }) => samples)
       }
-      this.#sendToClients('reported', { at }, ({ samples }) => samples)
+      const blocked = Object.fromEntries(await queryNativeThreads(this.#cluster, silent, REPORTED_LOCKS_MAX))
+      this.#sendToClients('reported', { at, blocked }, ({ samples }) => samples)
     } catch {
       // The member has stopped, or too many queries are running. The sampling timer will query again.
     } finally {

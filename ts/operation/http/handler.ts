@@ -195,7 +195,7 @@ export class HttpHandler {
         ? { body: {} }
         : await readJson(request, valueBytesMaxOf(this.#cluster))
     rejectUnknownNames(Object.keys(body), route.body ?? [], 'field')
-    const call = { cluster, state, feed: this.#feed, request, response, query, rest, body }
+    const call = { cluster, state, namespace, feed: this.#feed, request, response, query, rest, body }
     if (rounded !== undefined) {
       this.#audit.rounded(rest)
       response.setHeader('hearsay-warning', roundingWarning(rounded))

@@ -1,5 +1,6 @@
 import type { Member } from '../../common/member.js'
 import type { Health } from '../../health/health.js'
+import { responsivenessOf } from '../../internals.js'
 import type { OperatedCluster } from '../operated.js'
 
 /** Maximum dead members that `health()` reports by name. A list of this length may be incomplete. */
@@ -14,6 +15,8 @@ export interface DescribedMember extends Member {
   readonly phi: number | null
   /** Set for a dead member that another member has replaced. */
   readonly replaced?: true
+  /** Set for a member that has reported that its event loop is blocked. */
+  readonly blocked?: true
 }
 
 /**
@@ -30,6 +33,7 @@ export function describeMembers(
   const missing = new Set(problems.filter(({ code }) => code === 'member-dead').map(({ member }) => member))
   const namesAll =
     missing.size < REPORTED_DEAD_MEMBERS_MAX && !problems.some(({ code }) => code === 'not-running')
+  const blocked = responsivenessOf(cluster).reports()
   return members.map((member) => {
     const phi = cluster.phi(member.name)
     const isReplaced = member.liveness === 'dead' && namesAll && !missing.has(member.name)
@@ -37,6 +41,7 @@ export function describeMembers(
       ...member,
       phi: phi === Number.POSITIVE_INFINITY ? null : phi,
       ...(isReplaced ? { replaced: true } : {}),
+      ...(blocked.has(member.name) ? { blocked: true } : {}),
     }
   })
 }

@@ -6,7 +6,7 @@ import type { WaitOptions } from '../../common/wait.js'
 import { internalsOf } from '../../internals.js'
 import type { SeedFailed } from '../../members/events.js'
 import type { Answer } from '../../messages/replies.js'
-import { OPERATOR_TOPIC } from '../../messages/topic.js'
+import { isOperatorTopic } from '../../messages/topic.js'
 import { keys } from '../../options/check.js'
 import { PROMETHEUS_CONTENT_TYPE } from '../metrics/text.js'
 import type { OperatedCluster } from '../operated.js'
@@ -16,10 +16,13 @@ import { changeKeys, listKeys } from '../operator/rotation.js'
 import { backup } from './backup.js'
 import { importKeys } from './batch.js'
 import type { RouteCall } from './call.js'
+import { rankedHealth } from './health.js'
 import { describeMembers } from './members.js'
+import { describeMemory } from './memory.js'
 import { sendPage } from './page.js'
 import { EventStream, HttpError, sendText } from './reply.js'
 import { restore } from './restore.js'
+import { listSlowCalls } from './slow-calls.js'
 import {
   deleteKey,
   getKey,
@@ -30,11 +33,13 @@ import {
   setKey,
   watchKeys,
 } from './state.js'
+import { followTopic, listBusiestTopics } from './topics.js'
 import {
   errorToJson,
   parseFlagParameter,
   parseIntegerParameter,
   parseTagParameters,
+  parseTimeout,
   rejectUnknownNames,
   valueFromBody,
   valueToJson,
@@ -61,12 +66,6 @@ interface Route {
   /** Returns the JSON response, or undefined if it has written the response itself. */
   answer(call: RouteCall): unknown
 }
-
-/** Maximum `timeoutMs` of a request. */
-const TIMEOUT_MAX_MS = 600_000
-
-const parseTimeout = (query: URLSearchParams): number =>
-  parseIntegerParameter(query, 'timeoutMs', 5_000, 1, TIMEOUT_MAX_MS)
 
 function requireStringField(body: Readonly<Record<string, unknown>>, name: string): string {
   const text = body[name]
@@ -111,7 +110,7 @@ function getMemberInfo({ cluster }: RouteCall): object {
     pid: process.pid,
     uptimeSeconds: Math.round(process.uptime()),
     root: cluster.root(),
-    health: cluster.health(),
+    health: rankedHealth(cluster),
     metrics: cluster.metrics(),
   }
 }
@@ -188,8 +187,7 @@ function keyChangeLogFields({ body: { change, key, id, force } }: RouteCall): ob
  * would bypass the safety checks, audit log and `authorize` rules of `/v1/keys`.
  */
 function rejectOperatorTopic(topic: string): void {
-  if (topic === OPERATOR_TOPIC)
-    throw new HearsayError('ERR_HEARSAY_TOPIC', 'this topic is internal to hearsay')
+  if (isOperatorTopic(topic)) throw new HearsayError('ERR_HEARSAY_TOPIC', 'this topic is internal to hearsay')
 }
 
 async function broadcast({ cluster, body, query, rest }: RouteCall): Promise<object> {
@@ -306,6 +304,9 @@ export const stateRoutes: readonly Route[] = [
   { method: 'POST', at: '/v1/import', ...BATCH_ROUTE_SETTINGS, answer: importKeys },
   { method: 'GET', at: '/v1/watch', answer: watchKeys },
   { method: 'GET', at: '/v1/watch/', answer: watchKeys },
+  { method: 'GET', at: '/v1/memory', query: ['prefix', 'limit'], answer: describeMemory },
+  // Following is a POST because payloads need full access, and so that it is written to the audit log.
+  { method: 'POST', at: '/v1/follow/', query: ['prefix'], answer: followTopic },
 ]
 
 /** All routes. The longest matching path wins. */
@@ -327,7 +328,7 @@ export const routes: readonly Route[] = [
   },
   { method: 'GET', at: '/v1/events', query: ['samples', 'log'], answer: streamEvents },
   { method: 'GET', at: '/v1/info', answer: getMemberInfo },
-  { method: 'GET', at: '/v1/health', answer: ({ cluster }) => cluster.health() },
+  { method: 'GET', at: '/v1/health', answer: ({ cluster }) => rankedHealth(cluster) },
   { method: 'GET', at: '/v1/members', query: ['status', 'tag'], answer: members },
   ...stateRoutes,
   { method: 'GET', at: '/v1/namespaces', answer: listExposedNames('namespaces') },
@@ -359,6 +360,13 @@ export const routes: readonly Route[] = [
       voters: cluster.voters(),
     }),
   },
+  {
+    method: 'GET',
+    at: '/v1/topics',
+    query: ['durationMs', 'limit', 'sort', 'timeoutMs'],
+    answer: listBusiestTopics,
+  },
+  { method: 'GET', at: '/v1/slow', query: ['limit', 'timeoutMs'], answer: listSlowCalls },
   { method: 'GET', at: '/v1/locks/ready/', query: ['timeoutMs'], answer: waitUntilLocksReady },
   { method: 'GET', at: '/v1/keys', answer: ({ cluster }) => listKeys(cluster) },
   {

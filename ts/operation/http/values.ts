@@ -55,6 +55,13 @@ export function parseIntegerParameter(
   throw new HttpError(400, `${name} must be a whole number in ${min}..${max}`)
 }
 
+/** Maximum `timeoutMs` of a request. */
+const TIMEOUT_MAX_MS = 600_000
+
+/** Reads the query parameter `timeoutMs`. */
+export const parseTimeout = (query: URLSearchParams): number =>
+  parseIntegerParameter(query, 'timeoutMs', 5_000, 1, TIMEOUT_MAX_MS)
+
 /**
  * Reads a boolean from the query string. `name`, `name=true` and `name=1` are true; `name=false`, `name=0`
  * and its absence are false.

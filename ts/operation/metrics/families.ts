@@ -32,6 +32,7 @@ const SECTIONS_WITH_OWN_METRICS: ReadonlySet<string> = new Set([
   'traffic',
   'dropped',
   'store',
+  'namespaces',
   'clock',
   'events',
   'js',
@@ -111,6 +112,10 @@ function cacheSamples(
   )
 }
 
+function namespaceSamples({ namespaces }: Metrics, field: 'keys' | 'tombstones' | 'bytes'): Sample[] {
+  return Object.entries(namespaces ?? {}).map(([space, size]) => ({ labels: { space }, value: size[field] }))
+}
+
 /**
  * Converts a member's metrics to Prometheus families, following its conventions: base units, a `_total`
  * suffix for counters, and low label cardinality.
@@ -186,6 +191,14 @@ export function families(metrics: Metrics, version: string): Family[] {
     gauge('store_keys', 'max', 'Keys in the shared state.', store.keys),
     gauge('store_bytes', 'max', 'Bytes of keys and values in the shared state.', store.bytes),
     gauge('store_tombstones', 'max', 'Tombstones of deleted and expired keys.', store.tombstones),
+    gauge('namespace_keys', 'max', 'Keys by namespace.', namespaceSamples(metrics, 'keys')),
+    gauge(
+      'namespace_bytes',
+      'max',
+      'Bytes of keys and values by namespace.',
+      namespaceSamples(metrics, 'bytes'),
+    ),
+    gauge('namespace_tombstones', 'max', 'Tombstones by namespace.', namespaceSamples(metrics, 'tombstones')),
     gauge(
       'store_full',
       'max',

@@ -7,7 +7,7 @@ import type { Family, Sample } from './families.js'
  * `label` is the Prometheus label for the topic or namespace.
  */
 interface Histogram {
-  readonly of: 'requests' | 'lockWaits'
+  readonly of: 'requests' | 'lockWaits' | 'updates' | 'spreads'
   readonly name: string
   readonly help: string
   readonly label: string
@@ -25,6 +25,18 @@ export const HISTOGRAMS: readonly Histogram[] = [
     of: 'lockWaits',
     name: 'hearsay_lock_wait_seconds',
     help: 'Time from the call of lock until the lock was granted or the call rejected.',
+    label: 'space',
+  },
+  {
+    of: 'updates',
+    name: 'hearsay_update_duration_seconds',
+    help: 'Time from the call of update until it resolved or rejected.',
+    label: 'space',
+  },
+  {
+    of: 'spreads',
+    name: 'hearsay_spread_duration_seconds',
+    help: 'Time from the call of spread until it resolved or rejected.',
     label: 'space',
   },
 ]

@@ -31,6 +31,11 @@ export interface Metrics extends LockMetrics {
   messages: Counters['messages'] & Record<string, number>
   /** The size of the shared state. */
   store: Counters['store']
+  /**
+   * The size of the 64 largest namespaces, by name. The empty name stands for `cluster.state`, and
+   * `hearsay/other` for the sum of the remaining namespaces.
+   */
+  namespaces: Record<string, { keys: number; tombstones: number; bytes: number }>
   /** Writes to disk. */
   storage: Counters['storage']
   /** This machine's clock skew. */

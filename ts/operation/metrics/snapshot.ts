@@ -1,12 +1,33 @@
 import { attachedCaches } from '../../common/attached.js'
 import { droppedBy } from '../../common/dropped.js'
+import { attempt } from '../../common/errors.js'
 import { malformedIn } from '../../common/malformed.js'
+import { getOrMake } from '../../common/maps.js'
 import type { Telemetry } from '../../common/telemetry.js'
 import { blockedMs } from '../../health/blocked.js'
 import { countByCode, type Health } from '../../health/health.js'
 import { fallbacksOf } from '../../internals.js'
 import type { NativeCluster } from '../../native.js'
 import type { Metrics } from './metrics.js'
+
+/** Maximum namespaces whose size is reported separately. */
+const NAMESPACE_SERIES_MAX = 64
+const OTHER_NAMESPACES = 'hearsay/other'
+
+function namespaceSizes(addon: NativeCluster): Metrics['namespaces'] {
+  const sizes = new Map<string, Metrics['namespaces'][string]>()
+  const usage = attempt(() => addon.usageByNamespace()) ?? []
+  for (const [rank, { namespace, keys, tombstones, bytes }] of usage
+    .sort((a, b) => b.bytes - a.bytes)
+    .entries()) {
+    const name = namespace === undefined ? '' : rank < NAMESPACE_SERIES_MAX ? namespace : OTHER_NAMESPACES
+    const sum = getOrMake(sizes, name, () => ({ keys: 0, tombstones: 0, bytes: 0 }))
+    sum.keys += keys
+    sum.tombstones += tombstones
+    sum.bytes += bytes
+  }
+  return Object.fromEntries(sizes)
+}
 
 /** The metrics that are counted in JavaScript instead of the addon. */
 export interface JavaScriptMetrics extends Pick<Metrics, 'failures' | 'malformed' | 'locks' | 'leaders'> {
@@ -32,6 +53,7 @@ export function snapshot(
     ...counted,
     talk: { ...native.talk, broadcastsDelivered: native.talk.broadcastsDelivered + ownDelivered },
     dropped: { ...native.dropped, ...droppedBy(cluster) },
+    namespaces: namespaceSizes(addon),
     fallbacks: fallbacksOf(cluster).counts(),
     events: { waiting, dropped },
     js: { blockedMs: blockedMs() },

@@ -1,11 +1,11 @@
 import { expectMalformed } from '../../common/malformed.js'
 import type { MessageRouter } from '../../messages/router.js'
-import { OPERATOR_TOPIC } from '../../messages/topic.js'
+import { INSPECT_TOPIC, OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { OperatedCluster } from '../operated.js'
 
 /**
  * Registers the handlers that answer the command line and the live web page on this member: status reports,
- * lock lists and key changes. `failed` receives errors that cannot be sent in an answer.
+ * lock lists, traffic, slow calls and key changes. `failed` receives errors that cannot be sent in an answer.
  */
 export function serveOperators(
   cluster: OperatedCluster,
@@ -16,7 +16,8 @@ export function serveOperators(
   // Load the code now, because a deployment can remove its file while this process runs.
   const loading = import('./serve.js')
   loading.catch(failed)
-  router.respond(OPERATOR_TOPIC, async (request) => (await loading).answer(cluster, request))
+  for (const topic of [OPERATOR_TOPIC, INSPECT_TOPIC])
+    router.respond(topic, async (request, { from }) => (await loading).answer(cluster, request, from))
   router.subscribe(OPERATOR_TOPIC, (sent) => {
     loading.then(({ receive }) => receive(cluster, sent)).catch(failed)
   })

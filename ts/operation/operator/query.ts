@@ -2,9 +2,11 @@ import { codeOf } from '../../common/errors.js'
 import { countMalformed } from '../../common/malformed.js'
 import { performance } from '../../common/timers.js'
 import type { HeldLock } from '../../coordination/lock.js'
-import { OPERATOR_TOPIC } from '../../messages/topic.js'
+import { responsivenessOf } from '../../internals.js'
+import { INSPECT_TOPIC, OPERATOR_TOPIC } from '../../messages/topic.js'
 import type { OperatedCluster } from '../operated.js'
-import { type Answers, isAnswer, type OperatorRequest } from './shapes.js'
+import { type AwaitedLock, type HeldLocks, LISTED_LOCKS_MAX, requestLocksNatively } from './locks.js'
+import { type Answers, isAnswer, isInspection, type OperatorRequest } from './shapes.js'
 
 /** One member's answer to a {@link OperatorRequest}, or the reason why there is none. */
 export type OperatorAnswer<T> = { readonly from: string } & (
@@ -15,6 +17,7 @@ export type OperatorAnswer<T> = { readonly from: string } & (
 /** Reported for a member that was not queried, because its release cannot answer operator requests. */
 const PROBLEM_TOO_OLD = 'does not answer operators: its version is older'
 const PROBLEM_NOT_QUERIED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
+const PROBLEM_BLOCKED = 'does not answer: its event loop is blocked'
 const PROBLEM_MALFORMED_ANSWER = 'sent an answer that this version does not understand'
 
 /**
@@ -29,7 +32,8 @@ export async function* queryAllMembers<R extends OperatorRequest>(
 ): AsyncGenerator<OperatorAnswer<Answers[R['ask']]>, void, undefined> {
   const missing = new Set(cluster.members().map((member) => member.name))
   const began = performance.now()
-  for await (const { from, value, error } of cluster.query(OPERATOR_TOPIC, request, { timeoutMs, signal })) {
+  const topic = isInspection(request.ask) ? INSPECT_TOPIC : OPERATOR_TOPIC
+  for await (const { from, value, error } of cluster.query(topic, request, { timeoutMs, signal })) {
     missing.delete(from)
     if (error === undefined) {
       if (isAnswer<R['ask']>(request.ask, value)) yield { from, value, afterMs: performance.now() - began }
@@ -62,25 +66,102 @@ export function unreplacedDeadMembers(cluster: OperatedCluster): string[] {
   return lost.flatMap(({ member }) => member ?? []).sort()
 }
 
+/** A member whose answer is missing, and why. */
+export interface SilentMember {
+  readonly name: string
+  readonly problem: string
+}
+
 /**
- * Lists the locks that are held in the cluster, sorted by key. `more` counts the locks that members omitted
- * from overlong answers. `silent` lists the members whose locks are unknown, because they are dead or did not
- * answer.
+ * Like {@link queryAllMembers}, but does not wait for members whose event loops are blocked. If `awaited` is
+ * given, it waits only for these members.
  */
-export async function queryLocks(
+export async function* queryResponsiveMembers<R extends OperatorRequest>(
   cluster: OperatedCluster,
+  request: R,
   timeoutMs: number,
-): Promise<{ locks: ClusterLock[]; more: number; silent: { name: string; problem: string }[] }> {
-  const locks: ClusterLock[] = []
-  const silent: { name: string; problem: string }[] = []
-  let more = 0
-  for (const name of unreplacedDeadMembers(cluster)) silent.push({ name, problem: PROBLEM_NOT_QUERIED })
-  for await (const answer of queryAllMembers(cluster, { ask: 'locks' }, timeoutMs)) {
-    if ('value' in answer) {
-      for (const lock of answer.value.held) locks.push({ ...lock, holder: answer.from })
-      more += answer.value.more
-    } else silent.push({ name: answer.from, problem: answer.problem })
+  awaited?: ReadonlySet<string>,
+): AsyncGenerator<OperatorAnswer<Answers[R['ask']]>, void, undefined> {
+  const missing = new Set(awaited ?? cluster.members().map(({ name }) => name))
+  for await (const answer of queryAllMembers(cluster, request, timeoutMs)) {
+    missing.delete(answer.from)
+    const blocked = responsivenessOf(cluster).reports()
+    yield 'problem' in answer && blocked.has(answer.from) ? { ...answer, problem: PROBLEM_BLOCKED } : answer
+    if (missing.size <= blocked.size && [...missing].every((name) => blocked.has(name))) break
   }
-  locks.sort((a, b) => (a.key < b.key ? -1 : 1))
-  return { locks, more, silent }
+  for (const from of missing) yield { from, problem: PROBLEM_BLOCKED }
+}
+
+/** Collects the results of {@link queryResponsiveMembers}. The answers are by member name. */
+export async function collectAnswers<R extends OperatorRequest>(
+  cluster: OperatedCluster,
+  request: R,
+  timeoutMs: number,
+  awaited?: ReadonlySet<string>,
+): Promise<{ answers: Map<string, Answers[R['ask']]>; silent: SilentMember[] }> {
+  const answers = new Map<string, Answers[R['ask']]>()
+  const silent: SilentMember[] = []
+  for await (const answer of queryResponsiveMembers(cluster, request, timeoutMs, awaited)) {
+    if ('value' in answer) answers.set(answer.from, answer.value)
+    else silent.push({ name: answer.from, problem: answer.problem })
+  }
+  return { answers, silent }
+}
+
+/**
+ * Requests up to `max` locks from the native threads of members whose event loops have not answered. The result
+ * is by member name, and omits those that stay silent.
+ */
+export async function queryNativeThreads(
+  cluster: OperatedCluster,
+  silent: readonly SilentMember[],
+  max: number,
+): Promise<Map<string, HeldLocks>> {
+  const found = new Map<string, HeldLocks>()
+  const asked = silent.filter(({ problem }) => ![PROBLEM_TOO_OLD, PROBLEM_MALFORMED_ANSWER].includes(problem))
+  await Promise.all(
+    asked.map(async ({ name }) => {
+      const locks = await requestLocksNatively(cluster, name, max)
+      if (locks !== undefined) found.set(name, locks)
+    }),
+  )
+  return found
+}
+
+/** The locks of the whole cluster, sorted by key. */
+export interface ClusterLocks {
+  readonly locks: ClusterLock[]
+  /** The requests that wait for a lock, longest first within a key. Candidates for leadership are among them. */
+  readonly waiting: (AwaitedLock & { readonly waiter: string })[]
+  /** The numbers of locks and of waiting requests that members omitted from overlong answers. */
+  more: number
+  moreWaiting: number
+  /** The members whose locks are listed although their event loops do not answer. */
+  readonly blocked: string[]
+  /** The members whose locks are unknown, because they are dead or did not answer. */
+  readonly silent: SilentMember[]
+}
+
+/** Lists the locks that are held in the cluster, and the requests that wait for them. */
+export async function queryLocks(cluster: OperatedCluster, timeoutMs: number): Promise<ClusterLocks> {
+  const dead = unreplacedDeadMembers(cluster).map((name) => ({ name, problem: PROBLEM_NOT_QUERIED }))
+  const { answers, silent } = await collectAnswers(cluster, { ask: 'locks' }, timeoutMs)
+  const blocked = await queryNativeThreads(cluster, silent, LISTED_LOCKS_MAX)
+  const all: ClusterLocks = {
+    locks: [],
+    waiting: [],
+    more: 0,
+    moreWaiting: 0,
+    blocked: [...blocked.keys()].sort(),
+    silent: [...dead, ...silent.filter(({ name }) => !blocked.has(name))],
+  }
+  for (const [member, { held, more, waiting = [], moreWaiting = 0 }] of [...answers, ...blocked]) {
+    for (const lock of held) all.locks.push({ ...lock, holder: member })
+    for (const lock of waiting) all.waiting.push({ ...lock, waiter: member })
+    all.more += more
+    all.moreWaiting += moreWaiting
+  }
+  all.locks.sort((a, b) => (a.key < b.key ? -1 : 1))
+  all.waiting.sort((a, b) => (a.key === b.key ? b.waitedMs - a.waitedMs : a.key < b.key ? -1 : 1))
+  return all
 }

@@ -1,7 +1,6 @@
 import { version } from '../../common/version.js'
-import type { HeldLock } from '../../coordination/lock.js'
-import { internalsOf } from '../../internals.js'
 import type { OperatedCluster } from '../operated.js'
+import { type HeldLocks, heldLocks } from './locks.js'
 
 /**
  * A report lists the alive members only if there are at most this many. Suspect and dead members are always
@@ -12,16 +11,7 @@ const LISTED_ALIVE_MEMBERS_MAX = 64
 const LISTED_UNRESPONSIVE_MEMBERS_MAX = 64
 
 /** Maximum locks in a report. It is small, because reports are requested every few seconds. */
-const REPORTED_LOCKS_MAX = 16
-
-/**
- * The locks that a member holds, oldest first. `more` is the number of further locks that did not fit the
- * list.
- */
-export interface HeldLocks {
-  readonly held: HeldLock[]
-  readonly more: number
-}
+export const REPORTED_LOCKS_MAX = 16
 
 /** A member's status and its view of the cluster, for operators. */
 export interface Report {
@@ -36,11 +26,6 @@ export interface Report {
   readonly suspects: string[]
   readonly dead: string[]
   readonly locks: HeldLocks
-}
-
-/** Lists up to `max` of the locks that this member holds. */
-export function heldLocks(cluster: OperatedCluster, max: number): HeldLocks {
-  return internalsOf(cluster).locks?.list(max) ?? { held: [], more: 0 }
 }
 
 /** Builds this member's status report: its version, its view of the other members, and its locks. */

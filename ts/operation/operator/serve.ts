@@ -1,24 +1,25 @@
 import { timingSafeEqual } from 'node:crypto'
 import { attempt, HearsayError } from '../../common/errors.js'
 import { countMalformed } from '../../common/malformed.js'
-import { keyringOf } from '../../internals.js'
+import { internalsOf, keyringOf } from '../../internals.js'
 import { keys } from '../../options/check.js'
 import type { OperatedCluster } from '../operated.js'
 import { flushState } from './flush.js'
+import { receiveBatch, serveFollower } from './follow.js'
 import { installProof, keyId } from './key-id.js'
-import { heldLocks, report } from './report.js'
+import { heldLocks, LISTED_LOCKS_MAX } from './locks.js'
+import { report } from './report.js'
 import { type Answers, isRequest, UNSUPPORTED_REQUEST } from './shapes.js'
-
-/** Maximum locks in one member's answer. */
-const LISTED_LOCKS_MAX = 1_000
+import { countSentMessages, listensTo } from './topics.js'
 
 /**
- * Answers another member's request for this member's status report, locks or encryption keys. An unsupported
- * request is counted as malformed and rejected.
+ * Answers another member's operator request. An unsupported request is
+ * counted as malformed and rejected.
  */
 export function answer(
   cluster: OperatedCluster,
   request: unknown,
+  from: string,
 ): Answers[keyof Answers] | Promise<Answers[keyof Answers]> {
   if (!isRequest(request)) {
     countMalformed(cluster)
@@ -29,6 +30,17 @@ export function answer(
       return report(cluster)
     case 'locks':
       return heldLocks(cluster, LISTED_LOCKS_MAX)
+    case 'slow':
+      return internalsOf(cluster).slowCalls?.list() ?? []
+    case 'topics':
+      return countSentMessages(cluster, request.durationMs, request.exposed)
+    case 'listens':
+      return listensTo(cluster, request.topics)
+    case 'follow':
+      serveFollower(cluster, from, request)
+      return true
+    case 'followed':
+      return receiveBatch(cluster, from, request)
     case 'flush':
       return flushState(cluster)
     case 'keys': {

@@ -11,8 +11,12 @@ import {
   type Shape,
 } from '../../common/shapes.js'
 import type { HeldLock } from '../../coordination/lock.js'
+import type { SlowCall } from '../../state/slow-calls.js'
+import type { FollowedBatch, FollowedMessage, FollowRequest } from './follow.js'
 import { isKeyId } from './key-id.js'
-import type { HeldLocks, Report } from './report.js'
+import type { AwaitedLock, HeldLocks } from './locks.js'
+import type { Report } from './report.js'
+import type { TopicCount, TopicCounts, TopicName } from './topics.js'
 
 /** A query that a member sends to all others on behalf of the command line or the live page. */
 export type OperatorRequest =
@@ -20,6 +24,15 @@ export type OperatorRequest =
   | { ask: 'locks' }
   | { ask: 'flush' }
   | { ask: 'keys'; change?: 'use' | 'remove'; id?: string }
+  | InspectRequest
+
+/** The operator requests that are sent on `INSPECT_TOPIC`. */
+export type InspectRequest =
+  | { ask: 'slow' }
+  | { ask: 'topics'; durationMs: number; exposed: string[] }
+  | { ask: 'listens'; topics: TopicName[] }
+  | FollowRequest
+  | FollowedBatch
 
 /** The error message for an unknown request. It identifies older releases, so it must not change. */
 export const UNSUPPORTED_REQUEST = 'this version does not support the request'
@@ -38,6 +51,13 @@ export interface Answers {
   /** `onDisk` is false if the member has no `storage`. */
   flush: { onDisk: boolean }
   keys: KeysAnswer
+  slow: SlowCall[]
+  topics: TopicCounts
+  /** For each topic of the request, whether the member has a subscriber or a responder. */
+  listens: boolean[]
+  follow: boolean
+  /** Whether the follower wants further batches. */
+  followed: boolean
 }
 
 const isLock = recordOf<HeldLock>({
@@ -47,8 +67,68 @@ const isLock = recordOf<HeldLock>({
   token: isNumber,
   heldMs: isNumber,
 })
-const isHeldLocks = recordOf<HeldLocks>({ held: listOf(isLock), more: isCount })
+const isAwaitedLock = recordOf<AwaitedLock>({
+  key: isString,
+  namespace: optional(isString),
+  leads: isBoolean,
+  waitedMs: isNumber,
+})
+const isHeldLocks = recordOf<HeldLocks>({
+  held: listOf(isLock),
+  more: isCount,
+  waiting: optional(listOf(isAwaitedLock)),
+  moreWaiting: optional(isCount),
+})
 const isNameList = listOf(isString)
+/** Whether a value is a number of milliseconds that `Date` accepts. */
+const isTime = (value: unknown): value is number => isNumber(value) && Math.abs(value) <= 8e15
+const isPositive = (value: unknown): value is number => isNumber(value) && value > 0
+const TOPIC_NAME = { namespace: optional(isString), topic: optional(isString) }
+const isTopicCount = recordOf<TopicCount>({
+  ...TOPIC_NAME,
+  kinds: isNameList,
+  messages: isCount,
+  bytes: isCount,
+})
+const isSlowCall = recordOf<SlowCall>({
+  operation: isString,
+  namespace: optional(isString),
+  key: isString,
+  at: isTime,
+  durationMs: isCount,
+  outcome: isString,
+  reason: isString,
+  waitedFor: isNameList,
+  calls: isCount,
+})
+const isFollowedMessage = recordOf<FollowedMessage>({
+  at: isTime,
+  kind: isString,
+  topic: isString,
+  to: optional(isString),
+  bytes: isCount,
+  base64: optional(isString),
+  text: optional(isString),
+  truncated: optional(isBoolean),
+})
+
+const INSPECT_VALIDATORS: Readonly<Record<InspectRequest['ask'], Shape<object>>> = {
+  slow: recordOf({}),
+  topics: recordOf({ durationMs: isCount, exposed: isNameList }),
+  listens: recordOf({ topics: listOf(recordOf<TopicName>(TOPIC_NAME)) }),
+  follow: recordOf<FollowRequest>({
+    id: isString,
+    namespace: optional(isString),
+    topic: isString,
+    isPrefix: isBoolean,
+    batchMax: isCount,
+  }),
+  followed: recordOf<FollowedBatch>({ id: isString, messages: listOf(isFollowedMessage), skipped: isCount }),
+}
+
+/** Whether this kind of request is sent on `INSPECT_TOPIC`. */
+export const isInspection = (ask: unknown): ask is InspectRequest['ask'] =>
+  isString(ask) && Object.hasOwn(INSPECT_VALIDATORS, ask)
 
 const ANSWER_VALIDATORS: { readonly [K in keyof Answers]: Shape<Answers[K]> } = {
   report: recordOf<Report>({
@@ -64,6 +144,16 @@ const ANSWER_VALIDATORS: { readonly [K in keyof Answers]: Shape<Answers[K]> } = 
   locks: isHeldLocks,
   flush: recordOf<Answers['flush']>({ onDisk: isBoolean }),
   keys: recordOf<KeysAnswer>({ keys: listOf(isKeyId), unsaved: optional(isString) }),
+  slow: listOf(isSlowCall),
+  topics: recordOf<TopicCounts>({
+    topics: listOf(isTopicCount),
+    messages: isCount,
+    bytes: isCount,
+    durationMs: isPositive,
+  }),
+  listens: listOf(isBoolean),
+  follow: isBoolean,
+  followed: isBoolean,
 }
 
 /** Whether a value is a well-formed answer to this kind of request. */
@@ -73,6 +163,7 @@ export const isAnswer = <K extends keyof Answers>(ask: K, value: unknown): value
 /** Whether a value is a request that this version understands. */
 export function isRequest(value: unknown): value is OperatorRequest {
   const { ask, change, id } = (value ?? {}) as Record<string, unknown>
+  if (isInspection(ask)) return INSPECT_VALIDATORS[ask](value)
   if (ask !== 'keys') return ask === 'report' || ask === 'locks' || ask === 'flush'
   return change === undefined || ((change === 'use' || change === 'remove') && typeof id === 'string')
 }

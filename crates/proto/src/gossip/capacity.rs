@@ -1,11 +1,11 @@
-//! Handles a full store: receives the host's memory reports, pauses anti-entropy, and sends STORE_FULL to the
-//! writers of rejected entries.
+//! Handles a full store: reports its usage, receives the host's memory reports, pauses anti-entropy, and sends
+//! STORE_FULL to the writers of rejected entries.
 
 use super::Gossip;
 use crate::budget::Class;
 use crate::health::StoreLevel;
 use crate::member::MemberId;
-use crate::store::{HeapUse, Intake};
+use crate::store::{HeapUse, Intake, Usage, UsageScan};
 use crate::time::Now;
 use crate::wire::Message;
 
@@ -25,6 +25,16 @@ impl Gossip {
     /// Returns the store's current memory use, and its peak since the previous call.
     pub fn take_heap_use(&mut self) -> HeapUse {
         self.store.take_heap_use()
+    }
+
+    /// The usage of each namespace that has entries. The empty name stands for the keys outside namespaces.
+    pub fn usage_by_namespace(&self) -> Vec<(String, Usage)> {
+        self.store.usage_by_namespace()
+    }
+
+    /// Runs the next step of a scan for the largest key prefixes and keys.
+    pub fn continue_usage_scan(&self, scan: &mut UsageScan) {
+        self.store.continue_usage_scan(scan);
     }
 
     /// Reminds the writers of rejected entries that this member's store is still full. The reminders are

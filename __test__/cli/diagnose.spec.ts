@@ -1,0 +1,260 @@
+import { request } from 'node:http'
+import test, { type ExecutionContext } from 'ava'
+import type { Cluster, ClusterOptions } from '../../ts/index.js'
+import { internalsOf, routerOf } from '../../ts/internals.js'
+import { INSPECT_TOPIC } from '../../ts/messages/topic.js'
+import type { MemoryAnswer } from '../../ts/operation/http/memory.js'
+import type { SlowCallsAnswer } from '../../ts/operation/http/slow-calls.js'
+import type { TopicsAnswer } from '../../ts/operation/http/topics.js'
+import { SPACES } from '../../ts/state/watchers.js'
+import { hearsay, start } from '../support/cli.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { ask } from '../support/http.js'
+import { until } from '../support/until.js'
+
+const ESCAPE = '\x1b[2J'
+const [token, readToken] = ['the-token-for-full-access', 'the-token-for-reading']
+
+async function startCluster(t: ExecutionContext, count: number, options?: ClusterOptions) {
+  const tc = await createPatientCluster(count, { logger: {}, ...options })
+  t.teardown(() => tc.stopAll())
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  const { url } = await a.listen({ port: 0, token, readToken })
+  const port = Number(new URL(url).port)
+  const http = (path: string, method = 'GET', secret = readToken) =>
+    ask(port, path, { method, headers: { authorization: `Bearer ${secret}` } })
+  const get = async <T>(path: string): Promise<T> => (await http(path)).json
+  const env = { HEARSAY_HTTP: url, HEARSAY_TOKEN: token }
+  const print = async (...args: string[]) => (await hearsay(args, env)).stdout
+  return { tc, a, b, c, port, http, get, env, print }
+}
+
+/** Calls `act` repeatedly until the test finishes. */
+function repeat(t: ExecutionContext, act: () => unknown): void {
+  const timer = setInterval(() => void (async () => act())().catch(() => {}), 20)
+  t.teardown(() => clearInterval(timer))
+}
+
+test('memory shows namespaces, prefixes, tombstones and the largest keys, but no hidden key', async (t) => {
+  const { a, http, get, print } = await startCluster(t, 1)
+  const value = (bytes: number): string => 'x'.repeat(bytes - 2)
+  for (const id of [1, 2, 3]) a.state.set(`users/eu/${id}`, value(90))
+  a.state.set('users/us/1', value(990))
+  a.state.delete('users/eu/3')
+  a.state.set(`${ESCAPE}:k`, 1)
+  a.namespace('sessions').state.set('secret/id', value(5_000))
+  a.namespace('carts', { expose: true }).state.set('cart:1', value(2_000))
+
+  const all = await get<MemoryAnswer>('/v1/memory')
+  const { keys, tombstones, bytes } = a.metrics().store
+  t.deepEqual(all.total, { keys, tombstones, bytes })
+  t.like(all.namespaces, [
+    { namespace: 'sessions', keys: 1, exposed: false },
+    { namespace: 'carts', keys: 1, exposed: true },
+    { namespace: undefined, keys: 4, tombstones: 1, bytes: 1_217 },
+  ])
+  t.like(all.prefixes, [
+    { namespace: 'carts', prefix: 'cart:' },
+    { prefix: 'users/', keys: 3, tombstones: 1, bytes: 1_210 },
+  ])
+  t.deepEqual(
+    all.largest.slice(0, 3).map(({ key }) => key),
+    [undefined, 'cart:1', 'users/us/1'],
+  )
+  t.like(await get('/v1/memory?prefix=users/'), {
+    prefixes: [{ prefix: 'users/us/' }, { prefix: 'users/eu/', keys: 2 }],
+  })
+  t.like(await get('/v1/namespaces/carts/memory'), { largest: [{ key: 'cart:1' }, undefined] })
+  t.is((await http('/v1/namespaces/sessions/memory')).status, 404)
+  const guess = await get<MemoryAnswer>(`/v1/memory?prefix=${encodeURIComponent(`${SPACES}sessions\0s`)}`)
+  t.deepEqual([guess.prefixes, guess.largest], [[], []])
+
+  const text = await print('memory')
+  t.regex(text, /^sessions +5\.0 kB +\d+% +1 +0 +\(hidden\)$/m)
+  t.regex(text, /^\\u001b\[2J: /m)
+  t.notRegex(text + JSON.stringify(all), /secret/)
+})
+
+test('the metrics of namespaces have a bounded number of series, which add up to the store', async (t) => {
+  const { a } = await startCluster(t, 1)
+  for (let n = 0; n < 100; n++) a.namespace(`"\n${n}`).state.set('k', 'x'.repeat(n))
+  const series = [...a.prometheus().matchAll(/^hearsay_namespace_bytes\{space="(.*)"\} (\d+)$/gm)]
+  t.deepEqual([series.length, series[0]?.[1]], [66, '\\"\\n99'])
+  t.is(
+    series.reduce((sum, [, , bytes]) => sum + Number(bytes), 0),
+    a.metrics().store.bytes,
+  )
+})
+
+test('topics lists the busiest topics with senders and subscribers, and sums a hidden namespace', async (t) => {
+  const { a, b, c, get, print } = await startCluster(t, 3)
+  c.subscribe(`prices${ESCAPE}`, () => {})
+  a.respond('quote', () => 1)
+  a.namespace('chat').subscribe('secret', () => {})
+  repeat(t, () => {
+    for (let n = 0; n < 5; n++) b.broadcast(`prices${ESCAPE}`, n)
+    for (let n = 0; n < 2; n++) c.namespace('chat').broadcast(`secret ${n}`, 'x'.repeat(100))
+    return b.request('m0', 'quote', 1)
+  })
+  const { topics } = await get<TopicsAnswer>('/v1/topics?timeoutMs=60000')
+  t.like(topics, [
+    { topic: `prices${ESCAPE}`, kinds: ['broadcast'], senders: ['m1'], subscribers: ['m2'] },
+    { namespace: 'chat', topic: undefined, senders: ['m2'], subscribers: ['m0'] },
+    { topic: 'quote', kinds: ['request'], subscribers: ['m0'] },
+    undefined,
+  ])
+  t.is(Math.round((topics[0]?.messagesPerSecond ?? 0) / (topics[2]?.messagesPerSecond ?? 0)), 5)
+  const text = await print('topics', '--sort', 'bytes')
+  t.regex(text, /\n\(hidden\) +chat .*\nprices\\u001b\[2J +- +broadcast .* m1 +m2\n/)
+  t.notRegex(text, /secret/)
+  t.deepEqual(
+    [a, b, c].map((member) => routerOf(member).taps.notify),
+    [undefined, undefined, undefined],
+  )
+})
+
+test('follow prints the messages of all members as text, and needs full access', async (t) => {
+  const { a, b, http, env } = await startCluster(t, 2)
+  a.namespace('chat')
+  t.is((await http('/v1/follow/news', 'POST')).status, 403)
+  t.is((await http('/v1/follow/news')).status, 405)
+  t.is((await http('/v1/namespaces/chat/follow/news', 'POST', token)).status, 404)
+  t.is((await http(`/v1/query/${encodeURIComponent(INSPECT_TOPIC)}`, 'POST', token)).status, 400)
+
+  const running = start(['follow', 'news', '--prefix', '--count', '3'], env)
+  t.teardown(() => running.process.kill())
+  await until(() => routerOf(b).taps.size === 1)
+  b.namespace('chat').broadcast('news', 'secret')
+  b.broadcast('other', 0)
+  b.broadcast('news', { text: `${ESCAPE}\u202e` })
+  const sent = b.send('m0', 'news/long', 'x'.repeat(20_000))
+  b.broadcast('news', null)
+  await sent
+  const { code, stdout } = await running.ended
+  t.deepEqual(
+    [code, ...stdout.split('\n').map((line) => line.slice(25).replace(/x+/g, 'x'))],
+    [
+      0,
+      'm1 broadcast news {"text":"\\u001b[2J\\u202e"}',
+      'm1 -> m0 send news/long "x... (20.0 kB in all)',
+      'm1 broadcast news null',
+      '',
+    ],
+  )
+  repeat(t, () => b.broadcast('news', 1))
+  await until(() => routerOf(b).taps.size === 0)
+})
+
+test('a follower that does not read causes no backpressure, and learns how many messages it missed', async (t) => {
+  const { a, b, port } = await startCluster(t, 2)
+  const headers = { authorization: `Bearer ${token}` }
+  const following = request({ host: '127.0.0.1', port, path: '/v1/follow/news', method: 'POST', headers })
+  t.teardown(() => following.destroy())
+  const response = await new Promise<NodeJS.ReadableStream>((resolve) =>
+    following.on('response', resolve).end(),
+  )
+  await until(() => routerOf(b).taps.size === 1)
+  let count = 0
+  const publish = (): boolean => {
+    const isBacklogged = Array.from({ length: 300 }, () => b.broadcast('news', 'x'.repeat(100)).backlogged)
+    count += isBacklogged.length
+    return isBacklogged.includes(true)
+  }
+  t.false(publish())
+  await until(() => a.metrics().talk.requestsReceived > 0)
+  t.false(publish())
+  let text = ''
+  response.setEncoding('utf8').on('data', (data) => {
+    text += data
+  })
+  const shown = (): number => text.match(/^event: message$/gm)?.length ?? 0
+  const skipped = (): number =>
+    [...text.matchAll(/"count":(\d+)}/g)].reduce((n, [, more]) => n + Number(more), 0)
+  await until(() => shown() + skipped() === count)
+  t.true(shown() > 0 && skipped() >= 200)
+  t.is(a.metrics().talk.broadcastsDelivered, 0)
+})
+
+test.serial(
+  'slow names the member that update and spread waited for, and their metrics count failures',
+  async (t) => {
+    const { tc, a, b, get, print } = await startCluster(t, 3)
+    await b.state.update('n', () => 1)
+    tc.isolate(2)
+    await Promise.all([
+      t.throwsAsync(b.state.update(`n${ESCAPE}`, () => 2, { timeoutMs: 1_500 })),
+      t.throwsAsync(a.namespace('sessions').state.setAndSpread('secret', 1, { timeoutMs: 1_500 })),
+    ])
+    const pending = a.state.setAndSpread('late', 1, { timeoutMs: 100_000 })
+    await until(
+      () =>
+        internalsOf(a)
+          .slowCalls?.list()
+          .some(({ key, reason }) => key === 'late' && reason === 'answer') === true,
+    )
+    const { calls } = await get<SlowCallsAnswer>('/v1/slow?timeoutMs=1000')
+    const waited = { outcome: 'ERR_HEARSAY_TIMEOUT', reason: 'answer', waitedFor: ['m2'] }
+    t.like(calls[0], { key: 'late', outcome: 'pending' })
+    t.like(
+      calls.find(({ key }) => key === `n${ESCAPE}`),
+      { member: 'm1', operation: 'update', ...waited },
+    )
+    t.like(
+      calls.find(({ namespace }) => namespace === 'sessions'),
+      { member: 'm0', operation: 'spread', key: undefined, ...waited },
+    )
+    t.regex(b.prometheus(), /^hearsay_update_duration_seconds_count\{space="",outcome="error"\} 1$/m)
+    t.regex(b.prometheus(), /^hearsay_update_duration_seconds_count\{space="",outcome="ok"\} 1$/m)
+    t.regex(a.prometheus(), /^hearsay_spread_duration_seconds_count\{space="sessions",outcome="error"\} 1$/m)
+    tc.heal()
+    await pending
+    const text = await print('slow')
+    t.regex(text, / m1 +update +n\\u001b\[2J .* an answer from m2$/m)
+    t.notRegex(text, /secret/)
+  },
+)
+
+test('the update of an isolated member names the missing voters before they count as dead', async (t) => {
+  const { tc, a, c } = await startCluster(t, 3)
+  await a.state.update('n', () => 1)
+  await until(() => c.voters().length === 3)
+  tc.isolate(2)
+  await until(() => [c.phi('m0'), c.phi('m1')].every((phi) => (phi ?? 0) > 8))
+  await t.throwsAsync(
+    c.state.update('n', () => 2, { timeoutMs: 3_000 }),
+    {
+      code: 'ERR_HEARSAY_NO_QUORUM',
+      message: /2 of 3 voters do not answer: m[01], m[01];.* Nothing was changed/,
+    },
+  )
+  t.is(c.members().length, 3)
+})
+
+test.serial(
+  'the list of slow calls is bounded, and blames a caller that blocks its event loop',
+  async (t) => {
+    const { a, get } = await startCluster(t, 1)
+    await a.state.update('n', () => 1)
+    const updates = Array.from({ length: 100 }, (_, n) => a.state.update(`k${n}`, () => 1))
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_000)
+    await Promise.all(updates)
+    const { calls, more } = await get<SlowCallsAnswer>('/v1/slow')
+    t.is(calls.length + more, 64)
+    t.like(calls[0], { outcome: 'ok', reason: 'event-loop', waitedFor: ['m0'] })
+  },
+)
+
+test('health counts the broadcasts that a member has lost', async (t) => {
+  const { tc, a, b } = await startCluster(t, 2, { codec: 'bytes' })
+  const seen = { heard: 0, lost: 0 }
+  a.on('lagged', ({ dropped }) => {
+    seen.lost += dropped
+  })
+  a.subscribe('video', () => seen.heard++)
+  tc.isolate(0)
+  for (let n = 0; n < 80; n++) b.broadcast('video', new Uint8Array(1 << 20))
+  tc.heal()
+  await until(() => seen.heard + seen.lost === 80)
+  const problem = a.health().problems.find(({ code }) => code === 'messages-lost')
+  t.like(problem, { severity: 'warning', evidence: { messages: seen.lost } })
+})

@@ -1,0 +1,125 @@
+//! Lists this member's held locks and lock requests by name, also while its event loop is blocked.
+//!
+//! The engine and the lock coordinator know only the hashes of lock names. The names are therefore kept here,
+//! and the native thread answers the RPC requests on [`TOPIC`] without JavaScript.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use hearsay_messages::status;
+use hearsay_proto::output::Event;
+use hearsay_runtime::Handle;
+
+use crate::waker::lock;
+
+/// `LOCKS_TOPIC` in `ts/messages/topic.ts`. The payload of a request is the maximum length of each list.
+pub const TOPIC: &str = "\0hearsay/locks";
+/// Maximum held locks, and maximum waiting requests, in one answer.
+const LISTED_MAX: usize = 1_000;
+/// Maximum RPC requests that await their answer. Further ones go to JavaScript, which has no responder.
+const UNANSWERED_MAX: usize = 256;
+
+struct NamedRequest {
+    name: String,
+    /// The fencing token, once the lock is held.
+    token: Option<u64>,
+    /// When the lock was granted, or else requested.
+    since: Instant,
+}
+
+/// The lock requests of the application. Those of atomic updates are omitted, because they contain state keys.
+#[derive(Default)]
+pub struct LockList {
+    /// By request number. The engine limits the number of open requests.
+    requests: Mutex<BTreeMap<u64, NamedRequest>>,
+    /// The ticket and list length of each RPC request that awaits its answer.
+    unanswered: Mutex<Vec<(u64, usize)>>,
+    has_unanswered: AtomicBool,
+}
+
+impl LockList {
+    pub fn add(&self, request: u64, name: String) {
+        lock(&self.requests).insert(request, NamedRequest { name, token: None, since: Instant::now() });
+    }
+
+    pub fn remove(&self, request: u64) {
+        lock(&self.requests).remove(&request);
+    }
+
+    /// Follows the grants and losses of locks. Ignores other events.
+    pub fn handle_event(&self, event: &Event) {
+        match *event {
+            Event::LockGranted { request, token } => {
+                if let Some(named) = lock(&self.requests).get_mut(&request) {
+                    (named.token, named.since) = (Some(token), Instant::now());
+                }
+            }
+            Event::LockLost { request } | Event::LockRefused { request, .. } => self.remove(request),
+            _ => {}
+        }
+    }
+
+    /// Returns up to `max` held locks and `max` waiting requests, oldest request first, as JSON:
+    /// `{ "requests": [{ "name", "token", "ms" }], "held", "waiting" }`. The last two are the total counts.
+    pub fn to_json(&self, max: usize) -> String {
+        let (mut held, mut waiting) = (0, 0);
+        let mut listed = Vec::new();
+        for NamedRequest { name, token, since } in lock(&self.requests).values() {
+            let count = if token.is_some() { &mut held } else { &mut waiting };
+            *count += 1;
+            if *count <= max {
+                let (name, ms) = (json_string(name), since.elapsed().as_millis());
+                let token = token.map_or(String::new(), |token| format!(r#""token":{token},"#));
+                listed.push(format!(r#"{{"name":{name},{token}"ms":{ms}}}"#));
+            }
+        }
+        format!(r#"{{"requests":[{}],"held":{held},"waiting":{waiting}}}"#, listed.join(","))
+    }
+
+    /// Queues an RPC request, which arrives under the messenger's lock. Returns false if it is malformed or the
+    /// queue is full.
+    pub fn queue_request(&self, ticket: u64, payload: &[u8]) -> bool {
+        let max = std::str::from_utf8(payload).ok().and_then(|text| text.parse::<usize>().ok());
+        let mut unanswered = lock(&self.unanswered);
+        let Some(max) = max.filter(|_| unanswered.len() < UNANSWERED_MAX) else { return false };
+        unanswered.push((ticket, max.min(LISTED_MAX)));
+        self.has_unanswered.store(true, Ordering::Relaxed);
+        true
+    }
+
+    pub fn has_unanswered(&self) -> bool {
+        self.has_unanswered.load(Ordering::Relaxed)
+    }
+
+    /// Answers the queued RPC requests. A list that exceeds `limits.valueBytesMax` is shortened.
+    pub fn answer_requests(&self, handle: &Handle) {
+        self.has_unanswered.store(false, Ordering::Relaxed);
+        let unanswered = std::mem::take(&mut *lock(&self.unanswered));
+        for (ticket, max) in unanswered {
+            let answer = |status, payload: &[u8]| {
+                let sent =
+                    handle.with_messenger(|to, now| to.answer_request(now, ticket, status, 0, payload));
+                !matches!(sent, Ok(Err(_)))
+            };
+            let mut lengths = std::iter::successors(Some(max), |length| (*length > 0).then_some(length / 2));
+            if !lengths.any(|length| answer(status::OK, self.to_json(length).as_bytes())) {
+                answer(status::NONE, &[]);
+            }
+        }
+    }
+}
+
+fn json_string(text: &str) -> String {
+    let mut json = String::from('"');
+    for char in text.chars() {
+        if char < ' ' || char == '"' || char == '\\' {
+            let _ = write!(json, "\\u{:04x}", u32::from(char));
+        } else {
+            json.push(char);
+        }
+    }
+    json + "\""
+}

@@ -1,0 +1,106 @@
+// One member's part in finding the busiest topics: it counts what it sends, and reports what it listens to.
+import { HearsayError } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
+import { performance, sleep } from '../../common/timers.js'
+import { routerOf } from '../../internals.js'
+import type { MessageKind, Tap } from '../../messages/taps.js'
+import { OPERATOR_SPACE, SPACE_TOPICS } from '../../messages/topic.js'
+
+/** Maximum measurements and followed topics for which one member watches its messages concurrently. */
+const TAPS_MAX = 32
+/** Maximum topics that one measurement counts. When it has more, it forgets the quieter half. */
+const COUNTED_TOPICS_MAX = 4_096
+/** Maximum topics in a request or an answer. */
+export const LISTED_TOPICS_MAX = 100
+/** Maximum duration of a measurement. */
+export const MEASUREMENT_MAX_MS = 60_000
+
+/** A topic, or without `topic`, all topics of a namespace that is not exposed. */
+export interface TopicName {
+  readonly namespace?: string | undefined
+  readonly topic?: string | undefined
+}
+
+/** What a member has sent on a topic during a measurement. */
+export interface TopicCount extends TopicName {
+  readonly kinds: string[]
+  messages: number
+  bytes: number
+}
+
+/** The result of one member's measurement. */
+export interface TopicCounts {
+  /** The topics with the most messages, and those with the most bytes. */
+  readonly topics: TopicCount[]
+  /** The totals of all topics, listed or not. */
+  readonly messages: number
+  readonly bytes: number
+  readonly durationMs: number
+}
+
+/** The name of a topic on the wire, or the prefix of a namespace's topics. */
+export const fullTopicName = ({ namespace, topic = '' }: TopicName): string =>
+  namespace === undefined ? topic : `${SPACE_TOPICS}${namespace}\0${topic}`
+
+/** Shows `tap` the messages that this member sends, except those of operators. Throws `ERR_HEARSAY_BUSY`. */
+export function addTap(cluster: object, tap: Tap): () => void {
+  const { taps } = routerOf(cluster)
+  if (taps.size >= TAPS_MAX)
+    throw new HearsayError('ERR_HEARSAY_BUSY', `${TAPS_MAX} operators are already watching its messages`)
+  return taps.add((kind, topic, bytes, to) => {
+    if (topic.namespace !== OPERATOR_SPACE) tap(kind, topic, bytes, to)
+  })
+}
+
+/** Returns the `count` topics with the most messages, together with the `count` that have the most bytes. */
+function busiest(all: readonly TopicCount[], count: number): TopicCount[] {
+  const top = (by: 'messages' | 'bytes'): TopicCount[] =>
+    all.toSorted((a, b) => b[by] - a[by]).slice(0, count)
+  return [...new Set([...top('messages'), ...top('bytes')])]
+}
+
+/** Counts the messages that this member sends. Only the namespaces `exposed` are counted by topic. */
+export async function countSentMessages(
+  cluster: object,
+  durationMs: number,
+  exposed: readonly string[],
+): Promise<TopicCounts> {
+  const visible = new Set(exposed)
+  const total = { messages: 0, bytes: 0 }
+  let counts = new Map<string, TopicCount>()
+  const count = (kind: MessageKind, name: TopicName, bytes: number): void => {
+    if (counts.size >= COUNTED_TOPICS_MAX) {
+      const kept = busiest([...counts.values()], COUNTED_TOPICS_MAX / 4)
+      counts = new Map(kept.map((one) => [fullTopicName(one), one]))
+    }
+    const make = (): TopicCount => ({ ...name, kinds: [], messages: 0, bytes: 0 })
+    const one = getOrMake(counts, fullTopicName(name), make)
+    if (!one.kinds.includes(kind)) one.kinds.push(kind)
+    one.messages++
+    one.bytes += bytes
+  }
+  const startedAt = performance.now()
+  const remove = addTap(cluster, (kind, { namespace, short }, { length }) => {
+    total.messages++
+    total.bytes += length
+    const isVisible = namespace === undefined || visible.has(namespace)
+    count(kind, { namespace, topic: isVisible ? short : undefined }, length)
+  })
+  await sleep(Math.min(durationMs, MEASUREMENT_MAX_MS), { ref: false })
+  remove()
+  const topics = busiest([...counts.values()], LISTED_TOPICS_MAX)
+  return { topics, ...total, durationMs: Math.max(1, performance.now() - startedAt) }
+}
+
+/** For each of these topics, whether this member has a subscriber or a responder. */
+export function listensTo(cluster: object, topics: readonly TopicName[]): boolean[] {
+  const tables = routerOf(cluster).listenedTopics()
+  const namespaces = new Set<string | undefined>()
+  if (topics.some(({ topic }) => topic === undefined))
+    for (const table of tables) for (const { namespace } of table.values()) namespaces.add(namespace)
+  return topics.map((name) =>
+    name.topic === undefined
+      ? namespaces.has(name.namespace)
+      : tables.some((table) => table.has(fullTopicName(name))),
+  )
+}
