@@ -612,6 +612,8 @@ test('the SDK collects all Prometheus metrics, including histograms and the lead
   const [a, b] = await start(t, 2)
   b.respond('price', () => 1)
   await a.request('m1', 'price')
+  await a.state.update('n', () => 1)
+  await a.state.spread('n')
   await using _held = await a.lock('key')
   const post = a.lead('cron', async ({ signal }) => void (await once(signal, 'abort')))
   await until(() => post.leads)
