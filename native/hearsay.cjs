@@ -840,5 +840,6 @@ module.exports.NativeMerkle = nativeBinding.NativeMerkle
 module.exports.NativePhi = nativeBinding.NativePhi
 module.exports.NativeRing = nativeBinding.NativeRing
 module.exports.NativeSimulation = nativeBinding.NativeSimulation
+module.exports.NativeUsageScan = nativeBinding.NativeUsageScan
 module.exports.downgradeStorage = nativeBinding.downgradeStorage
 module.exports.nativeVersion = nativeBinding.nativeVersion

@@ -57,7 +57,8 @@ test('--help lists every command, and each command has its own help', async (t) 
   const pairs = ['watch members', 'kv default', 'kv get', 'kv set', 'kv delete', 'kv list', 'kv watch']
   const keys = ['keys list', 'keys install', 'keys use', 'keys remove']
   const data = ['namespaces', 'counters', 'kv export', 'kv import', 'backup', 'restore', 'storage downgrade']
-  t.deepEqual([...names].sort(), [...wanted, ...pairs, ...keys, ...data].sort())
+  const incident = ['memory', 'topics', 'follow', 'slow']
+  t.deepEqual([...names].sort(), [...wanted, ...pairs, ...keys, ...data, ...incident].sort())
   const family = await hearsay(['keys', '--help'])
   t.is(family.code, 0)
   for (const name of ['list', 'install KEY', 'use ID', 'remove ID'])

@@ -14,6 +14,7 @@ import {
   stoppedError,
   throwIfAborted,
 } from '../common/errors.js'
+import { fullLockName, UPDATE_SPACE } from '../common/lock-names.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import { refreshingSignal } from '../common/signal.js'
 import { clearInterval, DELAY_MAX_MS, performance, setInterval, sleep } from '../common/timers.js'
@@ -37,9 +38,6 @@ const LOCK_REQUESTS_MAX = 65_536
  * the user's namespace follows.
  */
 export const LEAD_SPACE = '\0lead'
-
-/** Internal namespace prefix of the locks that `state.update` takes. The state key follows. */
-const UPDATE_SPACE = '\0update'
 
 const UNUSED_SIGNAL = /* @__PURE__ */ (() => new AbortController().signal)()
 
@@ -356,8 +354,7 @@ export class Locks {
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = wait
     throwIfAborted(signal)
     if (this.#ended !== undefined) throw stoppedError(this.#ended)
-    // Prefix the length of the namespace, so that lock names of different namespaces cannot collide.
-    const full = `${space.length}\0${space}${key}`
+    const full = fullLockName(space, key)
     if (this.#queue.size + this.#pending.size + this.#held.size >= LOCK_REQUESTS_MAX) {
       this.#host.limitReached('held locks and lock requests', LOCK_REQUESTS_MAX)
       const message = `too many held locks and lock requests: at most ${LOCK_REQUESTS_MAX}`

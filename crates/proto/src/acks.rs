@@ -191,6 +191,11 @@ impl ReplicationAcks {
         Ok(number)
     }
 
+    /// Names of some live members that have not acknowledged the version of a wait.
+    pub fn missing(&self, number: u64, roster: &Roster) -> Vec<Arc<str>> {
+        self.waiters.get(&number).map_or(Vec::new(), |waiter| waiter.missing_member_names(roster))
+    }
+
     /// Cancels a wait without emitting an event.
     pub fn cancel(&mut self, number: u64) {
         self.remove(number);

@@ -21,6 +21,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 mod voter;
+mod waits;
 
 use std::collections::VecDeque;
 
@@ -41,6 +42,7 @@ use revival::HeirPromise;
 use saved_votes::SavedVotes;
 pub use state::{LocksState, VoterState};
 use voter::Vote;
+pub use waits::LockWait;
 
 /// Maximum number of members to which a new term is announced directly. The others learn of the term from
 /// heartbeats.

@@ -80,6 +80,11 @@ impl Gossip {
         self.config.detector.patience * 2 + SUSPICION_DELAY_MAX
     }
 
+    /// Names of some live members for which a waiter of [`Gossip::spread`] is still waiting.
+    pub fn missing_acknowledgements(&self, waiter: u64) -> Vec<Arc<str>> {
+        self.acks.missing(waiter, &self.roster)
+    }
+
     /// Cancels a waiter created by [`Gossip::spread`]. No event is emitted.
     pub fn cancel_spread(&mut self, waiter: u64) {
         self.acks.cancel(waiter);

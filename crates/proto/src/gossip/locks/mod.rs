@@ -2,6 +2,7 @@
 //! exits, pauses and sleep to them.
 
 mod split_brain;
+mod waits;
 
 use std::sync::Arc;
 use std::time::Duration;
