@@ -353,3 +353,25 @@ test('hearsay lock runs a command while it holds the lock, and passes its exit c
   t.deepEqual([refused.code, refused.stdout], [1, ''])
   t.regex(refused.stderr, /m1 holds it/)
 })
+
+test.serial('a lock creates its signal only when the holder reads it', async (t) => {
+  await using cluster = await Cluster.start()
+  await cluster.lock('first', () => {}, { timeoutMs })
+  const original = globalThis.AbortController
+  let created = 0
+  globalThis.AbortController = class extends original {
+    constructor() {
+      super()
+      created++
+    }
+  }
+  t.teardown(() => Object.assign(globalThis, { AbortController: original }))
+  for (let n = 0; n < 10; n++) await cluster.lock('key', () => {}, { timeoutMs })
+  t.is(created, 0)
+  await cluster.lock('key', (held) => t.is({ ...held }.signal, held.signal), { timeoutMs })
+  t.is(created, 1)
+  const unread = await cluster.lock('key', { timeoutMs })
+  await cluster.leave()
+  t.true(unread.signal.aborted)
+  t.is(code(unread.signal.reason), 'ERR_HEARSAY_LOCK_LOST')
+})

@@ -299,3 +299,39 @@ test('the Koa example in the manual accepts the extra arguments of koa-session',
   await store?.destroy('one', more)
   t.is(await store?.get('one', 1_000, more), null)
 })
+
+test.serial(
+  'a write serializes its session once, and is skipped only if the content is the same',
+  async (t) => {
+    await using tc = await createPatientCluster(3)
+    const [writer, reader] = stores(tc.clusters) as [HearsaySessions, HearsaySessions]
+    const cookie = { expires: new Date(Date.now() + 600_000), path: '/' }
+    await invoke(writer, 'set', 's"', { cookie, roles: ['counted'] })
+    const { stringify } = JSON
+    let serialized = 0
+    JSON.stringify = (value: unknown) => {
+      const text = stringify(value)
+      if (text?.includes('counted')) serialized++
+      return text
+    }
+    t.teardown(() => Object.assign(JSON, { stringify }))
+    await invoke(writer, 'set', 's"', { cookie, roles: ['counted', 'new'] })
+    // Each of the other two servers may serialize it for its cache.
+    t.true(serialized >= 1 && serialized <= 3, `${serialized}`)
+    JSON.stringify = stringify
+
+    const requests = () => tc.clusters[0]?.metrics().messages.directsSent ?? 0
+    const later = { ...cookie, expires: new Date(cookie.expires.getTime() + 1_000) }
+    const before = requests()
+    await invoke(writer, 'set', 's"', { cookie: later, roles: ['counted', 'new'] })
+    t.is(requests(), before)
+    for (const changed of [
+      { cookie, roles: { 0: 'counted', 1: 'new' } },
+      { cookie, roles: { 0: 'counted', 1: 'new', cookie: 1 } },
+      { cookie: { ...cookie, path: '/a' }, roles: { 0: 'counted', 1: 'new', cookie: 1 } },
+    ]) {
+      await invoke(writer, 'set', 's"', changed)
+      t.deepEqual(await invoke(reader, 'get', 's"'), JSON.parse(stringify(changed)))
+    }
+  },
+)

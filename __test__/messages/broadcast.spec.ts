@@ -232,3 +232,60 @@ test('under the permission model, messages arrive without a socket in JavaScript
   )
   t.is(stdout, 'hello 0\n', stderr)
 })
+
+/** Runs each function in a callback of its own, all in one turn of the event loop. */
+function inOneTurn(callbacks: (() => unknown)[]): Promise<unknown[]> {
+  return Promise.all(callbacks.map((run) => new Promise((resolve) => setImmediate(() => resolve(run())))))
+}
+
+const upTo = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
+
+test.serial('the broadcasts of many callbacks in one turn share chunks and keep their order', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const heard: unknown[] = []
+  b.subscribe('t', (n) => heard.push(n))
+  await inOneTurn(upTo(1_000).map((n) => () => a.broadcast('t', n)))
+  await until(() => heard.length === 1_000)
+  t.deepEqual(heard, upTo(1_000))
+  // The addon's thread adds a chunk for each 5 ms that the turn takes.
+  t.true(a.metrics().messages.chunksSent < 500, `${a.metrics().messages.chunksSent} chunks`)
+})
+
+test.serial('a direct message does not overtake the broadcasts of earlier callbacks', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const heard: unknown[] = []
+  b.subscribe('t', (n) => heard.push(n))
+  b.respond('r', (n) => heard.push(n))
+  await Promise.all([a.request(b.self.name, 'r', 0), a.broadcast('t', 0).reached()])
+  await until(() => heard.length === 2)
+  heard.length = 0
+  const options = { timeoutMs: 60_000 }
+  const send = (n: number) => (n % 5 === 4 ? a.request(b.self.name, 'r', n, options) : a.broadcast('t', n))
+  await inOneTurn(upTo(50).map((n) => () => send(n)))
+  t.deepEqual(heard, upTo(50))
+})
+
+for (const [what, last] of Object.entries({
+  'blocks the event loop': 'Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)',
+  'exits the process': 'process.exit(0)',
+  'stops the member': 'void sender.stop()',
+})) {
+  test(`broadcasts are delivered although a later callback of their turn ${what}`, async (t) => {
+    await using receiver = await Cluster.start()
+    const heard: unknown[] = []
+    receiver.subscribe('t', (n) => heard.push(n))
+    const ended = child(`
+      const sender = await Cluster.start({ seeds: ['${receiver.self.address}'] })
+      await sender.ready({ members: 2, timeoutMs: 60_000 })
+      await sender.broadcast('t', process.pid).reached({ timeoutMs: 60_000 })
+      for (let n = 0; n < 30; n++) setImmediate(() => sender.broadcast('t', n))
+      setImmediate(() => ${last})
+    `)
+    await until(() => heard.length === 31)
+    t.deepEqual(heard.slice(1), upTo(30))
+    if (last.startsWith('Atomics')) process.kill(heard[0] as number, 'SIGKILL')
+    await ended
+  })
+}

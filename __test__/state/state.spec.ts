@@ -468,3 +468,49 @@ test('ttlMs: Infinity means no expiry, so each result of ttlMs() can be written 
   }
   t.throws(() => state.set('k', 3, { ttlMs: -ttlMs }), { code: 'ERR_HEARSAY_ARGUMENT' })
 })
+
+test.serial('watchers of one change get separate copies from a single decoding', async (t) => {
+  await using cluster = await Cluster.start()
+  const text = '{"list":[{"n":1},null],"__proto__":{"own":[]},"decodedOnce":true}'
+  const watchers = ['k', 'k', 'k', ''].map((prefix) => cluster.state.watch(prefix))
+  const value: unknown = JSON.parse(text)
+  const { parse } = JSON
+  let decoded = 0
+  JSON.parse = (json) => {
+    if (json === text) decoded++
+    return parse(json)
+  }
+  t.teardown(() => Object.assign(JSON, { parse }))
+  cluster.state.set('k', value)
+  for (const watcher of watchers) {
+    const copy = (await watcher.next()).value.value
+    t.is(JSON.stringify(copy), text)
+    t.is(Object.getPrototypeOf(copy), Object.prototype)
+    copy.list[0].n++
+    Reflect.get(copy, '__proto__').own.push(1)
+  }
+  t.is(decoded, 1)
+})
+
+test('watchers with the option shared get one frozen value, and other watchers a copy', async (t) => {
+  await using cluster = await Cluster.start()
+  const watchers = [true, false, true].map((shared) => cluster.state.watch('k', { shared }))
+  cluster.state.set('k', { list: [{ n: 1 }] })
+  const [first, own, second] = await Promise.all(watchers.map(async (w) => (await w.next()).value.value))
+  t.is(first, second)
+  t.throws(() => first.list[0].n++, { instanceOf: TypeError })
+  own.list[0].n++
+  t.deepEqual([first, own], [{ list: [{ n: 1 }] }, { list: [{ n: 2 }] }])
+  t.throws(() => cluster.state.watch('k', { shared: 1 as never }), { code: 'ERR_HEARSAY_ARGUMENT' })
+})
+
+test('a custom codec decodes once for the shared watchers, and once for each other watcher', async (t) => {
+  let decoded = 0
+  await using cluster = await Cluster.start({
+    codec: { encode: () => Uint8Array.of(1), decode: () => [++decoded] },
+  })
+  const watchers = [true, false, true, false].map((shared) => cluster.state.watch('k', { shared }))
+  cluster.state.set('k', 0)
+  const values = await Promise.all(watchers.map(async (watcher) => (await watcher.next()).value.value))
+  t.deepEqual(values, [[1], [2], [1], [3]])
+})

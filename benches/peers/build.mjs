@@ -34,7 +34,9 @@ const makers = {
     build(['cargo', 'build', '--release', '--locked', '--quiet', '--target-dir', TARGET], 'rust'),
   ),
   node: async () =>
-    existsSync(join(HERE, 'node/node_modules/.package-lock.json'))
+    Object.keys(JSON.parse(read('node/package.json')).dependencies).every((name) =>
+      existsSync(join(HERE, 'node/node_modules', name)),
+    )
       ? undefined
       : await build([...tools.npm, 'ci', '--no-audit', '--no-fund', '--ignore-scripts'], 'node'),
 }

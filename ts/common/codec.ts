@@ -32,6 +32,20 @@ export type Codec = 'json' | 'json-lenient' | 'bytes' | ValueCodec
 export const isJsonCodec = (codec: unknown): codec is 'json' | 'json-lenient' =>
   codec === 'json' || codec === 'json-lenient'
 
+/** @internal A value that is already encoded as JSON. The codec `json` passes its text on unchanged. */
+export class JsonText {
+  readonly text: string
+
+  constructor(text: string) {
+    this.text = text
+  }
+
+  /** Serves the codecs of another bundled copy of hearsay, which do not recognize this class. */
+  toJSON(): unknown {
+    return JSON.parse(this.text)
+  }
+}
+
 const LENIENT_HINT = "; convert it, or use the codec 'json-lenient', which encodes as JSON.stringify does"
 
 /** Whether a class defines getters. Returns false for `Object.prototype`, despite its `__proto__` getter. */
@@ -160,7 +174,7 @@ export function encodeJson(what: string, value: unknown, hint = ''): string {
 
 /** Encodes a value or payload; `what` names it in an error. Throws `ERR_HEARSAY_CODEC`. */
 export function encode(codec: Codec, what: string, value: unknown): string | Uint8Array {
-  if (codec === 'json') return encodeJson(what, value, LENIENT_HINT)
+  if (codec === 'json') return value instanceof JsonText ? value.text : encodeJson(what, value, LENIENT_HINT)
   if (codec === 'json-lenient') return encodeLenientJson(what, value)
   let bytes: unknown = value
   if (codec !== 'bytes') {

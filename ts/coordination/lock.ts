@@ -41,8 +41,6 @@ export const LEAD_SPACE = '\0lead'
 /** Internal namespace prefix of the locks that `state.update` takes. The state key follows. */
 const UPDATE_SPACE = '\0update'
 
-const UNUSED_SIGNAL = /* @__PURE__ */ (() => new AbortController().signal)()
-
 /** Options of `lock`. */
 export interface LockOptions extends WaitOptions {
   /**
@@ -120,9 +118,10 @@ class Lease implements Held {
   readonly #locks: Locks
   readonly #space: string
   readonly #grantedAt = performance.now()
-  /** Absent for a lock of `state.update`, which reads no signal. Creating one is slow. */
-  readonly #controller: AbortController | undefined
-  readonly signal: AbortSignal
+  declare readonly signal: AbortSignal
+  /** Created when `signal` is first read, because that costs as much as the rest of a lock call. */
+  #controller: AbortController | undefined
+  #abortReason: Error | undefined
   #ended = false
   /** Only for a lock of `state.update`: resolves when the addon has completed the update's current stage. */
   step: Deferred<void> | undefined
@@ -134,10 +133,27 @@ class Lease implements Held {
     this.hasWork = hasWork
     this.#request = request
     this.token = token
-    this.#controller = this.isInternal ? undefined : new AbortController()
-    this.signal = this.#controller
-      ? refreshingSignal(this.#controller, () => this.#checkLease())
-      : UNUSED_SIGNAL
+    if (!this.isInternal) Object.defineProperty(this, 'signal', Lease.#signalProperty)
+  }
+
+  /** An own property rather than a getter of the class, so that `{ ...held }` has the signal. */
+  static readonly #signalProperty: PropertyDescriptor & ThisType<Lease> = {
+    enumerable: true,
+    configurable: true,
+    get(): AbortSignal {
+      if (this.#controller === undefined) {
+        this.#controller = new AbortController()
+        refreshingSignal(this.#controller, () => this.#checkLease())
+        if (this.#abortReason !== undefined) this.#controller.abort(this.#abortReason)
+      }
+      return this.#controller.signal
+    },
+  }
+
+  /** Why `signal` is aborted at this moment, if it is. Does not create the signal. */
+  get abortReason(): Error | undefined {
+    this.#checkLease()
+    return this.#abortReason
   }
 
   /** Returns the addon's request id of `lock`, or undefined if it is not a lock that `locks` has granted. */
@@ -197,12 +213,13 @@ class Lease implements Held {
   /** Marks the lock as lost without a release, and aborts its signal. */
   markLost(why: Error): void {
     this.#ended = true
-    this.#controller?.abort(why)
+    this.abortSignal(why)
     this.step?.reject(codeOf(why.cause) === 'ERR_HEARSAY_STOPPED' ? why.cause : keyLockLostError())
   }
 
   /** Aborts the signal while the lock is still held, so that its callback can finish first. */
   abortSignal(why: Error): void {
+    this.#abortReason ??= why
     this.#controller?.abort(why)
   }
 }
@@ -255,13 +272,15 @@ export class Locks {
     const held = await this.#acquireWithMetrics(space, key, checkWait(options, 'lock'), true)
     try {
       // A callback that listens for `abort` would miss a loss that happened before it started.
-      held.signal.throwIfAborted()
+      const earlyReason = held.abortReason
+      if (earlyReason !== undefined) throw earlyReason
       const result = await work(held)
       // Check `valid` too: a leaving member aborts the signal while the lock is still held.
-      if (held.signal.aborted && !held.valid) throw lockLostError(key, held.signal.reason)
+      const reason = held.abortReason
+      if (reason !== undefined && !held.valid) throw lockLostError(key, reason)
       return result
     } catch (error) {
-      if (!held.signal.aborted || isLockLostError(error)) throw error
+      if (held.abortReason === undefined || isLockLostError(error)) throw error
       throw lockLostError(key, error)
     } finally {
       await held.release()
@@ -302,8 +321,8 @@ export class Locks {
     key: string,
     wait: Parameters<Locks['acquire']>[2],
     hasWork: boolean,
-  ): Promise<Held> {
-    const acquire = (): Promise<Held> => this.acquire(space, key, wait, false, hasWork)
+  ): Promise<Lease> {
+    const acquire = (): Promise<Lease> => this.acquire(space, key, wait, false, hasWork)
     return this.observer?.wait(space, acquire) ?? acquire()
   }
 
@@ -351,7 +370,7 @@ export class Locks {
     wait: { timeoutMs?: number; signal?: AbortSignal },
     isBackground = false,
     hasWork: boolean = isBackground,
-  ): Promise<Held> {
+  ): Promise<Lease> {
     checkKey(key)
     const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = wait
     throwIfAborted(signal)

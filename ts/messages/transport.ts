@@ -4,15 +4,11 @@ import { ANSWER, LONG, REQUEST, SAME_CONTEXT, SAME_SENDER, SAME_TOPIC, TRACED } 
 import { Reader } from '../addon/reader.js'
 import { attempt, throwLater } from '../common/errors.js'
 import { IS_NODE } from '../common/runtime.js'
-import { nextTick, setImmediate } from '../common/timers.js'
+import { setImmediate } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 import type { Incoming } from './envelope.js'
+import { Flusher } from './flusher.js'
 
-/**
- * Once this many requests and answers are queued, they are sent without waiting for the end of the event loop
- * turn.
- */
-const BATCH_MESSAGES_MAX = 16
 /** Size of `streamBuffer`. */
 const STREAM_BUFFER_BYTES = 256 << 10
 /**
@@ -80,9 +76,7 @@ export interface TransportHost {
 export class MessageTransport {
   readonly #host: TransportHost
   readonly #streams = new Set<Socket>()
-  #isFlushScheduled = false
-  /** Number of requests and answers in the current batch. */
-  #unflushedCount = 0
+  readonly #flusher: Flusher
   /** Broadcasts from this member that its own subscribers get in the next turn of the event loop. */
   #localBroadcasts: Incoming[] = []
   /**
@@ -96,6 +90,7 @@ export class MessageTransport {
 
   constructor(host: TransportHost) {
     this.#host = host
+    this.#flusher = new Flusher(() => host.native())
   }
 
   /**
@@ -111,7 +106,7 @@ export class MessageTransport {
     context: string | undefined,
   ): number {
     const published = native.publish(topic, bytes, context)
-    this.flushSoon()
+    this.#flusher.addBroadcast()
     if (isSubscribed) {
       if (this.#localBroadcasts.length === 0) setImmediate(this.#deliverLocal)
       this.#localBroadcasts.push({ from: this.#host.name, topic, bytes: Buffer.from(bytes), context })
@@ -119,30 +114,14 @@ export class MessageTransport {
     return published
   }
 
-  /** Sends the queued outbound messages at the end of this turn of the event loop. */
+  /** Schedules sending after a direct message was queued. */
   flushSoon(): void {
-    if (this.#isFlushScheduled) return
-    this.#isFlushScheduled = true
-    nextTick(this.#flush)
+    this.#flusher.addMessage()
   }
 
-  /**
-   * Schedules sending after a request or an answer was queued. Once `BATCH_MESSAGES_MAX` are queued they are
-   * sent immediately, so that the receiver can start working on them.
-   */
+  /** Schedules sending after a request or an answer was queued. */
   flushBatched(): void {
-    if (++this.#unflushedCount >= BATCH_MESSAGES_MAX) this.#sendBatch()
-    this.flushSoon()
-  }
-
-  readonly #flush = (): void => {
-    this.#isFlushScheduled = false
-    this.#sendBatch()
-  }
-
-  #sendBatch(): void {
-    this.#unflushedCount = 0
-    attempt(() => this.#host.native().flushMessages())
+    this.#flusher.addToBatch()
   }
 
   readonly #deliverLocal = (): void => {
@@ -181,6 +160,7 @@ export class MessageTransport {
 
   /** Closes the streams, and drops broadcasts that local subscribers have not received yet. */
   end(): void {
+    this.#flusher.end()
     for (const socket of this.#streams) socket.destroy()
     this.#localBroadcasts = []
   }

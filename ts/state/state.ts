@@ -30,6 +30,7 @@ import type { Telemetry } from '../common/telemetry.js'
 import { type LoopOptions, signal, timeoutMs, type WaitOptions, waitShape } from '../common/wait.js'
 import type { Lagged } from '../members/events.js'
 import type { NativeCluster } from '../native.js'
+import { ownValue, sharedValue } from './decoded.js'
 import type { Durability } from './durability.js'
 import { type CheckedFence, type Fence, type FenceOptions, throwFenceLost } from './fence.js'
 import { checkSpread, explainUnknownKey, type OthersOptions, type SpreadOptions } from './spread.js'
@@ -90,7 +91,15 @@ export interface PrefixOptions<P extends string = string> {
 }
 
 /** Options of `state.watch`. */
-export type WatchOptions = LoopOptions
+export interface WatchOptions extends LoopOptions {
+  /**
+   * Shares each decoded value with the other watchers that set this option. Use it for a watcher per client.
+   * Default `false`: each watcher gets its own copy.
+   *
+   * JSON values are deeply frozen. Values of other codecs cannot be frozen, and must not be modified.
+   */
+  shared?: boolean | undefined
+}
 
 /** @internal What a {@link State} needs of its cluster. */
 export interface StateHost {
@@ -334,13 +343,10 @@ export class State<S extends SchemaShape = NoSchema> {
     return entries as [KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>][]
   }
 
-  /**
-   * The number of keys that have a value. A key that has just expired can still count. In a namespace, each
-   * read scans all its keys.
-   */
+  /** The number of keys that have a value, read in constant time. A key that has just expired can still count. */
   get size(): number {
-    if (this.#host.space !== '') return this.keys().length
-    return this.#callAddon((native) => native.length())
+    const { space } = this.#host
+    return this.#callAddon((native) => (space === '' ? native.length() : native.namespaceLength(space)))
   }
 
   /**
@@ -369,7 +375,7 @@ export class State<S extends SchemaShape = NoSchema> {
 
   #watch(prefix: string, options: WatchOptions = {}): Watcher {
     const full = this.#fullPrefix(prefix)
-    const { signal, timeoutMs } = argument(watchOptions, options, '')
+    const { signal, timeoutMs, shared = false } = argument(watchOptions, options, '')
     const native = this.#host.native()
     const watched = this.#host.space === '' ? { prefix } : { prefix, namespace: this.#namespace }
     const watcher: Watcher = new Stream({
@@ -377,7 +383,7 @@ export class State<S extends SchemaShape = NoSchema> {
       signal,
       timeoutMs,
       keyOf: (raw) => raw.key,
-      map: (raw) => this.#decodeChange(raw),
+      map: (raw) => this.#decodeChange(raw, shared),
       onDropped: (dropped) => this.#host.lagged({ source: 'watch', dropped, ...watched }),
       onClosed: (watcher) => {
         if (this.#host.watchers.delete(full, watcher)) native.unwatch(full)
@@ -513,12 +519,14 @@ export class State<S extends SchemaShape = NoSchema> {
     }
   }
 
-  #decodeChange(raw: RawChange): StateChange | undefined {
+  #decodeChange(raw: RawChange, isShared: boolean): StateChange | undefined {
     const { type, version, origin } = raw
     const key = this.#shortKey(raw.key)
     if (type !== 'set') return { type, key, value: undefined, version, origin }
     try {
-      return { type, key, value: this.#decode(key, raw.bytes), version, origin }
+      const read = isShared ? sharedValue : ownValue
+      const value = read(raw, isJsonCodec(this.#host.codec), () => this.#decode(key, raw.bytes))
+      return { type, key, value, version, origin }
     } catch (error) {
       this.#host.failed(fromNative(error))
       return undefined
@@ -597,6 +605,7 @@ const prefixOptions = object({ prefix: string, after: string, limit: integer(1) 
 const watchOptions = object({
   signal: (value) => signal(value, 'watch.signal'),
   timeoutMs: (value) => timeoutMs(value, 'watch.timeoutMs'),
+  shared: (value) => boolean(value, 'watch.shared'),
 })
 const finiteTtlMs = integer(1, TTL_MAX_MS)
 const ttlMs: Check<number | undefined> = (value, path) =>

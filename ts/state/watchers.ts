@@ -1,5 +1,6 @@
 import type { RawChange } from '../addon/reader.js'
 import type { Stream } from '../common/stream.js'
+import { decodeOnce } from './decoded.js'
 
 /**
  * Prefix of all keys in namespaces. Application keys may start with U+10FFFF, but not with this whole prefix.
@@ -56,11 +57,15 @@ export class Watchers {
   /** Delivers a change to all watchers whose prefix matches its key. */
   deliver(change: RawChange): void {
     const { key, number } = change
+    let groups = 0
     for (const length of this.#prefixCountByLength.keys()) {
       const prefix = key.slice(0, length)
       // Watchers of application keys must not see keys of namespaces.
       if (length > key.length || prefix.startsWith(SPACES) !== key.startsWith(SPACES)) continue
-      this.#byPrefix.get(prefix)?.forEach((after, watcher) => {
+      const watchers = this.#byPrefix.get(prefix)
+      if (watchers === undefined) continue
+      if (groups++ > 0 || watchers.size > 1) decodeOnce(change)
+      watchers.forEach((after, watcher) => {
         if (number > after) watcher.push(change)
       })
     }

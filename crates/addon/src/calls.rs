@@ -47,9 +47,13 @@ pub fn replace_methods(exports: Object<'_>) -> napi::Result<()> {
         function("send", NativeCluster::send)?,
         function("answer", NativeCluster::answer)?,
         function("flushMessages", NativeCluster::flush_messages)?,
+        function("deferFlush", NativeCluster::defer_flush)?,
         function("received", NativeCluster::received)?,
         function("drainMessages", NativeCluster::drain_messages)?,
         function("checkEventLoop", NativeCluster::check_event_loop)?,
+        function("lock", NativeCluster::lock)?,
+        function("unlock", NativeCluster::unlock)?,
+        function("attendLocks", NativeCluster::attend_locks)?,
         function("holdsLock", NativeCluster::holds_lock)?,
     ])
 }

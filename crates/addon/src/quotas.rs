@@ -1,4 +1,4 @@
-//! The methods of [`NativeCluster`] for per-namespace quotas and tombstone retention.
+//! The methods of [`NativeCluster`] for per-namespace sizes, quotas and tombstone retention.
 
 use hearsay_proto::store::Quota;
 use napi_derive::napi;
@@ -8,6 +8,12 @@ use crate::convert::JsError;
 
 #[napi]
 impl NativeCluster {
+    /// The number of keys that have a value in the namespace with this key prefix.
+    #[napi]
+    pub fn namespace_length(&self, prefix: String) -> Result<f64, JsError> {
+        Ok(self.read(|gossip, now| gossip.namespace_len(now, prefix.as_bytes()))? as f64)
+    }
+
     /// Sets a namespace's quota, which is enforced on local writes. `Infinity` means no limit.
     #[napi]
     pub fn set_quota(&self, namespace: String, entries_max: f64, bytes_max: f64) -> Result<(), JsError> {

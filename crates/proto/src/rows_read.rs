@@ -1,5 +1,5 @@
-//! Counts the reads of tables that have a row for each member, so that tests can bound the work in a large
-//! cluster. Other builds count nothing.
+//! Counts the reads of tables that have a row for each member or key, so that tests can bound the work in a
+//! large cluster or state. Other builds count nothing.
 
 #[cfg(test)]
 thread_local! {

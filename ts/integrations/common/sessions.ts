@@ -2,6 +2,7 @@ import { isRunning, shortenTombstones, writeIgnoringQuotas } from '../../addon/n
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
+import { JsonText } from '../../common/codec.js'
 import { attempt, codeOf, deferred, HearsayError } from '../../common/errors.js'
 import type { Member } from '../../common/member.js'
 import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
@@ -71,6 +72,9 @@ type SessionChange =
   | { gone: string[]; unmarked?: boolean }
   | (StoredSession & { sid: string; ttlMs: number; replaces?: number })
 
+/** A written session is encoded once for all servers. */
+type OutgoingChange = SessionChange | JsonText
+
 /** A cached session change. `expiresAt` and `checkAt` are times of `performance.now()`. */
 interface RecentWrite {
   at: number
@@ -86,15 +90,15 @@ interface RecentWrite {
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
 
-/** Copies a session through JSON, which is the form in which express-session compares sessions. */
-function jsonCopy(session: SessionContent): SessionContent {
-  if (isObject(session)) return JSON.parse(JSON.stringify(session))
+/** Serializes a session as JSON, which is the form in which express-session compares sessions. */
+function toJson(session: SessionContent): string {
+  if (isObject(session)) return JSON.stringify(session)
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `a session must be an object, got ${show(session)}`)
 }
 
 function isStoredSession(value: unknown): value is StoredSession {
   const { at, data } = (value ?? {}) as Partial<StoredSession>
-  return typeof at === 'number' && isObject(data)
+  return Number.isFinite(at) && isObject(data)
 }
 
 /**
@@ -106,9 +110,19 @@ function expiryOf({ cookie }: SessionContent, usedAt: number, ttlMs: number): nu
   return Number.isNaN(end) ? usedAt + ttlMs : end
 }
 
-/** Serializes a session without its cookie's expiry, to detect whether anything else has changed. */
-const withoutExpiry = (data: SessionContent): string =>
-  JSON.stringify({ ...data, cookie: { ...data.cookie, expires: undefined, originalExpires: undefined } })
+/** Whether two results of `JSON.parse` have the same text, apart from their properties named in `ignored`. */
+function isSameJson(a: unknown, b: unknown, ignored: readonly string[] = []): boolean {
+  if (!isObject(a) || !isObject(b) || Array.isArray(a) !== Array.isArray(b)) return a === b
+  const namesOf = (value: object): string[] => Object.keys(value).filter((name) => !ignored.includes(name))
+  const [ours, theirs] = [namesOf(a), namesOf(b)]
+  const isSame = (name: string, i: number): boolean =>
+    name === theirs[i] && isSameJson(Reflect.get(a, name), Reflect.get(b, name))
+  return ours.length === theirs.length && ours.every(isSame)
+}
+
+/** Whether two versions of a session differ at most in their cookie's expiry. */
+const isSameExceptExpiry = (a: SessionContent, b: SessionContent): boolean =>
+  isSameJson(a, b, ['cookie']) && isSameJson(a.cookie ?? {}, b.cookie ?? {}, ['expires', 'originalExpires'])
 
 /**
  * Stores sessions in the shared state, so they survive as long as any member does.
@@ -184,20 +198,21 @@ export class Sessions {
   /** Writes a session, unless it was destroyed. */
   async set(sid: string, session: SessionContent, ttlMs: number, timeoutMs?: number): Promise<void> {
     if (this.#isDestroyed(sid)) return
-    const data = jsonCopy(session)
+    const text = toJson(session)
+    const data: SessionContent = JSON.parse(text)
     const now = epochMs()
     const remaining = Math.min(Math.ceil(expiryOf(data, now, ttlMs) - now), TTL_MAX_MS)
     if (remaining <= 0) return this.destroy(sid, timeoutMs)
     // With `rolling`, @fastify/session calls `set` for every request. As in `touch`, skip writes that barely
     // extend the expiry.
-    const found = this.#read(sid)
+    const found = this.#newestVersion(sid)
     if (found !== undefined) {
       const extendedMs = expiryOf(data, now, ttlMs) - expiryOf(found.data, found.at, ttlMs)
-      if (extendedMs >= 0 && extendedMs < remaining / 10 && withoutExpiry(found.data) === withoutExpiry(data))
-        return
+      if (extendedMs >= 0 && extendedMs < remaining / 10 && isSameExceptExpiry(found.data, data)) return
     }
-    const written = this.#write(sid, data, remaining)
-    await this.#notifyAll({ sid, ttlMs: remaining, replaces: found?.at ?? 0, ...written }, timeoutMs)
+    const at = this.#write(sid, text, remaining, found)
+    const head = `"sid":${JSON.stringify(sid)},"ttlMs":${remaining},"replaces":${found?.at ?? 0}`
+    await this.#notifyAll(new JsonText(`{${head},"at":${at},"data":${text}}`), timeoutMs)
   }
 
   /**
@@ -211,8 +226,11 @@ export class Sessions {
     const end = expiryOf(session, now, ttlMs)
     const extendedMs = Math.abs(end - expiryOf(found.data, found.at, ttlMs))
     if (end <= now || extendedMs < (end - now) / 10) return
-    const data = { ...found.data, ...jsonCopy({ cookie: session.cookie }) }
-    this.#write(sid, data, Math.min(Math.ceil(end - now), TTL_MAX_MS))
+    const text = toJson({
+      ...found.data,
+      cookie: session.cookie === undefined ? found.data.cookie : session.cookie,
+    })
+    this.#write(sid, text, Math.min(Math.ceil(end - now), TTL_MAX_MS), found)
   }
 
   /** Destroys a session, so that requests still in progress cannot write it back. */
@@ -283,10 +301,11 @@ export class Sessions {
     return recent.expiresAt > performance.now() ? { at: recent.at, data: JSON.parse(recent.text) } : undefined
   }
 
-  #write(sid: string, data: SessionContent, ttlMs: number): StoredSession {
-    const written = { at: Math.max(epochMs(), (this.#read(sid)?.at ?? 0) + 1), data }
-    this.#space.state.set(SESSION_PREFIX + sid, written, { ttlMs })
-    return written
+  /** Stores the session with this JSON text in place of the version `found`. Returns the new version's `at`. */
+  #write(sid: string, text: string, ttlMs: number, found: StoredSession | undefined): number {
+    const at = Math.max(epochMs(), (found?.at ?? 0) + 1)
+    this.#space.state.set(SESSION_PREFIX + sid, new JsonText(`{"at":${at},"data":${text}}`), { ttlMs })
+    return at
   }
 
   /**
@@ -335,13 +354,13 @@ export class Sessions {
   /**
    * Sends a change to all other servers. Servers that do not answer get it later through the shared state.
    */
-  async #notifyAll(change: SessionChange, timeoutMs?: number): Promise<void> {
+  async #notifyAll(change: OutgoingChange, timeoutMs?: number): Promise<void> {
     const own = this.#cluster.self.name
     const others = this.#cluster.members().filter(({ name }) => name !== own)
     await Promise.all(others.map((member) => this.#notify(member, change, timeoutMs)))
   }
 
-  async #notify({ name, liveness }: Member, change: SessionChange, timeoutMs?: number): Promise<void> {
+  async #notify({ name, liveness }: Member, change: OutgoingChange, timeoutMs?: number): Promise<void> {
     const fallbacks = fallbacksOf(this.#cluster)
     const report = this.#view.report(name)
     if (report?.uses('sessions') === false) return
@@ -370,7 +389,7 @@ export class Sessions {
   }
 
   /** Sends a change to an unresponsive server, which reads it when it resumes. Counts that as a fallback. */
-  #sendInBackground(name: string, change: SessionChange, waitMs: number): void {
+  #sendInBackground(name: string, change: OutgoingChange, waitMs: number): void {
     fallbacksOf(this.#cluster).record('sessions', name)
     const hasRoom = this.#backgroundCount < BACKGROUND_CHANGES_MAX
     const longMs = roundTripsOf(this.#cluster).timeoutMs(BACKGROUND_TIMEOUT_MS, { member: name, trips: 3 })
@@ -401,7 +420,7 @@ export class Sessions {
     if (!isStoredSession(change) || typeof sid !== 'string' || typeof ttlMs !== 'number')
       throw this.#inbound.drop()
     const { at, data } = change
-    if (!this.#isDestroyed(sid) && (this.#read(sid)?.at ?? 0) < at)
+    if (!this.#isDestroyed(sid) && (this.#newestVersion(sid)?.at ?? 0) < at)
       this.#cacheChange(sid, {
         at,
         text: JSON.stringify(data),

@@ -120,6 +120,7 @@ impl Gossip {
             if self.has_stopped() {
                 return;
             }
+            self.expedite_for_caller(now, &message);
             self.handle_message(now, from, message);
         }
         if !is_known {

@@ -6,6 +6,8 @@ use std::mem::take;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use hearsay_locks::Body;
+
 use super::{Gossip, handshakes};
 use crate::budget::{Class, DATAGRAM_OVERHEAD};
 use crate::member::{Claim, MemberId};
@@ -323,10 +325,30 @@ impl Gossip {
             self.traffic.dropped_overload += 1;
             return;
         }
+        messages.iter().for_each(|message| self.expedite_for_caller(now, message));
         messages.sort_by_key(order_in_datagram);
         if let Some(bytes) = self.encode(messages) {
             self.transmit_bound(to, bound_to, bytes);
         }
+    }
+
+    /// Stops batching from delaying a lock, an update or a wait for replication that this message belongs to
+    /// (`T5`). Called for sent and for received messages.
+    pub(super) fn expedite_for_caller(&mut self, now: Now, message: &Message) {
+        match message {
+            Message::Poll(ids) => self.relay.expedite_records(now.mono, ids),
+            Message::Reserve { .. } => {}
+            Message::Locks(locks)
+                if matches!(locks.body, Body::Lock { .. } | Body::Sync { .. } | Body::Grant { .. }) => {}
+            _ => return,
+        }
+        self.relay.record_caller();
+    }
+
+    /// Whether a caller on this member or on a peer has waited for this member's datagrams since the last
+    /// call. The host should then read datagrams without delay for a while.
+    pub fn take_has_callers(&mut self) -> bool {
+        self.relay.take_has_callers()
     }
 
     /// Encodes and queues a stream frame. If a message violates the wire format, closes the stream instead,

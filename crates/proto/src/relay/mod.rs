@@ -10,6 +10,7 @@
 //!
 //! [`Relay::poll_datagram`] returns the datagrams to send. The rules are in `docs/protocol/spreading.md`.
 
+mod awaited;
 mod batches;
 mod collector;
 mod in_flight;
@@ -40,6 +41,7 @@ use crate::roster::{Roster, ring_position};
 use crate::time::Mono;
 use crate::wire::{HEADER_BYTES, HEADER_RELAYS, Message, RelayGroup, Span, record_message_bytes};
 
+use awaited::Awaited;
 pub use batches::BatchTask;
 use batches::Batches;
 pub use collector::COLLECTOR_BYTES_PER_SECOND_MIN;
@@ -128,6 +130,7 @@ pub struct Relay {
     in_flight: InFlight,
     pace: Pacer,
     own_entries: WriteQueue,
+    awaited: Awaited,
     batches: Batches,
     collector: Collector,
     /// The records to forward, each with the range of members that must receive it. `None` marks this
@@ -539,7 +542,9 @@ impl Relay {
     }
 
     fn send(&mut self, now: Mono, to: MemberId, copy: RecordCopy) {
-        if !self.peers.push(now, to, copy, self.pace.interval(now)) {
+        let is_awaited = copy.attempts == 0 && self.awaited.contains(copy.relayed.id);
+        let interval = if is_awaited { Duration::ZERO } else { self.pace.interval(now) };
+        if !self.peers.push(now, to, copy, interval) {
             self.metrics.hot_dropped += 1;
         }
     }

@@ -36,6 +36,10 @@ const RTT_RECOVERY_MARGIN_MICROS: u32 = 10_000;
 /// Minimum interval between datagrams to an unresponsive peer.
 const SILENT_PEER_SEND_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How many of a peer's newest queued entries are searched for an awaited one. A longer queue waits for
+/// bandwidth rather than for the send interval.
+const EXPEDITE_SEARCH_MAX: usize = 256;
+
 /// The ID of a new record that is waiting to be announced, as (time of arrival or write, kind of record, ID).
 pub(super) type PendingId = (Mono, Tree, RumorId);
 
@@ -259,6 +263,21 @@ impl RelayPeers {
     /// Schedules a datagram to this peer for `at`, unless one is due earlier.
     pub fn schedule(&mut self, id: MemberId, at: Mono) {
         self.all.hasten(id, at);
+    }
+
+    /// Schedules a datagram for `now` to each responsive peer whose queue has an awaited entry.
+    pub fn expedite(&mut self, now: Mono, is_awaited: impl Fn(RumorId) -> bool) {
+        if self.copies == 0 {
+            return;
+        }
+        let has_awaited = |peer: &RelayPeer| {
+            let entries = peer.queues.iter().flat_map(|queues| &queues.copies[Tree::Entries as usize]);
+            !peer.is_silent(now)
+                && entries.rev().take(EXPEDITE_SEARCH_MAX).any(|copy| is_awaited(copy.relayed.id))
+        };
+        let due: Vec<MemberId> =
+            self.all.iter().filter(|(_, peer)| has_awaited(peer)).map(|(id, _)| *id).collect();
+        due.into_iter().for_each(|id| self.schedule(id, now));
     }
 
     /// Returns a peer whose next datagram is due, and clears its deadline.

@@ -106,6 +106,8 @@ pub(super) struct WriteQueue {
     pub has_large: bool,
     /// Whether a queued entry may be too urgent to wait for a batch in a busy cluster (`T19`).
     pub is_urgent: bool,
+    /// Whether a caller waits for a queued entry, so that its batch is due immediately (`T15`).
+    pub is_awaited: bool,
     /// The entries that have moved on to the peers' send queues, in order. Each is dropped from this list
     /// once it has been sent to a peer.
     released: VecDeque<Arc<RelayRecord>>,
@@ -152,6 +154,13 @@ impl WriteQueue {
         true
     }
 
+    /// Whether the entry with this ID has yet to move on to a batch or to the peers' send queues.
+    pub fn contains(&self, id: RumorId) -> bool {
+        let has_id =
+            |seq: usize| self.queue.get(seq.wrapping_sub(self.first_seq)).is_some_and(|e| e.id == id);
+        self.seq_by_bucket.find(bucket_hash(id.bucket), |&(_, seq)| has_id(seq)).is_some()
+    }
+
     /// The total size of the entries that have not yet moved on to the peers' send queues.
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
@@ -169,7 +178,7 @@ impl WriteQueue {
         self.first_seq = self.first_seq.wrapping_add(1);
         self.queued_bytes -= first.bytes;
         if self.queue.is_empty() {
-            (self.has_large, self.is_urgent) = (false, false);
+            (self.has_large, self.is_urgent, self.is_awaited) = (false, false, false);
             self.queue.shrink_to(IDLE_CAPACITY);
             self.seq_by_bucket.shrink_to(IDLE_CAPACITY, |&(bucket, _)| bucket_hash(bucket));
         }

@@ -56,6 +56,9 @@ impl Store {
         if (ephemeral, hidden) != (self.ephemerals.len(), self.ephemerals.hidden) {
             return Err(format!("{ephemeral} ephemeral entries, {hidden} to be hidden: not as kept"));
         }
+        if self.ephemerals.hidden_keys().count() != hidden {
+            return Err(format!("{hidden} entries are to be hidden, but not listed as such"));
+        }
         let mut tree = MerkleTree::new();
         elements.iter().for_each(|&(bucket, element)| tree.add(bucket, element));
         let differs = |&(bucket, _): &(u16, u128)| {

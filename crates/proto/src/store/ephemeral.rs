@@ -73,6 +73,12 @@ impl EphemeralIndex {
         self.writers.get(&writer).is_some_and(|w| w.visible.contains(&key_hash))
     }
 
+    /// The key hashes of the entries that `hidden` counts.
+    pub fn hidden_keys(&self) -> impl Iterator<Item = u64> {
+        let writers = self.to_announce.iter().filter_map(|id| self.writers.get(id));
+        writers.filter(|of| !of.is_live).flat_map(|of| &of.visible).copied()
+    }
+
     /// Whether any visibility changes still have to be announced to watchers.
     pub fn has_announcements(&self) -> bool {
         !self.to_announce.is_empty()

@@ -107,3 +107,36 @@ fn waiver_covers_one_key_until_all_overlapping_waivers_close() {
     });
     assert_eq!(accepted, [true, true, true, false]);
 }
+
+#[test]
+fn a_namespace_counts_the_keys_that_a_scan_returns_without_reading_them() {
+    let (mut s, other) = (store(usize::MAX, usize::MAX), MemberId(2));
+    let check = |s: &Store, ms, expected: [usize; 2]| {
+        for (name, expected) in ["a", "ab"].into_iter().zip(expected) {
+            let prefix = key(name, "");
+            let scanned = s.scan(at(ms), &prefix, None, usize::MAX).len();
+            assert_eq!(crate::rows_read::by(|| _ = s.namespace_len(at(ms), &prefix)), 0);
+            assert_eq!((s.namespace_len(at(ms), &prefix), scanned), (expected, expected), "{name} at {ms}");
+        }
+        s.audit().unwrap();
+    };
+    for n in 0..100 {
+        s.set(at(0), &key("a", &format!("k\0{}", n % 50)), bytes(1), None, ME).unwrap();
+    }
+    s.set(at(0), &key("ab", "k"), bytes(1), None, ME).unwrap();
+    s.set(at(0), &key("a", "brief"), bytes(1), Some(50), ME).unwrap();
+    s.expect_writer(other, true);
+    s.set_ephemeral(at(0), &key("a", "ephemeral"), bytes(1), other).unwrap();
+    check(&s, 0, [52, 1]);
+    // The expiry timer has not run yet, and watchers have not been notified of the writer's death.
+    check(&s, 50, [51, 1]);
+    s.update_writers(&|_| false);
+    check(&s, 50, [50, 1]);
+    assert_eq!(s.len() - s.namespaced(), 0);
+    s.take_announcements();
+    s.delete(at(60), &key("ab", "k"), ME).unwrap();
+    check(&s, 60, [50, 0]);
+    s.update_writers(&|_| true);
+    s.take_announcements();
+    check(&s, 60, [51, 0]);
+}

@@ -75,11 +75,23 @@ impl Store {
 
     /// The number of namespaced keys that have a value.
     pub fn namespaced(&self) -> usize {
-        if self.ephemerals.hidden == 0 {
-            return self.keys.namespaced;
-        }
-        // Hidden ephemeral keys stay in the index until watchers are notified, so filter them out.
-        self.keys.scan(&self.pages, NAMESPACED, None).filter(|row| !self.is_hidden(row)).count()
+        self.keys.namespaced - self.count_hidden(NAMESPACED)
+    }
+
+    /// The number of keys that a scan of the namespace with this key prefix would return.
+    pub fn namespace_len(&self, now: Now, prefix: &[u8]) -> usize {
+        // An expired key stays in the index until the expiry timer has processed it.
+        let due = self.expiries.iter().take_while(|(end, _)| *end <= now.wall.0);
+        let expired = due.filter_map(|(_, key_hash)| self.pages.get(*key_hash));
+        let expired =
+            expired.filter(|row| row.key.starts_with(prefix) && !row.tombstone && !self.is_hidden(row));
+        self.keys.namespace_len(prefix).saturating_sub(expired.count() + self.count_hidden(prefix))
+    }
+
+    /// Counts the hidden ephemeral keys with this prefix that stay in the index until watchers are notified.
+    fn count_hidden(&self, prefix: &[u8]) -> usize {
+        let hidden = self.ephemerals.hidden_keys().filter_map(|key_hash| self.pages.get(key_hash));
+        hidden.filter(|row| row.key.starts_with(prefix)).count()
     }
 
     /// Whether no key has a value.

@@ -163,7 +163,10 @@ impl Driver {
 
     fn open_datagram(&mut self, from: SocketAddr, datagram: &mut [u8]) {
         match self.shared.sealer.open(datagram) {
-            Ok(plain) if Messages::is_for_messenger(plain) => self.messages.handle_datagram(from, plain),
+            Ok(plain) if Messages::is_for_messenger(plain) => {
+                self.has_callers |= Messages::is_delivery_poll(plain);
+                self.messages.handle_datagram(from, plain);
+            }
             Ok(plain) => {
                 let start = self.buffers.arrived_bytes.len();
                 self.buffers.arrived_bytes.extend_from_slice(plain);

@@ -33,7 +33,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::event_loop::LoopWatch;
 use crate::listener::Listener;
-use crate::messages::{Messages, run_messenger};
+use crate::messages::{Messages, flush_overdue, run_messenger};
 use crate::net::socket::Udp;
 use crate::net::socket_errors::SocketErrors;
 use crate::os::poll::DeadlineTimer;
@@ -61,6 +61,9 @@ const BUSY_ENTER_RATE: f64 = 250.0;
 const BUSY_EXIT_RATE: f64 = 150.0;
 /// Interval at which a busy member polls for datagrams and writes, instead of waking for each.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// After a caller has waited for this member's datagrams, a busy member wakes for each datagram for this long.
+/// A peer cannot announce its next call, so recent calls have to predict it.
+const CALLERS_EXPECTED_FOR: Duration = Duration::from_secs(30);
 /// How long the once-a-second housekeeping may wait for another event to wake the driver, which saves a
 /// wakeup. With default settings, a heartbeat arrives within this time.
 const HOUSEKEEPING_DELAY_MAX: Duration = Duration::from_millis(1_100);
@@ -108,6 +111,12 @@ pub(crate) struct Driver {
     has_peers: bool,
     /// When to poll the socket next. `None` unless the member is busy.
     poll_at: Option<Instant>,
+    /// Whether only polling finds datagrams, because they do not wake the driver.
+    is_socket_unwatched: bool,
+    /// Whether a caller here or on a peer has waited for a datagram during this iteration.
+    has_callers: bool,
+    /// Until when further such calls are expected.
+    callers_expected_until: Instant,
     /// When the driver started reading, if it has not drained the socket since.
     reading_since: Option<Instant>,
     /// How many records (state entries and member updates) this member currently handles per second.
@@ -184,6 +193,7 @@ impl Driver {
         tasks.spawn(look_up_seeds(Arc::clone(&shared), seed_lookup));
         tasks.spawn(crate::health::watch(stream_context.clone(), Arc::clone(&listener)));
         tasks.spawn(run_messenger(Arc::clone(&messages), Arc::clone(&listener)));
+        tasks.spawn(flush_overdue(Arc::clone(&messages)));
         Driver {
             shared,
             messages,
@@ -206,6 +216,9 @@ impl Driver {
             loop_watch: None,
             has_peers: false,
             poll_at: None,
+            is_socket_unwatched: false,
+            has_callers: false,
+            callers_expected_until: Instant::now(),
             reading_since: None,
             records_per_second: 0.0,
             send_queue: VecDeque::new(),
@@ -264,12 +277,14 @@ impl Driver {
                     .for_each(|wanted| gossip.handle_messenger(now, wanted));
             });
             for (to, plain) in self.messages.take_datagrams() {
+                self.has_callers |= Messages::is_delivery_poll(&plain);
                 self.transmit(to, &plain);
             }
         }
         // Bypass tokio's readiness tracking when it may be stale: while the driver polls, or is so busy with
         // frames that tokio does not get to update it.
-        let next = if self.poll_at.is_some() || hit_frame_limit { Udp::receive_direct } else { Udp::receive };
+        let next =
+            if self.is_socket_unwatched || hit_frame_limit { Udp::receive_direct } else { Udp::receive };
         let mut is_empty = self.receive(DATAGRAMS_PER_TURN, next);
         self.flush_send_queue();
         self.release_delayed_datagrams();
@@ -277,7 +292,7 @@ impl Driver {
             self.turn(|gossip, now| gossip.handle_stream_closed(now, stream));
         }
         if let Some(late) = self.timer_overdue_by() {
-            if self.poll_at.is_none() || !is_empty {
+            if !self.is_socket_unwatched || !is_empty {
                 let limit = if late > STALL_THRESHOLD { DATAGRAMS_AFTER_STALL } else { DATAGRAMS_PER_TURN };
                 is_empty = self.receive(limit, Udp::receive_direct);
             }
@@ -345,7 +360,7 @@ impl Driver {
         let loop_check_at = self.loop_watch.as_ref().and_then(|watch| self.shared.instant(watch.deadline()));
         let at = self.poll_at.or(timers.into_iter().chain(loop_check_at).min());
         let others_at = self.poll_at.or(timers);
-        let awaits_datagrams = pause.is_none() && self.poll_at.is_none();
+        let awaits_datagrams = pause.is_none() && !self.is_socket_unwatched;
         let mut deadline_timer = pin!(self.deadline_timer.sleep_until(at, self.shared.origin));
         // One hand-written poll is much cheaper than `select!`, and waiting dominates an idle member's CPU
         // time.
@@ -369,21 +384,30 @@ impl Driver {
 
     /// Switches between waking for each input and polling, depending on the load. A wakeup costs as much as
     /// handling several records. A busy member therefore sleeps for [`POLL_INTERVAL`], and then handles all
-    /// datagrams, writes and timers in one batch.
+    /// datagrams, writes and timers in one batch. While callers wait for datagrams, these still wake it.
     fn update_polling(&mut self, now: Instant, is_empty: bool) {
+        if take(&mut self.has_callers) {
+            self.callers_expected_until = now + CALLERS_EXPECTED_FOR;
+        }
         let was_busy = self.poll_at.is_some();
         let is_busy = self.records_per_second >= if was_busy { BUSY_EXIT_RATE } else { BUSY_ENTER_RATE };
-        if was_busy && !is_busy && self.udp.watch().is_ok() {
+        if is_busy && now >= self.callers_expected_until {
+            self.udp.unwatch();
+            self.is_socket_unwatched = true;
+        } else if self.is_socket_unwatched {
+            // Keep polling if the socket cannot be watched.
+            self.is_socket_unwatched = self.udp.watch().is_err();
+        }
+        if is_busy || self.is_socket_unwatched {
+            // Datagrams that wake the driver leave the time unchanged, which saves resetting the timer.
+            let pending = self.poll_at.filter(|at| *at > now && !self.is_socket_unwatched);
+            self.poll_at = Some(if is_empty { pending.unwrap_or(now + POLL_INTERVAL) } else { now });
+            self.shared.is_polling.store(true, Ordering::SeqCst);
+        } else if was_busy {
             self.poll_at = None;
             self.shared.is_polling.store(false, Ordering::SeqCst);
             // Pick up the latest writes, which did not wake the driver while it was polling.
             self.turn(|_, _| ());
-        } else if was_busy || is_busy {
-            self.poll_at = Some(if is_empty { now + POLL_INTERVAL } else { now });
-            if !was_busy {
-                self.udp.unwatch();
-                self.shared.is_polling.store(true, Ordering::SeqCst);
-            }
         }
     }
 
@@ -399,6 +423,7 @@ impl Driver {
         loop {
             let Buffers { output, gathered, outputs, for_messenger, .. } = &mut self.buffers;
             let (records_per_second, has_peers) = (&mut self.records_per_second, &mut self.has_peers);
+            let has_callers = &mut self.has_callers;
             let turned = self.shared.with(|gossip, now| {
                 if let Some(input) = input.take() {
                     input(gossip, now);
@@ -407,6 +432,7 @@ impl Driver {
                 for_messenger.extend(gossip.take_for_messenger());
                 *records_per_second = gossip.records_per_second(now);
                 *has_peers = gossip.live_count() > 1;
+                *has_callers |= gossip.take_has_callers();
                 wait
             });
             self.execute_outputs();

@@ -56,6 +56,8 @@ impl Handle {
     /// # Errors
     /// [`Error::Stopped`], or [`Error::Failed`] if this or an earlier call panicked.
     pub fn update<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
+        // A command such as releasing a lock must not overtake the messages of earlier callbacks.
+        self.messages.flush_deferred();
         let value = self.shared.with(f);
         self.shared.wake.set();
         value
@@ -66,6 +68,7 @@ impl Handle {
     /// # Errors
     /// As [`Handle::update`].
     pub fn write<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
+        self.messages.flush_deferred_broadcasts();
         let value = self.shared.with(f);
         if !self.shared.is_polling.load(Ordering::SeqCst) {
             self.shared.wake.set();
@@ -217,12 +220,13 @@ impl Handle {
 
     /// Stops immediately, which peers see as a crash. Resolves when the port is free. Idempotent.
     pub async fn stop(&self) {
-        self.shared.begin_stop();
+        self.begin_stop();
         self.shared.wait_for_phase(Phase::Stopped).await;
     }
 
     /// Requests a stop without waiting for it. Can be called from any thread.
     pub fn begin_stop(&self) {
+        self.messages.flush_deferred();
         self.shared.begin_stop();
     }
 

@@ -204,3 +204,72 @@ fn late_acknowledgement_of_a_member_that_has_left_does_not_count() {
     net.run(secs(1));
     assert_eq!(net.confirmed(0, waiter), Some((0, 1)));
 }
+
+/// Has every member write `per_tick` keys every 2 ms, for `ticks` such intervals.
+fn write_steadily(net: &mut World, ticks: usize, per_tick: usize, bytes: usize) {
+    for _ in 0..ticks {
+        for n in 0..net.hosts.len() {
+            let keys: Vec<String> = (0..per_tick).map(|i| format!("{n}/{i}/{}", net.mono.0)).collect();
+            for key in keys {
+                net.command(n, |g, now| g.set(now, key.as_bytes(), vec![0; bytes].into(), None).unwrap());
+            }
+        }
+        net.pass(ms(2));
+    }
+}
+
+#[test]
+fn an_awaited_write_skips_the_send_intervals_and_overtakes_no_write() {
+    // Datagrams to direct neighbors, batches, and datagrams through forwarders.
+    for (count, bytes, ticks) in [(3, 8, 100), (3, 1_000, 100), (12, 8, 25)] {
+        let mut net = members(count, 3);
+        write_steadily(&mut net, ticks, 1, bytes);
+        for round in 0..4 {
+            write_steadily(&mut net, 1, 1, bytes);
+            let [earlier, awaited] = ["earlier", "awaited"].map(|name| format!("{name}{round}").into_bytes());
+            let waiter = net.command(0, |g, now| {
+                for key in [&earlier, &awaited] {
+                    g.set(now, key, b"1"[..].into(), None).unwrap();
+                }
+                g.spread(now, &awaited, None, count - 1, secs(5)).unwrap()
+            });
+            // Enough for the hops of the tree and an acknowledgement.
+            net.pass(ms(if count == 3 { 2 } else { 4 }));
+            assert!(net.confirmed(0, waiter).is_some(), "{count} members, {bytes} bytes, round {round}");
+            assert!((0..count).all(|n| net.command(n, |g, now| g.get(now, &earlier).is_some())));
+        }
+    }
+}
+
+#[test]
+fn only_calls_that_wait_for_datagrams_are_reported_to_the_host() {
+    let mut net = World::new();
+    for name in ["a", "b", "c"] {
+        let n = net.add(name, 0);
+        net.command(n, |g, _| g.add_capabilities(crate::member::HAS_LOCKS));
+        if n > 0 {
+            net.join(n, 0);
+        }
+    }
+    net.run(secs(8));
+    let callers = |net: &mut World| {
+        net.run(secs(3));
+        [0, 1, 2].map(|n| net.command(n, |g, _| g.take_has_callers()))
+    };
+    let lock = |net: &mut World, n, name: &[u8]| {
+        net.command(n, |g, now| {
+            g.attend_locks(now);
+            g.lock(now, hearsay_locks::types::key_of(name), secs(5)).unwrap()
+        })
+    };
+    // The first caller becomes the coordinator.
+    lock(&mut net, 0, b"first");
+    callers(&mut net);
+    assert!(net.hosts[0].events.iter().any(|event| matches!(event, Event::LockGranted { .. })));
+    net.command(0, |g, now| g.set(now, b"k", b"1"[..].into(), None).unwrap());
+    assert_eq!(callers(&mut net), [false; 3], "writes and lease renewals");
+    lock(&mut net, 1, b"second");
+    assert_eq!(callers(&mut net), [true, true, false]);
+    net.command(0, |g, now| g.spread(now, b"k", None, 2, secs(5)).unwrap());
+    assert_eq!(callers(&mut net), [true; 3]);
+}

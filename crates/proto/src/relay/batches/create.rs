@@ -82,6 +82,11 @@ impl Batches {
         Some(collector)
     }
 
+    /// Makes the next partly filled batch due immediately.
+    pub fn expedite(&mut self) {
+        self.next_at = Mono(0);
+    }
+
     fn restart_interval(&mut self, now: Mono) {
         (self.made_at, self.next_at) = (Some(now), now + PARTIAL_BATCH_INTERVAL);
     }
@@ -177,7 +182,8 @@ impl Relay {
         let is_fast =
             self.own_entries.has_large || self.batches.writes_fast(now, self.own_entries.queued_bytes());
         let interval = if is_fast { PARTIAL_BATCH_INTERVAL } else { BUSY_BATCH_INTERVAL };
-        self.batches.next_at = self.batches.made_at.map_or(Mono(0), |at| at + interval);
+        let made_at = self.batches.made_at.filter(|_| !self.own_entries.is_awaited);
+        self.batches.next_at = made_at.map_or(Mono(0), |at| at + interval);
         if now < self.batches.next_at {
             return;
         }

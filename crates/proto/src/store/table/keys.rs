@@ -1,6 +1,8 @@
 //! The sorted index of the keys that have a value: a three-level B+ tree. Its leaves hold only key hashes,
 //! and the keys themselves are read from the pages.
 
+use std::collections::BTreeMap;
+
 use super::deferred::DeferredKeys;
 use super::heads::{GROWTH_STEP, Heads, insert_at, remove_at};
 use super::pages::{Pages, Row};
@@ -22,6 +24,8 @@ pub(in crate::store) struct Keys {
     pub len: usize,
     /// How many of the keys belong to a namespace.
     pub namespaced: usize,
+    /// The number of keys in each namespace that has any, by the namespace's key prefix.
+    len_by_namespace: BTreeMap<Box<[u8]>, usize>,
 }
 
 /// A child of the root: a branch of leaves, and the keys that wait to be added to it.
@@ -148,6 +152,12 @@ impl Subtree {
     }
 }
 
+/// The start of a namespaced key, up to and including the zero byte after the namespace's name.
+fn namespace_prefix(key: &[u8]) -> Option<&[u8]> {
+    let name_bytes = key.strip_prefix(NAMESPACED)?.iter().position(|&byte| byte == 0)?;
+    key.get(..=NAMESPACED.len() + name_bytes)
+}
+
 impl Keys {
     /// Adds a key to the index. `pages` must already contain the key's entry under `key_hash`.
     pub fn insert(&mut self, key: &[u8], key_hash: u64, pages: &Pages) {
@@ -166,6 +176,17 @@ impl Keys {
         }
         self.len += 1;
         self.namespaced += usize::from(key.starts_with(NAMESPACED));
+        if let Some(prefix) = namespace_prefix(key) {
+            match self.len_by_namespace.get_mut(prefix) {
+                Some(len) => *len += 1,
+                None => drop(self.len_by_namespace.insert(prefix.into(), 1)),
+            }
+        }
+    }
+
+    /// The number of keys in the namespace with this key prefix.
+    pub fn namespace_len(&self, prefix: &[u8]) -> usize {
+        self.len_by_namespace.get(prefix).copied().unwrap_or(0)
     }
 
     /// Moves all deferred keys into the tree. Until then, a scan has to search those of each subtree it enters.
@@ -224,6 +245,14 @@ impl Keys {
             remove_at(&mut leaf.key_hashes, at);
             self.len -= 1;
             self.namespaced -= usize::from(key.starts_with(NAMESPACED));
+            if let Some(prefix) = namespace_prefix(key)
+                && let Some(len) = self.len_by_namespace.get_mut(prefix)
+            {
+                *len -= 1;
+                if *len == 0 {
+                    self.len_by_namespace.remove(prefix);
+                }
+            }
         }
         if leaf.key_hashes.is_empty() {
             branch.remove(leaf_at);
@@ -244,6 +273,7 @@ impl Keys {
         self.root.children[self.root.index_of(from)..]
             .iter()
             .flat_map(move |subtree| subtree.scan(pages, prefix, from))
+            .inspect(crate::rows_read::count)
             .skip_while(move |row| after == Some(row.key))
             .take_while(move |row| row.key.starts_with(prefix))
     }

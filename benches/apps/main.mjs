@@ -1,0 +1,176 @@
+// `npm run bench:apps`: runs the workloads of a web application in three processes, on hearsay and on Redis. It
+// prints one table for each workload alone, and one for calls beside other load. Options, after `--`:
+//   --only lock,mixed  these workloads; `mixed` is the second table
+//   --runs 3           the number of rounds, in each of which the systems take turns
+//   --builds old=DIR   further builds of hearsay; each directory has `dist`, `native` and `node_modules`
+//   --json FILE        writes all figures
+//   --docs             writes the tables into docs/peers.md
+import { readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { machine, ROOT } from '../../scripts/build/tools.mjs'
+import { prepare } from '../peers/build.mjs'
+import { median, quantile } from '../processes.mjs'
+import { between, number } from '../report.mjs'
+import { flag, inTurn, integer, setUp, someOf, text } from '../runner.mjs'
+import { serverVersion } from '../servers.mjs'
+import { workloads } from './workloads.mjs'
+
+/** The calls whose latency is measured beside other load. */
+const MIXED = ['lock', 'update', 'setAndSpread', 'broadcast', 'sessionWrite']
+/** The background loads, as calls per second of each workload. */
+const LOADS = {
+  alone: {},
+  '500 writes a second': { write: 500 },
+  '5,000 writes a second': { write: 5_000 },
+  'mixed load': { write: 500, fewCounters: 600, presence: 200, cacheMiss: 200 },
+}
+const ALONE = Object.keys(workloads).filter((name) => workloads[name].busyCalls ?? workloads[name].gapMs)
+const PACED_MS = 500
+const WARM_UP_ROUNDS = 2
+/** How long a background load runs before the first measurement, so that the members have adapted to it. */
+const LOAD_SETTLE_MS = 700
+
+const { options } = await setUp({
+  only: someOf([...ALONE, 'mixed']),
+  runs: integer,
+  builds: text,
+  json: text,
+  docs: flag,
+})
+const { only: wanted = [...ALONE, 'mixed'], runs = 3 } = options
+const skipped = await prepare(['redis'])
+if (skipped.redis !== undefined) {
+  console.error(`Redis cannot run: ${skipped.redis}`)
+  process.exit(1)
+}
+// Imported late, because it needs the packages that `setUp` installs.
+const { Application } = await import('./application.mjs')
+
+const builds = (options.builds?.split(',') ?? []).map((build) => build.split('='))
+const contestants = [
+  { title: 'hearsay', system: 'hearsay', root: ROOT },
+  ...builds.map(([title, root]) => ({ title, system: 'hearsay', root })),
+  { title: 'Redis', system: 'redis', root: ROOT },
+]
+const titles = contestants.map(({ title }) => title)
+
+/**
+ * Starts the application on each system, and lets the systems take turns for `runs` rounds.
+ *
+ * @param {string[]} names the workloads to set up
+ * @param {(application: Application) => Promise<unknown>} warmUp
+ * @param {(application: Application, title: string) => Promise<void>} measure
+ */
+async function compare(names, warmUp, measure) {
+  const applications = await Promise.all(
+    contestants.map((contestant) => Application.start(contestant, names)),
+  )
+  try {
+    for (const application of applications) await warmUp(application)
+    for (let run = 0; run < runs; run++) {
+      for (const [index, title] of inTurn([...titles.entries()], run))
+        await measure(applications[index], title)
+    }
+  } finally {
+    await Promise.all(applications.map((application) => application.stop()))
+  }
+}
+
+/** @type {<T>(make: (title: string) => T) => Record<string, T>} */
+const byTitle = (make) => Object.fromEntries(titles.map((title) => [title, make(title)]))
+/** @param {number[]} times */
+const summarize = (times) => ({ median: median(times), p99: quantile(times, 0.99), samples: times.length })
+
+/** Measures one workload's CPU time in µs and latency in ms. @param {string} name */
+async function measureAlone(name) {
+  const [cpu, times] = [byTitle(() => []), byTitle(() => [])]
+  const isBusy = workloads[name].busyCalls !== undefined
+  const load = (application) => (isBusy ? application.busy(name) : application.paced(name, PACED_MS))
+  const warmUp = async (application) => {
+    for (let round = 0; round < WARM_UP_ROUNDS; round++) await load(application)
+  }
+  await compare([name], warmUp, async (application, title) => {
+    cpu[title].push(await application.cpuPerCall(() => load(application)))
+    times[title].push(...(await application.paced(name, PACED_MS)).times)
+  })
+  return byTitle((title) => ({
+    cpu: median(cpu[title]),
+    ratio: median(cpu[title].map((value, run) => value / cpu.Redis[run])),
+    ...summarize(times[title]),
+  }))
+}
+
+/** Measures latencies in ms, by workload, system and background load. */
+async function measureMixed() {
+  const times = []
+  const names = [...new Set([...MIXED, ...Object.values(LOADS).flatMap(Object.keys)])]
+  const warmUp = async (application) => {
+    await application.background(LOADS['mixed load'])
+    for (const name of MIXED)
+      await (workloads[name].busyCalls ? application.busy(name) : application.paced(name, PACED_MS))
+    await application.background({})
+  }
+  await compare(names, warmUp, async (application, title) => {
+    for (const [load, rates] of Object.entries(LOADS)) {
+      await application.background(rates)
+      await sleep(LOAD_SETTLE_MS)
+      for (const name of MIXED)
+        times.push({ name, title, load, ...(await application.paced(name, PACED_MS)) })
+    }
+    await application.background({})
+  })
+  return MIXED.flatMap((name) =>
+    titles.map((title) => {
+      const ofRow = times.filter((run) => run.name === name && run.title === title)
+      const under = (load) => summarize(ofRow.filter((run) => run.load === load).flatMap((run) => run.times))
+      return { name, title, loads: Object.fromEntries(Object.keys(LOADS).map((load) => [load, under(load)])) }
+    }),
+  )
+}
+
+/** @param {string[]} headings @param {string[][]} rows */
+const markdown = (headings, rows) =>
+  [headings, headings.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
+/** @param {ReturnType<typeof summarize>} summary */
+const latency = ({ median, p99 }) => `${number(median)} / ${number(p99)}`
+
+const about = `${machine().text}, Redis ${serverVersion('redis')}`
+const alone = {}
+for (const name of ALONE.filter((name) => wanted.includes(name))) {
+  console.error(`measuring ${name}`)
+  alone[name] = await measureAlone(name)
+}
+const mixed = wanted.includes('mixed') ? await measureMixed() : []
+
+const ours = titles.slice(0, -1)
+const aloneTable = markdown(
+  [
+    'workload',
+    ...titles.map((title) => `${title}: CPU time, µs`),
+    ...ours.map((title) => (ours.length === 1 ? 'ratio' : `${title}: ratio`)),
+    ...titles.map((title) => `${title}: median / p99, ms`),
+  ],
+  Object.entries(alone).map(([name, row]) => [
+    workloads[name].title,
+    ...titles.map((title) => number(row[title].cpu)),
+    ...ours.map((title) => number(row[title].ratio)),
+    ...titles.map((title) => latency(row[title])),
+  ]),
+)
+const mixedTable = markdown(
+  ['median / p99, ms', 'system', ...Object.keys(LOADS)],
+  mixed.map(({ name, title, loads }) => [workloads[name].title, title, ...Object.values(loads).map(latency)]),
+)
+const tables = [Object.keys(alone).length > 0 && aloneTable, mixed.length > 0 && mixedTable].filter(Boolean)
+const report = [
+  ...tables,
+  `\`npm run bench:apps\`. ${about}; ${new Date().toISOString().slice(0, 10)}.`,
+].join('\n\n')
+console.log(report)
+if (options.json !== undefined)
+  writeFileSync(options.json, `${JSON.stringify({ about, alone, mixed }, null, 2)}\n`)
+if (options.docs) {
+  const page = join(ROOT, 'docs/peers.md')
+  writeFileSync(page, between(readFileSync(page, 'utf8'), 'apps', `\n${report}\n`))
+}

@@ -1,0 +1,112 @@
+import { attempt } from '../common/errors.js'
+import { nextTick, setImmediate } from '../common/timers.js'
+import type { NativeCluster } from '../native.js'
+
+/**
+ * Once this many requests and answers are queued, they are sent without waiting for the end of the event loop
+ * turn.
+ */
+const BATCH_MESSAGES_MAX = 16
+/**
+ * After a turn in which only one callback has sent, this many callbacks send without watching for the end of
+ * their turn. That saves a quiet process most calls of `setImmediate`.
+ */
+const UNWATCHED_CALLBACKS = 8
+
+/** The flushers that have deferred messages at some time. They share one listener for the process's exit. */
+const flushAtExit = new Set<Flusher>()
+
+function flushAll(): void {
+  for (const flusher of flushAtExit) flusher.flush()
+}
+
+/**
+ * Decides when the addon writes the queued outbound messages (`M2`).
+ *
+ * The first callback of an event loop turn sends its messages when it returns. The messages of later callbacks
+ * share one write at the end of the turn. If a callback blocks, the addon's thread sends them.
+ */
+export class Flusher {
+  readonly #native: () => NativeCluster
+  /** Whether the running callback has queued any message, and whether it has queued a broadcast. */
+  #hasMessages = false
+  #hasBroadcasts = false
+  /** Number of requests and answers in the current batch. */
+  #batchSize = 0
+  #unwatchedLeft = UNWATCHED_CALLBACKS
+  /** How many callbacks have sent in this turn. Stays 0 in a turn whose end is not watched. */
+  #callbacksInTurn = 0
+
+  /** `native` returns the running member, or throws. */
+  constructor(native: () => NativeCluster) {
+    this.#native = native
+  }
+
+  /** Schedules sending after a broadcast was queued. */
+  addBroadcast(): void {
+    this.#hasBroadcasts = true
+    this.addMessage()
+  }
+
+  /** Schedules sending after a direct message was queued. */
+  addMessage(): void {
+    if (this.#hasMessages) return
+    this.#hasMessages = true
+    nextTick(this.#afterCallback)
+  }
+
+  /**
+   * Schedules sending after a request or an answer was queued. A full batch is sent immediately, so that the
+   * receiver can start working on it.
+   */
+  addToBatch(): void {
+    if (++this.#batchSize >= BATCH_MESSAGES_MAX) this.flush()
+    this.addMessage()
+  }
+
+  /** Sends all queued messages now. Does nothing if the member has stopped. */
+  flush(): void {
+    this.#batchSize = 0
+    this.#hasBroadcasts = false
+    attempt(() => this.#native().flushMessages())
+  }
+
+  /** Called when the member has stopped. */
+  end(): void {
+    if (flushAtExit.delete(this) && flushAtExit.size === 0) process.off('exit', flushAll)
+  }
+
+  readonly #afterCallback = (): void => {
+    this.#hasMessages = false
+    if (this.#callbacksInTurn > 0) {
+      this.#defer()
+      return
+    }
+    this.flush()
+    if (this.#unwatchedLeft > 0) {
+      this.#unwatchedLeft--
+      return
+    }
+    this.#callbacksInTurn = 1
+    setImmediate(this.#afterTurn)
+  }
+
+  #defer(): void {
+    this.#callbacksInTurn++
+    try {
+      this.#native().deferFlush(this.#hasBroadcasts)
+    } catch {
+      // The member has stopped.
+      return
+    }
+    this.#hasBroadcasts = false
+    if (flushAtExit.size === 0) process.prependListener('exit', flushAll)
+    flushAtExit.add(this)
+  }
+
+  readonly #afterTurn = (): void => {
+    if (this.#callbacksInTurn > 1) this.flush()
+    else this.#unwatchedLeft = UNWATCHED_CALLBACKS
+    this.#callbacksInTurn = 0
+  }
+}
