@@ -509,6 +509,7 @@ test('a custom codec decodes once for the shared watchers, and once for each oth
   await using cluster = await Cluster.start({
     codec: { encode: () => Uint8Array.of(1), decode: () => [++decoded] },
   })
+  decoded = 0
   const watchers = [true, false, true, false].map((shared) => cluster.state.watch('k', { shared }))
   cluster.state.set('k', 0)
   const values = await Promise.all(watchers.map(async (watcher) => (await watcher.next()).value.value))

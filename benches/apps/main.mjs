@@ -138,8 +138,10 @@ const latency = ({ median, p99 }) => `${number(median)} / ${number(p99)}`
 const about = `${machine().text}, Redis ${serverVersion('redis')}`
 const alone = {}
 for (const name of ALONE.filter((name) => wanted.includes(name))) {
-  console.error(`measuring ${name}`)
   alone[name] = await measureAlone(name)
+  console.error(
+    `${name}: ${titles.map((title) => `${title} ${number(alone[name][title].cpu)} µs`).join(', ')}`,
+  )
 }
 const mixed = wanted.includes('mixed') ? await measureMixed() : []
 

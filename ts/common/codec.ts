@@ -203,6 +203,15 @@ export function encodePayload(codec: Codec, what: string, payload: unknown): Uin
   return payload === undefined && codec === 'bytes' ? Buffer.alloc(0) : encodeBytes(codec, what, payload)
 }
 
+/** The internal codecs whose `decode` gets the bytes without a copy, and copies what it keeps. */
+const borrowingCodecs = perProcess('borrowing codecs', () => new WeakSet<ValueCodec>())
+
+/** @internal Declares that a codec's `decode` accepts bytes that share their `ArrayBuffer` with other data. */
+export function borrowing(codec: ValueCodec): ValueCodec {
+  borrowingCodecs.add(codec)
+  return codec
+}
+
 /**
  * A zero-copy variant of the codec `bytes`, for internal code that reads a payload immediately. The decoded
  * bytes may share their `ArrayBuffer` with other messages. All bundled copies of hearsay share this one
@@ -217,7 +226,7 @@ export const ZERO_COPY_CODEC: Codec = perProcess<ValueCodec>('views codec', () =
  * Returns the bytes in their own `ArrayBuffer`, copying if necessary, because short Node.js buffers share a
  * pool.
  */
-function toOwnArrayBuffer(bytes: Buffer): Uint8Array {
+export function toOwnArrayBuffer(bytes: Buffer): Uint8Array {
   return bytes.byteLength === bytes.buffer.byteLength ? new Uint8Array(bytes.buffer) : new Uint8Array(bytes)
 }
 
@@ -228,8 +237,8 @@ export function decode(codec: Codec, what: string, encoded: string | Buffer): un
       return JSON.parse(typeof encoded === 'string' ? encoded : encoded.toString('utf8'))
     const bytes = typeof encoded === 'string' ? Buffer.from(encoded) : encoded
     if (codec === ZERO_COPY_CODEC) return bytes
-    const own = toOwnArrayBuffer(bytes)
-    return codec === 'bytes' ? own : codec.decode(own)
+    if (codec === 'bytes') return toOwnArrayBuffer(bytes)
+    return codec.decode(borrowingCodecs.has(codec) ? bytes : toOwnArrayBuffer(bytes))
   } catch (cause) {
     throw codecError(what, 'decoded', cause)
   }

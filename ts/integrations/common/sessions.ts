@@ -138,6 +138,7 @@ export class Sessions {
    */
   ttlMs = 0
   readonly #cluster: AnyCluster
+  readonly #selfName: string
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #view: Responsiveness
@@ -166,6 +167,7 @@ export class Sessions {
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
+    this.#selfName = cluster.self.name
     this.#space = cluster.namespace(name, { codec: 'json' })
     shortenTombstones(cluster, name)
     this.#inbound = new Inbound(this.#space)
@@ -355,8 +357,7 @@ export class Sessions {
    * Sends a change to all other servers. Servers that do not answer get it later through the shared state.
    */
   async #notifyAll(change: OutgoingChange, timeoutMs?: number): Promise<void> {
-    const own = this.#cluster.self.name
-    const others = this.#cluster.members().filter(({ name }) => name !== own)
+    const others = this.#cluster.members().filter(({ name }) => name !== this.#selfName)
     await Promise.all(others.map((member) => this.#notify(member, change, timeoutMs)))
   }
 

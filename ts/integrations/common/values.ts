@@ -1,5 +1,5 @@
 import { types } from 'node:util'
-import type { ValueCodec } from '../../common/codec.js'
+import { borrowing, toOwnArrayBuffer, type ValueCodec } from '../../common/codec.js'
 import { perProcess } from '../../common/per-process.js'
 
 /**
@@ -27,7 +27,9 @@ function bufferOf(value: ArrayBuffer | ArrayBufferView): Buffer {
 function isPlainJson(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return typeof value !== 'bigint'
   if (Array.isArray(value)) return value.every(isPlainJson)
-  if (isBytes(value) || ('toJSON' in value && typeof value.toJSON === 'function')) return false
+  // Skip the check for binary data on plain objects, because it calls into Node.js.
+  if (Object.getPrototypeOf(value) !== Object.prototype && isBytes(value)) return false
+  if ('toJSON' in value && typeof value.toJSON === 'function') return false
   for (const field of Object.values(value)) if (!isPlainJson(field)) return false
   return true
 }
@@ -117,11 +119,15 @@ function decodeExtended(bytes: Buffer): unknown {
  *
  * There is one instance per process, because namespaces compare codecs by identity.
  */
-export const values: ValueCodec = perProcess<ValueCodec>('values codec', () => ({
-  encode: (value) =>
-    isPlainJson(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value),
-  decode: (encoded) => {
-    const bytes = Buffer.from(encoded.buffer, encoded.byteOffset, encoded.length)
-    return bytes[0] === EXTENDED_FORMAT_TAG ? decodeExtended(bytes) : JSON.parse(bytes.toString())
-  },
-}))
+export const values: ValueCodec = perProcess<ValueCodec>('values codec', () =>
+  borrowing({
+    encode: (value) =>
+      isPlainJson(value) ? Buffer.from(JSON.stringify(value) ?? 'null') : encodeExtended(value),
+    decode: (encoded) => {
+      const bytes = Buffer.isBuffer(encoded) ? encoded : bufferOf(encoded)
+      if (bytes[0] !== EXTENDED_FORMAT_TAG) return JSON.parse(bytes.toString())
+      // The decoded value keeps views of its binary data.
+      return decodeExtended(bufferOf(toOwnArrayBuffer(bytes)))
+    },
+  }),
+)
