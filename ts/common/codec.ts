@@ -32,6 +32,20 @@ export type Codec = 'json' | 'json-lenient' | 'bytes' | ValueCodec
 export const isJsonCodec = (codec: unknown): codec is 'json' | 'json-lenient' =>
   codec === 'json' || codec === 'json-lenient'
 
+/** @internal A value that is already encoded as JSON. The codec `json` passes its text on unchanged. */
+export class JsonText {
+  readonly text: string
+
+  constructor(text: string) {
+    this.text = text
+  }
+
+  /** Serves the codecs of another bundled copy of hearsay, which do not recognize this class. */
+  toJSON(): unknown {
+    return JSON.parse(this.text)
+  }
+}
+
 const LENIENT_HINT = "; convert it, or use the codec 'json-lenient', which encodes as JSON.stringify does"
 
 /** Whether a class defines getters. Returns false for `Object.prototype`, despite its `__proto__` getter. */
@@ -160,7 +174,7 @@ export function encodeJson(what: string, value: unknown, hint = ''): string {
 
 /** Encodes a value or payload; `what` names it in an error. Throws `ERR_HEARSAY_CODEC`. */
 export function encode(codec: Codec, what: string, value: unknown): string | Uint8Array {
-  if (codec === 'json') return encodeJson(what, value, LENIENT_HINT)
+  if (codec === 'json') return value instanceof JsonText ? value.text : encodeJson(what, value, LENIENT_HINT)
   if (codec === 'json-lenient') return encodeLenientJson(what, value)
   let bytes: unknown = value
   if (codec !== 'bytes') {
@@ -189,6 +203,15 @@ export function encodePayload(codec: Codec, what: string, payload: unknown): Uin
   return payload === undefined && codec === 'bytes' ? Buffer.alloc(0) : encodeBytes(codec, what, payload)
 }
 
+/** The internal codecs whose `decode` gets the bytes without a copy, and copies what it keeps. */
+const borrowingCodecs = perProcess('borrowing codecs', () => new WeakSet<ValueCodec>())
+
+/** @internal Declares that a codec's `decode` accepts bytes that share their `ArrayBuffer` with other data. */
+export function borrowing(codec: ValueCodec): ValueCodec {
+  borrowingCodecs.add(codec)
+  return codec
+}
+
 /**
  * A zero-copy variant of the codec `bytes`, for internal code that reads a payload immediately. The decoded
  * bytes may share their `ArrayBuffer` with other messages. All bundled copies of hearsay share this one
@@ -203,7 +226,7 @@ export const ZERO_COPY_CODEC: Codec = perProcess<ValueCodec>('views codec', () =
  * Returns the bytes in their own `ArrayBuffer`, copying if necessary, because short Node.js buffers share a
  * pool.
  */
-function toOwnArrayBuffer(bytes: Buffer): Uint8Array {
+export function toOwnArrayBuffer(bytes: Buffer): Uint8Array {
   return bytes.byteLength === bytes.buffer.byteLength ? new Uint8Array(bytes.buffer) : new Uint8Array(bytes)
 }
 
@@ -214,8 +237,8 @@ export function decode(codec: Codec, what: string, encoded: string | Buffer): un
       return JSON.parse(typeof encoded === 'string' ? encoded : encoded.toString('utf8'))
     const bytes = typeof encoded === 'string' ? Buffer.from(encoded) : encoded
     if (codec === ZERO_COPY_CODEC) return bytes
-    const own = toOwnArrayBuffer(bytes)
-    return codec === 'bytes' ? own : codec.decode(own)
+    if (codec === 'bytes') return toOwnArrayBuffer(bytes)
+    return codec.decode(borrowingCodecs.has(codec) ? bytes : toOwnArrayBuffer(bytes))
   } catch (cause) {
     throw codecError(what, 'decoded', cause)
   }
