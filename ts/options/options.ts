@@ -220,9 +220,9 @@ export interface ClusterOptions {
   joinTimeoutMs?: number | undefined
   /**
    * How many members must meet before they form a new cluster. Until then they are not ready, and grant no
-   * lock, update or claim. Workers that share a port count once. A member that finds a running cluster, or
-   * remembers one in its `storage`, does not wait. Set more than half of your deployment's size on all
-   * members. 1..65535; default 1.
+   * lock, update or claim. Workers that share a port count once. A member that finds a running cluster does
+   * not wait. One with a cluster in its `storage` waits for at most a majority of the hosts that had not
+   * left. Set more than half of your deployment's size on all members. 1..65535; default 1.
    */
   bootstrapExpect?: number | undefined
   // </top>

@@ -230,7 +230,7 @@ pub enum LockRule {
 }
 
 impl LockRule {
-    pub const ALL: [(LockRule, &str); 31] = [
+    pub const ALL: [(LockRule, &str); 37] = [
         (LockRule::Lease, "lease"),
         (LockRule::Collect, "collect"),
         (LockRule::HolderList, "holder-list"),
@@ -262,6 +262,12 @@ impl LockRule {
         (LockRule::LocalRefusal, "local-refusal"),
         (LockRule::CallSeeds, "call-seeds"),
         (LockRule::AwaitCalls, "await-calls"),
+        (LockRule::OwnCensus, "own-census"),
+        (LockRule::SilentSeeds, "silent-seeds"),
+        (LockRule::AllBack, "all-back"),
+        (LockRule::MissedUpdates, "missed-updates"),
+        (LockRule::Signs, "signs"),
+        (LockRule::NewFlows, "new-flows"),
     ];
 }
 

@@ -24,6 +24,8 @@ pub struct SeedCheck {
     pub at: SocketAddr,
     /// When the check was requested, by the lock protocol's clock.
     pub(crate) requested_at: Time,
+    /// Whether a refused TCP connection is enough. Linux reports only about one closed UDP port a second.
+    pub is_tcp_enough: bool,
 }
 
 /// The next action for the runtime that drives the engine. After [`Output::Wait`], the engine has no output

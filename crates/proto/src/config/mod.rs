@@ -384,8 +384,9 @@ options! {
         /// background. A seed function that takes longer emits `seedFailed`, but its result is still used.
         pub join_timeout: Duration = ms(1_000) => "joinTimeoutMs" in 10..=600_000,
         /// How many members must meet before they form a new cluster. Until then they are not ready, and grant no
-        /// lock, update or claim. Workers that share a port count once. A member that finds a running cluster, or
-        /// remembers one in its `storage`, does not wait. Set more than half of your deployment's size on all members.
+        /// lock, update or claim. Workers that share a port count once. A member that finds a running cluster does not
+        /// wait. One with a cluster in its `storage` waits for at most a majority of the hosts that had not left. Set more
+        /// than half of your deployment's size on all members.
         pub bootstrap_expect: usize = 1 => "bootstrapExpect" in 1..=65_535,
         /// Timeouts and limits of the locks.
         pub locks: LocksConfig = LockTimes::lan().within(LocksConfig::lan()),

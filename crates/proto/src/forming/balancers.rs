@@ -23,11 +23,11 @@ fn is_remote(view: &View<'_>, at: SocketAddr) -> bool {
     !at.ip().is_loopback() && !view.observed.has_interface(at.ip())
 }
 
-fn shared_seeds(view: &View<'_>) -> BTreeSet<SocketAddr> {
+pub(super) fn shared_seeds(view: &View<'_>) -> BTreeSet<SocketAddr> {
     if view.config.locks.lacks(LockRule::NewFlows) {
         return BTreeSet::new();
     }
-    view.seeds.looped().chain(view.seeds.forwarded(view.roster).filter(|at| is_remote(view, *at))).collect()
+    view.seeds.looped().chain(view.seeds.forwarded(view.roster)).filter(|at| is_remote(view, *at)).collect()
 }
 
 /// Whether this member has reached its seeds only through shared addresses, which may hide a cluster.
@@ -38,6 +38,19 @@ pub(super) fn has_only_shared_seeds(view: &View<'_>) -> bool {
 }
 
 impl Forming {
+    /// The shared seed addresses behind which this member still searches. The host must probe them on new
+    /// connections, because members with other keys ignore a HELLO.
+    pub fn searched_seeds(view: &View<'_>) -> Vec<SocketAddr> {
+        let is_searching = !view.join.is_synced && !view.join.knows_synced_member;
+        if is_searching { Vec::from_iter(shared_seeds(view)) } else { Vec::new() }
+    }
+
+    /// A seed address that has led back to this member, if this member has founded a cluster and is alone.
+    pub fn looped_seed(view: &View<'_>) -> Option<SocketAddr> {
+        let is_alone = view.join.is_synced && view.roster.live_count() == 1;
+        view.seeds.looped().find(|at| is_alone && is_remote(view, *at))
+    }
+
     /// The addresses to send HELLO to, each from a new UDP port. Call it about once a second.
     pub fn take_new_flows(&mut self, cx: &mut Context<'_>) -> Vec<SocketAddr> {
         let (now, view) = (cx.now.mono, cx.view);

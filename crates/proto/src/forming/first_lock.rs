@@ -140,7 +140,9 @@ impl Forming {
         let since = view.seeds.unlisted_since();
         let has_found_cluster =
             self.has_seen_majority() || locks.term().is_some() || view.seeds.has_found_peer(view.roster);
-        since <= now.mono && now.mono < since + NEGATIVE_CACHE_WAIT && !has_found_cluster
+        // A directory that remembers other hosts shows that the empty answer is wrong, however long it lasts.
+        let is_doubted = now.mono < since + NEGATIVE_CACHE_WAIT || self.memory.count_hosts(view) > 1;
+        since <= now.mono && is_doubted && !has_found_cluster
     }
 
     /// Reports to the locks whether this member may bootstrap a group. Call it before each lock request, because
@@ -198,7 +200,7 @@ impl Forming {
                 && !view.config.locks.is_bootstrap_manual
                 && !view.config.locks.lacks(LockRule::AllBack)
                 && view.join.has_all_it_can_store
-                && count_members(view.roster, self.objections.expected) == self.objections.expected
+                && count_members(view.roster, view.config.bootstrap_expect) == view.config.bootstrap_expect
                 && self.census(view).is_complete();
         self.all_back_since = are_back.then(|| self.all_back_since.unwrap_or(cx.at()));
         self.all_back_since.is_some_and(|since| cx.at() >= since + wait_for_calls(view))
@@ -278,7 +280,7 @@ impl Forming {
     /// Handles a port check that found both the UDP and the TCP port closed.
     pub fn handle_ports_closed(&mut self, cx: &mut Context<'_>, check: SeedCheck) {
         self.with_exits(cx, |exits, cx| exits.handle_ports_closed(cx, check.at));
-        if self.ports.handle_refused(check) {
+        if !check.is_tcp_enough && self.ports.handle_refused(check) {
             self.run_lock_timers(cx);
         }
     }

@@ -62,7 +62,7 @@ impl Forming {
     pub(crate) fn founds_at(&self, view: &View<'_>) -> Mono {
         let View { roster, seeds, join, .. } = *view;
         // A member that has objected compares its entries instead, because the peer that it awaited may have the state.
-        let needs_peers = || self.objections.may_object() || self.is_founding_forbidden(view);
+        let needs_peers = || self.may_object(view) || self.is_founding_forbidden(view);
         if !join.started_alone || join.is_synced || join.is_found_by_cluster || needs_peers() {
             Mono::FAR
         } else if !seeds.is_pending()
@@ -79,8 +79,8 @@ impl Forming {
     /// Whether this member must not yet become synced by matching peers that are not synced either.
     pub fn holds_cold_start(&mut self, now: Mono, view: &View<'_>) -> bool {
         let census = self.census(view);
-        let is_guess = self.objections.expected == 1
-            && !self.objections.remembers_cluster
+        let is_guess = !self.objections.remembers_cluster
+            && view.config.bootstrap_expect == 1
             && has_only_shared_seeds(view);
         let founding = &mut self.founding;
         founding.has_found_cluster = founding.has_found_cluster || view.seeds.has_found_peer(view.roster);

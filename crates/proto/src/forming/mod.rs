@@ -86,7 +86,7 @@ impl Forming {
     /// Restores a row of the storage directory. Rows can come in any order.
     pub fn restore(&mut self, now: Mono, row: &Write) {
         if matches!(row, Write::Clusters(ids) if !ids.is_empty()) {
-            self.objections.record_cluster();
+            self.objections.remembers_cluster = true;
         }
         self.cold_start.restore(now, row);
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use hearsay_locks::types::LockRule;
 
+use super::balancers::shared_seeds;
 use super::{Forming, View};
 use crate::config::Config;
 use crate::member::{MemberId, Profile, SHARES_PORT};
@@ -22,9 +23,11 @@ const SIGNS_MAX: usize = 16;
 #[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Objections {
     /// `bootstrapExpect`.
-    pub expected: usize,
+    option: usize,
     /// Whether this member or its storage directory has been part of a cluster.
     pub remembers_cluster: bool,
+    /// Whether this process has been synced, or an operator has confirmed that no other cluster runs.
+    is_formed: bool,
     /// The addresses of processes that this member cannot join, each with the time until which that counts.
     signs: BTreeMap<SocketAddr, Mono>,
     /// The peers whose latest datagram had an objection.
@@ -34,7 +37,8 @@ pub(super) struct Objections {
 impl Objections {
     pub fn new(config: &Config) -> Objections {
         Objections {
-            expected: config.bootstrap_expect,
+            option: config.bootstrap_expect,
+            is_formed: false,
             remembers_cluster: false,
             signs: BTreeMap::new(),
             peers: BTreeSet::new(),
@@ -42,7 +46,7 @@ impl Objections {
     }
 
     pub fn record_cluster(&mut self) {
-        self.remembers_cluster = true;
+        (self.remembers_cluster, self.is_formed) = (true, true);
         self.signs.clear();
         self.peers.clear();
     }
@@ -58,16 +62,6 @@ impl Objections {
 
     pub fn expire_signs(&mut self, now: Mono) {
         self.signs.retain(|_, until| now < *until);
-    }
-
-    /// Whether this member would object without its peers.
-    pub fn may_object(&self) -> bool {
-        self.expects_members() || !self.signs.is_empty()
-    }
-
-    /// Whether `bootstrapExpect` applies to this member.
-    pub fn expects_members(&self) -> bool {
-        self.expected > 1 && !self.remembers_cluster
     }
 }
 
@@ -90,10 +84,28 @@ fn has_found_cluster(view: &View<'_>) -> bool {
 }
 
 impl Forming {
+    /// How many members must meet before this one founds a cluster. A directory lowers `bootstrapExpect` to a
+    /// majority of the hosts that it remembers, so that a cluster that was scaled down can restart.
+    pub(super) fn expected_members(&self, view: &View<'_>) -> usize {
+        let Objections { option, remembers_cluster, is_formed, .. } = self.objections;
+        if is_formed || self.memory.was_last_voter {
+            1
+        } else if remembers_cluster {
+            option.min(self.memory.count_hosts(view) / 2 + 1)
+        } else {
+            option
+        }
+    }
+
+    /// Whether this member would object without its peers.
+    pub(super) fn may_object(&self, view: &View<'_>) -> bool {
+        self.expected_members(view) > 1 || !self.objections.signs.is_empty()
+    }
+
     /// While this member waits for `bootstrapExpect` members, how many have met and how many are expected.
     pub fn awaited_members(&self, view: &View<'_>) -> Option<(usize, usize)> {
-        let expected = self.objections.expected;
-        let is_waiting = self.objections.expects_members() && !has_found_cluster(view);
+        let expected = self.expected_members(view);
+        let is_waiting = expected > 1 && !has_found_cluster(view);
         is_waiting
             .then(|| (count_members(view.roster, expected), expected))
             .filter(|(met, _)| *met < expected)
@@ -104,16 +116,6 @@ impl Forming {
     pub fn record_unjoinable(&mut self, now: Mono, address: SocketAddr) {
         make_room(&mut self.objections.signs, &address, SIGNS_MAX, |until| *until);
         self.objections.signs.insert(address, now + UNJOINABLE_CLUSTER_WAIT);
-    }
-
-    /// Whether this member objects to founding a cluster: it expects more members, or has seen a sign of a cluster
-    /// at an address that has no live member.
-    pub fn objects(&self, view: &View<'_>) -> bool {
-        let is_foreign = |at: &SocketAddr| {
-            view.seeds.live_at(*at, view.roster).is_none() && !view.config.locks.lacks(LockRule::Signs)
-        };
-        self.awaited_members(view).is_some()
-            || !has_found_cluster(view) && self.objections.signs.keys().any(is_foreign)
     }
 
     /// Records whether the latest datagram of a member had an objection.
@@ -134,6 +136,25 @@ impl Forming {
     /// The cluster IDs that belong on disk. They prove to the next process that the cluster was formed, so a member
     /// that still waits for `bootstrapExpect` members saves none.
     pub fn ids_to_save<'a>(&self, cluster_ids: &'a [u64]) -> &'a [u64] {
-        if self.objections.expects_members() { &[] } else { cluster_ids }
+        if self.objections.option > 1 && !self.objections.remembers_cluster { &[] } else { cluster_ids }
+    }
+
+    /// The addresses at which this member has a sign of a cluster that it cannot join. A live member there voids
+    /// the sign, unless others may share its address.
+    pub fn unjoinable_seeds(&self, view: &View<'_>) -> Vec<SocketAddr> {
+        if self.objections.signs.is_empty()
+            || has_found_cluster(view)
+            || view.config.locks.lacks(LockRule::Signs)
+        {
+            return Vec::new();
+        }
+        let shared = shared_seeds(view);
+        let counts = |at: &SocketAddr| shared.contains(at) || view.seeds.live_at(*at, view.roster).is_none();
+        self.objections.signs.keys().copied().filter(counts).collect()
+    }
+
+    /// Whether this member objects to founding a cluster: it expects more members, or has a sign of another cluster.
+    pub fn objects(&self, view: &View<'_>) -> bool {
+        self.awaited_members(view).is_some() || !self.unjoinable_seeds(view).is_empty()
     }
 }

@@ -24,7 +24,7 @@ const INCONCLUSIVE_CHECKS_MAX: Time = 4;
 
 /// Interval between checks of the seeds' ports while the join waits for the seeds, but no lock request does
 /// (`J1`).
-const IDLE_CHECK_INTERVAL: Time = 1_500 * MS;
+pub(super) const IDLE_CHECK_INTERVAL: Time = 1_500 * MS;
 
 /// How long a port check waits for the reply that the port is closed. Most such replies arrive within this
 /// time.
@@ -139,7 +139,7 @@ impl SeedChecks {
             return Vec::new();
         }
         (self.requested_at, self.interval) = (now, interval);
-        self.addresses.keys().map(|&at| SeedCheck { at, requested_at: now }).collect()
+        self.addresses.keys().map(|&at| SeedCheck { at, requested_at: now, is_tcp_enough: false }).collect()
     }
 
     /// Returns the seeds at which a process may run, because the latest check did not find their ports closed

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Gossip;
 use crate::budget::Class;
+use crate::forming::Forming;
 use crate::health::{ClockOff, Lost, live_peers};
 use crate::member::{Member, MemberId};
 use crate::output::{Event, StreamId};
@@ -47,6 +48,10 @@ pub struct HealthSignals {
     pub waits: bool,
     /// A seed address that has led only back to this member, if it has founded a cluster and is alone.
     pub looped_seed: Option<SocketAddr>,
+    /// See [`Forming::searched_seeds`].
+    pub searched_seeds: Vec<SocketAddr>,
+    /// See [`Forming::unjoinable_seeds`].
+    pub unjoinable_seeds: Vec<SocketAddr>,
     /// While this member waits for `bootstrapExpect` members, how many have met and how many are expected.
     pub awaited_members: Option<(usize, usize)>,
     /// Live members that respond to pings through other members but not directly (`D18`), and for how long.
@@ -109,7 +114,9 @@ impl Gossip {
             ),
             unresolved_seeds: if is_alone { self.join.unresolved_seeds() } else { Vec::new() },
             waits: self.with_view(|view| self.forming.waits_for_seeds(view)),
-            looped_seed: self.join.seeds().looped().next().filter(|_| others == 0 && self.join.is_ready()),
+            looped_seed: self.with_view(Forming::looped_seed),
+            searched_seeds: self.with_view(Forming::searched_seeds),
+            unjoinable_seeds: self.with_view(|view| self.forming.unjoinable_seeds(view)),
             awaited_members: self.with_view(|view| self.forming.awaited_members(view)),
             unreachable: (self.detector.unreachable(now))
                 .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))

@@ -2,7 +2,7 @@
 //!
 //! Workers that share a port get new ports at each start, so no process takes over their addresses. Once a new
 //! process has answered in place of an instance, the host is known to be reachable. Its older dead instances then
-//! count as displaced if their ports are closed.
+//! count as displaced if their TCP ports are closed.
 
 use std::net::SocketAddr;
 
@@ -10,15 +10,14 @@ use hearsay_locks::Locks;
 use hearsay_locks::types::{MS, Time};
 
 use super::{ExitAction, ExitContext, ExitDetector};
+use crate::forming::ports::IDLE_CHECK_INTERVAL;
 use crate::member::MemberId;
 use crate::output::SeedCheck;
 use crate::roster::Roster;
 use crate::tables::make_room;
 
-/// How long the ports are checked. An isolated member first needs this time to declare the instances dead.
+/// How long the ports are checked, unless the quorum is still missing then.
 const CHECK_DURATION: Time = 60_000 * MS;
-/// Linux reports about one closed UDP port a second to another host.
-const CHECK_INTERVAL: Time = 1_000 * MS;
 /// Maximum number of hosts, and of checks at a time. A full table evicts its oldest host.
 const CHECKS_MAX: usize = 8;
 
@@ -32,7 +31,7 @@ impl ExitDetector {
     }
 
     pub(super) fn port_checks_at(&self) -> Time {
-        if self.rebooted.is_empty() { Time::MAX } else { self.ports_checked_at + CHECK_INTERVAL }
+        if self.rebooted.is_empty() { Time::MAX } else { self.ports_checked_at + IDLE_CHECK_INTERVAL }
     }
 
     /// The dead instances that started before a process that has taken over an address on their host.
@@ -55,14 +54,14 @@ impl ExitDetector {
             return Vec::new();
         }
         self.ports_checked_at = at;
-        self.rebooted.retain(|_, until| at < *until);
+        self.rebooted.retain(|_, until| at < *until || locks.term().is_some() && !locks.can_decide());
         self.left_behind(locks)
             .take(CHECKS_MAX)
-            .map(|(address, _)| SeedCheck { at: address, requested_at: at })
+            .map(|(address, _)| SeedCheck { at: address, requested_at: at, is_tcp_enough: true })
             .collect()
     }
 
-    /// Handles a check that found both ports at `address` closed.
+    /// Handles a check that found `address` closed.
     pub(in crate::forming) fn handle_ports_closed(
         &mut self,
         cx: &ExitContext<'_>,

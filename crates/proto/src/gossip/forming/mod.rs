@@ -201,7 +201,9 @@ impl Gossip {
 
     /// Handles a port check that found both the UDP and the TCP port of a seed or peer closed.
     pub fn handle_seed_refused(&mut self, now: Now, check: SeedCheck) {
-        self.handle_ports_closed(now, check.at);
+        if !check.is_tcp_enough {
+            self.handle_ports_closed(now, check.at);
+        }
         self.with_lock_input(now, |forming, cx| forming.handle_ports_closed(cx, check));
     }
 }

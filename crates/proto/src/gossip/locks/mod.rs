@@ -197,6 +197,12 @@ impl Gossip {
                     "a new cluster needs {expected} members (bootstrapExpect), and has {met}"
                 ));
             }
+            if let Some(seed) = self.with_view(|view| self.forming.unjoinable_seeds(view)).first() {
+                return Some(format!(
+                    "a process runs at {seed} that this member cannot join, so it forms no new cluster; see health() \
+                     for the cause, and correct or stop that process"
+                ));
+            }
             if self.with_view(|view| self.forming.waits_for_seeds(view)) {
                 return Some(
                     "this member has not joined a cluster yet, because no seed has answered".to_owned(),

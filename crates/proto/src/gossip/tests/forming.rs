@@ -483,3 +483,42 @@ fn locks_resume_when_the_only_voter_continues_under_a_new_id() {
         Vec::from_iter(world.hosts.iter().map(|h| h.gossip.describe_missing_voters()))
     );
 }
+
+#[test]
+fn a_restarted_seed_expects_a_majority_of_the_hosts_in_its_directory() {
+    let mut world = hosts(3, true);
+    (0..3).for_each(|host| world.boot_with(host, expecting(3), world.seeds(&[0])));
+    world.run(secs(10));
+    world.isolate(0);
+    world.boot_with(0, expecting(3), world.seeds(&[0]));
+    assert!(!world.locks(0, secs(20)));
+    assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).awaited_members, Some((1, 2)));
+}
+
+#[test]
+fn claims_wait_for_dns_while_the_directory_remembers_other_hosts() {
+    let mut world = cluster_with_storage();
+    world.power_off(&[1, 2]);
+    world.boot_with(0, config(), listed(&world, &[]));
+    world.run(secs(60));
+    assert!(world.hosts[0].gossip.is_ready() && !may_claim(&mut world, 0));
+}
+
+#[test]
+fn members_that_meet_through_their_directories_notice_a_looping_seed() {
+    let mut world = cluster_with_storage();
+    (0..3).for_each(|host| world.boot_behind_balancer(host, host));
+    assert!(world.locks(0, secs(15)));
+}
+
+#[test]
+fn a_sign_at_a_virtual_ip_counts_although_a_new_member_responds_there() {
+    let mut world = hosts(2, false);
+    world.boot_behind_balancer(0, 1);
+    world.boot_behind_balancer(1, 0);
+    world.run(secs(3));
+    assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).searched_seeds, [VIRTUAL_IP]);
+    world.command(0, |g, now| g.record_unjoinable(now, VIRTUAL_IP));
+    world.run(secs(20));
+    assert_eq!(world.readiness(), [false; 2]);
+}

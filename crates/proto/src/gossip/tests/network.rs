@@ -223,6 +223,11 @@ impl World {
                     match self.hosts.iter().position(|h| h.address == to) {
                         Some(_) if self.muted == Some(host) => {}
                         Some(to) if self.can_reach(host, to) && !self.rng.chance(self.loss) => {
+                            // The balancer restores its own address as the source of the backend's datagrams.
+                            let flow =
+                                self.pinned.iter().find(|((of, _), backend)| *of == to && **backend == from);
+                            let from =
+                                flow.filter(|_| to != host).map_or(from, |((_, virtual_ip), _)| *virtual_ip);
                             self.put(DELAY, to, Packet::Datagram(from, buf.clone()));
                         }
                         Some(_) => {}
