@@ -21,6 +21,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 mod voter;
+mod waits;
 
 use std::collections::VecDeque;
 
@@ -41,6 +42,7 @@ use revival::HeirPromise;
 use saved_votes::SavedVotes;
 pub use state::{LocksState, VoterState};
 use voter::Vote;
+pub use waits::LockWait;
 
 /// Maximum number of members to which a new term is announced directly. The others learn of the term from
 /// heartbeats.
@@ -282,7 +284,7 @@ impl Locks {
 
     fn dispatch(&mut self, from: MemberId, message: LockMessage) {
         let LockMessage { group, term, body } = message;
-        self.record_probation_response(from, group);
+        self.record_probation_response(from, group, matches!(body, Body::Term(_)));
         self.record_poll_response(from, group, term);
         match body {
             Body::Known => return self.handle_known(from, group, term),

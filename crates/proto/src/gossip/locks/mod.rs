@@ -2,6 +2,7 @@
 //! exits, pauses and sleep to them.
 
 mod split_brain;
+mod waits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -194,6 +195,12 @@ impl Gossip {
             if let Some((met, expected)) = self.with_view(|view| self.forming.awaited_members(view)) {
                 return Some(format!(
                     "a new cluster needs {expected} members (bootstrapExpect), and has {met}"
+                ));
+            }
+            if let Some(seed) = self.with_view(|view| self.forming.unjoinable_seeds(view)).first() {
+                return Some(format!(
+                    "a process runs at {seed} that this member cannot join, so it forms no new cluster; see health() \
+                     for the cause, and correct or stop that process"
                 ));
             }
             if self.with_view(|view| self.forming.waits_for_seeds(view)) {
