@@ -29,23 +29,6 @@ async function threeAndASpare(lab) {
   return all
 }
 
-/** Runs `act` while `machine` sends datagrams to a closed port of `hosts`. A few a second use up the errors that Linux sends by default. */
-async function whileIcmpIsLimited(lab, machine, hosts, act) {
-  const noise = `const socket = require('node:dgram').createSocket('udp4')
-    const send = () => ${JSON.stringify(hosts)}.forEach((to) => socket.send('', ${PORT + 1}, to))
-    for (let i = 0; i < 10; i++) send()
-    setInterval(send, 130)
-    console.log()`
-  const [program, ...args] = [...lab.launcher(machine), process.execPath, '-e', noise]
-  const sender = spawn(program, args, { timeout: 150_000 })
-  try {
-    await once(sender.stdout, 'data')
-    await act()
-  } finally {
-    sender.kill()
-  }
-}
-
 export const exits = {
   async 'exit: the address of a running holder goes to a new member'(lab) {
     const [keeper, waiter, holder, spare] = await threeAndASpare(lab)
@@ -84,13 +67,24 @@ export const exits = {
 
   async 'exit: most voters are killed while their hosts limit ICMP errors'(lab) {
     const [first, second, survivor] = await threeAndASpare(lab)
-    await whileIcmpIsLimited(lab, 'm3', [ip(1), ip(2)], async () => {
+    // A few datagrams a second to a closed port use up the errors that Linux sends by default.
+    const noise = `const socket = require('node:dgram').createSocket('udp4')
+      const send = () => ['${ip(1)}', '${ip(2)}'].forEach((to) => socket.send('', ${PORT + 1}, to))
+      for (let i = 0; i < 10; i++) send()
+      setInterval(send, 130)
+      console.log()`
+    const [program, ...args] = [...lab.launcher('m3'), process.execPath, '-e', noise]
+    const sender = spawn(program, args, { timeout: 60_000 })
+    try {
+      await once(sender.stdout, 'data')
       await Promise.all([first.kill(), second.kill()])
       check('token' in (await survivor.call('hold', 'first', 30_000)), 'the exits were not witnessed')
-    })
+    } finally {
+      sender.kill()
+    }
   },
 
-  async 'exit: a host with most voters reboots, and limits ICMP errors'(lab) {
+  async 'exit: a host with most voters reboots, and its ICMP errors are lost'(lab) {
     lab.connect({ m2: { lan: [`${ip(2)}/24`] } })
     const start = async (machine, name) => {
       const member = new MemberProcess(name, [...lab.launcher(machine), ...LOCKER])
@@ -110,10 +104,10 @@ export const exits = {
     await sleep(SETTLE_MS)
     lab.ip('hub', 'link set before-lan down')
     await Promise.all(workers.map((worker) => worker.kill()))
-    await whileIcmpIsLimited(lab, 'm2', [ip(1)], async () => {
-      await boot('after')
-      check('token' in (await survivor.call('hold', 'key', 90_000)), 'locks did not resume')
-    })
+    // Linux sends about one error a second, and the survivor's other datagrams to the old worker can use them all up.
+    lab.filter('m2', 'icmp type destination-unreachable drop')
+    await boot('after')
+    check('token' in (await survivor.call('hold', 'key', 90_000)), 'locks did not resume')
   },
 
   async 'exit: firewalls reject a newcomer'(lab) {
