@@ -102,19 +102,19 @@ fn a_new_member_is_not_ready_with_the_part_of_the_state_that_a_full_member_has()
 }
 
 #[test]
-fn a_new_member_is_not_ready_without_a_value_that_was_too_large_for_its_seed() {
+fn a_new_member_is_not_ready_without_a_value_that_was_too_large_for_a_peer() {
     // The value arrives in a datagram, on a stream, or exceeds what a stream accepts.
     for bytes in [200, 5_000, 100_000] {
         let (mut small, mut world) = (config(), World::joined(1));
         small.limits.value_bytes_max = 100;
-        let seed = world.add_with(small, "small", Tags::new(), 0);
-        world.join(seed, 0);
+        let peer = world.add_with(small, "small", Tags::new(), 0);
+        world.join(peer, 0);
         world.run(secs(8));
         for (n, bytes) in [1, bytes].into_iter().enumerate() {
             world.command(0, |g, now| g.set(now, &key(n), vec![0; bytes].into(), None)).unwrap();
         }
         world.run(secs(8));
-        assert_eq!((held(&world, seed), held_when_ready(&mut world, seed)), (1, 2), "{bytes} bytes");
+        assert_eq!((held(&world, peer), held_when_ready(&mut world, 0)), (1, 2), "{bytes} bytes");
     }
 }
 
