@@ -3,6 +3,7 @@
 //!
 //! [`Forming`] reads a [`View`] of the members and seeds, drives the locks, and returns [`Action`]s.
 
+mod balancers;
 mod bootstrap;
 mod calls;
 mod census;
@@ -11,10 +12,14 @@ mod exits;
 mod far_seeds;
 mod first_lock;
 mod founding;
+mod memory;
+mod objections;
 mod ports;
 mod recovery;
+mod silent_seeds;
 mod view;
 
+use hearsay_locks::types::Time;
 use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::config::Config;
@@ -27,22 +32,32 @@ pub use cold_start::ColdStart;
 pub use exits::{ExitDetector, Witnesses};
 use far_seeds::FarSeeds;
 use founding::Founding;
+use memory::Memory;
+use objections::Objections;
 use ports::SeedChecks;
 use recovery::Recovery;
 pub use recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
+use silent_seeds::SilentSeeds;
 pub use view::{Action, Context, LockClock, Observations, View};
 
 /// The state machine that forms a cluster.
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct Forming {
     founding: Founding,
+    memory: Memory,
+    objections: Objections,
     bootstrap: BootstrapPolicy,
     disk_wait: DiskWait,
     ports: SeedChecks,
     /// When this member last called its seeds; `None` while it has none to call.
     called_at: Option<Mono>,
+    /// When a lone member next tries its seeds from new ports.
+    next_flows_at: Mono,
+    silent_seeds: SilentSeeds,
     far_seeds: FarSeeds,
     exits: ExitDetector,
+    /// Since when new processes have been running in place of all missing voters.
+    all_back_since: Option<Time>,
     /// The storage directories that may hold updates that this member lacks.
     pub cold_start: ColdStart,
     recovery: Recovery,
@@ -52,12 +67,17 @@ impl Forming {
     pub fn new(config: &Config, now: Now) -> Forming {
         Forming {
             founding: Founding::default(),
+            memory: Memory::default(),
+            objections: Objections::new(config),
             bootstrap: BootstrapPolicy::default(),
             disk_wait: DiskWait::new(now),
             ports: SeedChecks::default(),
             called_at: None,
+            next_flows_at: Mono(0),
+            silent_seeds: SilentSeeds::default(),
             far_seeds: FarSeeds::default(),
             exits: ExitDetector::new(config),
+            all_back_since: None,
             cold_start: ColdStart::default(),
             recovery: Recovery::default(),
         }
@@ -65,6 +85,9 @@ impl Forming {
 
     /// Restores a row of the storage directory. Rows can come in any order.
     pub fn restore(&mut self, now: Mono, row: &Write) {
+        if matches!(row, Write::Clusters(ids) if !ids.is_empty()) {
+            self.objections.remembers_cluster = true;
+        }
         self.cold_start.restore(now, row);
     }
 
@@ -79,12 +102,15 @@ impl Forming {
         self.founds_at(view)
             .min(self.locks_deadline(view, locks))
             .min(self.next_call_at(view, locks))
+            .min(self.silent_seeds.deadline())
+            .min(self.objections.deadline())
             .min(cold_start)
     }
 
     /// Runs the timers that are due, including those of the locks.
     pub fn handle_timeout(&mut self, cx: &mut Context<'_>) {
         let now = cx.now.mono;
+        self.objections.expire_signs(now);
         if self.founds_at(&cx.view) <= now {
             // The other timers must see this member as synced.
             return cx.actions.push(Action::Found);
@@ -95,6 +121,7 @@ impl Forming {
         if self.next_call_at(&cx.view, cx.locks) <= now {
             self.call_seeds(cx);
         }
+        self.silent_seeds.ping(cx);
         if self.cold_start_deadline(&cx.view, cx.locks) <= now {
             self.run_cold_start_timer(cx);
         }
@@ -108,6 +135,8 @@ impl Forming {
     fn run_lock_timers(&mut self, cx: &mut Context<'_>) {
         self.update_locks(cx);
         self.with_exits(cx, |exits, cx| exits.handle_timeout(cx));
+        let checks = self.exits.take_port_checks(cx.at(), cx.locks);
+        cx.actions.extend(checks.into_iter().map(Action::CheckPorts));
         cx.locks.handle_timeout(cx.at());
         self.search_open_seeds(cx);
         self.ping_far_seeds(cx);
@@ -123,6 +152,10 @@ impl Forming {
         if cx.locks.is_bootstrap_query(from, &message) {
             // A member that has joined through another seed would contact these only after many seconds (`J4`).
             cx.actions.extend(self.ports.addresses().map(Action::Search));
+            if cx.locks.term().is_none() && !self.has_seen_majority() {
+                // Seeds that turn out to be stopped do not count, which may give this member its majority.
+                cx.locks.request_seed_check(cx.at());
+            }
         }
         let had_term = cx.locks.term().is_some();
         cx.locks.handle(cx.at(), from, message);

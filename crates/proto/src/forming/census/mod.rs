@@ -92,6 +92,11 @@ impl Census {
         self.states().filter(|state| matches!(state, SeedState::Own | SeedState::Live)).count()
     }
 
+    /// Whether every seed is a live member.
+    pub fn is_complete(&self) -> bool {
+        self.reached() == self.seeds.len()
+    }
+
     /// The seeds at which an unreachable member may be running.
     pub fn missing(&self) -> Vec<String> {
         let may_run = |state| !matches!(state, SeedState::Own | SeedState::Live | SeedState::Stopped);
@@ -116,11 +121,16 @@ impl Census {
             SyncWait::None
         } else if self.has(SeedState::Own) {
             if self.missing().is_empty() { SyncWait::None } else { SyncWait::Search }
-        } else if self.states().all(|state| state == SeedState::Unlisted) {
+        } else if self.is_unlisted() {
             SyncWait::Listing
         } else {
             SyncWait::Seed
         }
+    }
+
+    /// Whether there are seeds, and DNS has no address for any of them.
+    pub fn is_unlisted(&self) -> bool {
+        self.has(SeedState::Unlisted) && self.states().all(|state| state == SeedState::Unlisted)
     }
 
     /// Whether there is more than one seed. Only then do claims wait for running members to make contact.
