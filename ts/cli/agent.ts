@@ -53,6 +53,7 @@ function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): Cluster
     ...(keys === undefined ? {} : { keys }),
     profile: args.text('profile') as ClusterOptions['profile'],
     ...(args.flag('manual-bootstrap') ? { locks: { bootstrap: 'manual' } } : {}),
+    bootstrapExpect: args.whole('bootstrap-expect', 1, 1, 65_535),
     storage: storage === undefined ? undefined : { path: storage },
     limits: limitsFromArgs(args),
   }
@@ -165,6 +166,7 @@ const agent: Command = {
       help: 'a field of the option limits, such as valueBytesMax=4194304; may be repeated',
     },
     profile: { value: 'NAME', help: 'local, lan (default) or wan' },
+    'bootstrap-expect': { value: 'N', help: 'members that must meet to form a new cluster; default 1' },
     'manual-bootstrap': { help: 'grants no locks before hearsay bootstrap-locks has run on one member' },
     http: { value: 'HOST:PORT', help: 'address of the HTTP API; default HEARSAY_HTTP or 127.0.0.1:7947' },
     'allow-backup': { help: 'enable hearsay backup and restore, which read and write all namespaces' },

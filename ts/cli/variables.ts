@@ -33,6 +33,7 @@ const FLAG_BY_VARIABLE: Readonly<Record<string, string>> = {
   HEARSAY_BIND: 'bind',
   HEARSAY_ADVERTISE: 'advertise',
   HEARSAY_NAME: 'name',
+  HEARSAY_BOOTSTRAP_EXPECT: 'bootstrap-expect',
 }
 
 /** The variables that are set but ignored, and whose equivalent flag was not passed. */

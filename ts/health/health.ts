@@ -46,6 +46,8 @@ export type ProblemCode =
   | 'isolated'
   | 'seed-silent'
   | 'seed-unresolved'
+  | 'seed-loops'
+  | 'awaiting-members'
   | 'seeds-failing'
   | 'seeds-empty'
   | 'udp-closed'
@@ -193,6 +195,14 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   'seed-unresolved': ({ address, detail, facts }) => [
     `the seed ${address} cannot be used: ${detail}${describeSeedWaits(facts.waits)}`,
     'Check DNS, or correct `seeds` or `bind`. In Kubernetes, set `publishNotReadyAddresses: true` on the headless service. hearsay retries the lookup.',
+  ],
+  'seed-loops': ({ address }) => [
+    `this member is alone, and has reached only itself through the seed ${address}`,
+    'If other members run behind that address, check its load balancer for UDP, and set `bootstrapExpect`. hearsay keeps trying the seed.',
+  ],
+  'awaiting-members': ({ facts }) => [
+    `a new cluster needs ${facts.expected} members (\`bootstrapExpect\`), and has ${facts.members}; until then this member is not ready`,
+    'Start the other members. If they are running, check `seeds` and the network. In Kubernetes, start pods in parallel, and set `publishNotReadyAddresses: true`.',
   ],
   'seeds-failing': ({ detail }) => [
     `the seed function failed: ${detail}`,

@@ -76,6 +76,9 @@ impl Gossip {
         if sender == self.roster.my_id() {
             self.traffic.dropped_own += 1;
             self.join.handle_own_datagram(now, from, &self.roster, &mut self.rng);
+            if DatagramSummary::of(&decoded.messages).hello_address.is_some() {
+                self.join.handle_looped_hello(now.mono, from);
+            }
             return;
         }
         self.join.handle_sender_alive(now, sender);
@@ -599,7 +602,7 @@ impl Gossip {
         if self.join.has_pending_hello(now, from.address)
             && self.health.clocks.check_excessive_skew(now, member, from.wall_ms)
         {
-            self.forming.record_unjoinable(now.mono);
+            self.forming.record_unjoinable(now.mono, from.address);
             return;
         }
         let round_trip = self.join.handshake_round_trip(now.mono, from.address);

@@ -105,7 +105,8 @@ impl Gossip {
         for at in self.detector.take_survivor_checks(now.mono, &self.roster) {
             // Behind NAT, the advertised address may refuse traffic although the peer runs.
             if self.observed_addresses.address_for(at) == at {
-                self.output(Output::CheckSeed(SeedCheck { at, requested_at: self.locking.clock(now) }));
+                let check = SeedCheck { at, requested_at: self.locking.clock(now), is_tcp_enough: false };
+                self.output(Output::CheckSeed(check));
             }
         }
         !self.ready.is_empty()

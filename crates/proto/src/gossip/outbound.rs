@@ -162,7 +162,7 @@ impl Gossip {
     pub(crate) fn header(&self) -> Header {
         let feedback = if self.rumors.wants_feedback() { HEADER_FEEDBACK } else { 0 };
         let flags = feedback | if self.relay.is_on() { HEADER_RELAYS } else { 0 };
-        let flags = flags | if self.join.is_ready() { 0 } else { HEADER_UNREADY };
+        let flags = flags | if self.join.is_ready() { 0 } else { HEADER_UNREADY | self.objection_flag() };
         let flags = flags | if self.health.capacity.lacks_entries() { HEADER_PARTIAL } else { 0 };
         Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
     }

@@ -409,7 +409,9 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
     let began = Instant::now();
     match timeout(RoundTrip::SUPPORTED.timeout(PORT_CHECK_TIMEOUT, 1), connect_once(check.at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-            if matches!(is_datagram_refused(check.at, RoundTrip::new(began.elapsed())).await, Ok(true)) {
+            if check.is_tcp_enough
+                || matches!(is_datagram_refused(check.at, RoundTrip::new(began.elapsed())).await, Ok(true))
+            {
                 let _ = shared.with(|gossip, now| gossip.handle_seed_refused(now, check));
                 shared.wake.set();
             }

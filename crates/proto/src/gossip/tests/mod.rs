@@ -7,6 +7,7 @@ mod blocked;
 mod bulk;
 mod capacity;
 mod clocks;
+mod forming;
 mod health;
 mod histories;
 mod joining;
