@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  PREVIOUS_RELEASE: 391822dd8b601e824eaf3d92c583dc5e82b01e9d
+  PREVIOUS_RELEASE: 32f047633ab8a24825317790e0a9c6ed076245b0
 
 jobs:
   advisories:
@@ -73,6 +73,29 @@ jobs:
       - uses: ./.github/actions/rust
       - run: npm run setup
       - run: sudo "$(command -v node)" __test__/system/main.mjs starts
+  kubernetes:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
+        with:
+          node-version: 24
+          package-manager-cache: false
+      - uses: ./.github/actions/rust
+      - run: npm run setup
+      - name: Install the control plane
+        run: >
+          "$CONDA/bin/conda" create --yes --quiet --prefix .cache/kubernetes --override-channels --channel conda-forge
+          kubernetes-server=1.34 kubernetes-client=1.34 etcd coredns
+      - run: sudo "$(command -v node)" __test__/system/main.mjs kubernetes --logs kubernetes-logs
+      - if: failure()
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with:
+          name: kubernetes-logs
+          path: kubernetes-logs
   whole:
     runs-on: ubuntu-24.04
     timeout-minutes: 240

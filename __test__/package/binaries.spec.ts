@@ -95,3 +95,18 @@ test.serial('a Windows binary that needs a C runtime which Node.js does not brin
   for (const library of ['KERNEL32.dll', 'IPHLPAPI.DLL'])
     t.is((await judge('win32-x64-msvc', windowsFile(library))).code, 0, library)
 })
+
+/** The least of a macOS library whose string table starts at this offset. */
+function macFile(stringsAt: number): Buffer {
+  const file = Buffer.alloc(128)
+  const fields = { 0: 0xfeedfacf, 4: 0x0100000c, 16: 1, 32: 0x2, 36: 24, 48: stringsAt }
+  for (const [at, value] of Object.entries(fields)) file.writeUInt32LE(value, Number(at))
+  return file
+}
+
+test.serial('a macOS binary with a misaligned string table is refused', async (t) => {
+  const misaligned = await judge('darwin-arm64', macFile(100))
+  t.is(misaligned.code, 1)
+  t.regex(misaligned.stdout, /string table that is not aligned/)
+  t.is((await judge('darwin-arm64', macFile(104))).code, 0)
+})

@@ -8,6 +8,7 @@ await dispatch('test:system', import.meta.url, {
   upgrade: ['./upgrade/main.mjs', 'a rolling upgrade from the older package in a directory'],
   starts: ['./starts/main.ts', 'every pair of the ways to start and restart members (Linux)'],
   netns: ['./netns/main.mjs', 'processes in network namespaces (Linux, root)'],
+  kubernetes: ['./kubernetes/main.ts', 'both example manifests on a real control plane (Linux, root)'],
   soak: ['./soak.mjs', 'leaks of memory, descriptors and threads over a million events'],
   loopback: ['./loopback.mjs', 'how 200 members in one process join and restart'],
 })

@@ -1,12 +1,16 @@
 # Compose reads .env for every command. Create it once, and keep it secret:
 # (umask 077; echo "HEARSAY_KEYS=$(openssl rand -base64 32)" > .env)
-# docker compose up --build --scale api=3
+# docker compose up --build
 services:
   api:
     build: .
+    deploy:
+      replicas: 3
     environment:
       # The name of the service has the addresses of all its containers.
       HEARSAY_SEEDS: api:7946
+      # A new cluster forms only once this many containers have met.
+      HEARSAY_BOOTSTRAP_EXPECT: '3'
       HEARSAY_KEYS: ${HEARSAY_KEYS:?a key for the cluster}
       # If set, commands that you run with `docker compose exec` have full access, as a quorum recovery needs.
       HEARSAY_TOKEN: ${HEARSAY_TOKEN:-}

@@ -39,7 +39,7 @@ metadata:
   name: api
 spec:
   replicas: 3
-  # One new pod at a time, so that a pod with the wrong key fails its probe and stops the rollout.
+  # No old pod stops before a new one is ready, so a pod with a wrong key or seed stops the rollout.
   strategy:
     rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
   selector:
@@ -82,6 +82,10 @@ spec:
           env:
             - name: HEARSAY_SEEDS
               value: api-members:7946
+            # A new cluster forms only once this many pods have met, so a misconfigured pod never turns ready alone.
+            # Use the lowest number of replicas that you start with.
+            - name: HEARSAY_BOOTSTRAP_EXPECT
+              value: '3'
             - name: HEARSAY_KEYS
               valueFrom:
                 secretKeyRef: { name: hearsay, key: key }

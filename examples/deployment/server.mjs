@@ -1,4 +1,5 @@
 // A service as a platform runs it: settings from the environment, probes, and an end that loses no request.
+import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import express from 'express'
 import { Cluster } from 'hearsay'
@@ -6,6 +7,7 @@ import { Cluster } from 'hearsay'
 const {
   HOSTNAME,
   HEARSAY_BIND = '0.0.0.0:7946',
+  HEARSAY_BOOTSTRAP_EXPECT,
   HEARSAY_SEEDS = '',
   HEARSAY_KEYS,
   HEARSAY_TOKEN,
@@ -17,6 +19,8 @@ const {
   STORAGE_PATH,
   ZONE,
 } = process.env
+
+const seeds = HEARSAY_SEEDS.split(',').filter((seed) => seed !== '')
 
 let server
 let starting
@@ -36,7 +40,8 @@ starting = Cluster.start({
   name: HOSTNAME,
   cluster: 'api',
   bind: HEARSAY_BIND,
-  seeds: HEARSAY_SEEDS.split(',').filter((seed) => seed !== ''),
+  seeds,
+  ...(HEARSAY_BOOTSTRAP_EXPECT && { bootstrapExpect: Number(HEARSAY_BOOTSTRAP_EXPECT) }),
   keys: HEARSAY_KEYS?.split(','),
   tags: ZONE ? { zone: ZONE } : {},
   ...(STORAGE_PATH && { storage: { path: STORAGE_PATH } }),
@@ -53,10 +58,21 @@ if (HEARSAY_TOKEN || HEARSAY_READ_TOKEN) {
   })
 }
 
+// With storage, a member also finds its saved peers, which would hide a wrong seed name until all pods restart. So the
+// first readiness needs a seed that resolves. A later DNS outage changes nothing.
+let hasResolvedSeed = seeds.length === 0
+async function isReady() {
+  hasResolvedSeed ||= await Promise.any(seeds.map((seed) => lookup(seed.replace(/^\[|]?:\d+$/g, '')))).then(
+    () => true,
+    () => false,
+  )
+  return hasResolvedSeed && cluster.health().ready
+}
+
 const app = express()
 app.get('/', (_request, response) => response.json(cluster.members().map(({ name }) => name)))
 // A partition changes neither of them: it must not take every server out of service, and a restart would not bring the others back.
-app.get('/readyz', (_request, response) => response.sendStatus(cluster.health().ready ? 200 : 503))
+app.get('/readyz', async (_request, response) => response.sendStatus((await isReady()) ? 200 : 503))
 app.get(['/healthz', '/livez'], (_request, response) =>
   response.sendStatus(cluster.health().live ? 200 : 503),
 )

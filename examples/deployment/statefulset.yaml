@@ -83,6 +83,10 @@ spec:
           env:
             - name: HEARSAY_SEEDS
               value: api-members:7946
+            # A new cluster forms only once this many pods have met, so a misconfigured pod never turns ready alone.
+            # Use the lowest number of replicas that you start with.
+            - name: HEARSAY_BOOTSTRAP_EXPECT
+              value: '3'
             - name: STORAGE_PATH
               value: /data/hearsay
             - name: HEARSAY_KEYS

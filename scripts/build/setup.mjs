@@ -1,7 +1,7 @@
 // Prepares a clone: installs the locked npm packages, builds the addon, and compiles the TypeScript. It does only what is missing or
 // out of date, and prints to stderr. npm calls it with `--prepare` before it packs the library, also when it installs it from a git URL.
 // `--bindings` only regenerates the addon's loader and types in `native/`, without waiting for an optimised build.
-// `--install` only installs the npm packages.
+// `--install` only installs the npm packages. `--dev` builds the unoptimised addon instead.
 //
 // The variable HEARSAY_BUILT can name another clone whose binary is taken, so that nothing is compiled. A binary of another version is not.
 import { copyFileSync, existsSync, readdirSync, readFileSync } from 'node:fs'
@@ -200,6 +200,7 @@ if (isMain(import.meta.url) && !(given('--prepare') && isOnlyInstalling())) {
     // npm has installed the packages before it prepares a git URL. `npm pack` in a new clone has not.
     const installs = !given('--prepare') || !existsSync(join(ROOT, 'node_modules/.package-lock.json'))
     if (given('--install')) await install()
+    else if (given('--dev')) await setupDev()
     else await (given('--bindings') ? buildBindings() : setup({ installs }))
     say('ready')
   } catch (error) {

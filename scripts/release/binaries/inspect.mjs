@@ -39,6 +39,7 @@ function macho(bytes) {
   const arch = { 16777223: 'x64', 16777228: 'arm64' }[cpu] ?? `cpu ${cpu}`
   const needed = []
   let floor = null
+  let stringsAt = 0
   for (let left = bytes.readUInt32LE(16), at = 32; left > 0; left--) {
     const command = bytes.readUInt32LE(at)
     // LC_LOAD_DYLIB, LC_LOAD_WEAK_DYLIB and LC_REEXPORT_DYLIB.
@@ -46,9 +47,11 @@ function macho(bytes) {
       needed.push(text(bytes, at + bytes.readUInt32LE(at + 8)))
     // LC_BUILD_VERSION has the oldest macOS on which the library runs.
     if (command === 0x32) floor = `${bytes.readUInt16LE(at + 14)}.${bytes.readUInt8(at + 13)}`
+    // LC_SYMTAB has the offset of the string table.
+    if (command === 0x2) stringsAt = bytes.readUInt32LE(at + 16)
     at += bytes.readUInt32LE(at + 4)
   }
-  return { format: 'macho', arch, needed, floor }
+  return { format: 'macho', arch, needed, floor, stringsAt }
 }
 
 function pe(bytes) {
@@ -114,6 +117,11 @@ export function faultsOf(found, target) {
   }
   if (target.floor !== undefined && found.floor !== null && compareVersions(found.floor, target.floor) > 0) {
     wrong.push(`needs glibc ${found.floor}, more than ${target.floor}`)
+  }
+  if (found.format === 'macho' && found.stringsAt % 8 !== 0) {
+    wrong.push(
+      'has a string table that is not aligned to 8 B, which macOS 27 rejects: build it with `-C strip=none`',
+    )
   }
   if (found.size > BINARY_BYTES_MAX) wrong.push(`has ${found.size} B, more than ${BINARY_BYTES_MAX}`)
   return wrong

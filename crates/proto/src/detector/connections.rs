@@ -55,6 +55,11 @@ impl LivenessConnections {
         self.open.contains_key(&id)
     }
 
+    /// Whether `id` ranks before a peer that this member has chosen, so that it will replace that peer.
+    pub(super) fn would_choose(&self, me: MemberId, id: MemberId) -> bool {
+        self.chosen.iter().any(|chosen| rank(me, id) < rank(me, *chosen))
+    }
+
     /// Updates `exited` and `doubtful` after a member's status has changed, so that both contain only dead
     /// members. `liveness` is `None` if the member was removed from the member table.
     pub(super) fn handle_liveness(&mut self, id: MemberId, liveness: Option<Liveness>) {
@@ -67,6 +72,10 @@ impl LivenessConnections {
     }
 }
 
+fn rank(me: MemberId, id: MemberId) -> u64 {
+    mix_u64(me.0.rotate_left(32), id.0)
+}
+
 /// Picks `count` members by rendezvous hashing with `me`.
 ///
 /// The choice changes little when members join or leave. It is also independent of the join order, which
@@ -76,8 +85,7 @@ pub(super) fn pick_by_rendezvous_hash(
     candidates: impl Iterator<Item = MemberId>,
     count: usize,
 ) -> Vec<MemberId> {
-    let mut ranked: Vec<(u64, MemberId)> =
-        candidates.map(|id| (mix_u64(me.0.rotate_left(32), id.0), id)).collect();
+    let mut ranked: Vec<(u64, MemberId)> = candidates.map(|id| (rank(me, id), id)).collect();
     if ranked.len() > count {
         ranked.select_nth_unstable(count);
         ranked.truncate(count);
@@ -92,16 +100,17 @@ impl Detector {
     ///
     /// A small cluster is fully connected. In a larger one, each member connects to ln N +
     /// [`SPARE_CONNECTIONS`] random peers. `voters` lists the lock voters if this member is one of them.
-    /// Voters are always fully connected to each other.
+    /// Voters are always fully connected to each other. In a small cluster, this member also connects to each
+    /// newcomer, which may exit before it opens its own connection (`D21`).
     pub fn connection_partners(&mut self, roster: &Roster, voters: &[MemberId]) -> Vec<MemberId> {
         let me = roster.my_id();
+        let all = roster.live_count() <= self.config.observe_all_up_to;
         let connections = &mut self.connections;
         if !self.running || !has_liveness_connections(roster, me) {
             connections.chosen.clear();
             connections.chosen_at_change_count = None;
         } else if connections.chosen_at_change_count != Some(roster.changes()) {
             connections.chosen_at_change_count = Some(roster.changes());
-            let all = roster.live_count() <= self.config.observe_all_up_to;
             let eligible =
                 roster.live_profiles().filter(|p| p.id != me && p.has_liveness_connections()).map(|p| p.id);
             connections.chosen = if all {
@@ -120,6 +129,11 @@ impl Detector {
                 |id: &&MemberId| edges::initiates_edge(me, **id) && has_liveness_connections(roster, **id);
             let more = voters.iter().filter(is_mine).filter(|id| !connections.chosen.contains(id));
             partners.extend(more);
+            for id in self.newcomers.ids().filter(|id| all && has_liveness_connections(roster, *id)) {
+                if !partners.contains(&id) {
+                    partners.push(id);
+                }
+            }
         }
         partners
     }

@@ -68,6 +68,8 @@ struct Probe {
     relays: Vec<MemberId>,
     isolated_tries: u32,
     no_relay_retries: u32,
+    /// The total duration, if this is the short probe of a newcomer that has refused a connection (`D21`).
+    short_time: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -187,6 +189,16 @@ impl Detector {
         self.begin_attempt(now, id);
     }
 
+    /// Starts a probe of the newcomer `id` whose rounds take `time` together, in place of any other probe of
+    /// that member (`D21`).
+    pub(super) fn start_short_probe(&mut self, now: Mono, id: MemberId, time: Duration, roster: &Roster) {
+        self.probe_if_live(now, id, roster);
+        if let Some(probe) = self.probes.running.get_mut(&id) {
+            probe.short_time = Some(time);
+            self.begin_attempt(now, id);
+        }
+    }
+
     /// Cancels the probe of `id`. Returns whether it was running.
     pub(super) fn end_probe(&mut self, now: Mono, id: MemberId) -> bool {
         if self.probes.running.remove(&id).is_none() {
@@ -202,9 +214,10 @@ impl Detector {
 
     /// Starts or retries the probe of `id`. The first round is a direct PING, without relays.
     fn begin_attempt(&mut self, now: Mono, id: MemberId) {
-        let length = self.probe_round_duration(Some(id)) + self.lag.extra_wait();
-        let answers = self.answers;
+        let (round, answers) = (self.probe_round_duration(Some(id)), self.answers);
         let Some(probe) = self.probes.running.get_mut(&id) else { return };
+        let round = probe.short_time.map_or(round, |time| time / self.config.probe_rounds);
+        let length = round + self.lag.extra_wait();
         probe.began = now;
         probe.answers = answers;
         probe.round = 1;
@@ -287,7 +300,14 @@ impl Detector {
         };
         let no_receipts =
             !probe.relays.is_empty() && probe.receipts == 0 && !self.config.lacks(DetectorRule::Receipts);
-        if no_receipts && answers == probe.answers {
+        if probe.short_time.is_some() {
+            // No receipt is needed, because all relays may be newcomers that have exited too.
+            let (pings, relays, relayed) = (probe.round, probe.relays.len(), probe.receipts > 0);
+            self.end_probe(now, id);
+            self.metrics.accusations += 1;
+            self.record_verdict(id, || VerdictInfo::Probe { phi: 0.0, pings, relays, relayed });
+            self.actions.push_back(DetectorAction::AccuseNewcomer { id });
+        } else if no_receipts && answers == probe.answers {
             // No member responded, so this member may be isolated.
             self.metrics.isolated += 1;
             let pinging_since = self.answered_at.max(probe.first_began_at);
@@ -352,6 +372,10 @@ impl Detector {
         self.suspicions.remove(id);
         self.contacts.stop_waiting_for(id);
         self.alone.insert(id);
+        // This member is isolated from the later members too, so any sender ends the isolation.
+        if self.joined_while_alone.contains(&id) {
+            self.joined_while_alone.clear();
+        }
         self.metrics.deaths += 1;
         self.record_verdict(id, || VerdictInfo::Isolated);
         self.actions.push_back(DetectorAction::DeclareIsolated { id });

@@ -45,6 +45,10 @@ impl SurvivorChecks {
         self.newly_connected.insert(now, id, ());
     }
 
+    pub(super) fn is_broken(&self, id: MemberId) -> bool {
+        self.broken.contains(&id)
+    }
+
     pub(super) fn forget(&mut self, id: MemberId) {
         self.running.remove(&id);
         self.newly_connected.remove(&id);

@@ -2,6 +2,7 @@
 //! process immediately.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::Gossip;
 use crate::budget::Class;
@@ -47,6 +48,11 @@ impl Gossip {
         self.detector.has_other_witness(id, self.roster.my_id())
     }
 
+    /// Whether `id` has joined within the last seconds (`D21`).
+    pub fn is_newcomer(&self, id: MemberId) -> bool {
+        self.detector.is_newcomer(id)
+    }
+
     /// Encodes the packet that identifies this member on a liveness connection. The host must encrypt it like
     /// a datagram.
     pub fn connection_preamble(&self, resets: bool) -> Vec<u8> {
@@ -87,6 +93,14 @@ impl Gossip {
     pub fn handle_connection_broken(&mut self, now: Now, id: MemberId) {
         if !self.has_stopped() {
             self.detector.handle_connection_broken(now.mono, id, &self.roster);
+        }
+    }
+
+    /// Handles a liveness connection to `id` that was refused, or answered by another member, after `took`
+    /// (`D21`).
+    pub fn handle_connection_refused(&mut self, now: Now, id: MemberId, took: Duration) {
+        if !self.has_stopped() {
+            self.detector.handle_connection_refused(now.mono, id, took, &self.roster);
         }
     }
 

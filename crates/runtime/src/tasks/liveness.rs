@@ -58,8 +58,14 @@ const UDP_PROBE_TIMEOUTS: [u64; 4] = [4, 16, 50, 80];
 /// Time between the further UDP probes of a suspect. Linux sends a host only one ICMP error a second after a
 /// burst of six, so these probes must outnumber the other datagrams to the closed port.
 const SUSPECT_PROBE_INTERVAL: Duration = Duration::from_millis(10);
+/// Time between all UDP probes of a newcomer (`D21`). A crash loop keeps the burst used up, and each error that
+/// goes to another datagram delays updates by a second.
+const NEWCOMER_PROBE_INTERVAL: Duration = Duration::from_millis(2);
 /// Longest time for which one port check sends those probes.
 const SUSPECT_PROBE_TIME: Duration = Duration::from_secs(2);
+/// Time between the TCP checks during those probes. A restarted process opens the UDP port again, so only its
+/// identity can show that its predecessor has exited.
+const SUCCESSOR_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// Whether the OS resets the connections of a killed process, as Windows does. Firewalls send resets too, so
 /// a reset indicates an exit only between processes on one machine.
 const RESETS_ON_KILL: bool = cfg!(windows);
@@ -113,12 +119,20 @@ async fn reconnect_forever(shared: &Shared, id: MemberId) {
     let mut liveness: Option<LivenessConnection<'_>> = None;
     let mut pause = RECONNECT_BACKOFF.first();
     loop {
-        if let Some(to) = address_of(shared, id)
-            && let Some(((end, key), connection)) = Box::pin(open(shared, to)).await
-            && end.id == id
-        {
-            // The assignment closes the previous connection only after the new one is open.
-            liveness = Some(LivenessConnection::new(end, connection).with_key(key));
+        if let Some(to) = address_of(shared, id) {
+            let began = Instant::now();
+            match Box::pin(open(shared, to)).await {
+                Ok(((end, key), connection)) if end.id == id => {
+                    // The assignment closes the previous connection only after the new one is open.
+                    liveness = Some(LivenessConnection::new(end, connection).with_key(key));
+                }
+                Ok(_) | Err(ErrorKind::ConnectionRefused) => {
+                    let _ =
+                        shared.with(|gossip, now| gossip.handle_connection_refused(now, id, began.elapsed()));
+                    shared.wake.set();
+                }
+                Err(_) => {}
+            }
         }
         if let Some(held) = &mut liveness {
             match held.closed_within(CONNECTION_REPLACE_INTERVAL).await {
@@ -137,21 +151,21 @@ async fn reconnect_forever(shared: &Shared, id: MemberId) {
     }
 }
 
-/// Opens a liveness connection to `to`. Returns `None` unless a member of this cluster responds.
-async fn open(shared: &Shared, to: SocketAddr) -> Option<(PeerIdentity, ByeOnDrop<'_>)> {
+/// Opens a liveness connection to `to`. Fails unless a member of this cluster responds.
+async fn open(shared: &Shared, to: SocketAddr) -> Result<(PeerIdentity, ByeOnDrop<'_>), ErrorKind> {
     let opened = timeout(HANDSHAKE_TIMEOUT, async {
-        let socket = connect(to).await.inspect_err(|error| shared.limits.record_socket_error(error)).ok()?;
-        let mut connection = ByeOnDrop { shared, socket };
-        let end = identify(shared, &mut connection.socket, MAGIC).await?;
-        Some((end, connection))
+        let socket = connect(to).await.inspect_err(|error| shared.limits.record_socket_error(error));
+        let mut connection = ByeOnDrop { shared, socket: socket.map_err(|error| error.kind())? };
+        let end = identify(shared, &mut connection.socket, MAGIC).await.ok_or(ErrorKind::InvalidData)?;
+        Ok((end, connection))
     });
-    opened.await.ok()?
+    opened.await.unwrap_or(Err(ErrorKind::TimedOut))
 }
 
 /// Connects to the member at `port`, and waits until the connection closes. Returns `None` if no member
 /// responds.
 pub(crate) async fn connect_and_wait_for_close(shared: &Shared, port: SocketAddr) -> Option<()> {
-    let ((end, key), connection) = open(shared, port).await?;
+    let ((end, key), connection) = open(shared, port).await.ok()?;
     LivenessConnection::new(end, connection).with_key(key).closed_within(INCOMING_CONNECTION_TTL).await;
     Some(())
 }
@@ -370,7 +384,11 @@ async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64], saw_close: b
         let wait = round_trip.timeout(PORT_CHECK_TIMEOUT.max(Duration::from_millis(*pause)), 2);
         match check_ports_once(shared, id, at, wait).await {
             PortStatus::TcpRefused => {
-                if matches!(probe_suspect(shared, id, at, saw_close).await, Ok(true)) {
+                let has_exited = tokio::select! {
+                    probed = probe_suspect(shared, id, at, saw_close) => probed.unwrap_or(false),
+                    () = wait_for_successor(shared, id, at, wait) => true,
+                };
+                if has_exited {
                     return PortStatus::Exited;
                 }
             }
@@ -385,6 +403,7 @@ async fn check_ports(shared: &Shared, id: MemberId, pauses: &[u64], saw_close: b
 /// as soon as the failure detector no longer doubts the member.
 async fn probe_suspect(shared: &Shared, id: MemberId, at: SocketAddr, saw_close: bool) -> io::Result<bool> {
     let socket = connect_udp(at).await?;
+    let interval = probe_interval_max(shared, id).min(SUSPECT_PROBE_INTERVAL);
     let began = Instant::now();
     while began.elapsed() < SUSPECT_PROBE_TIME
         && let Ok(Some(has_witness)) = shared.with(|gossip, _| gossip.suspect_has_witness(id))
@@ -393,11 +412,43 @@ async fn probe_suspect(shared: &Shared, id: MemberId, at: SocketAddr, saw_close:
         if has_witness && saw_close {
             return Ok(true);
         }
-        if let Some(is_refused) = probe_udp(&socket, SUSPECT_PROBE_INTERVAL).await? {
+        if let Some(is_refused) = probe_udp(&socket, interval).await? {
             return Ok(is_refused);
         }
     }
     Ok(false)
+}
+
+/// The longest time between two UDP probes of the member `id`.
+fn probe_interval_max(shared: &Shared, id: MemberId) -> Duration {
+    let is_newcomer = shared.with(|gossip, _| gossip.is_newcomer(id)).unwrap_or(false);
+    if is_newcomer { NEWCOMER_PROBE_INTERVAL } else { Duration::MAX }
+}
+
+/// Waits until a member other than `id` answers on the TCP port `at`.
+async fn wait_for_successor(shared: &Shared, id: MemberId, at: SocketAddr, wait: Duration) {
+    loop {
+        sleep(SUCCESSOR_CHECK_INTERVAL).await;
+        if let Ok(Ok(socket)) = timeout(wait, connect_once(at)).await
+            && identify_listener(shared, id, socket, wait).await == PortStatus::Exited
+        {
+            return;
+        }
+    }
+}
+
+/// Asks the listener of `socket` whether it is the member `id`.
+async fn identify_listener(
+    shared: &Shared,
+    id: MemberId,
+    mut socket: TcpStream,
+    wait: Duration,
+) -> PortStatus {
+    match timeout(wait, identify(shared, &mut socket, IDENTIFY)).await {
+        Ok(Some((end, _))) if end.id == id => PortStatus::Running,
+        Ok(Some(_)) => PortStatus::Exited,
+        _ => PortStatus::Unknown,
+    }
 }
 
 /// Checks whether a process is running at a seed's address, and tells the engine if none is. Bootstrapping
@@ -409,7 +460,8 @@ pub(crate) async fn check_seed(shared: Arc<Shared>, check: SeedCheck) {
     let began = Instant::now();
     match timeout(RoundTrip::SUPPORTED.timeout(PORT_CHECK_TIMEOUT, 1), connect_once(check.at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-            if matches!(is_datagram_refused(check.at, RoundTrip::new(began.elapsed())).await, Ok(true)) {
+            let round_trip = RoundTrip::new(began.elapsed());
+            if matches!(is_datagram_refused(check.at, round_trip, Duration::MAX).await, Ok(true)) {
                 let _ = shared.with(|gossip, now| gossip.handle_seed_refused(now, check));
                 shared.wake.set();
             }
@@ -432,29 +484,36 @@ async fn check_ports_once(shared: &Shared, id: MemberId, at: SocketAddr, wait: D
     let began = Instant::now();
     match timeout(wait, connect_once(at)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-            if matches!(is_datagram_refused(at, RoundTrip::new(began.elapsed())).await, Ok(true)) {
+            let round_trip = RoundTrip::new(began.elapsed());
+            if matches!(is_datagram_refused(at, round_trip, probe_interval_max(shared, id)).await, Ok(true)) {
                 PortStatus::Exited
             } else {
                 PortStatus::TcpRefused
             }
         }
-        Ok(Ok(mut socket)) => match timeout(wait, identify(shared, &mut socket, IDENTIFY)).await {
-            Ok(Some((end, _))) if end.id == id => PortStatus::Running,
-            Ok(Some(_)) => PortStatus::Exited,
-            _ => PortStatus::Unknown,
-        },
+        Ok(Ok(socket)) => identify_listener(shared, id, socket, wait).await,
         _ => PortStatus::Unknown,
     }
 }
 
-/// Whether the UDP port is closed.
-async fn is_datagram_refused(at: SocketAddr, round_trip: RoundTrip) -> io::Result<bool> {
+/// Whether the UDP port is closed. Sends a probe at least every `interval_max`.
+async fn is_datagram_refused(
+    at: SocketAddr,
+    round_trip: RoundTrip,
+    interval_max: Duration,
+) -> io::Result<bool> {
     let socket = connect_udp(at).await?;
     for time in UDP_PROBE_TIMEOUTS {
         // The error for an earlier probe counts too, so the probes share the wait for a far host.
         let wait = Duration::from_millis(time).max(round_trip.timeout(Duration::ZERO, 1) / 2);
-        if let Some(is_refused) = probe_udp(&socket, wait).await? {
-            return Ok(is_refused);
+        let end = Instant::now() + wait;
+        loop {
+            if let Some(is_refused) = probe_udp(&socket, wait.min(interval_max)).await? {
+                return Ok(is_refused);
+            }
+            if wait <= interval_max || Instant::now() >= end {
+                break;
+            }
         }
     }
     Ok(false)
@@ -605,6 +664,22 @@ mod tests {
         answering.abort();
     }
 
+    #[tokio::test]
+    async fn a_successor_shows_an_exit_while_the_udp_port_sends_no_error() {
+        let theirs = sockets();
+        let (successor, at) = (without_driver(&theirs, &keys()), theirs.local);
+        let id = successor.with(|gossip, _| gossip.id()).unwrap();
+        let answering = tokio::spawn(async move { listening(&successor, theirs.tcp).await });
+        let checker = without_driver(&sockets(), &keys());
+        let wait = |id| wait_for_successor(&checker, id, at, Duration::from_secs(10));
+        assert!(timeout(Duration::from_secs(30), wait(OTHER)).await.is_ok());
+        assert!(
+            timeout(SUCCESSOR_CHECK_INTERVAL * 4, wait(id)).await.is_err(),
+            "it is no successor of itself"
+        );
+        answering.abort();
+    }
+
     /// On Linux all of 127.0.0.0/8 is local, so a connection can have two different addresses without leaving
     /// the machine.
     #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
@@ -675,7 +750,7 @@ mod tests {
                 send_identity(&acceptor, &mut socket, &[]).await.unwrap();
                 bytes_after_identity(&mut socket).await
             };
-            let opening = async { open(&shared, listener.local_addr().unwrap()).await.is_some() };
+            let opening = async { open(&shared, listener.local_addr().unwrap()).await.is_ok() };
             assert_eq!(tokio::join!(opening, answering), (is_opened, vec![BYE]));
         }
     }

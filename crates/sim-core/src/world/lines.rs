@@ -32,6 +32,8 @@ type End = (usize, u64);
 pub(super) struct Lines {
     open: BTreeSet<(End, End)>,
     taken: BTreeSet<(End, End)>,
+    /// The members to which each host has had a connection. The runtime checks their ports before it reconnects.
+    ever_open: BTreeSet<(usize, MemberId)>,
     is_followed: bool,
 }
 
@@ -79,7 +81,7 @@ impl World {
         }
         let Some(gossip) = self.hosts[host].gossip.as_mut() else { return };
         let partners = gossip.connection_partners();
-        let at: Vec<usize> = partners.into_iter().filter_map(|id| self.host_of(host, id)).collect();
+        let at: Vec<usize> = partners.iter().filter_map(|id| self.host_of(host, *id)).collect();
         let end = self.end_of(host);
         let mine: Vec<End> = others(&self.lines.open, end).collect();
         for &(other, runs) in &mine {
@@ -94,6 +96,20 @@ impl World {
                 self.open_line(end, self.end_of(other));
             }
         }
+        for id in partners {
+            if !self.lines.ever_open.contains(&(host, id)) && self.is_connection_refused(host, id) {
+                self.command(host, |g, now| g.handle_connection_refused(now, id, Duration::ZERO));
+            }
+        }
+    }
+
+    /// Whether a connection from `host` to the member `id` meets a closed port, a rejecting firewall or another
+    /// member.
+    fn is_connection_refused(&self, host: usize, id: MemberId) -> bool {
+        let other = self.gossip(host).and_then(|g| g.connection_address(id)).and_then(|at| self.host_at(at));
+        other.filter(|other| !self.hosts[*other].has_vanished).is_some_and(|other| {
+            self.refused(host, other) || self.passes_both_ways(host, other) && self.id_of(other) != Some(id)
+        })
     }
 
     /// The host at which a member is, as another knows it.
@@ -130,6 +146,7 @@ impl World {
         if let Some(id) = self.id_of(other)
             && self.hosts[end.0].runs == end.1
         {
+            self.lines.ever_open.insert((end.0, id));
             self.command(end.0, |g, now| g.handle_connection(now, id, is_open));
         }
     }

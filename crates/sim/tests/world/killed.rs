@@ -186,3 +186,41 @@ fn a_member_behind_a_rejecting_firewall_is_not_a_sole_survivor() {
         assert_eq!(world.gossip(0).unwrap().live_count(), MEMBERS, "resets: {resets}");
     }
 }
+
+#[test]
+fn a_member_that_exits_before_it_is_connected_is_dead_everywhere_within_a_second() {
+    for survivors in [1, 2, 7, 40] {
+        let mut world = World::new(1, survivors + 5, Config::lan());
+        world.start_whole(survivors);
+        world.run(MS * 10_000);
+        for host in survivors..survivors + 5 {
+            world.start(host, &[0]);
+            let is_admitted = |world: &World| world.gossip(0).unwrap().live_count() > survivors;
+            assert!(world.run_until(MS * 1_000, MS, is_admitted).is_some());
+            world.run(MS * 5);
+            world.crash(host);
+            world.run(MS * 1_000);
+            assert!(world.views_full(), "{survivors} survivors, host {host}");
+        }
+        assert_eq!(dead(&world), (survivors as u32..survivors as u32 + 5).collect());
+        assert_eq!(world.checker.failures, Vec::<String>::new());
+    }
+}
+
+#[test]
+fn replacements_that_join_an_isolated_survivor_do_not_hide_the_lost_quorum() {
+    let mut world = World::new(1, 5, Config::lan());
+    world.locks = true;
+    (0..3).for_each(|host| world.start(host, if host == 0 { &[] } else { &[0] }));
+    world.run(MS * 5_000);
+    assert!(can_lock(&mut world, 0));
+    world.run(MS * 5_000);
+    (1..3).for_each(|host| world.vanish(host));
+    world.run(MS * 75_000);
+    (3..5).for_each(|host| world.start(host, &[0]));
+    let seems_healthy = |world: &World| {
+        world.members().any(|(_, gossip)| gossip.may_serve() && gossip.locks_problem().is_none())
+    };
+    assert_eq!(world.run_until(MS * 20_000, MS * 10, seems_healthy), None);
+    assert!(world.views_full() && world.members().all(|(_, gossip)| gossip.may_serve()));
+}

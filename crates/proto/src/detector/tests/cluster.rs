@@ -193,6 +193,7 @@ impl Cluster {
                         Beat { seq, clock: Default::default(), settle_secs: 3, once, deaf, roots: None };
                     self.post(me, to, Wire::Beat(beat));
                 }
+                DetectorAction::AccuseNewcomer { .. } => panic!("no connection is refused here"),
                 DetectorAction::Accuse { id, phi } => {
                     self.accusations.push((self.now.mono, id));
                     let claim = self.with(me, |m, _, _| Claim {
