@@ -5,7 +5,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
-import { parseAllDocuments } from 'yaml'
+import { parse, parseAllDocuments } from 'yaml'
 import { scratch } from '../support/backups.js'
 import { hearsay } from '../support/cli.js'
 import { freePort } from '../support/ports.mjs'
@@ -71,6 +71,16 @@ test('both manifests meet the restricted Pod Security Standard, and get no varia
       containers: [{ securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } } }],
     })
   }
+})
+
+test('both manifests and the Compose file form a new cluster only from all their replicas', (t) => {
+  for (const { replicas, template } of [specOf('Deployment'), statefulSet]) {
+    const { env } = template.spec.containers[0]
+    const expected = env.find(({ name }: { name: string }) => name === 'HEARSAY_BOOTSTRAP_EXPECT')
+    t.is(expected?.value, String(replicas))
+  }
+  const { api } = parse(readFileSync(new URL('compose.yaml', example), 'utf8')).services
+  t.is(api.environment.HEARSAY_BOOTSTRAP_EXPECT, String(api.deploy.replicas))
 })
 
 test("the StatefulSet's pods start together, store on their volumes and answer their probes", async (t) => {

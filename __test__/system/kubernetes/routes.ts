@@ -1,7 +1,12 @@
 // The work of the load (load.ts), which is added to the example's server.
+import type { ServerResponse } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Express } from 'express'
 import type { Cluster, Held } from '../../../ts/index.js'
+
+/** The part of an Express application that the routes need. */
+interface App {
+  get(path: string, handler: (request: { query: { key?: string } }, response: ServerResponse) => void): void
+}
 
 const timeoutMs = 20_000
 
@@ -15,13 +20,13 @@ async function hold(name: string, held: Held, times: number): Promise<void> {
   }
 }
 
-export function addRoutes(app: Express, cluster: Cluster): void {
+export function addRoutes(app: App, cluster: Cluster): void {
   const route = (path: string, work: (key: string) => unknown): void => {
     app.get(path, async (request, response) => {
       try {
-        response.json((await work(`k/${request.query.key}`)) ?? null)
+        response.end(JSON.stringify((await work(`k/${request.query.key}`)) ?? null))
       } catch (error) {
-        response.status(500).send(String(error))
+        response.writeHead(500).end(String(error))
       }
     })
   }
