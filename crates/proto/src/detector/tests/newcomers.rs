@@ -33,9 +33,10 @@ fn accuse(w: &mut World, accuser: Accuser) {
     });
 }
 
-/// Silences the newcomer, and returns the time until it is declared dead.
+/// Silences the newcomer, probes it as after a missed heartbeat, and returns the time until it is declared dead.
 fn declared(w: &mut World) -> Duration {
     w.down.insert(id(NEW));
+    w.d.probe_if_live(w.now.mono, id(NEW), &w.roster);
     w.run_until(|a| *a == DetectorAction::Declare { id: id(NEW) })
 }
 
