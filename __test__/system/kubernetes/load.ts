@@ -75,6 +75,9 @@ export class Load {
   async finish(pods: Pod[]): Promise<Outcome> {
     clearInterval(this.#timer)
     await Promise.all(this.#pending)
+    await eventually('the Service lists the ready pods', () =>
+      pods.every(({ ip }) => this.#endpoints.includes(ip)),
+    )
     for (const kind of KINDS) await eventually(`a ${kind} succeeds`, () => this.#send(kind), 60)
     for (const { name, ip } of pods) {
       const keys = new Set(await ask<string[]>(ip, '/keys'))
