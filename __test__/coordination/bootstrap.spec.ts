@@ -6,6 +6,7 @@ import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { freePort } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
 const wait = { timeoutMs: 60_000 }
@@ -66,6 +67,8 @@ test('updates wait for the member that stopped last, and continue from its value
   await a.lock('key', () => {}, wait)
   const error = await t.throwsAsync(order(a, { timeoutMs: 1_000 }), { message: /updates wait for c,/ })
   t.like(error, { code: 'ERR_HEARSAY_NO_QUORUM', mayHaveRun: false })
+  t.regex(error.message, /ordered StatefulSet, start the members in parallel/)
+  t.false(a.health().healthy)
   await start('c', a)
   t.is(await order(b), 7)
 })
@@ -78,6 +81,12 @@ test('forceLeave ends the wait for a member whose directory is lost', async (t) 
   t.regex(recovery.warnings.join(), /hearsay force-leave c/)
   await a.forceLeave('c')
   t.is(await order(b), 5)
+})
+
+test('a lock that waits for seeds names the way out of a crash loop', async (t) => {
+  await using alone = await Cluster.start({ seeds: [`127.0.0.1:${await freePort()}`], logger: {} })
+  const refused = { code: 'ERR_HEARSAY_NO_QUORUM', message: /crash-loop, scale to zero and up again/ }
+  await t.throwsAsync(alone.lock('migrate', { timeoutMs: 200 }), refused)
 })
 
 test('recovery needs full access and a valid plan, and leaves a working quorum alone', async (t) => {

@@ -24,6 +24,9 @@ test('hearsay recover previews, and restores locks and updates only when confirm
 
   const { port } = await b.listen({ port: 0 })
   const recover = (...args: string[]) => hearsay(['recover', ...args], { HEARSAY_HTTP: `127.0.0.1:${port}` })
+  const health = await hearsay(['health'], { HEARSAY_HTTP: `127.0.0.1:${port}` })
+  t.is(health.code, 1)
+  t.regex(health.stdout, /^not healthy\n.*no-lock-quorum/s)
   const preview = await recover()
   t.is(preview.code, 1)
   t.regex(

@@ -202,7 +202,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   ],
   'awaiting-members': ({ facts }) => [
     `a new cluster needs ${facts.expected} members (\`bootstrapExpect\`), and has ${facts.members}; until then this member is not ready`,
-    'Start the other members. If they are running, check `seeds` and the network. In Kubernetes, start pods in parallel, and set `publishNotReadyAddresses: true`.',
+    'Start the other members. If they are running, check `seeds` and the network. In Kubernetes, start pods in parallel, and set `publishNotReadyAddresses: true`. If old pods crash-loop, scale to zero and up again.',
   ],
   'seeds-failing': ({ detail }) => [
     `the seed function failed: ${detail}`,

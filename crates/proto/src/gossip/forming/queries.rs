@@ -106,7 +106,8 @@ impl Gossip {
             let names = names.join(", ");
             return Some(format!(
                 "updates wait for {names}, whose storage may have newer values; start that member with its \
-                 directory, or call forceLeave for it"
+                 directory, or call forceLeave for it; if it starts only once this member is ready, as in an \
+                 ordered StatefulSet, start the members in parallel"
             ));
         }
         let merging = "updates wait until the members have merged their stored data";

@@ -29,6 +29,8 @@ const LOCK_CLOCK_START: Time = 3_600_000_000;
 /// Ends each error about a missing quorum.
 const RECOVERY_ADVICE: &str = "restore the network or the seeds first; if you have confirmed that the missing \
                                processes have stopped, run `hearsay recover`";
+/// A rollout removes no old pod until the new one is ready, so a new pod can wait for old ones forever.
+const CRASH_LOOP_ADVICE: &str = "if they are old pods that crash-loop, scale to zero and up again";
 
 /// Maximum number of members that an error names for not agreeing to a bootstrap.
 const NAMED_DISSENTERS_MAX: usize = 8;
@@ -313,6 +315,8 @@ impl Gossip {
         let missing = self.describe_missing_voters()?;
         Some(if self.locking.locks.awaits_operator() {
             missing
+        } else if self.locks_state().is_none() {
+            format!("{missing}; {RECOVERY_ADVICE}; {CRASH_LOOP_ADVICE}")
         } else {
             format!("{missing}; {RECOVERY_ADVICE}")
         })
