@@ -39,7 +39,7 @@ test('memory shows namespaces, prefixes, tombstones and the largest keys, but no
   const { a, http, get, print } = await startCluster(t, 1)
   const value = (bytes: number): string => 'x'.repeat(bytes - 2)
   for (const id of [1, 2, 3]) a.state.set(`users/eu/${id}`, value(90))
-  a.state.set('users/us/1', value(990))
+  a.state.set('users/us/1', value(990), { ttlMs: 3_600_000 })
   a.state.delete('users/eu/3')
   a.state.set(`${ESCAPE}:k`, 1)
   a.namespace('sessions').state.set('secret/id', value(5_000))
@@ -72,6 +72,8 @@ test('memory shows namespaces, prefixes, tombstones and the largest keys, but no
   const text = await print('memory')
   t.regex(text, /^sessions +5\.0 kB +\d+% +1 +0 +\(hidden\)$/m)
   t.regex(text, /^\\u001b\[2J: /m)
+  t.regex(text, /^users\/us\/1 +- +1\.0 kB +\d+ min$/m)
+  t.regex(text, /^To look inside: hearsay memory '--namespace=carts' cart:$/m)
   t.notRegex(text + JSON.stringify(all), /secret/)
 })
 
@@ -210,6 +212,7 @@ test.serial(
     await pending
     const text = await print('slow')
     t.regex(text, / m1 +update +n\\u001b\[2J .* an answer from m2$/m)
+    t.regex(text, /^m2 has delayed \d+ calls\./m)
     t.notRegex(text, /secret/)
   },
 )

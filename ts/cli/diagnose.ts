@@ -10,7 +10,11 @@ import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { warn, warnOfPattern } from './input.js'
 import { NAMESPACE_OPTION, statePath } from './listing.js'
+import { locks } from './lock-list.js'
 import { bytes, type Cell, duration, listNames, paint, silentMembers, table } from './text.js'
+
+/** How long `follow` waits for a first message before it prints a hint. */
+const IDLE_HINT_MS = 5_000
 
 const HIDDEN: Cell = ['(hidden)', 'soft']
 const HIDDEN_HELP = 'unless the application has opened it with { expose: true }'
@@ -22,6 +26,13 @@ const limitOption = (what: string, fallback: number): { value: string; help: str
 
 const namespaceCell = (namespace: string | undefined): Cell =>
   namespace === undefined ? ['-', 'soft'] : plain(namespace)
+
+/** Quotes a prefix or topic and its namespace for a suggested command. */
+function shellArguments(namespace: string | undefined, word: string): string {
+  const option =
+    namespace === undefined ? '' : `${quoteForShell(`--namespace=${namespace}`).replace(/^-- /, '')} `
+  return option + quoteForShell(word)
+}
 
 function formatMemory(
   found: MemoryAnswer,
@@ -48,7 +59,8 @@ function formatMemory(
     sections.push(table(['NAMESPACE', ...columns, ''], rows, colour) + more)
   }
   if (prefixes.length > 0) {
-    const name = (text: string): string => (text === prefix ? `${plain(text)}(other keys)` : plain(text))
+    const name = (text: string): string =>
+      text === prefix ? `${plain(text)}* (no further prefix)` : plain(text)
     const rows = prefixes.map((one) => [name(one.prefix), namespaceCell(one.namespace), ...counts(one)])
     const note = found.approximate
       ? 'There are too many prefixes to count all: these figures are lower bounds.\n'
@@ -60,14 +72,24 @@ function formatMemory(
       one.key === undefined ? HIDDEN : plain(one.key),
       namespaceCell(one.namespace),
       bytes(one.bytes),
+      one.key === undefined ? '' : one.ttlMs === undefined ? 'none' : duration(one.ttlMs),
     ])
-    sections.push(table(['LARGEST KEY', 'NAMESPACE', 'BYTES'], rows, colour))
+    sections.push(table(['LARGEST KEY', 'NAMESPACE', 'BYTES', 'TTL'], rows, colour))
   }
   if (isOverview && caches.length > 0) {
     const rows = caches.map((one) => [plain(one.name), bytes(one.bytes), String(one.entries)])
     sections.push(table(['CACHE OF THIS PROCESS', 'BYTES', 'VALUES'], rows, colour))
   }
-  return sections.join('\n')
+  const inner = prefixes.find((one) => one.prefix !== prefix)
+  const hints = [
+    isOverview && namespaces.some(({ exposed }) => !exposed)
+      ? `The keys of a namespace are hidden, ${HIDDEN_HELP}.\n`
+      : '',
+    inner === undefined
+      ? ''
+      : `To look inside: hearsay memory ${shellArguments(inner.namespace, inner.prefix)}\n`,
+  ].join('')
+  return [...sections, ...(hints === '' ? [] : [hints])].join('\n')
 }
 
 const memory: Command = {
@@ -115,12 +137,9 @@ function formatTopics({ topics, total, durationMs, silent }: TopicsAnswer, colou
   const headings = ['TOPIC', 'NAMESPACE', 'KIND', 'MESSAGES/S', 'BYTES/S', 'SENDERS', 'SUBSCRIBERS']
   const sum = `All topics: ${formatRate(total.messagesPerSecond)} messages/s, ${bytes(Math.round(total.bytesPerSecond))}/s, measured for ${duration(durationMs)}.\n`
   const followed = topics.find(({ topic }) => topic !== undefined)
-  const option =
-    followed?.namespace === undefined
-      ? ''
-      : `--namespace=${quoteForShell(followed.namespace).replace(/^-- /, '')} `
   const hint =
-    followed && `To see the messages: hearsay follow ${option}${quoteForShell(followed.topic ?? '')}\n`
+    followed &&
+    `To see the messages: hearsay follow ${shellArguments(followed.namespace, followed.topic ?? '')}\n`
   const text =
     rows.length === 0
       ? `No message was sent within ${duration(durationMs)}.\n`
@@ -186,8 +205,11 @@ const follow: Command = {
     const query = args.flag('prefix') ? ([['prefix', '']] as const) : []
     if (topic.endsWith('*')) warn('a topic is not a pattern: omit the * and pass --prefix')
     const path = pathWithSegment(statePath(args, 'follow/'), topic)
+    const hint = 'No message yet. hearsay topics lists the topics that have traffic.\n'
+    const idle = setTimeout(() => json || process.stderr.write(hint), IDLE_HINT_MS).unref()
     for await (const { type, data } of client.stream(path, { method: 'POST', query })) {
       if (type === 'message') {
+        clearTimeout(idle)
         output(
           { type, ...data },
           formatMessage(data as unknown as Parameters<typeof formatMessage>[0], colour),
@@ -232,10 +254,25 @@ function slowCallRow(call: ClusterSlowCall): Cell[] {
   ]
 }
 
+/** Names the members that have delayed the most calls, and what to check. */
+function formatDelays({ delayedBy }: SlowCallsAnswer): string {
+  const lines = delayedBy.slice(0, 3).map(({ member, calls, roundTripMs }) => {
+    const advice =
+      roundTripMs === undefined
+        ? 'Check it for packet loss, CPU throttling or a pause.'
+        : `A network round trip from a caller to it takes ${duration(roundTripMs)}, and a call needs several. Check the network between them.`
+    return `${plain(member)} has delayed ${calls === 1 ? '1 call' : `${calls} calls`}. ${advice}\n`
+  })
+  const why =
+    'An update needs an answer from every live member, and so does a spread by default. A blocked event loop does not delay that answer.\n'
+  return lines.length === 0 ? '' : `\n${lines.join('')}${why}`
+}
+
 const slow: Command = {
   name: 'slow',
-  summary: 'lists recent slow calls of update and spread, and the member that each waited for',
-  details: 'It queries all members. Calls that are still pending come first, then the most recent.',
+  summary: 'lists slow writes (state.update and state.spread), and the member that each waited for',
+  details:
+    'A call is slow from 100 ms. Each member keeps its last 64. Calls that are still pending come first, then the most recent.',
   options: { limit: limitOption('calls', 20) },
   async run({ args, client, colour, output }) {
     const query = [['limit', String(args.whole('limit', 20, 1, 1_000))]] as const
@@ -246,9 +283,9 @@ const slow: Command = {
       rows.length === 0
         ? `No call of update or spread has taken ${found.thresholdMs} ms or more.\n`
         : table(headings, rows, colour)
-    const more = found.more > 0 ? `and ${found.more} more\n` : ''
-    output(found, text + more + silentMembers(found.silent, colour))
+    const more = found.more > 0 ? `and ${found.more} more; raise --limit to see them\n` : ''
+    output(found, text + more + formatDelays(found) + silentMembers(found.silent, colour))
   },
 }
 
-export const diagnoseCommands: readonly Command[] = [memory, topics, follow, slow]
+export const diagnoseCommands: readonly Command[] = [memory, topics, follow, slow, locks]

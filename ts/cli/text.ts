@@ -103,6 +103,6 @@ export function listNames(names: readonly string[]): string {
 /** Formats one line for each member whose answer is missing. */
 export function silentMembers(silent: readonly { name: string; problem: string }[], colour: boolean): string {
   return silent
-    .map(({ name, problem }) => `${paint(plain(`${name}: ${problem}`), 'warn', colour)}\n`)
+    .map(({ name, problem }) => `${paint(plain(`Not included: ${name} (${problem})`), 'warn', colour)}\n`)
     .join('')
 }

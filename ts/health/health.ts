@@ -272,7 +272,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `Check the log and the machine of ${member}, then restart it. If it will not come back: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'member-blocked': ({ member, facts }) => [
-    `the event loop of ${member} has been blocked for ${formatDuration(facts.blockedMs)}: it answers no requests, and keeps its locks until \`locks.blockedMaxMs\``,
+    `the event loop of ${member} has been blocked for ${formatDuration(facts.blockedMs)}: it answers no requests, and keeps its locks for \`locks.blockedMaxMs\` (30 s by default)`,
     `Look for an endless loop or a long synchronous call in ${member}, or restart it. To see the locks that it holds: hearsay locks`,
   ],
   'messages-lost': ({ facts }) => [

@@ -43,6 +43,8 @@ export interface SlowCall {
   /** What the call waited for longest: an {@link Awaited.reason}, and the members concerned. */
   readonly reason: string
   readonly waitedFor: readonly string[]
+  /** The current round trip from the caller to the first of these members. Set only from 40 ms. */
+  readonly roundTripMs?: number
   /** The number of calls for this key that finished together. The entry describes the slowest. */
   calls: number
 }

@@ -5,6 +5,7 @@ import { performance, setImmediate } from '../../common/timers.js'
 import type { NativeUsage, ScannedUsage } from '../../native.js'
 import { exposedBy } from '../../state/exposed.js'
 import { hostOf } from '../../state/state.js'
+import { SPACES } from '../../state/watchers.js'
 import type { RouteCall } from './call.js'
 import { HttpError } from './reply.js'
 import { parseIntegerParameter } from './values.js'
@@ -24,8 +25,8 @@ export interface MemoryAnswer {
   readonly total: Usage
   readonly namespaces: (Usage & { exposed: boolean })[]
   readonly prefixes: (Usage & { prefix: string })[]
-  /** `key` is absent in a namespace that is not exposed. */
-  readonly largest: Pick<NativeUsage, 'namespace' | 'key' | 'bytes'>[]
+  /** `key` and `ttlMs` are absent in a namespace that is not exposed, and `ttlMs` for a key without a TTL. */
+  readonly largest: (Pick<NativeUsage, 'namespace' | 'key' | 'bytes'> & { ttlMs?: number })[]
   /** Whether there were too many prefixes to count all, so that their figures are lower bounds. */
   readonly approximate: boolean
   /** The caches of this process, which are not part of the shared state. */
@@ -62,6 +63,16 @@ async function scan(
   }
 }
 
+function ttlOf(
+  cluster: object,
+  { namespace, key }: Pick<NativeUsage, 'namespace' | 'key'>,
+): { ttlMs?: number } {
+  if (key === undefined) return {}
+  const full = namespace === undefined ? key : `${SPACES}${namespace}\0${key}`
+  const ttlMs = callAddon(nativeOf(cluster), (native) => native.ttlMs(full)) ?? -1
+  return ttlMs >= 0 && Number.isFinite(ttlMs) ? { ttlMs } : {}
+}
+
 const byBytes = (a: { bytes: number }, b: { bytes: number }): number => b.bytes - a.bytes
 
 /** Lists the usage of all namespaces, and the largest prefixes and keys below the parameter `prefix`. */
@@ -87,7 +98,10 @@ export async function describeMemory(call: RouteCall): Promise<MemoryAnswer | un
       exposed: one.namespace === undefined || exposed.includes(one.namespace),
     })),
     prefixes: scanned.prefixes.map(({ key = '', ...counts }) => ({ prefix: key, ...counts })),
-    largest: scanned.largest.map(({ keys: _, tombstones: __, ...key }) => key),
+    largest: scanned.largest.map(({ keys: _, tombstones: __, ...one }) => ({
+      ...one,
+      ...ttlOf(cluster, one),
+    })),
     approximate: scanned.isApproximate,
     caches: caches.sort(byBytes),
     processBytes: process.memoryUsage.rss(),

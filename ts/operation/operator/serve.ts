@@ -31,7 +31,7 @@ export function answer(
     case 'locks':
       return heldLocks(cluster, LISTED_LOCKS_MAX)
     case 'slow':
-      return internalsOf(cluster).slowCalls?.list() ?? []
+      return listSlowCalls(cluster)
     case 'topics':
       return countSentMessages(cluster, request.durationMs, request.exposed)
     case 'listens':
@@ -49,6 +49,15 @@ export function answer(
       return { keys: keys.map(keyId), ...(unsaved === undefined ? {} : { unsaved }) }
     }
   }
+}
+
+function listSlowCalls(cluster: OperatedCluster): Answers['slow'] {
+  const { slowCalls, native } = internalsOf(cluster)
+  return (slowCalls?.list() ?? []).map((call) => {
+    const [member] = call.waitedFor
+    const roundTripMs = member === undefined ? 0 : attempt(() => native?.roundTripMs(member))
+    return roundTripMs ? { ...call, roundTripMs } : call
+  })
 }
 
 function changeLocalKeys(cluster: OperatedCluster, change: 'use' | 'remove', id: string): void {

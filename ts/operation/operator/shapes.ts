@@ -99,6 +99,7 @@ const isSlowCall = recordOf<SlowCall>({
   outcome: isString,
   reason: isString,
   waitedFor: isNameList,
+  roundTripMs: optional(isCount),
   calls: isCount,
 })
 const isFollowedMessage = recordOf<FollowedMessage>({
