@@ -15,7 +15,7 @@ use crate::time::{Mono, Now, Second};
 const REPORT_TTL: Duration = Duration::from_secs(3_600);
 
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct Losses {
     absence: Option<Absence>,
     lost_at: Option<Mono>,
