@@ -2,6 +2,7 @@
 //! process immediately.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use super::Gossip;
 use crate::budget::Class;
@@ -47,6 +48,11 @@ impl Gossip {
         self.detector.has_other_witness(id, self.roster.my_id())
     }
 
+    /// Whether `id` has joined within the last seconds (`D21`).
+    pub fn is_newcomer(&self, id: MemberId) -> bool {
+        self.detector.is_newcomer(id)
+    }
+
     /// Encodes the packet that identifies this member on a liveness connection. The host must encrypt it like
     /// a datagram.
     pub fn connection_preamble(&self, resets: bool) -> Vec<u8> {
@@ -90,6 +96,14 @@ impl Gossip {
         }
     }
 
+    /// Handles a liveness connection to `id` that was refused, or answered by another member, after `took`
+    /// (`D21`).
+    pub fn handle_connection_refused(&mut self, now: Now, id: MemberId, took: Duration) {
+        if !self.has_stopped() {
+            self.detector.handle_connection_refused(now.mono, id, took, &self.roster);
+        }
+    }
+
     /// Queues outputs that ask the host to update its liveness connections, and to check the ports of members
     /// and seeds. Returns whether any output is queued.
     pub(super) fn queue_connection_checks(&mut self, now: Now) -> bool {
@@ -105,7 +119,8 @@ impl Gossip {
         for at in self.detector.take_survivor_checks(now.mono, &self.roster) {
             // Behind NAT, the advertised address may refuse traffic although the peer runs.
             if self.observed_addresses.address_for(at) == at {
-                self.output(Output::CheckSeed(SeedCheck { at, requested_at: self.locking.clock(now) }));
+                let check = SeedCheck { at, requested_at: self.locking.clock(now), is_tcp_enough: false };
+                self.output(Output::CheckSeed(check));
             }
         }
         !self.ready.is_empty()
