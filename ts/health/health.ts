@@ -353,8 +353,8 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'updates-lost': ({ facts }) => [
-    `the voters exited while this member was paused or unreachable, and had no storage to wait for; their last writes and confirmed updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))} may be lost`,
-    'Check the data that locks and `update` protect. With `storage` on all members, updates wait for the exited voters instead.',
+    `the voters exited while this member was paused or unreachable, and it knows no storage directory to wait for; their last writes and any updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))} may be lost`,
+    'Check the data that locks and `update` protect. With `storage` on all members, updates wait for the exited voters instead, once the cluster has run an update.',
   ],
   'update-value-missing': ({ facts }) => [
     `updates of ${facts.keys === 1 ? '1 key' : `${facts.keys} keys`} time out, because a member had no room for the newest value and no live member has it`,

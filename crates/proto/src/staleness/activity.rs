@@ -92,12 +92,14 @@ pub(super) struct ActivityLog {
     parted: Second,
     /// The earliest origin that a peer or the disk has reported.
     origin: Option<Second>,
+    /// When the previous process last ran, until the first save.
+    previous_ran: Option<Second>,
 }
 
 impl ActivityLog {
     pub fn new(old_secs: u32) -> ActivityLog {
         let times = || LatestTimes { old_secs, by_period: BTreeMap::new() };
-        ActivityLog { wrote: times(), ran: times(), parted: Second(0), origin: None }
+        ActivityLog { wrote: times(), ran: times(), parted: Second(0), origin: None, previous_ran: None }
     }
 
     pub fn record_write(&mut self, now: Second, at: Second) {
@@ -106,6 +108,17 @@ impl ActivityLog {
 
     pub fn record_running(&mut self, now: Second, at: Second) {
         self.ran.record(now, at);
+    }
+
+    pub fn record_previous_process(&mut self, now: Second, ran: Second) {
+        self.record_running(now, ran);
+        self.previous_ran = Some(ran);
+    }
+
+    /// Counts a side without activity records as writing up to `until`. Its deletes may have left no trace, so it
+    /// must not appear idle.
+    pub fn assume_writes(&mut self, now: Second, until: Second) {
+        self.record_write(now, until.min(now.minus(self.wrote.old_secs)));
     }
 
     pub fn record_parting(&mut self, at: Second) {
@@ -147,6 +160,10 @@ impl ActivityLog {
     }
 
     pub fn save(&mut self, now: Second, began: Second) -> SavedActivity {
+        // Only a directory of an earlier release has no origin.
+        if let Some(ran) = self.previous_ran.take().filter(|_| self.origin.is_none()) {
+            self.assume_writes(now, ran);
+        }
         self.record_running(now, now);
         let times = |of: &LatestTimes| of.by_period.values().copied().collect();
         SavedActivity {

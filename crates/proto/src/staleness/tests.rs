@@ -172,6 +172,26 @@ fn activity_counts_once_it_is_old_and_survives_restarts() {
 }
 
 #[test]
+fn state_of_a_release_without_activity_records_does_not_count_as_idle() {
+    let wrote = |of: &Staleness| of.activity.summary(second(2 * LATE), second(0), second(0)).wrote;
+    let mut from_peer = staleness();
+    from_peer.merge_history(at(LATE), &summary(3, 0, &[(2, LATE)]), &roster(1, &[2]));
+    assert_eq!(wrote(&from_peer), second(LATE - u64::from(HALF)));
+
+    let mut from_disk = staleness();
+    from_disk.record_running(at(LATE), second(5_000));
+    let saved = from_disk.save_activity(at(LATE));
+    assert_eq!(wrote(&from_disk), second(5_000));
+
+    // A directory with records says when it wrote.
+    let mut restarted = staleness();
+    restarted.record_running(at(LATE), second(9_000));
+    restarted.restore_activity(at(LATE), &saved);
+    restarted.save_activity(at(LATE));
+    assert_eq!(wrote(&restarted), second(5_000));
+}
+
+#[test]
 fn tie_goes_to_the_side_with_the_smallest_id_for_any_pair() {
     let mine = |me| summary(2, 0, &[(me, LATE), (1, LATE), (5, LATE), (2, 10), (3, 10)]);
     let other = |me| summary(2, 0, &[(me, LATE), (2, LATE), (3, LATE), (1, 10), (5, 10)]);
