@@ -25,8 +25,7 @@ impl Gossip {
             self.health.heal.record_voter_match(moment);
             self.report_catch_up();
         }
-        self.disk_wait.record_match(now.mono, peer, moment.local);
-        self.cold_start.record_match(peer, moment.local);
+        self.forming.record_match(now.mono, peer, moment.local);
         self.health.capacity.end_pause(peer);
         // Count the match towards readiness only if its time is not far in the future. A member whose clock
         // is far behind rejects newer entries, so such a match does not prove that it has them all.
@@ -51,7 +50,6 @@ impl Gossip {
     pub(super) fn request_history(&mut self, now: Now, peer: MemberId) {
         let peer = self.staleness.history_partner(peer);
         if let Some(message) = self.staleness.next_request(now, peer, &self.roster) {
-            self.send_births_for_merge(peer);
             self.transfer.send(now, peer, message, &self.roster);
         }
     }
@@ -76,7 +74,7 @@ impl Gossip {
         let (verdict, reply) = self.staleness.handle_history(now, from, theirs, &self.roster);
         let was_requested = reply.is_none();
         if let Some(message) = reply {
-            self.send_births_for_merge(from);
+            self.send_births_for_join(now, from);
             self.transfer.answer(now, from, message, &self.roster);
         }
         match verdict {
