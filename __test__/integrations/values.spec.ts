@@ -1,4 +1,5 @@
 import test from 'ava'
+import { decode } from '../../ts/common/codec.js'
 import { values } from '../../ts/integrations/common/values.js'
 
 const roundTrip = (value: unknown): unknown => values.decode(values.encode(value))
@@ -57,4 +58,11 @@ test('decode() handles any nesting depth, and keeps __proto__ as an ordinary fie
   let inner: unknown = values.decode(Buffer.concat([head, json]))
   for (let level = 0; level < depth; level++) [inner] = inner as unknown[]
   t.deepEqual(Object.entries(inner as object), [['__proto__', 7n]])
+})
+
+test('decoded binary data does not share memory with other messages', (t) => {
+  const received = Buffer.concat([values.encode([Buffer.from('own')]), Buffer.from('next')])
+  const [bytes] = decode(values, 'a message', received.subarray(0, -4)) as [Buffer]
+  t.is(bytes.toString(), 'own')
+  t.not(bytes.buffer, received.buffer)
 })
