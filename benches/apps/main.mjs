@@ -28,6 +28,8 @@ const LOADS = {
 const ALONE = Object.keys(workloads).filter((name) => workloads[name].busyCalls ?? workloads[name].gapMs)
 const PACED_MS = 500
 const WARM_UP_ROUNDS = 2
+/** V8 needs more requests to optimise Express. */
+const HTTP_WARM_UP_ROUNDS = 5
 /** How long a background load runs before the first measurement, so that the members have adapted to it. */
 const LOAD_SETTLE_MS = 700
 
@@ -88,7 +90,8 @@ async function measureAlone(name) {
   const isBusy = workloads[name].busyCalls !== undefined
   const load = (application) => (isBusy ? application.busy(name) : application.paced(name, PACED_MS))
   const warmUp = async (application) => {
-    for (let round = 0; round < WARM_UP_ROUNDS; round++) await load(application)
+    const rounds = workloads[name].path === undefined ? WARM_UP_ROUNDS : HTTP_WARM_UP_ROUNDS
+    for (let round = 0; round < rounds; round++) await load(application)
   }
   await compare([name], warmUp, async (application, title) => {
     cpu[title].push(await application.cpuPerCall(() => load(application)))
