@@ -280,6 +280,8 @@ for (const [what, last] of Object.entries({
       const sender = await Cluster.start({ seeds: ['${receiver.self.address}'] })
       await sender.ready({ members: 2, timeoutMs: 60_000 })
       await sender.broadcast('t', process.pid).reached({ timeoutMs: 60_000 })
+      // A slow exit would give the addon's thread time to send the messages.
+      process.on('exit', () => process.kill(process.pid, 'SIGKILL'))
       for (let n = 0; n < 30; n++) setImmediate(() => sender.broadcast('t', n))
       setImmediate(() => ${last})
     `)

@@ -28,7 +28,7 @@ const LOADS = {
 const ALONE = Object.keys(workloads).filter((name) => workloads[name].busyCalls ?? workloads[name].gapMs)
 const PACED_MS = 500
 const WARM_UP_ROUNDS = 2
-/** V8 needs more requests to optimise Express. */
+/** V8 needs more calls to optimise Express and Socket.IO. */
 const HTTP_WARM_UP_ROUNDS = 5
 /** How long a background load runs before the first measurement, so that the members have adapted to it. */
 const LOAD_SETTLE_MS = 700
@@ -90,7 +90,7 @@ async function measureAlone(name) {
   const isBusy = workloads[name].busyCalls !== undefined
   const load = (application) => (isBusy ? application.busy(name) : application.paced(name, PACED_MS))
   const warmUp = async (application) => {
-    const rounds = workloads[name].path === undefined ? WARM_UP_ROUNDS : HTTP_WARM_UP_ROUNDS
+    const rounds = (workloads[name].path ?? workloads[name].hasSockets) ? HTTP_WARM_UP_ROUNDS : WARM_UP_ROUNDS
     for (let round = 0; round < rounds; round++) await load(application)
   }
   await compare([name], warmUp, async (application, title) => {
