@@ -5,14 +5,11 @@ import { Cluster } from '../cluster.js'
 import { codeOf, messageOf } from '../common/errors.js'
 import { plain } from '../common/plain.js'
 import type { Held } from '../coordination/lock.js'
-import type { Voter } from '../coordination/voters.js'
-import type { queryLocks } from '../operation/operator/query.js'
 import { type Args, CommandFailed, parseDuration } from './args.js'
 import { ErrorResponse, pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
 import { readKeys } from './keys-file.js'
 import { startCommand } from './start-command.js'
-import { paint, table } from './text.js'
 import { ignoredVariables } from './variables.js'
 
 /** When the lock is lost, the command gets SIGTERM, followed by SIGKILL after this delay. */
@@ -201,40 +198,4 @@ const lock: Command = {
   },
 }
 
-/** The answer to `GET /v1/locks`. */
-type LocksAnswer = Awaited<ReturnType<typeof queryLocks>> & { voters: Voter[] }
-
-function formatVoters(voters: readonly Voter[], colour: boolean): string {
-  const rows = voters.map(({ id, name, address, zone, host, coordinator, status }) =>
-    [name ?? id, coordinator ? 'coordinator' : 'voter', status, address ?? '', host ?? '', zone ?? ''].map(
-      (text) => plain(text),
-    ),
-  )
-  return table(['VOTER', 'ROLE', 'STATUS', 'ADDRESS', 'HOST', 'ZONE'], rows, colour)
-}
-
-const locks: Command = {
-  name: 'locks',
-  summary: 'lists lock holders, leaders and voters',
-  details:
-    'Queries each member for its locks. Members that do not answer are listed below the locks. The voters follow, with the coordinator first.',
-  async run({ client, json, colour, print, printJson }) {
-    const { locks, more, silent, voters } = await client.request<LocksAnswer>('v1/locks')
-    if (json) return printJson({ locks, more, silent, voters })
-    const rows = locks.map(({ key, namespace, leads, holder, token, heldMs }) => [
-      plain(key),
-      leads ? 'leader' : 'lock',
-      plain(holder),
-      `${Math.round(heldMs / 1_000)} s`,
-      String(token),
-      plain(namespace ?? ''),
-    ])
-    print(table(['KEY', 'KIND', 'HOLDER', 'FOR', 'TOKEN', 'NAMESPACE'], rows, colour))
-    if (more > 0) print(`and ${more} more\n`)
-    for (const { name, problem } of silent)
-      print(`${paint(`${plain(name)}: ${plain(problem)}`, 'warn', colour)}\n`)
-    if (voters.length > 0) print(`\n${formatVoters(voters, colour)}`)
-  },
-}
-
-export const lockCommands: readonly Command[] = [lock, locks]
+export const lockCommands: readonly Command[] = [lock]

@@ -17,7 +17,7 @@ const LIVENESS_TONES: Readonly<Record<Member['liveness'], Tone>> = {
 const STATUSES = ['alive', 'suspect', 'dead', 'left', 'all']
 
 const COLUMNS_HELP = [
-  'STATUS is alive, suspect (not answering, but not yet declared dead), dead or left. A dead member is marked as replaced if another member has started in its place.',
+  'STATUS is alive, suspect (not answering, but not yet declared dead), dead or left. A dead member is marked as replaced if another member has started in its place. A live member is marked as blocked if its event loop does not run.',
   'SINCE is when the queried member learned of the death or leave.',
   'PHI measures how overdue a heartbeat is: below 8 is normal, and 8 or more triggers a probe. Each member monitors only a few peers, and shows - for the rest.',
 ].join('\n')
@@ -65,6 +65,11 @@ async function selectMembers(context: Context): Promise<Shown[]> {
   return members.filter(matches)
 }
 
+function statusCell({ liveness, replaced, blocked }: Shown): Cell {
+  if (replaced) return ['dead (replaced)', 'soft']
+  return blocked ? [`${liveness} (blocked)`, 'warn'] : [liveness, LIVENESS_TONES[liveness]]
+}
+
 function renderMemberTable(members: readonly Shown[], { args, colour }: Context): string {
   const detailed = args.flag('detailed')
   const dated = members.some(({ goneAt }) => goneAt !== undefined)
@@ -80,7 +85,7 @@ function renderMemberTable(members: readonly Shown[], { args, colour }: Context)
   const rows = members.map((member): Cell[] => [
     plain(member.name),
     member.address,
-    member.replaced ? ['dead (replaced)', 'soft'] : [member.liveness, LIVENESS_TONES[member.liveness]],
+    statusCell(member),
     member.phi === null ? '-' : member.phi.toFixed(1),
     ...(dated ? [member.goneAt === undefined ? '' : formatUtc(member.goneAt)] : []),
     ...(detailed ? [member.id, String(member.generation), String(member.incarnation)] : []),
@@ -166,10 +171,15 @@ const watch: Command = {
 const health: Command = {
   name: 'health',
   summary: 'lists the problems of the member and how to fix them; exit code 1 if it is not healthy',
+  details:
+    'The worst problem comes first. Warnings leave the member healthy. For slow calls, run hearsay slow.',
   async run({ client, colour, output }) {
     const found = await client.request<Health>('v1/health')
     let text = found.healthy ? paint('healthy', 'good', colour) : paint('not healthy', 'bad', colour)
     text += found.ready ? '\n' : ', and not ready: it has not joined, or has not received the state\n'
+    // The first line stays as it is, because scripts compare it.
+    if (found.healthy && found.problems.length > 0)
+      text += 'Warnings, which do not make this member unhealthy:\n'
     for (const { code, severity, message, remedy } of found.problems) {
       text += `${paint(code, severity === 'error' ? 'bad' : 'warn', colour)}: ${plain(message)}\n`
       text += `  ${paint(plain(remedy), 'soft', colour)}\n`

@@ -1,18 +1,21 @@
 //! Applies the census to what needs a whole cluster: the first lock (`L17`), the first claim (`C0`) and backups.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use hearsay_locks::types::{LockRule, Time};
+use hearsay_locks::types::{LockRule, MS, Time};
 use hearsay_locks::{Joined, Locks};
 
+use super::bootstrap::ESTABLISHED_AGE;
+use super::calls::wait_for_calls;
 use super::exits::is_port_refusal_trusted;
+use super::objections::count_members;
 use super::{Action, Census, Context, Forming, SeedState, View};
-use crate::member::HAS_LOCKS;
+use crate::member::{HAS_LOCKS, MemberId};
 use crate::output::SeedCheck;
 
-/// A seed that started this much earlier than this member has been found by all running members. The margin
-/// covers clock skew.
-const ESTABLISHED_SEED_AGE_MS: u64 = 120_000;
+/// How long claims wait for DNS to list a seed. Resolvers such as CoreDNS repeat "no such name" for 30 s.
+const NEGATIVE_CACHE_WAIT: Duration = Duration::from_secs(45);
 
 fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
     is_port_refusal_trusted(seed, &view.roster.me().profile, view.observed.has_interface(seed.ip()))
@@ -20,7 +23,7 @@ fn trusts_refusal(view: &View<'_>, seed: SocketAddr) -> bool {
 }
 
 fn has_established_seed(View { roster, seeds, .. }: &View<'_>) -> bool {
-    let before = roster.me().profile.generation.0.saturating_sub(ESTABLISHED_SEED_AGE_MS);
+    let before = roster.me().profile.generation.0.saturating_sub(ESTABLISHED_AGE / MS);
     seeds
         .live_seeds(roster)
         .into_iter()
@@ -44,6 +47,9 @@ impl Forming {
 
     /// Records that a join has finished, with or without a seed's response.
     pub fn handle_join_end(&mut self, cx: &mut Context<'_>) {
+        if self.bootstrap.joined_at() == 0 {
+            self.memory.was_last_voter = self.was_last_voter(&cx.view, cx.locks);
+        }
         self.bootstrap.record_join_end(cx.at());
     }
 
@@ -55,6 +61,9 @@ impl Forming {
     /// Remembers whether more than half of the seeds are members. Call it before and after the seeds change, and
     /// when this member becomes synced.
     pub fn record_census(&mut self, Context { view, .. }: &mut Context<'_>) {
+        if view.join.is_synced {
+            self.objections.record_cluster();
+        }
         if !self.bootstrap.has_seen_majority() {
             let census = self.census(view);
             self.bootstrap.record_census(&census, view.join.is_synced);
@@ -69,9 +78,10 @@ impl Forming {
     /// Whether this member has reached the cluster that its seeds name: it has seen more than half of them, or
     /// knows a group of voters.
     pub fn has_reached_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
+        let has_majority = || self.has_seen_majority() || self.census(view).has_majority(view.join.is_synced);
         locks.term().is_some()
-            || self.has_seen_majority()
-            || self.census(view).has_majority(view.join.is_synced)
+            || view.join.is_synced && (self.bootstrap.has_met_cluster() || self.memory.was_last_voter)
+            || !self.is_founding_forbidden(view) && has_majority()
     }
 
     /// Whether this member has no peers, or has found only processes on its own machine and no other seed.
@@ -106,12 +116,12 @@ impl Forming {
 
     /// Whether this member has waited long enough for the members that may know of earlier claims (`C0`).
     pub fn may_claim(&mut self, cx: &mut Context<'_>) -> bool {
-        if !self.bootstrap.may_claim() && self.has_met(cx) {
+        if !self.bootstrap.may_claim() && self.has_met(cx) && !self.awaits_listing(cx) {
             let (now, view) = (cx.now.mono, &cx.view);
             let (census, is_new) = (self.census(view), !has_established_seed(view));
             // Workers of earlier starts stay saved for a day. A single machine must not wait for them each time.
             let successors = if is_new {
-                view.seeds.successors(view.roster, census.has_several_seeds())
+                view.seeds.successors(view.roster, census.has_several_seeds(), &self.memory.left)
             } else {
                 Vec::new()
             };
@@ -125,18 +135,32 @@ impl Forming {
         self.bootstrap.may_claim()
     }
 
+    /// Whether DNS may still be hiding the other members behind a cached "no such name".
+    fn awaits_listing(&self, Context { now, view, locks, .. }: &Context<'_>) -> bool {
+        let since = view.seeds.unlisted_since();
+        let has_found_cluster =
+            self.has_seen_majority() || locks.term().is_some() || view.seeds.has_found_peer(view.roster);
+        // A directory that remembers other hosts shows that the empty answer is wrong, however long it lasts.
+        let is_doubted = now.mono < since + NEGATIVE_CACHE_WAIT || self.memory.count_hosts(view) > 1;
+        since <= now.mono && is_doubted && !has_found_cluster
+    }
+
     /// Reports to the locks whether this member may bootstrap a group. Call it before each lock request, because
     /// a lone member may bootstrap during that call.
     pub fn update_locks(&mut self, cx: &mut Context<'_>) {
-        let counts = cx.locks.needs_unknown_seeds_at(cx.at()) && !self.presumes_seeds_dead(cx);
+        let is_bootstrapping = cx.locks.needs_unknown_seeds_at(cx.at());
+        self.memory.was_last_voter &= is_bootstrapping;
+        let counts = is_bootstrapping && !self.presumes_seeds_dead(cx);
         let unknown_seeds = if counts { self.unknown_seeds(&cx.view).len() } else { 0 };
         let joined = self.check_unseen_seeds(cx);
         cx.locks.set_joined(joined, unknown_seeds);
     }
 
-    /// Whether `locks.presumeDeadAfterMs` has passed since the join (`L14`).
+    /// Whether missing seeds do not count: the directory proves that they were gone, or `locks.presumeDeadAfterMs`
+    /// has passed since the join (`L14`).
     fn presumes_seeds_dead(&self, cx: &Context<'_>) -> bool {
-        self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
+        self.memory.was_last_voter
+            || self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
     }
 
     /// The seeds that this member has never seen as members, but at which a process may be running.
@@ -149,15 +173,37 @@ impl Forming {
         unknown
     }
 
-    /// Whether this member may bootstrap a group of voters with the members that it sees. It must first have seen
+    /// Whether this member may bootstrap a group of voters, or agree to a peer's bootstrap. It must first have seen
     /// more than half of the seeds that may be running. Otherwise the other seeds might form an unreachable cluster
     /// with its own locks.
     fn may_bootstrap(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.is_founding_forbidden(&cx.view) {
+            return false;
+        }
         if cx.locks.term().is_some() {
             return true;
         }
         self.record_census(cx);
         self.has_seen_majority() || cx.view.join.is_synced && self.presumes_seeds_dead(cx)
+    }
+
+    /// Whether the quorum is lost, although a restart of all members would bootstrap a new group. New voters could
+    /// be running elsewhere, so the new processes first get the time to be called.
+    fn are_all_back(&mut self, cx: &Context<'_>) -> bool {
+        let (view, locks) = (&cx.view, &*cx.locks);
+        let is_back = |id: &MemberId| {
+            view.roster.is_live(*id)
+                || locks.counts_as_exited(*id) && self.exits.is_replaced(*id, view.roster)
+        };
+        let are_back =
+            locks.term().is_some_and(|term| !locks.can_decide() && term.voters.iter().all(is_back))
+                && !view.config.locks.is_bootstrap_manual
+                && !view.config.locks.lacks(LockRule::AllBack)
+                && view.join.has_all_it_can_store
+                && count_members(view.roster, view.config.bootstrap_expect) == view.config.bootstrap_expect
+                && self.census(view).is_complete();
+        self.all_back_since = are_back.then(|| self.all_back_since.unwrap_or(cx.at()));
+        self.all_back_since.is_some_and(|since| cx.at() >= since + wait_for_calls(view))
     }
 
     /// Updates the list of seeds whose ports are checked. Returns the progress of the join and the results of those
@@ -184,13 +230,16 @@ impl Forming {
             && seeds.are_resolved()
             && (1..Time::MAX).contains(&vacant_at)
             && vacant_at > self.bootstrap.joined_at();
+        let may_bootstrap = self.may_bootstrap(cx);
         // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks wait for
         // those themselves before they bootstrap.
         Joined {
-            ready: (view.join.is_synced_or_matched || is_alone) && self.may_bootstrap(cx),
+            ready: (view.join.is_synced_or_matched && !view.join.is_held || is_alone) && may_bootstrap,
+            objects: !may_bootstrap && !view.config.locks.lacks(LockRule::OwnCensus),
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
             sees_all: self.ports.sees_all(),
+            are_all_back: self.are_all_back(cx),
             vacant_at,
             joining_members,
         }
@@ -230,7 +279,8 @@ impl Forming {
 
     /// Handles a port check that found both the UDP and the TCP port closed.
     pub fn handle_ports_closed(&mut self, cx: &mut Context<'_>, check: SeedCheck) {
-        if self.ports.handle_refused(check) {
+        self.with_exits(cx, |exits, cx| exits.handle_ports_closed(cx, check.at));
+        if !check.is_tcp_enough && self.ports.handle_refused(check) {
             self.run_lock_timers(cx);
         }
     }

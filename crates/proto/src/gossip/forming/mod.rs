@@ -14,10 +14,10 @@ use crate::detector::Detector;
 use crate::forming::{Action, Context, Forming, Observations, View, Witnesses};
 use crate::join::Join;
 use crate::member::MemberId;
-use crate::output::{Event, SeedCheck};
+use crate::output::{Event, Output, SeedCheck};
 use crate::roster::Roster;
 use crate::time::{Mono, Now};
-use crate::wire::Message;
+use crate::wire::{self, Framing, HEADER_OBJECTS, Message};
 pub use queries::BootstrapProblem;
 
 struct Observed<'a> {
@@ -51,6 +51,11 @@ impl Observations for Observed<'_> {
 
     fn is_heard(&self, now: Now, id: MemberId) -> bool {
         self.detector.phi(now, id, self.roster).is_some_and(|phi| phi < self.phi_threshold)
+    }
+
+    fn is_silent(&self, now: Now, id: MemberId) -> bool {
+        self.detector.has_other_witness(id, self.roster.my_id()).is_some()
+            || self.detector.isolated_for(now).is_some()
     }
 
     fn round_trip(&self, id: MemberId) -> RoundTrip {
@@ -120,6 +125,9 @@ impl Gossip {
             Action::Call(to) => self.join.call_seed(now.mono, to, &self.roster),
             Action::Search(at) => self.join.send_hello_if_unseen(now, at, &self.roster),
             Action::LookUpSeeds => self.emit(Event::SeedLookupDue),
+            // Behind NAT, the advertised address may refuse traffic although the peer runs.
+            Action::CheckPorts(check) if self.observed_addresses.address_for(check.at) != check.at => {}
+            Action::CheckPorts(check) => self.output(Output::CheckSeed(check)),
             Action::Compare(id) => self.detector.confirm(now, id),
             Action::Found => self.join.become_ready(),
             Action::DoubtExit(id) => self.detector.doubt_exit(id),
@@ -136,6 +144,11 @@ impl Gossip {
         self.report_missing_connection(id);
         self.update_placement(id);
         self.with_forming(now, |forming, cx| forming.handle_member(cx, id));
+    }
+
+    /// The header flag that keeps peers from founding a cluster, if this member objects to that.
+    pub(super) fn objection_flag(&self) -> u8 {
+        if self.with_view(|view| self.forming.objects(view)) { HEADER_OBJECTS } else { 0 }
     }
 
     /// Notes an absence (`U13`) if this member has been paused or isolated, and whether it has lost updates.
@@ -158,6 +171,22 @@ impl Gossip {
         }
     }
 
+    /// Datagrams that the host must encrypt and send, each from a new UDP port. They find the members behind a load
+    /// balancer. Call it about once a second.
+    pub fn take_new_flows(&mut self, now: Now) -> Vec<(SocketAddr, Vec<u8>)> {
+        let addresses = self.with_forming(now, Forming::take_new_flows);
+        let datagram = |to| {
+            let hello = self.join.hello_for_new_flow(now.mono, to, &self.roster);
+            let mut plain = Vec::new();
+            wire::begin(&self.header(), &mut plain);
+            for message in [hello, self.join.cluster_for_hello(to, &self.roster)] {
+                wire::encode_message(&message, &mut plain, Framing::Datagram);
+            }
+            (to, plain)
+        };
+        addresses.into_iter().map(datagram).collect()
+    }
+
     /// Lets this member bootstrap a group of voters without first waiting to be contacted by running members.
     /// Use it only if every member's seed knows all running members.
     pub fn skip_bootstrap_wait(&mut self) {
@@ -172,7 +201,9 @@ impl Gossip {
 
     /// Handles a port check that found both the UDP and the TCP port of a seed or peer closed.
     pub fn handle_seed_refused(&mut self, now: Now, check: SeedCheck) {
-        self.handle_ports_closed(now, check.at);
+        if !check.is_tcp_enough {
+            self.handle_ports_closed(now, check.at);
+        }
         self.with_lock_input(now, |forming, cx| forming.handle_ports_closed(cx, check));
     }
 }

@@ -2,6 +2,7 @@
 //! exits, pauses and sleep to them.
 
 mod split_brain;
+mod waits;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +29,11 @@ const LOCK_CLOCK_START: Time = 3_600_000_000;
 /// Ends each error about a missing quorum.
 const RECOVERY_ADVICE: &str = "restore the network or the seeds first; if you have confirmed that the missing \
                                processes have stopped, run `hearsay recover`";
+/// A rollout removes no old pod until the new one is ready, so a new pod can wait for old ones forever.
+const CRASH_LOOP_ADVICE: &str = "if they are old pods that crash-loop, scale to zero and up again";
+
+/// Maximum number of members that an error names for not agreeing to a bootstrap.
+const NAMED_DISSENTERS_MAX: usize = 8;
 
 /// If this process was paused for at least this long, lock errors name the pause as their cause.
 const REPORTED_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -188,6 +194,17 @@ impl Gossip {
             return Some("locks.bootstrap is 'manual', so run `hearsay bootstrap-locks` once".to_owned());
         }
         let Some(state) = self.locks_state() else {
+            if let Some((met, expected)) = self.with_view(|view| self.forming.awaited_members(view)) {
+                return Some(format!(
+                    "a new cluster needs {expected} members (bootstrapExpect), and has {met}"
+                ));
+            }
+            if let Some(seed) = self.with_view(|view| self.forming.unjoinable_seeds(view)).first() {
+                return Some(format!(
+                    "a process runs at {seed} that this member cannot join, so it forms no new cluster; see health() \
+                     for the cause, and correct or stop that process"
+                ));
+            }
             if self.with_view(|view| self.forming.waits_for_seeds(view)) {
                 return Some(
                     "this member has not joined a cluster yet, because no seed has answered".to_owned(),
@@ -197,8 +214,20 @@ impl Gossip {
             let (here, unseen) = (census.reached(), census.missing());
             if !self.forming.has_seen_majority() && !unseen.is_empty() {
                 let (all, unseen) = (here + unseen.len(), unseen.join(", "));
+                let when = if self.locking.locks.has_saved_terms() {
+                    "after a restart"
+                } else {
+                    "before the first lock"
+                };
                 return Some(format!(
-                    "before the first lock, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
+                    "{when}, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
+                ));
+            }
+            let dissenters = self.locking.locks.dissenters().filter_map(|id| self.name_of(id));
+            let dissenters = Vec::from_iter(dissenters.take(NAMED_DISSENTERS_MAX)).join(", ");
+            if !dissenters.is_empty() {
+                return Some(format!(
+                    "before the first lock, every member must have seen more than half of its own seeds; not agreed yet: {dissenters}"
                 ));
             }
             let dead: Vec<Arc<str>> = self.roster.dead_ids().filter_map(|id| self.name_of(id)).collect();
@@ -286,6 +315,8 @@ impl Gossip {
         let missing = self.describe_missing_voters()?;
         Some(if self.locking.locks.awaits_operator() {
             missing
+        } else if self.locks_state().is_none() {
+            format!("{missing}; {RECOVERY_ADVICE}; {CRASH_LOOP_ADVICE}")
         } else {
             format!("{missing}; {RECOVERY_ADVICE}")
         })

@@ -1,0 +1,524 @@
+//! Tests the order of evidence by which members form a cluster (`docs/protocol/forming.md`).
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use super::network::{World, config};
+use super::secs;
+use crate::member::HAS_LOCKS;
+use crate::output::Event;
+use crate::{Config, Seed};
+
+fn expecting(bootstrap_expect: usize) -> Config {
+    Config { bootstrap_expect, ..config() }
+}
+
+fn seed(at: SocketAddr) -> Seed {
+    Seed { name: at.to_string(), addresses: Ok(vec![at]) }
+}
+
+/// Hosts that are all down, each with its own IP address.
+fn hosts(count: usize, has_storage: bool) -> World {
+    let mut world = World::new();
+    for host in 0..count {
+        world.add("unstarted", 0);
+        world.hosts[host].address = SocketAddr::from(([10, 0, 0, host as u8 + 1], 7946));
+        world.hosts[host].disk = has_storage.then(BTreeMap::new);
+        world.hosts[host].up = false;
+    }
+    world
+}
+
+impl World {
+    fn seeds(&self, hosts: &[usize]) -> Vec<Seed> {
+        hosts.iter().map(|host| seed(self.hosts[*host].address)).collect()
+    }
+
+    fn spawn(&mut self, host: usize, config: Config) {
+        self.restart_with(config, host, &format!("m{host}"));
+        self.hosts[host].gossip.add_capabilities(HAS_LOCKS);
+        self.hosts[host].events.clear();
+        self.hosts[host].up = true;
+    }
+
+    fn boot_with(&mut self, host: usize, config: Config, seeds: Vec<Seed>) {
+        self.spawn(host, config);
+        self.command(host, |g, now| g.join(now, seeds));
+    }
+
+    fn boot(&mut self, hosts: &[usize], seeds: &[usize]) {
+        hosts.iter().for_each(|host| self.boot_with(*host, config(), self.seeds(seeds)));
+    }
+
+    /// Starts a worker on the machine of `owner`, whose port it shares.
+    fn boot_worker(&mut self, host: usize, owner: usize, config: Config, seeds: &[usize]) {
+        let (owner, seeds) = (self.hosts[owner].address, self.seeds(seeds));
+        self.hosts[host].address = SocketAddr::new(owner.ip(), 40_000 + host as u16);
+        self.spawn(host, config);
+        self.command(host, |g, now| g.join_through_port_owner(now, owner));
+        self.run(secs(1) / 10);
+        self.command(host, |g, now| g.refresh_seeds(now, seeds));
+    }
+
+    /// Runs for `seconds`, during which `host` keeps finding a process with other keys at `seed`.
+    fn reject(&mut self, host: usize, seed: usize, seconds: u64) {
+        let at = self.hosts[seed].address;
+        for _ in 0..seconds {
+            self.command(host, |g, now| g.record_unjoinable(now, at));
+            self.run(secs(1));
+        }
+    }
+
+    fn power_off(&mut self, hosts: &[usize]) {
+        hosts.iter().for_each(|host| self.hosts[*host].up = false);
+    }
+
+    fn stop(&mut self, host: usize) {
+        self.command(host, |g, now| g.leave(now, secs(2)));
+        self.run(secs(3));
+        self.power_off(&[host]);
+    }
+
+    /// Whether each running member is synced or accepts traffic.
+    fn readiness(&self) -> Vec<bool> {
+        self.hosts
+            .iter()
+            .filter(|host| host.up)
+            .map(|host| host.gossip.is_ready() || host.gossip.may_serve())
+            .collect()
+    }
+
+    /// Runs until the request is granted or refused.
+    fn is_granted(&mut self, host: usize, wanted: u64) -> bool {
+        let result = |world: &World| {
+            world.hosts[host].events.iter().find_map(|event| match event {
+                Event::LockGranted { request, .. } if *request == wanted => Some(true),
+                Event::LockRefused { request, .. } if *request == wanted => Some(false),
+                _ => None,
+            })
+        };
+        while result(self).is_none() {
+            self.pass(secs(1) / 20);
+        }
+        result(self).unwrap()
+    }
+
+    /// Whether the member gets a lock within `timeout`. It keeps the lock.
+    fn locks(&mut self, host: usize, timeout: Duration) -> bool {
+        let request = self.command(host, |g, now| g.lock(now, 1, timeout)).unwrap();
+        self.is_granted(host, request)
+    }
+
+    /// Whether the member completes the read of an atomic update within `timeout` of getting its lock.
+    fn updates(&mut self, host: usize, timeout: Duration) -> bool {
+        let request = self.command(host, |g, now| g.lock_for_update(now, 2, secs(30))).unwrap();
+        assert!(self.is_granted(host, request));
+        self.hosts[host].events.clear();
+        self.command(host, |g, now| g.begin_update(now, request, b"k")).unwrap();
+        let has_read =
+            |w: &World| w.hosts[host].events.iter().any(|e| matches!(e, Event::UpdateAdvanced { .. }));
+        let until = self.mono + timeout;
+        self.run_until(timeout * 2, |world| has_read(world) || world.mono >= until);
+        self.command(host, |g, now| (g.end_update(request, b"k"), g.unlock(now, request)));
+        has_read(self)
+    }
+}
+
+#[test]
+fn a_new_cluster_waits_for_the_expected_members() {
+    let mut world = hosts(5, false);
+    world.boot_with(0, expecting(3), world.seeds(&[0]));
+    world.boot_with(1, expecting(3), world.seeds(&[0]));
+    world.boot_worker(3, 0, expecting(3), &[0]);
+    assert!(!world.locks(0, secs(30)));
+    assert_eq!(world.readiness(), [false; 3]);
+    assert_eq!(world.hosts[1].gossip.health_signals(world.now_of(1)).awaited_members, Some((2, 3)));
+    world.boot_with(2, expecting(3), world.seeds(&[0]));
+    world.run(secs(4));
+    assert_eq!(world.readiness(), [true; 4]);
+    assert!(world.locks(1, secs(3)));
+
+    [3, 2, 1].into_iter().for_each(|host| world.stop(host));
+    world.boot_with(4, expecting(3), world.seeds(&[0]));
+    world.run(secs(2));
+    assert_eq!(world.readiness(), [true; 2], "a member that finds a cluster does not wait");
+}
+
+#[test]
+fn a_member_without_the_option_does_not_found_a_cluster_beside_waiting_members() {
+    let mut world = hosts(2, false);
+    world.boot_with(0, expecting(3), world.seeds(&[0]));
+    world.boot(&[1], &[0]);
+    assert!(!world.locks(1, secs(30)));
+    assert_eq!(world.readiness(), [false; 2]);
+}
+
+#[test]
+fn only_a_directory_of_a_formed_cluster_lifts_the_expectation() {
+    let mut world = hosts(2, true);
+    for _ in 0..2 {
+        world.boot_with(0, expecting(2), world.seeds(&[0]));
+        world.run(secs(15));
+        assert_eq!(world.readiness(), [false]);
+    }
+    world.boot_with(1, expecting(2), world.seeds(&[0]));
+    world.run(secs(10));
+    [1, 0].into_iter().for_each(|host| world.stop(host));
+    world.boot_with(0, expecting(2), world.seeds(&[0]));
+    world.run(secs(11));
+    assert_eq!(world.readiness(), [true]);
+}
+
+#[test]
+fn a_waiting_seed_copies_the_state_of_the_cluster_that_finds_it() {
+    let mut world = hosts(2, false);
+    (0..2).for_each(|host| world.boot_with(host, expecting(2), world.seeds(&[0])));
+    world.run(secs(5));
+    world.command(1, |g, now| g.set(now, b"k", b"v"[..].into(), None)).unwrap();
+    world.isolate(0);
+    world.boot_with(0, expecting(2), world.seeds(&[0]));
+    assert!(!world.locks(0, secs(30)));
+    world.cut.clear();
+    world.run_until(secs(15), |world| world.hosts[0].gossip.is_ready());
+    assert!(world.hosts[0].gossip.get(world.now_of(0), b"k").is_some());
+}
+
+#[test]
+fn a_member_agrees_to_no_bootstrap_that_its_own_seeds_forbid() {
+    let mut world = hosts(4, false);
+    world.boot(&[0, 1], &[0, 1, 2]);
+    assert!(world.locks(0, secs(20)));
+    world.cut.extend([(0, 2), (1, 2), (0, 3), (1, 3)]);
+    world.boot(&[2], &[0, 1, 2]);
+    world.boot(&[3], &[2]);
+    assert!(!world.locks(3, secs(25)));
+    let why = world.hosts[3].gossip.describe_missing_voters().unwrap();
+    assert!(why.ends_with("not agreed yet: m2"), "{why}");
+}
+
+#[test]
+fn a_member_agrees_to_a_bootstrap_once_its_other_seeds_are_found_stopped() {
+    let mut world = hosts(4, false);
+    world.hosts.iter_mut().enumerate().for_each(|(host, h)| h.address = super::address(host));
+    world.boot(&[0], &[0, 2, 3]);
+    world.run(secs(11));
+    world.boot(&[1], &[0]);
+    world.closed.extend([2, 3].map(super::address));
+    assert!(world.locks(1, secs(10)));
+}
+
+#[test]
+fn a_survivor_finds_a_rebooted_seed_that_it_still_lists_as_live() {
+    for down in [12, 15, 18, 21] {
+        let mut world = hosts(3, false);
+        world.boot(&[0], &[0]);
+        world.boot_worker(1, 0, config(), &[0]);
+        world.boot(&[2], &[0]);
+        world.run(secs(5));
+        world.power_off(&[0, 1]);
+        world.run(secs(down));
+        assert_eq!(world.hosts[2].gossip.live_count(), 3);
+        world.boot(&[0], &[0]);
+        world.run(secs(1) / 2);
+        assert!(world.hosts[0].gossip.roster.is_live(world.id(2)), "after {down} s");
+    }
+}
+
+#[test]
+fn a_restart_awaits_a_lost_host_only_if_it_has_missed_no_update() {
+    for has_missed_update in [true, false] {
+        let mut world = hosts(3, true);
+        world.boot(&[0, 1, 2], &[0, 1, 2]);
+        world.run(secs(5));
+        assert!(world.updates(0, secs(1)));
+        world.run(secs(3));
+        world.power_off(&[2]);
+        world.run(secs(26));
+        assert!(!has_missed_update || world.updates(0, secs(1)));
+        world.run(secs(1));
+        world.power_off(&[0, 1]);
+        world.boot(&[0, 1], &[0, 1, 2]);
+        world.run(secs(15));
+        let awaited = world.hosts[0].gossip.awaited_voters(world.now_of(0)).map(|(names, _)| names);
+        assert_eq!(awaited, (!has_missed_update).then(|| vec!["m2".into()]));
+        assert!(!has_missed_update || world.updates(0, secs(2)));
+    }
+}
+
+/// Two servers. The first has the coordinator and `workers` more processes, and reboots.
+fn reboot_coordinator(config: &Config, workers: usize, seeds: &[usize]) -> World {
+    let mut world = hosts(5, false);
+    [0, 1].into_iter().for_each(|host| world.boot_with(host, config.clone(), world.seeds(seeds)));
+    (2..2 + workers).for_each(|host| world.boot_worker(host, 0, config.clone(), seeds));
+    world.command(0, |g, now| g.permit_bootstrap(now, secs(30))).unwrap();
+    assert!(world.locks(0, secs(30)));
+    world.run(secs(8));
+    assert_eq!(world.hosts[1].gossip.voters().len(), 2 + workers);
+    world.power_off(&[0, 2, 3]);
+    world.run(secs(25));
+    world.boot_with(0, config.clone(), world.seeds(seeds));
+    world
+}
+
+#[test]
+fn locks_resume_when_the_coordinator_of_two_servers_has_rebooted() {
+    assert!(reboot_coordinator(&config(), 0, &[0, 1]).locks(1, secs(20)));
+}
+
+#[test]
+fn workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed() {
+    let mut world = reboot_coordinator(&config(), 2, &[0, 1]);
+    assert!(!world.locks(1, secs(35)), "they may be paused");
+    world.closed.extend([2, 3].map(|host| world.hosts[host].address));
+    assert!(world.locks(1, secs(20)));
+}
+
+#[test]
+fn a_survivor_waits_for_missing_seeds_and_for_a_manual_bootstrap() {
+    let mut manual = config();
+    manual.locks.is_bootstrap_manual = true;
+    assert!(!reboot_coordinator(&manual, 0, &[0, 1]).locks(1, secs(40)));
+    assert!(!reboot_coordinator(&config(), 0, &[0, 1, 4]).locks(1, secs(40)));
+}
+
+#[test]
+fn presume_dead_after_also_covers_a_voter_whose_address_was_taken() {
+    let mut presuming = config();
+    presuming.set("locks.presumeDeadAfterMs", "30000").unwrap();
+    assert!(reboot_coordinator(&presuming, 0, &[0, 1, 4]).locks(1, secs(50)));
+}
+
+#[test]
+fn a_seed_that_rejects_the_key_keeps_all_new_members_from_founding_a_cluster() {
+    let mut world = hosts(3, false);
+    world.boot(&[1], &[0, 1]);
+    world.reject(1, 0, 15);
+    world.boot(&[2], &[0, 1, 2]);
+    let request = world.command(2, |g, now| g.lock(now, 1, secs(30))).unwrap();
+    world.reject(1, 0, 40);
+    assert!(!world.is_granted(2, request));
+    assert_eq!(world.readiness(), [false; 2]);
+    world.run(secs(35));
+    assert_eq!(world.readiness(), [true; 2], "the sign has expired");
+    world.reject(1, 0, 2);
+    assert_eq!(world.readiness(), [true; 2], "a sign does not disable a synced member");
+}
+
+#[test]
+fn a_sign_of_another_cluster_is_void_once_that_seed_is_a_member() {
+    let mut world = hosts(2, false);
+    world.boot(&[1], &[0, 1]);
+    world.reject(1, 0, 15);
+    assert_eq!(world.readiness(), [false]);
+    world.boot(&[0], &[0, 1]);
+    world.run(secs(4));
+    assert_eq!(world.readiness(), [true; 2]);
+}
+
+const VIRTUAL_IP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100)), 7946);
+
+impl World {
+    /// Starts a member whose seed is the virtual IP, and whose own port is pinned to `backend`.
+    fn boot_behind_balancer(&mut self, host: usize, backend: usize) {
+        self.pinned.insert((host, VIRTUAL_IP), self.hosts[backend].address);
+        self.boot_with(host, config(), vec![seed(VIRTUAL_IP)]);
+    }
+
+    /// Runs for `seconds`, and passes datagrams from new ports to the running hosts in turn.
+    fn balance(&mut self, seconds: u64) {
+        let backends = Vec::from_iter((0..self.hosts.len()).filter(|host| self.hosts[*host].up));
+        let mut turns = backends.iter().cycle();
+        for _ in 0..seconds {
+            self.run(secs(1));
+            for &host in &backends {
+                let from = SocketAddr::new(self.hosts[host].address.ip(), 50_000);
+                for ((_, plain), to) in
+                    self.command(host, |g, now| g.take_new_flows(now)).iter().zip(&mut turns)
+                {
+                    self.command(*to, |g, now| g.handle_datagram(now, from, plain));
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn new_members_find_the_cluster_behind_a_virtual_ip() {
+    // Each new member reaches itself, or they reach each other.
+    for backends in [[1, 2], [2, 1]] {
+        let mut world = hosts(3, false);
+        world.boot_behind_balancer(0, 0);
+        world.balance(12);
+        assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).looped_seed, Some(VIRTUAL_IP));
+        assert!(world.locks(0, secs(10)));
+        world.command(0, |g, now| g.set(now, b"k", b"v"[..].into(), None)).unwrap();
+        world.boot_behind_balancer(1, backends[0]);
+        world.boot_behind_balancer(2, backends[1]);
+        let request = world.command(1, |g, now| g.lock(now, 1, secs(15))).unwrap();
+        world.run(secs(4));
+        assert_eq!(world.readiness(), [true, false, false]);
+        world.balance(5);
+        assert!(
+            world.hosts.iter().all(|h| h.gossip.is_ready() && h.gossip.get(world.now_of(0), b"k").is_some())
+        );
+        assert!(!world.is_granted(1, request));
+    }
+}
+
+fn listed(world: &World, hosts: &[usize]) -> Vec<Seed> {
+    let addresses = Ok(hosts.iter().map(|host| world.hosts[*host].address).collect());
+    vec![Seed { name: "members:7946".to_owned(), addresses }]
+}
+
+fn may_claim(world: &mut World, host: usize) -> bool {
+    world.command(host, |g, now| g.is_ready() && g.may_claim(now))
+}
+
+#[test]
+fn claims_outwait_a_cached_answer_without_addresses() {
+    let mut world = hosts(4, false);
+    (0..4).for_each(|host| world.boot_with(host, config(), listed(&world, &[])));
+    world.run(secs(31));
+    assert_eq!(world.readiness(), [true; 4]);
+    for host in 0..3 {
+        assert!(!may_claim(&mut world, host));
+        let seeds = listed(&world, &[0, 1, 2]);
+        world.command(host, |g, now| g.refresh_seeds(now, seeds));
+        assert!(!may_claim(&mut world, host), "it must first meet the listed members");
+    }
+    world.run(secs(2));
+    assert!((0..3).all(|host| may_claim(&mut world, host) && world.hosts[host].gossip.live_count() == 3));
+    world.run(secs(13));
+    assert!(may_claim(&mut world, 3), "a name that never resolves does not block claims");
+}
+
+#[test]
+fn a_member_has_still_reached_its_cluster_when_dns_lists_starting_pods() {
+    for (members, age, has_reached) in [(&[0, 1][..], 5, true), (&[0], 5, false), (&[0], 125, true)] {
+        let mut world = hosts(4, false);
+        members.iter().for_each(|host| world.boot_with(*host, config(), listed(&world, members)));
+        world.run(secs(age));
+        let seeds = listed(&world, &[0, 1, 2, 3]);
+        world.command(0, |g, now| g.refresh_seeds(now, seeds));
+        assert_eq!(world.hosts[0].gossip.has_reached_cluster(), has_reached, "{members:?} after {age} s");
+        assert!(!world.locks(0, secs(5)), "a new group still needs a majority of the longer list");
+    }
+}
+
+/// Three members with storage, of which the first has taken a lock.
+fn cluster_with_storage() -> World {
+    let mut world = hosts(3, true);
+    world.boot(&[0, 1, 2], &[0, 1, 2]);
+    assert!(world.locks(0, secs(10)));
+    world.run(secs(5));
+    world
+}
+
+#[test]
+fn the_last_member_of_a_cluster_needs_no_seed_majority_after_a_restart() {
+    let mut world = cluster_with_storage();
+    [2, 1].into_iter().for_each(|host| world.stop(host));
+    for _ in 0..2 {
+        world.boot(&[0], &[0, 1, 2]);
+        assert!(world.locks(0, secs(20)));
+    }
+    world.power_off(&[0]);
+    world.boot(&[1], &[0, 1, 2]);
+    assert!(!world.locks(1, secs(30)), "this member was not the last");
+    let why = world.hosts[1].gossip.describe_missing_voters().unwrap();
+    assert!(why.starts_with("after a restart, more than half of the seeds"), "{why}");
+}
+
+#[test]
+fn the_first_claim_after_a_restart_awaits_only_peers_that_had_not_left() {
+    for has_left in [true, false] {
+        let mut world = cluster_with_storage();
+        if has_left {
+            world.stop(2);
+            world.run(secs(5));
+        }
+        world.power_off(&[0, 1, 2]);
+        world.boot(&[0, 1], &[0, 1]);
+        let claims = (0..50).any(|_| {
+            world.run(secs(1) / 10);
+            may_claim(&mut world, 0)
+        });
+        assert_eq!(claims, has_left);
+    }
+}
+
+#[test]
+fn a_group_grants_nothing_if_a_sign_of_another_cluster_follows_its_bootstrap() {
+    let mut world = hosts(3, false);
+    world.boot(&[1, 2], &[0, 1, 2]);
+    let request = world.command(1, |g, now| g.lock(now, 1, secs(20))).unwrap();
+    world.run(secs(3));
+    assert!(world.hosts[1].gossip.locks_term().is_some());
+    world.reject(2, 0, 20);
+    assert!(!world.is_granted(1, request));
+}
+
+#[test]
+fn locks_resume_when_the_only_voter_continues_under_a_new_id() {
+    let mut world = hosts(3, false);
+    world.hosts[0].ahead_ms = 9_000;
+    world.boot(&[0, 1], &[0]);
+    world.run(secs(2));
+    // The next process has a lower generation than the one that the second member remembers.
+    world.hosts[0].ahead_ms = 0;
+    world.cut.extend([(0, 1), (1, 2)]);
+    world.boot(&[0], &[0]);
+    let mut declining = config();
+    declining.locks.declines_to_vote = true;
+    world.boot_with(2, declining, world.seeds(&[0]));
+    assert!(world.locks(0, secs(5)));
+    let first_id = world.id(0);
+    world.run(secs(10));
+    world.cut.clear();
+    world.run_until(secs(30), |world| world.id(0) != first_id);
+    assert!(
+        world.locks(1, secs(30)),
+        "{:?}",
+        Vec::from_iter(world.hosts.iter().map(|h| h.gossip.describe_missing_voters()))
+    );
+}
+
+#[test]
+fn a_restarted_seed_expects_a_majority_of_the_hosts_in_its_directory() {
+    let mut world = hosts(3, true);
+    (0..3).for_each(|host| world.boot_with(host, expecting(3), world.seeds(&[0])));
+    world.run(secs(10));
+    world.isolate(0);
+    world.boot_with(0, expecting(3), world.seeds(&[0]));
+    assert!(!world.locks(0, secs(20)));
+    assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).awaited_members, Some((1, 2)));
+}
+
+#[test]
+fn claims_wait_for_dns_while_the_directory_remembers_other_hosts() {
+    let mut world = cluster_with_storage();
+    world.power_off(&[1, 2]);
+    world.boot_with(0, config(), listed(&world, &[]));
+    world.run(secs(60));
+    assert!(world.hosts[0].gossip.is_ready() && !may_claim(&mut world, 0));
+}
+
+#[test]
+fn members_that_meet_through_their_directories_notice_a_looping_seed() {
+    let mut world = cluster_with_storage();
+    (0..3).for_each(|host| world.boot_behind_balancer(host, host));
+    assert!(world.locks(0, secs(15)));
+}
+
+#[test]
+fn a_sign_at_a_virtual_ip_counts_although_a_new_member_responds_there() {
+    let mut world = hosts(2, false);
+    world.boot_behind_balancer(0, 1);
+    world.boot_behind_balancer(1, 0);
+    world.run(secs(3));
+    assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).searched_seeds, [VIRTUAL_IP]);
+    world.command(0, |g, now| g.record_unjoinable(now, VIRTUAL_IP));
+    world.run(secs(20));
+    assert_eq!(world.readiness(), [false; 2]);
+}
