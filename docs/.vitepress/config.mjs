@@ -83,9 +83,11 @@ export default defineConfig({
         // A guide is a better first result than a signature or a page for contributors. VitePress sends this function to the browser as text.
         miniSearch: {
           searchOptions: {
-            boostDocument: (id) => {
+            boostDocument: (id, _term, { titles }) => {
               if (/\/(reference\/|guarantee-tests)/.test(id)) return 0.15
-              return /\/(protocol\/|architecture|simulator|whole-system-test|decisions)/.test(id) ? 0.4 : 1
+              if (/\/(protocol\/|architecture|simulator|whole-system-test|decisions)/.test(id)) return 0.4
+              // Only a page's first section has no titles above it.
+              return (titles.length === 0 ? 1.5 : 1) * (/\/(integrations\/|guarantees)/.test(id) ? 0.7 : 1)
             },
             // In a question, these words would outrank its subject.
             processTerm: (term) =>
