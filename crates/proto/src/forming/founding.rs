@@ -12,13 +12,10 @@
 
 use std::time::Duration;
 
+use super::balancers::has_only_shared_seeds;
 use super::census::SyncWait;
 use super::{Census, Forming, SeedState, View};
 use crate::time::Mono;
-
-/// A member that has bootstrapped alone delays reporting its state as complete for this long, after each sign
-/// of an existing cluster that it cannot join.
-const UNJOINABLE_CLUSTER_WAIT: Duration = Duration::from_secs(30);
 
 /// If DNS has no address for any seed, a member waits this long and then considers its own state complete.
 /// This breaks a deadlock: DNS may list only processes that pass their readiness probe, and the probe may
@@ -30,7 +27,7 @@ const SEEDS_MISSING_FROM_DNS_TIMEOUT: Duration = Duration::from_secs(25);
 const OTHER_SEEDS_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Founding {
     /// Since when no process has been running at any seed address.
     vacant_since: Option<Mono>,
@@ -40,8 +37,6 @@ pub(super) struct Founding {
     pub has_found_cluster: bool,
     /// Since when the port that this member shares has been among its seeds.
     port_seed_since: Option<Mono>,
-    /// Until this time, this member founds nothing, because it has seen signs of a cluster that it cannot join.
-    unjoinable_until: Mono,
 }
 
 impl Founding {
@@ -50,10 +45,8 @@ impl Founding {
         let since = view.seeds.search_since().max(self.port_seed_since.unwrap_or_default());
         match wait {
             SyncWait::None => Mono(0),
-            SyncWait::Search => (since + OTHER_SEEDS_TIMEOUT).max(self.unjoinable_until),
-            SyncWait::Listing => {
-                (view.seeds.unlisted_since() + SEEDS_MISSING_FROM_DNS_TIMEOUT).max(self.unjoinable_until)
-            }
+            SyncWait::Search => since + OTHER_SEEDS_TIMEOUT,
+            SyncWait::Listing => view.seeds.unlisted_since() + SEEDS_MISSING_FROM_DNS_TIMEOUT,
             SyncWait::Seed => Mono::FAR,
         }
     }
@@ -68,7 +61,9 @@ impl Forming {
     /// When a member that started alone stops waiting for its seeds, and founds a cluster.
     pub(crate) fn founds_at(&self, view: &View<'_>) -> Mono {
         let View { roster, seeds, join, .. } = *view;
-        if !join.started_alone || join.is_synced || join.is_found_by_cluster {
+        // A member that has objected compares its entries instead, because the peer that it awaited may have the state.
+        let needs_peers = || self.may_object(view) || self.is_founding_forbidden(view);
+        if !join.started_alone || join.is_synced || join.is_found_by_cluster || needs_peers() {
             Mono::FAR
         } else if !seeds.is_pending()
             && roster.live_count() == 1
@@ -84,12 +79,17 @@ impl Forming {
     /// Whether this member must not yet become synced by matching peers that are not synced either.
     pub fn holds_cold_start(&mut self, now: Mono, view: &View<'_>) -> bool {
         let census = self.census(view);
+        let is_guess = !self.objections.remembers_cluster
+            && view.config.bootstrap_expect == 1
+            && has_only_shared_seeds(view);
         let founding = &mut self.founding;
         founding.has_found_cluster = founding.has_found_cluster || view.seeds.has_found_peer(view.roster);
         if !view.seeds.lists_me() && census.has(SeedState::Own) {
             founding.port_seed_since.get_or_insert(now);
         }
         !founding.has_found_cluster && now < founding.wait_ends_at(view, census.sync_wait())
+            || is_guess && now < founding.wait_ends_at(view, SyncWait::Search)
+            || self.is_founding_forbidden(view)
     }
 
     /// Whether this member has reached no seed, and must keep waiting for one because it is not a seed itself.
@@ -100,13 +100,8 @@ impl Forming {
     /// Whether the host may route traffic to this member: it is synced, or it only waits for seeds at which no
     /// process runs. Locks, claims and other users of the state wait until it is synced.
     pub fn may_serve(&self, view: &View<'_>) -> bool {
-        (view.join.is_synced || self.founding.serves && is_searching(view)) && !view.is_leaving
-    }
-
-    /// Records a sign of a cluster that this member cannot join, such as a wrong encryption key or clock skew. A
-    /// member that is already synced is unaffected, so that unauthenticated senders cannot disable it.
-    pub fn record_unjoinable(&mut self, now: Mono) {
-        self.founding.unjoinable_until = now + UNJOINABLE_CLUSTER_WAIT;
+        let is_vacant = || self.founding.serves && is_searching(view) && !self.is_founding_forbidden(view);
+        (view.join.is_synced || is_vacant()) && !view.is_leaving
     }
 
     /// Tracks for how long no process has been running at any seed, and lets this member accept traffic after
@@ -115,6 +110,6 @@ impl Forming {
         let founding = &mut self.founding;
         founding.vacant_since = census.is_vacant().then(|| founding.vacant_since.unwrap_or(now));
         let has_waited = founding.vacant_since.is_some_and(|since| since + OTHER_SEEDS_TIMEOUT <= now);
-        founding.serves |= has_waited && founding.unjoinable_until <= now;
+        founding.serves |= has_waited;
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::Gossip;
 use crate::budget::Class;
+use crate::forming::Forming;
 use crate::health::{ClockOff, Lost, live_peers};
 use crate::member::{Member, MemberId};
 use crate::output::{Event, StreamId};
@@ -36,7 +37,7 @@ pub struct HealthSignals {
     pub detection_delay: Duration,
     /// Wall clocks that differ too much from the others, each with its member's name.
     pub clocks: Vec<(ClockOff, Option<Arc<str>>)>,
-    /// The addresses of unresponsive seeds. Reported only if this member is alone, or if there are
+    /// The addresses of unresponsive seeds. Reported only if this member is alone or not synced, or if there are
     /// more unresponsive seeds than live members.
     pub silent_seeds: Vec<SocketAddr>,
     /// Seeds that failed to resolve, each with the reason. Reported only while this member is alone.
@@ -45,6 +46,14 @@ pub struct HealthSignals {
     pub is_alone: bool,
     /// Whether this member waits indefinitely for a seed to respond.
     pub waits: bool,
+    /// A seed address that has led only back to this member, if it has founded a cluster and is alone.
+    pub looped_seed: Option<SocketAddr>,
+    /// See [`Forming::searched_seeds`].
+    pub searched_seeds: Vec<SocketAddr>,
+    /// See [`Forming::unjoinable_seeds`].
+    pub unjoinable_seeds: Vec<SocketAddr>,
+    /// While this member waits for `bootstrapExpect` members, how many have met and how many are expected.
+    pub awaited_members: Option<(usize, usize)>,
     /// Live members that respond to pings through other members but not directly (`D18`), and for how long.
     pub unreachable: Vec<(Member, Duration)>,
     /// Members beyond the supported round trip, farthest first, each with its round trip.
@@ -100,11 +109,15 @@ impl Gossip {
             silent_seeds: health.silent_seeds(
                 now.mono,
                 self.join.silent_seeds(&self.roster),
-                is_alone,
+                is_alone || !self.join.has_all_it_can_store(),
                 &self.roster,
             ),
             unresolved_seeds: if is_alone { self.join.unresolved_seeds() } else { Vec::new() },
             waits: self.with_view(|view| self.forming.waits_for_seeds(view)),
+            looped_seed: self.with_view(Forming::looped_seed),
+            searched_seeds: self.with_view(Forming::searched_seeds),
+            unjoinable_seeds: self.with_view(|view| self.forming.unjoinable_seeds(view)),
+            awaited_members: self.with_view(|view| self.forming.awaited_members(view)),
             unreachable: (self.detector.unreachable(now))
                 .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))
                 .collect(),
@@ -220,7 +233,7 @@ impl Gossip {
     /// Handles the rejection of this member's HELLO by a cluster that has reached its member limit.
     pub(crate) fn handle_cluster_full(&mut self, now: Now, from: SocketAddr) {
         if self.join.has_pending_hello(now, from) {
-            self.forming.record_unjoinable(now.mono);
+            self.forming.record_unjoinable(now.mono, from);
             self.health.reports.record_refused_as_full(now.mono, from, None);
         }
     }

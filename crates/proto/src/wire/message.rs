@@ -60,6 +60,8 @@ pub const HEADER_CLUSTER: u8 = 4;
 pub const HEADER_UNREADY: u8 = 8;
 /// [`Header`] flag: the sender has rejected entries for lack of room, and still lacks them (`J1`).
 pub const HEADER_PARTIAL: u8 = 0x10;
+/// [`Header`] flag: the sender is not synced, and objects to founding a cluster (`J11`).
+pub const HEADER_OBJECTS: u8 = 0x20;
 /// [`Header`] flag: only the intended process instance can authenticate this datagram (`H6`). The engine
 /// appends the receiver's 8-byte ID, which the runtime includes in the authentication but does not send.
 pub const HEADER_BOUND: u8 = 0x40;
@@ -101,7 +103,6 @@ pub const GIVEN_UP_MAX: usize = 16;
 
 /// A lock voter that saves its state to disk, or a member with storage that may have become a voter.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct SavedVoter {
     pub id: MemberId,
     pub name: Arc<str>,
@@ -110,7 +111,6 @@ pub struct SavedVoter {
 /// A member's report on which voters' storage directories may hold confirmed atomic updates. After all
 /// members restart, atomic updates wait for these voters (`U12`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct SavedVoters {
     /// Whether the receiver must respond with its own report.
     pub is_request: bool,
@@ -130,7 +130,6 @@ pub struct SavedVoters {
 /// Completes a [`SavedVoters`] report with the members that may have kept running after those voters stopped
 /// (`U12`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-#[cfg_attr(feature = "explore", derive(Hash))]
 pub struct Survivors {
     /// The `base` of the report that this one completes.
     pub base: u64,
