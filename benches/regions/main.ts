@@ -1,4 +1,4 @@
-// Measures each feature in three regions with real delay, and prints the tables of docs/regions.md.
+// Measures each feature in three regions with real delay, and prints its latency and traffic.
 // Needs root on Linux, iproute2, nftables, vde-switch and vde-wirefilter.
 //
 //   npm run bench:regions -- [--wan] [--loss PERCENT] [--built]

@@ -307,7 +307,7 @@ mod tests {
     const USUAL: Style = Style { stale_check: true, rough: false, ttls: false, without: None };
 
     #[test]
-    fn no_deleted_value_comes_back_to_who_saw_the_delete() {
+    fn no_deleted_value_returns_on_a_member_that_saw_the_delete() {
         let summary = run(1..41, USUAL, 2);
         assert_eq!(summary.failures, []);
         assert!(summary.figures.of("rejoined") > 0, "histories must reach beyond G: {summary}");

@@ -244,7 +244,7 @@ fn slow_a_member_that_rejects_a_value_under_load_says_that_it_is_behind() {
 }
 
 #[test]
-fn a_member_says_that_it_is_behind_while_a_long_repair_lasts() {
+fn a_member_reports_that_it_is_behind_during_a_long_repair() {
     let mut config = Config::lan();
     config.bytes_per_second_max = 100_000;
     let mut world = World::new(7, 3, config);

@@ -78,7 +78,7 @@ fn they_go_with_a_crash_without_a_message_per_key_and_leave_nothing() {
 }
 
 #[test]
-fn they_come_back_with_a_writer_that_was_cut_off() {
+fn ephemeral_values_return_when_their_writer_is_reachable_again() {
     let mut world = world(2, false);
     lend(&mut world, 4, 50);
     lend(&mut world, 0, 7);
@@ -133,7 +133,7 @@ fn they_outlast_their_lifetime_while_the_writer_lives() {
 }
 
 #[test]
-fn after_random_faults_members_show_and_have_told_the_same() {
+fn ephemeral_values_and_their_change_events_agree_after_random_faults() {
     // The variable `SWARM=1000..2000` selects other seeds.
     let range = std::env::var("SWARM").unwrap_or_else(|_| "0..40".to_owned());
     let (from, to) = range.split_once("..").unwrap();

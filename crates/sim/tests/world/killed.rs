@@ -80,7 +80,7 @@ fn members_without_lines_are_found_by_silence_and_learn_of_others_at_once() {
 }
 
 #[test]
-fn half_of_all_that_are_killed_at_once_are_known_in_half_a_second() {
+fn killing_half_of_the_members_is_normally_detected_in_half_a_second() {
     for members in [5, 16, 48] {
         let mut times: Vec<f64> = (1..=5)
             .map(|seed| {

@@ -15,7 +15,7 @@ const MS: Duration = Duration::from_millis(1);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[test]
-fn no_write_is_lost_silently() {
+fn no_write_of_a_leaving_member_is_lost_silently() {
     let summary = play(1..21, 2, false, |seed| leaves::run(seed, None, None));
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     assert!(summary.figures.of("backlogged") > 1_000 && summary.figures.of("unconfirmed") > 0, "{summary}");
@@ -92,7 +92,7 @@ fn members_that_all_leave_wait_for_no_heir() {
 }
 
 #[test]
-fn writes_of_a_member_that_is_cut_off_are_counted() {
+fn a_partitioned_member_that_leaves_counts_its_unreplicated_writes() {
     for apart_s in [0, 10, 300] {
         let mut world = World::new(1, 3, Config::lan());
         world.start_whole(3);

@@ -3,7 +3,7 @@
 use hearsay_sim::histories::messages::{Broken, Options, run, run_many, spread};
 
 #[test]
-fn messages_keep_their_promises() {
+fn messages_keep_their_guarantees_under_random_faults() {
     let summary = run_many(1..31, 2, Options::default());
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     let least = [("due", 10_000), ("reached by all", 50), ("sent", 500), ("answers", 300)];

@@ -91,7 +91,7 @@ fn returning(seed: u64, members: usize, share: f64, disk: bool, stale_check: boo
 }
 
 #[test]
-fn who_returns_after_g_drops_its_past_and_brings_nothing_back() {
+fn a_member_that_returns_after_tombstones_expired_drops_its_old_keys() {
     for (seed, disk) in [(1, false), (2, false), (3, true), (4, true)] {
         let r = returning(seed, 5, 1.5, disk, true);
         assert_eq!(

@@ -54,7 +54,7 @@ fn rumors_reach_everybody() {
 }
 
 #[test]
-fn crashes_are_found_in_time() {
+fn crashes_are_detected_in_time() {
     each(1..4, |settings| {
         well(scenarios::crash(settings).limit("s to the first suspicion", 2.9).limit("until all know", 1.0));
     });
@@ -96,7 +96,7 @@ fn restarts_bring_the_state_back() {
 }
 
 #[test]
-fn splits_heal() {
+fn members_merge_after_a_partition() {
     for (members, buried, views, roots) in [(5, 12.0, 6.0, 8.0), (50, 13.0, 4.0, 6.0), (200, 14.0, 4.0, 6.0)]
     {
         let row = scenarios::partition_heal(&Settings::lan(members, 1));
@@ -114,7 +114,7 @@ fn runs_of_one_seed_are_byte_identical() {
 }
 
 #[test]
-fn swarms_become_whole() {
+fn members_converge_after_random_faults() {
     // These seeds have shown faults: clocks that are ahead, and records that share short hashes.
     let known =
         [202_433, 202_858, 203_352, 204_656, 207_642, 210_372, 400_050, 626_831, 2_000_994, 27_000_792];

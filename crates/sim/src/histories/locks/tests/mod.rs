@@ -60,7 +60,7 @@ fn faults_just_as_a_term_is_decided_give_no_key_two_holders() {
 }
 
 #[test]
-fn ordinary_deployments_go_on_locking_by_themselves() {
+fn locks_stay_available_through_ordinary_deployments() {
     // In the first long seed a coordinator is killed while the voters decide on others, and two voters take
     // over at once. In the second one a voter is killed just as another one goes on that had stood still. In
     // the third one the coordinator stands still just as it proposes a term.
@@ -381,7 +381,7 @@ fn two_members_that_leave_together_hand_over_to_a_newcomer() {
 }
 
 #[test]
-fn the_last_member_goes_on_locking_when_all_others_are_killed() {
+fn the_last_member_still_gets_locks_when_all_others_are_killed() {
     for members in [3, 5, 8] {
         let mut c = Cluster::new(1, members, Config::lan(), false);
         for host in 0..members {
@@ -446,7 +446,7 @@ fn a_copy_of_the_folder_of_a_keeper_does_not_say_that_it_has_ended() {
 }
 
 #[test]
-fn voters_that_restart_with_their_disks_let_locks_go_on() {
+fn locks_resume_when_voters_restart_with_their_disks() {
     assert_eq!(locks_again_after_reboot(false), None, "there may be newer voters");
     let again = locks_again_after_reboot(true);
     assert!(again.is_some_and(|time| time < Duration::from_secs(9)), "{again:?}");
