@@ -54,7 +54,10 @@ test('a new cluster waits for bootstrapExpect members, and a running one does no
     t.throwsAsync(a.ready(brief), { code: 'ERR_HEARSAY_TIMEOUT' }),
     t.throwsAsync(a.claim('job', brief), { code: 'ERR_HEARSAY_TIMEOUT' }),
     t.throwsAsync(a.lock('job', brief), { code: 'ERR_HEARSAY_NO_QUORUM', message: /bootstrapExpect/ }),
-    t.throwsAsync(a.state.update('n', () => 1, brief), { code: 'ERR_HEARSAY_NO_QUORUM' }),
+    t.throwsAsync(
+      a.state.update('n', () => 1, brief),
+      { code: 'ERR_HEARSAY_NO_QUORUM' },
+    ),
   ])
   t.false(a.health().ready)
 
