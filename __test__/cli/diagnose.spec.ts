@@ -194,7 +194,13 @@ test.serial(
           .slowCalls?.list()
           .some(({ key, reason }) => key === 'late' && reason === 'answer') === true,
     )
-    const { calls } = await get<SlowCallsAnswer>('/v1/slow?timeoutMs=1000')
+    // The query waits for the isolated member until it times out, which a busy m1 can miss too.
+    let calls: SlowCallsAnswer['calls'] = []
+    await until(async () => {
+      const answer = await get<SlowCallsAnswer>('/v1/slow?timeoutMs=1000')
+      calls = answer.calls
+      return answer.silent.every(({ name }) => name === 'm2')
+    })
     const waited = { outcome: 'ERR_HEARSAY_TIMEOUT', reason: 'answer', waitedFor: ['m2'] }
     t.like(calls[0], { key: 'late', outcome: 'pending' })
     t.like(

@@ -25,7 +25,11 @@ test('lock runs nothing and does not join if the contacted member has not found 
   const { url } = await waits.listen({ port: 0 })
   const lock = await hearsay(['lock', 'backup', '--wait', '2', ...ECHO], { HEARSAY_HTTP: url })
   t.like(lock, { code: 1, stdout: '' })
-  t.regex(lock.stderr, /no lock 'backup': this member has not joined a cluster yet/)
+  // The error names the seed once the member has diagnosed it.
+  t.regex(
+    lock.stderr,
+    /no lock 'backup': (this member has not joined|a process runs at \S+ that this member cannot join)/,
+  )
   t.is(waits.members({ liveness: 'all' }).length, 1)
 })
 
