@@ -262,12 +262,12 @@ fn reboot_coordinator(config: &Config, workers: usize, seeds: &[usize]) -> World
 }
 
 #[test]
-fn locks_resume_when_the_coordinator_of_two_servers_has_rebooted() {
+fn slow_locks_resume_when_the_coordinator_of_two_servers_has_rebooted() {
     assert!(reboot_coordinator(&config(), 0, &[0, 1]).locks(1, secs(20)));
 }
 
 #[test]
-fn workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed() {
+fn slow_workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed() {
     let mut world = reboot_coordinator(&config(), 2, &[0, 1]);
     assert!(!world.locks(1, secs(35)), "they may be paused");
     world.closed.extend([2, 3].map(|host| world.hosts[host].address));
@@ -275,7 +275,7 @@ fn workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed() {
 }
 
 #[test]
-fn a_survivor_waits_for_missing_seeds_and_for_a_manual_bootstrap() {
+fn slow_a_survivor_waits_for_missing_seeds_and_for_a_manual_bootstrap() {
     let mut manual = config();
     manual.locks.is_bootstrap_manual = true;
     assert!(!reboot_coordinator(&manual, 0, &[0, 1]).locks(1, secs(40)));
@@ -283,7 +283,7 @@ fn a_survivor_waits_for_missing_seeds_and_for_a_manual_bootstrap() {
 }
 
 #[test]
-fn presume_dead_after_also_covers_a_voter_whose_address_was_taken() {
+fn slow_presume_dead_after_also_covers_a_voter_whose_address_was_taken() {
     let mut presuming = config();
     presuming.set("locks.presumeDeadAfterMs", "30000").unwrap();
     assert!(reboot_coordinator(&presuming, 0, &[0, 1, 4]).locks(1, secs(50)));
