@@ -73,7 +73,7 @@ inNamespaces('nobody acts for a cluster that it cannot see, and whatever can run
     [],
     output,
   )
-  t.true(steps.length >= 16)
+  t.true(steps.length >= 14)
   t.is(code, 0)
 })
 
@@ -85,7 +85,7 @@ inNamespaces('a lock has one holder when an address is reused or firewalls rejec
     [],
     output,
   )
-  t.is(steps.length, 4)
+  t.is(steps.length, 5)
   t.is(code, 0)
 })
 

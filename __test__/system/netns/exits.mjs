@@ -84,6 +84,32 @@ export const exits = {
     }
   },
 
+  async 'exit: a host with most voters reboots, and its ICMP errors are lost'(lab) {
+    lab.connect({ m2: { lan: [`${ip(2)}/24`] } })
+    const start = async (machine, name) => {
+      const member = new MemberProcess(name, [...lab.launcher(machine), ...LOCKER])
+      lab.members.set(name, member)
+      await member.call('start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(1) })
+      return member
+    }
+    // The second worker gets a random port, so no later process takes over its address.
+    const boot = async (machine) => {
+      lab.attach(machine, { lan: [`${ip(1)}/24`] }, '02:00:00:00:00:01')
+      return [await start(machine, `${machine}-1`), await start(machine, `${machine}-2`)]
+    }
+    const workers = await boot('before')
+    const survivor = await start('m2', 'survivor')
+    await ask([...workers, survivor], 'ready', 3)
+    check('token' in (await workers[0].call('hold', 'key')), 'no lock before the fault')
+    await sleep(SETTLE_MS)
+    lab.ip('hub', 'link set before-lan down')
+    await Promise.all(workers.map((worker) => worker.kill()))
+    // Linux sends about one error a second, and the survivor's other datagrams to the old worker can use them all up.
+    lab.filter('m2', 'icmp type destination-unreachable drop')
+    await boot('after')
+    check('token' in (await survivor.call('hold', 'key', 90_000)), 'locks did not resume')
+  },
+
   async 'exit: firewalls reject a newcomer'(lab) {
     const [, , holder, newcomer] = await threeAndASpare(lab)
     const from = `ip saddr ${ip(4)}`
