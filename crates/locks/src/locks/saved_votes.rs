@@ -118,13 +118,15 @@ impl Locks {
         self.saved_votes.evict_oldest_votes(last);
     }
 
-    /// The earlier process that cast the newest vote in this directory, if it was the only voter of its group and
-    /// had proposed no other.
-    pub fn saved_sole_voter(&self) -> Option<MemberId> {
-        let newest = self.saved_votes.instances.iter().max_by_key(|instance| token_bound(instance))?;
-        let is_sole = |term: &Term| term.voters == [newest.vote.id] && term.merged_into.is_none();
-        (is_sole(&newest.terms.as_ref()?.current) && proposal(newest).is_none_or(is_sole))
-            .then_some(newest.vote.id)
+    /// Whether the earlier process that cast the newest vote in this directory was the only voter of its group,
+    /// and had proposed no other.
+    pub fn has_saved_sole_vote(&self) -> bool {
+        let newest = self.saved_votes.instances.iter().max_by_key(|instance| token_bound(instance));
+        newest.is_some_and(|newest| {
+            let is_sole = |term: &Term| term.voters == [newest.vote.id] && term.merged_into.is_none();
+            newest.terms.as_ref().is_some_and(|terms| is_sole(&terms.current))
+                && proposal(newest).is_none_or(is_sole)
+        })
     }
 
     /// Whether an earlier process has voted with this storage directory.

@@ -191,10 +191,8 @@ impl Forming {
     /// be running elsewhere, so the new processes first get the time to be called.
     fn are_all_back(&mut self, cx: &Context<'_>) -> bool {
         let (view, locks) = (&cx.view, &*cx.locks);
-        let is_back = |id: &MemberId| {
-            view.roster.is_live(*id)
-                || locks.counts_as_exited(*id) && self.exits.is_replaced(*id, view.roster)
-        };
+        let is_back =
+            |id: &MemberId| view.roster.is_live(*id) || self.exits.is_replaced(*id, view.roster, locks);
         let are_back =
             locks.term().is_some_and(|term| !locks.can_decide() && term.voters.iter().all(is_back))
                 && !view.config.locks.is_bootstrap_manual

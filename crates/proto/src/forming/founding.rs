@@ -79,9 +79,7 @@ impl Forming {
     /// Whether this member must not yet become synced by matching peers that are not synced either.
     pub fn holds_cold_start(&mut self, now: Mono, view: &View<'_>) -> bool {
         let census = self.census(view);
-        let is_guess = !self.objections.remembers_cluster
-            && view.config.bootstrap_expect == 1
-            && has_only_shared_seeds(view);
+        let is_guess = has_only_shared_seeds(view);
         let founding = &mut self.founding;
         founding.has_found_cluster = founding.has_found_cluster || view.seeds.has_found_peer(view.roster);
         if !view.seeds.lists_me() && census.has(SeedState::Own) {

@@ -1,7 +1,7 @@
 //! What the storage directory proves about the cluster as this member last saw it. That outranks the seeds (`J11`).
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use hearsay_locks::Locks;
 
@@ -16,13 +16,17 @@ pub(super) struct Memory {
     pub left: BTreeSet<MemberId>,
     /// The IP addresses of the other saved peers.
     hosts: BTreeSet<IpAddr>,
-    has_live_peers: bool,
-    has_dead_peers: bool,
     /// Whether this member needs no seed majority for its first group, because it was the last member and voter.
     pub was_last_voter: bool,
 }
 
 impl Memory {
+    /// Whether every saved host has a live member again, and `address` is on none of them.
+    pub fn is_back_without(&self, view: &View<'_>, address: SocketAddr) -> bool {
+        let is_back = |ip: &IpAddr| view.roster.live_profiles().any(|profile| profile.address.ip() == *ip);
+        self.count_hosts(view) > 1 && !self.hosts.contains(&address.ip()) && self.hosts.iter().all(is_back)
+    }
+
     /// The number of hosts that the cluster had, including this member's.
     pub fn count_hosts(&self, view: &View<'_>) -> usize {
         self.hosts.len() + usize::from(!self.hosts.contains(&view.roster.me().address().ip()))
@@ -32,21 +36,18 @@ impl Memory {
 impl Forming {
     /// Restores a saved peer.
     pub fn restore_peer(&mut self, peer: &SavedPeer) {
-        self.memory.hosts.extend((peer.liveness != Liveness::Left).then(|| peer.address.ip()));
-        match peer.liveness {
-            Liveness::Alive | Liveness::Suspect => self.memory.has_live_peers = true,
-            Liveness::Dead => self.memory.has_dead_peers = true,
-            Liveness::Left => _ = self.memory.left.insert(peer.id),
+        if peer.liveness == Liveness::Left {
+            self.memory.left.insert(peer.id);
+        } else {
+            self.memory.hosts.insert(peer.address.ip());
         }
     }
 
-    /// Whether the directory proves that the cluster had shrunk to this member, so that no other process can have
-    /// continued its group.
+    /// Whether the directory proves that the cluster was scaled down to this member. A dead peer rules that out,
+    /// because it may be running behind a partition, or may restart by itself.
     pub(super) fn was_last_voter(&self, view: &View<'_>, locks: &Locks) -> bool {
-        // A later process may have joined a group without voting, and then lost its peers in a partition.
-        let is_current = |id| self.cold_start.previous_id() == Some(id) || !self.memory.has_dead_peers;
-        locks.saved_sole_voter().is_some_and(is_current)
-            && !self.memory.has_live_peers
+        locks.has_saved_sole_vote()
+            && self.memory.hosts.is_empty()
             && self.cold_start.missing(view.roster).is_empty()
     }
 }

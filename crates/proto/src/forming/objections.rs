@@ -140,7 +140,7 @@ impl Forming {
     }
 
     /// The addresses at which this member has a sign of a cluster that it cannot join. A live member there voids
-    /// the sign, unless others may share its address.
+    /// the sign, and so does the return of all saved hosts, unless others may share that address.
     pub fn unjoinable_seeds(&self, view: &View<'_>) -> Vec<SocketAddr> {
         if self.objections.signs.is_empty()
             || has_found_cluster(view)
@@ -149,7 +149,11 @@ impl Forming {
             return Vec::new();
         }
         let shared = shared_seeds(view);
-        let counts = |at: &SocketAddr| shared.contains(at) || view.seeds.live_at(*at, view.roster).is_none();
+        let is_void = |at| {
+            view.seeds.live_at(at, view.roster).is_some()
+                || self.objections.remembers_cluster && self.memory.is_back_without(view, at)
+        };
+        let counts = |at: &SocketAddr| shared.contains(at) || !is_void(*at);
         self.objections.signs.keys().copied().filter(counts).collect()
     }
 

@@ -98,11 +98,6 @@ impl ColdStart {
         }
     }
 
-    /// The ID of the process that last used this member's directory.
-    pub fn previous_id(&self) -> Option<MemberId> {
-        self.saved.previous.as_ref().map(|own| own.id)
-    }
-
     /// Whether [`ColdStart::save`] has rows to write.
     pub fn has_unsaved(&self, roster: &Roster) -> bool {
         self.saved.has_unsaved(roster)

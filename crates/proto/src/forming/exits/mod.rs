@@ -183,6 +183,8 @@ pub struct ExitDetector {
     /// Addresses that an instance has recently lost, each with the time until which its host's other ports are checked.
     rebooted: BTreeMap<SocketAddr, Time>,
     ports_checked_at: Time,
+    /// Addresses that a check found closed, each with the sequence number of the ping that must confirm it.
+    refusals: Recent<SocketAddr, u32>,
     /// Pending pings to processes that sent a message after they had supposedly exited or lost their address.
     /// The message may have been delayed, so only an answer proves that they run. Each value is the ping's
     /// sequence number, and whether the locks considered the process exited.
@@ -201,6 +203,7 @@ impl ExitDetector {
             expiring: BTreeMap::new(),
             rebooted: BTreeMap::new(),
             ports_checked_at: 0,
+            refusals: Recent::new(DOUBTED_EXITS_MAX, CHECK_TIMEOUT),
             checks: Recent::new(DOUBTED_EXITS_MAX, CHECK_TIMEOUT),
             refuted: Recent::new(DOUBTED_EXITS_MAX, REFUTED_TTL),
         }
@@ -483,7 +486,7 @@ impl ExitDetector {
                 Vec::new()
             }
             Some(id) => self.record_takeover(cx.lock_time, id).into_iter().collect(),
-            None => Vec::new(),
+            None => self.confirm_refusal(cx, seq),
         }
     }
 

@@ -61,23 +61,44 @@ impl ExitDetector {
             .collect()
     }
 
-    /// Handles a check that found `address` closed.
+    /// Handles a check that found `address` closed. A firewall may have begun to reject the whole host, so the new
+    /// process there must answer one more ping.
     pub(in crate::forming) fn handle_ports_closed(
         &mut self,
-        cx: &ExitContext<'_>,
+        cx: &mut ExitContext<'_>,
         address: SocketAddr,
     ) -> Vec<ExitAction> {
+        if !self.left_behind(cx.locks).any(|(at, _)| at == address) {
+            return Vec::new();
+        }
+        let seq = cx.rng.u32();
+        self.refusals.insert(cx.now, address, seq);
+        self.rebooted
+            .keys()
+            .filter(|taken| taken.ip() == address.ip())
+            .map(|&to| ExitAction::Ping { to, seq })
+            .collect()
+    }
+
+    /// Handles an ACK that may show that a host was still reachable after a refusal.
+    pub(super) fn confirm_refusal(&mut self, cx: &ExitContext<'_>, seq: u32) -> Vec<ExitAction> {
+        let refused = self.refusals.iter(cx.now).find(|(_, sent)| **sent == seq).map(|(address, _)| *address);
+        let Some(address) = refused else { return Vec::new() };
         let ids: Vec<MemberId> =
             self.left_behind(cx.locks).filter(|(at, _)| *at == address).map(|(_, id)| id).collect();
         ids.into_iter().filter_map(|id| self.record_address_lost(cx.lock_time, id)).collect()
     }
 
-    /// Whether a newer process runs on the host of the exited instance `id`.
-    pub(in crate::forming) fn is_replaced(&self, id: MemberId, roster: &Roster) -> bool {
+    /// Whether the instance `id` counts as exited, and a newer process runs in its place. Without evidence of the
+    /// exit, that process must run on the same host.
+    pub(in crate::forming) fn is_replaced(&self, id: MemberId, roster: &Roster, locks: &Locks) -> bool {
         // An exited instance is dropped when a new process takes its name and address.
-        let Some(old) = self.instances.get(&id) else { return true };
-        roster
-            .live_profiles()
-            .any(|new| new.address.ip() == old.address.ip() && new.generation > old.generation)
+        let has_successor = |old: &super::Instance| {
+            let mut newer = roster
+                .live_profiles()
+                .filter(|new| new.generation > old.generation && new.id != roster.my_id());
+            newer.any(|new| locks.has_exited(id) || new.address.ip() == old.address.ip())
+        };
+        locks.counts_as_exited(id) && self.instances.get(&id).is_none_or(has_successor)
     }
 }

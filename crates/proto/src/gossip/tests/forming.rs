@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::network::{World, config};
+use super::network::{Host, World, config};
 use super::secs;
-use crate::member::HAS_LOCKS;
-use crate::output::Event;
-use crate::{Config, Seed};
+use crate::member::{Accuser, Claim, HAS_LOCKS, Incarnation, Liveness, MemberId};
+use crate::output::{Event, Output, StreamId};
+use crate::{Config, Gossip, Seed};
 
 fn expecting(bootstrap_expect: usize) -> Config {
     Config { bootstrap_expect, ..config() }
@@ -271,6 +271,10 @@ fn slow_workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed
     let mut world = reboot_coordinator(&config(), 2, &[0, 1]);
     assert!(!world.locks(1, secs(35)), "they may be paused");
     world.closed.extend([2, 3].map(|host| world.hosts[host].address));
+    world.isolate(0);
+    world.run(secs(10));
+    assert_eq!(world.hosts[1].gossip.locks_exited().count(), 1, "a firewall may reject the whole host");
+    world.cut.clear();
     assert!(world.locks(1, secs(20)));
 }
 
@@ -421,6 +425,8 @@ fn the_last_member_of_a_cluster_needs_no_seed_majority_after_a_restart() {
     [2, 1].into_iter().for_each(|host| world.stop(host));
     for _ in 0..2 {
         world.boot(&[0], &[0, 1, 2]);
+        world.run(secs(2));
+        world.boot(&[0], &[0, 1, 2]);
         assert!(world.locks(0, secs(20)));
     }
     world.power_off(&[0]);
@@ -521,4 +527,63 @@ fn a_sign_at_a_virtual_ip_counts_although_a_new_member_responds_there() {
     world.command(0, |g, now| g.record_unjoinable(now, VIRTUAL_IP));
     world.run(secs(20));
     assert_eq!(world.readiness(), [false; 2]);
+}
+
+#[test]
+fn the_last_voter_needs_a_seed_majority_if_its_peers_only_died() {
+    let mut world = hosts(2, true);
+    world.boot(&[0, 1], &[0, 1]);
+    assert!(world.locks(0, secs(10)));
+    world.run(secs(3));
+    world.power_off(&[1]);
+    world.run(secs(22));
+    assert_eq!(world.hosts[0].gossip.voters().len(), 1);
+    world.boot(&[0], &[0, 1]);
+    assert!(!world.locks(0, secs(20)));
+}
+
+#[test]
+fn slow_locks_resume_when_a_late_exit_is_followed_by_a_process_at_a_new_address() {
+    let mut world = hosts(3, false);
+    (0..2).for_each(|host| world.boot_with(host, config(), listed(&world, &[0, 1])));
+    assert!(world.locks(0, secs(10)));
+    world.run(secs(3));
+    let coordinator = world.id(0);
+    world.power_off(&[0]);
+    world.run(secs(20));
+    world.command(1, |g, now| g.handle_exit_confirmed(now, &witnessed(g, coordinator)));
+    let seeds = listed(&world, &[1]);
+    world.command(1, |g, now| g.refresh_seeds(now, seeds));
+    assert!(world.hosts[1].gossip.has_exit_evidence(coordinator) && !world.locks(1, secs(10)));
+    world.boot_with(2, config(), listed(&world, &[1, 2]));
+    assert!(world.locks(1, secs(20)));
+}
+
+fn witnessed(gossip: &Gossip, id: MemberId) -> Claim {
+    Claim {
+        accusers: vec![Accuser::witness(gossip.id())],
+        ..Claim::plain(id, Incarnation(0), Liveness::Dead)
+    }
+}
+
+#[test]
+fn a_sign_at_a_former_seed_does_not_stop_a_cluster_whose_hosts_are_all_back() {
+    let mut world = hosts(3, true);
+    world.boot(&[0, 1], &[0, 1, 2]);
+    world.run(secs(15));
+    world.boot(&[0, 1], &[0, 1, 2]);
+    world.reject(0, 2, 12);
+    assert_eq!(world.readiness(), [true; 2]);
+}
+
+#[test]
+fn a_member_answers_its_own_probe_of_a_seed() {
+    let mut world = hosts(1, false);
+    world.boot(&[0], &[0]);
+    let (now, Host { gossip, address, .. }) = (world.now_of(0), &mut world.hosts[0]);
+    gossip.handle_stream_accepted(now, StreamId(1), *address);
+    gossip.handle_frame(now, StreamId(1), &gossip.inquiry());
+    let mut frame = Vec::new();
+    assert_eq!(gossip.poll_output(now, &mut frame), Output::Send { stream: StreamId(1) });
+    assert!(gossip.is_inquiry_ack(&frame));
 }
