@@ -23,7 +23,9 @@ impl Gossip {
         wire::count_kinds(plain, Framing::Frame, &mut self.messages.received);
         self.traffic.frame_bytes_received += plain.len() as u64;
         let sender = decoded.header.sender;
-        if sender == self.roster.my_id() {
+        // A probe through a load balancer can reach its own sender, and a closed stream would look like a wrong key.
+        if sender == self.roster.my_id() && !matches!(decoded.messages.as_slice(), [Message::Inquiry { .. }])
+        {
             self.traffic.dropped_own += 1;
             self.transfer.refuse(now, stream, &self.roster);
             return;
