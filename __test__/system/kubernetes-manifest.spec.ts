@@ -1,11 +1,12 @@
 import { spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
 import { parse, parseAllDocuments } from 'yaml'
+import { Cluster } from '../../ts/index.js'
 import { scratch } from '../support/backups.js'
 import { hearsay } from '../support/cli.js'
 import { freePort } from '../support/ports.mjs'
@@ -129,4 +130,31 @@ test("commands in a pod have full access, and the member's zone is its node", as
   t.like(await hearsay(write, inPod), { code: 0 })
   t.not((await hearsay(write, reader)).code, 0)
   t.regex((await hearsay(['members', '--json'], reader)).stdout, /"zone": ?"node-7"/)
+})
+
+test('a pod that has joined is ready only once its seed has resolved, and stays ready without DNS', async (t) => {
+  await using peer = await Cluster.start({ cluster: 'api' })
+  const dnsIsUp = join(scratch(t), 'dns-is-up')
+  // Only the example's own lookups fail, so the member joins as it would through a saved peer.
+  const fakeDns = `
+    import dns from 'node:dns/promises'
+    import { access } from 'node:fs/promises'
+    import { syncBuiltinESMExports } from 'node:module'
+    dns.lookup = () => access(${JSON.stringify(dnsIsUp)})
+    syncBuiltinESMExports()`
+  const preload = `--import=data:text/javascript,${encodeURIComponent(fakeDns)}`
+  const server = spawn(process.execPath, [preload, fileURLToPath(new URL('server.mjs', example))], {
+    env: { ...process.env, HEARSAY_BIND: '127.0.0.1:0', HEARSAY_SEEDS: peer.self.address, PORT: '0' },
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
+  t.teardown(() => server.kill('SIGKILL'))
+  const [, port] = /port (\d+)/.exec(String(await once(server.stdout, 'data'))) ?? []
+  const isReady = async () => (await fetch(`http://127.0.0.1:${port}/readyz`)).ok
+  await peer.ready({ members: 2, timeoutMs: 60_000 })
+  await peer.state.setAndSpread('joined', true, { timeoutMs: 60_000 })
+  t.false(await isReady())
+  writeFileSync(dnsIsUp, '')
+  await until(isReady)
+  rmSync(dnsIsUp)
+  t.true(await isReady())
 })
