@@ -67,6 +67,7 @@ impl Locks {
             t.coordinator == self.id && t.group == term.group && is_next
         };
         let keeps_state = self.term.as_ref().is_some_and(follows);
+        let keeps_coordinator = self.term.as_ref().is_some_and(|t| t.coordinator == term.coordinator);
         let certain_until = self.certain_until_in(&term);
         self.vote.begin_term(self.now, &term, &self.config, certain_until);
         // Keep the list of lock holders for the new coordinator, unless this term merges the group into
@@ -139,7 +140,10 @@ impl Locks {
             if self.coordinator.take().is_some() && !self.config.lacks(LockRule::OwnLocksExpireFirst) {
                 self.lose_own_locks();
             }
+            // The same coordinator keeps its lock table, and may have dropped a release from the old term.
+            let may_hold_stale_requests = keeps_coordinator && !self.client.is_done();
             self.switch_coordinator();
+            self.client.needs_sync |= may_hold_stale_requests;
         }
     }
 

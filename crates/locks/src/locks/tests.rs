@@ -134,3 +134,32 @@ fn a_member_reports_an_older_group_again_whenever_its_coordinator_asks() {
         std::iter::from_fn(|| member.poll_message()).map(|(to, sent)| (to, sent.body)).collect();
     assert_eq!(sent, [(coordinator, Body::Term(older)), (coordinator, Body::Term(own))]);
 }
+
+#[test]
+fn a_release_that_crosses_a_change_of_voters_is_repeated_to_the_same_coordinator() {
+    let (mut member, coordinator) = (member(0, 0), MemberId(1));
+    let announce = |member: &mut Locks, number| {
+        let term =
+            Term { group: 7, number, coordinator, voters: vec![coordinator], base: 1, merged_into: None };
+        member.handle(START, coordinator, LockMessage { group: 7, term: number, body: Body::Term(term) });
+    };
+    announce(&mut member, 2);
+    let request = member.lock(START, 5, 30 * SECOND).unwrap();
+    let at = member.client.last_timestamp;
+    for body in [
+        Body::Answer { at, holds: false, sync: false },
+        Body::Grant { at, request, token: 1, confirm: false },
+    ] {
+        member.handle(START, coordinator, LockMessage { group: 7, term: 2, body });
+    }
+    assert!(member.holds(START, request));
+    member.release(START, request);
+    // The coordinator is in the next term already, so it answers the release only with that term.
+    while member.poll_message().is_some() {}
+    announce(&mut member, 3);
+    member.handle_timeout(START + 100 * MS);
+    let mut sent = std::iter::from_fn(|| member.poll_message());
+    assert!(sent.any(
+        |(to, sent)| to == coordinator && matches!(sent.body, Body::Sync { live, .. } if live.is_empty())
+    ));
+}
