@@ -378,6 +378,7 @@ test('the addon accepts every numeric option of the manual with its documented d
   t.deepEqual(Object.keys(options).sort(), [
     'antiEntropy',
     'bandwidth',
+    'bootstrapExpect',
     'broadcastRetentionMs',
     'failureDetector',
     'forgetDeadAfterMs',
