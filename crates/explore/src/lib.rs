@@ -1,10 +1,11 @@
 //! Bounded model checking of the real lock state machines (`docs/protocol/locks.md`).
 //!
 //! [`World`] runs them on a deterministic network. [`Bounds::search`] uses Stateright to try every placement
-//! of a few faults in such a run.
+//! of a few faults in such a run. [`forming`] has a second model, which adds the component that forms a cluster.
 
 #![forbid(unsafe_code)]
 
+pub mod forming;
 mod machine;
 mod search;
 mod world;

@@ -1,16 +1,25 @@
 //! Runs one search and prints its outcome.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
-use hearsay_explore::{Bounds, Fault};
+use hearsay_explore::{Bounds, Fault, forming};
 use hearsay_locks::types::LockRule;
 
 const USAGE: &str =
     "usage: hearsay-explore [--members 3] [--joins 0] [--faults 2] [--kinds partition,kill,leave,restart]
                        [--seeds N] [--copy SECONDS] [--storage] [--recovery] [--without RULE] [--threads N]
+       hearsay-explore forming [--hosts 3] [--seeds N] [--form addresses|name|virtual-ip|unequal] [--storage]
+                       [--keep-names] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
+                       [--kinds kill,power-off,pause,partition,start,new-key,misroute,heal] [--without RULE]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
 const MACHINES_MAX: usize = 16;
+/// Most hosts of `forming`. A fault can strike every set of them.
+const HOSTS_MAX: usize = 7;
+/// Most faults of `forming`, and its longest delay.
+const FAULTS_MAX: usize = 8;
+const DELAY_MAX: Duration = Duration::from_secs(3_600);
 /// A longer copy would outlast every run just the same.
 const COPY_SECS_MAX: usize = 3_600;
 
@@ -57,14 +66,60 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Bounds, usize), Stri
     Ok((bounds, threads))
 }
 
-fn main() -> ExitCode {
-    let (bounds, threads) = match parse(std::env::args().skip(1)) {
-        Ok(parsed) => parsed,
-        Err(problem) => {
-            eprintln!("{problem}\n{USAGE}");
-            return ExitCode::from(2);
-        }
+fn parse_delays(text: &str) -> Result<Vec<Duration>, String> {
+    let delay = |text: &str| {
+        let delay = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        delay.filter(|delay| *delay <= DELAY_MAX).ok_or_else(|| format!("'{text}' is not 0 to 3600 seconds"))
     };
+    let mut delays = text.split(',').map(delay).collect::<Result<Vec<_>, _>>()?;
+    delays.sort_unstable();
+    Ok(delays)
+}
+
+fn parse_forming(mut args: impl Iterator<Item = String>) -> Result<forming::Bounds, String> {
+    let mut bounds = forming::Bounds::default();
+    let deployment = &mut bounds.deployment;
+    while let Some(option) = args.next() {
+        let mut value = || args.next().ok_or_else(|| format!("{option} needs a value"));
+        let number = |text: String, max: usize| {
+            let number = text.parse().ok().filter(|number| (1..=max).contains(number));
+            number.ok_or_else(|| format!("{option} needs a number from 1 to {max}, not '{text}'"))
+        };
+        match option.as_str() {
+            "--hosts" => deployment.hosts = number(value()?, HOSTS_MAX)?,
+            "--seeds" => deployment.seeds = Some(number(value()?, HOSTS_MAX)?),
+            "--form" => deployment.form = named(&forming::SeedForm::ALL, &value()?)?,
+            "--storage" => deployment.has_storage = true,
+            "--keep-names" => deployment.keeps_names = true,
+            "--without" => deployment.without = Some(named(&LockRule::ALL, &value()?)?),
+            "--faults" => bounds.faults = number(value()?, FAULTS_MAX)?,
+            "--delays" => bounds.delays = parse_delays(&value()?)?,
+            "--violations" => bounds.violations_max = number(value()?, 100_000)?,
+            "--kinds" => {
+                let kind = |name: &str| named(&forming::Fault::ALL, name);
+                bounds.kinds = value()?.split(',').map(kind).collect::<Result<_, _>>()?
+            }
+            _ => return Err(format!("unknown option '{option}'")),
+        }
+    }
+    if deployment.seeds > Some(deployment.hosts) {
+        return Err("--seeds must be from 1 to --hosts".to_owned());
+    }
+    Ok(bounds)
+}
+
+/// Returns whether the outcome is the expected one.
+fn search_forming(bounds: forming::Bounds) -> bool {
+    let forming::Outcome { runs, violations } = bounds.search();
+    for found in &violations {
+        println!("'{}' is violated:\n{}\n", found.property, found.trace.join("\n"));
+    }
+    println!("{runs} runs, {} with a violation", violations.len());
+    violations.is_empty() == bounds.deployment.without.is_none()
+}
+
+/// Returns whether the outcome is the expected one.
+fn search_locks((bounds, threads): (Bounds, usize)) -> bool {
     let expects_violation = bounds.without.is_some();
     let outcome = bounds.search(threads);
     match &outcome.violation {
@@ -76,5 +131,21 @@ fn main() -> ExitCode {
         ),
         None => println!("{} states, no violation", outcome.states),
     }
-    if outcome.violation.is_some() == expects_violation { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    outcome.violation.is_some() == expects_violation
+}
+
+fn main() -> ExitCode {
+    let mut args = std::env::args().skip(1).peekable();
+    let result = match args.next_if_eq("forming") {
+        Some(_) => parse_forming(args).map(search_forming),
+        None => parse(args).map(search_locks),
+    };
+    match result {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(problem) => {
+            eprintln!("{problem}\n{USAGE}");
+            ExitCode::from(2)
+        }
+    }
 }

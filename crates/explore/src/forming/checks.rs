@@ -1,0 +1,205 @@
+//! The two properties. They are judged from what has happened, never from the policy's own conclusions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use hearsay_locks::types::Term;
+use hearsay_proto::member::MemberId;
+use hearsay_proto::time::Mono;
+
+use super::cluster::{Cluster, EPOCH_MS};
+use super::deployment::SeedForm;
+use super::process::Process;
+
+/// `docs/guarantees.md` assumes that "running members reach restarted seeds within about a second".
+const CONTACT_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+struct Group {
+    /// Its position among all groups, from 1.
+    number: usize,
+    last_term: u64,
+    /// The processes that bootstrapped it.
+    founders: Vec<MemberId>,
+    /// It was bootstrapped beside another group, in a case that the guarantees allow.
+    is_documented_split: bool,
+    has_granted: bool,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Checks {
+    /// The property that this run has violated.
+    pub violated: Option<&'static str>,
+    groups: BTreeMap<u64, Group>,
+    /// When a partition or pause between two hosts last ended.
+    healed_at: BTreeMap<(usize, usize), Mono>,
+    /// The hosts that are down, and had no voter at an update since.
+    removed: BTreeSet<usize>,
+}
+
+impl Checks {
+    pub fn record_start(&mut self, host: usize) {
+        self.removed.remove(&host);
+    }
+
+    pub fn has_split(&self) -> bool {
+        self.groups.values().any(|group| group.is_documented_split)
+    }
+}
+
+impl Cluster {
+    pub(super) fn record_heal(&mut self) {
+        for one in 0..self.hosts.len() {
+            for other in 0..self.hosts.len() {
+                if self.are_apart(one, other) {
+                    self.checks.healed_at.insert((one, other), self.now);
+                }
+            }
+        }
+    }
+
+    /// The running voters of other groups that have granted a lock, each with its host and group.
+    fn rivals(&self, group: u64) -> impl Iterator<Item = (usize, &Process, u64)> {
+        self.processes().filter_map(move |(at, process)| {
+            let term = process.term().filter(|term| term.group != group && term.merged_into.is_none())?;
+            let has_granted = self.checks.groups.get(&term.group).is_some_and(|other| other.has_granted);
+            (has_granted && term.voters.contains(&process.me.id)).then_some((at, process, term.group))
+        })
+    }
+
+    /// Notes the term of the process on this host, if no process has had it before.
+    pub(super) fn record_term(&mut self, at: usize) {
+        let Some(process) = &self.hosts[at].process else { return };
+        let is_new =
+            |term: &&Term| self.checks.groups.get(&term.group).is_none_or(|g| g.last_term < term.number);
+        let Some(term) = process.term().filter(is_new).cloned() else { return };
+        if !self.checks.groups.contains_key(&term.group) {
+            let (hosts, founders): (Vec<usize>, Vec<MemberId>) = self
+                .processes()
+                .map(|(host, other)| (host, other.me.id))
+                .filter(|(_, id)| process.roster.is_live(*id))
+                .unzip();
+            let is_documented_split = self.is_documented_split(&term, &hosts);
+            let number = self.checks.groups.len() + 1;
+            let group = Group { number, last_term: 0, founders, is_documented_split, has_granted: false };
+            self.checks.groups.insert(term.group, group);
+        }
+        let Some(group) = self.checks.groups.get_mut(&term.group) else { return };
+        group.last_term = term.number;
+        let (number, split) =
+            (group.number, if group.is_documented_split { " (a documented split)" } else { "" });
+        let voters = term.voters.iter().map(|id| self.label(*id)).collect::<Vec<_>>().join(" ");
+        let coordinator = self.label(term.coordinator);
+        self.note(format!(
+            "  {coordinator} leads term {} of group {number}{split}, voters {voters}",
+            term.number
+        ));
+    }
+
+    /// Whether "One group of voters" in `docs/guarantees.md` allows the processes on `founders` to bootstrap a
+    /// second group. They must be most of their seeds, and each running voter must have been unable to call them.
+    fn is_documented_split(&self, term: &Term, founders: &[usize]) -> bool {
+        let bootstrapped_at = Mono((term.bootstrapped_at_ms().saturating_sub(EPOCH_MS)) * 1_000_000);
+        let is_recent = |at: Mono| at + CONTACT_TIME >= bootstrapped_at;
+        let were_apart = |one: usize, other: usize| {
+            self.are_apart(one, other)
+                || self.checks.healed_at.get(&(one, other)).is_some_and(|at| is_recent(*at))
+        };
+        // Seeds at new addresses are looked up only once the old ones count as dead.
+        let has_missed_loss = |rival: &Process| {
+            let old_seeds = self.deployment.seeds_of(0).into_iter().flat_map(|seed| &self.hosts[seed].ids);
+            let mut lost = old_seeds.filter(|id| self.processes().all(|(_, other)| other.me.id != **id));
+            self.deployment.form == SeedForm::Name
+                && lost.any(|id| {
+                    !rival.has_witnessed_exit(*id)
+                        && (rival.roster.is_live(*id) || rival.roster.gone_since(*id).is_some_and(is_recent))
+                })
+        };
+        let mut rivals = self.rivals(term.group).filter(|(at, ..)| !founders.contains(at)).peekable();
+        rivals.peek().is_some()
+            && self.deployment.have_most_seeds(founders)
+            && rivals.all(|(at, rival, _)| {
+                let is_seed = self.deployment.seeds_of(0).contains(&at);
+                founders.iter().all(|founder| were_apart(at, *founder)) || !is_seed && has_missed_loss(rival)
+            })
+    }
+
+    /// Checks "one group": while a member is granted the lock, no voter of another group runs, and no other member
+    /// holds the lock.
+    pub(super) fn check_grant(&mut self, at: usize) {
+        let group_of = |process: &Process| process.term().map_or(0, |term| term.group);
+        let Some(mine) = self.hosts[at].process.as_ref().map(group_of) else { return };
+        self.checks.groups.entry(mine).and_modify(|group| group.has_granted = true);
+        let younger = |other: u64| self.checks.groups.get(&mine.max(other)).filter(|_| other != mine);
+        let is_allowed = |other: u64| younger(other).is_some_and(|group| group.is_documented_split);
+        // A voter that has agreed to replace its group may not have heard of the new one yet.
+        let has_agreed = |id, other| other < mine && younger(other).is_some_and(|g| g.founders.contains(&id));
+        let voter =
+            self.rivals(mine).find(|(_, p, other)| !is_allowed(*other) && !has_agreed(p.me.id, *other));
+        let holder = self
+            .processes()
+            .find(|(host, p)| *host != at && p.holds_lock(self.now) && !is_allowed(group_of(p)));
+        let problem = match (holder, voter) {
+            (Some((host, _)), _) => format!("{} holds it", self.label_of_host(host)),
+            (_, Some((host, ..))) => format!("{} votes in another group", self.label_of_host(host)),
+            (None, None) => return,
+        };
+        self.note(format!("  {} gets the lock, while {problem}", self.label_of_host(at)));
+        self.checks.violated = Some("one group");
+    }
+
+    pub(super) fn record_update(&mut self, at: usize) {
+        let Some(term) = self.hosts[at].process.as_ref().and_then(Process::term) else { return };
+        let is_removed = |at: &usize| {
+            self.hosts[*at].process.is_none()
+                && !self.hosts[*at].ids.iter().any(|id| term.voters.contains(id))
+        };
+        let removed: Vec<usize> = (0..self.hosts.len()).filter(is_removed).collect();
+        for host in removed {
+            if self.checks.removed.insert(host) {
+                self.note(format!("  {} completes an update without host {host}", self.label_of_host(at)));
+            }
+        }
+    }
+
+    /// The hosts that need not come back: they were removed before an update, and most seeds remain.
+    pub(super) fn dispensable_hosts(&self) -> Vec<usize> {
+        let (removed, rest): (Vec<usize>, Vec<usize>) =
+            (0..self.hosts.len()).partition(|at| self.checks.removed.contains(at));
+        let can_work = !rest.is_empty() && self.deployment.have_most_seeds(&rest) && !self.checks.has_split();
+        if can_work { removed } else { Vec::new() }
+    }
+
+    /// Checks "no operator": within `limit`, each process completes an update, and all are in one group.
+    pub(super) fn check_recovery(&mut self, limit: Duration) {
+        let since = self.now;
+        let has_recovered = |cluster: &Cluster| {
+            let groups = || cluster.processes().map(|(_, process)| process.term().map(|term| term.group));
+            cluster.processes().all(|(_, process)| process.application.updated_at > since)
+                && groups().min() == groups().max()
+        };
+        self.run_until(since + limit, has_recovered);
+        if self.checks.violated.is_some() || has_recovered(self) {
+            return;
+        }
+        let states: Vec<String> =
+            self.processes().map(|(at, process)| self.describe(at, process, since)).collect();
+        states.into_iter().for_each(|state| self.note(state));
+        self.checks.violated = Some("no operator");
+    }
+
+    fn describe(&self, at: usize, process: &Process, since: Mono) -> String {
+        let group =
+            process.term().and_then(|term| Some((self.checks.groups.get(&term.group)?.number, term.number)));
+        let group =
+            group.map_or("no group".to_owned(), |(group, term)| format!("term {term} of group {group}"));
+        let live = process.roster.live_ids().map(|id| self.label(id)).collect::<Vec<_>>().join(" ");
+        let state = match () {
+            () if process.application.updated_at > since => "has updated",
+            () if !process.status().is_synced => "is not synced",
+            () if process.blocks_updates() => "waits for a directory",
+            () => "gets no update done",
+        };
+        format!("  {} {state}; it knows {group}, and sees {live}", self.label_of_host(at))
+    }
+}

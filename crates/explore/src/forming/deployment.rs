@@ -1,0 +1,92 @@
+//! What the user has configured: hosts, seeds and options.
+
+use std::net::SocketAddr;
+
+use hearsay_locks::types::{LockRule, Time};
+use hearsay_proto::Config;
+
+const PORT: u16 = 7946;
+pub(super) const VIRTUAL_IP: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::new(10, 1, 0, 1)), PORT);
+
+/// How the members name their seeds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SeedForm {
+    /// The fixed address of each seed host.
+    Addresses,
+    /// One DNS name for the latest process of each seed host. Each process has a new address, like a pod.
+    Name,
+    /// The address of a load balancer in front of the seed hosts.
+    VirtualIp,
+    /// Each host lists its own address and that of the next host.
+    Unequal,
+}
+
+impl SeedForm {
+    pub const ALL: [(SeedForm, &str); 4] = [
+        (SeedForm::Addresses, "addresses"),
+        (SeedForm::Name, "name"),
+        (SeedForm::VirtualIp, "virtual-ip"),
+        (SeedForm::Unequal, "unequal"),
+    ];
+}
+
+/// A deployment with one process on each host.
+#[derive(Clone, Copy, Debug)]
+pub struct Deployment {
+    pub hosts: usize,
+    /// How many hosts, from the first, are seeds; `None` for all. [`SeedForm::Unequal`] ignores it.
+    pub seeds: Option<usize>,
+    pub form: SeedForm,
+    pub has_storage: bool,
+    /// A restarted process has the name of its predecessor. With storage, it always has.
+    pub keeps_names: bool,
+    /// A protocol rule to switch off.
+    pub without: Option<LockRule>,
+}
+
+impl Default for Deployment {
+    fn default() -> Deployment {
+        Deployment {
+            hosts: 3,
+            seeds: None,
+            form: SeedForm::Addresses,
+            has_storage: false,
+            keeps_names: false,
+            without: None,
+        }
+    }
+}
+
+impl Deployment {
+    /// The hosts to which the seeds of `host` lead.
+    pub(super) fn seeds_of(&self, host: usize) -> Vec<usize> {
+        match self.form {
+            SeedForm::Unequal => vec![host, (host + 1) % self.hosts],
+            _ => (0..self.seeds.unwrap_or(self.hosts)).collect(),
+        }
+    }
+
+    /// Whether `hosts` include more than half of the seeds of each of them. A virtual IP is a single seed.
+    pub(super) fn have_most_seeds(&self, hosts: &[usize]) -> bool {
+        hosts.iter().all(|host| {
+            let seeds = self.seeds_of(*host);
+            let present = seeds.iter().filter(|seed| hosts.contains(seed)).count();
+            if self.form == SeedForm::VirtualIp { present > 0 } else { present * 2 > seeds.len() }
+        })
+    }
+
+    /// The address of the process that `host` runs after `starts` earlier ones.
+    pub(super) fn address(&self, host: usize, starts: u8) -> SocketAddr {
+        let last = if self.form == SeedForm::Name { starts + 1 } else { 1 };
+        SocketAddr::from(([10, 0, host as u8, last], PORT))
+    }
+
+    pub(super) fn config(&self) -> Config {
+        let mut config = Config::lan();
+        config.locks.without = self.without;
+        // The model has no event loop that could report.
+        config.locks.blocked_max = Time::MAX / 4;
+        config
+    }
+}

@@ -1,0 +1,307 @@
+//! A process: the real components, connected as the engine connects them.
+
+mod application;
+mod detector;
+mod disk;
+mod join;
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_locks::types::{LockEvent, Term};
+use hearsay_locks::{Domains, Locks, Placement, Voting};
+use hearsay_proto::forming::{Action, Context, Forming, LockClock, View};
+use hearsay_proto::join_status::JoinStatus;
+use hearsay_proto::member::{Incarnation, Liveness, Member, MemberId, Profile};
+use hearsay_proto::output::SeedCheck;
+use hearsay_proto::record::RecordHasher;
+use hearsay_proto::rng::Rng;
+use hearsay_proto::roster::{Merged, Roster};
+use hearsay_proto::seeds::Seeds;
+use hearsay_proto::time::{Mono, Now};
+use hearsay_proto::wire::Message;
+use hearsay_proto::{Config, Seed};
+
+use application::Application;
+use detector::Detector;
+pub use disk::Disk;
+use join::Join;
+
+const CLOCK: LockClock = LockClock { offset: 3_600_000_000 };
+/// Interval of all modelled timers. The real components keep their own deadlines.
+const TICK: Duration = Duration::from_millis(250);
+
+#[derive(Clone)]
+pub enum Packet {
+    /// Asks for admission at the address `target`.
+    Hello {
+        target: SocketAddr,
+    },
+    Welcome {
+        target: SocketAddr,
+    },
+    /// Asks an unknown sender for its HELLO.
+    Challenge,
+    /// A heartbeat or its response. It carries all gossip, and makes the entries of both members equal.
+    Beat {
+        is_response: bool,
+        live: Vec<Arc<Profile>>,
+        exited: Vec<MemberId>,
+    },
+    Ping(u32),
+    Ack(u32),
+    /// The read phase of an atomic update, with the number of its lock request.
+    Read(u64),
+    ReadResponse(u64),
+    /// A message of the real components.
+    Real(Box<Message>),
+}
+
+#[derive(Clone)]
+pub struct Datagram {
+    pub sender: Arc<Profile>,
+    pub to: SocketAddr,
+    is_synced: bool,
+    pub packet: Packet,
+}
+
+/// What a process needs from its surroundings, or reports to the checks.
+#[derive(Clone)]
+pub enum Output {
+    Send(Datagram),
+    CheckPorts(SeedCheck),
+    LookUpSeeds,
+    Granted,
+    Updated,
+    Note(String),
+}
+
+#[derive(Clone)]
+pub struct Process {
+    pub me: Arc<Profile>,
+    pub roster: Roster,
+    pub seeds: Seeds,
+    pub locks: Locks,
+    forming: Forming,
+    config: Rc<Config>,
+    rng: Rng,
+    join: Join,
+    detector: Detector,
+    pub application: Application,
+    pub disk: Option<Disk>,
+    pub outputs: Vec<Output>,
+    /// When [`Process::handle_timeout`] is due.
+    pub due: Mono,
+    now: Now,
+    ticks: u32,
+    tick_at: Mono,
+    resumed_at: Option<Mono>,
+}
+
+/// A macro borrows only the fields that it reads, so the locks stay mutable.
+macro_rules! view {
+    ($process:ident) => {
+        View {
+            config: &$process.config,
+            roster: &$process.roster,
+            seeds: &$process.seeds,
+            observed: &$process.detector,
+            join: $process.join.status,
+            is_leaving: false,
+            clock: CLOCK,
+            resumed_at: $process.resumed_at,
+        }
+    };
+}
+
+fn record(profile: &Arc<Profile>) -> Member {
+    Member { profile: profile.clone(), incarnation: Incarnation(0), liveness: Liveness::Alive }
+}
+
+impl Process {
+    pub fn start(now: Now, me: Profile, config: Rc<Config>, seeds: Vec<Seed>, disk: Option<Disk>) -> Process {
+        let (me, hasher) = (Arc::new(me), RecordHasher::new(&config.label));
+        let mut rng = Rng::from_number(me.id.0);
+        let mut process = Process {
+            roster: Roster::new(hasher, record(&me), 0, config.limits.members_max, config.forget_dead_after),
+            seeds: Seeds::default(),
+            locks: Locks::new(me.id, config.locks.clone(), rng.fork()),
+            forming: Forming::new(&config, now),
+            join: Join::default(),
+            detector: Detector::default(),
+            application: Application::default(),
+            outputs: Vec::new(),
+            due: now.mono,
+            ticks: 0,
+            tick_at: now.mono + TICK,
+            resumed_at: None,
+            me,
+            config,
+            rng,
+            disk,
+            now,
+        };
+        process.place(process.me.id, process.me.address);
+        process.locks.set_synced(false);
+        process.restore();
+        process.input(now, |process| process.begin_join(seeds));
+        process
+    }
+
+    pub fn term(&self) -> Option<&Term> {
+        self.locks.term()
+    }
+
+    pub fn status(&self) -> JoinStatus {
+        self.join.status
+    }
+
+    /// Runs one input, saves its changes without delay, and collects its outputs.
+    pub fn input(&mut self, now: Now, input: impl FnOnce(&mut Process)) {
+        self.now = now;
+        self.locks.set_wall_clock(now.wall.0);
+        input(self);
+        self.save();
+        while self.poll_locks() {
+            self.save();
+        }
+        let checks = self.with_forming(Forming::take_port_checks);
+        self.outputs.extend(checks.into_iter().map(Output::CheckPorts));
+        self.due = self.tick_at.min(self.forming.deadline(&view!(self), &self.locks));
+    }
+
+    fn with_view<R>(&self, query: impl FnOnce(&View<'_>) -> R) -> R {
+        query(&view!(self))
+    }
+
+    /// Passes an input to [`Forming`], and executes the actions that it returns.
+    pub fn with_forming<R>(&mut self, input: impl FnOnce(&mut Forming, &mut Context<'_>) -> R) -> R {
+        let (now, view, mut actions) = (self.now, view!(self), Vec::new());
+        let mut cx = Context { now, view, locks: &mut self.locks, rng: &mut self.rng, actions: &mut actions };
+        let result = input(&mut self.forming, &mut cx);
+        for action in actions {
+            match action {
+                Action::Ping { to, seq } => self.send_to(to, Packet::Ping(seq)),
+                Action::Send { to, message } => self.send(to, Packet::Real(Box::new(message))),
+                Action::Call(to) => self.send_to(to, Packet::Hello { target: to }),
+                Action::Search(at) => self.search(at),
+                Action::LookUpSeeds => self.outputs.push(Output::LookUpSeeds),
+                Action::Compare(id) => self.send_beat(id, false),
+                Action::Found => self.become_synced("founds a cluster alone"),
+                Action::DoubtExit(_) | Action::GiveUp(_) => {} // No exit is false, and no operator acts.
+            }
+        }
+        result
+    }
+
+    /// Handles one output of the locks. Returns false if there is none.
+    fn poll_locks(&mut self) -> bool {
+        if let Some((to, message)) = self.locks.poll_message() {
+            if !self.forming.exits().is_contested(to) {
+                self.send(to, Packet::Real(Box::new(Message::Locks(Box::new(message)))));
+            }
+            return true;
+        }
+        match self.locks.poll_event() {
+            Some(LockEvent::Began(_)) => self.with_forming(Forming::resume_calls),
+            Some(event) => self.handle_lock_event(&event),
+            None => return false,
+        }
+        true
+    }
+
+    pub fn handle_timeout(&mut self) {
+        if self.tick_at <= self.now.mono {
+            (self.ticks, self.tick_at) = (self.ticks + 1, self.now.mono + TICK);
+            self.tick_detector();
+            self.tick_join();
+            self.tick_application();
+        }
+        if self.forming.deadline(&view!(self), &self.locks) <= self.now.mono {
+            self.with_forming(Forming::handle_timeout);
+        }
+    }
+
+    /// Whether a timer with this period fires in the current tick.
+    fn is_due(&self, period: Duration) -> bool {
+        self.ticks.is_multiple_of(period.div_duration_f64(TICK) as u32)
+    }
+
+    pub fn handle_datagram(&mut self, Datagram { sender, is_synced, packet, .. }: Datagram) {
+        let (id, from) = (sender.id, sender.address);
+        if id == self.me.id {
+            return self.handle_own_packet(&packet);
+        }
+        let ack = if let Packet::Ack(seq) = packet { Some(seq) } else { None };
+        self.with_forming(|forming, cx| forming.handle_datagram(cx, from, id, ack));
+        match packet {
+            Packet::Hello { target } => self.handle_hello(&sender, target, is_synced),
+            Packet::Welcome { target } => self.handle_welcome(&sender, target),
+            Packet::Challenge => self.handle_challenge(from),
+            _ if self.roster.liveness(id).is_none() => self.handle_unknown_sender(&sender, is_synced),
+            _ => {}
+        }
+        if self.roster.liveness(id).is_none() {
+            return;
+        }
+        self.record_heard(id);
+        self.locks.set_peer_synced(CLOCK.at(self.now.mono), id, is_synced);
+        match packet {
+            Packet::Beat { is_response, live, exited } => {
+                live.iter().for_each(|profile| self.add_member(profile));
+                exited.into_iter().for_each(|id| self.handle_exit(id));
+                if is_response { self.handle_match(id, is_synced) } else { self.send_beat(id, true) }
+            }
+            Packet::Ping(seq) => self.send(id, Packet::Ack(seq)),
+            Packet::Read(request) => self.handle_read(id, request),
+            Packet::ReadResponse(request) => self.handle_read_response(id, request),
+            Packet::Real(message) => self.with_forming(|forming, cx| match *message {
+                Message::Locks(message) => forming.handle_lock_message(cx, id, *message),
+                Message::SavedVoters(report) => forming.handle_saved_voters(cx, id, &report),
+                Message::Survivors(report) => {
+                    forming.cold_start.handle_survivors(cx.now, id, &report, cx.view.roster)
+                }
+                other => unreachable!("the model does not deliver {other:?}"),
+            }),
+            Packet::Hello { .. } | Packet::Welcome { .. } | Packet::Challenge | Packet::Ack(_) => {}
+        }
+    }
+
+    fn add_member(&mut self, profile: &Arc<Profile>) {
+        if self.roster.liveness(profile.id).is_some() {
+            return;
+        }
+        match self.roster.merge(self.now, &record(profile)) {
+            Merged::New => {}
+            Merged::Replaced { old, .. } => self.with_forming(|forming, cx| forming.handle_replaced(cx, old)),
+            _ => return,
+        }
+        self.detector.watch(profile.id, self.now.mono);
+        self.place(profile.id, profile.address);
+        self.with_forming(|forming, cx| forming.handle_member(cx, profile.id));
+    }
+
+    /// Each IP address counts as a host.
+    fn place(&mut self, id: MemberId, address: SocketAddr) {
+        let host = if let SocketAddr::V4(address) = address { address.ip().to_bits().into() } else { 0 };
+        let domains = Domains { zone: 0, host, address: host };
+        self.locks.set_placement(id, Placement { domains, voting: Voting::Offers });
+    }
+
+    fn live_peers(&self) -> Vec<MemberId> {
+        self.roster.live_ids().filter(|id| *id != self.me.id).collect()
+    }
+
+    fn send(&mut self, to: MemberId, packet: Packet) {
+        if let Some(address) = self.roster.profile(to).map(|profile| profile.address) {
+            self.send_to(address, packet);
+        }
+    }
+
+    fn send_to(&mut self, to: SocketAddr, packet: Packet) {
+        let (sender, is_synced) = (self.me.clone(), self.join.status.is_synced);
+        self.outputs.push(Output::Send(Datagram { sender, to, is_synced, packet }));
+    }
+}

@@ -1,0 +1,157 @@
+//! Tries every sequence of a bounded number of faults, depth first. States contain their time and never recur, so
+//! the search remembers none.
+
+use std::time::Duration;
+
+use hearsay_proto::time::Mono;
+
+use super::cluster::{Cluster, Fault};
+use super::deployment::{Deployment, SeedForm};
+use crate::Violation;
+
+/// Time within which all processes must have updated, once everything is back. It exceeds the longest documented
+/// waits: 60 s for an isolated member (`D14`) or for a directory (`U12`), and 30 s after a rejected key (`J1`).
+const RECOVERY: Duration = Duration::from_secs(120);
+
+/// What a search covers.
+#[derive(Clone, Debug)]
+pub struct Bounds {
+    pub deployment: Deployment,
+    /// Most faults in one run. Each strikes any set of hosts.
+    pub faults: usize,
+    pub kinds: Vec<Fault>,
+    /// The times after a fault at which the next one strikes or everything comes back, in ascending order.
+    pub delays: Vec<Duration>,
+    /// The search stops after this many violations.
+    pub violations_max: usize,
+}
+
+impl Default for Bounds {
+    fn default() -> Bounds {
+        Bounds {
+            deployment: Deployment::default(),
+            faults: 1,
+            kinds: Fault::ALL.map(|(kind, _)| kind).into(),
+            // Together, during the wait for calls, after a death, after a voter's removal, and after an isolation.
+            delays: [0, 1, 9, 32, 71].map(Duration::from_secs).into(),
+            violations_max: 1,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// Number of runs that were checked to their end.
+    pub runs: usize,
+    /// Each has the property `one group` or `no operator`.
+    pub violations: Vec<Violation>,
+}
+
+impl Bounds {
+    /// Searches all runs within these bounds. Runs with fewer faults come first.
+    pub fn search(&self) -> Outcome {
+        let mut outcome = Outcome::default();
+        // The first coordinator is a seed or another host, and has the smallest or the largest ID.
+        let is_symmetric = self.deployment.seeds.is_none_or(|seeds| seeds == self.deployment.hosts);
+        let firsts = if is_symmetric { vec![0] } else { vec![0, self.deployment.hosts - 1] };
+        let orders = firsts.into_iter().flat_map(|first| [(first, false), (first, true)]);
+        let mut clusters: Vec<Cluster> =
+            orders.map(|(first, is_reversed)| self.form(first, is_reversed)).collect();
+        clusters.retain(|cluster| !self.is_finished(cluster, &mut outcome));
+        for faults in 1..=self.faults {
+            clusters.iter().for_each(|cluster| self.strike(cluster, faults, &mut outcome));
+        }
+        outcome
+    }
+
+    /// Starts all hosts, lets the process on `first` request the first lock, and runs until all have updated.
+    fn form(&self, first: usize, is_reversed: bool) -> Cluster {
+        let mut cluster = Cluster::new(self.deployment, is_reversed);
+        let hosts: Vec<usize> = (0..self.deployment.hosts).collect();
+        cluster.apply(Fault::Start, &hosts);
+        for at in hosts.into_iter().filter(|at| *at != first) {
+            cluster.input(at, |process| process.application.next_at = Mono(0) + Duration::from_secs(8));
+        }
+        cluster.check_recovery(RECOVERY);
+        cluster
+    }
+
+    /// Continues a run with exactly `faults` more faults, the first of which strikes now.
+    fn strike(&self, cluster: &Cluster, faults: usize, outcome: &mut Outcome) {
+        for (fault, hosts) in self.possible_faults(cluster) {
+            let mut cluster = cluster.clone();
+            cluster.apply(fault, &hosts);
+            let struck_at = cluster.now;
+            for delay in &self.delays {
+                if outcome.violations.len() >= self.violations_max {
+                    return;
+                }
+                cluster.run_until(struck_at + *delay, |_| false);
+                if faults > 1 && cluster.checks.violated.is_none() {
+                    self.strike(&cluster, faults - 1, outcome);
+                } else if faults > 1 || self.is_finished(&cluster, outcome) || !self.finish(&cluster, outcome)
+                {
+                    // A shorter run has reported the violation, or longer delays would repeat this run.
+                    break;
+                }
+            }
+        }
+    }
+
+    fn possible_faults(&self, cluster: &Cluster) -> Vec<(Fault, Vec<usize>)> {
+        let count = self.deployment.hosts;
+        let sets =
+            (1_u32..1 << count).map(|set| (0..count).filter(|at| set >> at & 1 == 1).collect::<Vec<_>>());
+        let is_possible = |(fault, set): &(Fault, Vec<usize>)| {
+            let mut hosts = set.iter().map(|at| &cluster.hosts[*at]);
+            match fault {
+                Fault::Kill => hosts.all(|host| host.process.is_some()),
+                Fault::PowerOff => hosts.all(|host| !host.is_off),
+                Fault::Pause => hosts.all(|host| host.process.is_some() && host.paused_at.is_none()),
+                // A set with the first host would repeat the partition of its complement.
+                Fault::Partition => !set.contains(&0),
+                Fault::Start | Fault::NewKey => true,
+                Fault::Misroute => matches!(self.deployment.form, SeedForm::Name | SeedForm::VirtualIp),
+                Fault::Heal => set.len() == count && needs_heal(cluster),
+            }
+        };
+        let all = sets.flat_map(|set| self.kinds.iter().map(move |fault| (*fault, set.clone())));
+        all.filter(is_possible).collect()
+    }
+
+    /// Brings everything back, once with and once without the hosts that the cluster has removed, and checks that
+    /// it recovers. Returns whether anything was broken.
+    fn finish(&self, cluster: &Cluster, outcome: &mut Outcome) -> bool {
+        let all: Vec<usize> = (0..self.deployment.hosts).collect();
+        let is_down = |at: &usize| cluster.hosts[*at].process.is_none() || cluster.hosts[*at].has_new_key;
+        let down: Vec<usize> = all.iter().copied().filter(is_down).collect();
+        let dispensable = cluster.dispensable_hosts();
+        let mut choices =
+            vec![down.clone(), down.iter().copied().filter(|at| !dispensable.contains(at)).collect()];
+        choices.dedup();
+        for returning in choices {
+            let mut cluster = cluster.clone();
+            if needs_heal(&cluster) {
+                cluster.apply(Fault::Heal, &all);
+            }
+            if !returning.is_empty() {
+                cluster.apply(Fault::Start, &returning);
+            }
+            cluster.check_recovery(RECOVERY);
+            outcome.runs += usize::from(!self.is_finished(&cluster, outcome));
+        }
+        needs_heal(cluster) || !down.is_empty()
+    }
+
+    /// Whether this run has violated a property. If so, records it.
+    fn is_finished(&self, cluster: &Cluster, outcome: &mut Outcome) -> bool {
+        let Some(property) = cluster.checks.violated else { return false };
+        outcome.runs += 1;
+        outcome.violations.push(Violation { property, trace: cluster.trace.clone() });
+        true
+    }
+}
+
+fn needs_heal(cluster: &Cluster) -> bool {
+    cluster.hosts.iter().any(|host| host.side != 0 || host.paused_at.is_some())
+}
