@@ -10,7 +10,7 @@ const USAGE: &str =
     "usage: hearsay-explore [--members 3] [--joins 0] [--faults 2] [--kinds partition,kill,leave,restart]
                        [--seeds N] [--copy SECONDS] [--storage] [--recovery] [--without RULE] [--threads N]
        hearsay-explore forming [--hosts 3] [--seeds N] [--form addresses|name|virtual-ip|unequal] [--storage]
-                       [--keep-names] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
+                       [--keep-names] [--expect 1] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
                        [--kinds kill,power-off,pause,partition,start,new-key,misroute,heal] [--without RULE]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
@@ -89,6 +89,7 @@ fn parse_forming(mut args: impl Iterator<Item = String>) -> Result<forming::Boun
             "--hosts" => deployment.hosts = number(value()?, HOSTS_MAX)?,
             "--seeds" => deployment.seeds = Some(number(value()?, HOSTS_MAX)?),
             "--form" => deployment.form = named(&forming::SeedForm::ALL, &value()?)?,
+            "--expect" => deployment.expect = number(value()?, HOSTS_MAX)?,
             "--storage" => deployment.has_storage = true,
             "--keep-names" => deployment.keeps_names = true,
             "--without" => deployment.without = Some(named(&LockRule::ALL, &value()?)?),
@@ -102,19 +103,22 @@ fn parse_forming(mut args: impl Iterator<Item = String>) -> Result<forming::Boun
             _ => return Err(format!("unknown option '{option}'")),
         }
     }
-    if deployment.seeds > Some(deployment.hosts) {
-        return Err("--seeds must be from 1 to --hosts".to_owned());
+    if deployment.seeds > Some(deployment.hosts) || deployment.expect > deployment.hosts {
+        return Err("--seeds and --expect must be from 1 to --hosts".to_owned());
     }
     Ok(bounds)
 }
 
 /// Returns whether the outcome is the expected one.
 fn search_forming(bounds: forming::Bounds) -> bool {
-    let forming::Outcome { runs, violations } = bounds.search();
+    let forming::Outcome { runs, documented_splits, documented_outages, violations } = bounds.search();
     for found in &violations {
         println!("'{}' is violated:\n{}\n", found.property, found.trace.join("\n"));
     }
-    println!("{runs} runs, {} with a violation", violations.len());
+    println!(
+        "{runs} runs: {} with a violation, {documented_splits} with a documented split, {documented_outages} with a documented outage",
+        violations.len()
+    );
     violations.is_empty() == bounds.deployment.without.is_none()
 }
 

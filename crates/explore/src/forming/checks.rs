@@ -18,7 +18,8 @@ const CONTACT_TIME: Duration = Duration::from_secs(1);
 struct Group {
     /// Its position among all groups, from 1.
     number: usize,
-    last_term: u64,
+    /// Its newest term.
+    term: Term,
     /// The processes that bootstrapped it.
     founders: Vec<MemberId>,
     /// It was bootstrapped beside another group, in a case that the guarantees allow.
@@ -30,6 +31,8 @@ struct Group {
 pub(super) struct Checks {
     /// The property that this run has violated.
     pub violated: Option<&'static str>,
+    /// The run has ended without a quorum, in a case that the guarantees leave to an operator.
+    pub has_documented_outage: bool,
     groups: BTreeMap<u64, Group>,
     /// When a partition or pause between two hosts last ended.
     healed_at: BTreeMap<(usize, usize), Mono>,
@@ -58,12 +61,13 @@ impl Cluster {
         }
     }
 
-    /// The running voters of other groups that have granted a lock, each with its host and group.
+    /// The running voters of the newest terms of other groups that have granted a lock, each with its host and group.
     fn rivals(&self, group: u64) -> impl Iterator<Item = (usize, &Process, u64)> {
         self.processes().filter_map(move |(at, process)| {
             let term = process.term().filter(|term| term.group != group && term.merged_into.is_none())?;
-            let has_granted = self.checks.groups.get(&term.group).is_some_and(|other| other.has_granted);
-            (has_granted && term.voters.contains(&process.me.id)).then_some((at, process, term.group))
+            let other = self.checks.groups.get(&term.group)?;
+            (other.has_granted && other.term.voters.contains(&process.me.id))
+                .then_some((at, process, term.group))
         })
     }
 
@@ -71,7 +75,7 @@ impl Cluster {
     pub(super) fn record_term(&mut self, at: usize) {
         let Some(process) = &self.hosts[at].process else { return };
         let is_new =
-            |term: &&Term| self.checks.groups.get(&term.group).is_none_or(|g| g.last_term < term.number);
+            |term: &&Term| self.checks.groups.get(&term.group).is_none_or(|g| g.term.number < term.number);
         let Some(term) = process.term().filter(is_new).cloned() else { return };
         if !self.checks.groups.contains_key(&term.group) {
             let (hosts, founders): (Vec<usize>, Vec<MemberId>) = self
@@ -81,11 +85,12 @@ impl Cluster {
                 .unzip();
             let is_documented_split = self.is_documented_split(&term, &hosts);
             let number = self.checks.groups.len() + 1;
-            let group = Group { number, last_term: 0, founders, is_documented_split, has_granted: false };
+            let group =
+                Group { number, term: term.clone(), founders, is_documented_split, has_granted: false };
             self.checks.groups.insert(term.group, group);
         }
         let Some(group) = self.checks.groups.get_mut(&term.group) else { return };
-        group.last_term = term.number;
+        group.term = term.clone();
         let (number, split) =
             (group.number, if group.is_documented_split { " (a documented split)" } else { "" });
         let voters = term.voters.iter().map(|id| self.label(*id)).collect::<Vec<_>>().join(" ");
@@ -97,7 +102,7 @@ impl Cluster {
     }
 
     /// Whether "One group of voters" in `docs/guarantees.md` allows the processes on `founders` to bootstrap a
-    /// second group. They must be most of their seeds, and each running voter must have been unable to call them.
+    /// second group. They must be enough for a first group, and no running voter must have been able to call them.
     fn is_documented_split(&self, term: &Term, founders: &[usize]) -> bool {
         let bootstrapped_at = Mono((term.bootstrapped_at_ms().saturating_sub(EPOCH_MS)) * 1_000_000);
         let is_recent = |at: Mono| at + CONTACT_TIME >= bootstrapped_at;
@@ -117,10 +122,15 @@ impl Cluster {
         };
         let mut rivals = self.rivals(term.group).filter(|(at, ..)| !founders.contains(at)).peekable();
         rivals.peek().is_some()
-            && self.deployment.have_most_seeds(founders)
+            && self.deployment.can_form(founders)
             && rivals.all(|(at, rival, _)| {
-                let is_seed = self.deployment.seeds_of(0).contains(&at);
-                founders.iter().all(|founder| were_apart(at, *founder)) || !is_seed && has_missed_loss(rival)
+                let is_seed = founders.iter().any(|founder| self.deployment.seeds_of(*founder).contains(&at));
+                // Only a seed can show that it rejects a key, because its calls do not authenticate.
+                let is_cut_off = |founder: &usize| {
+                    were_apart(at, *founder)
+                        || !is_seed && self.hosts[at].has_new_key != self.hosts[*founder].has_new_key
+                };
+                founders.iter().all(is_cut_off) || !is_seed && has_missed_loss(rival)
             })
     }
 
@@ -162,12 +172,13 @@ impl Cluster {
         }
     }
 
-    /// The hosts that need not come back: they were removed before an update, and most seeds remain.
+    /// The hosts that need not come back: they were removed before an update, and the rest could form a
+    /// cluster or is one member with storage.
     pub(super) fn dispensable_hosts(&self) -> Vec<usize> {
         let (removed, rest): (Vec<usize>, Vec<usize>) =
             (0..self.hosts.len()).partition(|at| self.checks.removed.contains(at));
-        let can_work = !rest.is_empty() && self.deployment.have_most_seeds(&rest) && !self.checks.has_split();
-        if can_work { removed } else { Vec::new() }
+        let can_work = self.deployment.can_form(&rest) || self.deployment.has_storage && rest.len() == 1;
+        if can_work && !self.checks.has_split() { removed } else { Vec::new() }
     }
 
     /// Checks "no operator": within `limit`, each process completes an update, and all are in one group.
@@ -182,10 +193,31 @@ impl Cluster {
         if self.checks.violated.is_some() || has_recovered(self) {
             return;
         }
+        if self.is_documented_outage() {
+            self.checks.has_documented_outage = true;
+            return;
+        }
         let states: Vec<String> =
             self.processes().map(|(at, process)| self.describe(at, process, since)).collect();
         states.into_iter().for_each(|state| self.note(state));
         self.checks.violated = Some("no operator");
+    }
+
+    /// Whether "`lock`: availability" in `docs/guarantees.md` leaves this outage to an operator. A quorum of the voters
+    /// has vanished without a witness, and no directory, address or complete set of seeds shows that their hosts are back.
+    fn is_documented_outage(&self) -> bool {
+        let is_running = |id: MemberId| self.processes().any(|(_, process)| process.me.id == id);
+        let has_vanished = |id: &MemberId| {
+            !is_running(*id) && self.processes().all(|(_, process)| !process.has_witnessed_exit(*id))
+        };
+        let is_lost = |term: &Term| {
+            term.voters.iter().any(has_vanished) && !term.is_quorum(&BTreeSet::new(), is_running)
+        };
+        let are_all_back =
+            self.deployment.form != SeedForm::Name && self.processes().count() == self.hosts.len();
+        !self.deployment.has_storage
+            && !are_all_back
+            && self.processes().filter_map(|(_, process)| process.term()).any(is_lost)
     }
 
     fn describe(&self, at: usize, process: &Process, since: Mono) -> String {

@@ -69,8 +69,8 @@ pub(super) struct Host {
     /// The IDs of all its processes so far.
     pub ids: Vec<MemberId>,
     started_at: Mono,
-    /// The exits that its paused process will witness when it resumes.
-    closed: Vec<MemberId>,
+    /// The peers whose liveness connections have closed while its process was paused.
+    closed: Vec<(MemberId, SocketAddr)>,
     /// Its storage directory, while no process uses it.
     disk: Option<Disk>,
 }
@@ -87,6 +87,8 @@ pub(super) struct Cluster {
     config: Rc<Config>,
     /// Each datagram with the host of its sender.
     in_flight: Vec<(usize, Datagram)>,
+    /// How many flows from new ports the load balancer has assigned.
+    flows: usize,
 }
 
 impl Cluster {
@@ -102,6 +104,7 @@ impl Cluster {
             is_reversed,
             config: Rc::new(deployment.config()),
             in_flight: Vec::new(),
+            flows: 0,
         }
     }
 
@@ -120,9 +123,14 @@ impl Cluster {
         self.note(format!("{fault:?} of hosts {hosts:?}").to_uppercase());
         if fault == Fault::Heal {
             self.record_heal();
+            self.hosts.iter_mut().for_each(|host| host.side = 0);
         }
         if matches!(fault, Fault::Kill | Fault::Start | Fault::NewKey | Fault::Misroute | Fault::PowerOff) {
             self.stop(hosts, fault == Fault::PowerOff);
+        }
+        if matches!(fault, Fault::Start | Fault::NewKey | Fault::Misroute) {
+            // DNS lists all the new processes before the first one looks its seeds up.
+            hosts.iter().for_each(|at| self.add_id(*at));
         }
         let side = self.hosts.iter().map(|host| host.side).max().unwrap_or(0) + 1;
         for &at in hosts {
@@ -131,7 +139,7 @@ impl Cluster {
                 Fault::Kill | Fault::PowerOff => {}
                 Fault::Pause => host.paused_at = Some(self.now),
                 Fault::Partition => host.side = side,
-                Fault::Heal => self.heal(at),
+                Fault::Heal => self.resume(at),
                 Fault::Start | Fault::NewKey | Fault::Misroute => {
                     (host.has_new_key, host.is_misrouted) =
                         (fault == Fault::NewKey, fault == Fault::Misroute);
@@ -148,15 +156,15 @@ impl Cluster {
             (host.is_off, host.paused_at) = (is_power_off, None);
             if let Some(process) = host.process.take() {
                 host.disk = process.disk;
-                stopped.push((host.side, process.me.id));
+                stopped.push((host.side, process.me.id, process.me.address));
             }
         }
-        for (side, id) in stopped {
+        for (side, id, address) in stopped {
             for at in 0..self.hosts.len() {
                 let host = &mut self.hosts[at];
                 let is_connected = host.process.as_ref().is_some_and(|process| process.roster.is_live(id));
                 if !is_power_off && host.side == side && is_connected {
-                    host.closed.push(id);
+                    host.closed.push((id, address));
                 }
             }
         }
@@ -165,26 +173,30 @@ impl Cluster {
 
     fn report_closed_connections(&mut self, at: usize) {
         if self.hosts[at].paused_at.is_none() {
-            let closed = std::mem::take(&mut self.hosts[at].closed);
-            self.input(at, |process| closed.into_iter().for_each(|id| process.handle_exit(id)));
+            let mut closed = std::mem::take(&mut self.hosts[at].closed);
+            // A witness must also find the ports closed or taken over (`D16`).
+            closed.retain(|(_, address)| self.route(at, *address).is_some());
+            self.input(at, |process| closed.into_iter().for_each(|(id, _)| process.handle_exit(id)));
         }
     }
 
-    fn heal(&mut self, at: usize) {
-        self.hosts[at].side = 0;
+    fn resume(&mut self, at: usize) {
         if let Some(pause) = self.hosts[at].paused_at.take().map(|since| self.now.since(since)) {
             self.input(at, |process| process.resume(pause));
             self.report_closed_connections(at);
         }
     }
 
+    fn add_id(&mut self, at: usize) {
+        let count = self.hosts.iter().map(|host| host.ids.len() as u64).sum::<u64>();
+        self.hosts[at].ids.push(MemberId(if self.is_reversed { 1_000 - count } else { 1 + count }));
+    }
+
     fn start(&mut self, at: usize) {
         let (now, Deployment { has_storage, keeps_names, .. }) = (self.clock(), self.deployment);
-        let count = self.hosts.iter().map(|host| host.ids.len() as u64).sum::<u64>();
-        let id = MemberId(if self.is_reversed { 1_000 - count } else { 1 + count });
         let host = &mut self.hosts[at];
-        let starts = host.ids.len();
-        host.ids.push(id);
+        let starts = host.ids.len() - 1;
+        let id = host.ids[starts];
         host.started_at = self.now;
         let storage = if has_storage { HAS_STORAGE } else { 0 };
         let me = Profile {
@@ -208,7 +220,7 @@ impl Cluster {
 
     /// The address of the latest process of a host.
     fn address(&self, at: usize) -> SocketAddr {
-        self.deployment.address(at, self.hosts[at].ids.len().saturating_sub(1) as u8)
+        self.deployment.address(at, self.hosts[at].ids.len() as u8 - 1)
     }
 
     fn look_up_seeds(&self, at: usize) -> Vec<Seed> {
@@ -273,7 +285,7 @@ impl Cluster {
         if sender.has_new_key == receiver.has_new_key {
             return self.input(to, |process| process.handle_datagram(datagram));
         }
-        let is_diagnosed = matches!(datagram.packet, Packet::Hello { .. })
+        let is_diagnosed = matches!(datagram.packet, Packet::Hello { target } if target == datagram.to)
             && receiver.process.is_some()
             && sender.paused_at.is_none()
             && self.now >= sender.started_at + DIAGNOSIS_TIME;
@@ -296,6 +308,14 @@ impl Cluster {
         for output in outputs {
             match output {
                 Output::Send(datagram) => self.in_flight.push((at, datagram)),
+                Output::SendOnNewFlow(mut datagram) => {
+                    if datagram.to == VIRTUAL_IP {
+                        let backends = self.deployment.seeds_of(at);
+                        self.flows += 1;
+                        datagram.to = self.address(backends[self.flows % backends.len()]);
+                    }
+                    self.in_flight.push((at, datagram));
+                }
                 Output::CheckPorts(check) => {
                     if self.route(at, check.at).is_some_and(|to| self.hosts[to].process.is_none()) {
                         self.input(at, |process| {

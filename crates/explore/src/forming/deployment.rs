@@ -41,6 +41,8 @@ pub struct Deployment {
     pub has_storage: bool,
     /// A restarted process has the name of its predecessor. With storage, it always has.
     pub keeps_names: bool,
+    /// The option `bootstrapExpect`.
+    pub expect: usize,
     /// A protocol rule to switch off.
     pub without: Option<LockRule>,
 }
@@ -53,6 +55,7 @@ impl Default for Deployment {
             form: SeedForm::Addresses,
             has_storage: false,
             keeps_names: false,
+            expect: 1,
             without: None,
         }
     }
@@ -67,13 +70,15 @@ impl Deployment {
         }
     }
 
-    /// Whether `hosts` include more than half of the seeds of each of them. A virtual IP is a single seed.
-    pub(super) fn have_most_seeds(&self, hosts: &[usize]) -> bool {
-        hosts.iter().all(|host| {
-            let seeds = self.seeds_of(*host);
-            let present = seeds.iter().filter(|seed| hosts.contains(seed)).count();
-            if self.form == SeedForm::VirtualIp { present > 0 } else { present * 2 > seeds.len() }
-        })
+    /// Whether the manual lets new processes on `hosts` form a cluster. They must include more than half of each
+    /// one's seeds, where a virtual IP is a single seed. Without storage, they must also be as many as they expect.
+    pub(super) fn can_form(&self, hosts: &[usize]) -> bool {
+        hosts.len() >= if self.has_storage { 1 } else { self.expect }
+            && hosts.iter().all(|host| {
+                let seeds = self.seeds_of(*host);
+                let present = seeds.iter().filter(|seed| hosts.contains(seed)).count();
+                if self.form == SeedForm::VirtualIp { present > 0 } else { present * 2 > seeds.len() }
+            })
     }
 
     /// The address of the process that `host` runs after `starts` earlier ones.
@@ -83,7 +88,7 @@ impl Deployment {
     }
 
     pub(super) fn config(&self) -> Config {
-        let mut config = Config::lan();
+        let mut config = Config { bootstrap_expect: self.expect, ..Config::lan() };
         config.locks.without = self.without;
         // The model has no event loop that could report.
         config.locks.blocked_max = Time::MAX / 4;

@@ -43,8 +43,21 @@ impl Default for Bounds {
 pub struct Outcome {
     /// Number of runs that were checked to their end.
     pub runs: usize,
+    /// How many of them had a second group in a case that `docs/guarantees.md` allows.
+    pub documented_splits: usize,
+    /// How many of them needed an operator in a case that `docs/guarantees.md` allows.
+    pub documented_outages: usize,
     /// Each has the property `one group` or `no operator`.
     pub violations: Vec<Violation>,
+}
+
+impl Outcome {
+    fn record(&mut self, Cluster { checks, trace, .. }: &Cluster) {
+        self.runs += 1;
+        self.documented_splits += usize::from(checks.has_split());
+        self.documented_outages += usize::from(checks.has_documented_outage);
+        self.violations.extend(checks.violated.map(|property| Violation { property, trace: trace.clone() }));
+    }
 }
 
 impl Bounds {
@@ -57,7 +70,9 @@ impl Bounds {
         let orders = firsts.into_iter().flat_map(|first| [(first, false), (first, true)]);
         let mut clusters: Vec<Cluster> =
             orders.map(|(first, is_reversed)| self.form(first, is_reversed)).collect();
-        clusters.retain(|cluster| !self.is_finished(cluster, &mut outcome));
+        clusters
+            .extract_if(.., |cluster| cluster.checks.violated.is_some())
+            .for_each(|failed| outcome.record(&failed));
         for faults in 1..=self.faults {
             clusters.iter().for_each(|cluster| self.strike(cluster, faults, &mut outcome));
         }
@@ -87,11 +102,17 @@ impl Bounds {
                     return;
                 }
                 cluster.run_until(struck_at + *delay, |_| false);
-                if faults > 1 && cluster.checks.violated.is_none() {
+                if cluster.checks.violated.is_some() {
+                    // If more faults were to follow, a shorter run has already found this violation.
+                    if faults == 1 {
+                        outcome.record(&cluster);
+                    }
+                    break;
+                }
+                if faults > 1 {
                     self.strike(&cluster, faults - 1, outcome);
-                } else if faults > 1 || self.is_finished(&cluster, outcome) || !self.finish(&cluster, outcome)
-                {
-                    // A shorter run has reported the violation, or longer delays would repeat this run.
+                } else if !self.finish(&cluster, outcome) {
+                    // With nothing to bring back, a longer delay would repeat this run.
                     break;
                 }
             }
@@ -138,17 +159,9 @@ impl Bounds {
                 cluster.apply(Fault::Start, &returning);
             }
             cluster.check_recovery(RECOVERY);
-            outcome.runs += usize::from(!self.is_finished(&cluster, outcome));
+            outcome.record(&cluster);
         }
         needs_heal(cluster) || !down.is_empty()
-    }
-
-    /// Whether this run has violated a property. If so, records it.
-    fn is_finished(&self, cluster: &Cluster, outcome: &mut Outcome) -> bool {
-        let Some(property) = cluster.checks.violated else { return false };
-        outcome.runs += 1;
-        outcome.violations.push(Violation { property, trace: cluster.trace.clone() });
-        true
     }
 }
 

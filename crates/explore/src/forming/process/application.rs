@@ -39,14 +39,27 @@ impl Process {
         if self.application.request.is_some() {
             return self.end_update();
         }
+        if !self.may_lock() {
+            return;
+        }
         self.with_forming(Forming::update_locks);
         self.application.request = self.locks.lock(CLOCK.at(now), KEY, TIMEOUT.as_micros() as Time);
         self.application.next_at = now + TIMEOUT;
     }
 
+    /// `Gossip::may_lock`, which a `lock` call checks before its request and after the grant.
+    fn may_lock(&self) -> bool {
+        let status = self.status();
+        status.is_synced
+            || (self.roster.live_count() == 1 || status.is_held) && (self.term().is_none() || !self.objects())
+    }
+
     pub(super) fn handle_lock_event(&mut self, event: &LockEvent) {
         match *event {
             LockEvent::Granted { request, .. } if self.application.request == Some(request) => {
+                if !self.may_lock() {
+                    return self.end_update();
+                }
                 self.outputs.push(Output::Granted);
                 self.send_reads();
             }

@@ -1,17 +1,18 @@
-//! A model of the failure detector. It has heartbeats and witnesses but no probes, and never reports a false exit.
+//! A model of the failure detector. It has heartbeats and witnesses, and never reports a false exit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearsay_proto::forming::{Observations, Witnesses};
 use hearsay_proto::member::{Liveness, MemberId};
-use hearsay_proto::time::Mono;
+use hearsay_proto::time::{Mono, Now};
 use hearsay_proto::wire::Message;
 
 use super::join::CONTACT_INTERVAL;
 use super::{CLOCK, Packet, Process};
 
-const SILENT_AFTER: Duration = Duration::from_secs(3);
+/// Time until a peer has missed a heartbeat, and is probed once.
+const SILENT_AFTER: Duration = Duration::from_millis(2_250);
 /// Time until a member that hears no peer declares them dead (`D14`).
 const ISOLATION_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -34,6 +35,10 @@ impl Detector {
 }
 
 impl Observations for Detector {
+    fn is_silent(&self, _now: Now, id: MemberId) -> bool {
+        self.silent.contains(&id)
+    }
+
     fn witnesses(&self, id: MemberId) -> Witnesses {
         let saw_exit = self.exited.contains(&id);
         Witnesses { saw_exit, is_connected: !saw_exit }
@@ -53,9 +58,14 @@ impl Process {
 
     fn judge_peers(&mut self) {
         let (now, peers) = (self.now.mono, self.live_peers());
-        let Detector { heard_at, silent, exited, .. } = &mut self.detector;
-        silent
-            .extend(peers.iter().filter(|id| exited.contains(id) || now.since(heard_at[id]) >= SILENT_AFTER));
+        for &id in &peers {
+            let Detector { heard_at, silent, exited, .. } = &mut self.detector;
+            if (exited.contains(&id) || now.since(heard_at[&id]) >= SILENT_AFTER) && silent.insert(id) {
+                self.send(id, Packet::Ping(0));
+                self.with_forming(|forming, cx| forming.handle_probe(cx, id));
+            }
+        }
+        let Detector { silent, exited, .. } = &self.detector;
         // A member that hears none of several peers blames its own network (`D6`), unless it saw them exit (`D19`).
         let is_isolated = peers.len() > 1
             && peers.iter().all(|id| silent.contains(id))

@@ -11,10 +11,11 @@ use hearsay_proto::join_status::JoinStatus;
 use hearsay_proto::member::{MemberId, Profile};
 use hearsay_proto::wire::Message;
 
-use super::{Output, Packet, Process};
+use super::{CLOCK, Output, Packet, Process};
 
 const HELLO_INTERVAL: Duration = Duration::from_millis(400);
 pub const CONTACT_INTERVAL: Duration = Duration::from_secs(5);
+const NEW_FLOW_INTERVAL: Duration = Duration::from_secs(1);
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
 /// Age of the snapshots that synced members compare.
 const SETTLE_SECS: u32 = 3;
@@ -27,7 +28,7 @@ pub struct Join {
 }
 
 impl Process {
-    fn is_joining(&self) -> bool {
+    pub(super) fn is_joining(&self) -> bool {
         !self.join.status.has_joined && !self.join.status.started_alone
     }
 
@@ -79,6 +80,11 @@ impl Process {
             self.with_forming(Forming::resume_calls);
             self.contact_seeds();
         }
+        if self.is_due(NEW_FLOW_INTERVAL) {
+            for to in self.with_forming(Forming::take_new_flows) {
+                self.outputs.push(Output::SendOnNewFlow(self.datagram(to, Packet::Hello { target: to })));
+            }
+        }
         if self.is_due(LOOKUP_INTERVAL) || self.with_view(|view| Forming::has_lost_seeds(view, &self.locks)) {
             self.outputs.push(Output::LookUpSeeds);
         }
@@ -92,12 +98,23 @@ impl Process {
         let has_met = self.with_forming(Forming::has_met);
         self.with_forming(Forming::search_open_seeds);
         let is_held = self.with_forming(|forming, cx| forming.holds_cold_start(cx.now.mono, &cx.view));
-        self.join.status.is_held = is_held;
+        self.join.status.is_held = is_held && !self.join.status.knows_synced_member;
         let peers = self.live_peers();
-        if has_met && !is_held && peers.iter().all(|id| self.join.matched.contains(id)) {
+        let has_matched = peers.iter().all(|id| self.join.matched.contains(id));
+        if has_met && has_matched && !is_held && !self.join.status.knows_synced_member {
             return self.become_synced("founds a cluster with its peers");
         }
         peers.into_iter().for_each(|id| self.send_beat(id, false));
+    }
+
+    /// Records the header flags of a member's datagram.
+    pub(super) fn record_peer_status(&mut self, id: MemberId, is_synced: bool, objects: bool) {
+        self.locks.set_peer_synced(CLOCK.at(self.now.mono), id, is_synced);
+        self.forming.record_objection(id, objects);
+        let status = &mut self.join.status;
+        if is_synced && !status.is_synced {
+            (status.knows_synced_member, status.is_synced_or_matched, status.is_held) = (true, false, false);
+        }
     }
 
     pub(super) fn handle_match(&mut self, peer: MemberId, is_peer_synced: bool) {
@@ -108,7 +125,7 @@ impl Process {
             return;
         }
         self.join.matched.insert(peer);
-        self.join.status.is_synced_or_matched = true;
+        self.join.status.is_synced_or_matched = !self.join.status.knows_synced_member;
         if is_peer_synced {
             self.become_synced("copies the state");
         }
@@ -117,7 +134,7 @@ impl Process {
     pub(super) fn become_synced(&mut self, how: &str) {
         let status = &mut self.join.status;
         (status.is_synced, status.is_synced_or_matched, status.has_all_it_can_store) = (true, true, true);
-        status.is_held = false;
+        (status.is_held, status.knows_synced_member) = (false, false);
         self.locks.set_synced(true);
         self.with_forming(Forming::record_census);
         self.with_forming(Forming::resume_calls);
@@ -170,7 +187,9 @@ impl Process {
     }
 
     /// Handles the diagnosis that the seed at this address has another encryption key.
-    pub fn handle_rejected_key(&mut self, _seed: SocketAddr) {
-        self.forming.record_unjoinable(self.now.mono);
+    pub fn handle_rejected_key(&mut self, seed: SocketAddr) {
+        if !self.join.status.is_synced {
+            self.forming.record_unjoinable(self.now.mono, seed);
+        }
     }
 }

@@ -64,6 +64,8 @@ pub struct Datagram {
     pub sender: Arc<Profile>,
     pub to: SocketAddr,
     is_synced: bool,
+    /// The sender objects to founding a cluster.
+    objects: bool,
     pub packet: Packet,
 }
 
@@ -71,6 +73,8 @@ pub struct Datagram {
 #[derive(Clone)]
 pub enum Output {
     Send(Datagram),
+    /// Send a datagram from a new port.
+    SendOnNewFlow(Datagram),
     CheckPorts(SeedCheck),
     LookUpSeeds,
     Granted,
@@ -187,6 +191,7 @@ impl Process {
                 Action::Send { to, message } => self.send(to, Packet::Real(Box::new(message))),
                 Action::Call(to) => self.send_to(to, Packet::Hello { target: to }),
                 Action::Search(at) => self.search(at),
+                Action::CheckPorts(check) => self.outputs.push(Output::CheckPorts(check)),
                 Action::LookUpSeeds => self.outputs.push(Output::LookUpSeeds),
                 Action::Compare(id) => self.send_beat(id, false),
                 Action::Found => self.become_synced("founds a cluster alone"),
@@ -229,7 +234,7 @@ impl Process {
         self.ticks.is_multiple_of(period.div_duration_f64(TICK) as u32)
     }
 
-    pub fn handle_datagram(&mut self, Datagram { sender, is_synced, packet, .. }: Datagram) {
+    pub fn handle_datagram(&mut self, Datagram { sender, is_synced, objects, packet, .. }: Datagram) {
         let (id, from) = (sender.id, sender.address);
         if id == self.me.id {
             return self.handle_own_packet(&packet);
@@ -247,7 +252,8 @@ impl Process {
             return;
         }
         self.record_heard(id);
-        self.locks.set_peer_synced(CLOCK.at(self.now.mono), id, is_synced);
+        self.record_peer_status(id, is_synced, objects);
+
         match packet {
             Packet::Beat { is_response, live, exited } => {
                 live.iter().for_each(|profile| self.add_member(profile));
@@ -301,7 +307,15 @@ impl Process {
     }
 
     fn send_to(&mut self, to: SocketAddr, packet: Packet) {
-        let (sender, is_synced) = (self.me.clone(), self.join.status.is_synced);
-        self.outputs.push(Output::Send(Datagram { sender, to, is_synced, packet }));
+        self.outputs.push(Output::Send(self.datagram(to, packet)));
+    }
+
+    fn datagram(&self, to: SocketAddr, packet: Packet) -> Datagram {
+        let is_synced = self.join.status.is_synced;
+        Datagram { sender: self.me.clone(), to, is_synced, objects: !is_synced && self.objects(), packet }
+    }
+
+    fn objects(&self) -> bool {
+        self.with_view(|view| self.forming.objects(view))
     }
 }
