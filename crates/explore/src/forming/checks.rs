@@ -22,6 +22,8 @@ struct Group {
     term: Term,
     /// The processes that bootstrapped it.
     founders: Vec<MemberId>,
+    /// If its founders were enough for a first group, the hosts that were apart from them.
+    hidden_hosts: Vec<usize>,
     /// It was bootstrapped beside another group, in a case that the guarantees allow.
     is_documented_split: bool,
     has_granted: bool,
@@ -50,7 +52,16 @@ impl Checks {
     }
 }
 
+/// Whether `at` is too late for a call to arrive before the bootstrap of `term`.
+fn is_recent(at: Mono, term: &Term) -> bool {
+    at + CONTACT_TIME >= Mono(term.bootstrapped_at_ms().saturating_sub(EPOCH_MS) * 1_000_000)
+}
+
 impl Cluster {
+    fn is_running(&self, id: MemberId) -> bool {
+        self.processes().any(|(_, process)| process.me.id == id)
+    }
+
     pub(super) fn record_heal(&mut self) {
         for one in 0..self.hosts.len() {
             for other in 0..self.hosts.len() {
@@ -83,10 +94,17 @@ impl Cluster {
                 .map(|(host, other)| (host, other.me.id))
                 .filter(|(_, id)| process.roster.is_live(*id))
                 .unzip();
-            let is_documented_split = self.is_documented_split(&term, &hosts);
+            let hidden_hosts = self.hidden_hosts(&term, &hosts);
+            let is_documented_split = self.is_documented_split(&term, &hosts, &hidden_hosts);
             let number = self.checks.groups.len() + 1;
-            let group =
-                Group { number, term: term.clone(), founders, is_documented_split, has_granted: false };
+            let group = Group {
+                number,
+                term: term.clone(),
+                founders,
+                hidden_hosts,
+                is_documented_split,
+                has_granted: false,
+            };
             self.checks.groups.insert(term.group, group);
         }
         let Some(group) = self.checks.groups.get_mut(&term.group) else { return };
@@ -101,37 +119,44 @@ impl Cluster {
         ));
     }
 
-    /// Whether "One group of voters" in `docs/guarantees.md` allows the processes on `founders` to bootstrap a
-    /// second group. They must be enough for a first group, and no running voter must have been able to call them.
-    fn is_documented_split(&self, term: &Term, founders: &[usize]) -> bool {
-        let bootstrapped_at = Mono((term.bootstrapped_at_ms().saturating_sub(EPOCH_MS)) * 1_000_000);
-        let is_recent = |at: Mono| at + CONTACT_TIME >= bootstrapped_at;
-        let were_apart = |one: usize, other: usize| {
-            self.are_apart(one, other)
-                || self.checks.healed_at.get(&(one, other)).is_some_and(|at| is_recent(*at))
+    /// The hosts that could not call the processes on `founders` before they bootstrapped `term`. Empty if the manual
+    /// does not let these processes form a cluster.
+    fn hidden_hosts(&self, term: &Term, founders: &[usize]) -> Vec<usize> {
+        let is_hidden = |at: &usize| {
+            let is_seed = founders.iter().any(|founder| self.deployment.seeds_of(*founder).contains(at));
+            let is_cut_off = |founder: &usize| {
+                self.are_apart(*at, *founder)
+                    || self.checks.healed_at.get(&(*at, *founder)).is_some_and(|healed| is_recent(*healed, term))
+                    // Only a seed can show that it rejects a key, because calls with another key prove nothing.
+                    || !is_seed && self.hosts[*at].has_new_key != self.hosts[*founder].has_new_key
+            };
+            founders.iter().all(is_cut_off) || !is_seed && self.has_missed_lost_seed(*at, term)
         };
-        // Seeds at new addresses are looked up only once the old ones count as dead.
-        let has_missed_loss = |rival: &Process| {
-            let old_seeds = self.deployment.seeds_of(0).into_iter().flat_map(|seed| &self.hosts[seed].ids);
-            let mut lost = old_seeds.filter(|id| self.processes().all(|(_, other)| other.me.id != **id));
-            self.deployment.form == SeedForm::Name
-                && lost.any(|id| {
-                    !rival.has_witnessed_exit(*id)
-                        && (rival.roster.is_live(*id) || rival.roster.gone_since(*id).is_some_and(is_recent))
-                })
+        (0..self.hosts.len()).filter(|at| self.deployment.can_form(founders) && is_hidden(at)).collect()
+    }
+
+    /// Whether the process on this host has yet to detect that a seed is lost, and so to look up its new address.
+    fn has_missed_lost_seed(&self, at: usize, term: &Term) -> bool {
+        let Some(process) = &self.hosts[at].process else { return false };
+        let is_undetected = |id: &MemberId| {
+            process.roster.is_live(*id)
+                || process.roster.gone_since(*id).is_some_and(|since| is_recent(since, term))
+        };
+        let mut seeds = self.deployment.seeds_of(at).into_iter().flat_map(|seed| &self.hosts[seed].ids);
+        self.deployment.form == SeedForm::Name
+            && seeds.any(|id| !self.is_running(*id) && !process.has_witnessed_exit(*id) && is_undetected(id))
+    }
+
+    /// Whether "One group of voters" in `docs/guarantees.md` allows a second group, because most seeds restarted out
+    /// of reach of the other side. With storage, the other side may also restart afterwards.
+    fn is_documented_split(&self, term: &Term, founders: &[usize], hidden_hosts: &[usize]) -> bool {
+        let has_hidden_founders = |group: u64| {
+            self.deployment.has_storage
+                && founders.iter().all(|at| self.checks.groups[&group].hidden_hosts.contains(at))
         };
         let mut rivals = self.rivals(term.group).filter(|(at, ..)| !founders.contains(at)).peekable();
         rivals.peek().is_some()
-            && self.deployment.can_form(founders)
-            && rivals.all(|(at, rival, _)| {
-                let is_seed = founders.iter().any(|founder| self.deployment.seeds_of(*founder).contains(&at));
-                // Only a seed can show that it rejects a key, because its calls do not authenticate.
-                let is_cut_off = |founder: &usize| {
-                    were_apart(at, *founder)
-                        || !is_seed && self.hosts[at].has_new_key != self.hosts[*founder].has_new_key
-                };
-                founders.iter().all(is_cut_off) || !is_seed && has_missed_loss(rival)
-            })
+            && rivals.all(|(at, _, group)| hidden_hosts.contains(&at) || has_hidden_founders(group))
     }
 
     /// Checks "one group": while a member is granted the lock, no voter of another group runs, and no other member
@@ -206,7 +231,7 @@ impl Cluster {
     /// Whether "`lock`: availability" in `docs/guarantees.md` leaves this outage to an operator. A quorum of the voters
     /// has vanished without a witness, and no directory, address or complete set of seeds shows that their hosts are back.
     fn is_documented_outage(&self) -> bool {
-        let is_running = |id: MemberId| self.processes().any(|(_, process)| process.me.id == id);
+        let is_running = |id| self.is_running(id);
         let has_vanished = |id: &MemberId| {
             !is_running(*id) && self.processes().all(|(_, process)| !process.has_witnessed_exit(*id))
         };
