@@ -80,10 +80,20 @@ export default defineConfig({
       provider: 'local',
       options: {
         detailedView: true,
-        // A guide is a better first result than a signature or a protocol rule. VitePress sends this function to the browser as text.
+        // A guide is a better first result than a signature or a page for contributors. VitePress sends this function to the browser as text.
         miniSearch: {
           searchOptions: {
-            boostDocument: (id) => (id.includes('/reference/') ? 0.15 : id.includes('/protocol/') ? 0.4 : 1),
+            boostDocument: (id) => {
+              if (/\/(reference\/|guarantee-tests)/.test(id)) return 0.15
+              return /\/(protocol\/|architecture|simulator|whole-system-test|decisions)/.test(id) ? 0.4 : 1
+            },
+            // In a question, these words would outrank its subject.
+            processTerm: (term) =>
+              /^(an?|the|how|what|which|why|when|much|many|do|does|can|i|my|is|are|to|of|in|for|with)$/i.test(
+                term,
+              )
+                ? null
+                : term.toLowerCase(),
           },
         },
       },

@@ -12,6 +12,7 @@
 //! without it are gone before it has caught up (`U13`).
 
 mod absence;
+mod losses;
 mod saved;
 mod steps;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use std::time::Duration;
 use hearsay_locks::types::Term;
 
 use self::absence::Absence;
+use self::losses::Losses;
 use self::saved::{FORMER_IDS_KEPT, Saved};
 use self::wait::Wait;
 use crate::member::{HAS_STORAGE, Incarnation, MemberId};
@@ -59,12 +61,14 @@ pub struct Contacts {
 
 /// Tracks which storage directories may hold confirmed atomic updates that this member lacks.
 #[derive(Default)]
-#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+#[cfg_attr(feature = "explore", derive(Clone))]
 pub struct ColdStart {
     saved: Saved,
     wait: Option<Wait>,
     /// Set while this member may have missed updates, but is not waiting. The saved voters then stay unchanged.
     absence: Option<Absence>,
+    /// Tracks absences from voters that have no directory to wait for.
+    pub losses: Losses,
     /// Since when voters that could continue without this member have been suspect or dead.
     cut_off_since: Option<Mono>,
     /// The newest incarnation of this member that a peer has suspected, and when this member first heard of that.
@@ -92,6 +96,11 @@ impl ColdStart {
         if self.saved.voters.is_some() {
             self.wait.get_or_insert_with(|| Wait::new(now));
         }
+    }
+
+    /// The ID of the process that last used this member's directory.
+    pub fn previous_id(&self) -> Option<MemberId> {
+        self.saved.previous.as_ref().map(|own| own.id)
     }
 
     /// Whether [`ColdStart::save`] has rows to write.
@@ -223,6 +232,7 @@ impl ColdStart {
 
     /// Records that this member's entries match those of `peer` in the snapshot of second `settled`.
     pub fn record_match(&mut self, peer: MemberId, settled: Second) {
+        self.losses.record_match(peer, settled);
         if let Some(wait) = &mut self.wait {
             wait.record_match(peer, settled);
         }
@@ -233,6 +243,7 @@ impl ColdStart {
 
     /// Records that an operator has removed the member `id`, which also gives up its directory.
     pub fn record_removal(&mut self, id: MemberId) {
+        self.losses.accept(|voter| *voter == id);
         if !self.saved.is_listed(id) {
             return;
         }
@@ -254,6 +265,13 @@ impl ColdStart {
         is_first
     }
 
+    /// Records that this member takes part in an atomic update, which the dead members miss.
+    pub fn record_participation(&mut self, roster: &Roster) {
+        if self.is_current() && self.saved.record_missed_update(roster) {
+            self.derived_from = None;
+        }
+    }
+
     /// Stops waiting for the member called `name`. Returns false if it is not blocking atomic updates.
     pub fn give_up(&mut self, now: Mono, name: &str, roster: &Roster) -> bool {
         self.check_at = now;
@@ -262,6 +280,7 @@ impl ColdStart {
 
     /// Stops waiting for all members that are missing.
     pub fn give_up_all(&mut self, now: Mono, roster: &Roster) {
+        self.losses.accept(|_| true);
         self.check_at = now;
         self.await_lost_sources(now, roster);
         self.gives_up_all = self.give_up_where(roster, |_| true);
