@@ -11,7 +11,7 @@ const USAGE: &str =
                        [--seeds N] [--copy SECONDS] [--storage] [--recovery] [--without RULE] [--threads N]
        hearsay-explore forming [--hosts 3] [--seeds N] [--form addresses|name|virtual-ip|unequal] [--storage]
                        [--keep-names] [--expect 1] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
-                       [--kinds kill,power-off,pause,partition,start,new-key,misroute,heal] [--without RULE]
+                       [--kinds kill,leave,power-off,pause,partition,start,new-key,misroute,heal] [--without RULE]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
 const MACHINES_MAX: usize = 16;

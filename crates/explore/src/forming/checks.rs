@@ -122,6 +122,11 @@ impl Cluster {
     /// The hosts that could not call the processes on `founders` before they bootstrapped `term`. Empty if the manual
     /// does not let these processes form a cluster.
     fn hidden_hosts(&self, term: &Term, founders: &[usize]) -> Vec<usize> {
+        // No member can notice within the contact time that a host has rebooted in less than that.
+        let has_instant_reboot = founders.iter().map(|at| &self.hosts[*at]).any(|host| {
+            host.lost_at.is_some_and(|lost_at| host.started_at < lost_at + CONTACT_TIME)
+                && is_recent(host.started_at + CONTACT_TIME, term)
+        });
         let is_hidden = |at: &usize| {
             let is_seed = founders.iter().any(|founder| self.deployment.seeds_of(*founder).contains(at));
             let is_cut_off = |founder: &usize| {
@@ -130,7 +135,9 @@ impl Cluster {
                     // Only a seed can show that it rejects a key, because calls with another key prove nothing.
                     || !is_seed && self.hosts[*at].has_new_key != self.hosts[*founder].has_new_key
             };
-            founders.iter().all(is_cut_off) || !is_seed && self.has_missed_lost_seed(*at, term)
+            founders.iter().all(is_cut_off)
+                || has_instant_reboot
+                || !is_seed && self.has_missed_lost_seed(*at, term)
         };
         (0..self.hosts.len()).filter(|at| self.deployment.can_form(founders) && is_hidden(at)).collect()
     }
@@ -144,7 +151,7 @@ impl Cluster {
         };
         let mut seeds = self.deployment.seeds_of(at).into_iter().flat_map(|seed| &self.hosts[seed].ids);
         self.deployment.form == SeedForm::Name
-            && seeds.any(|id| !self.is_running(*id) && !process.has_witnessed_exit(*id) && is_undetected(id))
+            && seeds.any(|id| !self.is_running(*id) && !process.knows_of_exit(*id) && is_undetected(id))
     }
 
     /// Whether "One group of voters" in `docs/guarantees.md` allows a second group, because most seeds restarted out
@@ -233,7 +240,7 @@ impl Cluster {
     fn is_documented_outage(&self) -> bool {
         let is_running = |id| self.is_running(id);
         let has_vanished = |id: &MemberId| {
-            !is_running(*id) && self.processes().all(|(_, process)| !process.has_witnessed_exit(*id))
+            !is_running(*id) && self.processes().all(|(_, process)| !process.knows_of_exit(*id))
         };
         let is_lost = |term: &Term| {
             term.voters.iter().any(has_vanished) && !term.is_quorum(&BTreeSet::new(), is_running)

@@ -29,6 +29,8 @@ const NEGATIVE_TTL: Duration = Duration::from_secs(30);
 pub enum Fault {
     /// The processes are killed, and their kernels close the connections.
     Kill,
+    /// The processes shut down gracefully.
+    Leave,
     /// The hosts go silent.
     PowerOff,
     Pause,
@@ -45,8 +47,9 @@ pub enum Fault {
 }
 
 impl Fault {
-    pub const ALL: [(Fault, &str); 8] = [
+    pub const ALL: [(Fault, &str); 9] = [
         (Fault::Kill, "kill"),
+        (Fault::Leave, "leave"),
         (Fault::PowerOff, "power-off"),
         (Fault::Pause, "pause"),
         (Fault::Partition, "partition"),
@@ -68,7 +71,12 @@ pub(super) struct Host {
     is_misrouted: bool,
     /// The IDs of all its processes so far.
     pub ids: Vec<MemberId>,
-    started_at: Mono,
+    pub started_at: Mono,
+    /// When it last lost its power while a process ran.
+    pub lost_at: Option<Mono>,
+    /// How many flows and connections from new ports the load balancer has assigned to its backends, in turn.
+    flows: usize,
+    connections: usize,
     /// The peers whose liveness connections have closed while its process was paused.
     closed: Vec<(MemberId, SocketAddr)>,
     /// Its storage directory, while no process uses it.
@@ -87,8 +95,6 @@ pub(super) struct Cluster {
     config: Rc<Config>,
     /// Each datagram with the host of its sender.
     in_flight: Vec<(usize, Datagram)>,
-    /// How many flows from new ports the load balancer has assigned.
-    flows: usize,
 }
 
 impl Cluster {
@@ -104,7 +110,6 @@ impl Cluster {
             is_reversed,
             config: Rc::new(deployment.config()),
             in_flight: Vec::new(),
-            flows: 0,
         }
     }
 
@@ -137,6 +142,7 @@ impl Cluster {
             let host = &mut self.hosts[at];
             match fault {
                 Fault::Kill | Fault::PowerOff => {}
+                Fault::Leave => self.input(at, Process::leave),
                 Fault::Pause => host.paused_at = Some(self.now),
                 Fault::Partition => host.side = side,
                 Fault::Heal => self.resume(at),
@@ -156,6 +162,7 @@ impl Cluster {
             (host.is_off, host.paused_at) = (is_power_off, None);
             if let Some(process) = host.process.take() {
                 host.disk = process.disk;
+                host.lost_at = is_power_off.then_some(self.now);
                 stopped.push((host.side, process.me.id, process.me.address));
             }
         }
@@ -251,6 +258,17 @@ impl Cluster {
             .min_by_key(|at| (*at == from) != self.hosts[from].is_misrouted)
     }
 
+    /// Where the `count`th new flow or connection from a host to this address ends.
+    fn balance(&self, from: usize, to: SocketAddr, count: usize) -> SocketAddr {
+        let backends = self.deployment.seeds_of(from);
+        if to == VIRTUAL_IP { self.address(backends[count % backends.len()]) } else { to }
+    }
+
+    fn rejects_key(&self, at: usize, from: usize) -> bool {
+        let host = &self.hosts[at];
+        host.process.is_some() && host.paused_at.is_none() && host.has_new_key != self.hosts[from].has_new_key
+    }
+
     /// Runs until `limit`, or until the condition holds or a check fails.
     pub fn run_until(&mut self, limit: Mono, condition: impl Fn(&Cluster) -> bool) {
         while self.now < limit && self.checks.violated.is_none() && !condition(self) {
@@ -281,14 +299,12 @@ impl Cluster {
         let Some(to) = self.route(from, datagram.to).filter(|to| self.hosts[*to].paused_at.is_none()) else {
             return;
         };
-        let (sender, receiver) = (&self.hosts[from], &self.hosts[to]);
-        if sender.has_new_key == receiver.has_new_key {
+        if !self.rejects_key(to, from) {
             return self.input(to, |process| process.handle_datagram(datagram));
         }
         let is_diagnosed = matches!(datagram.packet, Packet::Hello { target } if target == datagram.to)
-            && receiver.process.is_some()
-            && sender.paused_at.is_none()
-            && self.now >= sender.started_at + DIAGNOSIS_TIME;
+            && self.hosts[from].paused_at.is_none()
+            && self.now >= self.hosts[from].started_at + DIAGNOSIS_TIME;
         if is_diagnosed {
             self.input(from, |process| process.handle_rejected_key(datagram.to));
         }
@@ -309,12 +325,20 @@ impl Cluster {
             match output {
                 Output::Send(datagram) => self.in_flight.push((at, datagram)),
                 Output::SendOnNewFlow(mut datagram) => {
-                    if datagram.to == VIRTUAL_IP {
-                        let backends = self.deployment.seeds_of(at);
-                        self.flows += 1;
-                        datagram.to = self.address(backends[self.flows % backends.len()]);
-                    }
+                    self.hosts[at].flows += 1;
+                    datagram.to = self.balance(at, datagram.to, self.hosts[at].flows);
                     self.in_flight.push((at, datagram));
+                }
+                Output::ProbeKey(seed) => {
+                    self.hosts[at].connections += 1;
+                    let backend = self.route(at, self.balance(at, seed, self.hosts[at].connections));
+                    if backend.is_some_and(|backend| self.rejects_key(backend, at)) {
+                        self.input(at, |process| process.handle_rejected_key(seed));
+                    }
+                }
+                Output::Exit => {
+                    let host = &mut self.hosts[at];
+                    host.disk = host.process.take().and_then(|process| process.disk);
                 }
                 Output::CheckPorts(check) => {
                     if self.route(at, check.at).is_some_and(|to| self.hosts[to].process.is_none()) {

@@ -128,7 +128,9 @@ impl Bounds {
             match fault {
                 Fault::Kill => hosts.all(|host| host.process.is_some()),
                 Fault::PowerOff => hosts.all(|host| !host.is_off),
-                Fault::Pause => hosts.all(|host| host.process.is_some() && host.paused_at.is_none()),
+                Fault::Pause | Fault::Leave => {
+                    hosts.all(|host| host.process.is_some() && host.paused_at.is_none())
+                }
                 // A set with the first host would repeat the partition of its complement.
                 Fault::Partition => !set.contains(&0),
                 Fault::Start | Fault::NewKey => true,
@@ -144,7 +146,10 @@ impl Bounds {
     /// it recovers. Returns whether anything was broken.
     fn finish(&self, cluster: &Cluster, outcome: &mut Outcome) -> bool {
         let all: Vec<usize> = (0..self.deployment.hosts).collect();
-        let is_down = |at: &usize| cluster.hosts[*at].process.is_none() || cluster.hosts[*at].has_new_key;
+        let is_down = |at: &usize| {
+            cluster.hosts[*at].process.as_ref().is_none_or(|process| process.is_leaving)
+                || cluster.hosts[*at].has_new_key
+        };
         let down: Vec<usize> = all.iter().copied().filter(is_down).collect();
         let dispensable = cluster.dispensable_hosts();
         let mut choices =

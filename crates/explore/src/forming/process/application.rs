@@ -50,8 +50,7 @@ impl Process {
     /// `Gossip::may_lock`, which a `lock` call checks before its request and after the grant.
     fn may_lock(&self) -> bool {
         let status = self.status();
-        status.is_synced
-            || (self.roster.live_count() == 1 || status.is_held) && (self.term().is_none() || !self.objects())
+        !self.is_leaving && (status.is_synced || status.is_held || self.roster.live_count() == 1)
     }
 
     pub(super) fn handle_lock_event(&mut self, event: &LockEvent) {
@@ -63,6 +62,7 @@ impl Process {
                 self.outputs.push(Output::Granted);
                 self.send_reads();
             }
+            LockEvent::Left => self.announce_leave(),
             LockEvent::Lost { request } if self.application.request == Some(request) => self.end_update(),
             _ => {}
         }

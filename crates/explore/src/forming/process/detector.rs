@@ -113,8 +113,18 @@ impl Process {
         }
     }
 
-    pub fn has_witnessed_exit(&self, id: MemberId) -> bool {
-        self.detector.exited.contains(&id)
+    pub(super) fn handle_left(&mut self, id: MemberId) {
+        if let Some((incarnation, liveness)) = self.roster.status(id)
+            && liveness != Liveness::Left
+        {
+            _ = self.roster.merge_status(self.now.mono, id, incarnation.next(), Liveness::Left);
+            self.with_forming(|forming, cx| forming.handle_member(cx, id));
+        }
+    }
+
+    /// Whether this member knows that the process `id` was killed or has left.
+    pub fn knows_of_exit(&self, id: MemberId) -> bool {
+        self.detector.exited.contains(&id) || self.roster.liveness(id) == Some(Liveness::Left)
     }
 
     pub fn resume(&mut self, pause: Duration) {
@@ -127,7 +137,9 @@ impl Process {
     pub(super) fn send_beat(&mut self, to: MemberId, is_response: bool) {
         let live = self.roster.live_ids().filter_map(|id| self.roster.profile(id).cloned()).collect();
         let exited = self.detector.exited.iter().copied().collect();
-        self.send(to, Packet::Beat { is_response, live, exited });
+        let gone = self.roster.gone().map(|(id, _)| id);
+        let left = gone.filter(|id| self.roster.liveness(*id) == Some(Liveness::Left)).collect();
+        self.send(to, Packet::Beat { is_response, live, exited, left });
         if self.forming.exits().is_addressable(to)
             && let Some(term) = self.locks.heartbeat_piggyback(CLOCK.at(self.now.mono))
         {

@@ -81,6 +81,7 @@ impl Process {
             self.contact_seeds();
         }
         if self.is_due(NEW_FLOW_INTERVAL) {
+            self.outputs.extend(self.with_view(Forming::searched_seeds).into_iter().map(Output::ProbeKey));
             for to in self.with_forming(Forming::take_new_flows) {
                 self.outputs.push(Output::SendOnNewFlow(self.datagram(to, Packet::Hello { target: to })));
             }
@@ -179,11 +180,21 @@ impl Process {
     /// Handles a packet that a load balancer has sent back to its sender.
     pub(super) fn handle_own_packet(&mut self, packet: &Packet) {
         if let Packet::Hello { target } = packet
-            && self.roster.live_count() == 1
             && self.seeds.record_loop(*target)
         {
             self.seeds.record_self(self.now.mono);
         }
+    }
+
+    /// Shuts down gracefully: hands the locks over, and then announces the leave.
+    pub fn leave(&mut self) {
+        self.is_leaving = true;
+        if self.locks.is_idle() { self.announce_leave() } else { self.locks.leave(CLOCK.at(self.now.mono)) }
+    }
+
+    pub(super) fn announce_leave(&mut self) {
+        self.live_peers().into_iter().for_each(|id| self.send(id, Packet::Left));
+        self.outputs.push(Output::Exit);
     }
 
     /// Handles the diagnosis that the seed at this address has another encryption key.

@@ -49,7 +49,10 @@ pub enum Packet {
         is_response: bool,
         live: Vec<Arc<Profile>>,
         exited: Vec<MemberId>,
+        left: Vec<MemberId>,
     },
+    /// The sender has left.
+    Left,
     Ping(u32),
     Ack(u32),
     /// The read phase of an atomic update, with the number of its lock request.
@@ -76,7 +79,11 @@ pub enum Output {
     /// Send a datagram from a new port.
     SendOnNewFlow(Datagram),
     CheckPorts(SeedCheck),
+    /// Open a new connection to this address, to learn whether it rejects the key.
+    ProbeKey(SocketAddr),
     LookUpSeeds,
+    /// The leave is complete.
+    Exit,
     Granted,
     Updated,
     Note(String),
@@ -102,6 +109,7 @@ pub struct Process {
     ticks: u32,
     tick_at: Mono,
     resumed_at: Option<Mono>,
+    pub is_leaving: bool,
 }
 
 /// A macro borrows only the fields that it reads, so the locks stay mutable.
@@ -113,7 +121,7 @@ macro_rules! view {
             seeds: &$process.seeds,
             observed: &$process.detector,
             join: $process.join.status,
-            is_leaving: false,
+            is_leaving: $process.is_leaving,
             clock: CLOCK,
             resumed_at: $process.resumed_at,
         }
@@ -141,6 +149,7 @@ impl Process {
             ticks: 0,
             tick_at: now.mono + TICK,
             resumed_at: None,
+            is_leaving: false,
             me,
             config,
             rng,
@@ -255,9 +264,11 @@ impl Process {
         self.record_peer_status(id, is_synced, objects);
 
         match packet {
-            Packet::Beat { is_response, live, exited } => {
+            Packet::Left => self.handle_left(id),
+            Packet::Beat { is_response, live, exited, left } => {
                 live.iter().for_each(|profile| self.add_member(profile));
                 exited.into_iter().for_each(|id| self.handle_exit(id));
+                left.into_iter().for_each(|id| self.handle_left(id));
                 if is_response { self.handle_match(id, is_synced) } else { self.send_beat(id, true) }
             }
             Packet::Ping(seq) => self.send(id, Packet::Ack(seq)),
