@@ -93,8 +93,8 @@ pub(super) struct Cluster {
     /// Each process gets a smaller ID than the previous one, and the hosts run in reverse order in each round.
     is_reversed: bool,
     config: Rc<Config>,
-    /// Each datagram with the host of its sender.
-    in_flight: Vec<(usize, Datagram)>,
+    /// Each datagram with the host of its sender, and whether it has the new key.
+    in_flight: Vec<(usize, bool, Datagram)>,
 }
 
 impl Cluster {
@@ -281,8 +281,8 @@ impl Cluster {
     }
 
     fn run_round(&mut self) {
-        for (from, datagram) in std::mem::take(&mut self.in_flight) {
-            self.deliver(from, datagram);
+        for (from, has_new_key, datagram) in std::mem::take(&mut self.in_flight) {
+            self.deliver(from, has_new_key, datagram);
         }
         for index in 0..self.hosts.len() {
             let at = if self.is_reversed { self.hosts.len() - 1 - index } else { index };
@@ -295,14 +295,15 @@ impl Cluster {
         }
     }
 
-    fn deliver(&mut self, from: usize, datagram: Datagram) {
+    fn deliver(&mut self, from: usize, has_new_key: bool, datagram: Datagram) {
         let Some(to) = self.route(from, datagram.to).filter(|to| self.hosts[*to].paused_at.is_none()) else {
             return;
         };
-        if !self.rejects_key(to, from) {
+        if self.hosts[to].has_new_key == has_new_key {
             return self.input(to, |process| process.handle_datagram(datagram));
         }
         let is_diagnosed = matches!(datagram.packet, Packet::Hello { target } if target == datagram.to)
+            && self.rejects_key(to, from)
             && self.hosts[from].paused_at.is_none()
             && self.now >= self.hosts[from].started_at + DIAGNOSIS_TIME;
         if is_diagnosed {
@@ -323,11 +324,11 @@ impl Cluster {
     fn handle_outputs(&mut self, at: usize, outputs: Vec<Output>) {
         for output in outputs {
             match output {
-                Output::Send(datagram) => self.in_flight.push((at, datagram)),
+                Output::Send(datagram) => self.in_flight.push((at, self.hosts[at].has_new_key, datagram)),
                 Output::SendOnNewFlow(mut datagram) => {
                     self.hosts[at].flows += 1;
                     datagram.to = self.balance(at, datagram.to, self.hosts[at].flows);
-                    self.in_flight.push((at, datagram));
+                    self.in_flight.push((at, self.hosts[at].has_new_key, datagram));
                 }
                 Output::ProbeKey(seed) => {
                     self.hosts[at].connections += 1;

@@ -25,6 +25,8 @@ pub struct Join {
     pub status: JoinStatus,
     /// The unsynced peers whose entries have matched this member's.
     matched: BTreeSet<MemberId>,
+    /// The synced peers that this member has heard while it was not synced.
+    sources: BTreeSet<MemberId>,
 }
 
 impl Process {
@@ -102,7 +104,8 @@ impl Process {
         self.join.status.is_held = is_held && !self.join.status.knows_synced_member;
         let peers = self.live_peers();
         let has_matched = peers.iter().all(|id| self.join.matched.contains(id));
-        if has_met && has_matched && !is_held && !self.join.status.knows_synced_member {
+        let has_source = self.join.sources.iter().any(|id| !self.locks.counts_as_exited(*id));
+        if has_met && has_matched && !has_source && !self.join.status.is_held {
             return self.become_synced("founds a cluster with its peers");
         }
         peers.into_iter().for_each(|id| self.send_beat(id, false));
@@ -114,6 +117,7 @@ impl Process {
         self.forming.record_objection(id, objects);
         let status = &mut self.join.status;
         if is_synced && !status.is_synced {
+            self.join.sources.insert(id);
             (status.knows_synced_member, status.is_synced_or_matched, status.is_held) = (true, false, false);
         }
     }

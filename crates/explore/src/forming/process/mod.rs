@@ -171,14 +171,15 @@ impl Process {
         self.join.status
     }
 
-    /// Runs one input, saves its changes without delay, and collects its outputs.
+    /// Runs one input and the real timers that are due, saves the changes without delay, and collects the outputs.
     pub fn input(&mut self, now: Now, input: impl FnOnce(&mut Process)) {
         self.now = now;
         self.locks.set_wall_clock(now.wall.0);
         input(self);
-        self.save();
-        while self.poll_locks() {
-            self.save();
+        self.drain_locks();
+        if self.forming.deadline(&view!(self), &self.locks) <= now.mono {
+            self.with_forming(Forming::handle_timeout);
+            self.drain_locks();
         }
         let checks = self.with_forming(Forming::take_port_checks);
         self.outputs.extend(checks.into_iter().map(Output::CheckPorts));
@@ -210,6 +211,13 @@ impl Process {
         result
     }
 
+    fn drain_locks(&mut self) {
+        self.save();
+        while self.poll_locks() {
+            self.save();
+        }
+    }
+
     /// Handles one output of the locks. Returns false if there is none.
     fn poll_locks(&mut self) -> bool {
         if let Some((to, message)) = self.locks.poll_message() {
@@ -226,15 +234,13 @@ impl Process {
         true
     }
 
+    /// Runs the modelled timers, if they are due.
     pub fn handle_timeout(&mut self) {
         if self.tick_at <= self.now.mono {
             (self.ticks, self.tick_at) = (self.ticks + 1, self.now.mono + TICK);
             self.tick_detector();
             self.tick_join();
             self.tick_application();
-        }
-        if self.forming.deadline(&view!(self), &self.locks) <= self.now.mono {
-            self.with_forming(Forming::handle_timeout);
         }
     }
 
