@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearsay_locks::types::Term;
-use hearsay_proto::member::MemberId;
+use hearsay_proto::member::{Liveness, MemberId};
 use hearsay_proto::time::Mono;
 
 use super::cluster::{Cluster, EPOCH_MS};
@@ -38,8 +38,8 @@ pub(super) struct Checks {
     groups: BTreeMap<u64, Group>,
     /// When a partition or pause between two hosts last ended.
     healed_at: BTreeMap<(usize, usize), Mono>,
-    /// The hosts that are down, and had no voter at an update since.
-    removed: BTreeSet<usize>,
+    /// The hosts that are down and had no voter at an update since, each with whether the updater saw it leave.
+    removed: BTreeMap<usize, bool>,
 }
 
 impl Checks {
@@ -191,25 +191,32 @@ impl Cluster {
     }
 
     pub(super) fn record_update(&mut self, at: usize) {
-        let Some(term) = self.hosts[at].process.as_ref().and_then(Process::term) else { return };
+        let Some(process) = &self.hosts[at].process else { return };
+        let Some(term) = process.term() else { return };
         let is_removed = |at: &usize| {
             self.hosts[*at].process.is_none()
                 && !self.hosts[*at].ids.iter().any(|id| term.voters.contains(id))
         };
-        let removed: Vec<usize> = (0..self.hosts.len()).filter(is_removed).collect();
-        for host in removed {
-            if self.checks.removed.insert(host) {
+        let has_left = |at: usize| {
+            self.hosts[at].ids.last().and_then(|id| process.roster.liveness(*id)) == Some(Liveness::Left)
+        };
+        let removed: Vec<_> = (0..self.hosts.len()).filter(is_removed).map(|at| (at, has_left(at))).collect();
+        for (host, has_left) in removed {
+            if self.checks.removed.insert(host, has_left).is_none() {
                 self.note(format!("  {} completes an update without host {host}", self.label_of_host(at)));
             }
         }
     }
 
     /// The hosts that need not come back: they were removed before an update, and the rest could form a
-    /// cluster or is one member with storage.
+    /// cluster, or is one member with storage whose peers have all left.
     pub(super) fn dispensable_hosts(&self) -> Vec<usize> {
         let (removed, rest): (Vec<usize>, Vec<usize>) =
-            (0..self.hosts.len()).partition(|at| self.checks.removed.contains(at));
-        let can_work = self.deployment.can_form(&rest) || self.deployment.has_storage && rest.len() == 1;
+            (0..self.hosts.len()).partition(|at| self.checks.removed.contains_key(at));
+        let is_scaled_down = self.deployment.has_storage
+            && rest.len() == 1
+            && self.checks.removed.values().all(|has_left| *has_left);
+        let can_work = self.deployment.can_form(&rest) || is_scaled_down;
         if can_work && !self.checks.has_split() { removed } else { Vec::new() }
     }
 
