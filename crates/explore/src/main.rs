@@ -10,7 +10,7 @@ const USAGE: &str =
     "usage: hearsay-explore [--members 3] [--joins 0] [--faults 2] [--kinds partition,kill,leave,restart]
                        [--seeds N] [--copy SECONDS] [--storage] [--recovery] [--without RULE] [--threads N]
        hearsay-explore forming [--hosts 3] [--seeds N] [--form addresses|name|virtual-ip|unequal] [--storage]
-                       [--keep-names] [--expect 1] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
+                       [--keep-names] [--expect 1] [--idle] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
                        [--kinds kill,leave,power-off,pause,partition,start,new-key,misroute,heal] [--without RULE]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
@@ -93,6 +93,7 @@ fn parse_forming(mut args: impl Iterator<Item = String>) -> Result<forming::Boun
             "--storage" => deployment.has_storage = true,
             "--keep-names" => deployment.keeps_names = true,
             "--without" => deployment.without = Some(named(&LockRule::ALL, &value()?)?),
+            "--idle" => bounds.is_idle = true,
             "--faults" => bounds.faults = number(value()?, FAULTS_MAX)?,
             "--delays" => bounds.delays = parse_delays(&value()?)?,
             "--violations" => bounds.violations_max = number(value()?, 100_000)?,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hearsay_explore::forming::Fault::{
-    self, Heal, Kill, Misroute, NewKey, Partition, Pause, PowerOff, Start,
+    self, Heal, Kill, Leave, Misroute, NewKey, Partition, Pause, PowerOff, Start,
 };
 use hearsay_explore::forming::SeedForm::{self, Addresses, Name, Unequal, VirtualIp};
 use hearsay_explore::forming::{Bounds, Deployment, Outcome};
@@ -79,7 +79,7 @@ fn expecting_most_members_causes_no_second_group_and_needs_no_operator() {
 
 #[test]
 fn two_hosts_need_no_operator_after_any_two_faults() {
-    let kinds = [Kill, PowerOff, Pause, Partition, Start, Heal];
+    let kinds = [Kill, Leave, PowerOff, Pause, Partition, Start, Heal];
     for deployment in [two_hosts(), with_storage(two_hosts())] {
         let outcome = assert_holds(&bounds(deployment, 2, &kinds, &[2, 32]), 900);
         assert_eq!((outcome.documented_splits, outcome.documented_outages), (0, 0));
@@ -103,7 +103,8 @@ fn the_search_finds_a_second_group_if_members_agree_against_their_own_seeds() {
 
 #[test]
 fn the_search_finds_a_second_group_if_a_rebooted_seed_is_not_pinged() {
-    assert_needed(LockRule::SilentSeeds, "one group", bounds(one_seed(), 1, &[PowerOff], &[15, 16, 17, 18]));
+    let bounds = Bounds { is_idle: true, ..bounds(one_seed(), 1, &[PowerOff], &[15, 16, 17, 18]) };
+    assert_needed(LockRule::SilentSeeds, "one group", bounds);
 }
 
 #[test]

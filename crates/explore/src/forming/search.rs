@@ -13,6 +13,9 @@ use crate::Violation;
 /// waits: 60 s for an isolated member (`D14`) or for a directory (`U12`), and 30 s after a rejected key (`J1`).
 const RECOVERY: Duration = Duration::from_secs(120);
 
+/// How long idle processes run before the first fault, and stay idle after everything is back.
+const IDLE_TIME: Duration = Duration::from_secs(10);
+
 /// What a search covers.
 #[derive(Clone, Debug)]
 pub struct Bounds {
@@ -22,6 +25,9 @@ pub struct Bounds {
     pub kinds: Vec<Fault>,
     /// The times after a fault at which the next one strikes or everything comes back, in ascending order.
     pub delays: Vec<Duration>,
+    /// The first processes stop their updates until shortly after everything is back. A member that wants a lock
+    /// keeps contacting the voters, which hides a failure to call the seeds.
+    pub is_idle: bool,
     /// The search stops after this many violations.
     pub violations_max: usize,
 }
@@ -34,6 +40,7 @@ impl Default for Bounds {
             kinds: Fault::ALL.map(|(kind, _)| kind).into(),
             // Together, during the wait for calls, after a death, after a voter's removal, and after an isolation.
             delays: [0, 1, 9, 32, 71].map(Duration::from_secs).into(),
+            is_idle: false,
             violations_max: 1,
         }
     }
@@ -85,9 +92,17 @@ impl Bounds {
         let hosts: Vec<usize> = (0..self.deployment.hosts).collect();
         cluster.apply(Fault::Start, &hosts);
         for at in hosts.into_iter().filter(|at| *at != first) {
-            cluster.input(at, |process| process.application.next_at = Mono(0) + Duration::from_secs(8));
+            cluster.input(at, |process| process.application.idle_until = Mono(0) + Duration::from_secs(8));
         }
         cluster.check_recovery(RECOVERY);
+        if self.is_idle {
+            cluster
+                .hosts
+                .iter_mut()
+                .flat_map(|host| &mut host.process)
+                .for_each(|process| process.application.idle_until = Mono::FAR);
+            cluster.run_until(cluster.now + IDLE_TIME, |_| false);
+        }
         cluster
     }
 
@@ -162,6 +177,9 @@ impl Bounds {
             }
             if !returning.is_empty() {
                 cluster.apply(Fault::Start, &returning);
+            }
+            for process in cluster.hosts.iter_mut().flat_map(|host| &mut host.process) {
+                process.application.idle_until = process.application.idle_until.min(cluster.now + IDLE_TIME);
             }
             cluster.check_recovery(RECOVERY);
             outcome.record(&cluster);

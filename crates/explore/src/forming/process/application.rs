@@ -13,7 +13,7 @@ use super::{CLOCK, Output, Packet, Process};
 
 const KEY: LockKey = 7;
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A member that waits for a lock contacts the voters, which would hide a member that fails to call its seeds.
+
 const REST: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Default)]
@@ -22,6 +22,8 @@ pub struct Application {
     pub next_at: Mono,
     /// When the last update that succeeded was complete.
     pub updated_at: Mono,
+    /// No update starts before this time.
+    pub idle_until: Mono,
     request: Option<u64>,
     responders: BTreeSet<MemberId>,
 }
@@ -39,7 +41,7 @@ impl Process {
         if self.application.request.is_some() {
             return self.end_update();
         }
-        if !self.may_lock() {
+        if now < self.application.idle_until || !self.may_lock() {
             return;
         }
         self.with_forming(Forming::update_locks);
