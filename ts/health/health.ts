@@ -46,6 +46,8 @@ export type ProblemCode =
   | 'isolated'
   | 'seed-silent'
   | 'seed-unresolved'
+  | 'seed-loops'
+  | 'awaiting-members'
   | 'seeds-failing'
   | 'seeds-empty'
   | 'udp-closed'
@@ -194,6 +196,14 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `the seed ${address} cannot be used: ${detail}${describeSeedWaits(facts.waits)}`,
     'Check DNS, or correct `seeds` or `bind`. In Kubernetes, set `publishNotReadyAddresses: true` on the headless service. hearsay retries the lookup.',
   ],
+  'seed-loops': ({ address }) => [
+    `this member is alone, and has reached only itself through the seed ${address}`,
+    'If other members run behind that address, check its load balancer for UDP, and set `bootstrapExpect`. hearsay keeps trying the seed.',
+  ],
+  'awaiting-members': ({ facts }) => [
+    `a new cluster needs ${facts.expected} members (\`bootstrapExpect\`), and has ${facts.members}; until then this member is not ready`,
+    'Start the other members. If they are running, check `seeds` and the network. In Kubernetes, start pods in parallel, and set `publishNotReadyAddresses: true`. If old pods crash-loop, scale to zero and up again.',
+  ],
   'seeds-failing': ({ detail }) => [
     `the seed function failed: ${detail}`,
     'Check the service that the function queries, and its return value. hearsay retries the call.',
@@ -272,7 +282,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `Check the log and the machine of ${member}, then restart it. If it will not come back: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'member-blocked': ({ member, facts }) => [
-    `the event loop of ${member} has been blocked for ${formatDuration(facts.blockedMs)}: it answers no requests, and keeps its locks until \`locks.blockedMaxMs\``,
+    `the event loop of ${member} has been blocked for ${formatDuration(facts.blockedMs)}: it answers no requests, and keeps its locks for \`locks.blockedMaxMs\` (30 s by default)`,
     `Look for an endless loop or a long synchronous call in ${member}, or restart it. To see the locks that it holds: hearsay locks`,
   ],
   'messages-lost': ({ facts }) => [
@@ -343,8 +353,8 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'updates-lost': ({ facts }) => [
-    `the voters exited while this member was paused or unreachable, and had no storage to wait for; their last writes and confirmed updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))} may be lost`,
-    'Check the data that locks and `update` protect. With `storage` on all members, updates wait for the exited voters instead.',
+    `the voters exited while this member was paused or unreachable, and it knows no storage directory to wait for; their last writes and any updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))} may be lost`,
+    'Check the data that locks and `update` protect. With `storage` on all members, updates wait for the exited voters instead, once the cluster has run an update.',
   ],
   'update-value-missing': ({ facts }) => [
     `updates of ${facts.keys === 1 ? '1 key' : `${facts.keys} keys`} time out, because a member had no room for the newest value and no live member has it`,
