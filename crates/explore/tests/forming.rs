@@ -1,4 +1,4 @@
-//! The searches of how a cluster forms that every test run includes. The nightly workflow has larger bounds.
+//! The searches of how a cluster forms that every test run includes. The command line offers larger bounds.
 
 use std::time::Duration;
 
