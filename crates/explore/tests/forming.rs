@@ -36,9 +36,7 @@ fn bounds(deployment: Deployment, faults: usize, kinds: &[Fault], delays: &[u64]
 
 fn assert_holds(bounds: &Bounds, least_runs: usize) -> Outcome {
     let outcome = bounds.search();
-    if let Some(found) = outcome.violations.first() {
-        panic!("'{}' is violated in {:?}:\n{}", found.property, bounds.deployment, found.trace.join("\n"));
-    }
+    assert!(outcome.violations.is_empty(), "{:?}: {:#?}", bounds.deployment, outcome.violations);
     assert!(outcome.runs >= least_runs, "the search has shrunk to {} runs", outcome.runs);
     outcome
 }
