@@ -1,0 +1,276 @@
+//! The two properties. They are judged from what has happened, never from the policy's own conclusions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use hearsay_locks::types::Term;
+use hearsay_proto::member::{Liveness, MemberId};
+use hearsay_proto::time::Mono;
+
+use super::cluster::{Cluster, EPOCH_MS};
+use super::deployment::SeedForm;
+use super::process::Process;
+
+/// `docs/guarantees.md` assumes that "running members reach restarted seeds within about a second".
+const CONTACT_TIME: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+struct Group {
+    /// Its position among all groups, from 1.
+    number: usize,
+    /// Its newest term.
+    term: Term,
+    /// The processes that bootstrapped it.
+    founders: Vec<MemberId>,
+    /// If its founders were enough for a first group, the hosts that were apart from them.
+    hidden_hosts: Vec<usize>,
+    /// It was bootstrapped beside another group, in a case that the guarantees allow.
+    is_documented_split: bool,
+    has_granted: bool,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Checks {
+    /// The property that this run has violated.
+    pub violated: Option<&'static str>,
+    /// The run has ended without a quorum, in a case that the guarantees leave to an operator.
+    pub has_documented_outage: bool,
+    groups: BTreeMap<u64, Group>,
+    /// When a partition or pause between two hosts last ended.
+    healed_at: BTreeMap<(usize, usize), Mono>,
+    /// The hosts that are down and had no voter at an update since, each with whether the updater saw it leave.
+    removed: BTreeMap<usize, bool>,
+}
+
+impl Checks {
+    pub fn record_start(&mut self, host: usize) {
+        self.removed.remove(&host);
+    }
+
+    pub fn has_split(&self) -> bool {
+        self.groups.values().any(|group| group.is_documented_split)
+    }
+}
+
+/// Whether `at` is too late for a call to arrive before the bootstrap of `term`.
+fn is_recent(at: Mono, term: &Term) -> bool {
+    at + CONTACT_TIME >= Mono(term.bootstrapped_at_ms().saturating_sub(EPOCH_MS) * 1_000_000)
+}
+
+impl Cluster {
+    fn is_running(&self, id: MemberId) -> bool {
+        self.processes().any(|(_, process)| process.me.id == id)
+    }
+
+    pub(super) fn record_heal(&mut self) {
+        for one in 0..self.hosts.len() {
+            for other in 0..self.hosts.len() {
+                if self.are_apart(one, other) {
+                    self.checks.healed_at.insert((one, other), self.now);
+                }
+            }
+        }
+    }
+
+    /// The running voters of the newest terms of other groups that have granted a lock, each with its host and group.
+    fn rivals(&self, group: u64) -> impl Iterator<Item = (usize, &Process, u64)> {
+        self.processes().filter_map(move |(at, process)| {
+            let term = process.term().filter(|term| term.group != group && term.merged_into.is_none())?;
+            let other = self.checks.groups.get(&term.group)?;
+            (other.has_granted && other.term.voters.contains(&process.me.id))
+                .then_some((at, process, term.group))
+        })
+    }
+
+    /// Notes the term of the process on this host, if no process has had it before.
+    pub(super) fn record_term(&mut self, at: usize) {
+        let Some(process) = &self.hosts[at].process else { return };
+        let is_new =
+            |term: &&Term| self.checks.groups.get(&term.group).is_none_or(|g| g.term.number < term.number);
+        let Some(term) = process.term().filter(is_new).cloned() else { return };
+        if !self.checks.groups.contains_key(&term.group) {
+            let (hosts, founders): (Vec<usize>, Vec<MemberId>) = self
+                .processes()
+                .map(|(host, other)| (host, other.me.id))
+                .filter(|(_, id)| process.roster.is_live(*id))
+                .unzip();
+            let hidden_hosts = self.hidden_hosts(&term, &hosts);
+            let is_documented_split = self.is_documented_split(&term, &hosts, &hidden_hosts);
+            let number = self.checks.groups.len() + 1;
+            let group = Group {
+                number,
+                term: term.clone(),
+                founders,
+                hidden_hosts,
+                is_documented_split,
+                has_granted: false,
+            };
+            self.checks.groups.insert(term.group, group);
+        }
+        let Some(group) = self.checks.groups.get_mut(&term.group) else { return };
+        group.term = term.clone();
+        let (number, split) =
+            (group.number, if group.is_documented_split { " (a documented split)" } else { "" });
+        let voters = term.voters.iter().map(|id| self.label(*id)).collect::<Vec<_>>().join(" ");
+        let coordinator = self.label(term.coordinator);
+        self.note(format!(
+            "  {coordinator} leads term {} of group {number}{split}, voters {voters}",
+            term.number
+        ));
+    }
+
+    /// The hosts that could not call the processes on `founders` before they bootstrapped `term`. Empty if the manual
+    /// does not let these processes form a cluster.
+    fn hidden_hosts(&self, term: &Term, founders: &[usize]) -> Vec<usize> {
+        // No member can notice within the contact time that a host has rebooted in less than that.
+        let has_instant_reboot = founders.iter().map(|at| &self.hosts[*at]).any(|host| {
+            host.lost_at.is_some_and(|lost_at| host.started_at < lost_at + CONTACT_TIME)
+                && is_recent(host.started_at + CONTACT_TIME, term)
+        });
+        let is_hidden = |at: &usize| {
+            let is_seed = founders.iter().any(|founder| self.deployment.seeds_of(*founder).contains(at));
+            let is_cut_off = |founder: &usize| {
+                self.are_apart(*at, *founder)
+                    || self.checks.healed_at.get(&(*at, *founder)).is_some_and(|healed| is_recent(*healed, term))
+                    // Only a seed can show that it rejects a key, because calls with another key prove nothing.
+                    || !is_seed && self.hosts[*at].has_new_key != self.hosts[*founder].has_new_key
+            };
+            founders.iter().all(is_cut_off)
+                || has_instant_reboot
+                || !is_seed && self.has_missed_lost_seed(*at, term)
+        };
+        (0..self.hosts.len()).filter(|at| self.deployment.can_form(founders) && is_hidden(at)).collect()
+    }
+
+    /// Whether the process on this host has yet to detect that a seed is lost, and so to look up its new address.
+    fn has_missed_lost_seed(&self, at: usize, term: &Term) -> bool {
+        let Some(process) = &self.hosts[at].process else { return false };
+        let is_undetected = |id: &MemberId| {
+            process.roster.is_live(*id)
+                || process.roster.gone_since(*id).is_some_and(|since| is_recent(since, term))
+        };
+        let mut seeds = self.deployment.seeds_of(at).into_iter().flat_map(|seed| &self.hosts[seed].ids);
+        self.deployment.form == SeedForm::Name
+            && seeds.any(|id| !self.is_running(*id) && !process.knows_of_exit(*id) && is_undetected(id))
+    }
+
+    /// Whether "One group of voters" in `docs/guarantees.md` allows a second group, because most seeds restarted out
+    /// of reach of the other side. With storage, the other side may also restart afterwards.
+    fn is_documented_split(&self, term: &Term, founders: &[usize], hidden_hosts: &[usize]) -> bool {
+        let has_hidden_founders = |group: u64| {
+            self.deployment.has_storage
+                && founders.iter().all(|at| self.checks.groups[&group].hidden_hosts.contains(at))
+        };
+        let mut rivals = self.rivals(term.group).filter(|(at, ..)| !founders.contains(at)).peekable();
+        rivals.peek().is_some()
+            && rivals.all(|(at, _, group)| hidden_hosts.contains(&at) || has_hidden_founders(group))
+    }
+
+    /// Checks "one group": while a member is granted the lock, no voter of another group runs, and no other member
+    /// holds the lock.
+    pub(super) fn check_grant(&mut self, at: usize) {
+        let group_of = |process: &Process| process.term().map_or(0, |term| term.group);
+        let Some(mine) = self.hosts[at].process.as_ref().map(group_of) else { return };
+        self.checks.groups.entry(mine).and_modify(|group| group.has_granted = true);
+        let younger = |other: u64| self.checks.groups.get(&mine.max(other)).filter(|_| other != mine);
+        let is_allowed = |other: u64| younger(other).is_some_and(|group| group.is_documented_split);
+        // A voter that has agreed to replace its group may not have heard of the new one yet.
+        let has_agreed = |id, other| other < mine && younger(other).is_some_and(|g| g.founders.contains(&id));
+        let voter =
+            self.rivals(mine).find(|(_, p, other)| !is_allowed(*other) && !has_agreed(p.me.id, *other));
+        let holder = self
+            .processes()
+            .find(|(host, p)| *host != at && p.holds_lock(self.now) && !is_allowed(group_of(p)));
+        let problem = match (holder, voter) {
+            (Some((host, _)), _) => format!("{} holds it", self.label_of_host(host)),
+            (_, Some((host, ..))) => format!("{} votes in another group", self.label_of_host(host)),
+            (None, None) => return,
+        };
+        self.note(format!("  {} gets the lock, while {problem}", self.label_of_host(at)));
+        self.checks.violated = Some("one group");
+    }
+
+    pub(super) fn record_update(&mut self, at: usize) {
+        let Some(process) = &self.hosts[at].process else { return };
+        let Some(term) = process.term() else { return };
+        let is_removed = |at: &usize| {
+            self.hosts[*at].process.is_none()
+                && !self.hosts[*at].ids.iter().any(|id| term.voters.contains(id))
+        };
+        let has_left = |at: usize| {
+            self.hosts[at].ids.last().and_then(|id| process.roster.liveness(*id)) == Some(Liveness::Left)
+        };
+        let removed: Vec<_> = (0..self.hosts.len()).filter(is_removed).map(|at| (at, has_left(at))).collect();
+        for (host, has_left) in removed {
+            if self.checks.removed.insert(host, has_left).is_none() {
+                self.note(format!("  {} completes an update without host {host}", self.label_of_host(at)));
+            }
+        }
+    }
+
+    /// The hosts that need not come back: they were removed before an update, and the rest could form a
+    /// cluster, or is one member with storage whose peers have all left.
+    pub(super) fn dispensable_hosts(&self) -> Vec<usize> {
+        let (removed, rest): (Vec<usize>, Vec<usize>) =
+            (0..self.hosts.len()).partition(|at| self.checks.removed.contains_key(at));
+        let is_scaled_down = self.deployment.has_storage
+            && rest.len() == 1
+            && self.checks.removed.values().all(|has_left| *has_left);
+        let can_work = self.deployment.can_form(&rest) || is_scaled_down;
+        if can_work && !self.checks.has_split() { removed } else { Vec::new() }
+    }
+
+    /// Checks "no operator": within `limit`, each process completes an update, and all are in one group.
+    pub(super) fn check_recovery(&mut self, limit: Duration) {
+        let since = self.now;
+        let has_recovered = |cluster: &Cluster| {
+            let groups = || cluster.processes().map(|(_, process)| process.term().map(|term| term.group));
+            cluster.processes().all(|(_, process)| process.application.updated_at > since)
+                && groups().min() == groups().max()
+        };
+        self.run_until(since + limit, has_recovered);
+        if self.checks.violated.is_some() || has_recovered(self) {
+            return;
+        }
+        if self.is_documented_outage() {
+            self.checks.has_documented_outage = true;
+            return;
+        }
+        let states: Vec<String> =
+            self.processes().map(|(at, process)| self.describe(at, process, since)).collect();
+        states.into_iter().for_each(|state| self.note(state));
+        self.checks.violated = Some("no operator");
+    }
+
+    /// Whether "`lock`: availability" in `docs/guarantees.md` leaves this outage to an operator. A quorum of the voters
+    /// has vanished without a witness, and no directory, address or complete set of seeds shows that their hosts are back.
+    fn is_documented_outage(&self) -> bool {
+        let is_running = |id| self.is_running(id);
+        let has_vanished = |id: &MemberId| {
+            !is_running(*id) && self.processes().all(|(_, process)| !process.knows_of_exit(*id))
+        };
+        let is_lost = |term: &Term| {
+            term.voters.iter().any(has_vanished) && !term.is_quorum(&BTreeSet::new(), is_running)
+        };
+        let are_all_back =
+            self.deployment.form != SeedForm::Name && self.processes().count() == self.hosts.len();
+        !self.deployment.has_storage
+            && !are_all_back
+            && self.processes().filter_map(|(_, process)| process.term()).any(is_lost)
+    }
+
+    fn describe(&self, at: usize, process: &Process, since: Mono) -> String {
+        let group =
+            process.term().and_then(|term| Some((self.checks.groups.get(&term.group)?.number, term.number)));
+        let group =
+            group.map_or("no group".to_owned(), |(group, term)| format!("term {term} of group {group}"));
+        let live = process.roster.live_ids().map(|id| self.label(id)).collect::<Vec<_>>().join(" ");
+        let state = match () {
+            () if process.application.updated_at > since => "has updated",
+            () if !process.status().is_synced => "is not synced",
+            () if process.blocks_updates() => "waits for a directory",
+            () => "gets no update done",
+        };
+        format!("  {} {state}; it knows {group}, and sees {live}", self.label_of_host(at))
+    }
+}
