@@ -166,7 +166,7 @@ test('every change over HTTP is logged, without values and secrets', async (t) =
     t.false(JSON.stringify(lines).includes(secret))
 
   lines.length = 0
-  for (const { method, path } of changes) await ask(port, path, { method, headers })
+  for (const { method, path } of changes) await ask(port, path, { method, headers, skipsAnswer: true })
   t.deepEqual(
     logged('change requested over HTTP').map(({ method, route }) => [method, route]),
     changes.map(({ method, at }) => [method, at]),

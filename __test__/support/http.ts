@@ -9,17 +9,26 @@ export interface Answered {
   json: any
 }
 
-/** A request with exactly these headers and this path, which `fetch` would tidy up. */
+/** A request with exactly these headers and this path, which `fetch` would tidy up. `skipsAnswer` suits endless streams. */
 export function ask(
   port: number,
   path: string,
-  options: { method?: string; headers?: Record<string, string>; body?: unknown } = {},
+  options: { method?: string; headers?: Record<string, string>; body?: unknown; skipsAnswer?: boolean } = {},
 ): Promise<Answered> {
-  const { method = 'GET', headers = {}, body } = options
+  const { method = 'GET', headers = {}, body, skipsAnswer = false } = options
   return new Promise((resolve, reject) => {
     const sent = request(
       { host: '127.0.0.1', port, path, method, headers, agent: false },
       async (response) => {
+        if (skipsAnswer) {
+          response.destroy()
+          return resolve({
+            status: response.statusCode ?? 0,
+            headers: response.headers,
+            text: '',
+            json: undefined,
+          })
+        }
         let text = ''
         for await (const chunk of response.setEncoding('utf8')) text += chunk
         const type = response.headers['content-type'] ?? ''
