@@ -163,3 +163,39 @@ fn a_release_that_crosses_a_change_of_voters_is_repeated_to_the_same_coordinator
         |(to, sent)| to == coordinator && matches!(sent.body, Body::Sync { live, .. } if live.is_empty())
     ));
 }
+
+#[test]
+fn only_a_new_proposal_gives_its_coordinator_a_lease() {
+    let (me, voter) = (MemberId(0), MemberId(2));
+    let term = |number, coordinator| {
+        let voters = vec![me, MemberId(1), voter];
+        Term { group: 7, number, coordinator, voters, base: number << 32, merged_into: None }
+    };
+    // Elects this member with one other vote, and returns whether it has a lease before any renewal.
+    let has_lease = |earlier: Option<(Ballot, Term)>| {
+        let (mut member, mut now) = (member(0, 0), START);
+        let message = |body| LockMessage { group: 7, term: 2, body };
+        member.handle(now, voter, message(Body::Term(term(2, MemberId(1)))));
+        member.lock(now, 5, 60 * SECOND);
+        while member.coordinator.is_none() {
+            now += 10 * MS;
+            assert!(now < START + 30 * SECOND, "no election");
+            member.handle_timeout(now);
+            while let Some((to, sent)) = member.poll_message() {
+                let response = match sent.body {
+                    Body::Prepare { ballot, .. } if to == voter => {
+                        let accepted = earlier.clone().filter(|_| ballot.0 > 0);
+                        Body::Promise { ballot, accepted, holders: None, forgot: false }
+                    }
+                    Body::Accept { ballot, .. } if to == voter => Body::Accepted { ballot },
+                    _ => continue,
+                };
+                member.handle(now, voter, message(response));
+            }
+        }
+        now < member.lease_until()
+    };
+    assert!(has_lease(None));
+    // The repeated term may have been decided long ago, and its voters may have elected another coordinator since.
+    assert!(!has_lease(Some((Ballot(1, me), term(3, me)))));
+}

@@ -49,12 +49,16 @@ fn merges_reported(c: &Cluster) -> usize {
 
 #[test]
 fn seeds_that_restart_together_bootstrap_no_second_group() {
-    let run = |without| run_many(0..40, 1, &RunOptions { kind: Kind::Seeds, without, trace: false });
-    let summary = run(None);
+    let run = |seeds, without| run_many(seeds, 1, &RunOptions { kind: Kind::Seeds, without, trace: false });
+    let summary = run(0..40, None);
     assert_eq!(summary.failures, [], "{summary}");
-    for rule in [LockRule::CallSeeds, LockRule::AwaitCalls] {
-        let failures = run(Some(rule)).failures;
-        assert!(failures.iter().any(|(_, why)| why.contains("beside group")), "{rule:?}: {failures:?}");
+    // Any new message shifts the random draws, so each search continues from the seed that last needed its rule.
+    for (rule, first) in [(LockRule::CallSeeds, 8), (LockRule::AwaitCalls, 149)] {
+        let needs_rule = |seed: &u64| {
+            run(*seed..seed + 1, Some(rule)).failures.iter().any(|(_, why)| why.contains("beside group"))
+        };
+        let seed = (first..2_000).find(needs_rule).unwrap_or_else(|| panic!("no history needs {rule:?}"));
+        assert_eq!(run(seed..seed + 1, None).failures, []);
     }
 }
 

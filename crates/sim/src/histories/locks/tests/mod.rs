@@ -52,11 +52,15 @@ fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
 #[test]
 fn faults_just_as_a_term_is_decided_give_no_key_two_holders() {
     let failure = |seed, without| terms::run(seed, &RunOptions { without, ..RunOptions::default() }).1;
-    // In the last one the coordinator proposes a term again that has ended long ago among its new voters.
-    for seed in (0..24).chain([35_000_160]) {
+    // In this history the coordinator proposes a term again that has ended long ago among its new voters. Any new
+    // message shifts the random draws, so the search continues from the seed that last reached the fault.
+    let repeats = |seed: &u64| {
+        failure(*seed, Some(LockRule::FirstLease)).is_some_and(|text| text.contains("held twice"))
+    };
+    let repeated = (35_000_146..35_003_000).find(repeats).expect("no history needs the rule");
+    for seed in (0..24).chain([repeated]) {
         assert_eq!(failure(seed, None), None, "seed {seed}");
     }
-    assert!(failure(35_000_160, Some(LockRule::FirstLease)).is_some_and(|text| text.contains("held twice")));
 }
 
 #[test]
