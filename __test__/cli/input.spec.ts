@@ -181,7 +181,7 @@ test('help states the unit of every duration', async (t) => {
   const timed = commands.filter(({ options = {} }) => /"(TIME|MS)"/.test(JSON.stringify(options)))
   t.deepEqual(
     timed.map(({ name }) => name),
-    ['kv set', 'event', 'query', 'lock', 'simulate'],
+    ['topics', 'kv set', 'event', 'query', 'lock', 'simulate'],
   )
   for (const { name } of timed)
     t.regex(

@@ -42,7 +42,7 @@ test.serial('the signal must know of a loss before the event comes', async (t) =
   Locks.prototype.acquire = async function (this: Locks, ...wanted) {
     const held = await acquire.apply(this, wanted)
     Reflect.deleteProperty(held.signal, 'aborted')
-    return held
+    return Object.defineProperty(held, 'abortReason', { get: () => held.signal.reason })
   }
   const wrong = await noticed({ stands: true })
   t.regex(wrong, /ended with done, not with ERR_HEARSAY_LOCK_LOST/)
