@@ -375,3 +375,21 @@ test.serial('a lock creates its signal only when the holder reads it', async (t)
   t.true(unread.signal.aborted)
   t.is(code(unread.signal.reason), 'ERR_HEARSAY_LOCK_LOST')
 })
+
+test('a restarted member is not unhealthy because it has yet to meet the voters', async (t) => {
+  await using tc = await createPatientCluster(5, { logger: {} })
+  const [a] = tc.clusters as [Cluster]
+  await a.lock('key', () => {}, { timeoutMs: 60_000 })
+  await until(() => a.voters().length === 5)
+  // Peers still send the term to its address, and the delay keeps the member list behind that.
+  tc.delay(300)
+  const joiner = await tc.restart(4)
+  const reasons: string[] = []
+  const isReady = () => {
+    const health = joiner.health()
+    reasons.push(...health.reasons.filter((reason) => reason.includes('quorum')))
+    return health.ready
+  }
+  await until(isReady, { everyMs: 5 })
+  t.deepEqual(reasons, [])
+})
