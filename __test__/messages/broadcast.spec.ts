@@ -3,6 +3,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Lagged } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { Flusher } from '../../ts/messages/flusher.js'
+import type { NativeCluster } from '../../ts/native.js'
 import { child } from '../support/child.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
@@ -240,7 +242,7 @@ function inOneTurn(callbacks: (() => unknown)[]): Promise<unknown[]> {
 
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
-test.serial('the broadcasts of many callbacks in one turn share chunks and keep their order', async (t) => {
+test.serial('the broadcasts of many callbacks in one turn keep their order', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const heard: unknown[] = []
@@ -248,8 +250,15 @@ test.serial('the broadcasts of many callbacks in one turn share chunks and keep 
   await inOneTurn(upTo(1_000).map((n) => () => a.broadcast('t', n)))
   await until(() => heard.length === 1_000)
   t.deepEqual(heard, upTo(1_000))
-  // The addon's thread adds a chunk for each 5 ms that the turn takes.
-  t.true(a.metrics().messages.chunksSent < 500, `${a.metrics().messages.chunksSent} chunks`)
+})
+
+test.serial('the later callbacks of a busy turn cork their writes until the turn ends', async (t) => {
+  let calls = ''
+  const native = { flushMessages: () => (calls += 'F'), flushCorked: () => (calls += 'c') }
+  const flusher = new Flusher(() => native as unknown as NativeCluster)
+  await inOneTurn(upTo(100).map(() => () => flusher.addMessage()))
+  await inOneTurn([() => {}])
+  t.is(calls, `${'F'.repeat(9)}${'c'.repeat(91)}F`)
 })
 
 test.serial('a direct message does not overtake the broadcasts of earlier callbacks', async (t) => {
@@ -270,6 +279,8 @@ test.serial('a direct message does not overtake the broadcasts of earlier callba
 for (const [what, last] of Object.entries({
   'blocks the event loop': 'Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)',
   'exits the process': 'process.exit(0)',
+  'gets SIGKILL': "process.kill(process.pid, 'SIGKILL')",
+  'gets SIGTERM': "process.kill(process.pid, 'SIGTERM')",
   'stops the member': 'void sender.stop()',
 })) {
   test(`broadcasts are delivered although a later callback of their turn ${what}`, async (t) => {
@@ -280,8 +291,6 @@ for (const [what, last] of Object.entries({
       const sender = await Cluster.start({ seeds: ['${receiver.self.address}'] })
       await sender.ready({ members: 2, timeoutMs: 60_000 })
       await sender.broadcast('t', process.pid).reached({ timeoutMs: 60_000 })
-      // A slow exit would give the addon's thread time to send the messages.
-      process.on('exit', () => process.kill(process.pid, 'SIGKILL'))
       for (let n = 0; n < 30; n++) setImmediate(() => sender.broadcast('t', n))
       setImmediate(() => ${last})
     `)

@@ -13,24 +13,16 @@ const BATCH_MESSAGES_MAX = 16
  */
 const UNWATCHED_CALLBACKS = 8
 
-/** The flushers that have deferred messages at some time. They share one listener for the process's exit. */
-const flushAtExit = new Set<Flusher>()
-
-function flushAll(): void {
-  for (const flusher of flushAtExit) flusher.flush()
-}
-
 /**
  * Decides when the addon writes the queued outbound messages (`M2`).
  *
- * The first callback of an event loop turn sends its messages when it returns. The messages of later callbacks
- * share one write at the end of the turn. If a callback blocks, the addon's thread sends them.
+ * Each callback writes its messages when it returns, so they survive the process. The kernel transmits those of
+ * a turn's first callback immediately, and those of later callbacks together at the end of the turn.
  */
 export class Flusher {
   readonly #native: () => NativeCluster
-  /** Whether the running callback has queued any message, and whether it has queued a broadcast. */
+  /** Whether the running callback has queued a message. */
   #hasMessages = false
-  #hasBroadcasts = false
   /** Number of requests and answers in the current batch. */
   #batchSize = 0
   #unwatchedLeft = UNWATCHED_CALLBACKS
@@ -42,13 +34,7 @@ export class Flusher {
     this.#native = native
   }
 
-  /** Schedules sending after a broadcast was queued. */
-  addBroadcast(): void {
-    this.#hasBroadcasts = true
-    this.addMessage()
-  }
-
-  /** Schedules sending after a direct message was queued. */
+  /** Schedules sending after a broadcast or a direct message was queued. */
   addMessage(): void {
     if (this.#hasMessages) return
     this.#hasMessages = true
@@ -67,19 +53,14 @@ export class Flusher {
   /** Sends all queued messages now. Does nothing if the member has stopped. */
   flush(): void {
     this.#batchSize = 0
-    this.#hasBroadcasts = false
     attempt(() => this.#native().flushMessages())
-  }
-
-  /** Called when the member has stopped. */
-  end(): void {
-    if (flushAtExit.delete(this) && flushAtExit.size === 0) process.off('exit', flushAll)
   }
 
   readonly #afterCallback = (): void => {
     this.#hasMessages = false
     if (this.#callbacksInTurn > 0) {
-      this.#defer()
+      this.#callbacksInTurn++
+      attempt(() => this.#native().flushCorked())
       return
     }
     this.flush()
@@ -89,19 +70,6 @@ export class Flusher {
     }
     this.#callbacksInTurn = 1
     setImmediate(this.#afterTurn)
-  }
-
-  #defer(): void {
-    this.#callbacksInTurn++
-    try {
-      this.#native().deferFlush(this.#hasBroadcasts)
-    } catch {
-      // The member has stopped.
-      return
-    }
-    this.#hasBroadcasts = false
-    if (flushAtExit.size === 0) process.prependListener('exit', flushAll)
-    flushAtExit.add(this)
   }
 
   readonly #afterTurn = (): void => {

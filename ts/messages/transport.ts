@@ -106,7 +106,7 @@ export class MessageTransport {
     context: string | undefined,
   ): number {
     const published = native.publish(topic, bytes, context)
-    this.#flusher.addBroadcast()
+    this.#flusher.addMessage()
     if (isSubscribed) {
       if (this.#localBroadcasts.length === 0) setImmediate(this.#deliverLocal)
       this.#localBroadcasts.push({ from: this.#host.name, topic, bytes: Buffer.from(bytes), context })
@@ -160,7 +160,6 @@ export class MessageTransport {
 
   /** Closes the streams, and drops broadcasts that local subscribers have not received yet. */
   end(): void {
-    this.#flusher.end()
     for (const socket of this.#streams) socket.destroy()
     this.#localBroadcasts = []
   }

@@ -47,7 +47,7 @@ pub fn replace_methods(exports: Object<'_>) -> napi::Result<()> {
         function("send", NativeCluster::send)?,
         function("answer", NativeCluster::answer)?,
         function("flushMessages", NativeCluster::flush_messages)?,
-        function("deferFlush", NativeCluster::defer_flush)?,
+        function("flushCorked", NativeCluster::flush_corked)?,
         function("received", NativeCluster::received)?,
         function("drainMessages", NativeCluster::drain_messages)?,
         function("checkEventLoop", NativeCluster::check_event_loop)?,

@@ -9,6 +9,7 @@ use hearsay_proto::time::Mono;
 
 use super::Handle;
 use crate::error::Error;
+use crate::messages::Transmit;
 
 impl Handle {
     /// Calls the messenger under its lock, then writes the queued frames.
@@ -41,7 +42,6 @@ impl Handle {
         name: &str,
         call: impl Fn(&mut Messenger, Mono, &Member) -> Result<R, CallError>,
     ) -> Result<R, Error> {
-        self.flush_deferred_broadcasts();
         // Look the member up in the engine. The messenger's copy of the member list lags behind, and may
         // still include a member that is gone.
         let member = self.shared.with(|gossip, _| gossip.request_target(name))??;
@@ -81,19 +81,16 @@ impl Handle {
     /// # Errors
     /// [`Error::Stopped`].
     pub fn flush_messages(&self) -> Result<(), Error> {
-        self.messages.flush()
+        self.messages.flush(Transmit::Now)
     }
 
-    /// Announces that [`Handle::flush_messages`] follows at the end of the caller's event loop turn. If it does
-    /// not follow within a few milliseconds, the `hearsay` thread sends the queued messages.
-    pub fn defer_flush(&self, has_broadcasts: bool) {
-        self.messages.defer_flush(has_broadcasts);
-    }
-
-    /// Sends the broadcasts that [`Handle::defer_flush`] has left queued. Call it before queuing a direct
-    /// message, which would overtake them.
-    pub fn flush_deferred_broadcasts(&self) {
-        self.messages.flush_deferred_broadcasts();
+    /// Like [`Handle::flush_messages`], but lets the kernel wait for further messages. It transmits them at the next
+    /// call of that method, after a few milliseconds, or when the process exits, whichever comes first.
+    ///
+    /// # Errors
+    /// [`Error::Stopped`].
+    pub fn flush_corked(&self) -> Result<(), Error> {
+        self.messages.flush(Transmit::Later)
     }
 
     /// Starts waiting until all live members have received the broadcast with sequence number `number`.

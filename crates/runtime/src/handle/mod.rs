@@ -57,7 +57,7 @@ impl Handle {
     /// [`Error::Stopped`], or [`Error::Failed`] if this or an earlier call panicked.
     pub fn update<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
         // A command such as releasing a lock must not overtake the messages of earlier callbacks.
-        self.messages.flush_deferred();
+        self.messages.uncork();
         let value = self.shared.with(f);
         self.shared.wake.set();
         value
@@ -68,7 +68,7 @@ impl Handle {
     /// # Errors
     /// As [`Handle::update`].
     pub fn write<R>(&self, f: impl FnOnce(&mut Gossip, Now) -> R) -> Result<R, Error> {
-        self.messages.flush_deferred_broadcasts();
+        self.messages.uncork();
         let value = self.shared.with(f);
         if !self.shared.is_polling.load(Ordering::SeqCst) {
             self.shared.wake.set();
@@ -226,7 +226,7 @@ impl Handle {
 
     /// Requests a stop without waiting for it. Can be called from any thread.
     pub fn begin_stop(&self) {
-        self.messages.flush_deferred();
+        self.messages.uncork();
         self.shared.begin_stop();
     }
 

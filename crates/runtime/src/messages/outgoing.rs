@@ -15,8 +15,8 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::Messages;
 use super::frames::{FrameParser, HAS_DIGEST, Piece as Received};
+use super::{Messages, Transmit};
 use crate::metrics::Count;
 use crate::net::faults::Direction;
 use crate::net::outage;
@@ -66,6 +66,8 @@ struct Writer {
     written_bytes: usize,
     /// Whether the last write would have blocked.
     is_full: bool,
+    /// Whether the kernel may be waiting for more frames before it transmits the last ones.
+    is_corked: bool,
 }
 
 /// A message stream that this member opened to a peer.
@@ -137,7 +139,12 @@ impl Writer {
     }
 
     /// Writes until the queue is empty or the socket would block.
-    fn write_until_blocked(&mut self, messages: &Messages, out: &OutgoingStream) -> io::Result<()> {
+    fn write_until_blocked(
+        &mut self,
+        messages: &Messages,
+        out: &OutgoingStream,
+        transmit: Transmit,
+    ) -> io::Result<()> {
         loop {
             self.seal_queued_frames(messages, out)?;
             if self.ready.is_empty() {
@@ -153,9 +160,10 @@ impl Writer {
                     used += 1;
                 }
             }
-            match out.socket.try_write_vectored(slices.get(..used).unwrap_or_default()) {
+            match try_write(&out.socket, slices.get(..used).unwrap_or_default(), transmit) {
                 Ok(0) => return Err(ErrorKind::WriteZero.into()),
                 Ok(written) => {
+                    self.is_corked = transmit.corks();
                     self.advance(messages, written);
                     out.written.notify_one();
                 }
@@ -179,20 +187,46 @@ impl Writer {
     }
 }
 
+#[cfg(target_os = "linux")]
+fn try_write(socket: &TcpStream, slices: &[IoSlice<'_>], transmit: Transmit) -> io::Result<usize> {
+    let flags = libc::MSG_NOSIGNAL | if transmit.corks() { libc::MSG_MORE } else { 0 };
+    let send = || socket2::SockRef::from(socket).send_vectored_with_flags(slices, flags);
+    socket.try_io(tokio::io::Interest::WRITABLE, send)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn try_write(socket: &TcpStream, slices: &[IoSlice<'_>], _: Transmit) -> io::Result<usize> {
+    socket.try_write_vectored(slices)
+}
+
 impl OutgoingStream {
     /// Writes queued frames on the calling thread. If the socket would block, the stream's task writes the
     /// rest.
-    pub(super) fn write(&self, messages: &Messages) {
+    pub(super) fn write(&self, messages: &Messages, transmit: Transmit) {
         let mut writer = lock(&self.writer);
         if writer.is_full {
             return;
         }
-        let done = writer.write_until_blocked(messages, self);
+        let was_corked = writer.is_corked;
+        let done = writer.write_until_blocked(messages, self, transmit);
         if done.is_err() {
             self.closing.store(true, Ordering::Release);
         }
         if done.is_err() || writer.is_full {
             self.wake_task.notify_one();
+        }
+        if writer.is_corked && !was_corked {
+            drop(writer);
+            messages.corked.add(self.to);
+        }
+    }
+
+    /// Has the kernel transmit the frames that were written with [`Transmit::Later`].
+    pub(super) fn uncork(&self) {
+        let mut writer = lock(&self.writer);
+        if std::mem::take(&mut writer.is_corked) {
+            // Setting this option again transmits all pending data. The stream's task notices a broken socket.
+            let _ = self.socket.set_nodelay(true);
         }
     }
 
@@ -219,7 +253,7 @@ impl OutgoingStream {
             let is_full = {
                 let mut writer = lock(&self.writer);
                 writer.is_full = false;
-                writer.write_until_blocked(messages, self)?;
+                writer.write_until_blocked(messages, self, Transmit::Now)?;
                 writer.is_full
             };
             if !is_full && (self.closing.load(Ordering::Acquire) || self.keys.is_outdated()) {
@@ -277,7 +311,8 @@ pub(super) async fn open(messages: Arc<Messages>, peer: Peer, stream: u64) {
     };
     let _open = OpenStreamGuard::new(&messages.shared);
     let me = MemberId(sealer.id);
-    let writer = Writer { sealer, ready: VecDeque::new(), written_bytes: 0, is_full: false };
+    let writer =
+        Writer { sealer, ready: VecDeque::new(), written_bytes: 0, is_full: false, is_corked: false };
     let (wake_task, closing) = (Notify::new(), AtomicBool::new(false));
     let out = Arc::new(OutgoingStream {
         to: peer.id,
@@ -346,4 +381,39 @@ async fn connect(messages: &Messages, to: &Peer) -> Option<Connected> {
         frames: FrameParser::new(opener, messages.frame_bytes_max),
         answer: frame.split_off(HEADER_BYTES.min(frame.len())),
     })
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_kernel_holds_corked_bytes_until_the_stream_is_uncorked_or_closed() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        for closes in [false, true] {
+            // The kernel's own timer transmits the byte if this thread stalls, so that case is repeated.
+            for attempt in 1.. {
+                let sender = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+                let (mut receiver, _) = listener.accept().unwrap();
+                tune_stream(&sender);
+                receiver.set_nonblocking(true).unwrap();
+                sender.writable().await.unwrap();
+                try_write(&sender, &[IoSlice::new(&[7])], Transmit::Later).unwrap();
+                if receiver.peek(&mut [0]).is_ok() {
+                    assert!(attempt < 100, "the write was not corked");
+                    continue;
+                }
+                if closes {
+                    drop(sender);
+                } else {
+                    sender.set_nodelay(true).unwrap();
+                }
+                receiver.set_nonblocking(false).unwrap();
+                receiver.read_exact(&mut [0]).unwrap();
+                break;
+            }
+        }
+    }
 }
