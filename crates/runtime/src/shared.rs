@@ -231,12 +231,26 @@ impl Shared {
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::unwrap_used, reason = "for tests")]
 pub(crate) fn without_driver(sockets: &crate::net::socket::Sockets, keys: &[[u8; 32]]) -> Arc<Shared> {
+    named_without_driver("m", sockets, keys)
+}
+
+/// Like [`without_driver`]. Members with different names can form a cluster.
+#[cfg(test)]
+pub(crate) fn named_without_driver(
+    name: &str,
+    sockets: &crate::net::socket::Sockets,
+    keys: &[[u8; 32]],
+) -> Arc<Shared> {
     use hearsay_proto::{Config, gossip::Identity, member::Tags};
 
-    let origin = Instant::now();
-    let identity =
-        Identity { name: "m".to_owned(), generation_stored: None, address: sockets.local, tags: Tags::new() };
-    let gossip = Gossip::new(Config::lan(), identity, [1; 32], now_since(origin)).unwrap();
+    let (origin, seed) = (Instant::now(), blake3::hash(name.as_bytes()).into());
+    let identity = Identity {
+        name: name.to_owned(),
+        generation_stored: None,
+        address: sockets.local,
+        tags: Tags::new(),
+    };
+    let gossip = Gossip::new(Config::lan(), identity, seed, now_since(origin)).unwrap();
     Arc::new(Shared::new(SharedParts {
         gossip,
         origin,

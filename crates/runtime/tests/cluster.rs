@@ -339,34 +339,6 @@ async fn concurrent_writes_from_several_threads_replicate() {
     stop(members).await;
 }
 
-#[tokio::test]
-async fn writes_replicate_while_members_poll_and_after_they_stop_polling() {
-    let members = cluster(3, &[KEY]).await;
-    let rates =
-        || members.iter().map(|m| m.handle.read(|gossip, now| gossip.records_per_second(now)).unwrap());
-    let mut written = 0;
-    let busy = || {
-        for _ in 0..30 {
-            // The third member only receives.
-            set(&members[written % 2], &format!("busy/{written}"), b"x");
-            written += 1;
-        }
-        rates().all(|rate| rate > 400.0)
-    };
-    until("all are busy", busy).await;
-    until("all writes are replicated", || {
-        members.iter().all(|m| m.handle.read(|gossip, _| gossip.len()).unwrap() == written)
-    })
-    .await;
-    until("no member is busy", || rates().all(|rate| rate < 50.0)).await;
-    for (from, to) in [(0, 1), (1, 2), (2, 0)] {
-        let key = format!("quiet/{from}");
-        set(&members[from], &key, b"y");
-        until("one key arrives", || value(&members[to], &key).is_some()).await;
-    }
-    stop(members).await;
-}
-
 /// A listener that slows its member down, as if it had little CPU. On the first entry, it changes the
 /// writer's tags.
 struct Starved {

@@ -107,7 +107,7 @@ fn levels_follow_the_number_of_elements_and_sums_do_not_change() {
     let elements: Vec<_> = (0..70_000).map(|n| element(&key, n)).collect();
     let mut tree = MerkleTree::new();
     assert_eq!((tree.levels(), tree.total()), (0, 0));
-    let expect = [(16, 0), (17, 1), (256, 1), (257, 2), (4096, 2), (4097, 3), (65_536, 3), (65_537, 4)];
+    let expect = [(16, 0), (17, 1), (256, 1), (257, 2), (4096, 2), (4097, 3), (16_384, 3), (16_385, 4)];
     for (count, (bucket, element)) in elements.iter().enumerate() {
         tree.add(*bucket, *element);
         if let Some((n, levels)) = expect.iter().find(|(n, _)| *n == count + 1) {

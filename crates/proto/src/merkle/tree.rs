@@ -71,12 +71,18 @@ fn node_count(level: u8) -> usize {
     1 << (4 * u32::from(level.min(LEVEL_MAX)))
 }
 
+/// Above this many elements, a level gets an array. The buckets get theirs early, for at most 0.6 MB more: a map
+/// of that size causes several cache misses for each change.
+fn elements_for_array(level: u8) -> usize {
+    if level < LEVEL_MAX { node_count(level) } else { BUCKETS / 4 }
+}
+
 /// The index of the node at `level` that contains `bucket`.
 fn ancestor_index(level: u8, bucket: u16) -> usize {
     usize::from(bucket) >> (4 * u32::from(LEVEL_MAX - level.min(LEVEL_MAX)))
 }
 
-/// The sum of each bucket. Stored as a sorted map while few buckets are used, and as an array once most are.
+/// The sum of each bucket. Stored as a sorted map while few buckets are used, and as an array once many are.
 #[derive(Clone, Debug)]
 enum BucketSums {
     Sparse(BTreeMap<u16, u128>),
@@ -118,8 +124,8 @@ impl BucketSums {
 /// hashes (*elements*) below it (`S4`). The module docs explain why sums are safe.
 ///
 /// An update costs one addition per level. Memory grows with the number of elements N: level `l` gets an
-/// array once N > 16^l, and frees it below a quarter of that. Up to 65,536 elements, the buckets are a sparse
-/// map. A million elements take 1.1 MB.
+/// array once N > 16^l, and frees it below a quarter of that. The buckets are a sparse map only up to 16,384
+/// elements. A million elements take 1.1 MB.
 ///
 /// Every node's sum is available at any size, and depends only on the current elements.
 #[derive(Clone, Debug)]
@@ -147,7 +153,7 @@ impl MerkleTree {
     pub fn add(&mut self, bucket: u16, element: u128) {
         self.len += 1;
         self.change(bucket, element);
-        if self.levels() < LEVEL_MAX && self.len > node_count(self.levels() + 1) {
+        if self.levels() < LEVEL_MAX && self.len > elements_for_array(self.levels() + 1) {
             self.grow();
         }
     }
@@ -156,7 +162,7 @@ impl MerkleTree {
     pub fn remove(&mut self, bucket: u16, element: u128) {
         self.len = self.len.saturating_sub(1);
         self.change(bucket, element.wrapping_neg());
-        if self.len < node_count(self.levels()) / 4 && self.levels() > 0 {
+        if self.len < elements_for_array(self.levels()) / 4 && self.levels() > 0 {
             self.shrink();
         }
     }

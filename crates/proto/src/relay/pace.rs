@@ -14,6 +14,8 @@ use crate::time::Mono;
 
 /// The time constant for smoothing rates, in seconds.
 const SMOOTHING_SECS: f64 = 0.25;
+/// After this time without a count, any rate has decayed to practically 0.
+const RATE_FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
 /// Up to this many records per second, datagrams are sent immediately.
 const QUIET_RECORDS_PER_SECOND: f64 = 100.0;
 /// At this many records per second or more, datagrams to one peer are sent [`SEND_INTERVAL_MAX`] apart, so
@@ -66,7 +68,12 @@ impl SmoothedRate {
     }
 
     pub fn per_second(&self, now: Mono) -> f64 {
-        self.value * (-now.since(self.counted_at).as_secs_f64() / SMOOTHING_SECS).exp()
+        // The host asks after each input, so the two common cases avoid the exponential function.
+        match now.since(self.counted_at) {
+            Duration::ZERO => self.value,
+            elapsed if elapsed > RATE_FORGOTTEN_AFTER => 0.0,
+            elapsed => self.value * (-elapsed.as_secs_f64() / SMOOTHING_SECS).exp(),
+        }
     }
 }
 
@@ -169,7 +176,8 @@ impl Pacer {
         let busy = ((self.records_per_second(now) - QUIET_RECORDS_PER_SECOND)
             / (BUSY_RECORDS_PER_SECOND - QUIET_RECORDS_PER_SECOND))
             .clamp(0.0, 1.0);
-        SEND_INTERVAL_MAX.mul_f64(busy.powf(0.75))
+        // This is `busy` to the power of 0.75, at a fraction of the cost of `powf`.
+        SEND_INTERVAL_MAX.mul_f64((busy * busy.sqrt()).sqrt())
     }
 
     /// How long an acknowledgement may wait to share a datagram.

@@ -182,6 +182,10 @@ impl HotList {
 
     /// The sequence number of the rumor about this subject.
     fn find_by_subject(&self, subject: Subject<'_>) -> Option<u64> {
+        // Each merged entry is looked up, and the list is normally empty.
+        if self.by_subject.is_empty() {
+            return None;
+        }
         let is_it = |number: &u64| self.all.get(number).is_some_and(|rumor| rumor.subject() == subject);
         self.by_subject.find(self.subject_hasher.hash_one(subject), is_it).copied()
     }

@@ -183,6 +183,9 @@ impl FetchQueue {
 
     /// Marks a record as received. Returns the peer that it was expected from, if it was requested or queued.
     pub fn arrived(&mut self, now: Mono, id: RumorId) -> Option<MemberId> {
+        if self.pending.is_empty() && self.queued.is_empty() {
+            return None;
+        }
         let peer = match self.pending.remove(&id) {
             Some(pending) => {
                 let new = PeerProgress { last: now, up_to: pending.requested_at };

@@ -738,7 +738,9 @@ impl Sync {
         source: &mut RepairSource<'_>,
     ) -> Option<SyncAction> {
         let newer = self.reannounced.take();
-        self.send_ids(newer, |ids| Message::IHave { repair: true, large: false, ids });
+        if !newer.is_empty() {
+            self.send_ids(newer, |ids| Message::IHave { repair: true, large: false, ids });
+        }
         self.actions.pop_front().or_else(|| self.next_datagram(now, budget, source))
     }
 

@@ -115,6 +115,9 @@ impl Sync {
         streams: &mut dyn BulkStreams,
         source: &mut RepairSource<'_>,
     ) -> bool {
+        if self.session.is_none() && self.sync_streams.is_empty() {
+            return false;
+        }
         self.open_stream(now.mono, streams);
         let mut has_acted = false;
         for peer in self.sync_streams.keys().copied().collect::<Vec<_>>() {

@@ -109,6 +109,9 @@ impl Transfer {
 
     /// Stops requesting a record that has arrived by any route.
     pub fn handle_arrived(&mut self, now: Now, id: RumorId, roster: &Roster) {
+        if self.waiting.is_empty() && self.wants.is_empty() {
+            return;
+        }
         remove_and_shrink(&mut self.waiting, &id);
         if let Some(want) = self.wants.remove(&id) {
             if let Some(s) = want.stream.and_then(|s| self.streams.get_mut(&s)) {

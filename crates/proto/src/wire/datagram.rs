@@ -172,8 +172,8 @@ fn read_messages<'a, M: Layout<'a> + Field<'a>>(
     framing: Framing,
 ) -> Decode<(Vec<M>, usize)> {
     let mut reader = Reader::new(bytes);
-    // Most datagrams carry one message.
-    let (mut messages, mut skipped) = (Vec::with_capacity(1), 0);
+    // Most short datagrams carry one message. Those with records carry several.
+    let (mut messages, mut skipped) = (Vec::with_capacity(if bytes.len() < 64 { 1 } else { 4 }), 0);
     while !reader.is_empty() {
         if messages.len() + skipped == MESSAGES_MAX {
             return Err(DecodeError::Messages);

@@ -33,7 +33,7 @@ use tokio::task::{JoinHandle, JoinSet};
 
 use crate::event_loop::LoopWatch;
 use crate::listener::Listener;
-use crate::messages::{Messages, flush_overdue, run_messenger};
+use crate::messages::{Messages, run_messenger, uncork_overdue};
 use crate::net::socket::Udp;
 use crate::net::socket_errors::SocketErrors;
 use crate::os::poll::DeadlineTimer;
@@ -67,6 +67,10 @@ const CALLERS_EXPECTED_FOR: Duration = Duration::from_secs(30);
 /// How long the once-a-second housekeeping may wait for another event to wake the driver, which saves a
 /// wakeup. With default settings, a heartbeat arrives within this time.
 const HOUSEKEEPING_DELAY_MAX: Duration = Duration::from_millis(1_100);
+/// How much received traffic makes the socket's drop counter worth reading. A full buffer holds far more.
+const DROPS_READ_INTERVAL_BYTES: u64 = 8 << 10;
+/// The least that a datagram occupies in the kernel's buffer, besides its payload.
+const BUFFER_BYTES_PER_DATAGRAM: u64 = 256;
 /// Retry delay when the kernel's send buffer is full.
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(1);
 
@@ -106,6 +110,8 @@ pub(crate) struct Driver {
     deadline_timer: DeadlineTimer,
     /// When [`Shared::each_second`] is due.
     next_housekeeping_at: Instant,
+    /// The amount of received traffic at which to read the socket's drop counter again.
+    drops_due_at_bytes: u64,
     /// `None` while there is no peer to report a blocked event loop to.
     loop_watch: Option<LoopWatch>,
     has_peers: bool,
@@ -193,7 +199,7 @@ impl Driver {
         tasks.spawn(look_up_seeds(Arc::clone(&shared), seed_lookup));
         tasks.spawn(crate::health::watch(stream_context.clone(), Arc::clone(&listener)));
         tasks.spawn(run_messenger(Arc::clone(&messages), Arc::clone(&listener)));
-        tasks.spawn(flush_overdue(Arc::clone(&messages)));
+        tasks.spawn(uncork_overdue(Arc::clone(&messages)));
         Driver {
             shared,
             messages,
@@ -213,6 +219,7 @@ impl Driver {
             deadline: Mono::FAR,
             deadline_timer: DeadlineTimer::default(),
             next_housekeeping_at: Instant::now(),
+            drops_due_at_bytes: 0,
             loop_watch: None,
             has_peers: false,
             poll_at: None,
@@ -247,7 +254,10 @@ impl Driver {
             consume_budget().await;
             let woken = self.wait().await;
             if !woken.is_loop_check {
-                self.with_buffers(|driver| driver.run_iteration(woken));
+                self.with_buffers(|driver| {
+                    let (now, is_empty) = driver.handle_inputs(woken);
+                    driver.update_polling(now, is_empty);
+                });
             }
             self.check_event_loop();
         }
@@ -263,8 +273,8 @@ impl Driver {
         BUFFERS.set(take(&mut self.buffers));
     }
 
-    /// Runs one iteration of the loop: streams, handle calls, datagrams, then timers.
-    fn run_iteration(&mut self, woken: WakeReason) {
+    /// Handles streams, handle calls, datagrams, then timers. Returns the time, and whether the socket is empty.
+    fn handle_inputs(&mut self, woken: WakeReason) -> (Instant, bool) {
         let hit_frame_limit = woken.stream.is_some() && self.handle_stream_events(woken.stream);
         if woken.is_signaled {
             let messages = Arc::clone(&self.messages);
@@ -304,15 +314,27 @@ impl Driver {
         if now >= self.next_housekeeping_at {
             self.next_housekeeping_at = now + crate::health::CHECK_INTERVAL;
             while self.tasks.try_join_next().is_some() {}
-            if let Some(dropped) = self.udp.dropped() {
-                self.shared.counters.dropped_kernel.store(dropped, Ordering::Relaxed);
-            }
+            self.count_kernel_drops();
             self.shared.each_second.notify_waiters();
             self.liveness.refresh(&self.shared, &mut self.tasks);
         } else if self.liveness.due.is_some_and(|due| due <= now) {
             self.liveness.refresh(&self.shared, &mut self.tasks);
         }
-        self.update_polling(now, is_empty);
+        (now, is_empty)
+    }
+
+    /// Reads the socket's drop counter. The kernel drops datagrams when the buffer is full, so an idle member can
+    /// save most of these system calls.
+    fn count_kernel_drops(&mut self) {
+        let counters = &self.shared.counters;
+        let received = counters.datagram_bytes_received.load(Ordering::Relaxed)
+            + BUFFER_BYTES_PER_DATAGRAM * counters.datagrams_received.load(Ordering::Relaxed);
+        if received >= self.drops_due_at_bytes
+            && let Some(dropped) = self.udp.dropped()
+        {
+            counters.dropped_kernel.store(dropped, Ordering::Relaxed);
+            self.drops_due_at_bytes = received + DROPS_READ_INTERVAL_BYTES;
+        }
     }
 
     /// Has the engine report the application's event loop if that is blocked (`E1`).

@@ -1,21 +1,24 @@
+use std::sync::atomic::AtomicBool;
+
 use hearsay_proto::Config;
 
 use super::*;
+use crate::Handle;
 use crate::listener::NoopListener;
 
-fn driver() -> Driver {
+fn driver(name: &str) -> Driver {
     let sockets = crate::net::socket::bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let shared = crate::shared::without_driver(&sockets, &[]);
+    let shared = crate::shared::named_without_driver(name, &sockets, &[]);
     let messages = Arc::new(Messages::new(Arc::clone(&shared), &Config::lan(), &[], [2; 32]).unwrap());
     let (udp, tcp) = (Udp::new(sockets.udp).unwrap(), TcpListener::from_std(sockets.tcp).unwrap());
     let seeds =
         SeedLookup { port_owner: None, resolved: None, first_timeout: Duration::ZERO, seeds_follow: true };
-    Driver::new(shared, messages, Arc::new(NoopListener), udp, tcp, 1_000, seeds, None)
+    Driver::new(shared, messages, Arc::new(NoopListener), udp, tcp, 1 << 20, seeds, None)
 }
 
 #[tokio::test]
 async fn a_backlog_of_datagrams_lets_the_other_members_on_the_thread_run() {
-    let mut driver = driver();
+    let mut driver = driver("m");
     let sender = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     for _ in 0..2 {
         sender.send_to(&[0], driver.shared.local).unwrap();
@@ -30,7 +33,7 @@ async fn a_backlog_of_datagrams_lets_the_other_members_on_the_thread_run() {
 
 #[tokio::test]
 async fn a_busy_member_wakes_for_datagrams_only_while_it_expects_callers() {
-    let (mut driver, start) = (driver(), Instant::now());
+    let (mut driver, start) = (driver("m"), Instant::now());
     driver.records_per_second = BUSY_ENTER_RATE;
     driver.update_polling(start, true);
     assert!(driver.is_socket_unwatched);
@@ -55,4 +58,61 @@ async fn a_busy_member_wakes_for_datagrams_only_while_it_expects_callers() {
     driver.records_per_second = 0.0;
     driver.update_polling(start + CALLERS_EXPECTED_FOR, true);
     assert_eq!((driver.is_socket_unwatched, driver.poll_at), (false, None));
+}
+
+/// Runs a member that counts as busy while `is_busy` is set. A loaded machine cannot sustain a real rate.
+fn spawn_member(name: &str, is_busy: &Arc<AtomicBool>) -> Handle {
+    let (mut driver, is_busy) = (driver(name), Arc::clone(is_busy));
+    let handle = Handle::new(Arc::clone(&driver.shared), Arc::clone(&driver.messages));
+    tokio::spawn(async move {
+        while !driver.shared.is_stopping() {
+            let woken = driver.wait().await;
+            driver.with_buffers(|driver| {
+                let (now, is_empty) = driver.handle_inputs(woken);
+                let is_busy = is_busy.load(Ordering::SeqCst);
+                driver.records_per_second = if is_busy { BUSY_ENTER_RATE } else { 0.0 };
+                driver.update_polling(now, is_empty);
+                assert_eq!(driver.is_socket_unwatched, is_busy);
+            });
+        }
+    });
+    handle
+}
+
+async fn until(what: &str, holds: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !holds() {
+        assert!(start.elapsed() < Duration::from_secs(120), "not in time: {what}");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test]
+async fn writes_replicate_while_members_poll_and_after_they_stop_polling() {
+    let is_busy = Arc::new(AtomicBool::new(false));
+    let members = ["a", "b", "c"].map(|name| spawn_member(name, &is_busy));
+    let records = members.each_ref().map(|member| member.read(|gossip, _| gossip.me().unwrap()).unwrap());
+    members.iter().for_each(|member| member.update(|gossip, now| gossip.adopt(now, &records)).unwrap());
+    let mut written = 0;
+    for (polls, writers, keys_each) in [(true, &members[..2], 60), (false, &members[..], 1)] {
+        is_busy.store(polls, Ordering::SeqCst);
+        until("all have switched", || {
+            members.iter().all(|member| member.shared.is_polling.load(Ordering::SeqCst) == polls)
+        })
+        .await;
+        for writer in writers {
+            for _ in 0..keys_each {
+                let key = format!("key/{written}");
+                writer
+                    .write(|gossip, now| gossip.set(now, key.as_bytes(), [7].into(), None))
+                    .unwrap()
+                    .unwrap();
+                written += 1;
+            }
+            until("all have the writes", || {
+                members.iter().all(|member| member.read(|gossip, _| gossip.len()).unwrap() == written)
+            })
+            .await;
+        }
+    }
 }

@@ -105,9 +105,10 @@ impl ChunkSealer {
 
     fn aad(&self, name: &ChunkName) -> [u8; 32 + CHUNK_NAME_BYTES] {
         let mut aad = [0; 32 + CHUNK_NAME_BYTES];
-        let fields =
-            self.label.into_iter().chain(name.sender.0.to_le_bytes()).chain(name.first.to_le_bytes());
-        aad.iter_mut().zip(fields.chain(name.count.to_le_bytes())).for_each(|(to, from)| *to = from);
+        aad[..32].copy_from_slice(&self.label);
+        aad[32..40].copy_from_slice(&name.sender.0.to_le_bytes());
+        aad[40..48].copy_from_slice(&name.first.to_le_bytes());
+        aad[48..].copy_from_slice(&name.count.to_le_bytes());
         aad
     }
 

@@ -79,3 +79,16 @@ fn a_burst_of_writes_without_peers_queues_nothing_and_makes_the_member_busy() {
     assert_eq!(gossip.metrics(now).gauges.rumors_hot, 0);
     assert!(gossip.records_per_second(now) >= 800.0, "the host polls instead of waking for each write");
 }
+
+#[test]
+fn steady_writes_make_writers_and_receivers_busy_until_they_stop() {
+    let mut world = World::joined(3);
+    let rates = |world: &mut World| [0, 1, 2].map(|n| world.command(n, |g, now| g.records_per_second(now)));
+    for n in 0..400 {
+        write(&mut world, &format!("key{n}"));
+        world.pass(Duration::from_millis(1));
+    }
+    assert!(rates(&mut world).iter().all(|rate| *rate > 400.0));
+    world.run(Duration::from_secs(1));
+    assert!(rates(&mut world).iter().all(|rate| *rate < 50.0));
+}
