@@ -2,12 +2,15 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Lagged } from '../../ts/index.js'
-import { createTestCluster } from '../../ts/testing.js'
 import { Flusher } from '../../ts/messages/flusher.js'
 import type { NativeCluster } from '../../ts/native.js'
+import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
+
+/** For waits that must succeed. On a loaded machine, the default timeout can pass first. */
+const patient = { timeoutMs: 60_000 }
 
 test.serial('every member, including the sender, receives each broadcast once and in order', async (t) => {
   await using tc = await createTestCluster(3)
@@ -43,19 +46,19 @@ test.serial('every member, including the sender, receives each broadcast once an
 test('each handler receives only the broadcasts sent while it is subscribed', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]
-  await a.broadcast('t', 'before').reached()
+  await a.broadcast('t', 'before').reached(patient)
   const heard: string[] = []
   const offs = ['x', 'y'].map((name) => b.subscribe('t', (payload) => heard.push(`${name} ${payload}`)))
-  await a.broadcast('t', 1).reached()
+  await a.broadcast('t', 1).reached(patient)
   await until(() => heard.length === 2)
   offs[0]?.()
   offs[0]?.()
-  await a.broadcast('t', 2).reached()
+  await a.broadcast('t', 2).reached(patient)
   await until(() => heard.length === 3)
   offs[1]?.()
-  await a.broadcast('t', 3).reached()
+  await a.broadcast('t', 3).reached(patient)
   b.subscribe('t', (payload) => heard.push(`z ${payload}`))
-  await a.broadcast('t', 4).reached()
+  await a.broadcast('t', 4).reached(patient)
   await until(() => heard.length === 4)
   t.deepEqual(heard, ['x 1', 'y 1', 'y 2', 'z 4'])
 })
@@ -63,14 +66,14 @@ test('each handler receives only the broadcasts sent while it is subscribed', as
 test('reached() counts the members that received a broadcast, and resolves on timeout', async (t) => {
   await using tc = await createTestCluster(3)
   const [a] = tc.clusters as [Cluster]
-  t.deepEqual(await a.broadcast('t', 1).reached(), { members: 3, of: 3 })
+  t.deepEqual(await a.broadcast('t', 1).reached(patient), { members: 3, of: 3 })
   tc.isolate(2)
   const sent = a.broadcast('t', 2)
   const began = performance.now()
   t.deepEqual(await sent.reached({ timeoutMs: 700 }), { members: 2, of: 3 })
   t.true(performance.now() - began >= 690)
   tc.heal()
-  t.deepEqual(await sent.reached({ timeoutMs: 15_000 }), { members: 3, of: 3 })
+  t.deepEqual(await sent.reached(patient), { members: 3, of: 3 })
   await using alone = await Cluster.start()
   t.deepEqual(await alone.broadcast('t', 1).reached(), { members: 1, of: 1 })
 })
@@ -201,7 +204,7 @@ test.serial('drained() times out while a slow member has a backlog', async (t) =
   await using tc = await createTestCluster(2, { codec: 'bytes' })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.subscribe('t', () => {})
-  await a.broadcast('t', new Uint8Array(1)).reached()
+  await a.broadcast('t', new Uint8Array(1)).reached(patient)
   tc.delay(2_000)
   let sent = a.broadcast('t', new Uint8Array(100_000))
   for (let i = 0; !sent.backlogged && i < 400; i++) {
@@ -267,11 +270,10 @@ test.serial('a direct message does not overtake the broadcasts of earlier callba
   const heard: unknown[] = []
   b.subscribe('t', (n) => heard.push(n))
   b.respond('r', (n) => heard.push(n))
-  await Promise.all([a.request(b.self.name, 'r', 0), a.broadcast('t', 0).reached()])
+  await Promise.all([a.request(b.self.name, 'r', 0, patient), a.broadcast('t', 0).reached(patient)])
   await until(() => heard.length === 2)
   heard.length = 0
-  const options = { timeoutMs: 60_000 }
-  const send = (n: number) => (n % 5 === 4 ? a.request(b.self.name, 'r', n, options) : a.broadcast('t', n))
+  const send = (n: number) => (n % 5 === 4 ? a.request(b.self.name, 'r', n, patient) : a.broadcast('t', n))
   await inOneTurn(upTo(50).map((n) => () => send(n)))
   t.deepEqual(heard, upTo(50))
 })

@@ -4,7 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Cluster, type HearsayError } from '../../ts/index.js'
 import { answer } from '../support/calls.mjs'
 
-const cluster = await Cluster.start({ name: 'child', seeds: [process.env.SEED ?? ''] })
+// After `blockedMaxMs` a member loses all its locks, which would also free the key of its update.
+const locks = { blockedMaxMs: 600_000 }
+const cluster = await Cluster.start({ name: 'child', seeds: [process.env.SEED ?? ''], locks })
 await cluster.state.update('orders', () => 1, { timeoutMs: 90_000 })
 
 function block(file: string): void {
@@ -16,17 +18,24 @@ const isReported = () => cluster.health().problems.some(({ code }) => code === '
 
 answer({
   /** Returns whether `health()` reports a block before, during and after an update that it delays. */
-  async report() {
-    let isPending = true
-    const call = cluster.state
-      .update('orders', () => 2, { timeoutMs: 90_000 })
-      .finally(() => {
-        isPending = false
-      })
+  async report(idleMs: number) {
+    await sleep(idleMs)
+    // After this phase of the event loop, timers measure the block before the update can continue.
+    await new Promise(setImmediate)
+    let [isPending, during] = [true, false]
+    const change = (): number => {
+      during ||= isReported()
+      return 2
+    }
+    const call = cluster.state.update('orders', change, { timeoutMs: 90_000 }).finally(() => {
+      isPending = false
+    })
     const before = isReported()
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10_500)
-    while (isPending && !isReported()) await new Promise(setImmediate)
-    const during = isReported()
+    while (isPending && !during) {
+      during ||= isReported()
+      await new Promise(setImmediate)
+    }
     await call
     return [before, during, isReported()]
   },

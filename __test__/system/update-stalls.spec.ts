@@ -14,6 +14,8 @@ import { untilAllVote } from '../support/voters.js'
 type Five = [Cluster, Cluster, Cluster, Cluster, Cluster]
 const increment = (n = 0) => n + 1
 const profile = 'lan'
+/** For updates whose duration is not the subject. A loaded machine can exceed the default timeout. */
+const patient = { timeoutMs: 100_000 }
 
 /**
  * Starts a member that blocks its event loop at this step of an update. Returns a function that unblocks it
@@ -42,8 +44,7 @@ for (const [step, other, outcome] of [
     await using tc = await createTestCluster(2, { profile })
     const [a] = tc.clusters as Five
     const unblock = await blocked(t, a, step)
-    // The timeout is shorter than `locks.blockedMaxMs`, after which the caller would lose all its locks.
-    t.is(await a.state.update('orders', increment, { timeoutMs: 25_000 }), other)
+    t.is(await a.state.update('orders', increment, patient), other)
     t.deepEqual(await unblock(), { outcome, runs: 1 })
   })
 }
@@ -57,14 +58,14 @@ test('a function that outlasts the lock of its key takes effect if no other call
   t.is(a.state.get('orders'), 2)
 })
 
-test('health() reports an update that a blocked event loop delays', async (t) => {
-  await using tc = await createTestCluster(2, { profile })
-  const script = new URL('update-blocked.process.ts', import.meta.url)
-  const member = await MemberProcess.forTest(t, script, { SEED: (tc.clusters as Five)[0].self.address })
-  t.deepEqual(await member.call('report'), [false, true, false])
-})
-
 for (const [loop, idleMs] of Object.entries({ busy: 0, idle: 4_000 })) {
+  test(`health() reports an update that a blocked event loop delays: ${loop} event loop`, async (t) => {
+    await using tc = await createTestCluster(2, { profile })
+    const script = new URL('update-blocked.process.ts', import.meta.url)
+    const member = await MemberProcess.forTest(t, script, { SEED: (tc.clusters as Five)[0].self.address })
+    t.deepEqual(await member.call('report', idleMs), [false, true, false])
+  })
+
   test(`health() does not blame an earlier block for a slow update: ${loop} event loop`, async (t) => {
     await using tc = await createTestCluster(2, { profile, logger: {} })
     const script = new URL('update-blocked.process.ts', import.meta.url)
@@ -77,7 +78,7 @@ for (const [loop, idleMs] of Object.entries({ busy: 0, idle: 4_000 })) {
 test('a failed link stops the updates of its two ends only, and both report it', async (t) => {
   await using tc = await createTestCluster(5, { profile, logger: {} })
   const [a, b, c, d, e] = tc.clusters as Five
-  await a.state.update('orders', increment)
+  await a.state.update('orders', increment, patient)
   const unreachable = (member: Cluster) =>
     member
       .health()
@@ -85,12 +86,18 @@ test('a failed link stops the updates of its two ends only, and both report it',
   await untilAllVote(tc.clusters)
   tc.cut(3, 4)
   const stuck = [d, e].map(({ state }) => state.update('orders', increment, { timeoutMs: 180_000 }))
-  for (let n = 2; n < 11; n++) t.is(await ([a, b, c][n % 3] as Cluster).state.update('orders', increment), n)
+  for (let n = 2; n < 11; n++)
+    t.is(await ([a, b, c][n % 3] as Cluster).state.update('orders', increment, patient), n)
   await until(() => unreachable(d).length > 0 && unreachable(e).length > 0)
   t.deepEqual(tc.clusters.map(unreachable), [[], [], [], ['m4'], ['m3']])
-  await t.throwsAsync(d.state.update('other', increment, { timeoutMs: 3_000 }), {
-    code: 'ERR_HEARSAY_TIMEOUT',
-    message: /no answer from m4\. Nothing was changed/,
+  // On a loaded machine, a call can time out before it has its lock or the other members' answers.
+  await until(async () => {
+    const call = d.state.update('other', increment, { timeoutMs: 3_000 })
+    const { message } = await t.throwsAsync(call, {
+      code: 'ERR_HEARSAY_TIMEOUT',
+      message: /Nothing was changed/,
+    })
+    return /no answer from m4\. Nothing was changed/.test(message)
   })
   tc.heal()
   t.deepEqual((await Promise.all(stuck)).sort(), [11, 12])
@@ -100,11 +107,15 @@ test('a failed link stops the updates of its two ends only, and both report it',
 test('a write that a failed link has interrupted is confirmed once the link is back', async (t) => {
   await using tc = await createTestCluster(3, { profile, logger: {} })
   const [a, b, c] = tc.clusters as Five
-  await a.state.update('orders', increment)
-  const call = b.state.update('orders', (n) => {
-    tc.cut(1, 2)
-    return n + 1
-  })
+  await a.state.update('orders', increment, patient)
+  const call = b.state.update(
+    'orders',
+    (n) => {
+      tc.cut(1, 2)
+      return n + 1
+    },
+    patient,
+  )
   await until(() => b.health().problems.some(({ code }) => code === 'member-unreachable'))
   tc.heal()
   t.deepEqual([await call, c.state.get('orders')], [2, 2])
@@ -113,16 +124,16 @@ test('a write that a failed link has interrupted is confirmed once the link is b
 test('updates continue beside a member without room, whose own calls name the cause', async (t) => {
   await using tc = await createTestCluster(2, { profile, logger: {} })
   const [a, b] = tc.clusters as Five
-  await a.state.update('old', increment)
+  await a.state.update('old', increment, patient)
   const full = await tc.add({ limits: { entriesMax: 1 } })
   await until(() => full.state.has('old'))
-  for (const n of [1, 2, 3]) t.is(await (n % 2 ? a : b).state.update('new', increment), n)
+  for (const n of [1, 2, 3]) t.is(await (n % 2 ? a : b).state.update('new', increment, patient), n)
   const large = 'x'.repeat(100_000)
-  t.is(await a.state.update('large', () => large), large)
-  t.is(await a.state.update('large', () => undefined), undefined)
-  t.is(await full.state.update('old', increment), 2)
+  t.is(await a.state.update('large', () => large, patient), large)
+  t.is(await a.state.update('large', () => undefined, patient), undefined)
+  t.is(await full.state.update('old', increment, patient), 2)
   const error = await t.throwsAsync<HearsayError>(
-    full.state.update('new', () => t.fail('the function ran')),
+    full.state.update('new', () => t.fail('the function ran'), patient),
     { code: 'ERR_HEARSAY_STORE_FULL', message: /no room for the value on m2/ },
   )
   t.false(error.mayHaveRun)
@@ -132,11 +143,11 @@ test('updates continue beside a member without room, whose own calls name the ca
 test('health() reports updates that wait for a value which no live member has, until the key is set', async (t) => {
   await using tc = await createTestCluster(2, { profile, logger: {} })
   const [a, b] = tc.clusters as Five
-  await a.state.update('old', increment)
+  await a.state.update('old', increment, patient)
   const full = await tc.add({ limits: { entriesMax: 1 } })
   await until(() => full.state.has('old'))
   await untilAllVote(tc.clusters)
-  t.is(await a.state.update('new', increment), 1)
+  t.is(await a.state.update('new', increment, patient), 1)
   await a.leave()
   await b.leave()
   const late = await tc.add({ seeds: [full.self.address] })

@@ -1,5 +1,5 @@
 import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
-import { clearTimeout, performance, setTimeout } from '../common/timers.js'
+import { clearTimeout, performance, setImmediate, setTimeout } from '../common/timers.js'
 
 // Measures how long this thread's event loop is blocked, from how late a timer fires. A busy loop is measured
 // with a JavaScript timer. An idle loop uses the native timer of `monitorEventLoopDelay`, which costs a fifth
@@ -50,7 +50,6 @@ function measureBlockedTime(): void {
   const longest = longestIntervalMs()
   const overdue = passed - (isIdle ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS)
   const late = overdue > BLOCKED_THRESHOLD_MS ? overdue : 0
-  // After a block, this timer may run before the native timer has recorded it.
   blocked += isIdle ? Math.min(worked, Math.max(longest, late)) : late
   if (longest > 0) {
     intervals?.reset()
@@ -63,7 +62,19 @@ function measureBlockedTime(): void {
   measuredAt = now
   activeMsAtLastMeasurement = active
   clearTimeout(timer)
-  timer = setTimeout(measureBlockedTime, isIdle ? IDLE_INTERVAL_MS : BUSY_INTERVAL_MS).unref()
+  timer = (
+    isIdle
+      ? setTimeout(measureAfterTimers, IDLE_INTERVAL_MS)
+      : setTimeout(measureBlockedTime, BUSY_INTERVAL_MS)
+  ).unref()
+}
+
+/** After a block, JavaScript timers can run before the native timer has recorded it. */
+function measureAfterTimers(): void {
+  const due = timer
+  setImmediate(() => {
+    if (watchers > 0 && timer === due) measureBlockedTime()
+  })
 }
 
 /**
