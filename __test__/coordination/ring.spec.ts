@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import test from 'ava'
+import { RingLookup } from '../../ts/coordination/ring-table.js'
 import { type Cluster, type ClusterRing, HashRing, type RingChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 
@@ -232,4 +233,18 @@ test('a suspicion leaves the ring unchanged, and a partition removes and restore
     )
     t.is(list.at(-1)?.version, whole)
   }
+})
+
+test('a lookup of more owners than there are nodes stops at the last node', (t) => {
+  let pointsRead = 0
+  const points = Uint32Array.from({ length: 300 }, (_, point) => point % 3)
+  const owners = new Proxy(points, {
+    get(target, property) {
+      if (property !== 'length') pointsRead++
+      return Reflect.get(target, property)
+    },
+  })
+  const table = { high: points, low: points, starts: new Uint32Array(2), owners, names: ['a', 'b', 'c'] }
+  t.deepEqual(new RingLookup(table).owners('key', 16), ['a', 'b', 'c'])
+  t.is(pointsRead, 3)
 })

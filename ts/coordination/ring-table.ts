@@ -114,7 +114,9 @@ export class RingLookup {
     const found: string[] = []
     if (owners.length === 0) return found
     let at = this.#firstPointIndex(key)
-    for (let left = owners.length; left > 0 && found.length < n; left--) {
+    // Stop at the last node, or a small cluster would walk all points of its ring.
+    const wanted = Math.min(n, names.length)
+    for (let left = owners.length; left > 0 && found.length < wanted; left--) {
       const name = names[owners[at] as number] as string
       if (!found.includes(name)) found.push(name)
       if (++at === owners.length) at = 0

@@ -8,7 +8,7 @@ import type { ClusterSource } from '../any-cluster.js'
 import { checkVersion } from '../common/supported.js'
 import { epochMs } from '../common/timers.js'
 import { type Counting, countingOn, type RateLimitOptions } from './rate-limit/counters.js'
-import type { Count, CounterOp, OverLimitPolicy } from './rate-limit/counts.js'
+import type { Count, CounterOp, Hit, OverLimitPolicy } from './rate-limit/counts.js'
 
 export type { RateLimitOptions } from './rate-limit/counters.js'
 export { HearsayThrottlerStorage, type ThrottlerRecord } from './rate-limit/throttler.js'
@@ -84,8 +84,16 @@ export class HearsayStore {
   }
 
   #count(act: CounterOp, key: string): Promise<Count> {
-    const hit = { act, key: this.prefix + key, windowMs: this.#windowMs, max: 0, over: 'nothing' } as const
-    return this.#counters.count({ ...hit, limiter: this.prefix, limit: this.#limit }, this.#timeoutMs)
+    const hit: Hit = {
+      act,
+      key: this.prefix + key,
+      windowMs: this.#windowMs,
+      max: 0,
+      over: 'nothing',
+      limiter: this.prefix,
+      limit: this.#limit,
+    }
+    return this.#counters.count(hit, this.#timeoutMs)
   }
 }
 

@@ -217,13 +217,10 @@ export class Counters {
       hit.key.length > KEY_LENGTH_MAX
         ? HASHED_PREFIX + createHash('sha256').update(hit.key).digest('base64url')
         : hit.key
-    const { limiter = '', limit } = hit
+    const limiter = hit.limiter?.slice(0, LIMITER_NAME_LENGTH_MAX) ?? ''
     // Replace an infinite limit, which JSON cannot encode.
-    const ranked = {
-      limiter: limiter.slice(0, LIMITER_NAME_LENGTH_MAX),
-      limit: limit !== undefined && Number.isFinite(limit) ? limit : 1,
-    }
-    return this.#requestCount({ ...hit, key, ...ranked }, timeoutMs, requiresOwner)
+    const limit = hit.limit !== undefined && Number.isFinite(hit.limit) ? hit.limit : 1
+    return this.#requestCount({ ...hit, key, limiter, limit }, timeoutMs, requiresOwner)
   }
 
   /** Lists the candidates for a key's owner, in ring order. */
