@@ -23,6 +23,7 @@ const git = ['git', '-c', 'safe.directory=*']
  * @property {() => Promise<NodeJS.ProcessEnv | void>} [needs] its set-up, which may return environment variables
  * @property {string[]} [compile] a command that compiles it in advance, at the lowest priority
  * @property {boolean} [isForeground] runs beside the other parts, and prints its output as it arrives
+ * @property {boolean} [hasOwnLane] runs beside the other parts, and prints its output at its end
  * @property {boolean} [yields] runs at the lowest priority, which suits a part that has no timeouts
  * @property {boolean} [isBuild] is listed among the builds, because it mostly compiles
  * @property {RegExp} [passed] with `failed`, finds the numbers of tests in the output; without them the part counts as one test
@@ -116,6 +117,8 @@ const SIM = {
     'checked',
   ]),
   yields: true,
+  // Much of a build uses one core. The other parts fill the rest.
+  hasOwnLane: true,
 }
 
 /** Of the addon's crates, only these slow tests take longer than an optimised build of them. */
@@ -142,18 +145,6 @@ const REST = {
     isForeground: true,
     line: [process.execPath, 'scripts/demo/main.mjs', '--json'],
   },
-  proto: {
-    ...cargoPart("slow_* of the protocol's unit tests, optimised", PROTO, () => slowIn(PROTO)),
-    yields: true,
-  },
-  slow: cargoPart(
-    "the other slow_* of the addon's crates, in the quick tier's build",
-    QUICK_CRATES,
-    async () => {
-      const optimised = await slowIn(PROTO)
-      return (await slowIn(QUICK_CRATES)).filter((name) => !optimised.includes(name))
-    },
-  ),
   workflows: {
     summary: 'lint of the workflows and of deployment files, where the linters are installed',
     yields: true,
@@ -181,6 +172,19 @@ const REST = {
     isBuild: true,
     line: [...cargo, 'clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings'],
   },
+  // This part is late, because its build waits for the simulator's, which locks the same directory.
+  proto: {
+    ...cargoPart("slow_* of the protocol's unit tests, optimised", PROTO, () => slowIn(PROTO)),
+    yields: true,
+  },
+  slow: cargoPart(
+    "the other slow_* of the addon's crates, in the quick tier's build",
+    QUICK_CRATES,
+    async () => {
+      const optimised = await slowIn(PROTO)
+      return (await slowIn(QUICK_CRATES)).filter((name) => !optimised.includes(name))
+    },
+  ),
   sim: SIM,
 }
 

@@ -100,6 +100,10 @@ async function runInOrder(parts) {
   return rows
 }
 
+/** @type {(entry: [string, Part]) => string} */
+const laneOf = ([name, { isForeground, hasOwnLane }]) =>
+  hasOwnLane ? name : isForeground ? 'foreground' : 'background'
+
 /**
  * Runs the foreground parts, which mostly wait for timers and sockets, beside the others, which mostly compute.
  *
@@ -107,9 +111,7 @@ async function runInOrder(parts) {
  * @returns {Promise<Row[]>} in the order of `parts`
  */
 export async function runParts(parts) {
-  const lanes = [true, false].map((lane) =>
-    parts.filter(([, { isForeground = false }]) => isForeground === lane),
-  )
+  const lanes = [...new Set(parts.map(laneOf))].map((lane) => parts.filter((one) => laneOf(one) === lane))
   const rows = (await Promise.all(lanes.map(runInOrder))).flat()
   return parts.flatMap(([name]) => rows.filter((one) => one.name === name))
 }
