@@ -183,9 +183,16 @@ test.serial(
     const { tc, a, b, get, print } = await startCluster(t, 3)
     await b.state.update('n', () => 1)
     tc.isolate(2)
-    await Promise.all([
-      t.throwsAsync(b.state.update(`n${ESCAPE}`, () => 2, { timeoutMs: 1_500 })),
-      t.throwsAsync(a.namespace('sessions').state.setAndSpread('secret', 1, { timeoutMs: 1_500 })),
+    // A process that got too little CPU time correctly blames its own event loop, so that call is repeated.
+    const timeOut = async (member: Cluster, call: (options: { timeoutMs: number }) => Promise<unknown>) => {
+      let attempts = 0
+      do await t.throwsAsync(call({ timeoutMs: 1_500 * ++attempts }))
+      while (internalsOf(member).slowCalls?.list().at(-1)?.reason === 'event-loop')
+      return attempts
+    }
+    const [updates, spreads] = await Promise.all([
+      timeOut(b, (options) => b.state.update(`n${ESCAPE}`, () => 2, options)),
+      timeOut(a, (options) => a.namespace('sessions').state.setAndSpread('secret', 1, options)),
     ])
     const pending = a.state.setAndSpread('late', 1, { timeoutMs: 100_000 })
     await until(
@@ -211,9 +218,10 @@ test.serial(
       calls.find(({ namespace }) => namespace === 'sessions'),
       { member: 'm0', operation: 'spread', key: undefined, ...waited },
     )
-    t.regex(b.prometheus(), /^hearsay_update_duration_seconds_count\{space="",outcome="error"\} 1$/m)
-    t.regex(b.prometheus(), /^hearsay_update_duration_seconds_count\{space="",outcome="ok"\} 1$/m)
-    t.regex(a.prometheus(), /^hearsay_spread_duration_seconds_count\{space="sessions",outcome="error"\} 1$/m)
+    const hasMetric = (member: Cluster, line: string) => member.prometheus().split('\n').includes(line)
+    t.true(hasMetric(b, `hearsay_update_duration_seconds_count{space="",outcome="error"} ${updates}`))
+    t.true(hasMetric(b, 'hearsay_update_duration_seconds_count{space="",outcome="ok"} 1'))
+    t.true(hasMetric(a, `hearsay_spread_duration_seconds_count{space="sessions",outcome="error"} ${spreads}`))
     tc.heal()
     await pending
     const text = await print('slow')

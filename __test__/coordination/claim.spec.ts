@@ -15,7 +15,9 @@ async function claimAll(
 ): Promise<string[][]> {
   return Promise.all(
     keys.map(async (key) => {
-      const got = await Promise.all(members.map((member) => member.claim(key, options)))
+      const got = await Promise.all(
+        members.map((member) => member.claim(key, { timeoutMs: 60_000, ...options })),
+      )
       return members.filter((_, i) => got[i]).map(({ self }) => self.name)
     }),
   )
@@ -48,11 +50,11 @@ test('each side of a partition grants a claim once, unless it has fewer than min
   const [a, , , d] = tc.clusters as [Cluster, Cluster, Cluster, Cluster]
   tc.partition([0, 1], [2, 3, 4])
   const sides = [tc.clusters.slice(0, 2), tc.clusters.slice(2)]
-  const most = { minMembers: 3, timeoutMs: 60_000 }
+  const most = { minMembers: 3 }
   const [few, many] = await Promise.all(sides.map((side) => claimAll(side, jobs('most', 20), most)))
   t.true(few?.every((got) => got.length === 0))
   t.true(many?.every((got) => got.length === 1))
-  const both = await Promise.all(sides.map((side) => claimAll(side, jobs('both', 20), { timeoutMs: 60_000 })))
+  const both = await Promise.all(sides.map((side) => claimAll(side, jobs('both', 20))))
   t.true(both.flat().every((got) => got.length === 1))
   tc.heal()
   await tc.converged({ timeoutMs: 60_000 })
