@@ -116,3 +116,17 @@ async fn writes_replicate_while_members_poll_and_after_they_stop_polling() {
         }
     }
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn kernel_drops_are_counted_once_the_full_buffer_was_read() {
+    let mut driver = driver("m");
+    driver.count_kernel_drops();
+    let sender = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    while driver.udp.dropped().unwrap() == 0 {
+        sender.send_to(&[0], driver.shared.local).unwrap();
+    }
+    driver.receive(DATAGRAMS_PER_TURN, Udp::receive_direct);
+    driver.count_kernel_drops();
+    assert!(driver.shared.counters.dropped_kernel.load(Ordering::Relaxed) > 0);
+}
