@@ -235,7 +235,7 @@ pub(crate) fn without_driver(sockets: &crate::net::socket::Sockets, keys: &[[u8;
 }
 
 /// Like [`without_driver`]. Members with different names can form a cluster.
-#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "for tests")]
 pub(crate) fn named_without_driver(
     name: &str,
     sockets: &crate::net::socket::Sockets,
