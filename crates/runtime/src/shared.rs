@@ -229,12 +229,12 @@ impl Shared {
 
 /// Creates the shared state of a member without a driver, for tests.
 #[cfg(any(test, feature = "fuzzing"))]
-#[allow(clippy::unwrap_used, reason = "for tests")]
 pub(crate) fn without_driver(sockets: &crate::net::socket::Sockets, keys: &[[u8; 32]]) -> Arc<Shared> {
     named_without_driver("m", sockets, keys)
 }
 
 /// Like [`without_driver`]. Members with different names can form a cluster.
+#[cfg(any(test, feature = "fuzzing"))]
 #[allow(clippy::unwrap_used, reason = "for tests")]
 pub(crate) fn named_without_driver(
     name: &str,
