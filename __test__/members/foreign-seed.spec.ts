@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { type AddressInfo, createServer, type Socket } from 'node:net'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { until } from '../support/until.js'
@@ -45,3 +45,24 @@ for (const [title, serve, expected] of [
     }
   })
 }
+
+test('a proxy that alternates between a lost backend and a member is not reported as a key mismatch', async (t) => {
+  for (const keys of [undefined, [Buffer.alloc(32, 1)]]) {
+    const options = { ...(keys && { keys }), joinTimeoutMs: 10, logger: {} }
+    await using backend = await Cluster.start(options)
+    let connections = 0
+    const proxy = createServer((socket) => {
+      socket.on('error', () => {})
+      if (connections++ % 2 === 0) return void socket.once('data', () => socket.destroy())
+      const upstream = connect(Number(backend.self.address.split(':').at(-1)), '127.0.0.1')
+      socket.pipe(upstream.on('error', () => socket.destroy())).pipe(socket)
+    })
+    await once(proxy.listen(0, '127.0.0.1'), 'listening')
+    t.teardown(() => proxy.close())
+    const seeds = [`127.0.0.1:${(proxy.address() as AddressInfo).port}`]
+    await using cluster = await Cluster.start({ ...options, seeds })
+    const diagnosis = () => cluster.health().problems.find(({ message }) => /TCP|not accept/.test(message))
+    await until(diagnosis, { everyMs: 50 })
+    t.regex(diagnosis()?.message ?? '', /over TCP, but not/)
+  }
+})

@@ -84,6 +84,13 @@ test('both manifests and the Compose file form a new cluster only from all their
   t.is(api.environment.HEARSAY_BOOTSTRAP_EXPECT, String(api.deploy.replicas))
 })
 
+test('a rollout starts too few pods to form a cluster of their own, and keeps the old ones', (t) => {
+  const { maxSurge, maxUnavailable } = specOf('Deployment').strategy.rollingUpdate
+  t.is(maxUnavailable, 0)
+  t.true(maxSurge + specOf('PodDisruptionBudget').maxUnavailable < replicas)
+  t.is(statefulSet.updateStrategy, undefined, 'the default replaces one pod at a time')
+})
+
 test("the StatefulSet's pods start together, store on their volumes and answer their probes", async (t) => {
   const { securityContext, containers } = statefulSet.template.spec
   const [{ env, volumeMounts, livenessProbe, readinessProbe }] = containers

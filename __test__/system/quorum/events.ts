@@ -7,6 +7,8 @@ export interface Event {
   title: string
   /** Whether the event leaves a deployment of one host without any host. */
   needsSecondHost?: boolean
+  /** The option of all members, if this event is the first of its sequence. */
+  bootstrapExpect?: number
   /** `settle` waits until locks and updates work on all running processes. */
   cause(deployment: Deployment, settle: () => Promise<void>): Promise<void>
 }
@@ -55,6 +57,13 @@ const reboot: Event = {
     await sleep(REBOOT_MS)
     await deployment.startHosts([host])
   },
+}
+
+const expectedReboot: Event = {
+  ...reboot,
+  title: 'The same with `bootstrapExpect: 2`',
+  needsSecondHost: true,
+  bootstrapExpect: 2,
 }
 
 const hostLoss: Event = {
@@ -108,6 +117,7 @@ export const EVENTS: Event[] = [
   rollingRestart,
   crash,
   reboot,
+  expectedReboot,
   hostLoss,
   restartAfterLoss,
   scaleDown,
@@ -122,4 +132,5 @@ export const SEQUENCES: Event[][] = [
   [rollingRestart, fullStop, scaleDown, restartAfterScaleDown],
   [crash, hostLoss, restartAfterLoss],
   [reboot, powerFailure, partialReturn],
+  [expectedReboot],
 ]

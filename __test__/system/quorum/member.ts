@@ -1,4 +1,4 @@
-// One process of a deployment, with default options.
+// One process of a deployment.
 import { Cluster, type ClusterOptions } from '../../../ts/index.js'
 import { answer } from '../../support/calls.mjs'
 

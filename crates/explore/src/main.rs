@@ -1,5 +1,6 @@
 //! Runs one search and prints its outcome.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -12,13 +13,15 @@ const USAGE: &str =
        hearsay-explore forming [--hosts 3] [--seeds N] [--form addresses|name|virtual-ip|unequal] [--storage]
                        [--keep-names] [--expect 1] [--idle] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]
                        [--kinds kill,leave,power-off,pause,partition,start,new-key,misroute,heal] [--without RULE]
+                       [--run KIND:HOST+HOST:SECONDS,...]
 With a rule switched off, the search succeeds only if it finds a violation.";
 /// Most machines. The number of states grows exponentially with them.
 const MACHINES_MAX: usize = 16;
 /// Most hosts of `forming`. A fault can strike every set of them.
 const HOSTS_MAX: usize = 7;
-/// Most faults of `forming`, and its longest delay.
+/// Most faults of a search of `forming`, most faults of `--run`, and the longest delay.
 const FAULTS_MAX: usize = 8;
+const STEPS_MAX: usize = 64;
 const DELAY_MAX: Duration = Duration::from_secs(3_600);
 /// A longer copy would outlast every run just the same.
 const COPY_SECS_MAX: usize = 3_600;
@@ -66,18 +69,31 @@ fn parse(mut args: impl Iterator<Item = String>) -> Result<(Bounds, usize), Stri
     Ok((bounds, threads))
 }
 
-fn parse_delays(text: &str) -> Result<Vec<Duration>, String> {
-    let delay = |text: &str| {
-        let delay = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-        delay.filter(|delay| *delay <= DELAY_MAX).ok_or_else(|| format!("'{text}' is not 0 to 3600 seconds"))
+fn parse_delay(text: &str) -> Result<Duration, String> {
+    let delay = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    delay.filter(|delay| *delay <= DELAY_MAX).ok_or_else(|| format!("'{text}' is not 0 to 3600 seconds"))
+}
+
+fn parse_step(text: &str) -> Result<forming::Step, String> {
+    let [kind, hosts, delay] = text.split(':').collect::<Vec<_>>()[..] else {
+        return Err(format!("'{text}' is not KIND:HOST+HOST:SECONDS"));
     };
-    let mut delays = text.split(',').map(delay).collect::<Result<Vec<_>, _>>()?;
+    let host = |text: &str| text.parse().map_err(|_| format!("'{text}' is not the number of a host"));
+    let hosts = hosts.split('+').map(host).collect::<Result<BTreeSet<usize>, _>>()?.into_iter().collect();
+    Ok(forming::Step { fault: named(&forming::Fault::ALL, kind)?, hosts, delay: parse_delay(delay)? })
+}
+
+fn parse_delays(text: &str) -> Result<Vec<Duration>, String> {
+    let mut delays = text.split(',').map(parse_delay).collect::<Result<Vec<_>, _>>()?;
     delays.sort_unstable();
     Ok(delays)
 }
 
-fn parse_forming(mut args: impl Iterator<Item = String>) -> Result<forming::Bounds, String> {
-    let mut bounds = forming::Bounds::default();
+/// Returns the bounds, and the steps of `--run`.
+fn parse_forming(
+    mut args: impl Iterator<Item = String>,
+) -> Result<(forming::Bounds, Vec<forming::Step>), String> {
+    let (mut bounds, mut steps) = (forming::Bounds::default(), Vec::new());
     let deployment = &mut bounds.deployment;
     while let Some(option) = args.next() {
         let mut value = || args.next().ok_or_else(|| format!("{option} needs a value"));
@@ -93,6 +109,7 @@ fn parse_forming(mut args: impl Iterator<Item = String>) -> Result<forming::Boun
             "--storage" => deployment.has_storage = true,
             "--keep-names" => deployment.keeps_names = true,
             "--without" => deployment.without = Some(named(&LockRule::ALL, &value()?)?),
+            "--run" => steps = value()?.split(',').map(parse_step).collect::<Result<_, _>>()?,
             "--idle" => bounds.is_idle = true,
             "--faults" => bounds.faults = number(value()?, FAULTS_MAX)?,
             "--delays" => bounds.delays = parse_delays(&value()?)?,
@@ -107,12 +124,17 @@ fn parse_forming(mut args: impl Iterator<Item = String>) -> Result<forming::Boun
     if deployment.seeds > Some(deployment.hosts) || deployment.expect > deployment.hosts {
         return Err("--seeds and --expect must be from 1 to --hosts".to_owned());
     }
-    Ok(bounds)
+    if steps.len() > STEPS_MAX || steps.iter().flat_map(|step| &step.hosts).any(|at| *at >= deployment.hosts)
+    {
+        return Err(format!("--run takes at most {STEPS_MAX} faults, on hosts from 0 to below --hosts"));
+    }
+    Ok((bounds, steps))
 }
 
 /// Returns whether the outcome is the expected one.
-fn search_forming(bounds: forming::Bounds) -> bool {
-    let forming::Outcome { runs, documented_splits, documented_outages, violations } = bounds.search();
+fn search_forming((bounds, steps): (forming::Bounds, Vec<forming::Step>)) -> bool {
+    let outcome = if steps.is_empty() { bounds.search() } else { bounds.replay(&steps) };
+    let forming::Outcome { runs, documented_splits, documented_outages, violations } = outcome;
     for found in &violations {
         println!("'{}' is violated:\n{}\n", found.property, found.trace.join("\n"));
     }

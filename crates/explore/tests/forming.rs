@@ -6,7 +6,7 @@ use hearsay_explore::forming::Fault::{
     self, Heal, Kill, Leave, Misroute, NewKey, Partition, Pause, PowerOff, Start,
 };
 use hearsay_explore::forming::SeedForm::{self, Addresses, Name, Unequal, VirtualIp};
-use hearsay_explore::forming::{Bounds, Deployment, Outcome};
+use hearsay_explore::forming::{Bounds, Deployment, Outcome, Step};
 use hearsay_locks::types::LockRule;
 
 fn three(form: SeedForm) -> Deployment {
@@ -15,6 +15,10 @@ fn three(form: SeedForm) -> Deployment {
 
 fn two_hosts() -> Deployment {
     Deployment { hosts: 2, ..Deployment::default() }
+}
+
+fn two_servers() -> Deployment {
+    Deployment { expect: 2, ..two_hosts() }
 }
 
 fn one_seed() -> Deployment {
@@ -50,18 +54,16 @@ fn assert_needed(rule: LockRule, property: &str, mut bounds: Bounds) {
 }
 
 #[test]
-fn no_single_fault_causes_a_second_group_or_needs_an_operator() {
+fn no_single_fault_causes_a_second_group_or_needs_an_operator_with_storage() {
     for deployment in [three(Addresses), three(Unequal), three(VirtualIp), two_hosts()] {
-        for deployment in [deployment, with_storage(deployment)] {
-            let outcome = assert_holds(&one_fault(deployment), 130);
-            assert_eq!(outcome.documented_outages, 0, "{deployment:?}");
-        }
+        assert_holds(&one_fault(deployment), 130);
+        assert_eq!(assert_holds(&one_fault(with_storage(deployment)), 130).documented_outages, 0);
     }
 }
 
 #[test]
 fn one_seed_or_seeds_at_new_addresses_fail_only_as_documented() {
-    assert_eq!(assert_holds(&one_fault(one_seed()), 650).documented_outages, 0);
+    assert_holds(&one_fault(one_seed()), 650);
     let pods = assert_holds(&one_fault(three(Name)), 350);
     assert!(pods.documented_splits == 0 && pods.documented_outages > 0, "{pods:?}");
     let pods = assert_holds(&one_fault(with_storage(three(Name))), 350);
@@ -71,14 +73,15 @@ fn one_seed_or_seeds_at_new_addresses_fail_only_as_documented() {
 #[test]
 fn expecting_most_members_causes_no_second_group_and_needs_no_operator() {
     for deployment in [three(Addresses), three(Name), three(VirtualIp), one_seed(), two_hosts()] {
-        assert_holds(&one_fault(Deployment { expect: 2, ..deployment }), 130);
+        let outcome = assert_holds(&one_fault(Deployment { expect: 2, ..deployment }), 130);
+        assert!(outcome.documented_outages == 0 || deployment.form == Name, "{deployment:?}");
     }
 }
 
 #[test]
 fn two_hosts_need_no_operator_after_any_two_faults() {
     let kinds = [Kill, Leave, PowerOff, Pause, Partition, Start, Heal];
-    for deployment in [two_hosts(), with_storage(two_hosts())] {
+    for deployment in [two_servers(), with_storage(two_hosts())] {
         let outcome = assert_holds(&bounds(deployment, 2, &kinds, &[2, 32]), 900);
         assert_eq!((outcome.documented_splits, outcome.documented_outages), (0, 0));
     }
@@ -116,8 +119,59 @@ fn the_search_finds_a_second_group_if_members_stay_pinned_to_themselves() {
 }
 
 #[test]
-fn the_search_finds_an_outage_if_a_survivor_ignores_that_all_hosts_are_back() {
-    assert_needed(LockRule::AllBack, "no operator", bounds(two_hosts(), 1, &[PowerOff], &[32]));
+fn two_servers_need_an_operator_after_a_reboot_unless_they_expect_each_other() {
+    let outages = |deployment| assert_holds(&bounds(deployment, 1, &[PowerOff], &[32]), 1).documented_outages;
+    assert!(outages(two_hosts()) > 0);
+    assert_eq!(outages(two_servers()), 0);
+}
+
+/// Asserts that the run is safe, and has two holders if members continue although others may be out of their sight.
+fn assert_needs_room_check(deployment: Deployment, steps: &[(Fault, &[usize], u64)]) {
+    let step = |(fault, hosts, delay): &(Fault, &[usize], u64)| Step {
+        fault: *fault,
+        hosts: hosts.to_vec(),
+        delay: Duration::from_secs(*delay),
+    };
+    let steps = Vec::from_iter(steps.iter().map(step));
+    let outcome = one_fault(deployment).replay(&steps);
+    assert!(outcome.violations.is_empty() && outcome.documented_splits == 0, "{outcome:#?}");
+    let outcome = one_fault(Deployment { without: Some(LockRule::NoRoom), ..deployment }).replay(&steps);
+    assert_eq!(outcome.violations.first().map(|violation| violation.property), Some("one group"));
+}
+
+#[test]
+fn a_survivor_that_trusted_any_reboot_would_grant_beside_newer_voters() {
+    let steps: [(Fault, &[usize], u64); 6] = [
+        (Kill, &[2], 9),
+        (Partition, &[1], 32),
+        (Start, &[2], 9),
+        (Kill, &[0], 9),
+        (Partition, &[0, 1], 0),
+        (Start, &[0], 32),
+    ];
+    for expect in [1, 2] {
+        assert_needs_room_check(Deployment { seeds: Some(2), expect, ..Deployment::default() }, &steps);
+    }
+}
+
+#[test]
+fn a_last_voter_that_trusted_its_directory_would_grant_beside_the_other_seeds() {
+    let steps: [(Fault, &[usize], u64); 5] =
+        [(Leave, &[1, 2], 9), (Kill, &[0], 0), (Start, &[1, 2], 32), (Partition, &[0], 0), (Start, &[0], 32)];
+    for expect in [1, 2] {
+        assert_needs_room_check(with_storage(Deployment { expect, ..Deployment::default() }), &steps);
+    }
+}
+
+#[test]
+fn hosts_that_reboot_within_a_second_form_a_second_group_unless_they_expect_most_members() {
+    let splits = |expect| {
+        let deployment = Deployment { expect, ..Deployment::default() };
+        let bounds = Bounds { is_idle: true, ..bounds(deployment, 1, &[PowerOff], &[0]) };
+        assert_holds(&bounds, 10).documented_splits
+    };
+    assert!(splits(1) > 0);
+    assert_eq!(splits(2), 0);
 }
 
 #[test]

@@ -217,9 +217,9 @@ pub enum LockRule {
     OwnCensus,
     /// A member pings the seeds that are silent but still listed as live (`L17`).
     SilentSeeds,
-    /// The remaining voters continue once new processes have replaced the lost ones (`L15`). Only availability
-    /// needs this rule.
-    AllBack,
+    /// Survivors of a reboot and the last voter of a cluster continue only if the members that they do not see
+    /// cannot have a group (`L15`, `L17`).
+    NoRoom,
     /// A dead member that has missed an update is not awaited after a restart (`U12`). Only availability needs
     /// this rule.
     MissedUpdates,
@@ -264,7 +264,7 @@ impl LockRule {
         (LockRule::AwaitCalls, "await-calls"),
         (LockRule::OwnCensus, "own-census"),
         (LockRule::SilentSeeds, "silent-seeds"),
-        (LockRule::AllBack, "all-back"),
+        (LockRule::NoRoom, "no-room"),
         (LockRule::MissedUpdates, "missed-updates"),
         (LockRule::Signs, "signs"),
         (LockRule::NewFlows, "new-flows"),

@@ -22,11 +22,10 @@ struct Group {
     term: Term,
     /// The processes that bootstrapped it.
     founders: Vec<MemberId>,
-    /// If its founders were enough for a first group, the hosts that were apart from them.
-    hidden_hosts: Vec<usize>,
     /// It was bootstrapped beside another group, in a case that the guarantees allow.
     is_documented_split: bool,
-    has_granted: bool,
+    /// The fencing token and the holder of its latest grant.
+    last_grant: Option<(u64, MemberId)>,
 }
 
 #[derive(Clone, Default)]
@@ -38,6 +37,8 @@ pub(super) struct Checks {
     groups: BTreeMap<u64, Group>,
     /// When a partition or pause between two hosts last ended.
     healed_at: BTreeMap<(usize, usize), Mono>,
+    /// Each host with the processes whose exit it could not see, because of a power loss, a partition or a pause.
+    missed_exits: BTreeSet<(usize, MemberId)>,
     /// The hosts that are down and had no voter at an update since, each with whether the updater saw it leave.
     removed: BTreeMap<usize, bool>,
 }
@@ -62,6 +63,16 @@ impl Cluster {
         self.processes().any(|(_, process)| process.me.id == id)
     }
 
+    /// Notes which hosts cannot see that the process on `at` exits now.
+    pub(super) fn record_exit(&mut self, at: usize, is_power_off: bool) {
+        let Some(id) = self.hosts[at].process.as_ref().map(|process| process.me.id) else { return };
+        for (other, host) in self.hosts.iter().enumerate() {
+            if is_power_off || host.side != self.hosts[at].side || host.paused_at.is_some() {
+                self.checks.missed_exits.insert((other, id));
+            }
+        }
+    }
+
     pub(super) fn record_heal(&mut self) {
         for one in 0..self.hosts.len() {
             for other in 0..self.hosts.len() {
@@ -77,7 +88,7 @@ impl Cluster {
         self.processes().filter_map(move |(at, process)| {
             let term = process.term().filter(|term| term.group != group && term.merged_into.is_none())?;
             let other = self.checks.groups.get(&term.group)?;
-            (other.has_granted && other.term.voters.contains(&process.me.id))
+            (other.last_grant.is_some() && other.term.voters.contains(&process.me.id))
                 .then_some((at, process, term.group))
         })
     }
@@ -94,17 +105,9 @@ impl Cluster {
                 .map(|(host, other)| (host, other.me.id))
                 .filter(|(_, id)| process.roster.is_live(*id))
                 .unzip();
-            let hidden_hosts = self.hidden_hosts(&term, &hosts);
-            let is_documented_split = self.is_documented_split(&term, &hosts, &hidden_hosts);
+            let is_documented_split = self.is_documented_split(&term, &hosts);
             let number = self.checks.groups.len() + 1;
-            let group = Group {
-                number,
-                term: term.clone(),
-                founders,
-                hidden_hosts,
-                is_documented_split,
-                has_granted: false,
-            };
+            let group = Group { number, term: term.clone(), founders, is_documented_split, last_grant: None };
             self.checks.groups.insert(term.group, group);
         }
         let Some(group) = self.checks.groups.get_mut(&term.group) else { return };
@@ -122,11 +125,13 @@ impl Cluster {
     /// The hosts that could not call the processes on `founders` before they bootstrapped `term`. Empty if the manual
     /// does not let these processes form a cluster.
     fn hidden_hosts(&self, term: &Term, founders: &[usize]) -> Vec<usize> {
-        // No member can notice within the contact time that a host has rebooted in less than that.
-        let has_instant_reboot = founders.iter().map(|at| &self.hosts[*at]).any(|host| {
-            host.lost_at.is_some_and(|lost_at| host.started_at < lost_at + CONTACT_TIME)
-                && is_recent(host.started_at + CONTACT_TIME, term)
-        });
+        // No member can notice within the contact time that a host has rebooted in less than that. With
+        // `bootstrapExpect`, the founders must wait longer.
+        let has_instant_reboot = self.deployment.expect == 1
+            && founders.iter().map(|at| &self.hosts[*at]).any(|host| {
+                host.lost_at.is_some_and(|lost_at| host.started_at < lost_at + CONTACT_TIME)
+                    && is_recent(host.started_at + CONTACT_TIME, term)
+            });
         let is_hidden = |at: &usize| {
             let is_seed = founders.iter().any(|founder| self.deployment.seeds_of(*founder).contains(at));
             let is_cut_off = |founder: &usize| {
@@ -155,23 +160,20 @@ impl Cluster {
     }
 
     /// Whether "One group of voters" in `docs/guarantees.md` allows a second group, because most seeds restarted out
-    /// of reach of the other side. With storage, the other side may also restart afterwards.
-    fn is_documented_split(&self, term: &Term, founders: &[usize], hidden_hosts: &[usize]) -> bool {
-        let has_hidden_founders = |group: u64| {
-            self.deployment.has_storage
-                && founders.iter().all(|at| self.checks.groups[&group].hidden_hosts.contains(at))
-        };
+    /// of reach of the other side.
+    fn is_documented_split(&self, term: &Term, founders: &[usize]) -> bool {
+        let hidden_hosts = self.hidden_hosts(term, founders);
         let mut rivals = self.rivals(term.group).filter(|(at, ..)| !founders.contains(at)).peekable();
-        rivals.peek().is_some()
-            && rivals.all(|(at, _, group)| hidden_hosts.contains(&at) || has_hidden_founders(group))
+        rivals.peek().is_some() && rivals.all(|(at, ..)| hidden_hosts.contains(&at))
     }
 
-    /// Checks "one group": while a member is granted the lock, no voter of another group runs, and no other member
-    /// holds the lock.
-    pub(super) fn check_grant(&mut self, at: usize) {
+    /// Checks "one group": while a member is granted the lock, no voter of another group runs, no other member holds
+    /// the lock, and no earlier grant had a higher token. The tokens also reveal two coordinators of one group.
+    pub(super) fn check_grant(&mut self, at: usize, token: u64) {
         let group_of = |process: &Process| process.term().map_or(0, |term| term.group);
-        let Some(mine) = self.hosts[at].process.as_ref().map(group_of) else { return };
-        self.checks.groups.entry(mine).and_modify(|group| group.has_granted = true);
+        let Some((id, mine)) = self.hosts[at].process.as_ref().map(|p| (p.me.id, group_of(p))) else {
+            return;
+        };
         let younger = |other: u64| self.checks.groups.get(&mine.max(other)).filter(|_| other != mine);
         let is_allowed = |other: u64| younger(other).is_some_and(|group| group.is_documented_split);
         // A voter that has agreed to replace its group may not have heard of the new one yet.
@@ -181,12 +183,18 @@ impl Cluster {
         let holder = self
             .processes()
             .find(|(host, p)| *host != at && p.holds_lock(self.now) && !is_allowed(group_of(p)));
-        let problem = match (holder, voter) {
-            (Some((host, _)), _) => format!("{} holds it", self.label_of_host(host)),
-            (_, Some((host, ..))) => format!("{} votes in another group", self.label_of_host(host)),
-            (None, None) => return,
+        let groups = self.checks.groups.iter().filter(|(group, _)| !is_allowed(**group));
+        let higher = groups.filter_map(|(_, group)| group.last_grant).find(|(earlier, _)| *earlier >= token);
+        let problem = match (holder, voter, higher) {
+            (Some((host, _)), ..) => format!("{} holds it", self.label_of_host(host)),
+            (_, Some((host, ..)), _) => format!("{} votes in another group", self.label_of_host(host)),
+            (.., Some((_, holder))) => format!("{} got it with a higher token", self.label(holder)),
+            (None, None, None) => {
+                self.checks.groups.entry(mine).and_modify(|group| group.last_grant = Some((token, id)));
+                return;
+            }
         };
-        self.note(format!("  {} gets the lock, while {problem}", self.label_of_host(at)));
+        self.note(format!("  {} gets the lock, although {problem}", self.label_of_host(at)));
         self.checks.violated = Some("one group");
     }
 
@@ -209,12 +217,12 @@ impl Cluster {
     }
 
     /// The hosts that need not come back: they were removed before an update, and the rest could form a
-    /// cluster, or is one member with storage whose peers have all left.
+    /// cluster, or is one of two hosts with storage, and the other has left.
     pub(super) fn dispensable_hosts(&self) -> Vec<usize> {
         let (removed, rest): (Vec<usize>, Vec<usize>) =
             (0..self.hosts.len()).partition(|at| self.checks.removed.contains_key(at));
         let is_scaled_down = self.deployment.has_storage
-            && rest.len() == 1
+            && (rest.len(), removed.len()) == (1, 1)
             && self.checks.removed.values().all(|has_left| *has_left);
         let can_work = self.deployment.can_form(&rest) || is_scaled_down;
         if can_work && !self.checks.has_split() { removed } else { Vec::new() }
@@ -243,20 +251,19 @@ impl Cluster {
     }
 
     /// Whether "`lock`: availability" in `docs/guarantees.md` leaves this outage to an operator. A quorum of the voters
-    /// has vanished without a witness, and no directory, address or complete set of seeds shows that their hosts are back.
+    /// has exited unseen by a survivor, and neither directories nor the deployment's size rule out newer voters.
     fn is_documented_outage(&self) -> bool {
-        let is_running = |id| self.is_running(id);
-        let has_vanished = |id: &MemberId| {
-            !is_running(*id) && self.processes().all(|(_, process)| !process.knows_of_exit(*id))
+        let is_lost = |(at, process): (usize, &Process)| {
+            let has_missed = |id: &MemberId| self.checks.missed_exits.contains(&(at, *id));
+            process.term().is_some_and(|term| {
+                term.voters.iter().any(has_missed)
+                    && !term.is_quorum(&BTreeSet::new(), |id| self.is_running(id))
+            })
         };
-        let is_lost = |term: &Term| {
-            term.voters.iter().any(has_vanished) && !term.is_quorum(&BTreeSet::new(), is_running)
-        };
-        let are_all_back =
-            self.deployment.form != SeedForm::Name && self.processes().count() == self.hosts.len();
-        !self.deployment.has_storage
-            && !are_all_back
-            && self.processes().filter_map(|(_, process)| process.term()).any(is_lost)
+        let are_all_back = self.deployment.states_size()
+            && self.deployment.form != SeedForm::Name
+            && self.processes().count() == self.hosts.len();
+        !self.deployment.has_storage && !are_all_back && self.processes().any(is_lost)
     }
 
     fn describe(&self, at: usize, process: &Process, since: Mono) -> String {

@@ -158,6 +158,7 @@ impl Cluster {
     fn stop(&mut self, hosts: &[usize], is_power_off: bool) {
         let mut stopped = Vec::new();
         for &at in hosts {
+            self.record_exit(at, is_power_off);
             let host = &mut self.hosts[at];
             (host.is_off, host.paused_at) = (is_power_off, None);
             if let Some(process) = host.process.take() {
@@ -338,6 +339,7 @@ impl Cluster {
                     }
                 }
                 Output::Exit => {
+                    self.record_exit(at, false);
                     let host = &mut self.hosts[at];
                     host.disk = host.process.take().and_then(|process| process.disk);
                 }
@@ -353,7 +355,7 @@ impl Cluster {
                     let seeds = self.look_up_seeds(at);
                     self.input(at, |process| process.refresh_seeds(seeds));
                 }
-                Output::Granted => self.check_grant(at),
+                Output::Granted(token) => self.check_grant(at, token),
                 Output::Updated => self.record_update(at),
                 Output::Note(text) => self.note(format!("  {} {text}", self.label_of_host(at))),
             }

@@ -81,6 +81,12 @@ impl Deployment {
             })
     }
 
+    /// Whether `bootstrapExpect` shows the members that no further host exists, as the manual describes.
+    pub(super) fn states_size(&self) -> bool {
+        let is_pair = self.hosts == 2 && self.seeds_of(0).len() == 2 && self.form != SeedForm::VirtualIp;
+        self.expect > 1 && (self.hosts == 2 * self.expect - 1 || is_pair)
+    }
+
     /// The address of the process that `host` runs after `starts` earlier ones.
     pub(super) fn address(&self, host: usize, starts: u8) -> SocketAddr {
         let last = if self.form == SeedForm::Name { starts + 1 } else { 1 };

@@ -11,4 +11,4 @@ mod search;
 
 pub use cluster::Fault;
 pub use deployment::{Deployment, SeedForm};
-pub use search::{Bounds, Outcome};
+pub use search::{Bounds, Outcome, Step};

@@ -46,6 +46,14 @@ impl Default for Bounds {
     }
 }
 
+/// A fault, the hosts that it strikes, and the time until the next one.
+#[derive(Clone, Debug)]
+pub struct Step {
+    pub fault: Fault,
+    pub hosts: Vec<usize>,
+    pub delay: Duration,
+}
+
 #[derive(Debug, Default)]
 pub struct Outcome {
     /// Number of runs that were checked to their end.
@@ -83,6 +91,21 @@ impl Bounds {
         for faults in 1..=self.faults {
             clusters.iter().for_each(|cluster| self.strike(cluster, faults, &mut outcome));
         }
+        outcome
+    }
+
+    /// Checks one run, which may have more faults than a search can cover. The first coordinator is on host 0.
+    pub fn replay(&self, steps: &[Step]) -> Outcome {
+        let (mut cluster, mut outcome) = (self.form(0, false), Outcome::default());
+        for Step { fault, hosts, delay } in steps {
+            cluster.apply(*fault, hosts);
+            cluster.run_until(cluster.now + *delay, |_| false);
+            if cluster.checks.violated.is_some() {
+                outcome.record(&cluster);
+                return outcome;
+            }
+        }
+        self.finish(&cluster, &mut outcome);
         outcome
     }
 

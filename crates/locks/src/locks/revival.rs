@@ -21,7 +21,7 @@ const TERM_POLL_INTERVAL: Time = 150 * MS;
 const TERM_POLL_ROUNDS_MAX: u32 = 100;
 
 /// A check that no live member knows a later term. The remaining voters run it before they continue without
-/// voters that an operator has removed, or that new processes have replaced (`L15`).
+/// voters that an operator has removed, or once the whole deployment is back (`L15`).
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TermPoll {

@@ -15,7 +15,7 @@ use crate::member::MemberId;
 use crate::seeds::Sighting;
 use crate::time::Mono;
 
-/// Minimum interval at which a member sends HELLO to the seed addresses that have no live member.
+/// Minimum interval at which a member calls, pings or looks up the seeds that may have restarted.
 pub(super) const SEED_CALL_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// The interval between HELLOs to a vacant seed address grows by this much per live member. The address
 /// therefore gets eight HELLOs a second from a cluster of any size.

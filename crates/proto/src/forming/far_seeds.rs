@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use hearsay_base::RoundTrip;
 
+use super::calls::SEED_CALL_INTERVAL_MIN;
 use crate::tables::make_room;
 use crate::time::Mono;
 
@@ -18,7 +19,6 @@ const REACTION_ROUND_TRIP_MAX: Duration = Duration::from_millis(600);
 /// Round trips that a member needs to confirm an exit. From then on, the regular calls take over.
 const EXIT_ROUND_TRIPS: u32 = 6;
 const PING_DURATION_MIN: Duration = Duration::from_secs(2);
-const LOOKUP_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// Maximum number of addresses. When full, the one that expires first is dropped.
 const ADDRESSES_MAX: usize = 256;
 
@@ -67,7 +67,7 @@ impl FarSeeds {
     pub fn start_lookups(&mut self, now: Mono, round_trip: RoundTrip, is_seed: bool) {
         let until = now + round_trip.timeout(PING_DURATION_MIN, EXIT_ROUND_TRIPS);
         let lookups = self.lookups.get_or_insert(Lookups { next_at: now, until, is_seed });
-        lookups.next_at = lookups.next_at.min(now + LOOKUP_INTERVAL_MIN);
+        lookups.next_at = lookups.next_at.min(now + SEED_CALL_INTERVAL_MIN);
         lookups.until = lookups.until.max(until);
         lookups.is_seed |= is_seed;
     }
@@ -79,7 +79,7 @@ impl FarSeeds {
     /// Schedules the lookup after the one that is due. The argument of `delay` is whether a seed itself has exited.
     pub fn schedule_next_lookup(&mut self, now: Mono, delay: impl FnOnce(bool) -> Duration) {
         self.lookups.take_if(|lookups| {
-            lookups.next_at = now + delay(lookups.is_seed).max(LOOKUP_INTERVAL_MIN);
+            lookups.next_at = now + delay(lookups.is_seed).max(SEED_CALL_INTERVAL_MIN);
             lookups.next_at >= lookups.until
         });
     }

@@ -7,12 +7,11 @@ use hearsay_locks::types::{LockRule, MS, Time};
 use hearsay_locks::{Joined, Locks};
 
 use super::bootstrap::ESTABLISHED_AGE;
-use super::calls::wait_for_calls;
 use super::exits::is_port_refusal_trusted;
-use super::objections::count_members;
 use super::{Action, Census, Context, Forming, SeedState, View};
-use crate::member::{HAS_LOCKS, MemberId};
+use crate::member::HAS_LOCKS;
 use crate::output::SeedCheck;
+use crate::time::Mono;
 
 /// How long claims wait for DNS to list a seed. Resolvers such as CoreDNS repeat "no such name" for 30 s.
 const NEGATIVE_CACHE_WAIT: Duration = Duration::from_secs(45);
@@ -48,7 +47,7 @@ impl Forming {
     /// Records that a join has finished, with or without a seed's response.
     pub fn handle_join_end(&mut self, cx: &mut Context<'_>) {
         if self.bootstrap.joined_at() == 0 {
-            self.memory.was_last_voter = self.was_last_voter(&cx.view, cx.locks);
+            self.recall_last_vote(&cx.view, cx.locks);
         }
         self.bootstrap.record_join_end(cx.at());
     }
@@ -80,7 +79,7 @@ impl Forming {
     pub fn has_reached_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
         let has_majority = || self.has_seen_majority() || self.census(view).has_majority(view.join.is_synced);
         locks.term().is_some()
-            || view.join.is_synced && (self.bootstrap.has_met_cluster() || self.memory.was_last_voter)
+            || view.join.is_synced && (self.bootstrap.has_met_cluster() || self.rules_out_other_group(view))
             || !self.is_founding_forbidden(view) && has_majority()
     }
 
@@ -116,7 +115,10 @@ impl Forming {
 
     /// Whether this member has waited long enough for the members that may know of earlier claims (`C0`).
     pub fn may_claim(&mut self, cx: &mut Context<'_>) -> bool {
-        if !self.bootstrap.may_claim() && self.has_met(cx) && !self.awaits_listing(cx) {
+        if !self.bootstrap.may_claim()
+            && self.has_met(cx)
+            && !self.awaits_listing(cx.now.mono, &cx.view, cx.locks)
+        {
             let (now, view) = (cx.now.mono, &cx.view);
             let (census, is_new) = (self.census(view), !has_established_seed(view));
             // Workers of earlier starts stay saved for a day. A single machine must not wait for them each time.
@@ -135,14 +137,14 @@ impl Forming {
         self.bootstrap.may_claim()
     }
 
-    /// Whether DNS may still be hiding the other members behind a cached "no such name".
-    fn awaits_listing(&self, Context { now, view, locks, .. }: &Context<'_>) -> bool {
+    /// Whether the first claim waits, because DNS may be hiding the other members behind a cached "no such name".
+    pub fn awaits_listing(&self, now: Mono, view: &View<'_>, locks: &Locks) -> bool {
         let since = view.seeds.unlisted_since();
         let has_found_cluster =
             self.has_seen_majority() || locks.term().is_some() || view.seeds.has_found_peer(view.roster);
         // A directory that remembers other hosts shows that the empty answer is wrong, however long it lasts.
-        let is_doubted = now.mono < since + NEGATIVE_CACHE_WAIT || self.memory.count_hosts(view) > 1;
-        since <= now.mono && is_doubted && !has_found_cluster
+        let is_doubted = now < since + NEGATIVE_CACHE_WAIT || self.memory.count_hosts(view) > 1;
+        since <= now && is_doubted && !has_found_cluster && !self.bootstrap.may_claim()
     }
 
     /// Reports to the locks whether this member may bootstrap a group. Call it before each lock request, because
@@ -156,10 +158,10 @@ impl Forming {
         cx.locks.set_joined(joined, unknown_seeds);
     }
 
-    /// Whether missing seeds do not count: the directory proves that they were gone, or `locks.presumeDeadAfterMs`
-    /// has passed since the join (`L14`).
+    /// Whether missing seeds do not count: they cannot have a group, or `locks.presumeDeadAfterMs` has passed since
+    /// the join (`L14`).
     fn presumes_seeds_dead(&self, cx: &Context<'_>) -> bool {
-        self.memory.was_last_voter
+        self.rules_out_other_group(&cx.view)
             || self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
     }
 
@@ -185,23 +187,6 @@ impl Forming {
         }
         self.record_census(cx);
         self.has_seen_majority() || cx.view.join.is_synced && self.presumes_seeds_dead(cx)
-    }
-
-    /// Whether the quorum is lost, although a restart of all members would bootstrap a new group. New voters could
-    /// be running elsewhere, so the new processes first get the time to be called.
-    fn are_all_back(&mut self, cx: &Context<'_>) -> bool {
-        let (view, locks) = (&cx.view, &*cx.locks);
-        let is_back =
-            |id: &MemberId| view.roster.is_live(*id) || self.exits.is_replaced(*id, view.roster, locks);
-        let are_back =
-            locks.term().is_some_and(|term| !locks.can_decide() && term.voters.iter().all(is_back))
-                && !view.config.locks.is_bootstrap_manual
-                && !view.config.locks.lacks(LockRule::AllBack)
-                && view.join.has_all_it_can_store
-                && count_members(view.roster, view.config.bootstrap_expect) == view.config.bootstrap_expect
-                && self.census(view).is_complete();
-        self.all_back_since = are_back.then(|| self.all_back_since.unwrap_or(cx.at()));
-        self.all_back_since.is_some_and(|since| cx.at() >= since + wait_for_calls(view))
     }
 
     /// Updates the list of seeds whose ports are checked. Returns the progress of the join and the results of those

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use hearsay_locks::Locks;
+use hearsay_locks::types::LockRule;
 
 use super::{Forming, View};
 use crate::member::{Liveness, MemberId};
-use crate::persistence::rows::SavedPeer;
 
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone))]
@@ -16,7 +16,7 @@ pub(super) struct Memory {
     pub left: BTreeSet<MemberId>,
     /// The IP addresses of the other saved peers.
     hosts: BTreeSet<IpAddr>,
-    /// Whether this member needs no seed majority for its first group, because it was the last member and voter.
+    /// Whether this directory had the last member and voter of its cluster, and this process has no group yet.
     pub was_last_voter: bool,
 }
 
@@ -35,19 +35,31 @@ impl Memory {
 
 impl Forming {
     /// Restores a saved peer.
-    pub fn restore_peer(&mut self, peer: &SavedPeer) {
-        if peer.liveness == Liveness::Left {
-            self.memory.left.insert(peer.id);
+    pub fn restore_peer(&mut self, id: MemberId, liveness: Liveness, address: SocketAddr) {
+        if liveness == Liveness::Left {
+            self.memory.left.insert(id);
         } else {
-            self.memory.hosts.insert(peer.address.ip());
+            self.memory.hosts.insert(address.ip());
         }
     }
 
-    /// Whether the directory proves that the cluster was scaled down to this member. A dead peer rules that out,
-    /// because it may be running behind a partition, or may restart by itself.
-    pub(super) fn was_last_voter(&self, view: &View<'_>, locks: &Locks) -> bool {
-        locks.has_saved_sole_vote()
+    /// Checks whether the directory shows that the cluster was scaled down to this member. A dead peer rules that
+    /// out, because it may be running behind a partition, or may restart by itself.
+    pub(super) fn recall_last_vote(&mut self, view: &View<'_>, locks: &Locks) {
+        self.memory.was_last_voter = locks.has_saved_sole_vote()
             && self.memory.hosts.is_empty()
-            && self.cold_start.missing(view.roster).is_empty()
+            && self.cold_start.missing(view.roster).is_empty();
+    }
+
+    /// Whether the cluster was scaled down to this member before it restarted, and it has no group yet.
+    pub fn was_last_voter(&self) -> bool {
+        self.memory.was_last_voter
+    }
+
+    /// Whether no other group can exist: this member was the last voter, and the missing seeds are too few to have
+    /// bootstrapped while it was down.
+    pub(super) fn rules_out_other_group(&self, view: &View<'_>) -> bool {
+        self.memory.was_last_voter
+            && (self.census(view).has_half() || view.config.locks.lacks(LockRule::NoRoom))
     }
 }

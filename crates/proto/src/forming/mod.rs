@@ -17,6 +17,7 @@ mod objections;
 mod ports;
 mod recovery;
 mod silent_seeds;
+mod survivor;
 mod view;
 
 use hearsay_locks::types::Time;
@@ -56,7 +57,7 @@ pub struct Forming {
     silent_seeds: SilentSeeds,
     far_seeds: FarSeeds,
     exits: ExitDetector,
-    /// Since when new processes have been running in place of all missing voters.
+    /// Since when the whole deployment has been live without a quorum.
     all_back_since: Option<Time>,
     /// The storage directories that may hold updates that this member lacks.
     pub cold_start: ColdStart,
@@ -128,7 +129,7 @@ impl Forming {
     }
 
     fn locks_deadline(&self, view: &View<'_>, locks: &Locks) -> Mono {
-        let due = view.clock.deadline(locks.deadline().min(self.exits.deadline()));
+        let due = view.clock.deadline(locks.deadline().min(self.exits.deadline(locks)));
         due.min(self.far_seeds.deadline()).min(self.far_seeds.lookup_deadline())
     }
 

@@ -88,7 +88,7 @@ impl Forming {
     /// majority of the hosts that it remembers, so that a cluster that was scaled down can restart.
     pub(super) fn expected_members(&self, view: &View<'_>) -> usize {
         let Objections { option, remembers_cluster, is_formed, .. } = self.objections;
-        if is_formed || self.memory.was_last_voter {
+        if is_formed {
             1
         } else if remembers_cluster {
             option.min(self.memory.count_hosts(view) / 2 + 1)

@@ -95,6 +95,12 @@ impl Gossip {
         let health = &self.health;
         let findings = health.reports.findings(now, &self.roster, |at| health.is_unjoinable(now.mono, at));
         let is_alone = self.lacks_cluster();
+        let mut unresolved_seeds = if is_alone { self.join.unresolved_seeds() } else { Vec::new() };
+        if self.join.is_ready()
+            && self.with_view(|view| self.forming.awaits_listing(now.mono, view, &self.locking.locks))
+        {
+            unresolved_seeds.iter_mut().for_each(|(_, reason)| *reason += "; claims wait for an address");
+        }
         HealthSignals {
             is_alone,
             silence,
@@ -112,7 +118,7 @@ impl Gossip {
                 is_alone || !self.join.has_all_it_can_store(),
                 &self.roster,
             ),
-            unresolved_seeds: if is_alone { self.join.unresolved_seeds() } else { Vec::new() },
+            unresolved_seeds,
             waits: self.with_view(|view| self.forming.waits_for_seeds(view)),
             looped_seed: self.with_view(Forming::looped_seed),
             searched_seeds: self.with_view(Forming::searched_seeds),

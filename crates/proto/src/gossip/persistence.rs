@@ -81,8 +81,9 @@ impl Gossip {
             Write::Member(row) => {
                 if self.persistence.restore(row) {
                     let name = self.roster.hasher().key_hash(row.name.as_bytes());
-                    self.join.remember(row.address, row.id, name, &mut self.rng);
-                    self.forming.restore_peer(row);
+                    let address = persistence::restored_address(row.address, self.roster.me().address());
+                    self.join.remember(address, row.id, name, &mut self.rng);
+                    self.forming.restore_peer(row.id, row.liveness, address);
                 }
             }
             Write::Clusters(ids) => {

@@ -7,6 +7,7 @@
 pub mod rows;
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +30,18 @@ const SAVE_MEMBERS_DELAY: Duration = Duration::from_secs(2);
 /// long the member was absent (`S7`). The interval is shorter if tombstones are kept for less than a few
 /// hours.
 const SAVE_SYNC_TIMES_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Stands for this member's own IP address in a peer's row, because the host may return at another one.
+const OWN_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+fn saved_address(peer: SocketAddr, me: SocketAddr) -> SocketAddr {
+    if peer.ip() == me.ip() { SocketAddr::new(OWN_HOST, peer.port()) } else { peer }
+}
+
+/// The address of a saved peer, for a member that now runs at `me`.
+pub(crate) fn restored_address(saved: SocketAddr, me: SocketAddr) -> SocketAddr {
+    if saved.ip() == OWN_HOST { SocketAddr::new(me.ip(), saved.port()) } else { saved }
+}
 
 /// Which version of a peer's member record is on disk.
 struct PeerRow {
@@ -56,8 +69,8 @@ pub struct Persistence {
     urgent: bool,
     /// When the oldest unsaved entry change was recorded.
     waiting_since: Option<Mono>,
-    /// When the oldest unsaved member change was recorded.
-    members_since: Option<Mono>,
+    /// When the unsaved member changes must be saved.
+    members_due_at: Option<Mono>,
     /// The member table's change counter when the peers were last added to a batch. If the counter has moved
     /// on, they need saving again.
     roster_changes: Option<u64>,
@@ -122,7 +135,7 @@ impl Persistence {
         }
         // Stop the timer for saving members. If only the cluster IDs had changed, a batch would otherwise
         // stay due until the member table changes.
-        self.members_since = None;
+        self.members_due_at = None;
     }
 
     /// Appends the row of the births, if they have changed. They matter only together with entries, so they
@@ -165,7 +178,11 @@ impl Persistence {
             self.waiting_since.get_or_insert(now);
         }
         if self.roster_changes != Some(roster.changes()) || self.clusters != clusters {
-            self.members_since.get_or_insert(now);
+            // A directory without peers claims that its member was the last one, which needs no seed majority.
+            let is_first_peer = roster.live_count() > 1
+                && self.members.values().all(|saved| saved.liveness == Liveness::Left);
+            let due_at = if is_first_peer { now } else { now + SAVE_MEMBERS_DELAY };
+            self.members_due_at = Some(self.members_due_at.map_or(due_at, |earlier| earlier.min(due_at)));
         }
     }
 
@@ -178,7 +195,7 @@ impl Persistence {
             return Mono(0);
         }
         let entries = self.waiting_since.map_or(Mono::FAR, |since| since + BATCH_DELAY);
-        let members = self.members_since.map_or(Mono::FAR, |since| since + SAVE_MEMBERS_DELAY);
+        let members = self.members_due_at.unwrap_or(Mono::FAR);
         entries.min(members).min(self.history_at + self.history_every)
     }
 
@@ -203,7 +220,7 @@ impl Persistence {
         let mut writes = vec![Write::Own(own)];
         if self.roster_changes != Some(roster.changes()) || self.history_at + self.history_every <= now.mono {
             self.roster_changes = Some(roster.changes());
-            self.members_since = None;
+            self.members_due_at = None;
             self.history_at = now.mono;
             writes.extend(history());
             self.add_changed_members(now.mono, roster, &mut writes);
@@ -233,7 +250,7 @@ impl Persistence {
                 id: profile.id,
                 incarnation: member.incarnation,
                 liveness: member.liveness,
-                address: profile.address,
+                address: saved_address(profile.address, roster.me().address()),
             }));
         }
         // A saved peer that this process has never seen stays on disk for as long as a dead member would be

@@ -34,7 +34,7 @@ use crate::error::Error;
 use crate::sync::lock::lock;
 pub(crate) use chunk::ChunkSealer;
 use cipher::{Cipher, TAG_BYTES};
-pub(crate) use handshake::{OFFER_BYTES, REPLY, REPLY_BYTES};
+pub(crate) use handshake::{OFFER_BYTES, Offer, REPLY, REPLY_BYTES};
 pub(crate) use key::Key;
 pub(crate) use preamble::{PREAMBLE_BYTES, Preamble, Purpose};
 pub(crate) use stream::{FrameOpener, FrameSealer, Session, StreamKeys};

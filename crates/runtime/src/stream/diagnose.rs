@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::handshake::{self, Failure, Opened};
+use super::handshake::{Failure, Opened, Opening};
 use super::{StreamContext, Writer};
 use crate::net::diagnostics::Diagnosis;
 use crate::net::socket::connect;
@@ -24,10 +24,10 @@ const SLOW_PEER_PROBE_TIMEOUT: Duration = Duration::from_secs(11);
 /// How long a probe waits before it sends its handshake. A member neither writes nor closes before it
 /// receives a handshake, so a peer that does either is not a member.
 const PRE_HANDSHAKE_WAIT: Duration = Duration::from_millis(100);
-/// To tell a member from a proxy, [`explain_close`] opens a second connection. It waits twice as long as the
+/// To tell a member from a proxy, [`StreamContext::explain_close`] opens a second connection. It waits twice as long as the
 /// first connection lasted, plus this margin, for the peer to close it.
 const CLOSE_WAIT_MARGIN: Duration = Duration::from_millis(500);
-/// Maximum time that [`explain_close`] waits for the peer to close the connection. This must be less than
+/// Maximum time that [`StreamContext::explain_close`] waits for the peer to close the connection. This must be less than
 /// [`crate::net::socket::HANDSHAKE_TIMEOUT`], after which a member closes it too.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
 const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
@@ -50,14 +50,49 @@ impl StreamContext {
         // member gives up on joining and becomes ready alone.
         let before = self.shared.diagnostics.diagnosis(connected_at, to);
         let was_late = matches!(before, Some((_, Diagnosis::Unresponsive | Diagnosis::EmptyProxy)));
-        match timeout(
-            if was_late { SLOW_PEER_PROBE_TIMEOUT } else { PROBE_TIMEOUT },
-            self.send_inquiry(socket),
-        )
-        .await
-        {
+        let Some(opening) = self.begin_probe() else { return Diagnosis::Unresponsive };
+        let within = if was_late { SLOW_PEER_PROBE_TIMEOUT } else { PROBE_TIMEOUT };
+        match self.inquire(socket, opening, within).await {
+            Diagnosis::Rejected => self.explain_close(to, connected_at.elapsed()).await,
+            diagnosis => diagnosis,
+        }
+    }
+
+    /// Classifies a peer that closed a probe's connection after `lasted`, without responding (`H3`). The peer is
+    /// a member with other keys, or a proxy that chose a lost backend. Only a member waits for the rest of a
+    /// handshake and then closes. A proxy may choose another backend each time, so one connection must show both.
+    async fn explain_close(&self, to: SocketAddr, lasted: Duration) -> Diagnosis {
+        // A member rejects a handshake immediately, so a slow close indicates a proxy.
+        if lasted > PRE_HANDSHAKE_WAIT + PROBE_TIMEOUT {
+            return Diagnosis::EmptyProxy;
+        }
+        let mut socket = match connect_to(&self.shared, to).await {
+            Ok(socket) => socket,
+            Err(unreachable) => return unreachable,
+        };
+        let Some(mut opening) = self.begin_probe() else { return Diagnosis::Unresponsive };
+        let start: Vec<u8> = opening.unsent.drain(..PREAMBLE_BYTES - 1).collect();
+        if socket.write_all(&start).await.is_err() {
+            return Diagnosis::EmptyProxy;
+        }
+        match detect_non_member(&socket, CLOSE_WAIT_MAX.min(2 * lasted + CLOSE_WAIT_MARGIN)).await {
+            Some(other) => other,
+            None => self.inquire(socket, opening, PROBE_TIMEOUT).await,
+        }
+    }
+
+    /// `None` if this member has stopped.
+    fn begin_probe(&self) -> Option<Opening> {
+        let me = self.shared.with(|gossip, _| gossip.id()).ok()?;
+        // Any member that currently has the address may respond.
+        Opening::new(&self.shared, Purpose::Gossip, me, MemberId::NONE).ok()
+    }
+
+    /// Classifies the response to a handshake. Any close counts as [`Diagnosis::Rejected`].
+    async fn inquire(&self, socket: TcpStream, opening: Opening, within: Duration) -> Diagnosis {
+        match timeout(within, self.send_inquiry(socket, opening)).await {
             Ok(Ok(())) => Diagnosis::Member,
-            Ok(Err(Failure::Refused)) => explain_close(&self.shared, to, connected_at.elapsed()).await,
+            Ok(Err(Failure::Refused)) => Diagnosis::Rejected,
             Ok(Err(Failure::Mismatch(mismatch))) => Diagnosis::Mismatch(mismatch),
             Ok(Err(Failure::Foreign)) => Diagnosis::Unreachable(OTHER_PROGRAM.to_owned()),
             // The kernel accepts connections for a paused process. A member with other keys would close
@@ -67,12 +102,9 @@ impl StreamContext {
     }
 
     /// Sends a probe message (INQUIRY) over the connection, and waits for a member's response (CLOCK_REPORT).
-    async fn send_inquiry(&self, mut socket: TcpStream) -> Result<(), Failure> {
-        let known = self.shared.with(|gossip, _| (gossip.id(), gossip.inquiry()));
-        let (me, plain) = known.map_err(|_| Failure::Refused)?;
-        // Any member that currently has the address may respond.
-        let Opened { sealer, inbound, unsent } =
-            handshake::open(&self.shared, &mut socket, Purpose::Gossip, me, MemberId::NONE).await?;
+    async fn send_inquiry(&self, mut socket: TcpStream, opening: Opening) -> Result<(), Failure> {
+        let plain = self.shared.with(|gossip, _| gossip.inquiry()).map_err(|_| Failure::Refused)?;
+        let Opened { sealer, inbound, unsent } = opening.finish(&self.shared, &mut socket).await?;
         let (mut read, half) = socket.into_split();
         let mut writer = Writer { half, sealer, unsent, is_opener: true };
         self.write_frame(&mut writer, &plain).await.map_err(|_| Failure::Refused)?;
@@ -105,25 +137,4 @@ async fn detect_non_member(socket: &TcpStream, within: Duration) -> Option<Diagn
         Ok(1..) => Some(Diagnosis::Unreachable(OTHER_PROGRAM.to_owned())),
         _ => Some(Diagnosis::EmptyProxy),
     }
-}
-
-/// Classifies a peer that closed a probe's connection after `lasted`, without responding (`H3`). The peer is
-/// either a member with other keys or a proxy without a backend. A second connection tells them apart,
-/// because only a member keeps it open during an incomplete handshake.
-async fn explain_close(shared: &Shared, to: SocketAddr, lasted: Duration) -> Diagnosis {
-    // A member rejects a handshake immediately, so a slow close indicates a proxy.
-    if lasted > PRE_HANDSHAKE_WAIT + PROBE_TIMEOUT {
-        return Diagnosis::EmptyProxy;
-    }
-    let mut socket = match connect_to(shared, to).await {
-        Ok(socket) => socket,
-        Err(unreachable) => return unreachable,
-    };
-    // Send a preamble without its last byte. A member keeps the connection open to wait for that byte.
-    if socket.write_all(&[1; PREAMBLE_BYTES - 1]).await.is_err() {
-        return Diagnosis::EmptyProxy;
-    }
-    detect_non_member(&socket, CLOSE_WAIT_MAX.min(2 * lasted + CLOSE_WAIT_MARGIN))
-        .await
-        .unwrap_or(Diagnosis::Rejected)
 }

@@ -8,8 +8,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::read::read_sealed;
 use crate::seal::{
-    DropCause, FrameOpener, FrameSealer, Mismatch, OFFER_BYTES, PREAMBLE_BYTES, Preamble, Purpose, REPLY,
-    REPLY_BYTES, Session,
+    DropCause, FrameOpener, FrameSealer, Mismatch, OFFER_BYTES, Offer, PREAMBLE_BYTES, Preamble, Purpose,
+    REPLY, REPLY_BYTES, Session,
 };
 use crate::shared::Shared;
 
@@ -61,15 +61,61 @@ pub(crate) async fn open(
     me: MemberId,
     to: MemberId,
 ) -> Result<Opened, Failure> {
-    let sender = (me.0, shared.local.port());
-    if !shared.sealer.has_keys() {
+    Opening::new(shared, purpose, me, to)?.finish(shared, socket).await
+}
+
+/// The connecting side's handshake before it has run.
+pub(super) struct Opening {
+    keys: OpeningKeys,
+    /// Starts with the preamble. The caller may write some of these bytes itself, and remove them.
+    pub(super) unsent: Vec<u8>,
+}
+
+enum OpeningKeys {
+    Salted(FrameSealer),
+    Noise(Offer),
+}
+
+impl Opening {
+    pub(super) fn new(
+        shared: &Shared,
+        purpose: Purpose,
+        me: MemberId,
+        to: MemberId,
+    ) -> Result<Opening, Failure> {
+        let sender = (me.0, shared.local.port());
+        if shared.sealer.has_keys() {
+            let (offer, bytes) = shared.sealer.offer(purpose, sender, to.0).map_err(|_| Failure::Refused)?;
+            return Ok(Opening { keys: OpeningKeys::Noise(offer), unsent: bytes.to_vec() });
+        }
         let salt = random_salt().ok_or(Failure::Refused)?;
         let (sealer, preamble) =
             shared.sealer.begin_salted(purpose, sender, salt).map_err(|_| Failure::Refused)?;
-        return Ok(Opened { sealer, inbound: Inbound::AfterPreamble, unsent: preamble.to_vec() });
+        Ok(Opening { keys: OpeningKeys::Salted(sealer), unsent: preamble.to_vec() })
     }
-    let (offer, bytes) = shared.sealer.offer(purpose, sender, to.0).map_err(|_| Failure::Refused)?;
-    socket.write_all(&bytes).await.map_err(|_| Failure::Refused)?;
+
+    pub(super) async fn finish(
+        self,
+        shared: &Shared,
+        socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> Result<Opened, Failure> {
+        match self.keys {
+            OpeningKeys::Salted(sealer) => {
+                Ok(Opened { sealer, inbound: Inbound::AfterPreamble, unsent: self.unsent })
+            }
+            OpeningKeys::Noise(offer) => {
+                socket.write_all(&self.unsent).await.map_err(|_| Failure::Refused)?;
+                read_reply(shared, socket, offer).await
+            }
+        }
+    }
+}
+
+async fn read_reply(
+    shared: &Shared,
+    socket: &mut (impl AsyncRead + Unpin),
+    offer: Offer,
+) -> Result<Opened, Failure> {
     let mut reply = [0; REPLY_BYTES];
     let (start, rest) = reply.split_first_chunk_mut::<PREAMBLE_BYTES>().ok_or(Failure::Refused)?;
     read_response(socket, start).await?;

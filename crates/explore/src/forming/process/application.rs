@@ -57,11 +57,11 @@ impl Process {
 
     pub(super) fn handle_lock_event(&mut self, event: &LockEvent) {
         match *event {
-            LockEvent::Granted { request, .. } if self.application.request == Some(request) => {
+            LockEvent::Granted { request, token, .. } if self.application.request == Some(request) => {
                 if !self.may_lock() {
                     return self.end_update();
                 }
-                self.outputs.push(Output::Granted);
+                self.outputs.push(Output::Granted(token));
                 self.send_reads();
             }
             LockEvent::Left => self.announce_leave(),

@@ -32,7 +32,7 @@ impl Process {
                 Write::Member(peer) => {
                     let name = self.roster.hasher().key_hash(peer.name.as_bytes());
                     self.seeds.remember(peer.address, peer.id, name, &mut self.rng);
-                    self.forming.restore_peer(peer);
+                    self.forming.restore_peer(peer.id, peer.liveness, peer.address);
                 }
                 _ => self.forming.restore(self.now.mono, row),
             }

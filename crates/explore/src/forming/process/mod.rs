@@ -84,7 +84,8 @@ pub enum Output {
     LookUpSeeds,
     /// The leave is complete.
     Exit,
-    Granted,
+    /// The lock was granted, with this fencing token.
+    Granted(u64),
     Updated,
     Note(String),
 }

@@ -36,8 +36,9 @@ const CALLERS_MAX: usize = 16;
 /// How long running members need to contact a restarted seed, if they call it every `interval`.
 pub fn call_wait(config: &Config, interval: Duration, is_forwarded: bool) -> Time {
     // Without liveness connections, running members do not notice that the previous process at this address
-    // has exited. Their first contact is then a regular heartbeat.
-    let is_unnoticed = !config.detector.lines || is_forwarded;
+    // has exited. Their first contact is then a regular heartbeat. A host that reboots within a heartbeat closes
+    // no connection either. Only `bootstrapExpect` covers that, so that a development process starts quickly.
+    let is_unnoticed = !config.detector.lines || is_forwarded || config.bootstrap_expect > 1;
     let heartbeat =
         if is_unnoticed { config.detector.beat_period.min(HEARTBEAT_WAIT_MAX) } else { Duration::ZERO };
     (interval * CALLS_AWAITED + config.rtt_initial * 2 + heartbeat).as_micros() as Time

@@ -180,7 +180,7 @@ pub struct ExitDetector {
     /// Processes that have lost their address to another process, each with the time at which its lock leases
     /// will all have expired.
     expiring: BTreeMap<MemberId, Time>,
-    /// Addresses that an instance has recently lost, each with the time until which its host's other ports are checked.
+    /// The latest addresses that an instance has lost to another process, each with the time of that loss.
     rebooted: BTreeMap<SocketAddr, Time>,
     ports_checked_at: Time,
     /// Addresses that a check found closed, each with the sequence number of the ping that must confirm it.
@@ -230,9 +230,9 @@ impl ExitDetector {
         self.instances.values().map(|instance| instance.address)
     }
 
-    pub fn deadline(&self) -> Time {
+    pub fn deadline(&self, locks: &Locks) -> Time {
         let pings = self.pings.values().map(|ping| ping.due);
-        pings.chain(self.expiring.values().copied()).fold(self.port_checks_at(), Time::min)
+        pings.chain(self.expiring.values().copied()).fold(self.port_checks_at(locks), Time::min)
     }
 
     /// Drops all doubt about whether the process `id` still has its address, and stops pinging that address.

@@ -7,17 +7,14 @@
 use std::net::SocketAddr;
 
 use hearsay_locks::Locks;
-use hearsay_locks::types::{MS, Time};
+use hearsay_locks::types::Time;
 
 use super::{ExitAction, ExitContext, ExitDetector};
 use crate::forming::ports::IDLE_CHECK_INTERVAL;
 use crate::member::MemberId;
 use crate::output::SeedCheck;
-use crate::roster::Roster;
 use crate::tables::make_room;
 
-/// How long the ports are checked, unless the quorum is still missing then.
-const CHECK_DURATION: Time = 60_000 * MS;
 /// Maximum number of hosts, and of checks at a time. A full table evicts its oldest host.
 const CHECKS_MAX: usize = 8;
 
@@ -25,13 +22,15 @@ impl ExitDetector {
     /// Records that another process has answered at the address of `id`.
     pub(super) fn record_takeover(&mut self, at: Time, id: MemberId) -> Option<ExitAction> {
         let address = self.address_of(id)?;
-        make_room(&mut self.rebooted, &address, CHECKS_MAX, |until| *until);
-        self.rebooted.insert(address, at + CHECK_DURATION);
+        make_room(&mut self.rebooted, &address, CHECKS_MAX, |taken_at| *taken_at);
+        self.rebooted.insert(address, at);
         self.record_address_lost(at, id)
     }
 
-    pub(super) fn port_checks_at(&self) -> Time {
-        if self.rebooted.is_empty() { Time::MAX } else { self.ports_checked_at + IDLE_CHECK_INTERVAL }
+    /// The ports are checked only while the quorum is missing.
+    pub(super) fn port_checks_at(&self, locks: &Locks) -> Time {
+        let is_needed = !self.rebooted.is_empty() && locks.term().is_some() && !locks.can_decide();
+        if is_needed { self.ports_checked_at + IDLE_CHECK_INTERVAL } else { Time::MAX }
     }
 
     /// The dead instances that started before a process that has taken over an address on their host.
@@ -50,11 +49,10 @@ impl ExitDetector {
 
     /// The port checks that are due.
     pub(in crate::forming) fn take_port_checks(&mut self, at: Time, locks: &Locks) -> Vec<SeedCheck> {
-        if at < self.port_checks_at() {
+        if at < self.port_checks_at(locks) {
             return Vec::new();
         }
         self.ports_checked_at = at;
-        self.rebooted.retain(|_, until| at < *until || locks.term().is_some() && !locks.can_decide());
         self.left_behind(locks)
             .take(CHECKS_MAX)
             .map(|(address, _)| SeedCheck { at: address, requested_at: at, is_tcp_enough: true })
@@ -87,18 +85,5 @@ impl ExitDetector {
         let ids: Vec<MemberId> =
             self.left_behind(cx.locks).filter(|(at, _)| *at == address).map(|(_, id)| id).collect();
         ids.into_iter().filter_map(|id| self.record_address_lost(cx.lock_time, id)).collect()
-    }
-
-    /// Whether the instance `id` counts as exited, and a newer process runs in its place. Without evidence of the
-    /// exit, that process must run on the same host.
-    pub(in crate::forming) fn is_replaced(&self, id: MemberId, roster: &Roster, locks: &Locks) -> bool {
-        // An exited instance is dropped when a new process takes its name and address.
-        let has_successor = |old: &super::Instance| {
-            let mut newer = roster
-                .live_profiles()
-                .filter(|new| new.generation > old.generation && new.id != roster.my_id());
-            newer.any(|new| locks.has_exited(id) || new.address.ip() == old.address.ip())
-        };
-        locks.counts_as_exited(id) && self.instances.get(&id).is_none_or(has_successor)
     }
 }

@@ -32,6 +32,11 @@ const RECOVERY_ADVICE: &str = "restore the network or the seeds first; if you ha
 /// A rollout removes no old pod until the new one is ready, so a new pod can wait for old ones forever.
 const CRASH_LOOP_ADVICE: &str = "if they are old pods that crash-loop, scale to zero and up again";
 
+/// Explains why exited voters still count (`L15`).
+const LATE_EXIT_ADVICE: &str = "these exits were noticed too late to rule out newer voters behind a partition, \
+                                as after a reboot; to resume without an operator, set locks.presumeDeadAfterMs, \
+                                or on two servers make both seeds and set bootstrapExpect to 2";
+
 /// Maximum number of members that an error names for not agreeing to a bootstrap.
 const NAMED_DISSENTERS_MAX: usize = 8;
 
@@ -214,6 +219,12 @@ impl Gossip {
             let (here, unseen) = (census.reached(), census.missing());
             if !self.forming.has_seen_majority() && !unseen.is_empty() {
                 let (all, unseen) = (here + unseen.len(), unseen.join(", "));
+                if self.forming.was_last_voter() {
+                    return Some(format!(
+                        "the cluster was scaled down to this member, but its other seeds may have started a new \
+                         one since: {unseen}; remove them from seeds, or set locks.presumeDeadAfterMs"
+                    ));
+                }
                 let when = if self.locking.locks.has_saved_terms() {
                     "after a restart"
                 } else {
@@ -261,7 +272,10 @@ impl Gossip {
         }
         let (all, answer) = (state.voters.len(), state.voters.len() - absent);
         let answers = if answer == 1 { "voters answers" } else { "voters answer" };
-        Some(format!("{answer} of {all} {answers}; missing: {}", missing.join(", ")))
+        let text = format!("{answer} of {all} {answers}; missing: {}", missing.join(", "));
+        let are_exits_late =
+            !state.can_decide && answer > 0 && state.voters.iter().all(|v| v.presence != Presence::Dead);
+        Some(if are_exits_late { format!("{text}; {LATE_EXIT_ADVICE}") } else { text })
     }
 
     fn describe_recent_pause(&self, now: Now) -> Option<String> {

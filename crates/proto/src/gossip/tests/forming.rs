@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::network::{Host, World, config};
 use super::secs;
+use crate::gossip::BootstrapProblem;
 use crate::member::{Accuser, Claim, HAS_LOCKS, Incarnation, Liveness, MemberId};
 use crate::output::{Event, Output, StreamId};
 use crate::{Config, Gossip, Seed};
@@ -262,13 +263,21 @@ fn reboot_coordinator(config: &Config, workers: usize, seeds: &[usize]) -> World
 }
 
 #[test]
-fn slow_locks_resume_when_the_coordinator_of_two_servers_has_rebooted() {
-    assert!(reboot_coordinator(&config(), 0, &[0, 1]).locks(1, secs(20)));
+fn slow_locks_resume_when_the_coordinator_of_two_expected_servers_has_rebooted() {
+    assert!(reboot_coordinator(&expecting(2), 0, &[0, 1]).locks(1, secs(20)));
+}
+
+#[test]
+fn slow_a_survivor_that_cannot_rule_out_newer_voters_waits_and_says_why() {
+    let mut world = reboot_coordinator(&config(), 0, &[0, 1]);
+    assert!(!world.locks(1, secs(30)));
+    let why = world.hosts[1].gossip.locks_problem().unwrap();
+    assert!(why.contains("as after a reboot") && why.ends_with("set bootstrapExpect to 2"), "{why}");
 }
 
 #[test]
 fn slow_workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed() {
-    let mut world = reboot_coordinator(&config(), 2, &[0, 1]);
+    let mut world = reboot_coordinator(&expecting(2), 2, &[0, 1]);
     assert!(!world.locks(1, secs(35)), "they may be paused");
     world.closed.extend([2, 3].map(|host| world.hosts[host].address));
     world.isolate(0);
@@ -280,10 +289,10 @@ fn slow_workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed
 
 #[test]
 fn slow_a_survivor_waits_for_missing_seeds_and_for_a_manual_bootstrap() {
-    let mut manual = config();
+    let mut manual = expecting(2);
     manual.locks.is_bootstrap_manual = true;
     assert!(!reboot_coordinator(&manual, 0, &[0, 1]).locks(1, secs(40)));
-    assert!(!reboot_coordinator(&config(), 0, &[0, 1, 4]).locks(1, secs(40)));
+    assert!(!reboot_coordinator(&expecting(2), 0, &[0, 1, 4]).locks(1, secs(40)));
 }
 
 #[test]
@@ -419,21 +428,80 @@ fn cluster_with_storage() -> World {
     world
 }
 
+/// Members with storage, all of which are seeds. All but the first have left.
+fn scaled_down(count: usize) -> World {
+    let (mut world, all) = (hosts(count, true), Vec::from_iter(0..count));
+    world.boot(&all, &all);
+    assert!(world.locks(0, secs(10)));
+    world.run(secs(5));
+    (1..count).rev().for_each(|host| world.stop(host));
+    world
+}
+
 #[test]
-fn the_last_member_of_a_cluster_needs_no_seed_majority_after_a_restart() {
-    let mut world = cluster_with_storage();
-    [2, 1].into_iter().for_each(|host| world.stop(host));
+fn the_last_of_two_seeds_needs_no_seed_majority_after_a_restart() {
+    let mut world = scaled_down(2);
     for _ in 0..2 {
-        world.boot(&[0], &[0, 1, 2]);
+        world.boot(&[0], &[0, 1]);
         world.run(secs(2));
-        world.boot(&[0], &[0, 1, 2]);
+        world.boot(&[0], &[0, 1]);
         assert!(world.locks(0, secs(20)));
     }
     world.power_off(&[0]);
-    world.boot(&[1], &[0, 1, 2]);
+    world.boot(&[1], &[0, 1]);
     assert!(!world.locks(1, secs(30)), "this member was not the last");
     let why = world.hosts[1].gossip.describe_missing_voters().unwrap();
     assert!(why.starts_with("after a restart, more than half of the seeds"), "{why}");
+}
+
+#[test]
+fn the_last_member_waits_while_its_other_seeds_could_have_a_group() {
+    let mut world = scaled_down(3);
+    let unlisted = [world.seeds(&[0]), listed(&world, &[])].concat();
+    for seeds in [world.seeds(&[0, 1, 2]), unlisted] {
+        world.boot_with(0, config(), seeds);
+        assert!(!world.locks(0, secs(20)));
+        let problem = world.hosts[0].gossip.bootstrap_problem();
+        let advice = "remove them from seeds, or set locks.presumeDeadAfterMs";
+        assert!(
+            matches!(&problem, Some(BootstrapProblem::NoQuorum(why)) if why.ends_with(advice)),
+            "{problem:?}"
+        );
+    }
+    world.boot(&[0], &[0]);
+    assert!(world.locks(0, secs(20)));
+    let mut presuming = config();
+    presuming.set("locks.presumeDeadAfterMs", "30000").unwrap();
+    world.boot_with(0, presuming, world.seeds(&[0, 1, 2]));
+    assert!(world.locks(0, secs(45)));
+}
+
+#[test]
+fn the_last_voter_saves_a_new_peer_before_that_peer_can_outlive_it() {
+    let mut world = scaled_down(2);
+    let mut declining = config();
+    declining.locks.declines_to_vote = true;
+    world.boot_with(1, declining, world.seeds(&[0, 1]));
+    world.run_until(secs(2), |world| world.hosts[1].gossip.locks_term().is_some());
+    world.isolate(0);
+    world.boot(&[0], &[0, 1]);
+    assert!(!world.locks(0, secs(20)));
+}
+
+#[test]
+fn a_lone_host_with_workers_restarts_at_a_new_ip_address() {
+    let mut world = hosts(3, true);
+    (0..2).for_each(|host| world.boot_with(host, expecting(2), world.seeds(&[0])));
+    world.boot_worker(2, 0, expecting(2), &[0]);
+    world.run(secs(5));
+    world.stop(1);
+    for ip in [[10, 0, 1, 1], [10, 0, 2, 1]] {
+        world.power_off(&[0, 2]);
+        world.hosts[0].address = SocketAddr::from((ip, 7946));
+        world.boot_with(0, expecting(2), world.seeds(&[0]));
+        world.run(secs(12));
+        assert_eq!(world.readiness(), [true]);
+    }
 }
 
 #[test]
@@ -508,6 +576,8 @@ fn claims_wait_for_dns_while_the_directory_remembers_other_hosts() {
     world.boot_with(0, config(), listed(&world, &[]));
     world.run(secs(60));
     assert!(world.hosts[0].gossip.is_ready() && !may_claim(&mut world, 0));
+    let unresolved = world.hosts[0].gossip.health_signals(world.now_of(0)).unresolved_seeds;
+    assert!(unresolved[0].1.ends_with("claims wait for an address"), "{unresolved:?}");
 }
 
 #[test]
@@ -543,9 +613,9 @@ fn the_last_voter_needs_a_seed_majority_if_its_peers_only_died() {
 }
 
 #[test]
-fn slow_locks_resume_when_a_late_exit_is_followed_by_a_process_at_a_new_address() {
-    let mut world = hosts(3, false);
-    (0..2).for_each(|host| world.boot_with(host, config(), listed(&world, &[0, 1])));
+fn slow_locks_resume_after_a_late_exit_once_no_further_member_fits_the_expected_size() {
+    let mut world = hosts(4, false);
+    (0..2).for_each(|host| world.boot_with(host, expecting(2), listed(&world, &[0, 1])));
     assert!(world.locks(0, secs(10)));
     world.run(secs(3));
     let coordinator = world.id(0);
@@ -555,7 +625,9 @@ fn slow_locks_resume_when_a_late_exit_is_followed_by_a_process_at_a_new_address(
     let seeds = listed(&world, &[1]);
     world.command(1, |g, now| g.refresh_seeds(now, seeds));
     assert!(world.hosts[1].gossip.has_exit_evidence(coordinator) && !world.locks(1, secs(10)));
-    world.boot_with(2, config(), listed(&world, &[1, 2]));
+    world.boot_with(2, expecting(2), listed(&world, &[1, 2]));
+    assert!(!world.locks(1, secs(10)), "a third member may be running");
+    world.boot_with(3, expecting(2), listed(&world, &[1, 2, 3]));
     assert!(world.locks(1, secs(20)));
 }
 
