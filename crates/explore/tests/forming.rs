@@ -166,7 +166,7 @@ fn a_last_voter_that_trusted_its_directory_would_grant_beside_the_other_seeds() 
 #[test]
 fn hosts_that_reboot_within_a_second_form_a_second_group_unless_they_expect_most_members() {
     let splits = |expect| {
-        let deployment = Deployment { expect, ..Deployment::default() };
+        let deployment = Deployment { seeds: Some(2), expect, ..Deployment::default() };
         let bounds = Bounds { is_idle: true, ..bounds(deployment, 1, &[PowerOff], &[0]) };
         assert_holds(&bounds, 10).documented_splits
     };
