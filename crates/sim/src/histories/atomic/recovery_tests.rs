@@ -108,18 +108,12 @@ fn a_replacement_lists_and_gives_up_the_voters_whose_names_were_taken() {
 }
 
 #[test]
-fn voters_that_restarted_late_without_storage_need_an_operator_only_while_one_is_missing() {
-    for restarted in [2, 3] {
-        let mut users = cluster(5, Config::lan());
-        lose(&mut users, &[0, 1, 2], 30);
-        (0..restarted).for_each(|host| users.world.start(host, &[3, 4]));
-        users.run_for(SECOND * 30);
-        if restarted == 3 {
-            assert!(updates(&mut users, &[0, 3], SECOND * 5));
-        } else {
-            assert_recovers(&mut users, &[0], 15);
-        }
-    }
+fn voters_that_restarted_late_without_storage_are_given_up() {
+    let mut users = cluster(5, Config::lan());
+    lose(&mut users, &[0, 1, 2], 30);
+    (0..3).for_each(|host| users.world.start(host, &[3, 4]));
+    users.run_for(SECOND * 30);
+    assert_recovers(&mut users, &[0], 15);
 }
 
 #[test]

@@ -451,7 +451,7 @@ fn a_copy_of_the_folder_of_a_keeper_does_not_say_that_it_has_ended() {
 
 #[test]
 fn locks_resume_when_voters_restart_with_their_disks() {
-    assert!(locks_again_after_reboot(false).is_some(), "every seed is back, although without its disk");
+    assert_eq!(locks_again_after_reboot(false), None, "there may be newer voters");
     let again = locks_again_after_reboot(true);
     assert!(again.is_some_and(|time| time < Duration::from_secs(9)), "{again:?}");
 }
