@@ -46,23 +46,33 @@ for (const [title, serve, expected] of [
   })
 }
 
-test('a proxy that alternates between a lost backend and a member is not reported as a key mismatch', async (t) => {
-  for (const keys of [undefined, [Buffer.alloc(32, 1)]]) {
-    const options = { ...(keys && { keys }), joinTimeoutMs: 10, logger: {} }
-    await using backend = await Cluster.start(options)
-    let connections = 0
-    const proxy = createServer((socket) => {
-      socket.on('error', () => {})
-      if (connections++ % 2 === 0) return void socket.once('data', () => socket.destroy())
+/** The first diagnosis of a seed that passes connections to these members in turn. `undefined` is a lost backend. */
+async function diagnoseBalancer(backends: (Cluster | undefined)[], keys: Buffer[]): Promise<string> {
+  let turn = 0
+  // Port checks send nothing, and so take no turn.
+  const proxy = createServer((socket) => {
+    socket.on('error', () => {})
+    socket.once('data', (start) => {
+      const backend = backends[turn++ % backends.length]
+      if (backend === undefined) return void socket.destroy()
       const upstream = connect(Number(backend.self.address.split(':').at(-1)), '127.0.0.1')
-      socket.pipe(upstream.on('error', () => socket.destroy())).pipe(socket)
+      upstream.on('error', () => socket.destroy()).write(start)
+      socket.pipe(upstream).pipe(socket)
     })
-    await once(proxy.listen(0, '127.0.0.1'), 'listening')
-    t.teardown(() => proxy.close())
-    const seeds = [`127.0.0.1:${(proxy.address() as AddressInfo).port}`]
-    await using cluster = await Cluster.start({ ...options, seeds })
-    const diagnosis = () => cluster.health().problems.find(({ message }) => /TCP|not accept/.test(message))
-    await until(diagnosis, { everyMs: 50 })
-    t.regex(diagnosis()?.message ?? '', /over TCP, but not/)
-  }
+  })
+  await once(proxy.unref().listen(0, '127.0.0.1'), 'listening')
+  const seeds = [`127.0.0.1:${(proxy.address() as AddressInfo).port}`]
+  await using cluster = await Cluster.start({ seeds, keys, joinTimeoutMs: 10, logger: {} })
+  const found = () => cluster.health().problems.find(({ message }) => /TCP|proxy/.test(message))
+  await until(found, { everyMs: 50 })
+  proxy.close()
+  return found()?.message ?? ''
+}
+
+test('behind a load balancer, a member with other keys is a key mismatch, and a lost backend is not', async (t) => {
+  const keys = [Buffer.alloc(32, 1)]
+  await using same = await Cluster.start({ keys, logger: {} })
+  await using other = await Cluster.start({ keys: [Buffer.alloc(32, 2)], logger: {} })
+  t.regex(await diagnoseBalancer([undefined, same], keys), /a proxy listens there/)
+  t.regex(await diagnoseBalancer([other, same], keys), /does not accept this member/)
 })

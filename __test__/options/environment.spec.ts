@@ -28,6 +28,7 @@ test('variables are trimmed, and lists may have one item per line', (t) => {
     HEARSAY_CLUSTER: 'shop \n',
     HEARSAY_NAME: '\uFEFFweb 1\n',
     HEARSAY_BOOTSTRAP_EXPECT: '2\n',
+    HEARSAY_DEPLOYMENT_SIZE: ' 3',
   }
   t.deepEqual(environmentOptions(env), {
     seeds: ['a:1', 'b:2', 'c:3', 'd:4'],
@@ -37,6 +38,7 @@ test('variables are trimmed, and lists may have one item per line', (t) => {
     cluster: 'shop',
     name: 'web 1',
     bootstrapExpect: 2,
+    deploymentSize: 3,
   })
 })
 
@@ -49,6 +51,7 @@ test('the error for an invalid variable names it', async (t) => {
     'HEARSAY_NAME',
     'HEARSAY_CLUSTER',
     'HEARSAY_BOOTSTRAP_EXPECT',
+    'HEARSAY_DEPLOYMENT_SIZE',
   ]) {
     const started = Cluster.start(
       environmentOptions({ HEARSAY_BIND: '127.0.0.1:0', [name]: `${'x'.repeat(300)}:y` }),

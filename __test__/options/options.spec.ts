@@ -380,6 +380,7 @@ test('the addon accepts every numeric option of the manual with its documented d
     'bandwidth',
     'bootstrapExpect',
     'broadcastRetentionMs',
+    'deploymentSize',
     'failureDetector',
     'forgetDeadAfterMs',
     'gossip',

@@ -54,6 +54,7 @@ function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): Cluster
     profile: args.text('profile') as ClusterOptions['profile'],
     ...(args.flag('manual-bootstrap') ? { locks: { bootstrap: 'manual' } } : {}),
     bootstrapExpect: args.whole('bootstrap-expect', 1, 1, 65_535),
+    deploymentSize: args.whole('deployment-size', 0, 0, 65_535),
     storage: storage === undefined ? undefined : { path: storage },
     limits: limitsFromArgs(args),
   }
@@ -167,6 +168,7 @@ const agent: Command = {
     },
     profile: { value: 'NAME', help: 'local, lan (default) or wan' },
     'bootstrap-expect': { value: 'N', help: 'members that must meet to form a new cluster; default 1' },
+    'deployment-size': { value: 'N', help: 'the most members that ever run together; default not fixed' },
     'manual-bootstrap': { help: 'grants no locks before hearsay bootstrap-locks has run on one member' },
     http: { value: 'HOST:PORT', help: 'address of the HTTP API; default HEARSAY_HTTP or 127.0.0.1:7947' },
     'allow-backup': { help: 'enable hearsay backup and restore, which read and write all namespaces' },

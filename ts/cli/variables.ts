@@ -34,6 +34,7 @@ const FLAG_BY_VARIABLE: Readonly<Record<string, string>> = {
   HEARSAY_ADVERTISE: 'advertise',
   HEARSAY_NAME: 'name',
   HEARSAY_BOOTSTRAP_EXPECT: 'bootstrap-expect',
+  HEARSAY_DEPLOYMENT_SIZE: 'deployment-size',
 }
 
 /** The variables that are set but ignored, and whose equivalent flag was not passed. */

@@ -251,6 +251,7 @@ const cluster = object(
     broadcastRetentionMs: integer(1_000, 3_600_000),
     joinTimeoutMs: integer(10, 600_000),
     bootstrapExpect: integer(1, 65_535),
+    deploymentSize: integer(0, 65_535),
     // </top>
     locks: object({
       // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs

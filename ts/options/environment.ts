@@ -13,8 +13,8 @@ const list = (text: string | undefined): string[] =>
 
 /**
  * Reads cluster options from `HEARSAY_SEEDS`, `HEARSAY_KEYS`, `HEARSAY_BIND`, `HEARSAY_ADVERTISE`,
- * `HEARSAY_CLUSTER`, `HEARSAY_NAME` and `HEARSAY_BOOTSTRAP_EXPECT`. Returns undefined if neither seeds nor a
- * bind address are set.
+ * `HEARSAY_CLUSTER`, `HEARSAY_NAME`, `HEARSAY_BOOTSTRAP_EXPECT` and `HEARSAY_DEPLOYMENT_SIZE`. Returns
+ * undefined if neither seeds nor a bind address are set.
  *
  * Without `HEARSAY_KEYS`, `keys` is explicitly undefined, so `health()` warns if other machines can reach the
  * member. `HEARSAY_KEYS=none` opts out of encryption.
@@ -25,6 +25,7 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
     variable(`HEARSAY_${option}`, env),
   )
   const expected = variable('HEARSAY_BOOTSTRAP_EXPECT', env)
+  const size = variable('HEARSAY_DEPLOYMENT_SIZE', env)
   if (seeds.length === 0 && bind === undefined) return undefined
   return {
     seeds,
@@ -34,6 +35,7 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
     ...(cluster === undefined ? {} : { cluster }),
     ...(name === undefined ? {} : { name }),
     ...(expected === undefined ? {} : { bootstrapExpect: Number(expected) }),
+    ...(size === undefined ? {} : { deploymentSize: Number(size) }),
   }
 }
 
@@ -43,7 +45,7 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
  */
 export function nameVariable(error: unknown): never {
   const [option] =
-    /^(?:seeds|keys|bind|advertise|cluster|name|bootstrapExpect)\b/.exec(messageOf(error)) ?? []
+    /^(?:seeds|keys|bind|advertise|cluster|name|bootstrapExpect|deploymentSize)\b/.exec(messageOf(error)) ?? []
   if (option === undefined || codeOf(error) !== 'ERR_HEARSAY_OPTION') throw error
   const name = option.replace(/[A-Z]/g, '_$&').toUpperCase()
   throw new HearsayError('ERR_HEARSAY_OPTION', `HEARSAY_${name}: ${messageOf(error)}`, {

@@ -225,6 +225,13 @@ export interface ClusterOptions {
    * left. Set more than half of your deployment's size on all members. 1..65535; default 1.
    */
   bootstrapExpect?: number | undefined
+  /**
+   * The most members that ever run at the same time, or 0 if that is not fixed. Workers that share a port
+   * count once, and members with `locks.voter: false` not at all. While exactly this many are live, locks
+   * resume after a reboot of most voters (docs/quorum.md#state-a-fixed-size). If more ever run, a lock can
+   * have two holders. 0..65535; default 0.
+   */
+  deploymentSize?: number | undefined
   // </top>
   /** Distributed locks and leader election. */
   locks?:

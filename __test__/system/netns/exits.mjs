@@ -89,7 +89,7 @@ export const exits = {
     const start = async (machine, name) => {
       const member = new MemberProcess(name, [...lab.launcher(machine), ...LOCKER])
       lab.members.set(name, member)
-      await member.call('start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(2), bootstrapExpect: 2 })
+      await member.call('start', { bind: `0.0.0.0:${PORT}`, seeds: seeds(1), deploymentSize: 2 })
       return member
     }
     // The second worker gets a random port, so no later process takes over its address.

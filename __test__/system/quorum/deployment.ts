@@ -7,7 +7,7 @@ import type { View } from './member.js'
 export interface Setup {
   hosts: number
   storage: boolean
-  bootstrapExpect?: number | undefined
+  statesSize?: boolean | undefined
 }
 
 export type Worker = MemberProcess & { host: number }
@@ -53,7 +53,7 @@ export class Deployment {
           name: worker.name,
           bind: `0.0.0.0:${PORT}`,
           seeds: this.hosts.map((host) => `${ipOf(host)}:${PORT}`),
-          bootstrapExpect: this.setup.bootstrapExpect,
+          deploymentSize: this.setup.statesSize ? this.hosts.length : undefined,
           storage: this.setup.storage ? { path: `${this.#files}-disk-${worker.host}` } : undefined,
         }),
       ),

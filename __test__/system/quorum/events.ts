@@ -7,8 +7,8 @@ export interface Event {
   title: string
   /** Whether the event leaves a deployment of one host without any host. */
   needsSecondHost?: boolean
-  /** The option of all members, if this event is the first of its sequence. */
-  bootstrapExpect?: number
+  /** Whether all members set `deploymentSize`. Only the first event of a sequence decides that. */
+  statesSize?: boolean
   /** `settle` waits until locks and updates work on all running processes. */
   cause(deployment: Deployment, settle: () => Promise<void>): Promise<void>
 }
@@ -59,11 +59,11 @@ const reboot: Event = {
   },
 }
 
-const expectedReboot: Event = {
+const rebootOfFixedSize: Event = {
   ...reboot,
-  title: 'The same with `bootstrapExpect: 2`',
+  title: 'The same with `deploymentSize`',
   needsSecondHost: true,
-  bootstrapExpect: 2,
+  statesSize: true,
 }
 
 const hostLoss: Event = {
@@ -117,7 +117,7 @@ export const EVENTS: Event[] = [
   rollingRestart,
   crash,
   reboot,
-  expectedReboot,
+  rebootOfFixedSize,
   hostLoss,
   restartAfterLoss,
   scaleDown,
@@ -132,5 +132,5 @@ export const SEQUENCES: Event[][] = [
   [rollingRestart, fullStop, scaleDown, restartAfterScaleDown],
   [crash, hostLoss, restartAfterLoss],
   [reboot, powerFailure, partialReturn],
-  [expectedReboot],
+  [rebootOfFixedSize],
 ]

@@ -30,7 +30,7 @@ function describe({ remedies, isStateLost }: Outcome): string {
 }
 
 async function run(setup: Setup, events: Event[]): Promise<void> {
-  const deployment = new Deployment({ ...setup, bootstrapExpect: events[0]?.bootstrapExpect }, program)
+  const deployment = new Deployment({ ...setup, statesSize: events[0]?.statesSize }, program)
   const observer = new Observer(deployment)
   const settle = async (): Promise<void> => {
     const text = describe(await observer.observe())

@@ -18,7 +18,7 @@ fn two_hosts() -> Deployment {
 }
 
 fn two_servers() -> Deployment {
-    Deployment { expect: 2, ..two_hosts() }
+    Deployment { states_size: true, ..two_hosts() }
 }
 
 fn one_seed() -> Deployment {
@@ -71,9 +71,10 @@ fn one_seed_or_seeds_at_new_addresses_fail_only_as_documented() {
 }
 
 #[test]
-fn expecting_most_members_causes_no_second_group_and_needs_no_operator() {
+fn a_deployment_of_a_fixed_size_has_no_second_group_and_needs_no_operator() {
     for deployment in [three(Addresses), three(Name), three(VirtualIp), one_seed(), two_hosts()] {
-        let outcome = assert_holds(&one_fault(Deployment { expect: 2, ..deployment }), 130);
+        let outcome =
+            assert_holds(&one_fault(Deployment { expect: 2, states_size: true, ..deployment }), 130);
         assert!(outcome.documented_outages == 0 || deployment.form == Name, "{deployment:?}");
     }
 }
@@ -119,7 +120,7 @@ fn the_search_finds_a_second_group_if_members_stay_pinned_to_themselves() {
 }
 
 #[test]
-fn two_servers_need_an_operator_after_a_reboot_unless_they_expect_each_other() {
+fn two_servers_need_an_operator_after_a_reboot_unless_they_state_their_size() {
     let outages = |deployment| assert_holds(&bounds(deployment, 1, &[PowerOff], &[32]), 1).documented_outages;
     assert!(outages(two_hosts()) > 0);
     assert_eq!(outages(two_servers()), 0);
@@ -149,8 +150,9 @@ fn a_survivor_that_trusted_any_reboot_would_grant_beside_newer_voters() {
         (Partition, &[0, 1], 0),
         (Start, &[0], 32),
     ];
-    for expect in [1, 2] {
-        assert_needs_room_check(Deployment { seeds: Some(2), expect, ..Deployment::default() }, &steps);
+    for (expect, states_size) in [(1, false), (2, false), (1, true)] {
+        let deployment = Deployment { seeds: Some(2), expect, states_size, ..Deployment::default() };
+        assert_needs_room_check(deployment, &steps);
     }
 }
 

@@ -217,8 +217,8 @@ pub enum LockRule {
     OwnCensus,
     /// A member pings the seeds that are silent but still listed as live (`L17`).
     SilentSeeds,
-    /// Survivors of a reboot and the last voter of a cluster continue only if the members that they do not see
-    /// cannot have a group (`L15`, `L17`).
+    /// Survivors of a reboot and the last voter of a cluster do not assume that they see all running members
+    /// (`L15`, `L17`).
     NoRoom,
     /// A dead member that has missed an update is not awaited after a restart (`U12`). Only availability needs
     /// this rule.

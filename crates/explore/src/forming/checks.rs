@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearsay_locks::types::Term;
-use hearsay_proto::member::{Liveness, MemberId};
+use hearsay_proto::member::MemberId;
 use hearsay_proto::time::Mono;
 
 use super::cluster::{Cluster, EPOCH_MS};
@@ -13,6 +13,9 @@ use super::process::Process;
 
 /// `docs/guarantees.md` assumes that "running members reach restarted seeds within about a second".
 const CONTACT_TIME: Duration = Duration::from_secs(1);
+
+/// `docs/protocol/locks.md` promises a revival if new processes respond at the voters' addresses "within about 10 s".
+const QUICK_REBOOT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 struct Group {
@@ -39,15 +42,13 @@ pub(super) struct Checks {
     healed_at: BTreeMap<(usize, usize), Mono>,
     /// Each host with the processes whose exit it could not see, because of a power loss, a partition or a pause.
     missed_exits: BTreeSet<(usize, MemberId)>,
-    /// The hosts that are down and had no voter at an update since, each with whether the updater saw it leave.
-    removed: BTreeMap<usize, bool>,
+    /// The processes whose hosts lost power, and were back at the same address within [`QUICK_REBOOT`].
+    quickly_replaced: BTreeSet<MemberId>,
+    /// The hosts that are down and had no voter at an update since.
+    removed: BTreeSet<usize>,
 }
 
 impl Checks {
-    pub fn record_start(&mut self, host: usize) {
-        self.removed.remove(&host);
-    }
-
     pub fn has_split(&self) -> bool {
         self.groups.values().any(|group| group.is_documented_split)
     }
@@ -61,6 +62,15 @@ fn is_recent(at: Mono, term: &Term) -> bool {
 impl Cluster {
     fn is_running(&self, id: MemberId) -> bool {
         self.processes().any(|(_, process)| process.me.id == id)
+    }
+
+    pub(super) fn record_start(&mut self, at: usize) {
+        let host = &self.hosts[at];
+        let is_quick = host.lost_at.is_some_and(|lost_at| self.now < lost_at + QUICK_REBOOT);
+        if is_quick && self.deployment.form != SeedForm::Name {
+            self.checks.quickly_replaced.extend(host.ids.iter().nth_back(1));
+        }
+        self.checks.removed.remove(&at);
     }
 
     /// Notes which hosts cannot see that the process on `at` exits now.
@@ -205,27 +215,18 @@ impl Cluster {
             self.hosts[*at].process.is_none()
                 && !self.hosts[*at].ids.iter().any(|id| term.voters.contains(id))
         };
-        let has_left = |at: usize| {
-            self.hosts[at].ids.last().and_then(|id| process.roster.liveness(*id)) == Some(Liveness::Left)
-        };
-        let removed: Vec<_> = (0..self.hosts.len()).filter(is_removed).map(|at| (at, has_left(at))).collect();
-        for (host, has_left) in removed {
-            if self.checks.removed.insert(host, has_left).is_none() {
+        for host in Vec::from_iter((0..self.hosts.len()).filter(is_removed)) {
+            if self.checks.removed.insert(host) {
                 self.note(format!("  {} completes an update without host {host}", self.label_of_host(at)));
             }
         }
     }
 
-    /// The hosts that need not come back: they were removed before an update, and the rest could form a
-    /// cluster, or is one of two hosts with storage, and the other has left.
+    /// The hosts that need not come back: they were removed before an update, and the rest could form a cluster.
     pub(super) fn dispensable_hosts(&self) -> Vec<usize> {
         let (removed, rest): (Vec<usize>, Vec<usize>) =
-            (0..self.hosts.len()).partition(|at| self.checks.removed.contains_key(at));
-        let is_scaled_down = self.deployment.has_storage
-            && (rest.len(), removed.len()) == (1, 1)
-            && self.checks.removed.values().all(|has_left| *has_left);
-        let can_work = self.deployment.can_form(&rest) || is_scaled_down;
-        if can_work && !self.checks.has_split() { removed } else { Vec::new() }
+            (0..self.hosts.len()).partition(|at| self.checks.removed.contains(at));
+        if self.deployment.can_form(&rest) && !self.checks.has_split() { removed } else { Vec::new() }
     }
 
     /// Checks "no operator": within `limit`, each process completes an update, and all are in one group.
@@ -254,13 +255,17 @@ impl Cluster {
     /// has exited unseen by a survivor, and neither directories nor the deployment's size rule out newer voters.
     fn is_documented_outage(&self) -> bool {
         let is_lost = |(at, process): (usize, &Process)| {
-            let has_missed = |id: &MemberId| self.checks.missed_exits.contains(&(at, *id));
+            let was_apart = self.checks.healed_at.keys().any(|(one, _)| *one == at);
+            let has_missed = |id: &MemberId| {
+                self.checks.missed_exits.contains(&(at, *id))
+                    && (was_apart || !self.checks.quickly_replaced.contains(id))
+            };
             process.term().is_some_and(|term| {
                 term.voters.iter().any(has_missed)
                     && !term.is_quorum(&BTreeSet::new(), |id| self.is_running(id))
             })
         };
-        let are_all_back = self.deployment.states_size()
+        let are_all_back = self.deployment.states_size
             && self.deployment.form != SeedForm::Name
             && self.processes().count() == self.hosts.len();
         !self.deployment.has_storage && !are_all_back && self.processes().any(is_lost)

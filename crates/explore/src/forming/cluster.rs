@@ -218,7 +218,7 @@ impl Cluster {
         };
         let (disk, seeds) = (host.disk.take(), self.look_up_seeds(at));
         self.hosts[at].process = Some(Process::start(now, me, self.config.clone(), seeds, disk));
-        self.checks.record_start(at);
+        self.record_start(at);
         self.input(at, |_| {});
     }
 

@@ -43,6 +43,8 @@ pub struct Deployment {
     pub keeps_names: bool,
     /// The option `bootstrapExpect`.
     pub expect: usize,
+    /// The option `deploymentSize` is the number of hosts.
+    pub states_size: bool,
     /// A protocol rule to switch off.
     pub without: Option<LockRule>,
 }
@@ -56,6 +58,7 @@ impl Default for Deployment {
             has_storage: false,
             keeps_names: false,
             expect: 1,
+            states_size: false,
             without: None,
         }
     }
@@ -81,12 +84,6 @@ impl Deployment {
             })
     }
 
-    /// Whether `bootstrapExpect` shows the members that no further host exists, as the manual describes.
-    pub(super) fn states_size(&self) -> bool {
-        let is_pair = self.hosts == 2 && self.seeds_of(0).len() == 2 && self.form != SeedForm::VirtualIp;
-        self.expect > 1 && (self.hosts == 2 * self.expect - 1 || is_pair)
-    }
-
     /// The address of the process that `host` runs after `starts` earlier ones.
     pub(super) fn address(&self, host: usize, starts: u8) -> SocketAddr {
         let last = if self.form == SeedForm::Name { starts + 1 } else { 1 };
@@ -95,6 +92,7 @@ impl Deployment {
 
     pub(super) fn config(&self) -> Config {
         let mut config = Config { bootstrap_expect: self.expect, ..Config::lan() };
+        config.deployment_size = if self.states_size { self.hosts } else { 0 };
         config.locks.without = self.without;
         // The model has no event loop that could report.
         config.locks.blocked_max = Time::MAX / 4;

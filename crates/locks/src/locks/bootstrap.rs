@@ -82,8 +82,8 @@ pub struct Joined {
     pub awaits_calls: bool,
     /// Every seed address had a live member, as of the last time that this member had no group of voters.
     pub sees_all: bool,
-    /// Every seed has a live member, and a new process has replaced each voter that is gone. A restart of all
-    /// members would then bootstrap a new group, so the remaining voters may continue this one (`L15`).
+    /// Each missing voter counts as exited, and the whole deployment is live. No newer voter can be running, so
+    /// the remaining voters may continue the group (`L15`).
     pub are_all_back: bool,
     /// Members that have appeared at seed addresses that had no live member when `sees_all` was computed.
     pub joining_members: Vec<MemberId>,

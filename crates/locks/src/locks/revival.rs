@@ -96,6 +96,15 @@ impl Locks {
         term.voters.iter().chain(&self.vote.heirs(term)).any(is_removed_by_operator) && !self.has_dead_peer()
     }
 
+    /// Whether all missing voters have exited, but this voter noticed that too late to continue without them.
+    pub fn has_late_exits(&self) -> bool {
+        let is_accounted_for = |id: &MemberId| self.is_alive(*id) || self.counts_as_exited(*id);
+        self.is_voter_without_quorum()
+            && self.term.as_ref().is_some_and(|term| term.voters.iter().all(is_accounted_for))
+            && self.vote.poll.is_none()
+            && self.lost_voters().is_empty()
+    }
+
     fn has_dead_peer(&self) -> bool {
         self.peers.dead_count() > 0
     }

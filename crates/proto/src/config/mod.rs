@@ -388,6 +388,10 @@ options! {
         /// wait. One with a cluster in its `storage` waits for at most a majority of the hosts that had not left. Set more
         /// than half of your deployment's size on all members.
         pub bootstrap_expect: usize = 1 => "bootstrapExpect" in 1..=65_535,
+        /// The most members that ever run at the same time, or 0 if that is not fixed. Workers that share a port count
+        /// once, and members with `locks.voter: false` not at all. While exactly this many are live, locks resume after a
+        /// reboot of most voters (docs/quorum.md#state-a-fixed-size). If more ever run, a lock can have two holders.
+        pub deployment_size: usize = 0 => "deploymentSize" in 0..=65_535,
         /// Timeouts and limits of the locks.
         pub locks: LocksConfig = LockTimes::lan().within(LocksConfig::lan()),
         /// Limits on sizes and counts.

@@ -79,7 +79,7 @@ impl Forming {
     pub fn has_reached_cluster(&self, view: &View<'_>, locks: &Locks) -> bool {
         let has_majority = || self.has_seen_majority() || self.census(view).has_majority(view.join.is_synced);
         locks.term().is_some()
-            || view.join.is_synced && (self.bootstrap.has_met_cluster() || self.rules_out_other_group(view))
+            || view.join.is_synced && self.bootstrap.has_met_cluster()
             || !self.is_founding_forbidden(view) && has_majority()
     }
 
@@ -158,10 +158,9 @@ impl Forming {
         cx.locks.set_joined(joined, unknown_seeds);
     }
 
-    /// Whether missing seeds do not count: they cannot have a group, or `locks.presumeDeadAfterMs` has passed since
-    /// the join (`L14`).
+    /// Whether missing seeds do not count, because `locks.presumeDeadAfterMs` has passed since the join (`L14`).
     fn presumes_seeds_dead(&self, cx: &Context<'_>) -> bool {
-        self.rules_out_other_group(&cx.view)
+        self.memory.was_last_voter && cx.view.config.locks.lacks(LockRule::NoRoom)
             || self.bootstrap.presumes_seeds_dead(cx.at(), cx.view.config.locks.presume_dead_after)
     }
 
@@ -222,7 +221,7 @@ impl Forming {
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
             sees_all: self.ports.sees_all(),
-            are_all_back: self.are_all_back(cx),
+            are_all_back: self.are_all_back(&view, cx.locks),
             vacant_at,
             joining_members,
         }

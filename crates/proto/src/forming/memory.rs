@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use hearsay_locks::Locks;
-use hearsay_locks::types::LockRule;
 
 use super::{Forming, View};
 use crate::member::{Liveness, MemberId};
@@ -51,15 +50,9 @@ impl Forming {
             && self.cold_start.missing(view.roster).is_empty();
     }
 
-    /// Whether the cluster was scaled down to this member before it restarted, and it has no group yet.
+    /// Whether the cluster was scaled down to this member before it restarted, and it has no group yet. It still
+    /// needs most of its seeds, because they may have formed a cluster while it was down.
     pub fn was_last_voter(&self) -> bool {
         self.memory.was_last_voter
-    }
-
-    /// Whether no other group can exist: this member was the last voter, and the missing seeds are too few to have
-    /// bootstrapped while it was down.
-    pub(super) fn rules_out_other_group(&self, view: &View<'_>) -> bool {
-        self.memory.was_last_voter
-            && (self.census(view).has_half() || view.config.locks.lacks(LockRule::NoRoom))
     }
 }

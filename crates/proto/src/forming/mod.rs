@@ -20,7 +20,6 @@ mod silent_seeds;
 mod survivor;
 mod view;
 
-use hearsay_locks::types::Time;
 use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::config::Config;
@@ -57,8 +56,6 @@ pub struct Forming {
     silent_seeds: SilentSeeds,
     far_seeds: FarSeeds,
     exits: ExitDetector,
-    /// Since when the whole deployment has been live without a quorum.
-    all_back_since: Option<Time>,
     /// The storage directories that may hold updates that this member lacks.
     pub cold_start: ColdStart,
     recovery: Recovery,
@@ -78,7 +75,6 @@ impl Forming {
             silent_seeds: SilentSeeds::default(),
             far_seeds: FarSeeds::default(),
             exits: ExitDetector::new(config),
-            all_back_since: None,
             cold_start: ColdStart::default(),
             recovery: Recovery::default(),
         }

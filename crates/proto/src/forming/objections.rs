@@ -65,15 +65,16 @@ impl Objections {
     }
 }
 
-/// The number of live members, up to `max`. Workers that share a port count once, also after its owner has exited.
-pub(super) fn count_members(roster: &Roster, max: usize) -> usize {
+/// The number of live members for which `counts` holds, up to `max`. Workers that share a port count once, also
+/// after its owner has exited.
+pub(super) fn count_members(roster: &Roster, max: usize, counts: fn(&Profile) -> bool) -> usize {
+    let members = || roster.live_profiles().filter(|profile| counts(profile));
     let is_worker = |profile: &&Profile| profile.revision & SHARES_PORT != 0;
-    let owners: Vec<IpAddr> =
-        roster.live_profiles().filter(|p| !is_worker(p)).take(max).map(|p| p.address.ip()).collect();
+    let owners: Vec<IpAddr> = members().filter(|p| !is_worker(p)).take(max).map(|p| p.address.ip()).collect();
     if owners.len() == max {
         return max;
     }
-    let workers = roster.live_profiles().filter(is_worker).map(|profile| profile.address.ip());
+    let workers = members().filter(is_worker).map(|profile| profile.address.ip());
     let without_owner: BTreeSet<IpAddr> = workers.filter(|ip| !owners.contains(ip)).collect();
     max.min(owners.len() + without_owner.len())
 }
@@ -107,7 +108,7 @@ impl Forming {
         let expected = self.expected_members(view);
         let is_waiting = expected > 1 && !has_found_cluster(view);
         is_waiting
-            .then(|| (count_members(view.roster, expected), expected))
+            .then(|| (count_members(view.roster, expected, |_| true), expected))
             .filter(|(met, _)| *met < expected)
     }
 

@@ -69,8 +69,8 @@ pub struct Persistence {
     urgent: bool,
     /// When the oldest unsaved entry change was recorded.
     waiting_since: Option<Mono>,
-    /// When the unsaved member changes must be saved.
-    members_due_at: Option<Mono>,
+    /// When the oldest unsaved member change was recorded.
+    members_since: Option<Mono>,
     /// The member table's change counter when the peers were last added to a batch. If the counter has moved
     /// on, they need saving again.
     roster_changes: Option<u64>,
@@ -135,7 +135,7 @@ impl Persistence {
         }
         // Stop the timer for saving members. If only the cluster IDs had changed, a batch would otherwise
         // stay due until the member table changes.
-        self.members_due_at = None;
+        self.members_since = None;
     }
 
     /// Appends the row of the births, if they have changed. They matter only together with entries, so they
@@ -178,11 +178,7 @@ impl Persistence {
             self.waiting_since.get_or_insert(now);
         }
         if self.roster_changes != Some(roster.changes()) || self.clusters != clusters {
-            // A directory without peers claims that its member was the last one, which needs no seed majority.
-            let is_first_peer = roster.live_count() > 1
-                && self.members.values().all(|saved| saved.liveness == Liveness::Left);
-            let due_at = if is_first_peer { now } else { now + SAVE_MEMBERS_DELAY };
-            self.members_due_at = Some(self.members_due_at.map_or(due_at, |earlier| earlier.min(due_at)));
+            self.members_since.get_or_insert(now);
         }
     }
 
@@ -195,7 +191,7 @@ impl Persistence {
             return Mono(0);
         }
         let entries = self.waiting_since.map_or(Mono::FAR, |since| since + BATCH_DELAY);
-        let members = self.members_due_at.unwrap_or(Mono::FAR);
+        let members = self.members_since.map_or(Mono::FAR, |since| since + SAVE_MEMBERS_DELAY);
         entries.min(members).min(self.history_at + self.history_every)
     }
 
@@ -220,7 +216,7 @@ impl Persistence {
         let mut writes = vec![Write::Own(own)];
         if self.roster_changes != Some(roster.changes()) || self.history_at + self.history_every <= now.mono {
             self.roster_changes = Some(roster.changes());
-            self.members_due_at = None;
+            self.members_since = None;
             self.history_at = now.mono;
             writes.extend(history());
             self.add_changed_members(now.mono, roster, &mut writes);

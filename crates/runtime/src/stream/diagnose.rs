@@ -21,9 +21,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Response timeout for an address that did not respond in time to the previous probe. It is long enough for
 /// a proxy to try its backends and then close the connection.
 const SLOW_PEER_PROBE_TIMEOUT: Duration = Duration::from_secs(11);
-/// How long a probe waits before it sends its handshake. A member neither writes nor closes before it
-/// receives a handshake, so a peer that does either is not a member.
-const PRE_HANDSHAKE_WAIT: Duration = Duration::from_millis(100);
+/// How long a probe pauses in the middle of its handshake, besides two round trips. A member neither writes nor
+/// closes before the handshake is complete, so a peer that does either is not a member.
+const HANDSHAKE_PAUSE: Duration = Duration::from_millis(200);
 /// To tell a member from a proxy, [`StreamContext::explain_close`] opens a second connection. It waits twice as long as the
 /// first connection lasted, plus this margin, for the peer to close it.
 const CLOSE_WAIT_MARGIN: Duration = Duration::from_millis(500);
@@ -38,58 +38,57 @@ impl StreamContext {
         if self.shared.faults.is_cut(to) {
             return Diagnosis::Unreachable("partitioned by an injected test fault".to_owned());
         }
+        let began = Instant::now();
         let socket = match connect_to(&self.shared, to).await {
             Ok(socket) => socket,
             Err(unreachable) => return unreachable,
         };
-        let connected_at = Instant::now();
-        if let Some(other) = detect_non_member(&socket, PRE_HANDSHAKE_WAIT).await {
-            return other;
-        }
+        let (connected_at, pause) =
+            (Instant::now(), CLOSE_WAIT_MAX.min(HANDSHAKE_PAUSE + 2 * began.elapsed()));
         // The first probe of an address has a short timeout, so that a paused seed is detected before this
         // member gives up on joining and becomes ready alone.
         let before = self.shared.diagnostics.diagnosis(connected_at, to);
         let was_late = matches!(before, Some((_, Diagnosis::Unresponsive | Diagnosis::EmptyProxy)));
-        let Some(opening) = self.begin_probe() else { return Diagnosis::Unresponsive };
         let within = if was_late { SLOW_PEER_PROBE_TIMEOUT } else { PROBE_TIMEOUT };
-        match self.inquire(socket, opening, within).await {
-            Diagnosis::Rejected => self.explain_close(to, connected_at.elapsed()).await,
+        match self.inquire(socket, pause, within).await {
+            Diagnosis::Rejected => self.explain_close(to, connected_at.elapsed(), pause).await,
             diagnosis => diagnosis,
         }
     }
 
-    /// Classifies a peer that closed a probe's connection after `lasted`, without responding (`H3`). The peer is
-    /// a member with other keys, or a proxy that chose a lost backend. Only a member waits for the rest of a
-    /// handshake and then closes. A proxy may choose another backend each time, so one connection must show both.
-    async fn explain_close(&self, to: SocketAddr, lasted: Duration) -> Diagnosis {
+    /// Classifies a peer that outwaited a probe's `pause`, and closed the connection after `lasted` without
+    /// responding (`H3`). It is a member with other keys, unless a longer pause shows a proxy's timeout.
+    async fn explain_close(&self, to: SocketAddr, lasted: Duration, pause: Duration) -> Diagnosis {
         // A member rejects a handshake immediately, so a slow close indicates a proxy.
-        if lasted > PRE_HANDSHAKE_WAIT + PROBE_TIMEOUT {
+        if lasted > pause + PROBE_TIMEOUT {
             return Diagnosis::EmptyProxy;
         }
-        let mut socket = match connect_to(&self.shared, to).await {
+        let socket = match connect_to(&self.shared, to).await {
             Ok(socket) => socket,
             Err(unreachable) => return unreachable,
         };
-        let Some(mut opening) = self.begin_probe() else { return Diagnosis::Unresponsive };
+        match self.inquire(socket, CLOSE_WAIT_MAX.min(2 * lasted + CLOSE_WAIT_MARGIN), PROBE_TIMEOUT).await {
+            // A load balancer has chosen another backend, which does not refute a prompt rejection.
+            Diagnosis::Member | Diagnosis::Unresponsive if lasted < 2 * pause => Diagnosis::Rejected,
+            diagnosis => diagnosis,
+        }
+    }
+
+    /// Runs a handshake with a `pause` before the last byte of its preamble, and classifies the response. A close
+    /// after the pause counts as [`Diagnosis::Rejected`].
+    async fn inquire(&self, mut socket: TcpStream, pause: Duration, within: Duration) -> Diagnosis {
+        // Any member that currently has the address may respond.
+        let begin = |me| Opening::new(&self.shared, Purpose::Gossip, me, MemberId::NONE).ok();
+        let Some(mut opening) = self.shared.with(|gossip, _| gossip.id()).ok().and_then(begin) else {
+            return Diagnosis::Unresponsive;
+        };
         let start: Vec<u8> = opening.unsent.drain(..PREAMBLE_BYTES - 1).collect();
         if socket.write_all(&start).await.is_err() {
             return Diagnosis::EmptyProxy;
         }
-        match detect_non_member(&socket, CLOSE_WAIT_MAX.min(2 * lasted + CLOSE_WAIT_MARGIN)).await {
-            Some(other) => other,
-            None => self.inquire(socket, opening, PROBE_TIMEOUT).await,
+        if let Some(other) = detect_non_member(&socket, pause).await {
+            return other;
         }
-    }
-
-    /// `None` if this member has stopped.
-    fn begin_probe(&self) -> Option<Opening> {
-        let me = self.shared.with(|gossip, _| gossip.id()).ok()?;
-        // Any member that currently has the address may respond.
-        Opening::new(&self.shared, Purpose::Gossip, me, MemberId::NONE).ok()
-    }
-
-    /// Classifies the response to a handshake. Any close counts as [`Diagnosis::Rejected`].
-    async fn inquire(&self, socket: TcpStream, opening: Opening, within: Duration) -> Diagnosis {
         match timeout(within, self.send_inquiry(socket, opening)).await {
             Ok(Ok(())) => Diagnosis::Member,
             Ok(Err(Failure::Refused)) => Diagnosis::Rejected,

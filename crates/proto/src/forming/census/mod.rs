@@ -110,13 +110,6 @@ impl Census {
         self.reached() > missing || missing == 0 && is_synced
     }
 
-    /// Whether the missing seeds cannot be a majority. A name without addresses may stand for any number of them.
-    pub fn has_half(&self) -> bool {
-        self.reached() >= self.missing().len()
-            && !self.has(SeedState::Unlisted)
-            && !self.has(SeedState::Unresolved)
-    }
-
     /// The threshold of the readiness probe: there is evidence for every other seed that it does not run.
     pub fn is_vacant(&self) -> bool {
         ![SeedState::Live, SeedState::Silent, SeedState::Unresolved].into_iter().any(|state| self.has(state))

@@ -33,9 +33,8 @@ const RECOVERY_ADVICE: &str = "restore the network or the seeds first; if you ha
 const CRASH_LOOP_ADVICE: &str = "if they are old pods that crash-loop, scale to zero and up again";
 
 /// Explains why exited voters still count (`L15`).
-const LATE_EXIT_ADVICE: &str = "these exits were noticed too late to rule out newer voters behind a partition, \
-                                as after a reboot; to resume without an operator, set locks.presumeDeadAfterMs, \
-                                or on two servers make both seeds and set bootstrapExpect to 2";
+const LATE_EXITS: &str =
+    "these exits were noticed too late to rule out newer voters behind a partition, as after a reboot";
 
 /// Maximum number of members that an error names for not agreeing to a bootstrap.
 const NAMED_DISSENTERS_MAX: usize = 8;
@@ -273,9 +272,18 @@ impl Gossip {
         let (all, answer) = (state.voters.len(), state.voters.len() - absent);
         let answers = if answer == 1 { "voters answers" } else { "voters answer" };
         let text = format!("{answer} of {all} {answers}; missing: {}", missing.join(", "));
-        let are_exits_late =
-            !state.can_decide && answer > 0 && state.voters.iter().all(|v| v.presence != Presence::Dead);
-        Some(if are_exits_late { format!("{text}; {LATE_EXIT_ADVICE}") } else { text })
+        if !self.locking.locks.has_late_exits() {
+            return Some(text);
+        }
+        Some(match self.config.deployment_size {
+            _ if self.config.locks.is_bootstrap_manual => format!("{text}; {LATE_EXITS}"),
+            0 => format!(
+                "{text}; {LATE_EXITS}; on a fixed number of servers, locks resume by themselves if you set deploymentSize"
+            ),
+            size => format!(
+                "{text}; {LATE_EXITS}; locks resume once exactly {size} members (deploymentSize) are live and none is dead"
+            ),
+        })
     }
 
     fn describe_recent_pause(&self, now: Now) -> Option<String> {

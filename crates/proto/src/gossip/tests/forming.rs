@@ -15,6 +15,10 @@ fn expecting(bootstrap_expect: usize) -> Config {
     Config { bootstrap_expect, ..config() }
 }
 
+fn of_size(deployment_size: usize) -> Config {
+    Config { deployment_size, ..config() }
+}
+
 fn seed(at: SocketAddr) -> Seed {
     Seed { name: at.to_string(), addresses: Ok(vec![at]) }
 }
@@ -263,21 +267,21 @@ fn reboot_coordinator(config: &Config, workers: usize, seeds: &[usize]) -> World
 }
 
 #[test]
-fn slow_locks_resume_when_the_coordinator_of_two_expected_servers_has_rebooted() {
-    assert!(reboot_coordinator(&expecting(2), 0, &[0, 1]).locks(1, secs(20)));
+fn slow_locks_resume_when_the_coordinator_of_two_servers_of_a_fixed_size_has_rebooted() {
+    assert!(reboot_coordinator(&of_size(2), 0, &[0, 1]).locks(1, secs(20)));
 }
 
 #[test]
 fn slow_a_survivor_that_cannot_rule_out_newer_voters_waits_and_says_why() {
-    let mut world = reboot_coordinator(&config(), 0, &[0, 1]);
+    let mut world = reboot_coordinator(&expecting(2), 0, &[0, 1]);
     assert!(!world.locks(1, secs(30)));
     let why = world.hosts[1].gossip.locks_problem().unwrap();
-    assert!(why.contains("as after a reboot") && why.ends_with("set bootstrapExpect to 2"), "{why}");
+    assert!(why.contains("as after a reboot") && why.ends_with("set deploymentSize"), "{why}");
 }
 
 #[test]
 fn slow_workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed() {
-    let mut world = reboot_coordinator(&expecting(2), 2, &[0, 1]);
+    let mut world = reboot_coordinator(&of_size(2), 2, &[0, 1]);
     assert!(!world.locks(1, secs(35)), "they may be paused");
     world.closed.extend([2, 3].map(|host| world.hosts[host].address));
     world.isolate(0);
@@ -288,11 +292,10 @@ fn slow_workers_of_a_rebooted_server_count_as_exited_once_their_ports_are_closed
 }
 
 #[test]
-fn slow_a_survivor_waits_for_missing_seeds_and_for_a_manual_bootstrap() {
-    let mut manual = expecting(2);
+fn slow_a_survivor_waits_for_an_operator_if_bootstrap_is_manual() {
+    let mut manual = of_size(2);
     manual.locks.is_bootstrap_manual = true;
     assert!(!reboot_coordinator(&manual, 0, &[0, 1]).locks(1, secs(40)));
-    assert!(!reboot_coordinator(&expecting(2), 0, &[0, 1, 4]).locks(1, secs(40)));
 }
 
 #[test]
@@ -439,53 +442,27 @@ fn scaled_down(count: usize) -> World {
 }
 
 #[test]
-fn the_last_of_two_seeds_needs_no_seed_majority_after_a_restart() {
+fn the_last_member_says_that_its_other_seeds_could_have_a_group() {
     let mut world = scaled_down(2);
-    for _ in 0..2 {
-        world.boot(&[0], &[0, 1]);
-        world.run(secs(2));
-        world.boot(&[0], &[0, 1]);
-        assert!(world.locks(0, secs(20)));
-    }
-    world.power_off(&[0]);
-    world.boot(&[1], &[0, 1]);
-    assert!(!world.locks(1, secs(30)), "this member was not the last");
-    let why = world.hosts[1].gossip.describe_missing_voters().unwrap();
-    assert!(why.starts_with("after a restart, more than half of the seeds"), "{why}");
-}
-
-#[test]
-fn the_last_member_waits_while_its_other_seeds_could_have_a_group() {
-    let mut world = scaled_down(3);
-    let unlisted = [world.seeds(&[0]), listed(&world, &[])].concat();
-    for seeds in [world.seeds(&[0, 1, 2]), unlisted] {
-        world.boot_with(0, config(), seeds);
-        assert!(!world.locks(0, secs(20)));
-        let problem = world.hosts[0].gossip.bootstrap_problem();
-        let advice = "remove them from seeds, or set locks.presumeDeadAfterMs";
-        assert!(
-            matches!(&problem, Some(BootstrapProblem::NoQuorum(why)) if why.ends_with(advice)),
-            "{problem:?}"
-        );
-    }
+    world.boot(&[0], &[0, 1]);
+    assert!(!world.locks(0, secs(20)));
+    let problem = world.hosts[0].gossip.bootstrap_problem();
+    let advice = "remove them from seeds, or set locks.presumeDeadAfterMs";
+    assert!(
+        matches!(&problem, Some(BootstrapProblem::NoQuorum(why)) if why.ends_with(advice)),
+        "{problem:?}"
+    );
     world.boot(&[0], &[0]);
     assert!(world.locks(0, secs(20)));
     let mut presuming = config();
-    presuming.set("locks.presumeDeadAfterMs", "30000").unwrap();
-    world.boot_with(0, presuming, world.seeds(&[0, 1, 2]));
-    assert!(world.locks(0, secs(45)));
-}
-
-#[test]
-fn the_last_voter_saves_a_new_peer_before_that_peer_can_outlive_it() {
-    let mut world = scaled_down(2);
-    let mut declining = config();
-    declining.locks.declines_to_vote = true;
-    world.boot_with(1, declining, world.seeds(&[0, 1]));
-    world.run_until(secs(2), |world| world.hosts[1].gossip.locks_term().is_some());
-    world.isolate(0);
-    world.boot(&[0], &[0, 1]);
-    assert!(!world.locks(0, secs(20)));
+    presuming.set("locks.presumeDeadAfterMs", "20000").unwrap();
+    world.boot_with(0, presuming, world.seeds(&[0, 1]));
+    assert!(world.locks(0, secs(35)));
+    world.power_off(&[0]);
+    world.boot(&[1], &[0, 1]);
+    assert!(!world.locks(1, secs(15)), "this member was not the last");
+    let why = world.hosts[1].gossip.describe_missing_voters().unwrap();
+    assert!(why.starts_with("after a restart, more than half of the seeds"), "{why}");
 }
 
 #[test]
@@ -613,9 +590,9 @@ fn the_last_voter_needs_a_seed_majority_if_its_peers_only_died() {
 }
 
 #[test]
-fn slow_locks_resume_after_a_late_exit_once_no_further_member_fits_the_expected_size() {
+fn slow_locks_resume_after_a_late_exit_once_the_whole_deployment_is_live() {
     let mut world = hosts(4, false);
-    (0..2).for_each(|host| world.boot_with(host, expecting(2), listed(&world, &[0, 1])));
+    (0..2).for_each(|host| world.boot_with(host, of_size(2), listed(&world, &[0, 1])));
     assert!(world.locks(0, secs(10)));
     world.run(secs(3));
     let coordinator = world.id(0);
@@ -625,9 +602,12 @@ fn slow_locks_resume_after_a_late_exit_once_no_further_member_fits_the_expected_
     let seeds = listed(&world, &[1]);
     world.command(1, |g, now| g.refresh_seeds(now, seeds));
     assert!(world.hosts[1].gossip.has_exit_evidence(coordinator) && !world.locks(1, secs(10)));
-    world.boot_with(2, expecting(2), listed(&world, &[1, 2]));
-    assert!(!world.locks(1, secs(10)), "a third member may be running");
-    world.boot_with(3, expecting(2), listed(&world, &[1, 2, 3]));
+    let mut visitor = config();
+    visitor.locks.declines_to_vote = true;
+    world.boot_with(2, visitor, listed(&world, &[1]));
+    assert!(!world.locks(1, secs(10)), "a visitor is not the second member");
+    assert!(world.hosts[1].gossip.locks_problem().unwrap().contains("exactly 2 members"));
+    world.boot_with(3, of_size(2), listed(&world, &[1, 3]));
     assert!(world.locks(1, secs(20)));
 }
 
