@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { type AddressInfo, createServer, type Socket } from 'node:net'
+import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { until } from '../support/until.js'
@@ -45,3 +45,42 @@ for (const [title, serve, expected] of [
     }
   })
 }
+
+/** The first diagnosis of a seed that passes connections to these members in turn. `undefined` is a lost backend. */
+async function diagnoseBalancer(backends: (Cluster | undefined)[], keys: Buffer[]): Promise<string> {
+  let turn = 0
+  // Port checks send nothing, and so take no turn.
+  const proxy = createServer((socket) => {
+    socket.on('error', () => {})
+    socket.once('data', (start) => {
+      const backend = backends[turn++ % backends.length]
+      if (backend === undefined) return void socket.destroy()
+      const upstream = connect(Number(backend.self.address.split(':').at(-1)), '127.0.0.1')
+      upstream.on('error', () => socket.destroy()).write(start)
+      socket.pipe(upstream).pipe(socket)
+    })
+  })
+  await once(proxy.unref().listen(0, '127.0.0.1'), 'listening')
+  const seeds = [`127.0.0.1:${(proxy.address() as AddressInfo).port}`]
+  await using cluster = await Cluster.start({ seeds, keys, joinTimeoutMs: 10, logger: {} })
+  const found = () => cluster.health().problems.find(({ message }) => /TCP|proxy/.test(message))
+  await until(found, { everyMs: 50 })
+  proxy.close()
+  return found()?.message ?? ''
+}
+
+test('behind a load balancer, a member with other keys is a key mismatch, and a lost backend is not', async (t) => {
+  const keys = [Buffer.alloc(32, 1)]
+  await using same = await Cluster.start({ keys, logger: {} })
+  await using other = await Cluster.start({ keys: [Buffer.alloc(32, 2)], logger: {} })
+  for (const [first, expected] of [
+    [undefined, /a proxy listens there|over TCP/],
+    [other, /does not accept this member/],
+  ] as const) {
+    // A busy event loop delays the proxy's close, which can change a single diagnosis.
+    let message = ''
+    for (let tries = 0; tries < 8 && !expected.test(message); tries++)
+      message = await diagnoseBalancer([first, same], keys)
+    t.regex(message, expected)
+  }
+})

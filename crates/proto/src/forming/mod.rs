@@ -17,9 +17,9 @@ mod objections;
 mod ports;
 mod recovery;
 mod silent_seeds;
+mod survivor;
 mod view;
 
-use hearsay_locks::types::Time;
 use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::config::Config;
@@ -56,8 +56,6 @@ pub struct Forming {
     silent_seeds: SilentSeeds,
     far_seeds: FarSeeds,
     exits: ExitDetector,
-    /// Since when new processes have been running in place of all missing voters.
-    all_back_since: Option<Time>,
     /// The storage directories that may hold updates that this member lacks.
     pub cold_start: ColdStart,
     recovery: Recovery,
@@ -77,7 +75,6 @@ impl Forming {
             silent_seeds: SilentSeeds::default(),
             far_seeds: FarSeeds::default(),
             exits: ExitDetector::new(config),
-            all_back_since: None,
             cold_start: ColdStart::default(),
             recovery: Recovery::default(),
         }
@@ -128,7 +125,7 @@ impl Forming {
     }
 
     fn locks_deadline(&self, view: &View<'_>, locks: &Locks) -> Mono {
-        let due = view.clock.deadline(locks.deadline().min(self.exits.deadline()));
+        let due = view.clock.deadline(locks.deadline().min(self.exits.deadline(locks)));
         due.min(self.far_seeds.deadline()).min(self.far_seeds.lookup_deadline())
     }
 

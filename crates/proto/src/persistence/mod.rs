@@ -7,6 +7,7 @@
 pub mod rows;
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,6 +30,18 @@ const SAVE_MEMBERS_DELAY: Duration = Duration::from_secs(2);
 /// long the member was absent (`S7`). The interval is shorter if tombstones are kept for less than a few
 /// hours.
 const SAVE_SYNC_TIMES_INTERVAL: Duration = Duration::from_secs(600);
+
+/// Stands for this member's own IP address in a peer's row, because the host may return at another one.
+const OWN_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+fn saved_address(peer: SocketAddr, me: SocketAddr) -> SocketAddr {
+    if peer.ip() == me.ip() { SocketAddr::new(OWN_HOST, peer.port()) } else { peer }
+}
+
+/// The address of a saved peer, for a member that now runs at `me`.
+pub(crate) fn restored_address(saved: SocketAddr, me: SocketAddr) -> SocketAddr {
+    if saved.ip() == OWN_HOST { SocketAddr::new(me.ip(), saved.port()) } else { saved }
+}
 
 /// Which version of a peer's member record is on disk.
 struct PeerRow {
@@ -233,7 +246,7 @@ impl Persistence {
                 id: profile.id,
                 incarnation: member.incarnation,
                 liveness: member.liveness,
-                address: profile.address,
+                address: saved_address(profile.address, roster.me().address()),
             }));
         }
         // A saved peer that this process has never seen stays on disk for as long as a dead member would be
