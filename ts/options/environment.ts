@@ -45,7 +45,8 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
  */
 export function nameVariable(error: unknown): never {
   const [option] =
-    /^(?:seeds|keys|bind|advertise|cluster|name|bootstrapExpect|deploymentSize)\b/.exec(messageOf(error)) ?? []
+    /^(?:seeds|keys|bind|advertise|cluster|name|bootstrapExpect|deploymentSize)\b/.exec(messageOf(error)) ??
+    []
   if (option === undefined || codeOf(error) !== 'ERR_HEARSAY_OPTION') throw error
   const name = option.replace(/[A-Z]/g, '_$&').toUpperCase()
   throw new HearsayError('ERR_HEARSAY_OPTION', `HEARSAY_${name}: ${messageOf(error)}`, {
