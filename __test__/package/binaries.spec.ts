@@ -110,3 +110,17 @@ test.serial('a macOS binary with a misaligned string table is refused', async (t
   t.regex(misaligned.stdout, /string table that is not aligned/)
   t.is((await judge('darwin-arm64', macFile(104))).code, 0)
 })
+
+/** The settings of one table in a TOML file of the repository, without comments. */
+function settingsOf(file: string, table: string): string[] {
+  const lines = readFileSync(new URL(`../../${file}`, import.meta.url), 'utf8').split(/\r?\n/)
+  const tables = lines.filter((line) => !line.startsWith('#')).join('\n')
+  return tables.split(/^(?=\[)/m).flatMap((text) => (text.startsWith(`[${table}]`) ? text.split('\n') : []))
+}
+
+test('no library that macOS loads is stripped: the release, the dev addon and procedural macros', (t) => {
+  const macFlags = settingsOf('.cargo/config.toml', `target.'cfg(target_os = "macos")'`)
+  t.regex(macFlags.join('\n'), /^rustflags = .*"-C", "strip=none"/m)
+  for (const profile of ['profile.dev', 'profile.release.build-override'])
+    t.true(settingsOf('Cargo.toml', profile).includes('strip = "none"'), profile)
+})

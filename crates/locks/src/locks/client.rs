@@ -24,6 +24,8 @@ const EVENT_LOOP_REPORTS_PER_TIMEOUT: Time = 8;
 /// A try-lock (a request with a timeout of zero) fails after this time if no coordinator has responded.
 /// Distant voters get the round trips of a bootstrap or a failover.
 const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
+/// How long after it has met its first peer a member delays its first request for liveness connections (`L26`).
+const WITNESS_TIMEOUT: Time = SECOND;
 
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
@@ -67,6 +69,9 @@ pub struct Client {
     pub token_history: TokenHistory,
     /// This member has changed groups, and the new coordinator has not received `token_history` yet.
     pub must_send_history: bool,
+    /// When this member stops waiting for its first liveness connections; `None` until one is expected.
+    witnesses_due: Option<Time>,
+    is_unwitnessed: bool,
 }
 
 impl Client {
@@ -128,6 +133,24 @@ impl Locks {
         self.client.requests.put(id, request);
         self.run_until_idle();
         Some(id)
+    }
+
+    /// Reports whether this member lacks the liveness connections through which peers would witness its exit.
+    /// Its first request waits for them, because a crash would otherwise block the lock for a whole lease (`L26`).
+    /// `is_unwitnessed` is called only while its result matters.
+    pub fn set_unwitnessed(&mut self, now: Time, is_unwitnessed: impl FnOnce() -> bool) {
+        let client = &mut self.client;
+        client.is_unwitnessed = client.witnesses_due.is_none_or(|due| now < due) && is_unwitnessed();
+        if client.is_unwitnessed {
+            client.witnesses_due.get_or_insert(now + WITNESS_TIMEOUT);
+        }
+    }
+
+    /// Until when this member sends no request; 0 if it may. Renewals and releases are never delayed.
+    fn first_request_at(&self) -> Time {
+        let client = &self.client;
+        let waits = client.is_unwitnessed && client.last_timestamp == 0 && self.coordinator.is_none();
+        client.witnesses_due.filter(|_| waits).unwrap_or(0)
     }
 
     /// Releases a lock, or cancels a waiting request.
@@ -279,6 +302,9 @@ impl Locks {
             self.refuse_request(id, if is_held { Refusal::Held(holder) } else { Refusal::NoQuorum });
         }
         let Some(coordinator) = self.term.as_ref().map(|t| t.coordinator) else { return };
+        if self.now < self.first_request_at() {
+            return;
+        }
         if self.client.needs_sync {
             if self.client.sync_sent_at == 0 || self.now >= self.client.sync_sent_at + self.retry_interval() {
                 self.send_sync(coordinator);
@@ -558,6 +584,9 @@ impl Locks {
         }
         if self.term.is_none() {
             return at;
+        }
+        if self.ticked_at < self.first_request_at() {
+            return at.min(self.first_request_at());
         }
         if client.needs_sync {
             at = at.min(client.sync_sent_at + self.retry_interval());

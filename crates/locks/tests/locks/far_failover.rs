@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hearsay_base::{MemberId, RoundTrip};
-use hearsay_locks::types::{Ballot, LocksConfig, MS, Term, Time};
+use hearsay_locks::types::{Ballot, LocksConfig, MS, Presence, Term, Time};
 use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::common::three_members;
@@ -63,4 +63,22 @@ fn an_early_candidate_does_not_yield_to_a_lower_ballot() {
         Body::Prepare { ballot: Ballot(1, OTHER), gone: Vec::new() },
     );
     assert!(prepares(&mut voter, early + 200 * MS).contains(&OTHER));
+}
+
+#[test]
+fn a_candidate_without_a_quorum_wakes_only_for_its_retries() {
+    let [.., mut voter] = three_members(RENEWED_AT);
+    let voters = vec![COORDINATOR, OTHER, ME];
+    let term = Term { group: 7, number: 2, coordinator: COORDINATOR, voters, base: 1, merged_into: None };
+    receive(&mut voter, RENEWED_AT, COORDINATOR, Body::Term(term));
+    voter.handle_peer(RENEWED_AT, COORDINATOR, Presence::Dead);
+    let (mut wakeups, mut requests) = (0, 0);
+    while voter.deadline() < RENEWED_AT + 13 * SECOND {
+        voter.handle_timeout(voter.deadline());
+        wakeups += 1;
+        let sent = std::iter::from_fn(|| voter.poll_message());
+        requests +=
+            sent.filter(|(to, sent)| *to == OTHER && matches!(sent.body, Body::Prepare { .. })).count();
+    }
+    assert!(requests >= 30 && wakeups <= 2 * requests, "{wakeups} wakeups for {requests} requests");
 }

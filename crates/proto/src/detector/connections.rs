@@ -161,6 +161,22 @@ impl Detector {
         self.connections.is_open(id)
     }
 
+    /// Whether this member still lacks liveness connections that its peers need to witness its exit. In a small
+    /// cluster it needs all of them, because an unconnected peer would declare it dead without evidence (`D21`).
+    pub fn lacks_witnesses(&self, roster: &Roster) -> bool {
+        let me = roster.my_id();
+        let is_small = roster.live_count() <= self.config.observe_all_up_to;
+        let is_missing = |id: MemberId| {
+            id != me
+                && !self.connections.is_open(id)
+                && has_liveness_connections(roster, id)
+                && !self.has_refused_connection(id)
+        };
+        roster.profile(me).is_some_and(|p| p.has_liveness_connections() && !p.is_forwarded())
+            && (is_small || self.connections.open.len() < SPARE_CONNECTIONS)
+            && roster.live_ids().any(is_missing)
+    }
+
     /// Helps to confirm that a suspect's process has exited, by queueing a check of its ports. In a large
     /// cluster, only a few random members do so. This is needed if the suspect's other liveness connections
     /// led to members that exited with it.

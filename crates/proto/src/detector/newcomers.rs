@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Detector;
 use super::connections::has_liveness_connections;
-use crate::member::{Claim, MemberId};
+use crate::member::{Claim, Liveness, MemberId};
 use crate::roster::Roster;
 use crate::tables::make_room;
 use crate::time::Mono;
@@ -23,6 +23,9 @@ const PROBE_ROUND_TRIPS: u32 = 4;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     Joined,
+    /// The newcomer's kernel has closed a liveness connection. This member can witness the exit, and a short
+    /// probe would declare the death before there is evidence.
+    Closed,
     /// This member's connection was refused, and a short probe has started. There is no second one, because a
     /// newcomer that answers it runs behind a firewall.
     Probed,
@@ -72,17 +75,51 @@ impl Detector {
     /// Handles a liveness connection to `id` that was refused, or answered by another member, after `took`.
     /// Starts a short probe if `id` is a newcomer whose exit no member can witness.
     pub fn handle_connection_refused(&mut self, now: Mono, id: MemberId, took: Duration, roster: &Roster) {
-        let has_witness =
-            self.claim_of(id).is_some_and(|claim| claim.accusers.iter().any(|a| a.is_witness()));
         if self.newcomers.stage(id) == Some(Stage::Joined)
             && !self.connections.is_open(id)
             && !self.survivor.is_broken(id)
-            && !has_witness
+            && !self.has_witness(id)
         {
             self.newcomers.set_stage(now, id, Stage::Probed);
             let time = self.probe_round_duration(Some(id)).max(took * PROBE_ROUND_TRIPS);
             self.start_short_probe(now, id, time, roster);
         }
+    }
+
+    /// Records that a liveness connection to `id` was closed without a goodbye and without a reset.
+    pub fn handle_connection_eof(&mut self, now: Mono, id: MemberId) {
+        if self.newcomers.stage(id) == Some(Stage::Joined) {
+            self.newcomers.set_stage(now, id, Stage::Closed);
+        }
+    }
+
+    fn has_witness(&self, id: MemberId) -> bool {
+        self.claim_of(id).is_some_and(|claim| claim.accusers.iter().any(|a| a.is_witness()))
+    }
+
+    /// Whether `id` is a newcomer with a sign of an exit. Silence alone is no such sign.
+    pub(super) fn seems_to_have_exited(&self, id: MemberId) -> bool {
+        match self.newcomers.stage(id) {
+            None => false,
+            Some(Stage::Joined) => self.has_witness(id),
+            Some(Stage::Closed) => !self.connections.is_open(id),
+            Some(Stage::Probed | Stage::Accused) => self.is_probed_or_suspect(id),
+        }
+    }
+
+    /// Notes the host of `id`, if `id` is a newcomer that has been declared dead after a sign of an exit (`D22`).
+    pub(super) fn record_dead_newcomer(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+        if self.newcomers.stage(id).is_some_and(|stage| stage != Stage::Joined || self.is_exit_witnessed(id))
+            && roster.liveness(id) == Some(Liveness::Dead)
+            && let Some(profile) = roster.profile(id)
+        {
+            self.crash_loops.record_death(now, profile.address.ip());
+        }
+    }
+
+    /// Whether a liveness connection to `id` was refused, so that none is expected soon.
+    pub(super) fn has_refused_connection(&self, id: MemberId) -> bool {
+        matches!(self.newcomers.stage(id), Some(Stage::Probed | Stage::Accused))
     }
 
     pub fn is_newcomer(&self, id: MemberId) -> bool {

@@ -555,6 +555,9 @@ impl Gossip {
     /// Otherwise peers would send heartbeats to a member that does not know them, and would declare it dead.
     pub(super) fn admit_member(&mut self, now: Now, member: &Member, at: SocketAddr, spread: bool) {
         let is_unknown = self.roster.liveness(member.id()).is_none();
+        if is_unknown && self.detector.delays_join(now.mono, member, at, &self.roster) {
+            return;
+        }
         let bytes = self.store.bytes();
         let welcome = self.join.welcome(now, member.id(), bytes, &self.roster, &mut self.rng);
         if is_unknown && welcome.is_none() {
@@ -603,6 +606,14 @@ impl Gossip {
             && self.health.clocks.check_excessive_skew(now, member, from.wall_ms)
         {
             self.forming.record_unjoinable(now.mono, from.address);
+            return;
+        }
+        // A restarted seed also joins by answering a call. It knows this member now, so it forms no group alone.
+        if self.roster.liveness(member.id()).is_none()
+            && !self.join.is_joining()
+            && self.join.has_pending_hello(now, from.address)
+            && self.detector.delays_join(now.mono, member, from.address, &self.roster)
+        {
             return;
         }
         let round_trip = self.join.handshake_round_trip(now.mono, from.address);

@@ -76,6 +76,19 @@ impl Gossip {
         self.detector.handle_connection(now, id, is_open);
         self.with_forming(now, |forming, cx| forming.handle_connection(cx, id));
         self.report_missing_connection(id);
+        self.report_missing_witnesses(now);
+    }
+
+    /// Records that a liveness connection to `id` was closed without a goodbye and without a reset. Call it
+    /// before checking the ports.
+    pub fn handle_connection_eof(&mut self, now: Now, id: MemberId) {
+        self.detector.handle_connection_eof(now.mono, id);
+    }
+
+    /// Tells the locks whether this member's own exit would go unwitnessed (`L26`).
+    pub(super) fn report_missing_witnesses(&mut self, now: Now) {
+        let (at, detector, roster) = (self.locking.clock(now), &self.detector, &self.roster);
+        self.locking.locks.set_unwitnessed(at, || detector.lacks_witnesses(roster));
     }
 
     /// Tells the locks whether the liveness connection to the member `id` is still missing. Without that
@@ -101,6 +114,7 @@ impl Gossip {
     pub fn handle_connection_refused(&mut self, now: Now, id: MemberId, took: Duration) {
         if !self.has_stopped() {
             self.detector.handle_connection_refused(now.mono, id, took, &self.roster);
+            self.report_missing_witnesses(now);
         }
     }
 

@@ -349,6 +349,7 @@ async fn handle_close(shared: &Shared, id: MemberId, reason: CloseReason) {
         shared.wake.set();
     };
     let first = if reason == CloseReason::Closed {
+        let _ = shared.with(|gossip, now| gossip.handle_connection_eof(now, id));
         check_ports(shared, id, &PORT_CHECK_DELAYS[..1], true).await
     } else {
         PortStatus::Unknown

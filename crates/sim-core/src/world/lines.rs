@@ -23,6 +23,8 @@ const REFUSALS: [u64; 4] = [4, 16, 50, 80];
 /// A kernel sends the end of a connection again after this, then after twice as long each time.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 const RETRANSMITS_MAX: u32 = 12;
+/// Time between the checks of a suspect whose TCP port refuses, while no ICMP error arrives.
+const SUCCESSOR_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// One end of a line: a run of a host.
 type End = (usize, u64);
@@ -35,6 +37,7 @@ pub(super) struct Lines {
     /// The members to which each host has had a connection. The runtime checks their ports before it reconnects.
     ever_open: BTreeSet<(usize, MemberId)>,
     is_followed: bool,
+    limits_icmp: bool,
 }
 
 impl Lines {
@@ -230,7 +233,10 @@ impl World {
             }
             return;
         }
-        self.with(host, |g, now| g.handle_connection(now, id, false));
+        self.with(host, |g, now| {
+            g.handle_connection(now, id, false);
+            g.handle_connection_eof(now, id);
+        });
         self.queue.push(self.now, SimEvent::Look { host, runs, id, times: 0 });
     }
 
@@ -282,6 +288,19 @@ impl World {
                 took += ANSWER;
                 false
             }
+            None if self.is_icmp_used_up() => {
+                if times == 0 {
+                    self.with(host, |g, now| g.handle_connection_broken(now, id));
+                }
+                let Some(has_witness) = self.gossip(host).and_then(|g| g.suspect_has_witness(id)) else {
+                    return;
+                };
+                if !(has_witness && self.lines.ever_open.contains(&(host, id))) {
+                    let again = SimEvent::Look { host, runs, id, times: 1 };
+                    return self.queue.push(self.now + SUCCESSOR_CHECK_INTERVAL, again);
+                }
+                true
+            }
             None => self.both_refuse(host, other, &mut took),
         };
         if gone {
@@ -295,6 +314,16 @@ impl World {
             let next = self.now + took + Duration::from_millis(*pause);
             self.queue.push(next, SimEvent::Look { host, runs, id, times: times + 1 });
         }
+    }
+
+    /// From now on, the port checks of members get an ICMP error only at the start of each second. Linux limits
+    /// these errors, and other datagrams to a closed port use them up.
+    pub fn limit_icmp(&mut self) {
+        self.lines.limits_icmp = true;
+    }
+
+    fn is_icmp_used_up(&self) -> bool {
+        self.lines.limits_icmp && Duration::from_nanos(self.now.0 % 1_000_000_000) >= SUCCESSOR_CHECK_INTERVAL
     }
 
     /// Do the refusals of both ports come back?

@@ -230,7 +230,7 @@ impl Cluster {
                         m.d.handle_member(now, id, &m.roster, rng);
                     });
                 }
-                DetectorAction::RoundTrip { .. } => {}
+                DetectorAction::RoundTrip { .. } | DetectorAction::ResumeJoin { .. } => {}
                 DetectorAction::ContactDue => {
                     self.with(me, |m, now, rng| {
                         if let Some(target) = m.d.contact_target(&m.roster, rng) {

@@ -4,6 +4,8 @@
 #[cfg(test)]
 mod absences;
 mod check;
+#[cfg(test)]
+mod crash_loops;
 mod history;
 #[cfg(test)]
 mod joins;
