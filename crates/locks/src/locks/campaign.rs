@@ -141,7 +141,7 @@ impl Locks {
         self.random_between(50 * MS, self.voter_timeout(400 * MS, 2))
     }
 
-    /// Postpones this voter's own campaign after it has promised its vote. A far candidate needs two more
+    /// Postpones this voter's own campaign after it has voted for another. A far candidate needs two more
     /// round trips, during which a higher ballot would make it start over.
     pub(super) fn yield_to_far_candidate(&mut self) {
         // Two candidates can vote for each other before their own wait for the lease is over. Only the one
@@ -151,7 +151,10 @@ impl Locks {
             self.campaign = None;
             self.vote.early_pre_vote = None;
             let until = self.now + self.voter_timeout(0, 2);
-            self.vote.campaign_at = self.vote.campaign_at.map(|at| at.max(until));
+            // A coordinator that has just stepped down has no campaign scheduled, and would start one immediately.
+            let is_deposed = self.term.as_ref().is_some_and(|term| term.coordinator == self.id);
+            self.vote.campaign_at =
+                self.vote.campaign_at.or(is_deposed.then_some(until)).map(|at| at.max(until));
         }
     }
 
@@ -410,7 +413,8 @@ impl Locks {
             .proposal
             .as_ref()
             .map(|p| p.until.min(p.sent_at + self.config.retry_delay(p.tries, self.election_round_trip())));
-        let at = self.vote.campaign_at;
+        // The start of a running campaign is in the past.
+        let at = self.vote.campaign_at.filter(|_| self.campaign.is_none());
         [campaign, proposal, at, self.early_pre_vote_deadline()]
             .into_iter()
             .flatten()

@@ -88,6 +88,13 @@ impl Locks {
         self.early_pre_vote_at().into_iter().chain(self.early_campaign_at()).min()
     }
 
+    /// Whether this coordinator awaits the acks that would restore its lease. It must promise nothing meanwhile:
+    /// its RENEW binds the voters, so a candidate could depose it and still lose the election.
+    pub(super) fn is_regaining_far_lease(&self) -> bool {
+        self.voter_round_trip().is_far()
+            && self.coordinator.as_ref().is_some_and(|c| c.no_lease_since.is_some())
+    }
+
     /// Keeps the session renewal of a holder that gets no response from the coordinator.
     pub(super) fn record_renewal(&mut self, from: MemberId, at: Time) {
         let has_room = self.vote.renewals.len() < RENEWALS_MAX || self.vote.renewals.contains_key(&from);

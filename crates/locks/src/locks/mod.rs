@@ -330,11 +330,7 @@ impl Locks {
                 coordinator.handle_renewed(context.now, from, (sent, at), steady, list);
             }),
             Body::Prepare { ballot, gone } => {
-                let before = self.vote.promised;
-                self.handle_prepare(from, ballot, &gone);
-                if from != self.id && self.vote.promised > before {
-                    self.yield_to_far_candidate();
-                }
+                self.vote_for(from, |locks| locks.handle_prepare(from, ballot, &gone))
             }
             Body::Promise { ballot: Ballot(0, voter), accepted: Some(accepted), .. } => {
                 self.handle_saved_proposal(voter, accepted);
@@ -342,7 +338,9 @@ impl Locks {
             Body::Promise { ballot, accepted, holders, forgot } => {
                 self.handle_promise(from, ballot, (accepted, holders, forgot));
             }
-            Body::Accept { ballot, term } => self.handle_accept(from, ballot, term),
+            Body::Accept { ballot, term } => {
+                self.vote_for(from, |locks| locks.handle_accept(from, ballot, term))
+            }
             Body::Accepted { ballot } => self.handle_accepted(from, ballot),
             Body::Refuse { ballot, wait } => self.handle_refuse(ballot, wait),
             Body::Answer { .. }
@@ -353,6 +351,15 @@ impl Locks {
             | Body::Call { .. } => self.handle_coordinator_message(from, &body),
             Body::Beat { at, .. } if self.coordinator.is_none() => self.record_renewal(from, at),
             body => self.with_coordinator(|coordinator, context| coordinator.handle(context, from, body)),
+        }
+    }
+
+    /// Handles a request for this voter's vote, and yields to the `candidate` if the voter has raised its promise.
+    fn vote_for(&mut self, candidate: MemberId, handle: impl FnOnce(&mut Locks)) {
+        let before = self.vote.promised;
+        handle(self);
+        if candidate != self.id && self.vote.promised > before {
+            self.yield_to_far_candidate();
         }
     }
 

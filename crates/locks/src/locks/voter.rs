@@ -297,6 +297,9 @@ impl Locks {
             return self.send(from, Body::Promise { ballot, accepted: None, holders: None, forgot: false });
         }
         if from != self.id {
+            if self.is_regaining_far_lease() {
+                return;
+            }
             self.step_down();
         }
         self.vote.promised = ballot;

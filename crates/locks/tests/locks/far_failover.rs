@@ -82,3 +82,45 @@ fn a_candidate_without_a_quorum_wakes_only_for_its_retries() {
     }
     assert!(requests >= 30 && wakeups <= 2 * requests, "{wakeups} wakeups for {requests} requests");
 }
+
+/// A far coordinator of three voters that has no lease, and a lock request to answer.
+fn resumed_coordinator() -> Locks {
+    let [mut coordinator, ..] = three_members(RENEWED_AT);
+    coordinator.set_round_trip(OTHER, Some(RoundTrip::new(Duration::from_millis(400))));
+    let voters = vec![COORDINATOR, OTHER, ME];
+    let term = Term { group: 7, number: 2, coordinator: COORDINATOR, voters, base: 1, merged_into: None };
+    receive(&mut coordinator, RENEWED_AT, OTHER, Body::Term(term));
+    coordinator.lock(RENEWED_AT, 1, 60 * SECOND);
+    coordinator
+}
+
+/// Runs the timers, and returns the messages to the member `OTHER`.
+fn sent_until(member: &mut Locks, now: Time) -> Vec<Body> {
+    while member.deadline() <= now {
+        member.handle_timeout(member.deadline());
+    }
+    let sent = std::iter::from_fn(|| member.poll_message());
+    sent.filter(|(to, _)| *to == OTHER).map(|(_, message)| message.body).collect()
+}
+
+#[test]
+fn a_far_coordinator_promises_only_after_it_has_failed_to_regain_its_lease() {
+    let mut coordinator = resumed_coordinator();
+    for (now, promises) in [(RENEWED_AT + 100 * MS, false), (RENEWED_AT + 1_500 * MS, true)] {
+        sent_until(&mut coordinator, now);
+        receive(&mut coordinator, now, OTHER, Body::Prepare { ballot: Ballot(1, OTHER), gone: Vec::new() });
+        let sent = sent_until(&mut coordinator, now);
+        assert_eq!(sent.iter().any(|body| matches!(body, Body::Promise { .. })), promises);
+    }
+}
+
+#[test]
+fn a_deposed_far_coordinator_lets_the_candidate_finish() {
+    let mut coordinator = resumed_coordinator();
+    let term = Term { number: 3, coordinator: OTHER, ..coordinator.term().unwrap().clone() };
+    receive(&mut coordinator, RENEWED_AT, OTHER, Body::Accept { ballot: Ballot(1, OTHER), term });
+    for (after, campaigns) in [(SECOND, false), (2 * SECOND, true)] {
+        let sent = sent_until(&mut coordinator, RENEWED_AT + after);
+        assert_eq!(sent.iter().any(|body| matches!(body, Body::Prepare { .. })), campaigns);
+    }
+}
