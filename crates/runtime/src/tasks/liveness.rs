@@ -667,17 +667,30 @@ mod tests {
         answering.abort();
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "relies on how Linux refuses a connection")]
     #[tokio::test]
     async fn a_successor_shows_an_exit_while_the_udp_port_sends_no_error() {
         let theirs = sockets();
         let (successor, at) = (without_driver(&theirs, &keys()), theirs.local);
-        let id = successor.with(|gossip, _| gossip.id()).unwrap();
-        let answering = tokio::spawn(async move { listening(&successor, theirs.tcp).await });
+        let mut record = successor.with(|gossip, _| gossip.me().unwrap()).unwrap();
+        let successor_id = record.id();
+        let profile = Arc::make_mut(&mut record.profile);
+        (profile.id, profile.name) = (OTHER, "predecessor".into());
         let checker = without_driver(&sockets(), &keys());
-        let wait = |id| wait_for_successor(&checker, id, at, Duration::from_secs(10));
-        assert!(timeout(Duration::from_secs(30), wait(OTHER)).await.is_ok());
+        checker.with(|gossip, now| gossip.adopt(now, &[record])).unwrap();
+        checker.with(|gossip, now| gossip.handle_connection_broken(now, OTHER)).unwrap();
+        // The TCP port stays bound but refuses the first check. The UDP port stays open.
+        drop(theirs.tcp);
+        let tcp = tokio::net::TcpSocket::new_v4().unwrap();
+        tcp.bind(at).unwrap();
+        let answering = tokio::spawn(async move {
+            sleep(Duration::from_millis(50)).await;
+            listening(&successor, tcp.listen(8).unwrap().into_std().unwrap()).await;
+        });
+        assert_eq!(check_ports(&checker, OTHER, &[0], true).await, PortStatus::Exited);
+        let waiting = wait_for_successor(&checker, successor_id, at, Duration::from_secs(10));
         assert!(
-            timeout(SUCCESSOR_CHECK_INTERVAL * 4, wait(id)).await.is_err(),
+            timeout(SUCCESSOR_CHECK_INTERVAL * 4, waiting).await.is_err(),
             "it is no successor of itself"
         );
         answering.abort();
