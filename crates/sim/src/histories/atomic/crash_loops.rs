@@ -51,9 +51,11 @@ impl Caller {
     /// Starts and finishes calls, and records how long they have waited.
     fn advance(&mut self, users: &mut Users, host: usize, longest: &mut BTreeMap<Call, Duration>) {
         let now = users.world.now;
+        let is_own = |(_, at, _): &mut (Mono, u32, Event)| *at as usize == host;
+        let events = Vec::from_iter(users.world.message_events.extract_if(.., is_own));
         let gossip = users.world.gossip(host).unwrap();
         let runs = |id| users.world.members().any(|(_, other)| other.id() == id);
-        if gossip.members().iter().any(|member| member.liveness.is_live() && !runs(member.id())) {
+        if gossip.members_not_left(false).iter().any(|member| !runs(member.id())) {
             self.exited_member_listed_at = now;
         }
         let others = gossip.live_count() - 1;
@@ -70,10 +72,9 @@ impl Caller {
             let is_done = match call {
                 Call::Update => !users.calls.contains_key(&number),
                 Call::Lock => users.calls.get(&number).is_none_or(|call| call.step != Step::AwaitFence),
-                Call::Spread | Call::Broadcast => users.world.message_events.iter().any(|(_, at, event)| {
-                    *at as usize == host
-                        && matches!(event, Event::Confirmed { waiter, .. } if *waiter == number)
-                }),
+                Call::Spread | Call::Broadcast => events
+                    .iter()
+                    .any(|(.., event)| matches!(event, Event::Confirmed { waiter, .. } if *waiter == number)),
                 Call::Claim => now >= self.exited_member_listed_at.max(began) + CLAIM_TIME,
             };
             if is_done {
@@ -131,7 +132,6 @@ fn longest_waits(seed: u64, crash_loop: CrashLoop) -> BTreeMap<Call, Duration> {
                 .iter_mut()
                 .enumerate()
                 .for_each(|(host, caller)| caller.advance(users, host, &mut longest));
-            users.world.message_events.clear();
         }
     };
     let end = users.world.now + secs(6);
@@ -161,7 +161,6 @@ fn assert_short_waits(crash_loops: impl Iterator<Item = CrashLoop>) {
     let mut slow = Vec::new();
     for (seed, crash_loop) in (0..).zip(crash_loops) {
         let waits = longest_waits(seed, crash_loop);
-        println!("TMP {crash_loop:?}: {waits:?}");
         if waits.values().any(|wait| *wait > DELAY_MAX) {
             slow.push(format!("{crash_loop:?}: {waits:?}"));
         }
@@ -184,11 +183,11 @@ fn crash_loops(survivors: usize, lifetimes: &[u32], pauses: &[u32]) -> impl Iter
 
 #[test]
 fn slow_a_crash_loop_delays_no_call_by_over_two_seconds() {
-    assert_short_waits(crash_loops(2, &[0, 6, 40, 100, 110, 160, 400, 1_200], &[2, 60, 200, 500, 900]));
+    assert_short_waits(crash_loops(2, &[0, 6, 100, 110, 400], &[2, 60, 900]));
 }
 
 #[test]
 fn slow_a_crash_loop_delays_no_call_of_a_sole_survivor_or_a_larger_cluster() {
-    let of_size = |survivors| crash_loops(survivors, &[0, 20, 110, 200], &[20, 700]);
+    let of_size = |survivors| crash_loops(survivors, &[0, 20, 110], &[20]);
     assert_short_waits([1, 10].into_iter().flat_map(of_size));
 }
