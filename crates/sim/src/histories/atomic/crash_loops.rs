@@ -191,3 +191,30 @@ fn slow_a_crash_loop_delays_no_call_of_a_sole_survivor_or_a_larger_cluster() {
     let of_size = |survivors| crash_loops(survivors, &[0, 20, 110], &[20]);
     assert_short_waits([1, 10].into_iter().flat_map(of_size));
 }
+
+#[test]
+fn a_restarted_seed_forms_no_second_group_while_its_join_is_delayed() {
+    for seeds in [&[2][..], &[2, 0]] {
+        let mut users = Users::new(1, 3, 2, Config::lan());
+        (0..2).for_each(|host| users.world.list_seeds(host, &[0, 1, 2]));
+        (0..2).for_each(|host| users.world.refresh_seeds(host));
+        users.run_for(secs(3));
+        users.call(0, 0, Kind::Change);
+        users.run_for(secs(3));
+        users.world.start(2, seeds);
+        users.run_for(secs(1));
+        // Without a second witness, the predecessor stays live for the longest delay.
+        users.world.pause(1);
+        users.world.crash(2);
+        users.world.start(2, seeds);
+        users.call(2, 0, Kind::Change);
+        users.run_for(MS * 1_400);
+        let [survivor, restarted] = [0, 2].map(|host| users.world.gossip(host).unwrap());
+        assert!(survivor.name_of(restarted.id()).is_none(), "the join is delayed");
+        assert!(restarted.live_count() > 1 && restarted.locks_term().is_none(), "{seeds:?}");
+        users.world.resume(1);
+        users.run_for(secs(10));
+        let [a, b] = [0, 2].map(|host| users.world.gossip(host).unwrap().locks_term().unwrap().group);
+        assert_eq!((a, users.figures.of("resolved"), users.failure), (b, 2, None), "{seeds:?}");
+    }
+}

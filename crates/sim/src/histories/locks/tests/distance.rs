@@ -119,7 +119,7 @@ fn slow_far_holders_keep_their_locks_when_the_host_or_region_of_the_coordinator_
 #[test]
 fn slow_locks_stay_exclusive_and_are_rarely_lost_when_a_far_coordinator_resumes_during_the_election() {
     let loses = |seed: &u64| !locks_outlive(pause_for_about_a_lease, *seed, Config::lan(), ROUND_TRIP);
-    // Only lost packets cost a lock, in far fewer than 1% of these pauses.
+    // Far fewer than 1% of these pauses cost a lock, so other random draws also stay within the bound.
     let lost = Vec::from_iter((0..60).filter(loses));
     assert!(lost.len() <= 2, "{lost:?}");
 }
