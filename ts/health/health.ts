@@ -422,7 +422,6 @@ export function countByCode(problems: readonly Problem[]): Record<ProblemCode, n
   return counts
 }
 
-/** Converts the raw result of a health check to a public `Problem`, by adding its message and remedy. */
 function describeDiscards({ detail, facts }: Finding): [message: string, remedy: string] {
   const entries = (count = 0, why = ''): string[] =>
     count === 0 ? [] : [`${count === 1 ? '1 entry' : `${count} entries`} ${why}`]
@@ -432,6 +431,7 @@ function describeDiscards({ detail, facts }: Finding): [message: string, remedy:
       facts.youngUpdates,
       'that `update` wrote before this member met an older cluster with the same keys',
     ),
+    ...entries(facts.givenUpUpdates, 'that `update` wrote on processes that a quorum recovery had given up'),
   ]
   const message = `this member has discarded ${causes.join(', and ')}`
   const check = 'Check whether the cluster lacks values that you need.'
@@ -441,6 +441,7 @@ function describeDiscards({ detail, facts }: Finding): [message: string, remedy:
   return [message, `${check} To get one back: ${restore}`]
 }
 
+/** Converts the raw result of a health check to a public `Problem`, by adding its message and remedy. */
 function toProblem(found: Finding): Problem {
   const code = found.code as ProblemCode
   const [message, remedy] = PROBLEM_TEXTS[code](found)

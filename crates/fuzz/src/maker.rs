@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term};
 use hearsay_locks::{Body, Holders, LockMessage};
 use hearsay_proto::entry::{Entry, Version};
-use hearsay_proto::history::{Birth, Births};
+use hearsay_proto::history::{Birth, Births, Recovery};
 use hearsay_proto::member::{
     Accuser, Claim, Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags,
 };
@@ -14,10 +14,10 @@ use hearsay_proto::record::{Record, RumorId, Tree};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
-    AckFlags, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, ForcedTerm, Framing, Header, Limits,
-    ListRange, ListTag, LoopStatus, LostProcess, Message, Page, PolledKey, ProcessRecord, QuorumReport,
-    RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem, append_to_batch, begin,
-    encode_message,
+    AckFlags, Activity, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, ForcedTerm, Framing, Header,
+    Limits, ListRange, ListTag, LoopStatus, LostProcess, Message, Page, PolledKey, ProcessRecord,
+    QuorumReport, RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem, append_to_batch,
+    begin, encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -251,7 +251,20 @@ const MESSAGES: [fn(&mut Maker) -> Message; 54] = [
     },
     |m| {
         let (own, oldest) = (Birth::of_group(m.number()), Birth::of_group(m.number()));
-        Message::Births { group: m.number(), births: Births { own, oldest } }
+        let recovery = m.one_in(2).then(|| Recovery { at: Birth::of_group(m.number()), oldest });
+        Message::Births { group: m.number(), births: Births { own, oldest, recovery } }
+    },
+    |m| {
+        let forgotten = (0..m.below(4)).map(|_| m.any()).collect();
+        let activity = Box::new(Activity { wrote: m.any(), ran: m.any(), lineage: m.number(), forgotten });
+        Message::Summary {
+            live_count: m.any(),
+            now: m.any(),
+            began: m.any(),
+            up: m.any(),
+            activity,
+            table: m.any(),
+        }
     },
     |m| Message::GroupsMerged { confirmed: m.any() },
     |m| Message::QuorumPoll { asked: m.number(), forced: m.any::<Option<ForcedTerm>>().map(Box::new) },

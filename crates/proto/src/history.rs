@@ -5,19 +5,24 @@
 //! *birth*, and later updates of the key inherit that mark. Once an older history is known, marked versions
 //! are *demoted*: they lose to the other versions of their key, whatever the timestamps.
 //!
+//! A quorum recovery demotes the later updates of the processes that it gave up. Those processes cannot know
+//! that, so every update is marked as *exposed* to a recovery, unless its writer knows of a recent one.
+//!
 //! The mark is part of the version, so it reaches every member and disk together with the entry.
 //!
 //! ```text
-//! writer of a marked version: low half of the member's id u32 | MARKER u18 | low bits of the birth u14
+//! writer of a marked version: low half of the member's id u32 | marker u18 | low bits of the birth u14
 //! ```
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use hearsay_base::codec::Maybe;
 use hearsay_base::layout;
 
 use crate::entry::Version;
+use crate::health::DiscardReason;
 use crate::member::MemberId;
 use crate::time::{Wall, millis};
 
@@ -29,8 +34,12 @@ const BIRTH_BITS: u32 = 14;
 const BIRTH_MASK: u64 = (1 << BIRTH_BITS) - 1;
 /// A mark's birth may be this far after its timestamp, because another clock has dated the birth.
 const BIRTH_AHEAD_MAX_MS: u64 = 60_000;
-/// The pattern that identifies a marked version. New members avoid IDs that contain it.
-const MARKER: u64 = 0x1_6c39;
+/// The marker of a young history's update. New members avoid IDs that contain any marker.
+const YOUNG: u32 = 0x1_6c38;
+/// The marker of a young history's update that is also exposed to a recovery.
+const YOUNG_EXPOSED: u32 = 0x1_6c39;
+/// The whole mark of any other update that is exposed to a recovery.
+const EXPOSED: u32 = 0x1_6c3a << BIRTH_BITS;
 
 /// When a history began, in ticks since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -53,7 +62,7 @@ impl Birth {
 
     /// The birth with which a version is marked.
     pub fn of_version(version: Version) -> Option<Birth> {
-        is_marked(version.writer).then(|| {
+        has_birth(version.writer).then(|| {
             let latest = (version.stamp.wall().0 + BIRTH_AHEAD_MAX_MS) / TICK_MS;
             Birth { ticks: latest.saturating_sub(latest.wrapping_sub(version.writer.0) & BIRTH_MASK) }
         })
@@ -62,25 +71,50 @@ impl Birth {
 
 /// Whether the writer field of a version holds a mark instead of a plain member ID.
 pub fn is_marked(writer: MemberId) -> bool {
-    u64::from(writer.0 as u32) >> BIRTH_BITS == MARKER
+    has_birth(writer) || is_exposed(writer)
 }
 
-/// The births that a member knows. Both only ever decrease.
+fn has_birth(writer: MemberId) -> bool {
+    matches!(writer.0 as u32 >> BIRTH_BITS, YOUNG | YOUNG_EXPOSED)
+}
+
+fn is_exposed(writer: MemberId) -> bool {
+    writer.0 as u32 == EXPOSED || writer.0 as u32 >> BIRTH_BITS == YOUNG_EXPOSED
+}
+
+/// A quorum recovery (`L24`). What the given-up processes do afterwards counts as a history that was born then.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Recovery {
+    pub at: Birth,
+    /// The oldest birth that the recovered side knew. The recovery has no effect on an older history.
+    pub oldest: Birth,
+}
+
+/// The births that a member knows. `own` and `oldest` only ever decrease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Births {
     /// The birth of the history that this member's group of voters continues.
     pub own: Birth,
     /// The oldest birth of any history. It precedes `own` until the groups of two histories have merged.
     pub oldest: Birth,
+    /// The last quorum recovery.
+    pub recovery: Option<Recovery>,
 }
 
 layout! {
     struct Birth { ticks: u64 };
-    struct Births { own: Birth, oldest: Birth };
+    struct Recovery { at: Birth, oldest: Birth };
+    struct Births { own: Birth, oldest: Birth, recovery: Option<Recovery> as Maybe };
 }
 
 impl Births {
-    pub const NONE: Births = Births { own: Birth::NONE, oldest: Birth::NONE };
+    pub const NONE: Births = Births { own: Birth::NONE, oldest: Birth::NONE, recovery: None };
+
+    /// The births of a member that continues both histories.
+    pub fn merge(self, other: Births) -> Births {
+        let recovery = self.recovery.max(other.recovery);
+        Births { own: self.own.min(other.own), oldest: self.oldest.min(other.oldest), recovery }
+    }
 }
 
 /// Marks the updates of a young history, and decides which of two versions wins.
@@ -116,6 +150,40 @@ impl Ranking {
         self.births.oldest = self.births.oldest.min(birth);
     }
 
+    /// Adds the births that a storage directory has saved.
+    pub fn restore(&mut self, saved: Births) {
+        self.births = self.births.merge(saved);
+    }
+
+    /// Records that this member has forced a term. It has seen no update after `at`.
+    pub fn begin_recovery(&mut self, at: Wall) {
+        self.births.recovery = Some(Recovery { at: Birth::at(at), oldest: self.births.oldest });
+    }
+
+    /// Records a recovery that a peer has reported. One from the future would hide all real ones.
+    pub fn record_recovery(&mut self, wall: Wall, recovery: Option<Recovery>) {
+        let latest = Birth::at(Wall(wall.0.saturating_add(BIRTH_AHEAD_MAX_MS)));
+        self.births.recovery = self.births.recovery.max(recovery.filter(|of| of.at <= latest));
+    }
+
+    /// The recovery whose given-up processes are still a young history at `wall`.
+    pub fn recent_recovery(&self, wall: Wall) -> Option<Recovery> {
+        self.births.recovery.filter(|of| self.is_young(wall, of.at))
+    }
+
+    /// Whether a process wrote this update after a recovery had given it up.
+    fn is_given_up(&self, wall: Wall, version: Version) -> bool {
+        let written = version.stamp.wall();
+        let applies = |of: Recovery| of.oldest <= self.births.oldest && Birth::at(written) > of.at;
+        is_exposed(version.writer)
+            && self.recent_recovery(wall).and(self.recent_recovery(written)).is_some_and(applies)
+    }
+
+    /// Why this version has lost to an earlier one.
+    pub fn discard_reason(&self, wall: Wall, version: Version) -> DiscardReason {
+        if self.is_given_up(wall, version) { DiscardReason::GivenUp } else { DiscardReason::YoungHistory }
+    }
+
     /// Records whether `id` is a live member of a release that does not rank histories.
     pub fn set_unranking(&mut self, id: MemberId, is_unranking: bool) {
         if is_unranking {
@@ -129,22 +197,30 @@ impl Ranking {
     pub fn is_young(&self, wall: Wall, birth: Birth) -> bool {
         let born_ms = birth.ticks.saturating_mul(TICK_MS);
         (born_ms.saturating_sub(BIRTH_AHEAD_MAX_MS)..born_ms.saturating_add(self.youth_ms)).contains(&wall.0)
-            && self.unranking_members.is_empty()
-            && !self.is_disabled
+            && self.is_on()
+    }
+
+    fn is_on(&self) -> bool {
+        self.unranking_members.is_empty() && !self.is_disabled
     }
 
     /// The version for an update that has reserved `version`, and has read the version `read`.
     pub fn mark(&self, version: Version, read: Option<Version>) -> Version {
         let birth =
             read.filter(|read| !read.stamp.is_default()).map_or(Some(self.births.own), Birth::of_version);
-        birth.filter(|birth| self.is_young(version.stamp.wall(), *birth)).map_or(version, |birth| {
-            let writer = version.writer.0 << 32 | MARKER << BIRTH_BITS | birth.ticks & BIRTH_MASK;
-            Version { writer: MemberId(writer), ..version }
-        })
+        let wall = version.stamp.wall();
+        let is_exposed = self.is_on() && self.recent_recovery(wall).is_none();
+        let marker = if is_exposed { YOUNG_EXPOSED } else { YOUNG };
+        let mark = match birth.filter(|birth| self.is_young(wall, *birth)) {
+            Some(birth) => marker << BIRTH_BITS | (birth.ticks & BIRTH_MASK) as u32,
+            None if is_exposed => EXPOSED,
+            None => return version,
+        };
+        Version { writer: MemberId(version.writer.0 << 32 | u64::from(mark)), ..version }
     }
 
-    /// Learns of an older history from two versions of one key. A marked version descends from no entry, so a
-    /// version that precedes its birth belongs to another history.
+    /// Learns of an older history from two versions of one key. A version with a birth descends from no entry,
+    /// so a version that precedes that birth belongs to another history.
     pub fn observe(&mut self, a: Version, b: Version) {
         for (marked, other) in [(a, b), (b, a)] {
             if let Some(birth) = Birth::of_version(marked).filter(|_| !other.stamp.is_default()) {
@@ -159,7 +235,7 @@ impl Ranking {
         let rank = |version: Version| {
             let demoted = Birth::of_version(version)
                 .filter(|birth| *birth > self.births.oldest && self.is_young(wall, *birth));
-            (!version.stamp.is_default(), Reverse(demoted), version)
+            (!version.stamp.is_default(), Reverse(demoted), !self.is_given_up(wall, version), version)
         };
         rank(a).cmp(&rank(b))
     }
@@ -190,15 +266,15 @@ mod tests {
     }
 
     #[test]
-    fn only_updates_that_descend_from_no_entry_are_marked_and_only_for_an_hour() {
+    fn only_updates_that_descend_from_no_entry_get_a_birth_and_only_for_an_hour() {
         let young = born_at(100);
         for secs in [91, 100, 3_699] {
             let first = young.mark(plain(secs), None);
             assert_eq!(Birth::of_version(first), Some(young.births.own));
             assert_eq!(born_at(0).mark(plain(secs), Some(first)), first);
         }
-        assert_eq!(young.mark(plain(200), Some(plain(150))), plain(200));
-        assert_eq!(young.mark(plain(3_701), None), plain(3_701));
+        assert_eq!(Birth::of_version(young.mark(plain(200), Some(plain(150)))), None);
+        assert_eq!(Birth::of_version(young.mark(plain(3_701), None)), None);
     }
 
     #[test]
@@ -215,6 +291,38 @@ mod tests {
         old.set_unranking(MemberId(1), true);
         assert!(old.compare(at(300), plain(150), update).is_lt());
         assert_eq!(old.mark(plain(300), None), plain(300));
+    }
+
+    #[test]
+    fn updates_of_given_up_processes_lose_for_an_hour_after_the_recovery() {
+        // The history is young in the first case, and old in the second.
+        for start in [100, 10_000] {
+            let (mut recovered, given_up) = (born_at(0), born_at(0));
+            let shared = given_up.mark(plain(start), None);
+            recovered.begin_recovery(at(start + 20));
+            let update = |by: &Ranking, after| by.mark(plain(start + after), Some(shared));
+            let wins =
+                |version, against, after| recovered.compare(at(start + after), version, against).is_gt();
+            for established in [shared, update(&recovered, 30), plain(start + 30)] {
+                assert!(wins(established, update(&given_up, 40), 60));
+                assert!(wins(update(&given_up, 40), established, 3_621), "a forgotten recovery");
+                assert!(wins(plain(start + 40), established, 60), "a plain write");
+                assert!(wins(update(&recovered, 40), established, 60));
+            }
+            assert!(wins(update(&given_up, 10), shared, 60), "it had the only quorum then");
+            assert!(wins(update(&recovered, 3_621), shared, 3_615), "a clock that is behind");
+        }
+    }
+
+    #[test]
+    fn a_recovery_gains_nothing_against_an_older_history() {
+        let (old, mut young) = (born_at(0), born_at(10_000));
+        young.begin_recovery(at(10_020));
+        young.record_history(old.births.oldest);
+        let established = old.mark(plain(10_030), Some(plain(50)));
+        for loser in [young.mark(plain(10_040), None), plain(10_025)] {
+            assert!(young.compare(at(10_060), established, loser).is_gt());
+        }
     }
 
     #[test]

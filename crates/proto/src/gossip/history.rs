@@ -17,9 +17,9 @@ impl Gossip {
         self.discards.recent(now.mono)
     }
 
-    /// Counts young updates that the host has discarded while it merged storage directories.
-    pub fn record_discarded_updates(&mut self, now: Now, entries: u64) {
-        self.discards.record(now.mono, DiscardReason::YoungHistory, entries);
+    /// Counts the updates that the host has discarded while it merged storage directories.
+    pub fn record_discarded_updates(&mut self, now: Now, reason: DiscardReason, entries: u64) {
+        self.discards.record(now.mono, reason, entries);
     }
 
     fn lock_group(&self) -> Option<u64> {
@@ -31,6 +31,12 @@ impl Gossip {
         if let Some(group) = self.lock_group() {
             self.store.ranking.continue_from(Birth::of_group(group));
         }
+    }
+
+    /// Records that this member has forced a term, which gives up the processes that it cannot reach (`L24`).
+    pub(super) fn begin_recovered_history(&mut self, now: Now) {
+        self.continue_group_history();
+        self.store.ranking.begin_recovery(now.wall.max(self.store.clock.newest().wall()));
     }
 
     /// Call it when a member's liveness changes, or the member is removed.
@@ -55,37 +61,49 @@ impl Gossip {
     /// Precedes a response to HISTORY, so that a new member continues this member's history. A group's ID normally
     /// dates it well enough, and a member without values has none to defend.
     pub(super) fn send_births_for_join(&mut self, now: Now, to: MemberId) {
-        if !self.store.is_empty()
-            && self.lock_group().map(Birth::of_group).is_none_or(|birth| self.is_misleading(now, birth))
+        if self.store.ranking.recent_recovery(now.wall).is_some()
+            || !self.store.is_empty()
+                && self.lock_group().map(Birth::of_group).is_none_or(|birth| self.is_misleading(now, birth))
         {
             self.send_births(to);
         }
     }
 
-    /// Tells the sender of a demoted entry why the entry has lost.
-    pub(super) fn explain_demotion(&mut self, now: Now, to: MemberId) {
+    /// Sends BIRTHS at a limited rate, for example to the sender of a demoted entry.
+    pub(super) fn remind_of_births(&mut self, now: Now, to: MemberId) {
         if self.notice_limiter.is_due(now.mono, Notice::Births, to) {
             self.send_births(to);
         }
     }
 
     /// Precedes a RESERVE that reports the version `held`, or its response. Members of a young group may not
-    /// know yet that the group continues an older history, and would mark or rank their updates wrongly.
+    /// know yet that the group continues an older history, and any member may have missed a recovery. They would
+    /// mark or rank their updates wrongly.
     pub(super) fn send_births_for_update(&mut self, now: Now, to: MemberId, held: Option<Version>) {
         let is_misleading = |birth| self.is_misleading(now, birth);
         if held.is_none_or(|held| held.stamp.is_default() || is_marked(held.writer))
             && self.lock_group().map(Birth::of_group).is_some_and(is_misleading)
             || held.and_then(Birth::of_version).is_some_and(is_misleading)
+            || self.store.ranking.recent_recovery(now.wall).is_some()
         {
             self.send_births(to);
         }
     }
 
-    pub(super) fn handle_births(&mut self, group: u64, births: Births) {
+    pub(super) fn handle_births(&mut self, now: Now, from: MemberId, group: u64, births: Births) {
+        self.continue_group_history();
         // The updates of another group stay in their own history until the groups have merged.
         if self.lock_group().is_none_or(|own| own == group) {
             self.store.ranking.continue_from(births.own);
         }
         self.store.ranking.record_history(births.oldest);
+        self.store.ranking.record_recovery(now.wall, births.recovery);
+        // A sender that knows less about a recovery would demote other updates than this member.
+        let known = self.store.ranking.births();
+        if self.store.ranking.recent_recovery(now.wall).is_some()
+            && (births.recovery < known.recovery || births.oldest > known.oldest)
+        {
+            self.remind_of_births(now, from);
+        }
     }
 }

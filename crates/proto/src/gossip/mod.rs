@@ -65,9 +65,9 @@ pub use crate::health::{ClockOff, DiscardReason, Discarded};
 use crate::health::{Discards, Health};
 use crate::join::Join;
 use crate::member::{
-    EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, Incarnation, Liveness, Member, MemberId, Profile,
-    RANKS_HISTORIES, READS_PARTIAL_LISTS, REPORTS_BLOCKED_LOOP, RESERVES_STAMPS, SHORTENS_TOMBSTONES,
-    TAGS_BYTES_MAX, Tags, tags_bytes,
+    EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, HAS_STORAGE, Incarnation, Liveness, Member, MemberId,
+    Profile, RANKS_HISTORIES, READS_PARTIAL_LISTS, REPORTS_BLOCKED_LOOP, RESERVES_STAMPS,
+    SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
@@ -331,7 +331,7 @@ impl Gossip {
     /// Removes members that died or left long ago.
     fn forget_members(&mut self, now: Now) {
         for member in self.roster.handle_timeout(now.mono) {
-            self.remove_member_state(now, member.id());
+            self.remove_member_state(now, member.id(), member.profile.revision & HAS_STORAGE != 0);
             self.forming.forget(&mut self.locking.locks, member.id());
             self.emit(Event::MemberForgotten(member));
         }

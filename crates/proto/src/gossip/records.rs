@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::Gossip;
 use crate::budget::Class;
 use crate::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
-use crate::health::DiscardReason;
 use crate::history::is_marked;
 use crate::member::{Claim, Liveness, Member, MemberId};
 use crate::output::{Change, ChangeKind, Event};
@@ -168,7 +167,7 @@ impl Gossip {
                 (true, true)
             }
             Merged::Replaced { old, .. } => {
-                self.remove_member_state(now, *old);
+                self.remove_member_state(now, *old, false);
                 self.handle_liveness_change(now, id, None);
                 (true, true)
             }
@@ -224,10 +223,11 @@ impl Gossip {
     }
 
     /// Removes all state for a member ID, after the instance was replaced or the member was forgotten.
-    pub(super) fn remove_member_state(&mut self, now: Now, old: MemberId) {
+    /// `left_directory` is whether it has a storage directory that no successor has taken over.
+    pub(super) fn remove_member_state(&mut self, now: Now, old: MemberId, left_directory: bool) {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
-        self.staleness.handle_forgotten(old);
+        self.staleness.handle_forgotten(old, left_directory || !self.has_exit_evidence(old));
         self.update_unranking_member(old);
         self.rumors.drop_claim(old);
         self.health.heal.forget(old);
@@ -332,8 +332,9 @@ impl Gossip {
             MergedEntry::Accepted { entry, before } => {
                 self.staleness.handle_accepted(entry.version.stamp);
                 self.staleness.record_write(now, &entry);
-                if before.is_some_and(|before| before.version > version) {
-                    self.discards.record(now.mono, DiscardReason::YoungHistory, 1);
+                if let Some(before) = before.filter(|before| before.version > version) {
+                    let reason = self.store.ranking.discard_reason(now.wall, before.version);
+                    self.discards.record(now.mono, reason, 1);
                 }
                 let dropped_version = self.dropped.remove(&entry.key);
                 let renewed = before.is_some_and(|b| b.live && b.renewed);
@@ -369,7 +370,7 @@ impl Gossip {
                     self.sync.handle_stale(now, from, newer);
                 }
                 if is_marked(version.writer) && self.store.version_of(key) < Some(version) {
-                    self.explain_demotion(now, from);
+                    self.remind_of_births(now, from);
                 }
                 self.inherit_retention(now, key, version);
             }

@@ -11,10 +11,10 @@ use crate::store::Retention;
 use crate::time::Now;
 
 /// Generates a random member ID. The ID is never 0, and avoids the bit patterns that mark a short
-/// tombstone (`S10`) or a young history (`S14`) in the writer field of a version.
+/// tombstone (`S10`) or an update (`S14`) in the writer field of a version.
 pub(super) fn generate_member_id(rng: &mut Rng) -> MemberId {
     let id = MemberId(rng.u64().max(1));
-    if Retention::is_marked(id) || is_marked(id) { MemberId(id.0 ^ 1 << 14) } else { id }
+    if Retention::is_marked(id) || is_marked(id) { MemberId(id.0 ^ 1 << 20) } else { id }
 }
 
 /// The member that wrote this version. A marked version (`S10`, `S14`) stores only the writer's ring

@@ -12,10 +12,12 @@ use crate::member::{Generation, MemberId};
 use crate::output::{ChangeKind, Event};
 use crate::staleness::{HistorySummary, Reconciliation};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
+use crate::wire::Message;
 
 impl Gossip {
     /// Records that this member and `peer` had the same entries in their snapshots of the second `settled`.
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
+        self.staleness.record_cluster_ids(now, self.join.cluster_ids());
         self.staleness.handle_match(now, peer, settled, &self.roster);
         // Timestamps follow the fastest clock, so a snapshot is older by its lead than it seems.
         let lead_ms = self.advertised_clock(now).wall().0.saturating_sub(now.wall.0);
@@ -54,20 +56,15 @@ impl Gossip {
         }
     }
 
-    /// Handles a peer's synchronization history (HISTORY). If it is compatible with this member's, the two
+    /// Handles a peer's synchronization history (HISTORY or SUMMARY). If it is compatible with this member's, the two
     /// can immediately exchange entries of any age. Otherwise one of them was away for too long, and drops
     /// its old entries.
-    pub(super) fn handle_history(
-        &mut self,
-        now: Now,
-        from: MemberId,
-        live_count: u16,
-        table: &[(MemberId, Second)],
-    ) {
-        if !self.config.anti_entropy.stale_check {
-            return;
+    pub(super) fn handle_history(&mut self, now: Now, from: MemberId, message: Message) {
+        if self.config.anti_entropy.stale_check
+            && let Some(theirs) = HistorySummary::from_message(from, message)
+        {
+            self.compare_history(now, from, theirs);
         }
-        self.compare_history(now, from, HistorySummary::from_wire(from, live_count, table));
     }
 
     pub(super) fn compare_history(&mut self, now: Now, from: MemberId, theirs: HistorySummary) {
@@ -114,7 +111,8 @@ impl Gossip {
 
     /// Finishes a rejoin once the state has been downloaded again. Keys that were dropped and did not come
     /// back are reported to watchers as deleted.
-    pub(super) fn end_rejoin(&mut self) {
+    pub(super) fn end_rejoin(&mut self, now: Now) {
+        self.staleness.record_cluster_ids(now, self.join.cluster_ids());
         self.staleness.handle_joined();
         for (key, version) in std::mem::take(&mut self.dropped) {
             let entry = Entry { key, value: Arc::default(), version, tombstone: true, ttl_ms: None };

@@ -12,12 +12,14 @@ const REPORT_TTL: Duration = Duration::from_secs(3_600);
 const LOG_DELAY: Duration = Duration::from_secs(1);
 
 /// Why entries were discarded.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DiscardReason {
     /// They were old, and this member may have missed their deletes (`S7`).
     LongAbsence,
     /// They were atomic updates of a young history, and an older history has the same keys.
     YoungHistory,
+    /// They were atomic updates by processes that a quorum recovery had given up.
+    GivenUp,
 }
 
 impl DiscardReason {
@@ -26,6 +28,7 @@ impl DiscardReason {
         match self {
             DiscardReason::LongAbsence => "long-absence",
             DiscardReason::YoungHistory => "young-history",
+            DiscardReason::GivenUp => "given-up",
         }
     }
 }
@@ -42,7 +45,7 @@ pub struct Discarded {
 
 #[derive(Default)]
 pub struct Discards {
-    by_reason: [Option<Discarded>; 2],
+    by_reason: [Option<Discarded>; 3],
     log_at: Option<Mono>,
 }
 

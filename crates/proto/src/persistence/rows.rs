@@ -10,8 +10,9 @@ use hearsay_locks::types::{SavedVote, VOTERS_MAX};
 use crate::entry::Entry;
 use crate::history::Births;
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
+pub use crate::staleness::Lineage;
 use crate::time::{Second, Stamp, Wall};
-use crate::wire::SavedVoter;
+use crate::wire::{FORGOTTEN_MAX, SavedVoter};
 
 /// What a member saves about itself, to continue after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,10 +71,9 @@ impl VoterList {
 /// When a member's side of the cluster ran and wrote (`S14`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SavedActivity {
-    /// When the side last lost a member.
-    pub parted: Second,
-    /// When the side's state began.
-    pub origin: Second,
+    pub lineage: Lineage,
+    /// Forgotten members that may still have the state: the low half of each ID, and its last synchronized time.
+    pub forgotten: Vec<(u32, Second)>,
     /// The last write of each recent period.
     pub wrote: Vec<Second>,
     /// The last time of each recent period at which a member was running.
@@ -210,8 +210,8 @@ layout! {
         name: Arc<str> as Key,
     };
     struct SavedActivity {
-        parted: Second,
-        origin: Second,
+        lineage: Lineage,
+        forgotten: Vec<(u32, Second)> as U8<FORGOTTEN_MAX>,
         wrote: Vec<Second> as U8<255>,
         ran: Vec<Second> as U8<255>,
     };

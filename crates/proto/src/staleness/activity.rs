@@ -3,48 +3,29 @@
 //! The loser of a conflict drops only its old entries, so only activity that is as old counts. Members that
 //! have just returned from a long absence therefore gain nothing by running and writing since.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use super::lineage::Lineage;
 use crate::persistence::rows::SavedActivity;
 use crate::time::Second;
+use crate::wire::{Activity, FORGOTTEN_MAX};
 
 /// Half of the tombstone lifetime is divided into this many periods, and each keeps only its latest time.
 const PERIODS: u32 = 8;
 
-/// Times this close count as equal: a write that soon after a separation may still have reached the other side,
-/// and the first members of a cluster start one after the other.
-fn margin_secs(old_secs: u32) -> u32 {
-    60.min(old_secs / PERIODS)
-}
-
-/// What a HISTORY message reports about the activity of the sender's side. Unknown times are 0.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Activity {
-    /// The last write that is old by now.
-    pub wrote: Second,
-    /// The last time at which a member was running, among the times that are old by now.
-    pub ran: Second,
-    /// When the side last lost a member.
-    pub parted: Second,
-    /// When the side's state began. Members copy it with the state and save it, so related sides agree on it.
-    pub origin: Second,
-}
+/// A write this soon after the last synchronized time may still have reached the other side.
+const WRITE_MARGIN_SECS: u32 = 60;
 
 impl Activity {
-    /// Whether this side has evidently split off from `other`, although the two have forgotten each other. A
-    /// process that started with the cluster and missed it has the same origin, but has not lost a member.
-    pub(super) fn has_split_from(self, other: Activity, old_secs: u32) -> bool {
-        self.parted > Second(0) && self.origin.0.abs_diff(other.origin.0) <= margin_secs(old_secs)
-    }
-
-    /// Whether this side was idle or down while `other` kept writing. The two separated at `since`.
-    pub(super) fn was_absent(self, other: Activity, since: Second, old_secs: u32) -> bool {
-        let margin = margin_secs(old_secs);
-        let was_idle = self.wrote <= since.plus(margin);
+    /// Whether this side was idle or down while the related side `other` kept writing. The two were still
+    /// synchronized at `since`. A time that is too early never makes a side seem absent that was not.
+    pub(super) fn was_absent(&self, other: &Activity, since: Second, old_secs: u32) -> bool {
+        let apart = since.plus(WRITE_MARGIN_SECS.min(old_secs / PERIODS));
+        let was_idle = self.wrote <= apart && other.wrote > apart;
         // A short outage must not outweigh a long time of running apart.
         let ran_apart = self.ran.0.saturating_sub(since.0).min(old_secs);
-        let was_down = other.wrote > self.ran.plus(ran_apart);
-        was_down || was_idle && other.wrote > since.plus(margin)
+        was_idle || other.wrote > self.ran.plus(ran_apart)
     }
 }
 
@@ -89,17 +70,26 @@ impl LatestTimes {
 pub(super) struct ActivityLog {
     wrote: LatestTimes,
     ran: LatestTimes,
-    parted: Second,
-    /// The earliest origin that a peer or the disk has reported.
-    origin: Option<Second>,
+    pub lineage: Lineage,
+    /// Newest first. They date a split after the members have forgotten each other.
+    forgotten: Vec<(u32, Second)>,
     /// When the previous process last ran, until the first save.
     previous_ran: Option<Second>,
+    /// Whether the directory had a record of activity. That of an earlier release has none.
+    is_restored: bool,
 }
 
 impl ActivityLog {
     pub fn new(old_secs: u32) -> ActivityLog {
         let times = || LatestTimes { old_secs, by_period: BTreeMap::new() };
-        ActivityLog { wrote: times(), ran: times(), parted: Second(0), origin: None, previous_ran: None }
+        ActivityLog {
+            wrote: times(),
+            ran: times(),
+            lineage: Lineage::default(),
+            forgotten: Vec::new(),
+            previous_ran: None,
+            is_restored: false,
+        }
     }
 
     pub fn record_write(&mut self, now: Second, at: Second) {
@@ -121,63 +111,55 @@ impl ActivityLog {
         self.record_write(now, until.min(now.minus(self.wrote.old_secs)));
     }
 
-    pub fn record_parting(&mut self, at: Second) {
-        self.parted = self.parted.max(at);
-    }
-
-    fn record_origin(&mut self, at: Second) {
-        if at > Second(0) {
-            self.origin = Some(self.origin_with(at));
-        }
-    }
-
-    fn origin_with(&self, began: Second) -> Second {
-        self.origin.map_or(began, |origin| origin.min(began))
+    /// Adds forgotten members, and keeps those that were synchronized last.
+    pub fn record_forgotten(&mut self, members: &[(u32, Second)]) {
+        self.forgotten.extend(members);
+        self.forgotten.sort_unstable_by_key(|(id, at)| (*id, Reverse(*at)));
+        self.forgotten.dedup_by_key(|(id, _)| *id);
+        self.forgotten.sort_by_key(|(_, at)| Reverse(*at));
+        self.forgotten.truncate(FORGOTTEN_MAX);
     }
 
     /// Adds the activity of a peer whose entries this member has.
-    pub fn merge(&mut self, now: Second, theirs: Activity) {
+    pub fn merge(&mut self, now: Second, theirs: &Activity) {
         self.record_write(now, theirs.wrote);
         self.record_running(now, theirs.ran);
-        self.record_parting(theirs.parted);
-        self.record_origin(theirs.origin);
+        self.lineage.merge(theirs.lineage);
+        self.record_forgotten(&theirs.forgotten);
     }
 
     /// Forgets the activity behind the old entries, once this member has none.
     pub fn forget_old(&mut self, now: Second) {
         self.wrote.forget_old(now);
         self.ran.forget_old(now);
-        (self.parted, self.origin) = (Second(0), None);
+        self.forgotten.clear();
     }
 
-    /// The activity to report. This member's side has been running since `up`, and its entries go back to `began`.
-    pub fn summary(&self, now: Second, up: Second, began: Second) -> Activity {
+    /// The activity to report. This member's side has been running since `up`.
+    pub fn summary(&self, now: Second, up: Second) -> Activity {
         let old_until =
             Second((self.ran.old_period(now) + 1).saturating_mul(self.ran.period_secs())).min(now);
         let wrote = self.wrote.last_old(now);
         let ran = if up < old_until { old_until } else { self.ran.last_old(now).max(wrote) };
-        Activity { wrote, ran, parted: self.parted.min(now), origin: self.origin_with(began).min(now) }
+        // A meeting takes far less than this, and a conflict needs an absence that is far longer.
+        let lineage = self.lineage.filter(now.minus(self.ran.old_secs / 4));
+        Activity { wrote, ran, lineage, forgotten: self.forgotten.clone() }
     }
 
-    pub fn save(&mut self, now: Second, began: Second) -> SavedActivity {
-        // Only a directory of an earlier release has no origin.
-        if let Some(ran) = self.previous_ran.take().filter(|_| self.origin.is_none()) {
+    pub fn save(&mut self, now: Second) -> SavedActivity {
+        if let Some(ran) = self.previous_ran.take().filter(|_| !self.is_restored) {
             self.assume_writes(now, ran);
         }
         self.record_running(now, now);
         let times = |of: &LatestTimes| of.by_period.values().copied().collect();
-        SavedActivity {
-            parted: self.parted,
-            origin: self.origin_with(began),
-            wrote: times(&self.wrote),
-            ran: times(&self.ran),
-        }
+        let (lineage, forgotten) = (self.lineage, self.forgotten.clone());
+        SavedActivity { lineage, forgotten, wrote: times(&self.wrote), ran: times(&self.ran) }
     }
 
     pub fn restore(&mut self, now: Second, saved: &SavedActivity) {
         saved.wrote.iter().for_each(|at| self.record_write(now, *at));
         saved.ran.iter().for_each(|at| self.record_running(now, *at));
-        self.record_parting(saved.parted);
-        self.record_origin(saved.origin);
+        self.record_forgotten(&saved.forgotten);
+        (self.lineage, self.is_restored) = (saved.lineage, true);
     }
 }

@@ -1,12 +1,13 @@
 //! The summary that members exchange in HISTORY messages before sharing old entries, and how two summaries
 //! are compared.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use super::activity::Activity;
+use super::lineage::are_related;
 use crate::member::MemberId;
 use crate::time::Second;
-use crate::wire::Message;
+use crate::wire::{Activity, Message};
 
 /// The content of a HISTORY message: how far back a member's state goes, and when each peer was last
 /// synchronized with it.
@@ -23,8 +24,7 @@ pub struct HistorySummary {
     pub live_count: u16,
     /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,
-    /// When the sender's side ran and wrote. `None` from an earlier release, and if there is nothing to report. On
-    /// the wire, it is the fourth to seventh row that has the sender's ID.
+    /// `None` beside an earlier release, and in an empty history. With it, the summary is sent as SUMMARY.
     pub activity: Option<Activity>,
 }
 
@@ -41,34 +41,26 @@ pub enum Reconciliation {
     Lose,
 }
 
-/// What one side of a conflict did while the other side kept writing (`S14`).
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
-    /// It kept writing too, or its activity decides nothing.
-    Active,
-    /// It was down or idle after the other side had split off from it.
-    Outdated,
-    /// It was down or idle, and nothing shows that the other side ever had its state.
-    Dormant,
-}
-
 impl HistorySummary {
-    /// Decodes the rows of a HISTORY message.
-    pub fn from_wire(from: MemberId, live_count: u16, rows: &[(MemberId, Second)]) -> HistorySummary {
-        let mut own = rows.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
-        let (began, up) = (own.next().unwrap_or_default(), own.next().unwrap_or_default());
-        let activity = match [own.nth(1), own.next(), own.next(), own.next()] {
-            [Some(wrote), Some(ran), Some(parted), Some(origin)] => {
-                Some(Activity { wrote, ran, parted, origin })
+    /// Decodes a HISTORY or SUMMARY message.
+    pub fn from_message(from: MemberId, message: Message) -> Option<HistorySummary> {
+        let (live_count, began, up, rows, activity) = match message {
+            Message::History { live_count, table } => {
+                let mut own = table.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
+                (live_count, own.next().unwrap_or_default(), own.next().unwrap_or_default(), table, None)
             }
-            _ => None,
+            Message::Summary { live_count, now, began, up, activity, mut table } => {
+                table.push((from, now));
+                (live_count, began, up, table, Some(*activity))
+            }
+            _ => return None,
         };
         let mut table = BTreeMap::new();
-        for &(id, t) in rows {
+        for (id, t) in rows {
             let known = table.entry(id).or_insert_with(|| t);
             *known = t.max(*known);
         }
-        HistorySummary { live_count, began, up, table, activity }
+        Some(HistorySummary { live_count, began, up, table, activity })
     }
 
     /// Whether the sender is still copying another member's state. The sender signals this with an empty
@@ -78,13 +70,27 @@ impl HistorySummary {
     }
 
     pub(super) fn message(&self, me: MemberId) -> Message {
+        let HistorySummary { live_count, began, up, .. } = *self;
         let rows = self.table.iter().map(|(id, t)| (*id, *t));
-        let activity = self.activity.iter().flat_map(|of| [of.wrote, of.ran, of.parted, of.origin]);
-        let rows = rows.chain(activity.map(|t| (me, t)));
+        if let Some(activity) = self.activity.clone().map(Box::new) {
+            let now = self.table.get(&me).copied().unwrap_or_default();
+            let table = rows.filter(|(id, _)| *id != me).collect();
+            return Message::Summary { live_count, now, began, up, activity, table };
+        }
         // Repeat `began` in the last row. Without it, some earlier releases fall back to older rules for
         // deciding a conflict.
-        let table = [(me, self.began), (me, self.up)].into_iter().chain(rows).chain([(me, self.began)]);
-        Message::History { live_count: self.live_count, table: table.collect() }
+        let table = [(me, began), (me, up)].into_iter().chain(rows).chain([(me, began)]);
+        Message::History { live_count, table: table.collect() }
+    }
+
+    /// The last time at which one process, also a forgotten one, was synchronized with both sides.
+    fn last_shared_with(&self, other: &HistorySummary) -> Second {
+        let times = |of: &HistorySummary| -> BTreeMap<u32, Second> {
+            let forgotten = of.activity.iter().flat_map(|activity| activity.forgotten.iter().copied());
+            forgotten.chain(of.table.iter().map(|(id, t)| (id.0 as u32, *t))).collect()
+        };
+        let theirs = times(other);
+        times(self).iter().filter_map(|(id, t)| Some(*theirs.get(id)?.min(t))).max().unwrap_or_default()
     }
 }
 
@@ -113,25 +119,25 @@ pub fn compare(
     if !is_conflict {
         return Reconciliation::Agree;
     }
-    // Members forget a lost peer after a day. The sides then separated no later than either last lost one.
-    let last_shared = common.iter().map(|(a, b)| *a.min(b)).max().filter(|_| were_apart);
-    let standing = |of: &HistorySummary, to: &HistorySummary| {
-        let Some((a, b)) = of.activity.zip(to.activity) else { return Standing::Active };
-        let since = last_shared.unwrap_or(a.parted.min(b.parted).max(mine.began.max(theirs.began)));
-        let has_split = !common.is_empty() || b.has_split_from(a, old_secs);
-        match (a.was_absent(b, since, old_secs), has_split) {
-            (true, true) => Standing::Outdated,
-            (was_absent, false) if was_absent || a.wrote <= b.origin => Standing::Dormant,
-            _ => Standing::Active,
+    let (mut was_absent, mut was_peer_absent) = (false, false);
+    if let Some((a, b)) = mine.activity.as_ref().zip(theirs.activity.as_ref()) {
+        let since = mine.last_shared_with(theirs);
+        // Filters that merely overlap can be a coincidence, which must not let a stray process win.
+        if since > Second(0) || a.lineage == b.lineage && a.lineage != 0 {
+            (was_absent, was_peer_absent) =
+                (a.was_absent(b, since, old_secs), b.was_absent(a, since, old_secs));
+        } else if !are_related(a.lineage, b.lineage) {
+            // Neither side has had the other's values, so neither can have deleted them. A side erases the other
+            // only if it is the working cluster by both its size and its writes.
+            let works = |of: &Activity, other: &Activity, began| {
+                of.wrote > began && of.wrote.plus(old_secs / 4) >= other.wrote
+            };
+            return match mine.live_count.cmp(&theirs.live_count) {
+                Ordering::Greater if works(a, b, theirs.began) => Reconciliation::Win,
+                Ordering::Less if works(b, a, mine.began) => Reconciliation::Lose,
+                _ => Reconciliation::Agree,
+            };
         }
-    };
-    let (my_standing, their_standing) = (standing(mine, theirs), standing(theirs, mine));
-    // A quiet cluster beside a stray writer looks the same as forgotten members beside a working cluster, so
-    // neither side may erase the other.
-    if my_standing == Standing::Dormant && mine.live_count >= theirs.live_count
-        || their_standing == Standing::Dormant && theirs.live_count >= mine.live_count
-    {
-        return Reconciliation::Agree;
     }
     // Ties in size go to the side that kept running while the other was down, and then to the side with the
     // smallest ID among the members that only one side has seen recently.
@@ -145,19 +151,8 @@ pub fn compare(
             .copied()
             .unwrap_or(MemberId(u64::MAX))
     };
-    let own = (
-        my_standing != Standing::Outdated,
-        mine.live_count,
-        kept_running(newest.0, newest.1),
-        smallest(theirs, mine),
-        peer,
-    );
-    let other = (
-        their_standing != Standing::Outdated,
-        theirs.live_count,
-        kept_running(newest.1, newest.0),
-        smallest(mine, theirs),
-        me,
-    );
+    let own = (!was_absent, mine.live_count, kept_running(newest.0, newest.1), smallest(theirs, mine), peer);
+    let other =
+        (!was_peer_absent, theirs.live_count, kept_running(newest.1, newest.0), smallest(mine, theirs), me);
     if own > other { Reconciliation::Win } else { Reconciliation::Lose }
 }

@@ -1,10 +1,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use super::lineage::are_related;
 use super::*;
 use crate::member::{Generation, Incarnation, Liveness, Member, Profile, Tags};
 use crate::record::RecordHasher;
 use crate::rng::Rng;
+use crate::wire::{Activity, message_bytes};
 
 const DAY: u32 = 86_400;
 const HALF: u32 = DAY / 2;
@@ -74,14 +76,24 @@ fn side_with_fewer_live_members_loses() {
     assert_eq!(both(9, &mine, 1, &other), (Reconciliation::Win, Reconciliation::Lose));
 }
 
-fn with_activity(summary: &HistorySummary, [wrote, ran, parted]: [u64; 3]) -> HistorySummary {
-    let activity = Activity {
-        wrote: second(wrote),
-        ran: second(ran),
-        parted: if parted == 0 { Second(0) } else { second(parted) },
-        origin: summary.began,
-    };
-    HistorySummary { activity: Some(activity), ..summary.clone() }
+/// The filter of a cluster with this one ID.
+fn lineage(id: u64) -> u64 {
+    let mut lineage = Lineage::default();
+    lineage.record_ids(second(0), &[id]);
+    lineage.filter(second(0))
+}
+
+fn with_activity(summary: &HistorySummary, cluster_id: u64, [wrote, ran]: [u64; 2]) -> HistorySummary {
+    let (wrote, ran, lineage) = (second(wrote), second(ran), lineage(cluster_id));
+    HistorySummary {
+        activity: Some(Activity { wrote, ran, lineage, forgotten: Vec::new() }),
+        ..summary.clone()
+    }
+}
+
+fn with_forgotten(mut summary: HistorySummary, members: &[(u32, u64)]) -> HistorySummary {
+    summary.activity.as_mut().unwrap().forgotten = members.iter().map(|&(id, t)| (id, second(t))).collect();
+    summary
 }
 
 #[test]
@@ -101,8 +113,9 @@ fn side_that_was_down_or_idle_loses_whatever_its_size() {
             ("the small side only idled", [900, OLD], [5_000, 5_000], (lose, win)),
             ("neither wrote", [900, OLD], [900, 1_000], (lose, win)),
         ] {
-            let small = with_activity(&small, [of_small[0], of_small[1], 1_000]);
-            let large = with_activity(&large, [of_large[0], of_large[1], 1_000]);
+            // Both sides have lost another member since, which does not date their split.
+            let small = with_forgotten(with_activity(&small, 1, of_small), &[(8, 90_000), (2, 1_000)]);
+            let large = with_forgotten(with_activity(&large, 1, of_large), &[(9, 90_000)]);
             assert_eq!(both(1, &small, 2, &large), expected, "{case}");
             let earlier_release = HistorySummary { activity: None, ..large };
             assert_eq!(both(1, &small, 2, &earlier_release), (lose, win), "{case}");
@@ -111,19 +124,61 @@ fn side_that_was_down_or_idle_loses_whatever_its_size() {
 }
 
 #[test]
+fn related_sides_that_cannot_date_their_split_never_merge() {
+    const OLD: u64 = LATE - HALF as u64;
+    let (win, lose) = (Reconciliation::Win, Reconciliation::Lose);
+    let working = with_activity(&summary(1, 0, &[(1, LATE)]), 1, [OLD, OLD]);
+    for (case, of_large, expected) in [
+        ("it was down", [900, 1_000], (win, lose)),
+        ("it may have written after the split", [900, OLD], (lose, win)),
+    ] {
+        let large = with_activity(&summary(2, 0, &[(2, LATE), (3, LATE)]), 1, of_large);
+        assert_eq!(both(1, &working, 2, &large), expected, "{case}");
+        let mut merged = working.clone();
+        merged.activity.as_mut().unwrap().lineage |= lineage(2);
+        assert_eq!(both(1, &merged, 2, &large), (lose, win), "{case}, and the lineages only overlap");
+    }
+}
+
+#[test]
+fn lineage_omits_the_ids_of_a_current_meeting_and_keeps_those_of_earlier_ones() {
+    let mut merged = Lineage::default();
+    merged.record_ids(second(0), &[1]);
+    merged.record_ids(second(100), &[1, 2]);
+    let knows = |of: Lineage, since| [1, 2, 3].map(|id| are_related(of.filter(second(since)), lineage(id)));
+    assert_eq!(knows(merged, 100), [true, false, false]);
+    assert_eq!(knows(merged, 101), [true, true, false]);
+    merged.record_ids(second(200), &[3]);
+    assert_eq!(knows(merged, 0), [true, true, false]);
+    assert!(are_related(0, lineage(1)));
+}
+
+#[test]
+fn only_the_last_forgotten_members_that_may_return_are_remembered() {
+    let (mut a, r) = (staleness(), roster(1, &[]));
+    for id in 2..100 {
+        a.track_individually(MemberId(id), second(id), &r);
+        a.handle_forgotten(MemberId(id), id % 2 == 0);
+    }
+    let mut restarted = staleness();
+    restarted.restore_activity(at(LATE), &a.save_activity(at(LATE)));
+    let expected = (0..FORGOTTEN_MAX as u32).map(|n| 98 - 2 * n).map(|id| (id, second(id.into())));
+    assert_eq!(restarted.activity.summary(second(LATE), second(0)).forgotten, Vec::from_iter(expected));
+}
+
+#[test]
 fn stray_process_that_writes_does_not_erase_a_quiet_cluster() {
     const OLD: u64 = LATE - HALF as u64;
-    for (case, [wrote, ran], [stray_began, stray_parted]) in [
-        ("the cluster was idle", [4_000, OLD], [5_000, 0]),
-        ("the cluster was down", [6_000, 7_000], [5_000, 0]),
-        ("the stray side has lost a member of its own", [4_000, OLD], [5_000, 5_500]),
-        ("it is also older than the cluster", [6_000, 7_000], [100, 5_500]),
-        ("it started with the cluster", [6_000, 7_000], [2_000, 0]),
+    for (case, of_cluster, stray_began) in [
+        ("the cluster was idle", [4_000, OLD], 5_000),
+        ("the cluster was down", [6_000, 7_000], 5_000),
+        ("the stray side is older than the cluster", [6_000, 7_000], 100),
+        ("it started with the cluster", [6_000, 7_000], 2_000),
     ] {
         // The members of a stopped cluster return one by one.
-        for size in [1, 3] {
-            let cluster = with_activity(&summary(size, 2_000, &[(2, LATE)]), [wrote, ran, 3_000]);
-            let stray = with_activity(&summary(1, stray_began, &[(1, LATE)]), [OLD, OLD, stray_parted]);
+        for (size, stray_size) in [(1, 1), (3, 1)] {
+            let cluster = with_activity(&summary(size, 2_000, &[(2, LATE)]), 1, of_cluster);
+            let stray = with_activity(&summary(stray_size, stray_began, &[(1, LATE)]), 2, [OLD, OLD]);
             assert_eq!(
                 both(1, &stray, 2, &cluster),
                 (Reconciliation::Agree, Reconciliation::Agree),
@@ -140,8 +195,8 @@ fn forgotten_members_do_not_erase_a_cluster_that_began_without_them() {
         ((Reconciliation::Agree, Reconciliation::Agree), (Reconciliation::Win, Reconciliation::Lose));
     for (case, wrote) in [("it keeps writing", OLD), ("it wrote only at its start", 5_000)] {
         for (size, expected) in [(1, win), (2, agree), (3, agree)] {
-            let cluster = with_activity(&summary(2, 5_000, &[(2, LATE)]), [wrote, OLD, 0]);
-            let forgotten = with_activity(&summary(size, 100, &[(1, LATE)]), [900, OLD, 1_000]);
+            let cluster = with_activity(&summary(2, 5_000, &[(2, LATE)]), 1, [wrote, OLD]);
+            let forgotten = with_activity(&summary(size, 100, &[(1, LATE)]), 2, [900, OLD]);
             assert_eq!(both(2, &cluster, 1, &forgotten), expected, "{case}, {size} forgotten");
         }
     }
@@ -150,8 +205,8 @@ fn forgotten_members_do_not_erase_a_cluster_that_began_without_them() {
 #[test]
 fn member_that_alone_returned_from_a_power_cut_beats_the_others() {
     const OLD: u64 = LATE - HALF as u64;
-    let survivor = with_activity(&summary(1, 0, &[(1, LATE), (8, 1_000), (9, 1_000)]), [OLD, OLD, 0]);
-    let others = with_activity(&summary(2, 0, &[(2, LATE), (8, 1_000), (9, 1_000)]), [900, 1_000, 0]);
+    let survivor = with_activity(&summary(1, 0, &[(1, LATE), (8, 1_000), (9, 1_000)]), 1, [OLD, OLD]);
+    let others = with_activity(&summary(2, 0, &[(2, LATE), (8, 1_000), (9, 1_000)]), 1, [900, 1_000]);
     assert_eq!(both(1, &survivor, 2, &others), (Reconciliation::Win, Reconciliation::Lose));
 }
 
@@ -159,21 +214,21 @@ fn member_that_alone_returned_from_a_power_cut_beats_the_others() {
 fn activity_counts_once_it_is_old_and_survives_restarts() {
     let mut log = ActivityLog::new(HALF);
     (0..100_000).step_by(100).for_each(|t| log.record_write(second(t), second(t)));
-    let mut saved = log.save(second(100_000), second(7));
+    let mut saved = log.save(second(100_000));
     assert!(saved.wrote.len() <= 16);
     for restart in [LATE - 600, LATE - 300, LATE] {
         log = ActivityLog::new(HALF);
         log.restore(second(restart), &saved);
         log.record_write(second(restart), second(restart));
-        saved = log.save(second(restart), second(restart));
+        saved = log.save(second(restart));
     }
-    let Activity { wrote, ran, origin, .. } = log.summary(second(LATE), second(LATE), second(LATE));
-    assert_eq!((wrote, ran, origin), (second(99_900), second(100_000), second(7)));
+    let Activity { wrote, ran, .. } = log.summary(second(LATE), second(LATE));
+    assert_eq!((wrote, ran), (second(99_900), second(100_000)));
 }
 
 #[test]
 fn state_of_a_release_without_activity_records_does_not_count_as_idle() {
-    let wrote = |of: &Staleness| of.activity.summary(second(2 * LATE), second(0), second(0)).wrote;
+    let wrote = |of: &Staleness| of.activity.summary(second(2 * LATE), second(0)).wrote;
     let mut from_peer = staleness();
     from_peer.merge_history(at(LATE), &summary(3, 0, &[(2, LATE)]), &roster(1, &[2]));
     assert_eq!(wrote(&from_peer), second(LATE - u64::from(HALF)));
@@ -239,10 +294,19 @@ fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
 #[test]
 fn summary_round_trips_through_the_wire_format() {
     let mine = HistorySummary { up: second(9), ..summary(3, 7, &[(1, LATE), (2, 5)]) };
-    for mine in [with_activity(&mine, [11, 12, 13]), mine] {
-        let Message::History { live_count, table } = mine.message(MemberId(1)) else { panic!("no HISTORY") };
-        assert_eq!(HistorySummary::from_wire(MemberId(1), live_count, &table), mine);
+    for mine in [with_forgotten(with_activity(&mine, 1, [11, 12]), &[(3, 4)]), mine] {
+        assert_eq!(HistorySummary::from_message(MemberId(1), mine.message(MemberId(1))), Some(mine));
     }
+}
+
+#[test]
+fn summary_is_shorter_than_history_with_up_to_two_forgotten_members() {
+    let plain = summary(3, 0, &[(1, LATE), (2, LATE), (3, LATE)]);
+    let bytes = |of: &HistorySummary| message_bytes(&of.message(MemberId(1)));
+    let ranked =
+        |count| with_forgotten(with_activity(&plain, 1, [11, 12]), &[(4, 5), (6, 7), (8, 9)][..count]);
+    assert_eq!(bytes(&plain), 77);
+    assert_eq!([0, 1, 2, 3].map(|count| bytes(&ranked(count))), [58, 66, 74, 82]);
 }
 
 #[test]
@@ -313,12 +377,7 @@ fn history_request_is_answered_but_a_response_is_not() {
     let (mut a, mut b) = (staleness(), staleness());
     let (ra, rb) = (roster(1, &[2]), roster(2, &[1]));
     let request = a.next_request(at(5), MemberId(2), &ra);
-    let take = |m: Option<Message>, from: u64| match m {
-        Some(Message::History { live_count, table }) => {
-            HistorySummary::from_wire(MemberId(from), live_count, &table)
-        }
-        other => panic!("no HISTORY: {other:?}"),
-    };
+    let take = |m: Option<Message>, from| HistorySummary::from_message(MemberId(from), m.unwrap()).unwrap();
     let (_, answer) = b.handle_history(at(5), MemberId(1), take(request, 1), &rb);
     let answer = take(answer, 2);
     assert_eq!(a.handle_history(at(5), MemberId(2), answer.clone(), &ra).1, None);

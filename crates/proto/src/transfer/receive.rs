@@ -154,6 +154,7 @@ impl Transfer {
             | Message::Answer { .. }
             | Message::Done { .. }
             | Message::History { .. }
+            | Message::Summary { .. }
             | Message::Locks(_)
             | Message::Batch { .. }
             | Message::BatchAck { .. }

@@ -8,6 +8,7 @@ use hearsay_base::messages;
 use hearsay_locks::LockMessage;
 
 use super::PageRecords;
+use super::activity::Activity;
 use super::batch::BATCH_BYTES_MAX;
 use super::event_loop::LoopStatus;
 use super::forms::{Padded, Zeros, name_is_valid};
@@ -653,11 +654,21 @@ messages! {
         82 "round_trip" RoundTrip { millis: u16 },
         /// Reports that the sender's event loop is blocked or has resumed, or acknowledges such a report (`E2`).
         86 "event_loop" EventLoop(status: LoopStatus),
-        /// Reports when the sender's history began, and the oldest history that it knows (`S14`).
+        /// Reports when the sender's history began, and the oldest history and last recovery that it knows (`S14`).
         87 "births" Births {
             /// The sender's group of lock voters; 0 if it has none.
             group: u64,
             births: Births,
+        },
+        /// Replaces HISTORY between members that rank histories (`S14`).
+        88 "summary" Summary {
+            live_count: u16,
+            /// The sender's time, which HISTORY puts in the table like the next two fields.
+            now: Second,
+            began: Second,
+            up: Second,
+            activity: Box<Activity>,
+            table: Vec<(MemberId, Second)> as Rest,
         },
     }
 }

@@ -5,6 +5,7 @@
 //! releases may send, are skipped and counted. [`encode_message`] rejects any message that the decoder would
 //! reject.
 
+mod activity;
 mod batch;
 mod count;
 mod datagram;
@@ -21,6 +22,7 @@ pub use hearsay_base::codec::{
     Decode, DecodeError, Field, Form, Layout, Limits, Reader, Rest, Sink, TOPIC_BYTES_MAX,
 };
 
+pub use activity::{Activity, FORGOTTEN_MAX};
 pub use batch::{BATCH_BYTES_MAX, append_to_batch, decode_batch};
 pub use count::{count_kinds, kind_name};
 pub use datagram::*;

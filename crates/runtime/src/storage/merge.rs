@@ -72,7 +72,7 @@ impl StoreSummary {
     }
 }
 
-/// Two versions of a key, of which at least one is an update of a young history.
+/// Two versions of a key, of which at least one is an update that may be demoted.
 struct Rival {
     key_hash: u64,
     mine: Version,
@@ -138,9 +138,7 @@ impl DiskStore {
             }
         })?;
         let mut ranking = Ranking::new(tombstone_lifetime, false);
-        for births in [mine.births, theirs.births].into_iter().flatten() {
-            ranking.record_history(births.oldest);
-        }
+        [mine.births, theirs.births].into_iter().flatten().for_each(|births| ranking.restore(births));
         let last_seen = mine.own.as_ref().map_or(their_own.seen, |own| own.seen.max(their_own.seen));
         self.rank_rivals(rivals, ranking, last_seen, &their_own, &mut body)?;
         if i_am_stale {
@@ -187,7 +185,9 @@ impl DiskStore {
                 }));
             })?;
         }
-        self.discarded_updates += discarded.len() as u64;
+        for entry in &discarded {
+            *self.discarded_updates.entry(ranking.discard_reason(wall, entry.version)).or_default() += 1;
+        }
         discarded.retain(|entry| !entry.tombstone);
         self.save_discarded(own, discarded);
         Ok(())
@@ -227,10 +227,7 @@ fn merge_lock_rows(mine: &StoreSummary, theirs: &StoreSummary) -> Vec<Write> {
     // A process votes in one directory, so a vote that both stores have comes from an interrupted merge.
     let votes = theirs.votes.iter().filter(|(key, _)| !mine.votes.contains_key(key));
     let mut writes: Vec<Write> = votes.map(|(_, vote)| vote.clone()).collect();
-    writes.extend(theirs.births.map(|theirs| {
-        let mine = mine.births.unwrap_or(theirs);
-        Write::Births(Births { own: mine.own.min(theirs.own), oldest: mine.oldest.min(theirs.oldest) })
-    }));
+    writes.extend(theirs.births.map(|theirs| Write::Births(mine.births.unwrap_or(theirs).merge(theirs))));
     if !theirs.former_ids.is_empty() {
         let added = theirs.former_ids.iter().filter(|id| !mine.former_ids.contains(id));
         writes.push(Write::FormerIds(mine.former_ids.iter().chain(added).copied().collect()));

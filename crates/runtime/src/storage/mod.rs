@@ -25,9 +25,10 @@ mod rows;
 mod tests;
 mod writer;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::path::{Path, PathBuf};
 
+use hearsay_proto::gossip::DiscardReason;
 use hearsay_proto::persistence::rows::{Own, Write};
 
 use crate::error::Error;
@@ -102,8 +103,8 @@ pub(crate) struct DiskStore {
     discard_files: DiscardFiles,
     /// The path of the file with the last discarded values, or why it could not be written.
     discard_file: Option<Result<String, String>>,
-    /// The number of young updates that were discarded when other stores were merged into this one.
-    pub(crate) discarded_updates: u64,
+    /// The number of updates that were discarded when other stores were merged into this one.
+    pub(crate) discarded_updates: BTreeMap<DiscardReason, u64>,
 }
 
 impl DiskStore {
@@ -133,7 +134,7 @@ impl DiskStore {
             needs_directory_sync: false,
             discard_files: DiscardFiles::default(),
             discard_file: None,
-            discarded_updates: 0,
+            discarded_updates: BTreeMap::new(),
         };
         let opened = store.open_file().and_then(|log| log.map_or_else(|| store.create_file(), Ok));
         store.log = Some(opened.map_err(|failure| failure.at(&store.path))?);

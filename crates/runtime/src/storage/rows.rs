@@ -288,6 +288,8 @@ mod tests {
     use hearsay_proto::member::{Generation, Incarnation, Liveness};
     use hearsay_proto::time::{Second, Stamp, Wall};
 
+    use hearsay_proto::persistence::rows::Lineage;
+
     use super::*;
 
     /// Other releases have stored these exact bytes.
@@ -329,14 +331,15 @@ mod tests {
             ),
             (
                 Write::Activity(SavedActivity {
-                    parted: Second(1),
-                    origin: Second(4),
+                    lineage: Lineage { before: 1, all: 5, grew: Second(6) },
+                    forgotten: vec![(7, Second(4))],
                     wrote: vec![Second(2)],
                     ran: vec![Second(3)],
                 }),
-                "81000012000000010000000400000001020000000103000000",
+                "8100002700000001000000000000000500000000000000060000000107000000040000000102000000\
+                 0103000000",
             ),
-            (Write::Births(Births::NONE), "82000010000000ffffffffffffffffffffffffffffffff"),
+            (Write::Births(Births::NONE), "82000011000000ffffffffffffffffffffffffffffffff00"),
             (Write::NoMember("api-2".into()), "050500000000006170692d32"),
             (Write::NoEntry { key_hash: 9 }, "060800000000000900000000000000"),
             (Write::Clusters(vec![7]), "070000080000000700000000000000"),

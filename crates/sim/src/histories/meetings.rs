@@ -42,6 +42,8 @@ struct Meeting {
     /// The counter's value after the merge.
     counted: u8,
     late: Option<Late>,
+    /// Whether each loser has entries to discard.
+    must_report: bool,
     figures: Figures,
     trace: bool,
 }
@@ -57,6 +59,7 @@ enum Scenario {
     SecondHistory,
     LateMeeting,
     LongAbsence,
+    LongPartition,
     ForgottenMembers,
     StrayWriters,
     Recovery,
@@ -69,7 +72,7 @@ const SCENARIOS: [Scenario; 8] = [
     Scenario::ForgottenMembers,
     Scenario::StrayWriters,
     Scenario::SecondHistory,
-    Scenario::LongAbsence,
+    Scenario::LongPartition,
     Scenario::LateMeeting,
     Scenario::Recovery,
 ];
@@ -82,12 +85,14 @@ pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Opt
     let (split, hosts) = match scenario {
         // A larger side that kept writing is the working cluster, and only a minority needs a recovery.
         Scenario::StrayWriters => (one.max(other), one + other),
+        Scenario::LongPartition => (other + one.min(2), 2 * other + one.min(2)),
         Scenario::Recovery => (one.min(2), 5),
         _ => (one, one + other),
     };
     let mut config = Config::lan();
     if scenario != Scenario::LateMeeting {
         config.tombstone_lifetime = LIFETIME;
+        config.forget_dead_after = LIFETIME;
     }
     config.anti_entropy.without = without;
     let mut world = World::new(seed, hosts, config);
@@ -105,6 +110,7 @@ pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Opt
         expected: BTreeMap::new(),
         counted: 0,
         late: None,
+        must_report: false,
         figures: Figures::default(),
         trace,
     };
@@ -112,6 +118,7 @@ pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Opt
         Scenario::SecondHistory => meeting.second_history(),
         Scenario::LateMeeting => meeting.late_meeting(),
         Scenario::LongAbsence => meeting.long_absence(),
+        Scenario::LongPartition => meeting.long_partition(),
         Scenario::ForgottenMembers => meeting.forgotten_members(),
         Scenario::StrayWriters => meeting.stray_writers(),
         Scenario::Recovery => meeting.recovery(),
@@ -133,6 +140,7 @@ impl Meeting {
     fn second_history(&mut self) -> Result<(), String> {
         let (winners, losers) = (self.winners.clone(), self.losers.clone());
         self.start(&winners);
+        self.must_report = true;
         self.set(&winners, "config", Some(7))?;
         self.set(&winners, "plain", Some(1))?;
         for _ in 0..4 {
@@ -199,11 +207,12 @@ impl Meeting {
         self.merge()
     }
 
-    /// Updates after a quorum recovery survive the return of the members that it gave up.
+    /// A recovered side keeps its values, although the members that it gave up continue to update them.
     fn recovery(&mut self) -> Result<(), String> {
         let (winners, losers, all) = (self.winners.clone(), self.losers.clone(), 0..self.losers.end);
         self.start(&all);
         self.increment(&all, "orders")?;
+        self.set(&all, "limit", Some(7))?;
         let age = if self.rng.chance(0.5) { LIFETIME / 2 } else { 5 * SECOND };
         self.world.run(age);
         self.increment(&losers, "orders")?;
@@ -212,7 +221,8 @@ impl Meeting {
         let is_down = self.has_disks && self.rng.chance(0.5);
         losers.clone().filter(|_| is_down).for_each(|host| self.world.crash(host));
         self.world.run(12 * SECOND);
-        losers.clone().for_each(|host| self.world.excuse_exit(host));
+        // A recovery counts the processes that it gives up as exited, even if they run.
+        losers.clone().filter(|_| !is_down).for_each(|host| self.world.excuse_exit(host));
         let mut operator = Operator::new(&self.world, winners.start);
         loop {
             match operator.step(&mut self.world) {
@@ -224,9 +234,23 @@ impl Meeting {
         self.note("recoveries");
         self.increment(&winners, "orders")?;
         self.increment(&winners, "new")?;
+        self.set(&winners, "plain", Some(1))?;
+        self.add(&winners)?;
         if is_down {
             self.start(&losers);
+        } else {
+            self.note("given-up sides that update");
+            for key in ["orders", "orders", "limit", "new", "new"] {
+                let host = self.pick(&losers);
+                self.update(host, key, &|old| old + 1)?;
+            }
+            self.must_report = true;
+            self.increment(&losers, "own")?;
+            self.maybe_restart(&losers);
         }
+        self.set(&losers, "plain", Some(2))?;
+        self.add(&losers)?;
+        self.maybe_restart(&winners);
         self.merge()
     }
 
@@ -236,6 +260,7 @@ impl Meeting {
         self.start(&all);
         self.set(&all, "deleted", Some(1))?;
         self.set(&all, "kept", Some(1))?;
+        self.must_report = true;
         self.world.run(20 * SECOND);
         let is_down = self.has_disks && self.rng.chance(0.6);
         self.note(if is_down { "outages" } else { "idle sides" });
@@ -247,6 +272,9 @@ impl Meeting {
         for n in 0..6 + self.rng.below(4) {
             self.world.run(LIFETIME / 6);
             self.set(&winners, &format!("work/{n}"), Some(1))?;
+            if n % 3 == 0 && self.rng.chance(0.5) {
+                self.roll(&winners);
+            }
         }
         self.maybe_restart(&winners);
         if is_down {
@@ -254,6 +282,28 @@ impl Meeting {
         }
         self.set(&losers, "recent", Some(1))?;
         self.add(&losers)?;
+        self.merge()
+    }
+
+    /// If both sides write after their split, the larger side wins, however long ago its last write was.
+    fn long_partition(&mut self) -> Result<(), String> {
+        let (winners, losers, all) = (self.winners.clone(), self.losers.clone(), 0..self.losers.end);
+        self.note("sides that both write");
+        self.start(&all);
+        self.set(&all, "deleted", Some(1))?;
+        self.must_report = true;
+        self.world.run(20 * SECOND);
+        self.world.network.partition(|host| u32::from(losers.contains(&host)));
+        self.world.run(30 * SECOND);
+        self.set(&winners, "deleted", None)?;
+        self.set(&winners, "kept", Some(1))?;
+        self.world.run(20 * SECOND);
+        self.roll(&winners);
+        self.roll(&losers);
+        self.world.run(30 * SECOND);
+        self.set(&losers, "dropped", Some(1))?;
+        self.expected.insert("dropped".to_owned(), None);
+        self.world.run(LIFETIME);
         self.merge()
     }
 
@@ -325,6 +375,19 @@ impl Meeting {
             self.note("restarts of a side");
             side.clone().for_each(|host| self.world.crash(host));
             self.start(side);
+        }
+    }
+
+    /// Replaces the processes of a side one after the other, if its state survives that.
+    fn roll(&mut self, side: &Range<usize>) {
+        if self.has_disks || side.len() > 1 {
+            self.note("rolling restarts");
+            for host in side.clone() {
+                self.world.run(SECOND);
+                self.world.crash(host);
+                self.world.start(host, &Vec::from_iter(side.clone()));
+                self.world.run(8 * SECOND);
+            }
         }
     }
 
@@ -492,8 +555,7 @@ impl Meeting {
             }
             let discarded: u64 = gossip.discarded(now).iter().map(|of| of.entries).sum();
             self.figures.count("discarded entries", discarded as usize);
-            let must_report = self.expected.contains_key("kept") || self.expected.contains_key("config");
-            if must_report && crashes == 0 && losers.contains(&host) && discarded == 0 {
+            if self.must_report && crashes == 0 && losers.contains(&host) && discarded == 0 {
                 return Err(format!("host {host} does not report what it has discarded"));
             }
         }
@@ -515,6 +577,30 @@ mod tests {
     use super::*;
     use crate::histories::play;
 
+    /// The bytes that the cluster sends while a member joins, once it has lost a member and has old entries.
+    fn join_bytes(without: Option<RepairRule>) -> u64 {
+        let mut config = Config::lan();
+        (config.tombstone_lifetime, config.anti_entropy.without) = (LIFETIME / 4, without);
+        let mut world = World::new(1, 4, config);
+        (0..3).for_each(|host| world.start(host, &[0]));
+        world.run(5 * SECOND);
+        world.command(0, |gossip, now| gossip.set(now, b"k", Arc::from([1]), None).unwrap());
+        world.crash(2);
+        world.run(LIFETIME / 6);
+        let before = world.bytes_sent();
+        world.start(3, &[0]);
+        world.run(10 * SECOND);
+        assert!(world.is_whole());
+        world.bytes_sent() - before
+    }
+
+    #[test]
+    fn ranking_adds_no_bytes_to_a_join() {
+        let (ranked, unranked) = (join_bytes(None), join_bytes(Some(RepairRule::Ranking)));
+        println!("{ranked} bytes, and {unranked} without the ranking");
+        assert!(ranked <= unranked, "{ranked} > {unranked}");
+    }
+
     #[test]
     fn slow_the_established_history_wins() {
         let summary = play(0..16, 1, false, |seed| run(seed, None, false));
@@ -528,8 +614,8 @@ mod tests {
 
     #[test]
     fn slow_without_the_ranking_each_kind_of_meeting_destroys_data() {
-        // A second history, a long absence and forgotten members.
-        for first_seed in 0..3 {
+        // A second history, a long absence, forgotten members and a recovery.
+        for first_seed in [0, 1, 2, 7] {
             let run = |seed| run(seed, Some(RepairRule::Ranking), false);
             let summary = play((first_seed..160).step_by(SCENARIOS.len()), 1, true, run);
             assert_eq!(summary.failed, 1, "{summary}");

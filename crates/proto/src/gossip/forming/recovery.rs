@@ -34,7 +34,15 @@ impl Gossip {
     pub fn recover_quorum(&mut self, now: Now, call: RecoveryCall) -> Result<RecoveryStatus, CallError> {
         self.check_not_leaving()?;
         let has_updates = !self.health.heal.may_lack_updates();
-        Ok(self.with_lock_input(now, |forming, cx| forming.recover(cx, call, has_updates)))
+        let term = self.locks_term().cloned();
+        let status = self.with_lock_input(now, |forming, cx| forming.recover(cx, call, has_updates));
+        if let RecoveryStatus::Announcing(awaited) = &status {
+            if self.locks_term() != term.as_ref() {
+                self.begin_recovered_history(now);
+            }
+            awaited.iter().for_each(|to| self.remind_of_births(now, *to));
+        }
+        Ok(status)
     }
 
     pub(in crate::gossip) fn handle_quorum_poll(

@@ -30,14 +30,15 @@ fn ordinary_joins_and_partitions_send_no_births() {
         world.run(secs(5));
         assert!(world.hosts[host].gossip.locks_term().is_some());
     }
-    let histories = sent(&world, "heard");
+    let histories = |world: &World| sent(world, "heard") + sent(world, "summary");
+    let before = histories(&world);
     world.cut.extend([(0, 2), (1, 2)]);
     world.run(secs(20));
     world.command(2, |g, now| g.set(now, b"d", Arc::from(*b"1"), None)).unwrap();
     world.cut.clear();
     world.run_until(secs(60), |w| w.hosts[0].gossip.len() == 4);
-    assert!(histories > 0);
-    assert_eq!((sent(&world, "births"), sent(&world, "heard")), (0, histories));
+    assert!(before > 0);
+    assert_eq!((sent(&world, "births"), histories(&world)), (0, before));
 }
 
 /// Returns an entry of an established history, and a later update of a young history that loses to it.

@@ -7,7 +7,7 @@ use hearsay_locks::{Body, Holders, LockMessage};
 use super::super::*;
 use super::{assert_up_to_date, path};
 use crate::entry::{EntryRef, KEY_BYTES_MAX, Version};
-use crate::history::{Birth, Births};
+use crate::history::{Birth, Births, Recovery};
 use crate::member::{Accuser, Generation, Incarnation, Liveness, Member, MemberId, Profile};
 use crate::record::{RumorId, Tree};
 use crate::time::{Second, Stamp};
@@ -58,6 +58,7 @@ fn fields(row: &Row) -> String {
     let pointers = [
         ("Arc<Profile>", "Profile"),
         ("Box<LockMessage>", "LockMessage"),
+        ("Box<Activity>", "Activity"),
         ("Box<ForcedTerm>", "ForcedTerm"),
         ("Box<QuorumReport>", "QuorumReport"),
         ("Tags as ", ""),
@@ -143,7 +144,9 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<ForcedTerm>(),
         part::<LoopStatus>(),
         part::<Births>(),
+        part::<Recovery>(),
         part::<Birth>(),
+        part::<Activity>(),
         part::<LockMessage>(),
         part::<Holders>(),
         part::<SyncEntry>(),

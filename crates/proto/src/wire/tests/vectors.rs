@@ -7,7 +7,7 @@ use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term};
 use hearsay_locks::{Body, Holders, LockMessage};
 
 use super::*;
-use crate::history::{Birth, Births};
+use crate::history::{Birth, Births, Recovery};
 
 fn term_of(id: MemberId) -> Term {
     Term { group: 9, number: 8, coordinator: id, voters: vec![id], base: 7, merged_into: None }
@@ -211,7 +211,24 @@ fn messages() -> Vec<Message> {
         Message::GroupsMerged { confirmed: true },
         Message::Births {
             group: 7,
-            births: Births { own: Birth::of_group(2 << 24), oldest: Birth::of_group(1 << 24) },
+            births: Births {
+                own: Birth::of_group(2 << 24),
+                oldest: Birth::of_group(1 << 24),
+                recovery: Some(Recovery { at: Birth::of_group(3 << 24), oldest: Birth::of_group(1 << 24) }),
+            },
+        },
+        Message::Summary {
+            live_count: 3,
+            now: Second(9),
+            began: Second(1),
+            up: Second(2),
+            activity: Box::new(Activity {
+                wrote: Second(4),
+                ran: Second(5),
+                lineage: 6,
+                forgotten: vec![(7, Second(3))],
+            }),
+            table: vec![(id, settled)],
         },
         Message::QuorumPoll { asked: 5, forced: Some(Box::new(ForcedTerm { term: term_of(id), view: 6 })) },
         Message::QuorumReport {
