@@ -251,7 +251,11 @@ const MESSAGES: [fn(&mut Maker) -> Message; 54] = [
     },
     |m| {
         let (own, oldest) = (Birth::of_group(m.number()), Birth::of_group(m.number()));
-        let recovery = m.one_in(2).then(|| Recovery { at: Birth::of_group(m.number()), oldest });
+        let recovery = m.one_in(2).then(|| Recovery {
+            at: Birth::of_group(m.number()),
+            oldest,
+            term: (m.number(), m.number()),
+        });
         Message::Births { group: m.number(), births: Births { own, oldest, recovery } }
     },
     |m| {

@@ -24,7 +24,7 @@ use hearsay_base::layout;
 use crate::entry::Version;
 use crate::health::DiscardReason;
 use crate::member::MemberId;
-use crate::time::{Wall, millis};
+use crate::time::{Stamp, Wall, millis};
 
 /// How long a history gives up its updates. A member that returns later must not roll it back.
 const YOUTH_MAX: Duration = Duration::from_secs(3_600);
@@ -88,6 +88,15 @@ pub struct Recovery {
     pub at: Birth,
     /// The oldest birth that the recovered side knew. The recovery has no effect on an older history.
     pub oldest: Birth,
+    /// The group and the number of the forced term.
+    pub term: (u64, u64),
+}
+
+impl Recovery {
+    /// The later of two reports, with the oldest birth that either knows.
+    pub fn merge(a: Option<Recovery>, b: Option<Recovery>) -> Option<Recovery> {
+        a.zip(b).map_or(a.or(b), |(a, b)| Some(Recovery { oldest: a.oldest.min(b.oldest), ..a.max(b) }))
+    }
 }
 
 /// The births that a member knows. `own` and `oldest` only ever decrease.
@@ -103,7 +112,7 @@ pub struct Births {
 
 layout! {
     struct Birth { ticks: u64 };
-    struct Recovery { at: Birth, oldest: Birth };
+    struct Recovery { at: Birth, oldest: Birth, term: (u64, u64) };
     struct Births { own: Birth, oldest: Birth, recovery: Option<Recovery> as Maybe };
 }
 
@@ -112,7 +121,7 @@ impl Births {
 
     /// The births of a member that continues both histories.
     pub fn merge(self, other: Births) -> Births {
-        let recovery = self.recovery.max(other.recovery);
+        let recovery = Recovery::merge(self.recovery, other.recovery);
         Births { own: self.own.min(other.own), oldest: self.oldest.min(other.oldest), recovery }
     }
 }
@@ -121,6 +130,10 @@ impl Births {
 pub struct Ranking {
     births: Births,
     youth_ms: u64,
+    /// The group and the number of this member's previous and current term.
+    terms: [(u64, u64); 2],
+    /// The last timestamp that this member can have reserved in the previous term.
+    term_changed: Stamp,
     /// The live members that order versions only by timestamp. While there are any, all members must.
     unranking_members: BTreeSet<MemberId>,
     /// For simulations only: no version is marked or demoted.
@@ -132,7 +145,14 @@ impl Ranking {
         // A key without an entry must prove that this history has never had it, so youth ends before the
         // first tombstone does.
         let youth_ms = millis(YOUTH_MAX.min(tombstone_lifetime / 2));
-        Ranking { births: Births::NONE, youth_ms, unranking_members: BTreeSet::new(), is_disabled }
+        Ranking {
+            births: Births::NONE,
+            youth_ms,
+            terms: [(0, 0); 2],
+            term_changed: Stamp(0),
+            unranking_members: BTreeSet::new(),
+            is_disabled,
+        }
     }
 
     pub fn births(&self) -> Births {
@@ -155,15 +175,25 @@ impl Ranking {
         self.births = self.births.merge(saved);
     }
 
-    /// Records that this member has forced a term. It has seen no update after `at`.
-    pub fn begin_recovery(&mut self, at: Wall) {
-        self.births.recovery = Some(Recovery { at: Birth::at(at), oldest: self.births.oldest });
+    /// Records this member's term, by group and number. `newest` is its latest timestamp.
+    pub fn record_term(&mut self, term: (u64, u64), newest: Stamp) {
+        if term != self.terms[1] {
+            (self.terms, self.term_changed) = ([self.terms[1], term], newest);
+        }
+    }
+
+    /// Records that this member takes part in the recovery that has forced `term`. It has seen no update after `at`.
+    pub fn begin_recovery(&mut self, at: Wall, term: (u64, u64)) {
+        // A member of an earlier release would not remember the recovery when it is upgraded.
+        if self.is_on() {
+            self.record_recovery(at, Some(Recovery { at: Birth::at(at), oldest: self.births.oldest, term }));
+        }
     }
 
     /// Records a recovery that a peer has reported. One from the future would hide all real ones.
     pub fn record_recovery(&mut self, wall: Wall, recovery: Option<Recovery>) {
         let latest = Birth::at(Wall(wall.0.saturating_add(BIRTH_AHEAD_MAX_MS)));
-        self.births.recovery = self.births.recovery.max(recovery.filter(|of| of.at <= latest));
+        self.births.recovery = Recovery::merge(self.births.recovery, recovery.filter(|of| of.at <= latest));
     }
 
     /// The recovery whose given-up processes are still a young history at `wall`.
@@ -209,7 +239,10 @@ impl Ranking {
         let birth =
             read.filter(|read| !read.stamp.is_default()).map_or(Some(self.births.own), Birth::of_version);
         let wall = version.stamp.wall();
-        let is_exposed = self.is_on() && self.recent_recovery(wall).is_none();
+        // A given-up process can hear of the recovery while it still holds a lock of its old term.
+        let (group, number) = self.terms[usize::from(version.stamp > self.term_changed)];
+        let is_superseded = |of: Recovery| of.term.0 == group && of.term.1 > number;
+        let is_exposed = self.is_on() && self.recent_recovery(wall).is_none_or(is_superseded);
         let marker = if is_exposed { YOUNG_EXPOSED } else { YOUNG };
         let mark = match birth.filter(|birth| self.is_young(wall, *birth)) {
             Some(birth) => marker << BIRTH_BITS | (birth.ticks & BIRTH_MASK) as u32,
@@ -249,7 +282,6 @@ impl Ranking {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::Stamp;
 
     fn at(secs: u64) -> Wall {
         Wall(1_700_000_000_000 + secs * 1_000)
@@ -299,7 +331,7 @@ mod tests {
         for start in [100, 10_000] {
             let (mut recovered, given_up) = (born_at(0), born_at(0));
             let shared = given_up.mark(plain(start), None);
-            recovered.begin_recovery(at(start + 20));
+            recovered.begin_recovery(at(start + 20), (1, 9));
             let update = |by: &Ranking, after| by.mark(plain(start + after), Some(shared));
             let wins =
                 |version, against, after| recovered.compare(at(start + after), version, against).is_gt();
@@ -315,9 +347,20 @@ mod tests {
     }
 
     #[test]
+    fn an_update_that_began_in_a_superseded_term_is_given_up() {
+        let mut returned = born_at(0);
+        returned.record_term((1, 8), plain(0).stamp);
+        returned.begin_recovery(at(10_000), (1, 9));
+        let is_given_up = |by: &Ranking, secs| by.is_given_up(at(secs), by.mark(plain(secs), None));
+        assert!(is_given_up(&returned, 10_010));
+        returned.record_term((1, 9), plain(10_010).stamp);
+        assert!(is_given_up(&returned, 10_010) && !is_given_up(&returned, 10_011));
+    }
+
+    #[test]
     fn a_recovery_gains_nothing_against_an_older_history() {
         let (old, mut young) = (born_at(0), born_at(10_000));
-        young.begin_recovery(at(10_020));
+        young.begin_recovery(at(10_020), (1, 9));
         young.record_history(old.births.oldest);
         let established = old.mark(plain(10_030), Some(plain(50)));
         for loser in [young.mark(plain(10_040), None), plain(10_025)] {

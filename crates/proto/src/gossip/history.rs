@@ -6,7 +6,7 @@ use super::notice_limiter::Notice;
 use crate::budget::Class;
 use crate::entry::Version;
 use crate::health::{DiscardReason, Discarded};
-use crate::history::{Birth, Births, is_marked};
+use crate::history::{Birth, Births, Recovery, is_marked};
 use crate::member::{MemberId, RANKS_HISTORIES};
 use crate::time::Now;
 use crate::wire::Message;
@@ -26,17 +26,20 @@ impl Gossip {
         self.locks_term().map(|term| term.group)
     }
 
-    /// Extends this member's history back to the bootstrap of its group of voters.
+    /// Extends this member's history back to the bootstrap of its group of voters, and records its term.
     pub(super) fn continue_group_history(&mut self) {
-        if let Some(group) = self.lock_group() {
+        if let Some((group, number)) = self.locks_term().map(|term| (term.group, term.number)) {
             self.store.ranking.continue_from(Birth::of_group(group));
+            self.store.ranking.record_term((group, number), self.store.clock.newest());
         }
     }
 
-    /// Records that this member has forced a term, which gives up the processes that it cannot reach (`L24`).
+    /// Records that this member's term was forced, which gives up the processes that it cannot reach (`L24`).
     pub(super) fn begin_recovered_history(&mut self, now: Now) {
         self.continue_group_history();
-        self.store.ranking.begin_recovery(now.wall.max(self.store.clock.newest().wall()));
+        if let Some(term) = self.locks_term().map(|term| (term.group, term.number)) {
+            self.store.ranking.begin_recovery(now.wall.max(self.store.clock.newest().wall()), term);
+        }
     }
 
     /// Call it when a member's liveness changes, or the member is removed.
@@ -101,7 +104,9 @@ impl Gossip {
         // A sender that knows less about a recovery would demote other updates than this member.
         let known = self.store.ranking.births();
         if self.store.ranking.recent_recovery(now.wall).is_some()
-            && (births.recovery < known.recovery || births.oldest > known.oldest)
+            && (births.recovery != known.recovery
+                && Recovery::merge(births.recovery, known.recovery) == known.recovery
+                || births.oldest > known.oldest)
         {
             self.remind_of_births(now, from);
         }

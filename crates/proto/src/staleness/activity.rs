@@ -160,6 +160,7 @@ impl ActivityLog {
         saved.wrote.iter().for_each(|at| self.record_write(now, *at));
         saved.ran.iter().for_each(|at| self.record_running(now, *at));
         self.record_forgotten(&saved.forgotten);
-        (self.lineage, self.is_restored) = (saved.lineage, true);
+        self.lineage = if saved.lineage.all == 0 { self.lineage } else { saved.lineage };
+        self.is_restored = true;
     }
 }

@@ -44,6 +44,13 @@ impl Lineage {
         self.all |= filter;
     }
 
+    /// Takes the filter of the peer whose state this member copies. A new member may have greeted both sides.
+    pub(super) fn adopt(&mut self, now: Second, filter: u64) {
+        if filter != 0 {
+            *self = Lineage { before: filter, all: self.all | filter, grew: now };
+        }
+    }
+
     /// The filter of the IDs from before a meeting that began after `since`.
     pub(super) fn filter(self, since: Second) -> u64 {
         if self.grew < since { self.all } else { self.before }

@@ -111,8 +111,12 @@ pub fn compare(
     let were_apart = common.iter().any(|(a, b)| a.0.abs_diff(b.0) > old_secs);
     let share_recent_peer = common.iter().any(|(a, b)| *a.min(b) >= before);
     // If both members were down at the same time, neither can have missed a delete that the other made.
-    let were_down_together =
-        mine.up.min(theirs.up) >= before && common.iter().all(|(a, b)| a.0.abs_diff(b.0) <= old_secs / 4);
+    // Restarts can remove the processes whose times would show that one side continued, but not its writes.
+    let activity = mine.activity.as_ref().zip(theirs.activity.as_ref());
+    let outlasted = |of: &Activity, other: &Activity| of.wrote > other.ran.plus(old_secs / 4);
+    let were_down_together = mine.up.min(theirs.up) >= before
+        && common.iter().all(|(a, b)| a.0.abs_diff(b.0) <= old_secs / 4)
+        && activity.is_none_or(|(a, b)| !outlasted(a, b) && !outlasted(b, a));
     let are_unrelated = common.is_empty() || (!share_recent_peer && !were_down_together);
     let both_are_old = mine.began < before && theirs.began < before;
     let is_conflict = were_apart || (are_unrelated && both_are_old);
@@ -120,7 +124,7 @@ pub fn compare(
         return Reconciliation::Agree;
     }
     let (mut was_absent, mut was_peer_absent) = (false, false);
-    if let Some((a, b)) = mine.activity.as_ref().zip(theirs.activity.as_ref()) {
+    if let Some((a, b)) = activity {
         let since = mine.last_shared_with(theirs);
         // Filters that merely overlap can be a coincidence, which must not let a stray process win.
         if since > Second(0) || a.lineage == b.lineage && a.lineage != 0 {

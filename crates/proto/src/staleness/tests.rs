@@ -151,6 +151,8 @@ fn lineage_omits_the_ids_of_a_current_meeting_and_keeps_those_of_earlier_ones() 
     merged.record_ids(second(200), &[3]);
     assert_eq!(knows(merged, 0), [true, true, false]);
     assert!(are_related(0, lineage(1)));
+    merged.adopt(second(300), lineage(2));
+    assert_eq!(knows(merged, 300), [false, true, false], "a new member has only its source's state");
 }
 
 #[test]
@@ -280,6 +282,9 @@ fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
     let up_since = |summary: &HistorySummary, secs| HistorySummary { up: second(secs), ..summary.clone() };
     let (mine, other) = (up_since(&mine, LATE - 60), up_since(&other, LATE - 60));
     assert_eq!(both(1, &mine, 2, &other), (Reconciliation::Agree, Reconciliation::Agree));
+    let stopped = with_activity(&other, 1, [900, 1_500]);
+    assert_eq!(both(1, &with_activity(&mine, 1, [900, 1_000]), 2, &stopped).0, Reconciliation::Agree);
+    assert_eq!(both(1, &with_activity(&mine, 1, [90_000, 90_000]), 2, &stopped).0, Reconciliation::Win);
     let later = summary(1, 0, &[(2, LATE), (9, 1_000 + u64::from(HALF) / 4 + 1)]);
     let later = up_since(&later, LATE - 60);
     assert_ne!(

@@ -54,6 +54,10 @@ impl Gossip {
     ) {
         if let Some(forced) = forced {
             self.with_lock_input(now, |forming, cx| forming.handle_forced_term(cx, *forced));
+            // The initiator's BIRTHS may be lost, and this member's updates would then count as given up.
+            if self.store.ranking.recent_recovery(now.wall).is_none() {
+                self.begin_recovered_history(now);
+            }
         }
         let has_updates = !self.health.heal.may_lack_updates();
         let mut report = self.with_lock_input(now, |forming, cx| forming.quorum_report(cx, has_updates));

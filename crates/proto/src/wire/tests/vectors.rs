@@ -214,7 +214,11 @@ fn messages() -> Vec<Message> {
             births: Births {
                 own: Birth::of_group(2 << 24),
                 oldest: Birth::of_group(1 << 24),
-                recovery: Some(Recovery { at: Birth::of_group(3 << 24), oldest: Birth::of_group(1 << 24) }),
+                recovery: Some(Recovery {
+                    at: Birth::of_group(3 << 24),
+                    term: (7, 8),
+                    oldest: Birth::of_group(1 << 24),
+                }),
             },
         },
         Message::Summary {

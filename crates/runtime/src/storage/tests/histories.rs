@@ -384,7 +384,7 @@ fn merging_stores_keeps_the_established_value_and_saves_the_young_update() {
 fn merging_stores_keeps_the_value_of_a_recovered_side() {
     let at = 100 * 24 * HOUR;
     let (mut recovered, given_up) = (Ranking::new(DAY, false), Ranking::new(DAY, false));
-    recovered.begin_recovery(Wall(at));
+    recovered.begin_recovery(Wall(at), (1, 9));
     let (established, update) = (entry(1, at - HOUR, 1, 10), entry(1, at + 1_000, 2, 3));
     let update = Arc::new(Entry { version: given_up.mark(update.version, None), ..Entry::clone(&update) });
     for number in [1, 2] {
