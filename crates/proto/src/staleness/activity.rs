@@ -75,8 +75,10 @@ pub(super) struct ActivityLog {
     forgotten: Vec<(u32, Second)>,
     /// When the previous process last ran, until the first save.
     previous_ran: Option<Second>,
-    /// Whether the directory had a record of activity. That of an earlier release has none.
-    is_restored: bool,
+    /// The times of the restored entries, until the first save.
+    restored: LatestTimes,
+    /// When the directory's record of activity was saved. That of an earlier release has none.
+    saved_at: Option<Second>,
 }
 
 impl ActivityLog {
@@ -88,12 +90,17 @@ impl ActivityLog {
             lineage: Lineage::default(),
             forgotten: Vec::new(),
             previous_ran: None,
-            is_restored: false,
+            restored: times(),
+            saved_at: None,
         }
     }
 
     pub fn record_write(&mut self, now: Second, at: Second) {
         self.wrote.record(now, at);
+    }
+
+    pub fn record_restored_write(&mut self, now: Second, at: Second) {
+        self.restored.record(now, at);
     }
 
     pub fn record_running(&mut self, now: Second, at: Second) {
@@ -147,8 +154,14 @@ impl ActivityLog {
     }
 
     pub fn save(&mut self, now: Second) -> SavedActivity {
-        if let Some(ran) = self.previous_ran.take().filter(|_| !self.is_restored) {
+        if let Some(ran) = self.previous_ran.take().filter(|_| self.saved_at.is_none()) {
             self.assume_writes(now, ran);
+        }
+        // The record covers the earlier writes, and tells them from the entries of another side.
+        for at in std::mem::take(&mut self.restored.by_period).into_values() {
+            if Some(at) >= self.saved_at {
+                self.record_write(now, at);
+            }
         }
         self.record_running(now, now);
         let times = |of: &LatestTimes| of.by_period.values().copied().collect();
@@ -161,6 +174,6 @@ impl ActivityLog {
         saved.ran.iter().for_each(|at| self.record_running(now, *at));
         self.record_forgotten(&saved.forgotten);
         self.lineage = if saved.lineage.all == 0 { self.lineage } else { saved.lineage };
-        self.is_restored = true;
+        self.saved_at = saved.ran.iter().max().copied();
     }
 }

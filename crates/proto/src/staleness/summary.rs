@@ -133,12 +133,12 @@ pub fn compare(
         } else if !are_related(a.lineage, b.lineage) {
             // Neither side has had the other's values, so neither can have deleted them. A side erases the other
             // only if it is the working cluster by both its size and its writes.
-            let works = |of: &Activity, other: &Activity, began| {
-                of.wrote > began && of.wrote.plus(old_secs / 4) >= other.wrote
+            let works = |of: &Activity, other: &Activity| {
+                of.wrote > Second(0) && of.wrote >= other.wrote.min(before.minus(old_secs / 4))
             };
             return match mine.live_count.cmp(&theirs.live_count) {
-                Ordering::Greater if works(a, b, theirs.began) => Reconciliation::Win,
-                Ordering::Less if works(b, a, mine.began) => Reconciliation::Lose,
+                Ordering::Greater if works(a, b) => Reconciliation::Win,
+                Ordering::Less if works(b, a) => Reconciliation::Lose,
                 _ => Reconciliation::Agree,
             };
         }

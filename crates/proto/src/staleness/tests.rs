@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use super::lineage::are_related;
 use super::*;
+use crate::entry::Version;
 use crate::member::{Generation, Incarnation, Liveness, Member, Profile, Tags};
 use crate::record::RecordHasher;
 use crate::rng::Rng;
@@ -226,6 +227,21 @@ fn activity_counts_once_it_is_old_and_survives_restarts() {
     }
     let Activity { wrote, ran, .. } = log.summary(second(LATE), second(LATE));
     assert_eq!((wrote, ran), (second(99_900), second(100_000)));
+}
+
+#[test]
+fn old_entries_of_another_side_are_no_activity() {
+    let entry = |secs| {
+        let version = Version { stamp: Stamp::at(at(secs).wall), writer: MemberId(2) };
+        Entry { key: Arc::from(*b"k"), value: Arc::default(), version, tombstone: false, ttl_ms: None }
+    };
+    let mut merging = Staleness::new(&Config::lan(), at(LATE));
+    merging.record_write(at(LATE), &entry(900));
+    let saved = merging.save_activity(at(LATE));
+    let mut restarted = Staleness::new(&Config::lan(), at(LATE + 9));
+    [900, LATE + 5].into_iter().for_each(|secs| restarted.record_restored(at(LATE + 9), &entry(secs)));
+    restarted.restore_activity(at(LATE + 9), &saved);
+    assert_eq!(restarted.save_activity(at(LATE + 9)).wrote, [second(LATE + 5)]);
 }
 
 #[test]
