@@ -6,7 +6,7 @@
 //! are *demoted*: they lose to the other versions of their key, whatever the timestamps.
 //!
 //! A quorum recovery demotes the later updates of the processes that it gave up. Those processes cannot know
-//! that, so every update is marked as *exposed* to a recovery, unless its writer knows of a recent one.
+//! that, so every update is marked as *exposed* to a recovery, unless its writer continues a recent one.
 //!
 //! The mark is part of the version, so it reaches every member and disk together with the entry.
 //!
@@ -134,6 +134,8 @@ pub struct Ranking {
     terms: [(u64, u64); 2],
     /// The last timestamp that this member can have reserved in the previous term.
     term_changed: Stamp,
+    /// Whether the current term shows a recent recovery, of which this member may know nothing else.
+    is_term_forced: bool,
     /// The live members that order versions only by timestamp. While there are any, all members must.
     unranking_members: BTreeSet<MemberId>,
     /// For simulations only: no version is marked or demoted.
@@ -150,6 +152,7 @@ impl Ranking {
             youth_ms,
             terms: [(0, 0); 2],
             term_changed: Stamp(0),
+            is_term_forced: false,
             unranking_members: BTreeSet::new(),
             is_disabled,
         }
@@ -175,8 +178,14 @@ impl Ranking {
         self.births = self.births.merge(saved);
     }
 
+    /// How long a recovery can demote updates, with a margin for clock skew.
+    pub fn recovery_lasts_ms(&self) -> u64 {
+        self.youth_ms + BIRTH_AHEAD_MAX_MS
+    }
+
     /// Records this member's term, by group and number. `newest` is its latest timestamp.
-    pub fn record_term(&mut self, term: (u64, u64), newest: Stamp) {
+    pub fn record_term(&mut self, term: (u64, u64), is_forced: bool, newest: Stamp) {
+        self.is_term_forced = is_forced;
         if term != self.terms[1] {
             (self.terms, self.term_changed) = ([self.terms[1], term], newest);
         }
@@ -240,9 +249,11 @@ impl Ranking {
             read.filter(|read| !read.stamp.is_default()).map_or(Some(self.births.own), Birth::of_version);
         let wall = version.stamp.wall();
         // A given-up process can hear of the recovery while it still holds a lock of its old term.
-        let (group, number) = self.terms[usize::from(version.stamp > self.term_changed)];
+        let is_current = version.stamp > self.term_changed;
+        let (group, number) = self.terms[usize::from(is_current)];
         let is_superseded = |of: Recovery| of.term.0 == group && of.term.1 > number;
-        let is_exposed = self.is_on() && self.recent_recovery(wall).is_none_or(is_superseded);
+        let is_exposed = self.is_on()
+            && self.recent_recovery(wall).map_or(!(is_current && self.is_term_forced), is_superseded);
         let marker = if is_exposed { YOUNG_EXPOSED } else { YOUNG };
         let mark = match birth.filter(|birth| self.is_young(wall, *birth)) {
             Some(birth) => marker << BIRTH_BITS | (birth.ticks & BIRTH_MASK) as u32,
@@ -349,12 +360,15 @@ mod tests {
     #[test]
     fn an_update_that_began_in_a_superseded_term_is_given_up() {
         let mut returned = born_at(0);
-        returned.record_term((1, 8), plain(0).stamp);
+        returned.record_term((1, 8), false, plain(0).stamp);
         returned.begin_recovery(at(10_000), (1, 9));
         let is_given_up = |by: &Ranking, secs| by.is_given_up(at(secs), by.mark(plain(secs), None));
         assert!(is_given_up(&returned, 10_010));
-        returned.record_term((1, 9), plain(10_010).stamp);
+        returned.record_term((1, 9), true, plain(10_010).stamp);
         assert!(is_given_up(&returned, 10_010) && !is_given_up(&returned, 10_011));
+        let mut uninformed = born_at(0);
+        uninformed.record_term((1, 9), true, plain(10_010).stamp);
+        assert!(!returned.is_given_up(at(10_011), uninformed.mark(plain(10_011), None)));
     }
 
     #[test]

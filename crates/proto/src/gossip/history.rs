@@ -30,7 +30,8 @@ impl Gossip {
     pub(super) fn continue_group_history(&mut self) {
         if let Some((group, number)) = self.locks_term().map(|term| (term.group, term.number)) {
             self.store.ranking.continue_from(Birth::of_group(group));
-            self.store.ranking.record_term((group, number), self.store.clock.newest());
+            let is_forced = self.locking.locks.was_forced_within(self.store.ranking.recovery_lasts_ms());
+            self.store.ranking.record_term((group, number), is_forced, self.store.clock.newest());
         }
     }
 

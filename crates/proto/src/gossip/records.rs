@@ -409,7 +409,7 @@ impl Gossip {
             self.changes += 1;
             return;
         }
-        let origin = self.roster.profile(self.writer_of(entry.version)).map(|p| p.name.clone());
+        let origin = self.origin_of(entry.version);
         self.emit_state_changed(kind, entry.clone(), origin);
     }
 

@@ -1,6 +1,8 @@
 //! Supports short tombstones (`S10`), which members keep only about as long as the TTL of the deleted value.
 //! The version of such an entry encodes that duration in its writer field, in place of the full member ID.
 
+use std::sync::Arc;
+
 use super::Gossip;
 use crate::entry::Version;
 use crate::history::is_marked;
@@ -46,5 +48,14 @@ impl Gossip {
 
     pub(super) fn writer_of(&self, version: Version) -> MemberId {
         writer_of(version, &self.roster)
+    }
+
+    /// The name of the member that wrote this version, if the roster still has that member.
+    pub(super) fn origin_of(&self, version: Version) -> Option<Arc<str>> {
+        let departed = || {
+            let mut gone = is_marked(version.writer).then(|| self.roster.gone())?;
+            self.roster.profile(gone.find(|(id, _)| Retention::is_written_by(version, *id))?.0)
+        };
+        self.roster.profile(self.writer_of(version)).or_else(departed).map(|profile| profile.name.clone())
     }
 }

@@ -116,7 +116,7 @@ impl Gossip {
         self.staleness.handle_joined();
         for (key, version) in std::mem::take(&mut self.dropped) {
             let entry = Entry { key, value: Arc::default(), version, tombstone: true, ttl_ms: None };
-            let origin = self.roster.profile(self.writer_of(version)).map(|p| p.name.clone());
+            let origin = self.origin_of(version);
             self.emit_state_changed(ChangeKind::Delete, Arc::new(entry), origin);
         }
     }

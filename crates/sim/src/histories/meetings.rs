@@ -603,7 +603,8 @@ mod tests {
 
     #[test]
     fn slow_the_established_history_wins() {
-        let summary = play(0..16, 1, false, |seed| run(seed, None, false));
+        // In the last seed, a larger young side has only a part of the old entries when it compares histories.
+        let summary = play((0..14).chain([15, 7_200_072]), 1, false, |seed| run(seed, None, false));
         assert_eq!(summary.failures, []);
         for drawn in
             ["restarts of a side", "crashes during a merge", "discarded entries", "counter additions"]

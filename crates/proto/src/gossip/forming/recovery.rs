@@ -54,7 +54,7 @@ impl Gossip {
     ) {
         if let Some(forced) = forced {
             self.with_lock_input(now, |forming, cx| forming.handle_forced_term(cx, *forced));
-            // The initiator's BIRTHS may be lost, and this member's updates would then count as given up.
+            // The initiator's BIRTHS may be lost, and the initiator may exit before it repeats it.
             if self.store.ranking.recent_recovery(now.wall).is_none() {
                 self.begin_recovered_history(now);
             }

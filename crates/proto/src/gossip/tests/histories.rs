@@ -81,6 +81,14 @@ fn a_demoted_update_does_not_confirm_the_version_that_it_loses_to() {
 }
 
 #[test]
+fn a_marked_update_names_its_writer_after_that_member_has_died() {
+    let (mut world, [_, update]) = established();
+    world.isolate(1);
+    world.run_until(secs(30), |w| w.hosts[0].gossip.live_count() == 1);
+    assert_eq!(world.hosts[0].gossip.origin_of(update.version).as_deref(), Some("b"));
+}
+
+#[test]
 fn a_pending_poll_is_answered_only_for_a_version_that_wins() {
     for (polled, arriving, answers) in [(0, 1, 0), (1, 0, 1)] {
         let (mut world, rivals) = established();
