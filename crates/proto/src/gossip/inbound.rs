@@ -303,7 +303,7 @@ impl Gossip {
                 let from = self.roster.profile(from.id).map(|p| p.address);
                 self.join.handle_cluster(now, from, &cluster);
             }
-            Message::History { live_count, table } => self.handle_history(now, from.id, live_count, &table),
+            Message::History { .. } | Message::Summary { .. } => self.handle_history(now, from.id, message),
             Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
             Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
             Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),
@@ -318,7 +318,7 @@ impl Gossip {
                 self.forming.handle_quorum_report(from.id, Mono(asked), *report)
             }
             Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
-            Message::Births { group, births } => self.handle_births(group, births),
+            Message::Births { group, births } => self.handle_births(now, from.id, group, births),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
             // These messages arrive only on streams, where `transfer` and `handle_frame` handle them.
             Message::Part { .. }

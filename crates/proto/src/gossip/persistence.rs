@@ -88,6 +88,7 @@ impl Gossip {
             }
             Write::Clusters(ids) => {
                 self.persistence.restore_clusters(ids);
+                self.staleness.record_cluster_ids(now, ids);
                 self.forming.restore(now.mono, row);
                 ids.iter().for_each(|id| self.join.restore_cluster(*id));
             }
@@ -96,13 +97,10 @@ impl Gossip {
                 self.forming.restore(now.mono, row)
             }
             Write::History(table) => self.staleness.restore(table, &self.roster),
-            Write::Births(births) => {
-                self.store.ranking.continue_from(births.own);
-                self.store.ranking.record_history(births.oldest);
-            }
+            Write::Births(births) => self.store.ranking.restore(*births),
             Write::Activity(saved) => self.staleness.restore_activity(now, saved),
             Write::Entry { key_hash, entry } => {
-                self.staleness.record_write(now, entry);
+                self.staleness.record_restored(now, entry);
                 self.staleness.handle_accepted(entry.version.stamp);
                 let fits = hash.is_some_and(|hash| self.store.restore(now, *key_hash, entry, hash));
                 if !fits {
