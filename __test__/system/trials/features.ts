@@ -1,6 +1,6 @@
 // The features whose availability is checked, for the members and the checkers alike.
 import type { Call } from './history.js'
-import type { Topology } from './topology.js'
+import { roundTripMs, type Topology } from './topology.js'
 
 /**
  * After a fault, every feature must work and the state must converge within this time. The profile `wan`
@@ -32,6 +32,15 @@ const NEED_LOCKS: Feature[] = ['update', 'create', 'lock', 'lead']
 /** The features that the application uses in this topology. */
 export const featuresOf = ({ storage, locks }: Topology): Feature[] =>
   FEATURES.filter((feature) => (storage || feature !== 'flush') && (locks || !NEED_LOCKS.includes(feature)))
+
+/** Without a fault, a write has replicated after this time. On a LAN, that normally takes 100 ms. */
+export const replicatedMs = (topology: Topology): number => 2_000 + 3 * roundTripMs(topology)
+
+/** The longest that a lease lasts without a renewal. */
+export const leaseMs = ({ profile }: Topology): number => (profile === 'wan' ? 9_000 : 4_500)
+
+/** The prefix of the lock that each process holds for as long as it runs. */
+export const KEPT = 'kept/'
 
 /** The TTL of a session. */
 export const SESSION_MS = 90_000

@@ -6,6 +6,8 @@ import type { Topology } from './topology.js'
 
 export const now = (): number => Number(process.hrtime.bigint() / 1_000n) / 1_000
 
+export const NEVER = Number.POSITIVE_INFINITY
+
 export interface Span {
   start: number
   end: number
@@ -45,6 +47,8 @@ export interface Call extends Span {
   n?: number
   of?: number
   from?: string
+  /** The ID of the member that a message or request is for. */
+  to?: string
   token?: number
   began?: number
   done?: number

@@ -1,20 +1,25 @@
 // Formats the outcome of a run.
+import type { Facts } from './checks/facts.js'
 import type { Violation } from './checks/verdict.js'
-import { groupBy } from './history.js'
+import { describeShares } from './floors.js'
+import { groupBy, type Span } from './history.js'
 import { describe, type Plan } from './plan.js'
 import type { Outcome } from './trial.js'
 
 /** So many violations are printed for each guarantee and episode. */
 const EXAMPLES = 3
 
-const counts = (of: Record<string, number>): string =>
-  Object.entries(of)
-    .map(([name, count]) => `${name} ${count}`)
-    .join('; ') || 'nothing'
+/** The processes that stayed in the core throughout an episode. */
+function describeCore(episode: Span, { history, core }: Facts): string {
+  const spared = history.runs.filter((run) => core.has(episode, run)).map(({ id }) => id)
+  const gap = core.withoutQuorum.find(({ start }) => episode.start <= start && start <= episode.end)
+  const quorum = !history.topology.locks ? '' : gap ? ', without a quorum' : ', with a quorum'
+  return `${spared.join(' ') || 'no process throughout'}${quorum}`
+}
 
 /** `command` repeats the run. */
-export function report(plan: Plan, { history, verdict }: Outcome, command: string): string[] {
-  const { runs, faults, episodes, delays } = history
+export function report(plan: Plan, { facts, verdict }: Outcome, command: string): string[] {
+  const { runs, faults, episodes, delays } = facts.history
   const zero = runs[0]?.start ?? 0
   const seconds = (at: number) => ((at - zero) / 1_000).toFixed(1)
   const delayedMs = delays.reduce((sum, { ms }) => sum + ms, 0)
@@ -22,8 +27,8 @@ export function report(plan: Plan, { history, verdict }: Outcome, command: strin
   const lines = [
     ...describe(plan),
     `${seconds(Math.max(zero, ...runs.map(({ end }) => end)))} s, of which a process waited ${(delayedMs / 1_000).toFixed(1)} s for a CPU`,
-    `checked: ${counts(verdict.checked)}`,
-    `excused: ${counts(verdict.excused)}`,
+    ...episodes.map((episode, n) => `episode ${n + 1} core: ${describeCore(episode, facts)}`),
+    ...describeShares(verdict.tallies),
   ]
   const { violations } = verdict
   if (violations.length > 0) {

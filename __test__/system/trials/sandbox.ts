@@ -6,7 +6,7 @@ import { mkdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build } from 'esbuild'
-import type { Violation } from './checks/verdict.js'
+import type { Tallies, Violation } from './checks/verdict.js'
 import type { Plan } from './plan.js'
 
 const path = (relative: string): string => fileURLToPath(new URL(relative, import.meta.url))
@@ -35,7 +35,7 @@ export interface Job {
 
 export interface Result {
   violations: Violation[]
-  checked: Record<string, number>
+  tallies: Tallies
   lines: string[]
 }
 

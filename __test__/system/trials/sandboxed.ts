@@ -11,8 +11,9 @@ const { plan, programs, directory, command } = JSON.parse(process.argv[2] as str
 // `ip netns` keeps its namespaces here. With a private directory, they vanish with this process.
 execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', '/run'])
 const outcome = await trial(plan, programs, directory)
-const { violations, checked } = outcome.verdict
-if (violations.length > 0) writeFileSync(join(directory, 'history.json'), JSON.stringify(outcome.history))
-const result: Result = { violations, checked, lines: report(plan, outcome, command) }
+const { violations, tallies } = outcome.verdict
+if (violations.length > 0)
+  writeFileSync(join(directory, 'history.json'), JSON.stringify(outcome.facts.history))
+const result: Result = { violations, tallies, lines: report(plan, outcome, command) }
 writeFileSync(join(directory, 'result.json'), JSON.stringify(result))
 process.exit(0)

@@ -1,13 +1,13 @@
 // One run: starts the application, plays the episodes of a plan, and checks the history. It must run in the
 // sandbox.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Assumptions } from './checks/assumptions.js'
 import { check } from './checks/check.js'
+import { type Facts, factsOf } from './checks/facts.js'
 import { Verdict } from './checks/verdict.js'
 import { DelayMeter } from './delays.js'
-import { recoveryMs } from './features.js'
+import { leaseMs, recoveryMs } from './features.js'
 import { Fleet } from './fleet.js'
-import { type History, type Injected, now, type Schedule } from './history.js'
+import { type Injected, now, type Schedule } from './history.js'
 import { Machines } from './machines.js'
 import { Nemesis } from './nemesis.js'
 import type { Plan } from './plan.js'
@@ -17,13 +17,16 @@ import { skewMs, slotsOf } from './topology.js'
 
 /** How long the application runs before the first fault, and in a run without faults. */
 const [CALM_MS, FAULTLESS_MS] = [4_000, 45_000]
-/** By then all short TTLs have expired, and all broadcasts and additions have arrived. */
-const QUIET_MS = 6_500
+/**
+ * The application makes no calls for a lease and this time. By then all short TTLs have expired, and all
+ * broadcasts and additions have arrived. Grants extend a lease too, so only now does it depend on renewals alone.
+ */
+const QUIET_MS = 2_500
 /** Far more than the faults, recovery times and timeouts of an episode add up to, in recovery times. */
 const EPISODE_MAX_RECOVERIES = 14
 
 export interface Outcome {
-  history: History
+  facts: Facts
   verdict: Verdict
 }
 
@@ -74,7 +77,7 @@ export async function trial(
       played.push(span)
       await nemesis.play(episode)
       let defects = await awaitRecovery(fleet, meter)
-      if (defects.length > 0 && new Assumptions(schedule()).mayNeedOperator(span)) {
+      if (defects.length > 0 && factsOf({ ...schedule(), calls: [] }).losses.mayNeedOperator(span)) {
         await nemesis.operate()
         defects = await awaitRecovery(fleet, meter)
       }
@@ -83,7 +86,7 @@ export async function trial(
     }
 
     await Promise.all(fleet.all.map(({ process }) => process.call('rest')))
-    await meter.until(QUIET_MS, async () => false)
+    await meter.until(leaseMs(topology) + QUIET_MS, async () => false)
     // Each member drops short tombstones by its own clock. With skew, members have each root at different times.
     const roots = fleet.all.map(() => new Set<string>())
     const areEqual = async () => {
@@ -111,7 +114,7 @@ export async function trial(
   isOver = true
   meter.stop()
   for (const span of [calm, ...played, ...nemesis.log]) span.end = Math.min(span.end, now())
-  const history = { calls: await fleet.finish(), ...schedule() }
-  check(history, verdict)
-  return { history, verdict }
+  const facts = factsOf({ calls: await fleet.finish(), ...schedule() })
+  check(facts, verdict)
+  return { facts, verdict }
 }

@@ -5,7 +5,9 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { drawPlan, EPISODES, isAmong, KINDS } from './plan.js'
+import type { Tallies } from './checks/verdict.js'
+import { belowFloors, describeShares, sum } from './floors.js'
+import { drawPlan, EPISODES, isAmong, KINDS, type Plan } from './plan.js'
 import { delayObstacle, install, obstacle, runSandboxed } from './sandbox.js'
 import { TRAITS } from './topology.js'
 
@@ -14,7 +16,7 @@ const USAGE = `npm run test:system -- whole [OPTIONS]
   --package FILE   a packed library to test, with its addon (default: this repository's build)
   --previous FILE  the packed previous release, for runs with the trait 'mixed'
   --seed N         the seed of the first run; later runs count up (default: random)
-  --minutes N      begin new runs for this long (default: one run)
+  --minutes N      begin new runs for this long, and check their checked shares (default: one run)
   --parallel N     runs at a time (default: 1)
   --episodes N     episodes of faults in each run (default: ${EPISODES})
   --faults A,B     use these kinds instead of drawn ones: none, ${KINDS.join(', ')}
@@ -119,6 +121,8 @@ const programs = {
 }
 let passed = 0
 const failed: number[] = []
+const plans: Plan[] = []
+const counted: Tallies[] = []
 
 async function work(): Promise<void> {
   do {
@@ -126,7 +130,9 @@ async function work(): Promise<void> {
     const directory = join(root, String(plan.seed))
     mkdirSync(directory)
     const command = `npm run test:system -- whole --seed ${plan.seed}${repeated.join('')}`
-    const { violations, lines } = await runSandboxed({ plan, programs, directory, command })
+    const { violations, tallies, lines } = await runSandboxed({ plan, programs, directory, command })
+    plans.push(plan)
+    counted.push(tallies)
     console.log(lines.join('\n'))
     if (violations.length > 0) {
       failed.push(plan.seed)
@@ -140,7 +146,12 @@ async function work(): Promise<void> {
 
 await Promise.all(Array.from({ length: parallel }, work))
 if (failed.length === 0) rmSync(root, { recursive: true })
+// A single run may have no core at all, so the floors apply only to batches.
+const isBatch = values.minutes !== undefined
+const low = isBatch ? belowFloors(plans, sum(counted)) : []
+if (isBatch) console.log(['checked shares of all runs:', ...describeShares(sum(counted))].join('\n  '))
+for (const line of low) console.log(`FAILED: ${line}`)
 console.log(
   `${passed} passed, ${failed.length} failed${failed.length > 0 ? `: seeds ${failed.join(', ')}` : ''}`,
 )
-process.exitCode = failed.length === 0 ? 0 : 1
+process.exitCode = failed.length + low.length === 0 ? 0 : 1

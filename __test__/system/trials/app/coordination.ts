@@ -2,19 +2,34 @@
 // `ready()`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Held } from '../../../../ts/index.js'
-import { HOT_KEY } from '../features.js'
+import { HOT_KEY, KEPT } from '../features.js'
 import { type Numbered, now } from '../history.js'
 import { draw, type Workload } from './workload.js'
 
 const COLD_KEYS = 20
 /** How often a holder records that it still has its lock. */
 const HOLD_MS = 50
+/** How often a member looks for a change of the voters. */
+const VOTERS_MS = 200
 const TAGS = { role: 'worker' }
 /** A new report is due after this time. */
 const REPORT_MS = 20_000
 
-/** Starts the loops that need a quorum. */
-export function startLocks(work: Workload): void {
+/** Records the voters after each change. */
+function watchVoters({ cluster, journal }: Workload): void {
+  let last = ''
+  setInterval(() => {
+    const voters = cluster.voters()
+    const [items, from] = [voters.map(({ id }) => id), voters.find(({ coordinator }) => coordinator)?.id]
+    if (from === undefined || `${from} ${items}` === last) return
+    last = `${from} ${items}`
+    journal.note({ op: 'voters', items, from })
+  }, VOTERS_MS)
+}
+
+/** Starts the loops that need a quorum. Each member keeps one lock, and the leader its task, until `leaving`. */
+export function startLocks(work: Workload, leaving: AbortSignal): void {
+  watchVoters(work)
   const { cluster, journal } = work
   const { tags } = cluster.self
 
@@ -48,7 +63,7 @@ export function startLocks(work: Workload): void {
     // The time is read before the check, so the lock was also held at the recorded time.
     for (let start = now(); held.isValid() && goesOn(); start = now()) {
       journal.note({ op: 'held', key, token, start, untaggedMs: untaggedMs?.() })
-      await sleep(key.startsWith('own/') ? 10 * HOLD_MS : HOLD_MS)
+      await sleep(key.includes('/') ? 10 * HOLD_MS : HOLD_MS)
     }
   }
   const lock = (key: string, ms: number, isFenced: boolean) =>
@@ -56,7 +71,8 @@ export function startLocks(work: Workload): void {
       cluster.lock(key, async (held) => {
         journal.save(Object.assign(call, { began: now(), token: held.token }))
         const until = now() + ms
-        const holding = hold({ key, token: held.token, isValid: () => held.valid }, () => now() < until)
+        const goesOn = () => now() < until && !leaving.aborted
+        const holding = hold({ key, token: held.token, isValid: () => held.valid }, goesOn)
         // The lock is not kept until the update is confirmed, so that the update races with the next
         // holder's.
         if (isFenced) work.track(update(`fenced/${key}`, { lock: held }))
@@ -66,6 +82,11 @@ export function startLocks(work: Workload): void {
     )
   work.loop(700, () => lock('resource', 10 + draw(100), draw(2) === 0))
   work.loop(500, () => lock(`own/${journal.run}`, 3_000, false))
+  const keep = async () => {
+    for (; !leaving.aborted; await sleep(500))
+      await lock(`${KEPT}${journal.run}`, Number.POSITIVE_INFINITY, false)
+  }
+  void keep()
 
   const task = cluster.lead('task', async (leading) => {
     const { key, token, signal } = leading
@@ -74,8 +95,11 @@ export function startLocks(work: Workload): void {
         await update('fenced/task', { lock: leading })
     }
     work.track(write())
-    await hold({ key, token, isValid: () => !signal.aborted }, () => true)
+    await journal.record({ op: 'leading', key, token, began: now() }, () =>
+      hold({ key, token, isValid: () => !signal.aborted }, () => true),
+    )
   })
+  leaving.addEventListener('abort', () => void task.stop())
 
   /**
    * For how long the leader's loop has slept without the tags. Unlike the clock, this stops while the process
@@ -97,7 +121,7 @@ export function startLocks(work: Workload): void {
     ({ key, token, signal }) => hold({ key, token, isValid: () => !signal.aborted }, () => true, slept),
     { filter: { tags: TAGS } },
   )
-  work.stopped.addEventListener('abort', () => work.track(Promise.all([task.stop(), tagged.stop()])))
+  work.stopped.addEventListener('abort', () => work.track(tagged.stop()))
 }
 
 /** Starts the loops. */

@@ -60,7 +60,7 @@ export interface MemberCalls extends LoadCalls, StateCalls, BackupCalls {
   recoverQuorum(): Promise<void>
   /** Ends a wait for lost storage directories while the quorum works. */
   giveUpDirectories(): Promise<void>
-  /** Stops the application, and waits for its open calls. */
+  /** Stops the application's calls, and waits for the open ones. The long leases continue. */
   rest(): Promise<void>
   /** Records what the member has, once no member writes any more. */
   finish(): Promise<void>
@@ -114,7 +114,8 @@ const calls: Partial<MemberCalls> = {
       journal.note({ op: 'health', codes: cluster.health().problems.map(({ code }) => code) })
     setInterval(health, 1_000)
     startMessages(work)
-    if (topology.locks) startLocks(work)
+    const leaving = new AbortController()
+    if (topology.locks) startLocks(work, leaving.signal)
     startClaims(work)
     const ring = startRing(work)
     let observeWeb: ((quiet: boolean) => Promise<unknown>) | undefined
@@ -162,6 +163,7 @@ const calls: Partial<MemberCalls> = {
       },
       rest: () => work.stop(),
       leave() {
+        leaving.abort()
         void work.stop()
         return cluster.leave()
       },

@@ -55,18 +55,20 @@ export function startMessages(work: Workload): void {
   }
   work.every(200, () => {
     const members = cluster.members()
-    const name = members[draw(members.length)]?.name ?? cluster.self.name
+    const { name, id: to } = members[draw(members.length)] ?? cluster.self
     const kind = draw(10)
     if (kind < 1) return journal.record({ op: 'query' }, query)
-    if (kind < 2) return journal.record({ op: 'charge' }, (call) => request(call, name, 'charge'))
+    if (kind < 2) return journal.record({ op: 'charge', to }, (call) => request(call, name, 'charge'))
     if (kind < 4) return journal.record({ op: 'any' }, (call) => request(call, { tags: {} }, 'work'))
-    if (kind < 7) return journal.record({ op: 'request' }, (call) => request(call, name, 'work'))
-    return journal.record({ op: 'send' }, ({ id }) => cluster.send(name, 'mail', id, { timeoutMs }))
+    if (kind < 7) return journal.record({ op: 'request', to }, (call) => request(call, name, 'work'))
+    return journal.record({ op: 'send', to }, ({ id }) => cluster.send(name, 'mail', id, { timeoutMs }))
   })
   // A busy member makes so few random calls that they may include no request within the recovery time.
   work.every(2_000, () => {
     const others = cluster.members().filter(({ id }) => id !== cluster.self.id)
     const other = others[draw(others.length)]
-    return other && journal.record({ op: 'request' }, (call) => request(call, other.name, 'work'))
+    return (
+      other && journal.record({ op: 'request', to: other.id }, (call) => request(call, other.name, 'work'))
+    )
   })
 }

@@ -45,7 +45,16 @@ function startSessions(work: Workload, { HearsaySessions }: Web): Observe {
       call.items = known
     })
   work.loop(700, () => list())
-  work.every(2_000, () => change('login', undefined, ({ id }) => set(id, { user: id })))
+  const logins: Call[] = []
+  work.every(2_000, async () =>
+    logins.push(await change('login', undefined, ({ id }) => set(id, { user: id }))),
+  )
+  // A slow request saves its session, which may have been logged out meanwhile.
+  work.every(2_000, () => {
+    const recent = logins.filter(({ start }) => now() - start < SESSION_MS / 3)
+    const key = recent[draw(recent.length)]?.id
+    return key && change('save', key, ({ id }) => set(key, { user: key, by: id }))
+  })
   work.every(4_000, () => {
     const key = known[draw(known.length)]
     return key && change('logout', key, () => destroy(key))

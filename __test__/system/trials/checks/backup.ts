@@ -1,24 +1,22 @@
 // Checks restores. All three operations have the name of an archive as `key`. `backup` has the archive's
 // `values` and its counter `n` before the backup, and `archive` has what a member reads after the `restore`.
 import { isDeepStrictEqual } from 'node:util'
-import { callsOf, type History, type Run } from '../history.js'
-import type { Assumptions } from './assumptions.js'
-import { Contacts } from './contacts.js'
+import { callsOf } from '../history.js'
+import type { Facts } from './facts.js'
 import type { Verdict } from './verdict.js'
 
 const RESTORE = 'Restore and import'
 
 /** When a restore has succeeded, every live member has the values and counters of the backup. */
-export function checkRestores(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  const runs = new Map(history.runs.map((run) => [run.id, run]))
-  const contacts = new Contacts(history, assumptions)
+export function checkRestores({ history, timeline, core }: Facts, verdict: Verdict): void {
   const succeeded = (op: string, name: string | undefined) =>
     callsOf(history, op).find(({ key, result }) => key === name && result === 'ok')
-  for (const { run, key, values = {}, n, end } of callsOf(history, 'archive')) {
+  for (const read of callsOf(history, 'archive')) {
+    const { run, key, values = {}, n, end } = read
     const [backup, restore] = [succeeded('backup', key), succeeded('restore', key)]
     // `checkErrors` judges a command that failed.
     if (backup === undefined || restore === undefined) continue
-    if (!verdict.admits(RESTORE, contacts.whySkipped(restore, runs.get(run) as Run))) continue
+    if (!verdict.admits(RESTORE, core.waitedFor(restore, timeline.runOf(read)))) continue
     if (!isDeepStrictEqual(values, backup.values)) {
       const wrong = Object.keys({ ...backup.values, ...values }).filter(
         (name) => values[name] !== backup.values?.[name],

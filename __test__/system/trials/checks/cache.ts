@@ -7,9 +7,10 @@
 //   in `sees` the members that the caller saw both before and after the call.
 // - `cache miss` is a load of a `key` that is never deleted.
 import { runningMs } from '../delays.js'
-import { type Call, callsOf, groupBy, type History, overlap, type Span } from '../history.js'
+import { type Call, callsOf, groupBy, overlap, type Span } from '../history.js'
 import { roundTripMs } from '../topology.js'
-import { type Assumptions, excuseFor } from './assumptions.js'
+import type { Facts } from './facts.js'
+import { touches } from './timeline.js'
 import type { Verdict } from './verdict.js'
 
 const CACHE = 'Cache'
@@ -24,9 +25,9 @@ interface Split extends Span {
   mixesAt: number
 }
 
-function splitsOf(assumptions: Assumptions): Split[] {
-  return assumptions.unsettled.flatMap((span) => {
-    const [fault, ...others] = assumptions.during(span)
+function splitsOf({ timeline, core }: Facts): Split[] {
+  return [...core.splits, ...timeline.frozen].flatMap((span) => {
+    const [fault, ...others] = timeline.during(span)
     if (others.length === 0 && fault?.kind === 'pause') return []
     return [
       {
@@ -47,12 +48,13 @@ const covers = (call: Call, made: Call): boolean =>
 const binds = ({ sees = [] }: Call, get: Call, split: Split, members: number): boolean =>
   sees.includes(get.from as string) && (get.end < split.mixesAt || sees.length >= members)
 
-export function checkCache(history: History, assumptions: Assumptions, verdict: Verdict): void {
+export function checkCache(facts: Facts, verdict: Verdict): void {
+  const { history, timeline, core, replicas } = facts
   const values = new Map(callsOf(history, 'cache load', 'cache set').map((call) => [call.id, call]))
   const deletes = callsOf(history, 'cache delete', 'cache deleteTag', 'cache clear', 'cache set').filter(
     ({ result }) => result === 'ok',
   )
-  const splits = splitsOf(assumptions)
+  const splits = splitsOf(facts)
   const members = history.topology.hosts.length
   for (const get of callsOf(history, 'cache get').filter(({ result }) => result === 'ok')) {
     const fail = (text: string) =>
@@ -69,27 +71,22 @@ export function checkCache(history: History, assumptions: Assumptions, verdict: 
     const later = deletes.filter((call) => call.start > madeAt && call.end < get.start && covers(call, made))
     const during = splits.filter((split) => overlap(split, get))
     const binding = later.find((call) => during.every((split) => binds(call, get, split, members)))
-    verdict.admits(
-      CACHE,
-      later.length > 0 && binding === undefined ? 'members did not see each other' : undefined,
-    )
+    verdict.admits(CACHE, later.length > 0 && binding === undefined ? 'postponed' : 'checked')
     if (binding !== undefined)
       fail(`${Math.round(get.start - binding.end)} ms after the ${binding.op} ${binding.id}`)
 
     const overMs = runningMs(history.delays, { start: made.end, end: get.start }) - (made.ttlMs ?? 0)
     const isDelayed =
-      excuseFor(assumptions.unsettled, life) !== undefined ||
-      assumptions.during(life, ['block', 'flood']).length > 0
+      touches([...replicas.splits, ...timeline.frozen], life) || timeline.during(life, ['block']).length > 0
     if (overMs > TRANSIT_MS + roundTripMs(history.topology) && !isDelayed)
       fail(`${Math.round(overMs)} ms after its TTL`)
   }
 
   for (const [key, loads] of groupBy(callsOf(history, 'cache miss'), ({ key }) => key)) {
     const span = { start: (loads[0] as Call).start, end: (loads.at(-1) as Call).end }
-    const excuse = history.episodes.some((episode) => overlap(episode, span))
-      ? 'a fault can cause another load'
-      : excuseFor([...assumptions.unsettled, ...assumptions.slow], span)
-    if (verdict.admits(CACHE, excuse) && loads.length > 1)
+    // All members take part in a load.
+    const status = core.isWhole(timeline.withEpisodes(span)) ? core.statusOf(span, []) : 'postponed'
+    if (verdict.admits('Cache: one load', status) && loads.length > 1)
       verdict.fail(CACHE, span.end, `'${key}' was loaded ${loads.length} times`)
   }
 }

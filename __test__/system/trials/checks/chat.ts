@@ -8,9 +8,8 @@
 //   watcher add up to.
 import { runningMs } from '../delays.js'
 import { type Call, callsOf, groupBy, type History, overlap, type Run, type Span } from '../history.js'
-import { type Assumptions, excuseFor } from './assumptions.js'
-import { Contacts } from './contacts.js'
-import type { Verdict } from './verdict.js'
+import type { Facts } from './facts.js'
+import type { Status, Verdict } from './verdict.js'
 
 const SOCKET_IO = 'Socket.IO'
 const PRESENCE = 'Presence'
@@ -21,10 +20,7 @@ const SYNC_MS = 5_000
 /** The default of `broadcastRetentionMs`. */
 const RETENTION_MS = 60_000
 
-interface Context {
-  history: History
-  assumptions: Assumptions
-  contacts: Contacts
+interface Context extends Facts {
   verdict: Verdict
 }
 
@@ -51,7 +47,7 @@ function checkOrder(
   client: Client,
   got: Call[],
   emits: Map<string, Call>,
-  { assumptions, verdict }: Context,
+  { timeline, verdict }: Context,
 ): void {
   const seen = new Set<string>()
   const highest = new Map<string | undefined, number>()
@@ -65,7 +61,7 @@ function checkOrder(
     const emit = emits.get(`${from} ${n}`)
     const before = highest.get(from) ?? -1
     // A message to the namespace can overtake one that is sent to a room just as the client joins it.
-    const mayBeLate = emit?.tag === 'room' && emit.start < client.start + assumptions.contactMs
+    const mayBeLate = emit?.tag === 'room' && emit.start < client.start + timeline.contactMs
     if (emit === undefined) fail(', which no server sent')
     else if (seen.has(`${from} ${n}`)) fail(' twice')
     else if (n < before && !mayBeLate) fail(` after ${before}`)
@@ -74,41 +70,36 @@ function checkOrder(
   }
 }
 
-/** Why a client may have missed a broadcast. After a partition or pause, the broadcast must arrive late. */
-function whyMissed(client: Client, emit: Call, lags: Call[], context: Context): string | undefined {
-  const { history, assumptions, contacts } = context
-  const sender = history.runs.find(({ id }) => id === emit.run) as Run
-  const span = { start: emit.start - assumptions.contactMs, end: emit.start + assumptions.contactMs }
-  if (sender.fate === 'killed' && sender.stoppedAt < span.end) return 'its server was killed'
-  const early = excuseFor([contacts.beforeMeeting(sender, client.server)], span)
-  if (early !== undefined) return early
-  let [due, reason] = [span.end, undefined as string | undefined]
-  const delays = [...contacts.separations(sender, client.server), ...assumptions.slow]
-  for (const delay of delays.sort((a, b) => a.start - b.start)) {
-    if (!overlap(delay, { start: emit.start, end: due })) continue
-    due = Math.max(due, delay.end + assumptions.contactMs)
-    reason ??= delay.reason
-  }
-  const arrivesLate =
-    due < Math.min(client.end, sender.stoppedAt, emit.start + RETENTION_MS) &&
+/** The status of the check that a client gets a broadcast. Outside the core, the broadcast must arrive late. */
+function deliveryStatus(client: Client, emit: Call, lags: Call[], { timeline, core }: Facts): Status {
+  const { contactMs, slow } = timeline
+  const sender = timeline.runOf(emit)
+  const pair = [sender, client.server]
+  const span = { start: emit.start - contactMs, end: emit.start + contactMs }
+  const status = core.statusOf(span, pair)
+  if (status === 'checked') return status
+  // A server sends nothing to a server that it has not met yet.
+  const haveMet = pair.every((run) => core.joinedAt(run) < span.start)
+  const isDue =
+    core.deadline(emit.start, contactMs, pair, slow) < Math.min(client.end, emit.start + RETENTION_MS) &&
     !lags.some(({ start }) => start > emit.start)
-  return arrivesLate ? undefined : reason
+  return haveMet && isDue ? 'postponed' : status === 'starved' ? status : 'cancelled'
 }
 
 /** A connected client gets each broadcast. */
 function checkDelivery(client: Client, got: Call[], emits: Call[], context: Context): void {
-  const { history, assumptions, verdict } = context
-  const { contactMs } = assumptions
+  const { history, timeline, verdict } = context
+  const { contactMs } = timeline
   const received = new Set(got.map(({ from, n }) => `${from} ${n}`))
   const lags = callsOf(history, 'lagged').filter(({ run }) => run === client.server.id)
-  const missed = emits.filter(
-    (emit) =>
-      emit.result === 'ok' &&
-      overlap(emit, { start: client.start + contactMs, end: client.end }) &&
-      runningMs(history.delays, { start: emit.start, end: client.end }) >= contactMs &&
-      verdict.admits(SOCKET_IO, whyMissed(client, emit, lags, context)) &&
-      !received.has(`${emit.run} ${emit.n}`),
-  )
+  const missed = emits.filter((emit) => {
+    if (emit.result !== 'ok' || !overlap(emit, { start: client.start + contactMs, end: client.end }))
+      return false
+    if (runningMs(history.delays, { start: emit.start, end: client.end }) < contactMs) return false
+    const status = deliveryStatus(client, emit, lags, context)
+    verdict.admits(SOCKET_IO, status)
+    return (status === 'checked' || status === 'postponed') && !received.has(`${emit.run} ${emit.n}`)
+  })
   const [first] = missed
   if (first !== undefined)
     verdict.fail(
@@ -123,8 +114,8 @@ function checkDelivery(client: Client, got: Call[], emits: Call[], context: Cont
  * It has none that left, and none at all once the reader has declared their server dead, after a grace time.
  */
 function checkListed(list: Call, reader: Run, server: Run, clients: Client[], context: Context): void {
-  const { history, assumptions, contacts, verdict } = context
-  const { contactMs } = assumptions
+  const { history, timeline, core, verdict } = context
+  const { contactMs } = timeline
   const { id, op, tag, items = [], start, end } = list
   const [guarantee, goneMs] = op === 'online' ? [PRESENCE, GRACE_MS + contactMs] : [SOCKET_IO, contactMs]
   const fail = (client: Client, verb: string, why = '') =>
@@ -134,34 +125,32 @@ function checkListed(list: Call, reader: Run, server: Run, clients: Client[], co
       `the ${tag ?? op} ${id} ${verb} the client ${client.id} of ${server.id}${why}`,
     )
   const since = (at: number) => (at > start ? 0 : runningMs(history.delays, { start: at, end: start }))
-  const whyStale = (other: Run, ms: number) => {
-    const span = { start: start - ms, end }
-    return contacts.whyApart(reader, other, span) ?? excuseFor(assumptions.slow, span)
-  }
+  const statusOf = (other: Run, ms: number) => core.statusOf({ start: start - ms, end }, [reader, other])
   const listed = clients.filter((client) => items.includes(client.id))
 
   const isRunning = server.stoppedAt > end
   const absentAt = isRunning
-    ? contacts.absences(reader, server).find((span) => span.start < start && end < span.end)?.start
-    : contacts.exitNoticedAt(reader, server)
+    ? timeline.unlisted(reader, server).find((span) => span.start < start && end < span.end)?.start
+    : timeline.exitNoticedAt(reader, server)
   const syncedAt = (reader.readyAt ?? reader.end) + SYNC_MS
   const isGone = absentAt !== undefined && since(Math.max(absentAt, syncedAt)) > goneMs
-  if (isGone && whyStale(reader, goneMs) === undefined)
+  if (isGone && statusOf(reader, goneMs) === 'checked')
     for (const client of listed)
       fail(client, 'has', ` ${Math.round(start - absentAt)} ms after that server was gone`)
 
-  if (!isRunning || !verdict.admits(guarantee, list.quiet ? undefined : whyStale(server, contactMs))) return
+  if (!isRunning || !verdict.admits(guarantee, list.quiet ? 'checked' : statusOf(server, contactMs))) return
   // The client's own note follows the server's by a moment, if the server closes the connection.
   for (const client of clients)
     if (!listed.includes(client) && client.end > end + 1_000 && since(client.start) > contactMs)
       fail(client, 'lacks')
   for (const client of listed)
-    if (since(client.end) > goneMs && whyStale(server, goneMs) === undefined)
+    if (since(client.end) > goneMs && statusOf(server, goneMs) === 'checked')
       fail(client, 'has', ` ${Math.round(start - client.end)} ms after it left`)
 }
 
-export function checkChat(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  const context = { history, assumptions, contacts: new Contacts(history, assumptions), verdict }
+export function checkChat(facts: Facts, verdict: Verdict): void {
+  const { history, timeline } = facts
+  const context = { ...facts, verdict }
   const clients = clientsOf(history)
   const got = groupBy(callsOf(history, 'io got'), ({ key }) => key)
   const emits = new Map(callsOf(history, 'io emit').map((call) => [`${call.run} ${call.n}`, call]))
@@ -174,7 +163,7 @@ export function checkChat(history: History, assumptions: Assumptions, verdict: V
     const { id, op, tag, items = [], end } = list
     if (new Set(items).size < items.length)
       verdict.fail(op === 'online' ? PRESENCE : SOCKET_IO, end, `the ${tag ?? op} ${id} lists a client twice`)
-    const reader = history.runs.find(({ id }) => id === list.run) as Run
+    const reader = timeline.runOf(list)
     for (const [server, own] of byServer)
       if (server.start < end) checkListed(list, reader, server, own, context)
   }

@@ -1,11 +1,11 @@
 // Runs all checkers on a history.
-import type { History } from '../history.js'
-import { Assumptions } from './assumptions.js'
 import { checkRestores } from './backup.js'
 import { checkCache } from './cache.js'
 import { checkChat } from './chat.js'
 import { checkCounters } from './counters.js'
 import { checkErrors } from './errors.js'
+import type { Facts } from './facts.js'
+import { checkLeases } from './leases.js'
 import { checkLiveness } from './liveness.js'
 import { checkLocks } from './locks.js'
 import { checkMessages } from './messages.js'
@@ -16,12 +16,12 @@ import { checkState } from './state.js'
 import { checkUpdates } from './updates.js'
 import type { Verdict } from './verdict.js'
 
-export function check(history: History, verdict: Verdict): void {
-  const assumptions = new Assumptions(history)
+export function check(facts: Facts, verdict: Verdict): void {
   for (const checker of [
     checkState,
     checkUpdates,
     checkLocks,
+    checkLeases,
     checkCounters,
     checkMessages,
     checkCache,
@@ -33,5 +33,5 @@ export function check(history: History, verdict: Verdict): void {
     checkErrors,
     checkLiveness,
   ])
-    checker(history, assumptions, verdict)
+    checker(facts, verdict)
 }

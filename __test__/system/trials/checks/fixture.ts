@@ -1,10 +1,10 @@
 // Builds small histories for the checkers' tests.
 import type { Call, History, Injected, Run } from '../history.js'
 import type { Topology } from '../topology.js'
-import { Assumptions } from './assumptions.js'
+import { type Facts, factsOf } from './facts.js'
 import { Verdict } from './verdict.js'
 
-export type Checker = (history: History, assumptions: Assumptions, verdict: Verdict) => void
+export type Checker = (facts: Facts, verdict: Verdict) => void
 export type Sketch = Partial<History>
 
 const NEVER = 1e9
@@ -26,6 +26,10 @@ export const call = (op: string, run: string, at: number, more: Partial<Call> = 
 export const members = (run: string, at: number, ...items: string[]): Call =>
   call('members', run, at, { items })
 
+/** From this time on, these are the voters. The first is the coordinator. */
+export const voters = (at: number, ...items: string[]): Call[] =>
+  [...'abc'].map((by) => call('voters', by, at, { items, from: items[0] as string }))
+
 export const fault = (kind: Injected['kind'], slots: number[], start: number, end: number): Injected => ({
   kind,
   slots,
@@ -40,7 +44,7 @@ export const topologyWith = (changes: Partial<Topology>): Topology => ({
   ...{ locks: true, web: true, megabytes: 0, rate: 1, ...changes },
 })
 
-/** All faults are one episode. */
+/** All faults are one episode. At first, `a`, `b` and `c` vote, and `a` is the coordinator. */
 export function historyOf({ calls = [], faults = [], ...more }: Sketch): History {
   const span = {
     start: Math.min(...faults.map(({ start }) => start)),
@@ -52,7 +56,9 @@ export function historyOf({ calls = [], faults = [], ...more }: Sketch): History
     episodes: faults.length === 0 ? [] : [span],
     calm: { start: -1, end: Math.min(span.start, 10_000) },
     delays: [],
-    calls: calls.toSorted((a, b) => a.start - b.start),
+    calls: [...voters(-9, 'a', 'b', 'c'), ...calls].sort(
+      (a, b) => a.start - b.start,
+    ),
     faults,
     ...more,
   }
@@ -61,7 +67,7 @@ export function historyOf({ calls = [], faults = [], ...more }: Sketch): History
 export function judge(checker: Checker, sketch: Sketch | Call[]): Verdict {
   const history = historyOf(Array.isArray(sketch) ? { calls: sketch } : sketch)
   const verdict = new Verdict()
-  checker(history, new Assumptions(history), verdict)
+  checker(factsOf(history), verdict)
   return verdict
 }
 

@@ -2,7 +2,7 @@ import test from 'ava'
 import { FEATURES, HOT_KEY } from '../features.js'
 import type { Call, Injected } from '../history.js'
 import { checkErrors } from './errors.js'
-import { call, fault, found, judge, run, type Sketch } from './fixture.js'
+import { call, fault, found, judge, run, type Sketch, topologyWith } from './fixture.js'
 import { checkLiveness } from './liveness.js'
 
 const END = 100_000
@@ -33,10 +33,12 @@ test('a feature must work again within the recovery time', (t) => {
       found(checkLiveness, working(feature, [fault('pause', [1], 10_000, 20_000)])),
       new RegExp(`^recovery, .*a had no '${feature}' for 50 s`),
     )
-  t.notRegex(found(checkLiveness, working('lock', [fault('pause', [1], 10_000, 35_000)])), /recovery/)
+  const afterPause = (slot: number) => found(checkLiveness, working('lock', [fault('pause', [slot], 10_000, 35_000)]))
+  t.notRegex(afterPause(0), /recovery/)
+  t.regex(afterPause(1), /recovery/)
 })
 
-test('a fault excuses only the members and features that the guarantees name', (t) => {
+test('a fault postpones only the services that it takes from its targets', (t) => {
   const fails = (feature: string, faults: Injected[]) =>
     /recovery/.test(found(checkLiveness, working(feature, faults)))
   t.deepEqual(
@@ -51,10 +53,10 @@ test('a fault excuses only the members and features that the guarantees name', (
     [fails('flush', throughout('disk', 0, 1, 2)), fails('lock', throughout('disk', 0, 1, 2))],
     [false, true],
   )
-  t.deepEqual(
-    [fails('lock', throughout('partition', 1)), fails('lock', throughout('host', 1))],
-    [false, true],
-  )
+  t.deepEqual([fails('lock', throughout('partition', 0)), fails('lock', throughout('partition', 1))], [false, true])
+  t.deepEqual([fails('lock', throughout('pause', 1, 2)), fails('lock', throughout('host', 1))], [false, true])
+  t.deepEqual([fails('claim', throughout('pause', 1, 2)), fails('set', throughout('pause', 1, 2))], [false, true])
+  t.true(fails('lock', throughout('memory', 0)))
 })
 
 test('the time that processes waited for a CPU extends a deadline, and no more', (t) => {
@@ -64,8 +66,34 @@ test('the time that processes waited for a CPU extends a deadline, and no more',
       delays: [{ start: 10_000, end: 60_000, ms, queuedMs: ms, isPause: false }],
     })
   t.deepEqual(delayed(25_000).violations, [])
-  t.deepEqual(delayed(25_000).excused, { 'lock: availability: the machine was busy': 1 })
   t.is(delayed(15_000).violations[0]?.check, 'recovery')
+})
+
+test('a flood may delay repair only if the machine is saturated for most of it', (t) => {
+  const calls = [call('set', 'b', 11_000), call('entries', 'a', 55_000, { values: {} })]
+  const fails = (queuedMs: number) => {
+    const delays = [{ start: 10_000, end: 60_000, ms: 0, queuedMs, isPause: false }]
+    return found(checkLiveness, { ...working('lock', throughout('flood', 1), ...calls), delays })
+  }
+  t.regex(fails(700), /recovery, Repair/)
+  t.notRegex(fails(900), /recovery, Repair/)
+  t.regex(fails(900), /recovery, lock: availability/)
+})
+
+test('the deadline of a starting member is postponed only while it cannot join', (t) => {
+  const fails = (seeds: number, ...faults: Injected[]) =>
+    /recovery/.test(
+      found(checkLiveness, {
+        ...working('request', faults),
+        topology: topologyWith({ seeds }),
+        runs: [run('a', { slot: 1, start: 10_001, readyAt: 60_000 }), run('b', { slot: 0 }), run('c')],
+      }),
+    )
+  t.deepEqual(
+    [fails(1, ...throughout('link', 0, 1)), fails(2, ...throughout('link', 0, 1)), fails(1, ...throughout('link', 1, 2))],
+    [false, true, true],
+  )
+  t.deepEqual([fails(1, ...throughout('dns')), fails(1, ...throughout('rotation'))], [false, true])
 })
 
 test('a stale value is noticed, and a full member must still apply deletes', (t) => {

@@ -1,30 +1,47 @@
 // Checks recovery, and that no failure is silent. `health` has the `codes` of a member's problems, once a
 // second, and `problem` each new one.
 import { runningMs } from '../delays.js'
-import { recoveryMs } from '../features.js'
-import { callsOf, type History, type Injected, overlap, type Span } from '../history.js'
-import { HARMLESS, isAmong, RESTARTS } from '../plan.js'
+import { featuresOf, recoveryMs } from '../features.js'
+import { callsOf, groupBy, type History, type Injected, overlap, type Run, type Span } from '../history.js'
+import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
 import { hostCount } from '../topology.js'
-import { type Assumptions, excuseFor, type Service } from './assumptions.js'
-import { findOutages, type Outage } from './outages.js'
+import { Core, SILENCING } from './core.js'
+import type { Facts } from './facts.js'
+import { findOutages, type Outage, type Service } from './outages.js'
+import { touches } from './timeline.js'
 import type { Verdict } from './verdict.js'
 
-const GUARANTEES: Record<Service, string> = {
-  set: 'Convergence',
-  flush: 'Storage: full disk',
-  update: 'Availability of updates',
-  create: 'Availability of updates',
-  lock: 'lock: availability',
-  lead: 'lead',
-  claim: 'claim',
-  request: 'request',
-  heard: 'broadcast',
-  counted: 'Counters',
-  'cache delete': 'Cache',
-  writes: 'Repair',
-  deletes: 'Repair',
+interface Needs {
+  guarantee: string
+  /** The faults that stop the service on their targets, besides those that stop every service. */
+  harms?: readonly string[]
+  /** What the rest of the core must have. */
+  others?: 'withoutQuorum' | 'withoutMajority'
 }
 
+const UPDATES: Needs = {
+  guarantee: 'Availability of updates',
+  harms: [...LIMITS, 'link'],
+  others: 'withoutQuorum',
+}
+const NEEDS: Record<Service, Needs> = {
+  set: { guarantee: 'Convergence', harms: LIMITS },
+  flush: { guarantee: 'Storage: full disk', harms: ['disk'] },
+  update: UPDATES,
+  create: UPDATES,
+  lock: { guarantee: 'lock: availability', harms: ['link'], others: 'withoutQuorum' },
+  lead: { guarantee: 'lead', others: 'withoutQuorum' },
+  claim: { guarantee: 'claim', harms: LIMITS, others: 'withoutMajority' },
+  request: { guarantee: 'request', others: 'withoutMajority' },
+  heard: { guarantee: 'broadcast', others: 'withoutMajority' },
+  counted: { guarantee: 'Counters', harms: LIMITS, others: 'withoutMajority' },
+  'cache delete': { guarantee: 'Cache', harms: ['link'] },
+  writes: { guarantee: 'Repair', harms: LIMITS },
+  deletes: { guarantee: 'Repair' },
+}
+
+/** After a pause, the repair of a full member can wait this long. */
+const FULL_REPAIR_MS = 60_000
 /** A member checks its health every two seconds, and the application reads it every second. */
 const REPORT_MS = 3_000
 
@@ -76,10 +93,10 @@ const describe = ({ service, run, start, end, evidence }: Outage): string =>
   `${run.id} had no '${service}' for ${Math.round((end - start) / 1_000)} s (${evidence})`
 
 /** During a long outage, `health()` names the cause on the affected member or on a target of the fault. */
-function checkReported(outage: Outage, history: History, assumptions: Assumptions, verdict: Verdict): void {
+function checkReported(outage: Outage, { history, timeline }: Facts, verdict: Verdict): void {
   const { service, run } = outage
   const faults = [outage, ...history.episodes.filter((episode) => overlap(episode, outage))].flatMap((span) =>
-    assumptions.during(span),
+    timeline.during(span),
   )
   // A paused member reports nothing. And a service that needs other members has not failed while these were
   // shut down on purpose.
@@ -110,33 +127,64 @@ function checkReported(outage: Outage, history: History, assumptions: Assumption
 }
 
 /** Before the first fault, `health()` reports nothing but a true warning about the topology. */
-function checkCalm(history: History, assumptions: Assumptions, verdict: Verdict): void {
+function checkCalm({ history, timeline }: Facts, verdict: Verdict): void {
   const allowed = hostCount(history.topology) === 2 || history.topology.zones === 2 ? ['quorum-at-risk'] : []
   for (const call of callsOf(history, 'health', 'problem')) {
     if (!overlap(call, history.calm)) continue
     // Problems take up to a minute to clear.
-    if (!verdict.admits('health', excuseFor(assumptions.slow, { start: call.start - 60_000, end: call.end })))
-      continue
+    const isSlow = touches(timeline.slow, { start: call.start - 60_000, end: call.end })
+    if (!verdict.admits('health', isSlow ? 'starved' : 'checked')) continue
     const codes = call.codes?.filter((code) => !allowed.includes(code)) ?? []
     if (codes.length > 0)
       verdict.fail('health', call.end, `${call.run} reported ${codes} without any fault`, 'silent failure')
   }
 }
 
-export function checkLiveness(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  for (const outage of findOutages(history)) {
-    const guarantee = GUARANTEES[outage.service]
-    const allowed = assumptions.outagesAllowed(outage.service, outage.run.slot)
-    if (longestMs(history, outage, allowed) > recoveryMs(history.topology))
-      verdict.fail(guarantee, outage.end, describe(outage), 'recovery')
-    else
-      verdict.admits(
-        guarantee,
-        runningMs(history.delays, outage) > recoveryMs(history.topology)
-          ? 'a fault allowed the outage'
-          : 'the machine was busy',
+/** The times after which the deadline of a service begins again for these processes. */
+function breaksOf(service: Service, runs: Run[], core: Core, { history, timeline, losses }: Facts): Span[] {
+  const { others } = NEEDS[service]
+  const gaps = [...runs.flatMap((run) => core.absencesOf(run)), ...(others ? core[others] : [])]
+  const isRepair = service === 'writes' || service === 'deletes'
+  const more = history.episodes.flatMap((episode) => {
+    const during = (...kinds: string[]) => timeline.during(episode, kinds)
+    // Locks and updates wait for the repair of a member that returns.
+    const needsRepair = isRepair || (others === 'withoutQuorum' && during('partition', 'pause').length > 0)
+    const spans: Span[] = during('flood').filter((flood) => needsRepair && timeline.isSaturated(flood))
+    if (service === 'deletes' && during(...LIMITS).length > 0)
+      spans.push(...during('pause').map(({ start, end }) => ({ start, end: end + FULL_REPAIR_MS })))
+    if ((others === 'withoutQuorum' || service === 'claim') && losses.mayNeedOperator(episode))
+      spans.push({
+        start: (during(...RESTARTS)[0] as Span).start,
+        end: during('operator')[0]?.end ?? episode.end,
+      })
+    return spans
+  })
+  return [...gaps.map(({ start, overAt }) => ({ start, end: overAt })), ...more]
+}
+
+/** Each service works within the recovery time: in the core during a fault, and elsewhere after it. */
+export function checkLiveness(facts: Facts, verdict: Verdict): void {
+  const { history, timeline } = facts
+  const outages = groupBy(findOutages(history), ({ service }) => service)
+  for (const service of [...featuresOf(history.topology), 'writes', 'deletes'] as const) {
+    const { guarantee, harms = [] } = NEEDS[service]
+    const core = new Core(timeline, [...SILENCING.filter((kind) => kind !== 'link'), ...harms])
+    for (const run of history.runs) {
+      const breaks = breaksOf(service, [run], core, facts)
+      for (const episode of history.episodes.filter(
+        ({ start, end }) => run.start < start && end < run.stoppedAt,
+      ))
+        verdict.admits('Recovery', touches(breaks, episode) ? 'postponed' : 'checked')
+    }
+    for (const outage of outages.get(service) ?? []) {
+      const { run, writer = run } = outage
+      if (
+        longestMs(history, outage, breaksOf(service, [run, writer], core, facts)) >
+        recoveryMs(history.topology)
       )
-    checkReported(outage, history, assumptions, verdict)
+        verdict.fail(guarantee, outage.end, describe(outage), 'recovery')
+      checkReported(outage, facts, verdict)
+    }
   }
-  checkCalm(history, assumptions, verdict)
+  checkCalm(facts, verdict)
 }

@@ -46,11 +46,6 @@ test('each violation of locks, leaders and claims is noticed', (t) => {
     [/began to lead 'k' without the tags/, [held(1, 1), held(2, 3, 0)]],
     [/led 'k' for 1005 ms without the tags/, [held(1, 1), held(1, 3, 1_005)]],
     [/granted to v1 and v2/, [claim(1), claim(2)]],
-    [/lost 'k', although no member failed/, [lock(1, [0, 1, 5], LOST)]],
-    [
-      /lost 'k', although no member failed/,
-      { calls: [lock(1, [0, 1, 5], LOST)], faults: [fault('rolling', [1], 0, 9)] },
-    ],
   ]
   for (const [text, history] of broken) t.regex(found(checkLocks, history), text)
 })
@@ -61,11 +56,8 @@ test('two holders after a restart of most seeds are excused only if a member was
     { ...held(1, 61), run: 'c' },
   ]
   t.regex(found(checkLocks, seedsRestart(calls)), /mutual exclusion/)
-  const { violations, excused } = judge(checkLocks, seedsRestart(calls, fault('partition', [2], 45, 70)))
-  t.deepEqual(
-    [violations, excused],
-    [[], { 'lock: mutual exclusion: most seeds restarted while a member was unreachable': 2 }],
-  )
+  const { violations, tallies } = judge(checkLocks, seedsRestart(calls, fault('partition', [2], 45, 70)))
+  t.deepEqual([violations, tallies], [[], { 'lock: mutual exclusion': { cancelled: 2 } }])
 })
 
 test('histories that keep the guarantees of updates pass', (t) => {
@@ -159,18 +151,4 @@ test('a partition excuses a second claim only on the side that missed the first'
   t.is(twice('b', 0), '')
   t.regex(twice('c', 0), /was granted/)
   t.regex(twice('b', 5_000), /was granted/)
-})
-
-test('a lock from an earlier episode may be lost in a later one', (t) => {
-  const lostAt = (end: number) =>
-    found(checkLocks, {
-      calls: [call('lock', 'a', 900, { end, result: 'ERR_HEARSAY_LOCK_LOST' })],
-      faults: [fault('quota', [0], 0, 500), fault('pause', [0], 1_001, 7_000)],
-      episodes: [
-        { start: 0, end: 1_000 },
-        { start: 1_001, end: 8_000 },
-      ],
-    })
-  t.is(lostAt(7_001), '')
-  t.regex(lostAt(950), /although no member failed/)
 })

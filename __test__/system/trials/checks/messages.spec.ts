@@ -1,5 +1,5 @@
 import test from 'ava'
-import type { Call } from '../history.js'
+import type { Call, Run } from '../history.js'
 import { call, fault, found, killed, members, run } from './fixture.js'
 import { checkMessages } from './messages.js'
 
@@ -29,6 +29,13 @@ test('the broadcast of a killed sender must reach all members if it reached one'
     found(checkMessages, { runs, calls: [...WHOLE, sent(1), heard(5, 1, 'c')] }),
     /b missed 1 broadcasts/,
   )
+})
+
+test('a broadcast may not be lost by a subscriber that stops later, nor long before its sender is killed', (t) => {
+  const missed = (...runs: Run[]) => found(checkMessages, { runs, calls: [call('subscribed', 'b', -5), sent(1)] })
+  t.regex(missed(run('a'), killed('b', 5_000)), /b missed 1 broadcasts/)
+  t.regex(missed(killed('a', 5_000), run('b')), /b missed 1 broadcasts/)
+  t.is(missed(run('a'), killed('b', 1_000)), '')
 })
 
 test('each violation of messages is noticed', (t) => {

@@ -6,11 +6,11 @@
 //   counts `n` lost broadcasts.
 // - `send`, `request`, `any` (a request to any member), `charge` (a request without an answer) and `query`
 //   carry their ID. A member that handles one records `ran` with that ID as `value`.
-import { type Call, callsOf, groupBy, type History, overlap, type Run } from '../history.js'
+import { type Call, callsOf, groupBy, NEVER, overlap, type Run } from '../history.js'
 import { podOf } from '../topology.js'
-import { type Assumptions, excuseFor } from './assumptions.js'
-import { Contacts } from './contacts.js'
-import type { Verdict } from './verdict.js'
+import type { Facts } from './facts.js'
+import { touches } from './timeline.js'
+import type { Status, Verdict } from './verdict.js'
 
 /**
  * A broadcast is normally delivered within this time. A sender that exits earlier may not have sent it to all
@@ -19,15 +19,28 @@ import type { Verdict } from './verdict.js'
 const DELIVERY_MS = 4_000
 
 /**
- * Each subscriber gets a broadcast at most once and in order. One that runs until the end gets all of them,
- * or is told how many it missed.
+ * The status of the check that a subscriber has got a broadcast when it stops. A fault between two members that
+ * keep running only delays it. `hasLeft` is whether any other member got it.
  */
-function checkBroadcasts(
-  history: History,
-  assumptions: Assumptions,
-  contacts: Contacts,
-  verdict: Verdict,
-): void {
+function deliveryStatus(call: Call, receiver: Run, hasLeft: boolean, { timeline, core }: Facts): Status {
+  const sender = timeline.runOf(call)
+  const delivery = { start: call.start, end: call.start + DELIVERY_MS }
+  const sending = { ...delivery, end: Math.min(delivery.end, sender.stoppedAt - 1) }
+  const isSent = core.deadline(call.start, DELIVERY_MS, [sender]) < NEVER
+  if (sender.fate === 'killed' && !isSent && !hasLeft) return 'cancelled'
+  if (core.has(sending, sender) && core.has(delivery, receiver) && !touches(timeline.frozen, delivery))
+    return 'checked'
+  // The sender may not have known the subscriber, or may have exited before it reached the subscriber again.
+  const changes = [sender.start, sender.stoppedAt, receiver.start]
+  const isLost = [...core.splits, ...timeline.frozen].some(
+    (split) => overlap(split, delivery) && changes.some((at) => split.start <= at && at <= split.end),
+  )
+  return isLost ? 'cancelled' : 'postponed'
+}
+
+/** Each subscriber gets a broadcast at most once and in order. It gets all of them, or is told how many it missed. */
+function checkBroadcasts(facts: Facts, verdict: Verdict): void {
+  const { history, timeline, replicas } = facts
   const heard = groupBy(callsOf(history, 'heard'), ({ run }) => run)
   const left = new Set<string>()
   for (const [run, calls] of heard) {
@@ -39,31 +52,24 @@ function checkBroadcasts(
       if (from !== run) left.add(`${from} ${n}`)
     }
   }
-  // Without the quiet end, the last broadcasts are still on their way.
-  if (!history.calls.some(({ quiet }) => quiet)) return
-  const runs = new Map(history.runs.map((run) => [run.id, run]))
   const broadcasts = callsOf(history, 'broadcast').filter(({ result }) => result === 'ok')
-  for (const receiver of history.runs.filter(({ fate }) => fate === 'finished')) {
+  for (const receiver of history.runs) {
     const own = (op: string) => callsOf(history, op).filter(({ run }) => run === receiver.id)
     const topics = own('subscribed').map(({ key }) => key)
     const got = new Set(heard.get(receiver.id)?.map(({ from, n }) => `${from} ${n}`))
-    const whyLost = (call: Call): string | undefined => {
-      const sender = runs.get(call.run) as Run
-      if (sender.fate !== 'left' && sender.fate !== 'finished' && !left.has(`${call.run} ${call.n}`))
-        return 'its sender was killed'
-      // Between two members that keep running, a fault only delays a broadcast.
-      const delivery = { start: call.start, end: call.start + DELIVERY_MS }
-      const changes = [sender.start, sender.stoppedAt, receiver.start]
-      const hasChanged = assumptions.disconnected.some(
-        (split) => overlap(split, delivery) && changes.some((at) => overlap(split, { start: at, end: at })),
-      )
-      if (!hasChanged) return undefined
-      if (sender.fate === 'killed' && sender.stoppedAt < delivery.end) return 'its sender was killed'
-      return contacts.whyApart(sender, receiver, delivery) ?? excuseFor(assumptions.starved, delivery)
+    const seesQuietEnd = own('entries').some(({ quiet }) => quiet)
+    const isMissing = (call: Call) => {
+      const name = `${call.run} ${call.n}`
+      const pair = [receiver, timeline.runOf(call)]
+      if (!seesQuietEnd && replicas.deadline(call.start, DELIVERY_MS, pair, timeline.slow) === NEVER)
+        return false
+      const status = deliveryStatus(call, receiver, left.has(name), facts)
+      verdict.admits('broadcast', status)
+      return status !== 'cancelled' && !got.has(name)
     }
     const missing = broadcasts
       .filter(({ key, start }) => start > (receiver.readyAt ?? receiver.end) && topics.includes(key))
-      .filter((call) => verdict.admits('broadcast', whyLost(call)) && !got.has(`${call.run} ${call.n}`))
+      .filter(isMissing)
     const told = own('lagged').reduce((sum, { n = 0 }) => sum + n, 0)
     const examples = missing.slice(0, 3).map(({ id }) => id)
     if (missing.length > told)
@@ -76,7 +82,7 @@ function checkBroadcasts(
 }
 
 /** `reached` counts only members that have the broadcast, including its sender. */
-function checkReached(history: History, assumptions: Assumptions, verdict: Verdict): void {
+function checkReached({ history, core }: Facts, verdict: Verdict): void {
   const heard = groupBy(callsOf(history, 'heard'), ({ from, n }) => `${from} ${n}`)
   for (const { id, result, value = '', n = 0, of = 0, start, end } of callsOf(history, 'reached')) {
     if (result !== 'ok') continue
@@ -84,12 +90,7 @@ function checkReached(history: History, assumptions: Assumptions, verdict: Verdi
     // A process can have the broadcast, and exit before its subscriber runs, or not have subscribed yet.
     const span = { start, end: end + DELIVERY_MS }
     const unsure = history.runs.filter(
-      (run) =>
-        !hearers.includes(run.id) &&
-        overlap(run, span) &&
-        (run.stoppedAt < span.end ||
-          (run.readyAt ?? run.end) > start ||
-          assumptions.during(span, ['pause', 'block']).length > 0),
+      (run) => !hearers.includes(run.id) && overlap(run, span) && !core.has(span, run),
     )
     verdict.admits('broadcast: reached')
     if (n > of || n > hearers.length + unsure.length)
@@ -105,9 +106,9 @@ function checkReached(history: History, assumptions: Assumptions, verdict: Verdi
  * Whether a member has several answers to a query. Answers carry only a name, which a process can share with its
  * predecessor while the caller still lists that predecessor.
  */
-function hasRepeatedAnswer(call: Call, history: History, contacts: Contacts): boolean {
+function hasRepeatedAnswer(call: Call, { history, timeline }: Facts): boolean {
   const { runs, topology } = history
-  const caller = runs.find(({ id }) => id === call.run) as Run
+  const caller = timeline.runOf(call)
   return [...groupBy(call.answers ?? [], ({ from }) => from).values()].some((answers) => {
     if (answers.length === 1) return false
     const responder = runs.findLast(({ id }) => answers.some(({ run }) => run === id))
@@ -116,14 +117,15 @@ function hasRepeatedAnswer(call: Call, history: History, contacts: Contacts): bo
       (run) =>
         podOf(topology, run.slot) === podOf(topology, responder.slot) &&
         run.stoppedAt < responder.start &&
-        contacts.exitNoticedAt(caller, run) >= call.start,
+        timeline.exitNoticedAt(caller, run) >= call.start,
     )
     return answers.length > 1 + predecessors.length
   })
 }
 
 /** A call is handled at most once, after it began, and its outcome is true. */
-function checkCalls(history: History, contacts: Contacts, verdict: Verdict): void {
+function checkCalls(facts: Facts, verdict: Verdict): void {
+  const { history } = facts
   const calls = new Map(
     callsOf(history, 'send', 'request', 'any', 'charge', 'query').map((call) => [call.id, call]),
   )
@@ -146,15 +148,14 @@ function checkCalls(history: History, contacts: Contacts, verdict: Verdict): voi
       answers.some(
         ({ code, asked, run = '' }) => code === undefined && (asked !== id || !by.includes(run)),
       ) ||
-      hasRepeatedAnswer(call, history, contacts) ||
+      hasRepeatedAnswer(call, facts) ||
       (op !== 'query' && (by.length !== 1 || answers.length !== (op === 'charge' ? 0 : 1)))
     if (isWrong) fail(`got ${JSON.stringify(answers)}`)
   }
 }
 
-export function checkMessages(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  const contacts = new Contacts(history, assumptions)
-  checkBroadcasts(history, assumptions, contacts, verdict)
-  checkReached(history, assumptions, verdict)
-  checkCalls(history, contacts, verdict)
+export function checkMessages(facts: Facts, verdict: Verdict): void {
+  checkBroadcasts(facts, verdict)
+  checkReached(facts, verdict)
+  checkCalls(facts, verdict)
 }

@@ -1,12 +1,16 @@
 // Finds the times in which a feature did not work on a member, or its state was stale.
-import { featureOf, featuresOf, recoveryMs } from '../features.js'
+import { type Feature, featureOf, featuresOf, recoveryMs } from '../features.js'
 import { type Call, callsOf, groupBy, type History, type Run, type Span } from '../history.js'
-import type { Service } from './assumptions.js'
 import { clocksOf, writesByKey } from './state.js'
+
+/** What can be unavailable: a feature, or the arrival of other members' writes or deletes. */
+export type Service = Feature | 'writes' | 'deletes'
 
 export interface Outage extends Span {
   service: Service
   run: Run
+  /** The process whose write is missing. */
+  writer?: Run
   /** What the member observed. */
   evidence: string
 }
@@ -71,7 +75,14 @@ function stale(history: History): Outage[] {
         const start = Math.max(missed.end, run.readyAt ?? run.start)
         const evidence = `'${key}' is ${value ?? 'missing'} after the ${missed.op} ${missed.id}`
         if (read.start - start > recoveryMs(history.topology))
-          outages.set(`${run.id} ${service} ${missed.id}`, { service, run, start, end: read.start, evidence })
+          outages.set(`${run.id} ${service} ${missed.id}`, {
+            service,
+            run,
+            writer: runs.get(missed.run) as Run,
+            start,
+            end: read.start,
+            evidence,
+          })
       }
       if (shown !== undefined) {
         // A full member must apply a delete, but may lack the room for any other write.

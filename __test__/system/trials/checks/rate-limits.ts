@@ -1,78 +1,73 @@
 // Checks rate limits. `hit` has `key`, the count `n` that it returned, and as `from` the member ID of the key's
 // owner on the caller's ring. No window closes during a run.
-import { type Call, callsOf, groupBy, type History, overlap, type Run, type Span } from '../history.js'
-import { HARMLESS, isAmong, LIMITS } from '../plan.js'
+import { type Call, callsOf, groupBy, overlap, type Span } from '../history.js'
+import { RESTARTS } from '../plan.js'
 import { roundTripBetween } from '../topology.js'
-import { type Assumptions, excuseFor } from './assumptions.js'
-import { Contacts } from './contacts.js'
-import type { Verdict } from './verdict.js'
+import type { Facts } from './facts.js'
+import { type Timeline, touches } from './timeline.js'
+import type { Status, Verdict } from './verdict.js'
 
 const RATE_LIMITS = 'Rate limits'
 /** A hit waits this long for its key's owner on a LAN, and a new owner for the former one. */
 const [TIMEOUT_MS, FORMER_OWNER_MS] = [250, 100]
 /** Half of the round trips that docs/regions.md adds to that timeout, because members only estimate them. */
 const TIMEOUT_TRIPS = 6
-/** Faults that neither stop nor delay a key's owner. */
-const GENTLE = [...HARMLESS, ...LIMITS, 'disk', 'quota', 'flood', 'rolling', 'reconfigure']
 
 interface Hit extends Call {
-  /** Why the owner may not have received it, according to the schedule. */
-  whyApart: string | undefined
-  /** Whether it may have timed out, for a reason in the schedule. */
+  /** Whether the owner must have received it. */
+  status: Status
+  /** Whether it has timed out, outside the core or on a busy machine. */
   isLate: boolean
 }
 
-function hitsOf(history: History, assumptions: Assumptions): Hit[] {
-  const contacts = new Contacts(history, assumptions)
+function hitsOf({ history, timeline, core, replicas }: Facts): Hit[] {
   return callsOf(history, 'hit').map((hit) => {
-    const caller = history.runs.find(({ id }) => id === hit.run) as Run
+    const caller = timeline.runOf(hit)
     const owner = history.runs.find(({ memberId }) => memberId === hit.from)
-    const tripMs = roundTripBetween(history.topology, caller.slot, owner?.slot ?? caller.slot)
-    const recent = { start: hit.start - assumptions.contactMs, end: hit.end }
-    const whyApart =
-      owner === undefined || owner.stoppedAt < hit.end
-        ? 'the owner had exited'
-        : (contacts.whyApart(caller, owner, recent) ?? excuseFor(assumptions.starved, recent))
+    if (owner === undefined) return { ...hit, status: 'postponed', isLate: true }
+    const recent = { start: hit.start - timeline.contactMs, end: hit.end }
     const isLate =
-      hit.end - hit.start >= TIMEOUT_MS + TIMEOUT_TRIPS * tripMs &&
-      (assumptions.isDisturbed(hit) || assumptions.isBusy(hit, TIMEOUT_MS / 2))
-    return { ...hit, whyApart, isLate }
+      hit.end - hit.start >=
+        TIMEOUT_MS + TIMEOUT_TRIPS * roundTripBetween(history.topology, caller.slot, owner.slot) &&
+      (!replicas.has(recent, caller, owner) || timeline.isBusy(hit, TIMEOUT_MS / 2))
+    return { ...hit, status: core.statusOf(recent, [caller, owner], timeline.frozen), isLate }
   })
 }
 
-/** Why the caller may have counted a hit locally. */
-function whyLocal(hit: Hit, late: Hit[], assumptions: Assumptions): string | undefined {
+/** The status of the check that the owner, and not the caller, has counted a hit. */
+function sharedStatus(hit: Hit, late: Hit[], { contactMs }: Timeline): Status {
   // After a timeout, a server skips the owner for a while. All servers skip an owner that reports a block.
-  const recent = { start: hit.start - assumptions.contactMs, end: hit.end }
+  const recent = { start: hit.start - contactMs, end: hit.end }
   const isSkipped = late.some(
     (other) =>
-      other.from === hit.from && overlap(other, recent) && (other.run === hit.run || !other.whyApart),
+      other.from === hit.from &&
+      overlap(other, recent) &&
+      (other.run === hit.run || other.status === 'checked'),
   )
-  return hit.whyApart ?? (isSkipped ? 'the owner did not answer in time' : undefined)
+  return hit.status === 'checked' && isSkipped ? 'starved' : hit.status
 }
 
 /**
  * The caller's hits that have timed out since an owner last answered it, and that a handover or another response
  * may have included in its count already.
  */
-function repeatedLocally(hit: Hit, local: Map<Hit, string | undefined>, assumptions: Assumptions): number {
-  const own = [...local.keys()].filter(({ run, start }) => run === hit.run && start <= hit.end)
+function repeatedLocally(hit: Hit, statuses: Map<Hit, Status>, timeline: Timeline): number {
+  const own = [...statuses.keys()].filter(({ run, start }) => run === hit.run && start <= hit.end)
   const answeredAt =
-    own.findLast((other) => local.get(other) === undefined && other.end < hit.start)?.start ?? 0
+    own.findLast((other) => statuses.get(other) === 'checked' && other.end < hit.start)?.start ?? 0
   const mayBeIncluded = (late: Hit) =>
-    assumptions.stoppedIn(late).some(({ memberId }) => memberId === late.from) ||
+    timeline.stoppedIn(late).some(({ memberId }) => memberId === late.from) ||
     own.some((other) => !other.isLate && overlap(other, late))
   return own.filter((late) => late.isLate && late.end > answeredAt && mayBeIncluded(late)).length
 }
 
 /** Whether no fault in this span can have cost a hit, on any server or when the key got a new owner. */
-function isLossless(span: Span, isHandedOver: boolean, late: Hit[], assumptions: Assumptions): boolean {
+function isLossless(span: Span, isHandedOver: boolean, late: Hit[], { timeline, core }: Facts): boolean {
   return (
-    assumptions.during(span).every(({ kind }) => isAmong(GENTLE, kind)) &&
-    assumptions.stoppedIn(span).every(({ fate }) => fate !== 'killed') &&
-    !late.some((hit) => overlap(hit, span)) &&
-    !(isHandedOver && assumptions.isBusy(span, FORMER_OWNER_MS)) &&
-    excuseFor(assumptions.disconnected, span) === undefined
+    timeline.during(span, ['block', ...RESTARTS.filter((kind) => kind !== 'rolling')]).length === 0 &&
+    timeline.stoppedIn(span).every(({ fate }) => fate !== 'killed') &&
+    !touches([...late, ...core.splits, ...timeline.frozen], span) &&
+    !(isHandedOver && timeline.isBusy(span, FORMER_OWNER_MS))
   )
 }
 
@@ -80,39 +75,40 @@ function isLossless(span: Span, isHandedOver: boolean, late: Hit[], assumptions:
  * All servers share one count for each key. A graceful rolling update preserves it, but a new owner may get the
  * latest hits a moment later. During other faults, the servers that reach one owner still share its count.
  */
-export function checkRateLimits(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  const all = hitsOf(history, assumptions)
+export function checkRateLimits(facts: Facts, verdict: Verdict): void {
+  const { history, timeline } = facts
+  const all = hitsOf(facts)
   const late = all
     .filter(({ isLate }) => isLate)
-    .map((hit) => ({ ...hit, end: assumptions.recoveredAt(hit.end) }))
+    .map((hit) => ({ ...hit, end: timeline.caughtUpAt(hit.end) }))
   for (const [key, hits] of groupBy(all, ({ key }) => key)) {
     const answered = hits.filter(({ result }) => result === 'ok')
-    const local = new Map(answered.map((hit) => [hit, whyLocal(hit, late, assumptions)]))
+    const statuses = new Map(answered.map((hit) => [hit, sharedStatus(hit, late, timeline)]))
     for (const hit of answered) {
       const { id, from, n = 0, start, end } = hit
-      const span = { start: (hits[0] as Call).start - assumptions.contactMs, end }
+      const span = { start: (hits[0] as Call).start - timeline.contactMs, end }
       const isHandedOver =
-        assumptions.stoppedIn(span).length > 0 ||
+        timeline.stoppedIn(span).length > 0 ||
         history.runs.some(({ start, readyAt = span.end }) => start <= span.end && readyAt >= span.start)
-      const isExact = isLossless(span, isHandedOver, late, assumptions)
+      const isExact = isLossless(span, isHandedOver, late, facts)
       // A server that considers another member the owner replaces its own count with that member's.
       const owner = history.runs.find(({ memberId }) => memberId === from)
       const replacedAt = hits.findLast(
         (other) => other.run === owner?.id && other.from !== from && other.start < end,
       )?.end
       const isShared = (other: Hit) =>
-        other.from === from && local.get(other) === undefined && other.start > (replacedAt ?? span.start)
+        other.from === from && statuses.get(other) === 'checked' && other.start > (replacedAt ?? span.start)
       verdict.admits(
         RATE_LIMITS,
-        isExact || isShared(hit) ? undefined : (local.get(hit) ?? 'the servers disagreed on the owner'),
+        isExact || isShared(hit) ? 'checked' : statuses.get(hit) === 'starved' ? 'starved' : 'postponed',
       )
       const shared = isShared(hit) ? answered.filter(isShared) : []
-      const countedBy = start - (isHandedOver ? assumptions.contactMs : 0)
+      const countedBy = start - (isHandedOver ? timeline.contactMs : 0)
       const counted = answered.filter(
         (other) => (isExact && other.end < countedBy) || (shared.includes(other) && other.end < start),
       )
       const begun = hits.filter((other) => other.start <= end)
-      const repeated = local.get(hit) === undefined ? 0 : repeatedLocally(hit, local, assumptions)
+      const repeated = statuses.get(hit) === 'checked' ? 0 : repeatedLocally(hit, statuses, timeline)
       const [least, most] = [1 + counted.length, begun.length + repeated]
       if (n < least || n > most)
         verdict.fail(RATE_LIMITS, end, `${id} counted ${n} hits of '${key}' instead of ${least} to ${most}`)

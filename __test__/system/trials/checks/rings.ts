@@ -1,13 +1,13 @@
 // Checks hash rings. `ring` is a member's ring after a change: its members as `items`, its version as `value`,
 // and the owners of some keys as `values`.
-import { type Call, callsOf, type History } from '../history.js'
-import type { Assumptions } from './assumptions.js'
+import { type Call, callsOf } from '../history.js'
+import type { Facts } from './facts.js'
 import type { Verdict } from './verdict.js'
 
 const RING = 'ring'
 
 /** Rings with the same members are equal, and a join or leave moves only that member's keys. */
-export function checkRings(history: History, _assumptions: Assumptions, verdict: Verdict): void {
+export function checkRings({ history }: Facts, verdict: Verdict): void {
   const byMembers = new Map<string, Call>()
   const byRun = new Map<string, Call>()
   for (const ring of callsOf(history, 'ring')) {

@@ -1,119 +1,70 @@
-// Checks sessions. A session's ID is that of its `login`, and `logout` has it as `key`. Both have in `sees` the
-// members that the server did not even suspect. `sessions` lists a server's IDs as `items`, and is `quiet` at
-// the end, when the state has converged.
-import { runningMs } from '../delays.js'
+// Checks sessions. A session's ID is that of its `login`. `logout` has it as `key`, as does `save`, which writes
+// the session again. All have in `sees` the members that the server did not even suspect. `sessions` lists a
+// server's IDs as `items`, and is `quiet` at the end, when the state has converged.
 import { SESSION_MS } from '../features.js'
-import { type Call, callsOf, groupBy, type History, overlap, type Run, type Span } from '../history.js'
+import { type Call, callsOf, groupBy, NEVER, type Run } from '../history.js'
 import { skewMs } from '../topology.js'
-import { type Assumptions, excuseFor } from './assumptions.js'
-import { Contacts } from './contacts.js'
-import { replicatedMs } from './counters.js'
-import type { Verdict } from './verdict.js'
+import type { Facts } from './facts.js'
+import { BESIDE_FAULT } from './leases.js'
+import type { Status, Verdict } from './verdict.js'
 
-const SESSIONS = 'Sessions'
+export const SESSIONS = 'Sessions'
 /** A change waits this long for a server on a LAN. After a timeout, changes skip it until it answers, and for at least `SKIP_MS`. */
 const [TIMEOUT_MS, SKIP_MS] = [500, 1_000]
 
-/** Whether a change took as long as its timeout, during a fault or on a busy machine. */
-const hasTimedOut = (change: Call, assumptions: Assumptions): boolean =>
-  change.end - change.start >= TIMEOUT_MS &&
-  (assumptions.isDisturbed(change) || assumptions.isBusy(change, TIMEOUT_MS / 2))
-
-/**
- * The times in which `writer` may have given up on `reader`. A timeout that an unreachable third server explains
- * excuses no other server, unless load could have delayed them all.
- */
-function timesSkipped(
-  writer: Run,
-  reader: Run,
-  timedOut: Call[],
-  assumptions: Assumptions,
-  contacts: Contacts,
-): Span[] {
-  const apart = [contacts.beforeMeeting(writer, reader), ...contacts.separations(writer, reader)]
-  return timedOut.flatMap((change) => {
-    if (change.run !== writer.id) return []
-    const ends = apart.filter((span) => overlap(span, change)).map(({ end }) => end)
-    const isLoaded =
-      assumptions.isBusy(change, TIMEOUT_MS / 2) || assumptions.during(change, ['flood']).length > 0
-    if (ends.length === 0 && !isLoaded && contacts.mayMissAnswers(writer, change)) return []
-    return [{ start: change.start, end: Math.max(assumptions.recoveredAt(change.end + SKIP_MS), ...ends) }]
-  })
+/** The status of the check that a server sees a change as soon as it has completed. `timedOut` are the changes that took too long. */
+function statusOf(change: Call, reader: Run, timedOut: Call[], { timeline, core, replicas }: Facts): Status {
+  const writer = timeline.runOf(change)
+  if (writer === reader) return 'checked'
+  const skipping = timedOut.filter(
+    ({ run, start, end }) =>
+      run === writer.id && start <= change.start && change.start <= timeline.caughtUpAt(end + SKIP_MS),
+  )
+  if (skipping.some((late) => !replicas.has(late, writer, reader))) return 'postponed'
+  if (!core.has(change, writer, reader)) return 'postponed'
+  return skipping.some((late) => timeline.isBusy(late, TIMEOUT_MS / 2))
+    ? 'starved'
+    : core.waitedFor(change, reader)
 }
 
-/** Why a server that was running may lack a change that has completed. */
-function whyUnconfirmed(
-  change: Call,
-  reader: Run,
-  assumptions: Assumptions,
-  contacts: Contacts,
-): string | undefined {
-  const recent = { start: change.start - assumptions.contactMs, end: change.end }
-  if (assumptions.during(recent, ['pause', 'block', 'cpu']).some(({ slots }) => slots.includes(reader.slot)))
-    return 'the server was paused or blocked'
-  return contacts.whySkipped(change, reader)
-}
-
-/** Why a server that became ready after a change may not have received it with the state. */
-function whyUncopied(
-  change: Call,
-  writer: Run,
-  reader: Run,
-  history: History,
-  assumptions: Assumptions,
-): string | undefined {
-  const replication = { start: change.end, end: Math.min(reader.start, writer.stoppedAt) }
-  if (runningMs(history.delays, replication) < replicatedMs(history))
-    return 'a server started or exited before replication'
-  const span = { start: change.start, end: reader.readyAt as number }
-  if (assumptions.during(span, ['flood']).length > 0) return 'a server started while replication lagged'
-  return excuseFor([...assumptions.unsettled, ...assumptions.lostValues], span)
-}
-
-/** Once a login or logout has completed, every server sees it. */
-export function checkSessions(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  const runs = new Map(history.runs.map((run) => [run.id, run]))
-  const changes = callsOf(history, 'login', 'logout')
+/** Once a login or logout has completed, every server in the core sees it, and the others do after the recovery. */
+export function checkSessions(facts: Facts, verdict: Verdict): void {
+  const { history, timeline, core, losses } = facts
   const logins = new Map(callsOf(history, 'login').map((call) => [call.id, call]))
   const logouts = groupBy(callsOf(history, 'logout'), ({ key }) => key)
-  const timedOut = changes.filter((change) => hasTimedOut(change, assumptions))
-  const contacts = new Contacts(history, assumptions)
+  const timedOut = callsOf(history, 'login', 'logout', 'save').filter(
+    ({ start, end }) => end - start >= TIMEOUT_MS,
+  )
   const answered = callsOf(history, 'sessions').filter(({ result }) => result === 'ok')
   for (const { id, items = [], end } of answered)
     for (const item of items)
       if (!((logins.get(item)?.start ?? Number.NaN) <= end))
         verdict.fail(SESSIONS, end, `${id} has the session ${item}, which no server wrote`)
 
-  for (const [run, lists] of groupBy(answered, ({ run }) => run)) {
-    const reader = runs.get(run) as Run
-    const skipped = new Map(
-      history.runs.map((writer) => [writer, timesSkipped(writer, reader, timedOut, assumptions, contacts)]),
-    )
-    for (const change of changes.filter(({ result }) => result === 'ok')) {
+  const changes = callsOf(history, 'login', 'logout').filter(({ result }) => result === 'ok')
+  for (const lists of groupBy(answered, ({ run }) => run).values()) {
+    const reader = timeline.runOf(lists[0] as Call)
+    for (const change of changes) {
       const isLogin = change.op === 'login'
       const session = isLogin ? change.id : (change.key as string)
       // A TTL expires at a whole second, by each server's own clock.
       const expiry = change.start + SESSION_MS - 1_000 - skewMs(history.topology)
-      const until = isLogin
-        ? Math.min(expiry, logouts.get(session)?.[0]?.start ?? expiry)
-        : Number.POSITIVE_INFINITY
+      const until = isLogin ? Math.min(expiry, logouts.get(session)?.[0]?.start ?? expiry) : NEVER
       const later = lists.filter(({ start, end }) => start > change.end && end < until)
       if (later.length === 0) continue
-      const writer = runs.get(change.run) as Run
-      let excuse: string | undefined
-      if (reader === writer) excuse = undefined
-      else if ((reader.readyAt ?? reader.end) > change.start)
-        excuse = whyUncopied(change, writer, reader, history, assumptions)
-      else {
-        excuse = skipped.get(writer)?.some(({ start, end }) => start <= change.start && change.start <= end)
-          ? 'a server did not answer in time'
-          : whyUnconfirmed(change, reader, assumptions, contacts)
+      const status = statusOf(change, reader, timedOut, facts)
+      const due = status === 'checked' ? later : later.filter((list) => losses.isDue(change, list))
+      const isLost = losses.replicatedAt(change) === NEVER || losses.mayLose(change, reader.start)
+      if (reader.start > change.end)
+        verdict.admits(
+          `${SESSIONS}, after a restart`,
+          due.length > 0 ? 'checked' : isLost ? 'cancelled' : 'postponed',
+        )
+      else if (change.run !== reader.id) {
+        verdict.admits(SESSIONS, status)
+        if (!core.isWhole(change)) verdict.admits(SESSIONS + BESIDE_FAULT, status)
       }
-      const isDue = verdict.admits(SESSIONS, excuse)
-      const wrong = later.find(
-        ({ items = [], quiet }) =>
-          (isDue || (quiet && writer.fate === 'finished')) && items.includes(session) !== isLogin,
-      )
+      const wrong = due.find(({ items = [] }) => items.includes(session) !== isLogin)
       if (wrong !== undefined)
         verdict.fail(
           SESSIONS,

@@ -77,11 +77,8 @@ test('a spread during a partition binds the members that its caller considered l
       calls: [set('a', 0), call('spread', 'a', 10, { sees: ['a', 'c'] }), entries(reader, 20, {})],
       faults: [fault(kind, [1], 0, 30)],
     })
-  const { violations, checked, excused } = reading('b')
-  t.deepEqual(
-    [violations, checked.spread, excused],
-    [[], 1, { 'spread: a partition separated the servers': 1 }],
-  )
+  const { violations, tallies } = reading('b')
+  t.deepEqual([violations, tallies.spread], [[], { checked: 1, postponed: 1 }])
   t.is(reading('c').violations[0]?.guarantee, 'spread')
   t.is(reading('b', 'memory').violations[0]?.guarantee, 'spread')
 })

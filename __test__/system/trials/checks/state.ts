@@ -7,10 +7,9 @@
 //   any more.
 // - `changed` is an event of a watcher, with `key`, the version as `value`, and the type as `from`. `mirror`
 //   has the `values` that these events add up to.
-import { type Call, callsOf, groupBy, type History, overlap, type Run } from '../history.js'
+import { type Call, callsOf, groupBy, type History, overlap } from '../history.js'
 import { skewMs } from '../topology.js'
-import { type Assumptions, excuseFor } from './assumptions.js'
-import { Contacts } from './contacts.js'
+import type { Facts } from './facts.js'
 import type { Verdict } from './verdict.js'
 
 const LAST_WRITER = 'Last writer wins'
@@ -88,32 +87,12 @@ function checkRead(
   return gone ?? after(known)
 }
 
-/** Whether a member that a `spread` may have skipped must have copied its write by the time of this read. */
-function hasCopied(
-  spread: Call,
-  read: Call,
-  reader: Run,
-  history: History,
-  assumptions: Assumptions,
-): boolean {
-  if (excuseFor(assumptions.disconnected, spread)) return false
-  if (excuseFor(assumptions.lostValues, { start: spread.start, end: read.end })) return false
-  const joining = history.episodes.find(({ start, end }) => start <= reader.start && reader.start <= end)
-  if (joining === undefined || read.start > joining.end) return true
-  // The caller may not have known a member that had just started. Without a reachable seed, a new member can
-  // be ready in a cluster of its own.
-  const wasKnown = spread.end < reader.start
-  return wasKnown && excuseFor(assumptions.unsettled, { start: reader.start, end: read.end }) === undefined
-}
-
 /**
  * No member goes back behind a write that it has made or read. Neither does its successor after a `flush`,
  * nor any member after a `spread`.
  */
-function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict): void {
+function checkOrder({ history, timeline, core, losses }: Facts, verdict: Verdict): void {
   const writes = writesByKey(history)
-  const runs = new Map(history.runs.map((run) => [run.id, run]))
-  const contacts = new Contacts(history, assumptions)
   const clocks = clocksOf(history)
   /** The last value of each key that a process has read or written, by process and key. */
   const shown = new Map<string, string | undefined>()
@@ -125,7 +104,7 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
    * Checks a call against what is known at its start. Returns a function that notes what is known at its end.
    */
   const begin = (call: Call): (() => void) => {
-    const run = runs.get(call.run) as Run
+    const run = timeline.runOf(call)
     const own = memories.get(run.id) ?? new Map(run.hasOtherDisk ? [] : disks.get(run.slot))
     if (run.hasOtherDisk && !memories.has(run.id)) disks.delete(run.slot)
     memories.set(run.id, own)
@@ -139,18 +118,14 @@ function checkOrder(history: History, assumptions: Assumptions, verdict: Verdict
       if (known === undefined) return () => {}
       for (const other of history.runs)
         if (other !== run && overlap({ start: other.start, end: other.stoppedAt }, call))
-          verdict.admits('spread', contacts.whySkipped(call, other))
+          verdict.admits('spread', core.waitedFor(call, other))
       return () =>
         spreads.set(key, [...(spreads.get(key) ?? []), { ...known, guarantee: 'spread', spread: call }])
     }
     const read = (key: string, value: string | undefined) => {
       const spread = spreads
         .get(key)
-        ?.findLast(
-          ({ spread }) =>
-            contacts.whySkipped(spread, run) === undefined ||
-            hasCopied(spread, call, run, history, assumptions),
-        )
+        ?.findLast(({ spread }) => core.waitedFor(spread, run) === 'checked' || losses.isDue(spread, call))
       return [
         key,
         checkRead(call, key, value, later(own.get(key), spread), writes.get(key) ?? [], clocks, verdict),
@@ -240,8 +215,8 @@ function checkWatchers(history: History, verdict: Verdict): void {
   }
 }
 
-export function checkState(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  checkOrder(history, assumptions, verdict)
-  checkQuiet(history, verdict)
-  checkWatchers(history, verdict)
+export function checkState(facts: Facts, verdict: Verdict): void {
+  checkOrder(facts, verdict)
+  checkQuiet(facts.history, verdict)
+  checkWatchers(facts.history, verdict)
 }

@@ -2,11 +2,10 @@
 //
 // - `update` has `key`, `saw` with what its function received, `sees`, and `token` if it is fenced.
 // - `peek` has `key`, and the number `n` that `get` returned.
-import { type Call, callsOf, groupBy, type History, overlap, type Run } from '../history.js'
+import { type Call, callsOf, groupBy } from '../history.js'
 import { LIMITS } from '../plan.js'
-
-import { type Assumptions, type Excuse, excuseFor } from './assumptions.js'
-import { Contacts } from './contacts.js'
+import type { Facts } from './facts.js'
+import { touches } from './timeline.js'
 import type { Verdict } from './verdict.js'
 
 const ATOMIC = 'Atomic update'
@@ -38,25 +37,16 @@ function checkInput(call: Call, updates: Map<string, Call>, verdict: Verdict): v
 /**
  * No number is confirmed twice, and an update that begins after another has resolved gets a higher number.
  */
-function checkChain(
-  confirmed: Call[],
-  excuses: Excuse[],
-  isFlushed: (call: Call) => boolean,
-  verdict: Verdict,
-): void {
-  for (const call of confirmed) {
-    let excused = excuseFor(excuses, call)
+function checkChain(confirmed: Call[], { losses }: Facts, verdict: Verdict): void {
+  const mayBeUndone = (update: Call, end: number) =>
+    touches(losses.secondGroups, { start: update.start, end }) || losses.mayLose(update, end)
+  for (const [n, call] of confirmed.entries()) {
     const rival = confirmed.findLast((other) => {
       if (other === call || other.start > call.start || numberOf(other) < numberOf(call)) return false
       if (other.end >= call.start && numberOf(other) > numberOf(call)) return false
-      const between = { start: other.start, end: Math.max(other.end, call.end) }
-      const excuse = excuses.find(
-        (each) => overlap(each, between) && !(each.keepsFlushed && isFlushed(other)),
-      )
-      excused ??= excuse?.reason
-      return excuse === undefined
+      return !mayBeUndone(other, Math.max(other.end, call.end))
     })
-    verdict.admits(ATOMIC, rival === undefined ? excused : undefined)
+    verdict.admits(ATOMIC, mayBeUndone(confirmed[n - 1] ?? call, call.end) ? 'cancelled' : 'checked')
     if (rival !== undefined)
       verdict.fail(
         ATOMIC,
@@ -67,26 +57,25 @@ function checkChain(
 }
 
 /** Once an update has resolved, all members that its caller could reach read its value or a later one. */
-function checkVisible(history: History, confirmed: Call[], assumptions: Assumptions, verdict: Verdict): void {
-  const runs = new Map(history.runs.map((run) => [run.id, run]))
-  const contacts = new Contacts(history, assumptions)
+function checkVisible(confirmed: Call[], { history, timeline, core, losses }: Facts, verdict: Verdict): void {
   for (const peek of callsOf(history, 'peek')) {
     const last = confirmed.findLast(({ key, end }) => key === peek.key && end < peek.start)
     if (last === undefined) continue
-    const span = { start: last.start, end: peek.end }
-    const reader = runs.get(peek.run) as Run
-    const hits = (kinds: readonly string[], ...slots: number[]) =>
-      assumptions
-        .during(assumptions.withEpisodes(last), kinds)
-        .some((fault) => slots.every((slot) => fault.slots.includes(slot)))
-    const excuse =
-      contacts.whySkipped(last, reader) ??
-      (hits(LIMITS, reader.slot) ? 'the reader was full' : undefined) ??
-      (last.run !== reader.id && hits(['link'], reader.slot, (runs.get(last.run) as Run).slot)
-        ? 'the link to the reader had failed'
-        : undefined) ??
-      excuseFor([...assumptions.secondGroups, ...assumptions.lostValues], span)
-    if (verdict.admits(VISIBLE, excuse) && (peek.n ?? 0) < numberOf(last))
+    const [caller, reader] = [timeline.runOf(last), timeline.runOf(peek)]
+    // "The caller reaches each live member directly. The member has room for the value."
+    const isHindered = timeline
+      .during(timeline.withEpisodes(last), [...LIMITS, 'link'])
+      .some(
+        ({ kind, slots }) =>
+          slots.includes(reader.slot) &&
+          (kind !== 'link' || (caller !== reader && slots.includes(caller.slot))),
+      )
+    const isLost = touches([...losses.secondGroups, ...losses.lostValues], {
+      start: last.start,
+      end: peek.end,
+    })
+    const status = isLost ? 'cancelled' : isHindered ? 'postponed' : core.waitedFor(last, reader)
+    if (verdict.admits(VISIBLE, status) && (peek.n ?? 0) < numberOf(last))
       verdict.fail(
         VISIBLE,
         peek.end,
@@ -95,29 +84,23 @@ function checkVisible(history: History, confirmed: Call[], assumptions: Assumpti
   }
 }
 
-export function checkUpdates(history: History, assumptions: Assumptions, verdict: Verdict): void {
-  const updates = callsOf(history, 'update')
+export function checkUpdates(facts: Facts, verdict: Verdict): void {
+  const updates = callsOf(facts.history, 'update')
   const byId = new Map(updates.map((call) => [call.id, call]))
   for (const call of updates) checkInput(call, byId, verdict)
 
-  const flushes = callsOf(history, 'flush').filter(({ result }) => result === 'ok')
-  const flushedAt = new Map(flushes.map(({ run, start }) => [run, start]))
-  const isFlushed = ({ run, end }: Call) => end < (flushedAt.get(run) ?? 0)
   const confirmed = updates.filter(({ result }) => result === 'ok')
-  const excuses = [...assumptions.secondGroups, ...assumptions.lostValues]
-  for (const calls of groupBy(confirmed, ({ key }) => key).values())
-    checkChain(calls, excuses, isFlushed, verdict)
+  for (const calls of groupBy(confirmed, ({ key }) => key).values()) checkChain(calls, facts, verdict)
 
-  for (const call of confirmed) {
-    if (call.token === undefined || !verdict.admits(FENCED, excuseFor(assumptions.secondGroups, call)))
-      continue
+  for (const call of confirmed.filter(({ token }) => token !== undefined)) {
+    if (!verdict.admits(FENCED, touches(facts.losses.secondGroups, call) ? 'cancelled' : 'checked')) continue
     const old = call.saw?.[0]
-    if (old && (old.token ?? 0) > call.token)
+    if (old && (old.token ?? 0) > (call.token as number))
       verdict.fail(
         FENCED,
         call.end,
         `${call.id} with token ${call.token} overwrote ${old.by} with ${old.token}`,
       )
   }
-  checkVisible(history, confirmed, assumptions, verdict)
+  checkVisible(confirmed, facts, verdict)
 }

@@ -2,6 +2,15 @@
 
 export type Check = 'safety' | 'recovery' | 'silent failure'
 
+/**
+ * What became of a check. It is `postponed` until the recovery if it concerns a process outside the core,
+ * `starved` if the machine was short of CPU, and `cancelled` by a documented loss of data.
+ */
+export type Status = 'checked' | 'postponed' | 'starved' | 'cancelled'
+
+/** For each guarantee, the number of its checks by status. */
+export type Tallies = Record<string, Partial<Record<Status, number>>>
+
 export interface Violation {
   check: Check
   /** The heading in docs/guarantees.md, or the page that promises it. */
@@ -13,22 +22,16 @@ export interface Violation {
 
 export class Verdict {
   readonly violations: Violation[] = []
-  /** For each guarantee, how many calls were checked. */
-  readonly checked: Record<string, number> = {}
-  /**
-   * For each guarantee and reason, how many calls were not checked because the schedule violated an
-   * assumption.
-   */
-  readonly excused: Record<string, number> = {}
+  readonly tallies: Tallies = {}
 
   fail(guarantee: string, at: number, text: string, check: Check = 'safety'): undefined {
     this.violations.push({ check, guarantee, text, at })
   }
 
-  /** Counts a call as checked or, if there is an `excuse`, as excused. Returns whether to check it. */
-  admits(guarantee: string, excuse?: string): boolean {
-    if (excuse === undefined) this.checked[guarantee] = (this.checked[guarantee] ?? 0) + 1
-    else this.excused[`${guarantee}: ${excuse}`] = (this.excused[`${guarantee}: ${excuse}`] ?? 0) + 1
-    return excuse === undefined
+  /** Counts a check. Returns whether it is due now. */
+  admits(guarantee: string, status: Status = 'checked'): boolean {
+    this.tallies[guarantee] ??= {}
+    this.tallies[guarantee][status] = (this.tallies[guarantee][status] ?? 0) + 1
+    return status === 'checked'
   }
 }

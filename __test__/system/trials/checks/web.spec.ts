@@ -78,6 +78,30 @@ test('each violation of sessions is noticed', (t) => {
   for (const [text, history] of broken) t.regex(found(checkSessions, history), text)
 })
 
+test('a logout may not return, even if a slow request saves the session', (t) => {
+  const calls = [login(), logout(), sessions(20, []), call('save', 'a', 30, { key: 'v0' }), sessions(40, ['v0'])]
+  t.regex(found(checkSessions, calls), /v40 has the session v0 29 ms after the logout/)
+})
+
+test('outside the core, a change of a session is due at the end of the recovery time', (t) => {
+  const listing = (at: number) =>
+    found(checkSessions, { calls: [login({ sees: ['a', 'c'] }), sessions(at, [])], faults: partition })
+  t.is(listing(52_000), '')
+  t.regex(listing(54_000), /v54000 lacks the session v0/)
+})
+
+test('the final check covers a writer that has restarted, unless its change cannot have replicated', (t) => {
+  const ending = (fate: 'left' | 'killed', at: number) =>
+    found(checkSessions, {
+      calls: [login(), logout({ sees: ['a', 'c'] }), sessions(29_000, ['v0'], 'b', true)],
+      runs: [run('a'), run('b'), { ...killed('c', at), fate }],
+      faults: [...partition, fault('crash', [2], at, at)],
+    })
+  t.regex(ending('killed', 10_000), /v29000 has the session v0/)
+  t.regex(ending('left', 100), /v29000 has the session v0/)
+  t.is(ending('killed', 100), '')
+})
+
 const hit = (by: string, at: number, n: number, more?: Partial<Call>) =>
   call('hit', by, 10_000 + at, { n, from: 'c', ...more })
 const stillSkipped = [hit('a', 0, 1, { end: 10_300 }), hit('a', 7_000, 2), hit('b', 7_010, 1)]
@@ -140,7 +164,7 @@ test('each violation of rate limits is noticed', (t) => {
     ],
     [
       /counted 1 hits/,
-      { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: [fault('link', [0, 1], 0, 20_000)] },
+      { calls: [hit('a', 0, 1), hit('c', 10, 1)], faults: [fault('loss', [1], 0, 20_000)] },
     ],
     [
       /counted 1 hits/,
@@ -210,7 +234,7 @@ test('each violation of Socket.IO and presence is noticed', (t) => {
     ],
     [/io fetch v15000 lacks/, { calls: [connected, list('io fetch', 15_000)], faults: elsewhere('pause') }],
     [/online v15000 lacks/, { calls: [connected, list('online', 15_000)], faults: elsewhere('loss') }],
-    [/online v15000 lacks/, { calls: [connected, call('online', 'b', 15_000)], faults: later }],
+    [/online v15000 lacks/, { calls: [connected, call('online', 'b', 15_000)], faults: elsewhere('partition') }],
     [
       /online v30000 lacks/,
       { calls: [connected, ...merging(21_000), list('online', 30_000)], faults: longEpisode },
@@ -241,7 +265,7 @@ test('each violation of Socket.IO and presence is noticed', (t) => {
   for (const [text, history] of broken) t.regex(found(checkChat, history), text)
 })
 
-test('a Socket.IO server may miss an answer only while another server is apart or has just exited', (t) => {
+test('a Socket.IO server may miss an answer only while a server is outside the core', (t) => {
   const timeout = (at: number) => call('io fetch', 'a', at, { result: 'Error', message: 'timeout reached' })
   const warning = (at: number) =>
     call('warning', 'a', at, {
@@ -257,7 +281,6 @@ test('a Socket.IO server may miss an answer only while another server is apart o
     t.is(found(checkErrors, { calls: [miss(15_000)], faults: longEpisode }), '')
     t.is(found(checkErrors, crash(miss(10_500))), '')
     t.not(found(checkErrors, { calls: [miss(40_000)], faults: longEpisode }), '')
-    t.not(found(checkErrors, { calls: [miss(15_000)], faults: [fault('link', [1, 2], 0, 20_000)] }), '')
     t.not(found(checkErrors, crash(miss(40_000))), '')
   }
 })

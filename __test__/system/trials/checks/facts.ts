@@ -1,0 +1,27 @@
+// What the checkers know about a run, besides its calls.
+import type { History } from '../history.js'
+import { LIMITS } from '../plan.js'
+import { Core, SILENCING } from './core.js'
+import { Losses } from './losses.js'
+import { Timeline } from './timeline.js'
+
+export interface Facts {
+  history: History
+  timeline: Timeline
+  core: Core
+  /** The part of the core that has room for new values, and to which replication keeps up. */
+  replicas: Core
+  losses: Losses
+}
+
+export function factsOf(history: History): Facts {
+  const timeline = new Timeline(history)
+  const replicas = new Core(timeline, [...SILENCING, ...LIMITS, 'flood'])
+  return {
+    history,
+    timeline,
+    core: new Core(timeline, SILENCING),
+    replicas,
+    losses: new Losses(timeline, replicas),
+  }
+}

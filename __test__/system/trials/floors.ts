@@ -1,0 +1,94 @@
+// The least share of each guarantee's checks that a batch of runs must make on time. A checker that postpones
+// or cancels nearly everything finds nothing, so its batch fails.
+import type { Status, Tallies } from './checks/verdict.js'
+import type { Plan } from './plan.js'
+
+const withLocks = ({ topology }: Plan) => topology.locks
+const withWeb = ({ topology }: Plan) => topology.web
+const withFaults = ({ episodes }: Plan) => episodes.length > 0
+const withCondition = (kind: string) => (plan: Plan) =>
+  plan.episodes.some(({ condition }) => condition?.kind === kind)
+const withEvent =
+  (...kinds: string[]) =>
+  ({ episodes }: Plan) =>
+    episodes.some(({ event }) => kinds.includes(event?.kind as string))
+const withTarget = withEvent('crash', 'host', 'lost', 'rolling', 'partition', 'pause', 'block')
+
+/** For each tally: its floor in percent, and what a plan needs to exercise it. */
+export const FLOORS: Record<string, [percent: number, ...needs: ((plan: Plan) => boolean)[]]> = {
+  'Last writer wins': [100],
+  Convergence: [100],
+  watch: [100],
+  ring: [100],
+  request: [100],
+  send: [100],
+  query: [100],
+  'broadcast: reached': [100],
+  'Namespace quota': [100, withCondition('quota')],
+  'lock: mutual exclusion': [80, withLocks],
+  'lock: fencing token': [80, withLocks],
+  'Fenced write': [80, withLocks],
+  'Atomic update': [80, withLocks],
+  Cache: [80],
+  'Visibility of an update': [60, withLocks],
+  spread: [60],
+  claim: [60],
+  Counters: [50],
+  broadcast: [50],
+  'Restore and import': [50, withCondition('backup')],
+  'lock: lease renewal': [50, withLocks],
+  'lead: stable leader': [50, withLocks],
+  Sessions: [50, withWeb],
+  'request: availability': [40],
+  'Rate limits': [40, withWeb],
+  'Socket.IO': [40, withWeb],
+  Presence: [40, withWeb],
+  Recovery: [30, withFaults],
+  health: [30],
+  'lock: lease renewal, beside a fault': [20, withLocks, withTarget],
+  'lead: stable leader, beside a fault': [20, withLocks, withTarget],
+  'Sessions, beside a fault': [20, withWeb, withTarget],
+  'Sessions, after a restart': [20, withWeb, withEvent('crash', 'rolling')],
+  'Cache: one load': [5],
+}
+
+const STATUSES: Status[] = ['checked', 'postponed', 'starved', 'cancelled']
+
+export function sum(all: Tallies[]): Tallies {
+  const total: Tallies = {}
+  for (const [name, tally] of all.flatMap((tallies) => Object.entries(tallies))) {
+    total[name] ??= {}
+    for (const status of STATUSES) total[name][status] = (total[name][status] ?? 0) + (tally[status] ?? 0)
+  }
+  return total
+}
+
+/** The percentage of checks that were made on time, rounded down. */
+function shareOf(tally: Tallies[string] = {}): number {
+  const count = STATUSES.reduce((total, status) => total + (tally[status] ?? 0), 0)
+  return Math.floor((100 * (tally.checked ?? 0)) / Math.max(1, count))
+}
+
+/** One line for each guarantee, with its checked share and its counts. */
+export const describeShares = (tallies: Tallies): string[] =>
+  Object.entries(tallies).map(([name, tally]) => {
+    const counts = STATUSES.filter((status) => tally[status]).map((status) => `${tally[status]} ${status}`)
+    return `${String(shareOf(tally)).padStart(3)}% ${name}: ${counts.join(', ')}`
+  })
+
+/** The guarantees that a plan exercises. */
+export const exercisedBy = (plan: Plan): string[] =>
+  Object.keys(FLOORS).filter((name) => {
+    const [, ...needs] = FLOORS[name] ?? [0]
+    return needs.every((isIn) => isIn(plan))
+  })
+
+/** One line for each guarantee that these plans exercise, and whose checked share is below its floor. */
+export function belowFloors(plans: Plan[], tallies: Tallies): string[] {
+  const unknown = Object.keys(tallies).filter((name) => !(name in FLOORS))
+  const low = [...new Set(plans.flatMap(exercisedBy))].flatMap((name) => {
+    const [share, [floor] = [0]] = [shareOf(tallies[name]), FLOORS[name]]
+    return share < floor ? [`"${name}" has a checked share of ${share}%, below its floor of ${floor}%`] : []
+  })
+  return [...unknown.map((name) => `"${name}" has no floor`), ...low]
+}
