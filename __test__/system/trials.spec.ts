@@ -1,7 +1,9 @@
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
+import type { Tallies } from './trials/checks/verdict.js'
+import { describeShares, sum } from './trials/floors.js'
 import { drawPlan, KINDS } from './trials/plan.js'
 import { install, obstacle, runSandboxed } from './trials/sandbox.js'
 import { isSeed, roundTripMs, skewMs, type Topology, type Trait, wholePods } from './trials/topology.js'
@@ -65,6 +67,29 @@ test('most plans with a seed function restart a member during a DNS outage, unle
   t.is(count(['dns']), 0)
 })
 
+/** The checks that the short run must make on time. A busy machine excuses some, and the run is then repeated. */
+const ENOUGH: Record<string, number> = {
+  'lock: lease renewal, beside a fault': 10,
+  'lead: stable leader, beside a fault': 3,
+  'Sessions, beside a fault': 30,
+  'Sessions, after a restart': 30,
+  'Last writer wins': 100,
+  Convergence: 1,
+  watch: 100,
+  'Atomic update': 100,
+  'Visibility of an update': 30,
+  'Fenced write': 30,
+  'lock: mutual exclusion': 100,
+  claim: 10,
+  Counters: 30,
+  broadcast: 100,
+  request: 100,
+  Cache: 100,
+  ring: 10,
+  spread: 100,
+}
+const RUNS_MAX = 4
+
 sandboxed(
   'all features keep their guarantees together through crashes, deployments, pauses and partitions',
   async (t) => {
@@ -72,37 +97,20 @@ sandboxed(
     t.timeout(1_800_000)
     const root = mkdtempSync(join(tmpdir(), 'hearsay-whole-'))
     t.teardown(() => rmSync(root, { recursive: true }))
-    const directory = join(root, 'run')
-    mkdirSync(directory)
-    const [seed, kinds] = [5924, ['rolling', 'seeds', 'all', 'pause', 'partition']]
-    const plan = drawPlan(seed, { kinds, traits: [], episodes: kinds.length })
-    const command = `npm run test:system -- whole --seed ${seed} --traits none --faults ${kinds} --episodes ${kinds.length}`
-    const { violations, checked, lines } = await runSandboxed({
-      plan,
-      programs: { current: await install(root) },
-      directory,
-      command,
-    })
-    t.is(violations.length, 0, lines.join('\n'))
-    const guarantees = [
-      'Last writer wins',
-      'Convergence',
-      'watch',
-      'Atomic update',
-      'Fenced write',
-      'lock: mutual exclusion',
-      'claim',
-      'Counters',
-      'broadcast',
-      'request',
-      'Cache',
-      'ring',
-      'spread',
-      'Visibility of an update',
-    ]
-    t.deepEqual(
-      guarantees.filter((guarantee) => !checked[guarantee]),
-      [],
-    )
+    const programs = { current: await install(root) }
+    // Three members, and faults that outlast a lease.
+    const [seed, kinds] = [327_198, ['rolling', 'crash', 'all', 'pause', 'partition']]
+    const plan = drawPlan(seed, { kinds, traits: ['web'], episodes: kinds.length })
+    const command = `npm run test:system -- whole --seed ${seed} --traits web --faults ${kinds} --episodes ${kinds.length}`
+    let total: Tallies = {}
+    const lacking = () =>
+      Object.keys(ENOUGH).filter((name) => (total[name]?.checked ?? 0) < (ENOUGH[name] as number))
+    for (let n = 0; n < RUNS_MAX && lacking().length > 0; n++) {
+      const directory = mkdtempSync(join(root, 'run-'))
+      const { violations, tallies, lines } = await runSandboxed({ plan, programs, directory, command })
+      t.is(violations.length, 0, lines.join('\n'))
+      total = sum([total, tallies])
+    }
+    t.deepEqual(lacking(), [], describeShares(total).join('\n'))
   },
 )

@@ -72,6 +72,10 @@ export class MeteredCluster extends HostedMembers {
     return Math.round(bytes / seconds / this.members.length)
   }
 
+  get pids(): number[] {
+    return this.processes.map(({ child }) => child.pid as number)
+  }
+
   /** For each TCP connection, the bytes that it has carried. */
   connections(): Map<string, number> {
     const [program = '', ...args] = [...this.#lab.launcher(MACHINE), 'ss', '-HOtin', 'state', 'established']

@@ -204,12 +204,16 @@ export class Fleet {
     await process.kill()
   }
 
-  /** Kills all processes, and returns their calls in the order of their start. */
-  async finish(): Promise<Call[]> {
+  /** Kills all processes. */
+  async finish(): Promise<void> {
     await Promise.all([...this.members.keys()].map((slot) => this.stop(slot, 'finished')))
     for (const run of this.runs)
       if (run.end === Number.POSITIVE_INFINITY) Object.assign(run, { fate: 'killed', stoppedAt: now() })
     await Promise.all([...this.#loaded.values(), ...this.#started.keys()].map((process) => process.kill()))
+  }
+
+  /** The calls of all processes so far, in the order of their start. */
+  calls(): Call[] {
     return this.runs
       .filter(({ id }) => existsSync(join(this.#directory, id)))
       .flatMap((run) => readJournal(join(this.#directory, run.id), run))

@@ -27,5 +27,8 @@ test('the manual states every floor', (t) => {
   const stated = [...page.matchAll(/^\| (\d+)% \| (.+) \|$/gm)].flatMap(([, percent, names = '']) =>
     names.split('; ').map((name) => [name, Number(percent)]),
   )
-  t.deepEqual(Object.fromEntries(stated), Object.fromEntries(Object.entries(FLOORS).map(([name, [floor]]) => [name, floor])))
+  t.deepEqual(
+    Object.fromEntries(stated),
+    Object.fromEntries(Object.entries(FLOORS).map(([name, [floor]]) => [name, floor])),
+  )
 })

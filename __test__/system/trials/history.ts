@@ -15,6 +15,8 @@ export interface Span {
 
 export const overlap = (a: Span, b: Span): boolean => a.start <= b.end && b.start <= a.end
 
+export const instant = (at: number): Span => ({ start: at, end: at })
+
 /** The value of a key that `update` changes. `by` is the ID of the call that wrote it. */
 export interface Numbered {
   n: number
@@ -120,7 +122,7 @@ export interface History extends Schedule {
   calls: Call[]
 }
 
-/** The calls in the journal of a process that has exited. */
+/** The calls in the journal of a process. */
 export function readJournal(file: string, run: Run): Call[] {
   const calls = new Map<string, Call>()
   // A killed process may leave half a line.

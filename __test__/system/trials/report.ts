@@ -11,7 +11,7 @@ const EXAMPLES = 3
 
 /** The processes that stayed in the core throughout an episode. */
 function describeCore(episode: Span, { history, core }: Facts): string {
-  const spared = history.runs.filter((run) => core.has(episode, run)).map(({ id }) => id)
+  const spared = core.sparedIn(episode).map(({ id }) => id)
   const gap = core.withoutQuorum.find(({ start }) => episode.start <= start && start <= episode.end)
   const quorum = !history.topology.locks ? '' : gap ? ', without a quorum' : ', with a quorum'
   return `${spared.join(' ') || 'no process throughout'}${quorum}`

@@ -56,6 +56,7 @@ export async function trial(
     const faults = [...nemesis.log, ...starved].sort((a, b) => a.start - b.start)
     return { topology, runs: fleet.runs, faults, episodes: played, calm, delays: meter.delays }
   }
+  const facts = () => factsOf({ calls: fleet.calls(), ...schedule() })
   const hasRecovered = (defects: string[]): boolean => {
     const text = `after ${recoveryMs(topology) / 1_000} s, ${defects.slice(0, 8).join(', ')} (${defects.length} in all)`
     if (defects.length > 0) verdict.fail('Recovery', now(), text, 'recovery')
@@ -77,7 +78,7 @@ export async function trial(
       played.push(span)
       await nemesis.play(episode)
       let defects = await awaitRecovery(fleet, meter)
-      if (defects.length > 0 && factsOf({ ...schedule(), calls: [] }).losses.mayNeedOperator(span)) {
+      if (defects.length > 0 && facts().losses.mayNeedOperator(span)) {
         await nemesis.operate()
         defects = await awaitRecovery(fleet, meter)
       }
@@ -114,7 +115,8 @@ export async function trial(
   isOver = true
   meter.stop()
   for (const span of [calm, ...played, ...nemesis.log]) span.end = Math.min(span.end, now())
-  const facts = factsOf({ calls: await fleet.finish(), ...schedule() })
-  check(facts, verdict)
-  return { facts, verdict }
+  await fleet.finish()
+  const outcome = { facts: facts(), verdict }
+  check(outcome.facts, verdict)
+  return outcome
 }

@@ -31,7 +31,10 @@ test('histories that keep the guarantee of the cache pass', (t) => {
       calls: [load, get(2_000, 'v0')],
       faults: [fault('block', [1], 50, 1_990)],
     },
-    'an owner was paused': { calls: [call('miss', 0), call('miss', 2)], faults: [fault('pause', [0], 1, 2)] },
+    'an owner was paused': {
+      calls: [call('miss', 5_000), call('miss', 5_002)],
+      faults: [fault('pause', [0], 5_001, 5_002)],
+    },
   }
   for (const [name, history] of Object.entries(kept)) t.is(found(checkCache, history), '', name)
 })
@@ -53,7 +56,7 @@ test('each violation in the cache is noticed', (t) => {
     [/v7 from 'k', which no member loaded or set/, [load, get(20, 'v7')]],
     [/v0 from 'other', which no member loaded or set/, [load, get(20, 'v0', { key: 'other' })]],
     [/1895 ms after its TTL/, [load, get(2_000, 'v0')]],
-    [/loaded 2 times/, [call('miss', 0), call('miss', 2)]],
+    [/loaded 2 times/, [call('miss', 5_000), call('miss', 5_002)]],
   ]
   for (const [text, history] of broken) t.regex(found(checkCache, history), text)
 })

@@ -84,8 +84,10 @@ export function checkCache(facts: Facts, verdict: Verdict): void {
 
   for (const [key, loads] of groupBy(callsOf(history, 'cache miss'), ({ key }) => key)) {
     const span = { start: (loads[0] as Call).start, end: (loads.at(-1) as Call).end }
-    // All members take part in a load.
-    const status = core.isWhole(timeline.withEpisodes(span)) ? core.statusOf(span, []) : 'postponed'
+    // Any member can take part in a load, and a starting member can cause another.
+    const status = replicas.isWhole({ ...span, start: span.start - timeline.contactMs })
+      ? core.statusOf(span, [])
+      : 'postponed'
     if (verdict.admits('Cache: one load', status) && loads.length > 1)
       verdict.fail(CACHE, span.end, `'${key}' was loaded ${loads.length} times`)
   }

@@ -76,6 +76,8 @@ function deliveryStatus(client: Client, emit: Call, lags: Call[], { timeline, co
   const sender = timeline.runOf(emit)
   const pair = [sender, client.server]
   const span = { start: emit.start - contactMs, end: emit.start + contactMs }
+  // `leave` waits for the delivery.
+  if (sender.fate === 'left') span.end = Math.min(span.end, sender.stoppedAt - 1)
   const status = core.statusOf(span, pair)
   if (status === 'checked') return status
   // A server sends nothing to a server that it has not met yet.

@@ -1,5 +1,5 @@
 import test from 'ava'
-import type { Call, Injected, Run } from '../history.js'
+import { type Call, type Injected, instant, type Run } from '../history.js'
 import type { Topology } from '../topology.js'
 import { checkErrors } from './errors.js'
 import { factsOf } from './facts.js'
@@ -17,12 +17,11 @@ import {
 } from './fixture.js'
 
 const factsFrom = (sketch: Sketch) => factsOf(historyOf(sketch))
-const at = (start: number) => ({ start, end: start })
 
 /** The processes in the core at this time, and whether it has a quorum. */
 function coreAt(time: number, faults: Injected[], more: Sketch = {}): string {
   const { history, core } = factsFrom({ faults, episodes: [{ start: 10_000, end: 60_000 }], ...more })
-  const ids = history.runs.filter((each) => core.has(at(time), each)).map(({ id }) => id)
+  const ids = history.runs.filter((each) => core.has(instant(time), each)).map(({ id }) => id)
   const hasQuorum = !core.withoutQuorum.some(({ start, end }) => start <= time && time <= end)
   return `${ids.join(' ')}${hasQuorum ? ', quorum' : ''}`
 }
@@ -171,7 +170,7 @@ test('older members excuse neither a second group nor the loss of flushed values
 test('the loss of one of three hosts or zones needs no operator', (t) => {
   const needsOperator = (slots: number[], zones: number) => restart('lost', slots, { zones }).needsOperator
   t.deepEqual(
-    [needsOperator([1], 0), needsOperator([0, 3], 3), needsOperator([0, 3], 0), needsOperator([0, 2], 2)],
+    [needsOperator([1], 0), needsOperator([0, 3], 3), needsOperator([0, 1], 0), needsOperator([0, 2], 2)],
     [false, false, true, true],
   )
 })

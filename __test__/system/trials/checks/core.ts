@@ -3,7 +3,16 @@
 //
 // `voters` has the voters' IDs as `items` and the coordinator as `from`, after each change.
 import { runningMs } from '../delays.js'
-import { type Call, callsOf, type Injected, NEVER, overlap, type Run, type Span } from '../history.js'
+import {
+  type Call,
+  callsOf,
+  type Injected,
+  instant,
+  NEVER,
+  overlap,
+  type Run,
+  type Span,
+} from '../history.js'
 import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
 import { hostCount, isSeed, slotsOf, type Topology, wholePods, zoneOf } from '../topology.js'
 import { type Timeline, touches } from './timeline.js'
@@ -29,7 +38,7 @@ interface Absence extends Gap {
 }
 
 /** "Locks and updates continue after the loss of any one host, or any one zone", if there are three. */
-export function isOneDomain(topology: Topology, slots: number[]): boolean {
+function isOneDomain(topology: Topology, slots: number[]): boolean {
   const isOne = (of: (slot: number) => unknown) => new Set(slots.map(of)).size === 1
   return (
     (hostCount(topology) >= 3 && isOne((slot) => topology.hosts[slot])) ||
@@ -66,7 +75,9 @@ export class Core {
         const active = down.filter((each) => each.start <= start && start <= Math.max(each.end, each.overAt))
         if (isEnough(start, active)) return []
         const overAt = Math.max(...active.map(({ overAt }) => overAt))
-        return [{ start, end: timeline.withEpisodes({ start, end: start }).end, overAt }]
+        return [
+          { start, end: Math.max(overAt, ...active.map(({ end }) => end)) + timeline.contactMs, overAt },
+        ]
       })
     this.withoutQuorum = gaps((at, active) => this.#hasQuorum(at, active))
     this.withoutMajority = gaps(
@@ -76,11 +87,18 @@ export class Core {
       hits.some(({ cause, start, overAt }) => cause !== 'block' && overlap({ start, end: overAt }, episode))
     const keepsSeed = (episode: Span) =>
       (topology.seeds > 1 && timeline.during(episode, RESTARTS).every(({ kind }) => kind === 'rolling')) ||
-      runs.some(
-        (run) => isSeed(topology, run.slot) && run.start < episode.start && run.stoppedAt > episode.end,
-      )
+      this.sparedIn(episode).some(({ slot }) => isSeed(topology, slot))
     this.impaired = [{ start: -NEVER, end: calm.start }, ...episodes.filter(isHit)]
     this.splits = [...this.impaired, ...episodes.filter((episode) => !isHit(episode) && !keepsSeed(episode))]
+  }
+
+  /** The core of a whole episode: the processes that ran throughout, and that none of its faults hit. */
+  sparedIn(episode: Span): Run[] {
+    const hit = this.#absences.filter(({ start, overAt }) => overlap({ start, end: overAt }, episode))
+    return this.#timeline.history.runs.filter(
+      (run) =>
+        run.start < episode.start && run.stoppedAt > episode.end && !hit.some((each) => each.run === run),
+    )
   }
 
   /** When this process was outside the core. */
@@ -90,7 +108,7 @@ export class Core {
 
   /** When this process was first ready and had met the others. */
   joinedAt(run: Run): number {
-    return this.#metAt(run, run.readyAt ?? run.stoppedAt)
+    return (this.#absences.find((each) => each.run === run && each.cause === 'start') as Absence).end
   }
 
   /** Whether these processes were in the core throughout this span. */
@@ -144,7 +162,7 @@ export class Core {
           .filter((span) => overlap(span, aftermath))
           .map(({ end }) => Math.min(end, other.stoppedAt)),
       )
-    return Math.min(timeline.withEpisodes({ start: at, end: at }).end, Math.max(at, ...ends))
+    return Math.min(timeline.withEpisodes(instant(at)).end, Math.max(at, ...ends))
   }
 
   /** The voters that a process of the core saw last before this time. */
@@ -201,32 +219,27 @@ export class Core {
   #lifeOf(run: Run): Absence[] {
     const timeline = this.#timeline
     const { runs } = timeline.history
-    const end = this.joinedAt(run)
-    const joining: Absence = {
-      run,
-      cause: 'start',
+    const times = {
       start: run.start,
-      end,
+      end: this.#metAt(run, run.readyAt ?? run.stoppedAt),
       overAt: this.#mayJoinAt(run),
-      votes: true,
     }
+    const joining: Absence = { run, cause: 'start', ...times, votes: true }
     if (run.fate === 'finished') return [joining]
     const next = runs.find(({ slot, start }) => slot === run.slot && start > run.start)
     const noticed = runs
       .filter((other) => other !== run && overlap(other, run))
       .map((other) => Math.min(other.stoppedAt, timeline.exitNoticedAt(other, run)))
-    const exit = { start: run.stoppedAt, end: Math.max(run.end, ...noticed) + timeline.contactMs }
-    return [
-      joining,
-      { run, cause: 'exit', ...exit, overAt: next ? this.#mayJoinAt(next) : exit.end, votes: false },
-    ]
+    const end = Math.max(run.end, ...noticed) + timeline.contactMs
+    const overAt = next ? this.#mayJoinAt(next) : end
+    return [joining, { run, cause: 'exit', start: run.stoppedAt, end, overAt, votes: false }]
   }
 
   /** A voter that has left, or that is the only one leaving, has handed over its vote. */
   #hasQuorum(at: number, down: Absence[]): boolean {
     const { topology, runs } = this.#timeline.history
     const [fault, ...others] = this.#timeline
-      .during(this.#timeline.withEpisodes({ start: at, end: at }))
+      .during(this.#timeline.withEpisodes(instant(at)))
       .filter(({ kind }) => !isAmong([...HARMLESS, 'disk', 'quota', 'flood', 'starved'], kind))
     if (fault && others.length === 0 && isAmong(POWER_OFFS, fault.kind) && isOneDomain(topology, fault.slots))
       return true
@@ -236,11 +249,9 @@ export class Core {
     const left = leaving.filter(({ end }) => end < at)
     const gone = leaving.length > left.length + 1 ? left : leaving
     const voters = items.filter((id) => !gone.some(({ memberId }) => memberId === id))
-    const up = runs.filter((run) => run.stoppedAt > at && !isHit(run)).map(({ memberId }) => memberId)
-    return isQuorum(
-      voters.filter((id) => up.includes(id)),
-      voters,
-      from,
+    const up = voters.filter((id) =>
+      runs.some((run) => run.memberId === id && run.stoppedAt > at && !isHit(run)),
     )
+    return isQuorum(up, voters, from)
   }
 }

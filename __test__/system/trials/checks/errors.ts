@@ -1,5 +1,5 @@
 // Checks that calls fail only for a reason in the schedule, and that no member exits by itself.
-import { type Call, callsOf, type Span } from '../history.js'
+import { type Call, callsOf, overlap, type Span } from '../history.js'
 import { LIMITS } from '../plan.js'
 import { siblingsOf } from '../topology.js'
 import type { Facts } from './facts.js'
@@ -43,15 +43,12 @@ function isExpected(call: Call, facts: Facts): boolean {
     timeline.during(timeline.withEpisodes(call), kinds).length > 0
   if (result === 'ERR_HEARSAY_STORE_FULL') return hasFault(LIMITS)
   if (result === 'ERR_HEARSAY_QUOTA') return op === 'quota'
+  // A worker cannot start while the worker that has its port is outside the core.
   if (op === 'start') {
-    // A worker cannot start while the worker that has its port does not answer.
-    const siblings = siblingsOf(history.topology, run.slot)
-    const isSilent =
-      timeline
-        .during(call, ['pause', 'cpu', 'starved'])
-        .some(({ slots }) => slots.some((slot) => siblings.includes(slot))) ||
-      timeline.stoppedIn(call).some(({ slot }) => siblings.includes(slot))
-    return result === 'ERR_HEARSAY_BIND' && isSilent
+    const siblings = history.runs.filter(
+      (other) => siblingsOf(history.topology, run.slot).includes(other.slot) && overlap(other, call),
+    )
+    return result === 'ERR_HEARSAY_BIND' && facts.core.statusOf(call, siblings, timeline.frozen) !== 'checked'
   }
   if (op === 'flush') return hasFault(['disk']) || touches(timeline.slow, call)
   if (op === 'backup' || op === 'restore') return touches([...facts.replicas.splits, ...timeline.slow], call)

@@ -16,12 +16,7 @@ export interface Facts {
 
 export function factsOf(history: History): Facts {
   const timeline = new Timeline(history)
+  const core = new Core(timeline, SILENCING)
   const replicas = new Core(timeline, [...SILENCING, ...LIMITS, 'flood'])
-  return {
-    history,
-    timeline,
-    core: new Core(timeline, SILENCING),
-    replicas,
-    losses: new Losses(timeline, replicas),
-  }
+  return { history, timeline, core, replicas, losses: new Losses(timeline, core, replicas) }
 }

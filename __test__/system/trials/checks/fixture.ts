@@ -56,9 +56,7 @@ export function historyOf({ calls = [], faults = [], ...more }: Sketch): History
     episodes: faults.length === 0 ? [] : [span],
     calm: { start: -1, end: Math.min(span.start, 10_000) },
     delays: [],
-    calls: [...voters(-9, 'a', 'b', 'c'), ...calls].sort(
-      (a, b) => a.start - b.start,
-    ),
+    calls: [...voters(-9, 'a', 'b', 'c'), ...calls].sort((a, b) => a.start - b.start),
     faults,
     ...more,
   }

@@ -33,7 +33,8 @@ test('a feature must work again within the recovery time', (t) => {
       found(checkLiveness, working(feature, [fault('pause', [1], 10_000, 20_000)])),
       new RegExp(`^recovery, .*a had no '${feature}' for 50 s`),
     )
-  const afterPause = (slot: number) => found(checkLiveness, working('lock', [fault('pause', [slot], 10_000, 35_000)]))
+  const afterPause = (slot: number) =>
+    found(checkLiveness, working('lock', [fault('pause', [slot], 10_000, 35_000)]))
   t.notRegex(afterPause(0), /recovery/)
   t.regex(afterPause(1), /recovery/)
 })
@@ -53,9 +54,15 @@ test('a fault postpones only the services that it takes from its targets', (t) =
     [fails('flush', throughout('disk', 0, 1, 2)), fails('lock', throughout('disk', 0, 1, 2))],
     [false, true],
   )
-  t.deepEqual([fails('lock', throughout('partition', 0)), fails('lock', throughout('partition', 1))], [false, true])
+  t.deepEqual(
+    [fails('lock', throughout('partition', 0)), fails('lock', throughout('partition', 1))],
+    [false, true],
+  )
   t.deepEqual([fails('lock', throughout('pause', 1, 2)), fails('lock', throughout('host', 1))], [false, true])
-  t.deepEqual([fails('claim', throughout('pause', 1, 2)), fails('set', throughout('pause', 1, 2))], [false, true])
+  t.deepEqual(
+    [fails('claim', throughout('pause', 1, 2)), fails('set', throughout('pause', 1, 2))],
+    [false, true],
+  )
   t.true(fails('lock', throughout('memory', 0)))
 })
 
@@ -90,7 +97,11 @@ test('the deadline of a starting member is postponed only while it cannot join',
       }),
     )
   t.deepEqual(
-    [fails(1, ...throughout('link', 0, 1)), fails(2, ...throughout('link', 0, 1)), fails(1, ...throughout('link', 1, 2))],
+    [
+      fails(1, ...throughout('link', 0, 1)),
+      fails(2, ...throughout('link', 0, 1)),
+      fails(1, ...throughout('link', 1, 2)),
+    ],
     [false, true, true],
   )
   t.deepEqual([fails(1, ...throughout('dns')), fails(1, ...throughout('rotation'))], [false, true])

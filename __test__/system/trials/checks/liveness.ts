@@ -40,8 +40,8 @@ const NEEDS: Record<Service, Needs> = {
   deletes: { guarantee: 'Repair' },
 }
 
-/** After a pause, the repair of a full member can wait this long. */
-const FULL_REPAIR_MS = 60_000
+/** A full member that returns cannot catch up. Its repair and its locks can wait this long. */
+const FULL_WAITS_MS: Partial<Record<Service, number>> = { deletes: 60_000, lock: 30_000 }
 /** A member checks its health every two seconds, and the application reads it every second. */
 const REPORT_MS = 3_000
 
@@ -143,15 +143,17 @@ function checkCalm({ history, timeline }: Facts, verdict: Verdict): void {
 /** The times after which the deadline of a service begins again for these processes. */
 function breaksOf(service: Service, runs: Run[], core: Core, { history, timeline, losses }: Facts): Span[] {
   const { others } = NEEDS[service]
-  const gaps = [...runs.flatMap((run) => core.absencesOf(run)), ...(others ? core[others] : [])]
+  const absences = runs.flatMap((run) => core.absencesOf(run))
+  const gaps = [...absences, ...(others ? core[others] : [])]
   const isRepair = service === 'writes' || service === 'deletes'
   const more = history.episodes.flatMap((episode) => {
     const during = (...kinds: string[]) => timeline.during(episode, kinds)
     // Locks and updates wait for the repair of a member that returns.
     const needsRepair = isRepair || (others === 'withoutQuorum' && during('partition', 'pause').length > 0)
     const spans: Span[] = during('flood').filter((flood) => needsRepair && timeline.isSaturated(flood))
-    if (service === 'deletes' && during(...LIMITS).length > 0)
-      spans.push(...during('pause').map(({ start, end }) => ({ start, end: end + FULL_REPAIR_MS })))
+    const isFull = during(...LIMITS).some(({ slots }) => runs.some(({ slot }) => slots.includes(slot)))
+    for (const { start, overAt } of isFull ? absences.filter((absence) => overlap(absence, episode)) : [])
+      spans.push({ start, end: overAt + (FULL_WAITS_MS[service] ?? 0) })
     if ((others === 'withoutQuorum' || service === 'claim') && losses.mayNeedOperator(episode))
       spans.push({
         start: (during(...RESTARTS)[0] as Span).start,
@@ -165,7 +167,7 @@ function breaksOf(service: Service, runs: Run[], core: Core, { history, timeline
 /** Each service works within the recovery time: in the core during a fault, and elsewhere after it. */
 export function checkLiveness(facts: Facts, verdict: Verdict): void {
   const { history, timeline } = facts
-  const outages = groupBy(findOutages(history), ({ service }) => service)
+  const outages = groupBy(findOutages(timeline), ({ service }) => service)
   for (const service of [...featuresOf(history.topology), 'writes', 'deletes'] as const) {
     const { guarantee, harms = [] } = NEEDS[service]
     const core = new Core(timeline, [...SILENCING.filter((kind) => kind !== 'link'), ...harms])

@@ -1,26 +1,76 @@
 // Decides when docs/guarantees.md allows that data or the group of voters is lost. Only that cancels a check.
-// It reads the schedule, never the result of a checked call.
 import { getOrMake } from '../../../../ts/common/maps.js'
 import { recoveryMs, replicatedMs } from '../features.js'
-import { type Call, callsOf, NEVER, overlap, type Run, type Span } from '../history.js'
+import { type Call, callsOf, instant, NEVER, overlap, type Run, type Span } from '../history.js'
 import { isAmong, LIMITS, RESTARTS } from '../plan.js'
-import { isSeed, roundTripMs, slotsOf, wholePods } from '../topology.js'
-import { type Core, ISOLATING, isOneDomain, POWER_OFFS } from './core.js'
+import { isSeed, podsOf, roundTripMs, wholePods } from '../topology.js'
+import { type Core, ISOLATING, POWER_OFFS } from './core.js'
 import { CONTACT_TRIPS, type Timeline, touches } from './timeline.js'
 
+/** Faults that can hide an exit or a start from other members. */
 const HIDING = [...ISOLATING, 'starved']
 /** On a LAN, members have declared a killed process dead within this time. */
 const EXIT_MS = 1_000
-/** A cluster with up to so many members has only voters. */
-const ALL_VOTE_MAX = 3
 
 export interface Loss extends Span {
   /** Whether the guarantee still holds for writes that were flushed. */
   keepsFlushed?: boolean
 }
 
-const slotsIn = (items: ({ slots: number[] } | Run)[]): Set<number> =>
-  new Set(items.flatMap((item) => ('slots' in item ? item.slots : [item.slot])))
+/** "With automatic bootstrap, running members reach restarted seeds within about a second." */
+function secondGroupsIn(episode: Span, timeline: Timeline, core: Core): Span[] {
+  const { runs, topology } = timeline.history
+  const seeds = runs.filter((run) => isSeed(topology, run.slot) && overlap(episode, instant(run.start)))
+  // Workers that share a port count as one seed.
+  const areMost = (some: Run[]) => {
+    const isWhole = (pod: number) =>
+      wholePods(topology, [pod]).every((slot) => some.some((run) => run.slot === slot))
+    return 2 * podsOf(topology).filter(isWhole).length > topology.seeds
+  }
+  const spared = core.sparedIn(episode)
+  const hidden = seeds.filter(({ slot, start }) =>
+    timeline
+      .during({ start, end: start + timeline.contactMs }, HIDING)
+      .some(
+        ({ kind, slots }) =>
+          kind === 'starved' || spared.every((run) => slots.includes(run.slot) !== slots.includes(slot)),
+      ),
+  )
+  // Seeds at new addresses can form a second group until the loss of the old ones is detected.
+  const isMoving = topology.newAddresses && topology.seedsBy !== 'address'
+  const noticeMs = EXIT_MS + CONTACT_TRIPS * roundTripMs(topology)
+  const moved = timeline.during(episode, RESTARTS).flatMap((fault) => {
+    if (!isMoving || (fault.kind === 'rolling' && topology.seeds > 1)) return []
+    const started = seeds.filter(({ slot }) => fault.slots.includes(slot))
+    const killed = timeline
+      .stoppedIn(fault)
+      .filter(({ fate, slot }) => fate === 'killed' && isSeed(topology, slot))
+    const isUnnoticed = killed.some(({ end }) =>
+      started.some(({ start }) => start > end && start < end + noticeMs),
+    )
+    return isUnnoticed || isAmong(POWER_OFFS, fault.kind) ? [started] : []
+  })
+  return [hidden, ...moved]
+    .filter(areMost)
+    .map(([first]) => ({ start: (first as Run).start, end: episode.end }))
+}
+
+/** "One member keeps running, or `storage` is set." A member of the core has every replicated value that fits. */
+function lostValuesIn(episode: Span, timeline: Timeline, core: Core): Loss[] {
+  const { hosts, storage } = timeline.history.topology
+  const [restart, ...others] = timeline.during(episode, RESTARTS)
+  const impairments = timeline.during(episode, [...ISOLATING, ...LIMITS])
+  const full = timeline.during(episode, LIMITS).flatMap(({ slots }) => slots)
+  if (restart === undefined || core.sparedIn(episode).some(({ slot }) => !full.includes(slot))) return []
+  const stopped = new Set([restart, ...others].flatMap(({ slots }) => slots))
+  // If all members are impaired alike, the quorum that has a value includes one that keeps running.
+  if (2 * stopped.size < hosts.length && impairments.every(({ slots }) => slots.length === hosts.length))
+    return []
+  if (impairments.length + others.length > 0) return [episode]
+  if (restart.kind === 'rolling') return timeline.during(episode, ['starved']).length > 0 ? [episode] : []
+  const lastExit = Math.max(...timeline.stoppedIn(restart).map(({ stoppedAt }) => stoppedAt))
+  return stopped.size < hosts.length ? [] : [{ ...instant(lastExit), keepsFlushed: storage }]
+}
 
 export class Losses {
   /** When two groups of voters may exist. */
@@ -28,20 +78,20 @@ export class Losses {
   /** When all members that were certain to have a value may have exited. */
   readonly lostValues: Loss[]
   readonly #timeline: Timeline
+  readonly #core: Core
   readonly #replicas: Core
-  readonly #slots: number[]
   readonly #flushedAt: Map<string, number>
   readonly #dueAt = new Map<string, number>()
 
-  constructor(timeline: Timeline, replicas: Core) {
+  constructor(timeline: Timeline, core: Core, replicas: Core) {
     const { history } = timeline
     this.#timeline = timeline
+    this.#core = core
     this.#replicas = replicas
-    this.#slots = slotsOf(history.topology)
     const flushes = callsOf(history, 'flush').filter(({ result }) => result === 'ok')
     this.#flushedAt = new Map(flushes.map(({ run, start }) => [run, start]))
-    this.secondGroups = history.episodes.flatMap((episode) => this.#secondGroup(episode))
-    this.lostValues = history.episodes.flatMap((episode) => this.#lostValues(episode))
+    this.secondGroups = history.episodes.flatMap((episode) => secondGroupsIn(episode, timeline, core))
+    this.lostValues = history.episodes.flatMap((episode) => lostValuesIn(episode, timeline, core))
   }
 
   /** Whether all copies of a replicated write may be gone by this time. */
@@ -58,8 +108,7 @@ export class Losses {
     const { stoppedAt, fate } = writer
     if (write.op === 'spread' && this.#replicas.has(write, writer)) return write.end
     const at = this.#replicas.deadline(write.end, replicatedMs(this.#timeline.history.topology), [writer])
-    const handsOver =
-      fate === 'left' && this.#replicas.has({ start: stoppedAt - 1, end: stoppedAt - 1 }, writer)
+    const handsOver = fate === 'left' && this.#replicas.has(instant(stoppedAt - 1), writer)
     return handsOver || fate === 'finished' ? Math.min(at, stoppedAt) : at
   }
 
@@ -73,10 +122,10 @@ export class Losses {
       // A member that starts in a healthy cluster has the state when it is ready.
       const copying = { start: write.start, end: reader.readyAt ?? reader.end }
       if (at < reader.start && !touches(this.#replicas.splits, { ...copying, start: reader.start })) {
-        const lagging = this.#timeline.withEpisodes({ start: at, end: at })
+        const lagging = this.#timeline.withEpisodes(instant(at))
         if (!touches(this.#replicas.splits, write) || lagging.end < reader.start) return copying.end
       }
-      const joinedAt = this.#timeline.withEpisodes({ start: reader.start, end: reader.start }).end
+      const joinedAt = this.#timeline.withEpisodes(instant(reader.start)).end
       return this.#replicas.deadline(Math.max(at, joinedAt), recoveryMs(history.topology), [reader])
     })
     // At the quiet end, the state has converged.
@@ -86,115 +135,12 @@ export class Losses {
 
   /** Whether the documentation allows that locks or updates need manual recovery after this episode. */
   mayNeedOperator(episode: Span): boolean {
-    const restarts = this.#timeline.during(episode, RESTARTS)
-    if (restarts.length === 0) return false
-    // The only copies of a value can be on members that exit, while a full member knows that the value
-    // exists.
-    if (this.#timeline.during(episode, LIMITS).length > 0) return true
-    // After a restart of the voters, updates wait for the directories of members that were unreachable.
-    const isAfterLoss = this.#timeline.during({ start: -NEVER, end: episode.start }, ['lost']).length > 0
-    const together = slotsIn(restarts.filter(({ kind }) => kind !== 'rolling')).size
-    if (
-      isAfterLoss &&
-      this.#timeline.history.topology.storage &&
-      together >= Math.min(ALL_VOTE_MAX, this.#slots.length)
-    )
-      return true
-    // Otherwise most voters must exit without a witness.
-    if (
-      this.#timeline
-        .during(episode, POWER_OFFS)
-        .some((fault) => !isOneDomain(this.#timeline.history.topology, fault.slots) || restarts.length > 1)
-    )
-      return true
-    const unseen = this.#timeline
-      .during(episode, HIDING)
-      .flatMap(({ start, end }) => this.#timeline.stoppedIn({ start: start - this.#timeline.contactMs, end }))
-    // There are at least three voters, unless there are only two members.
-    return slotsIn(unseen).size >= Math.min(2, this.#slots.length - 1)
-  }
-
-  /** Whether all workers of most seeds are among these slots. */
-  #hasMostSeeds(slots: Set<number>): boolean {
-    const { topology } = this.#timeline.history
-    const seeds = this.#slots.filter(
-      (slot) => slot < topology.seeds && wholePods(topology, [slot]).every((worker) => slots.has(worker)),
-    )
-    return 2 * seeds.length > topology.seeds
-  }
-
-  /** Whether the faults isolate only single members, and spare the seeds and a member that keeps running. */
-  #survivorReachesSeeds(episode: Span): boolean {
-    const { runs, topology } = this.#timeline.history
-    const faults = this.#timeline.during(episode, HIDING)
-    const targets = [...slotsIn(faults)]
-    return (
-      faults.every(({ kind }) => isAmong(['link', 'pause', 'cpu'], kind)) &&
-      !targets.some((slot) => isSeed(topology, slot)) &&
-      runs.some(
-        ({ slot, start, stoppedAt }) =>
-          start < episode.start && stoppedAt > episode.end && !targets.includes(slot),
-      )
-    )
-  }
-
-  /** "With automatic bootstrap, running members reach restarted seeds within about a second." */
-  #secondGroup(episode: Span): Span[] {
-    const { runs, topology } = this.#timeline.history
-    const startedIn = (start: number, end: number) =>
-      runs.filter((run) => run.start > start && run.start < end)
-    const spans = (this.#survivorReachesSeeds(episode) ? [] : this.#timeline.during(episode, HIDING))
-      .filter(({ start, end }) =>
-        this.#hasMostSeeds(slotsIn(startedIn(start - this.#timeline.contactMs, end))),
-      )
-      .map(({ start }) => ({ start, end: episode.end }))
-    for (const fault of this.#timeline.during(episode, RESTARTS)) {
-      if (fault.kind === 'rolling' && topology.seeds > 1) continue
-      if (!this.#hasMostSeeds(new Set(fault.slots))) continue
-      const killed = this.#timeline
-        .stoppedIn(fault)
-        .filter(({ fate, slot }) => fate === 'killed' && isSeed(topology, slot))
-      const isUnnoticed =
-        isAmong(POWER_OFFS, fault.kind) ||
-        killed.some(({ end }) =>
-          startedIn(end, end + EXIT_MS + CONTACT_TRIPS * roundTripMs(topology)).some(({ slot }) =>
-            isSeed(topology, slot),
-          ),
-        )
-      // Seeds that move before they are declared dead can form a second group.
-      if (topology.newAddresses && topology.seedsBy !== 'address' && isUnnoticed)
-        spans.push({ start: fault.start, end: episode.end })
-    }
-    return spans
-  }
-
-  /** "One member keeps running, or `storage` is set", and "the quorum includes a member with the value". */
-  #lostValues(episode: Span): Loss[] {
-    const all = this.#slots
-    const restarts = this.#timeline.during(episode, RESTARTS)
-    const impairments = this.#timeline.during(episode, [...HIDING, ...LIMITS])
-    if (slotsIn(restarts.filter(({ kind }) => kind !== 'rolling')).size === all.length) {
-      const [only] = restarts
-      if (only === undefined || restarts.length > 1 || impairments.some(({ kind }) => kind !== 'starved'))
-        return [episode]
-      const start = Math.max(...this.#timeline.stoppedIn(only).map(({ stoppedAt }) => stoppedAt))
-      return [{ start, end: start, keepsFlushed: this.#timeline.history.topology.storage }]
-    }
-    const start = Math.min(...impairments.map((fault) => fault.start))
-    const stopped = slotsIn(
-      restarts.flatMap((fault) =>
-        this.#timeline.stoppedIn({ start: Math.max(start, fault.start), end: fault.end }),
-      ),
-    )
-    if (stopped.size === 0) return []
-    const partial = impairments.filter(({ kind, slots }) => kind !== 'partition' && slots.length < all.length)
-    const lacking = new Set([...stopped, ...slotsIn(partial)])
-    const groups = impairments
-      .filter(({ kind }) => kind === 'partition')
-      .flatMap(({ slots }) => [slots, all.filter((slot) => !slots.includes(slot))])
-    const mayBeLost =
-      [all, ...groups].some((group) => group.every((slot) => lacking.has(slot))) ||
-      (impairments.some(({ slots }) => slots.length === all.length) && 2 * stopped.size >= all.length)
-    return mayBeLost ? [{ start, end: episode.end }] : []
+    const has = (kinds: readonly string[], span = episode) => this.#timeline.during(span, kinds).length > 0
+    if (!has(RESTARTS)) return false
+    // The only copies of a value can be on members that exit, while a full member knows that the value exists.
+    if (has(LIMITS)) return true
+    // Voters must exit without a witness, or wait for the storage directory of a host that was lost.
+    const lacksDisk = this.#timeline.history.topology.storage && has(['lost'], { ...episode, start: -NEVER })
+    return touches(this.#core.withoutQuorum, episode) && (has([...POWER_OFFS, ...HIDING]) || lacksDisk)
   }
 }

@@ -32,7 +32,8 @@ test('the broadcast of a killed sender must reach all members if it reached one'
 })
 
 test('a broadcast may not be lost by a subscriber that stops later, nor long before its sender is killed', (t) => {
-  const missed = (...runs: Run[]) => found(checkMessages, { runs, calls: [call('subscribed', 'b', -5), sent(1)] })
+  const missed = (...runs: Run[]) =>
+    found(checkMessages, { runs, calls: [call('subscribed', 'b', -5), sent(1)] })
   t.regex(missed(run('a'), killed('b', 5_000)), /b missed 1 broadcasts/)
   t.regex(missed(killed('a', 5_000), run('b')), /b missed 1 broadcasts/)
   t.is(missed(run('a'), killed('b', 1_000)), '')

@@ -7,7 +7,6 @@
 // - `send`, `request`, `any` (a request to any member), `charge` (a request without an answer) and `query`
 //   carry their ID. A member that handles one records `ran` with that ID as `value`.
 import { type Call, callsOf, groupBy, NEVER, overlap, type Run } from '../history.js'
-import { podOf } from '../topology.js'
 import type { Facts } from './facts.js'
 import { touches } from './timeline.js'
 import type { Status, Verdict } from './verdict.js'
@@ -31,6 +30,9 @@ function deliveryStatus(call: Call, receiver: Run, hasLeft: boolean, { timeline,
   if (core.has(sending, sender) && core.has(delivery, receiver) && !touches(timeline.frozen, delivery))
     return 'checked'
   // The sender may not have known the subscriber, or may have exited before it reached the subscriber again.
+  const pair = [sender, receiver]
+  const haveMet = pair.every((run) => core.joinedAt(run) < call.start)
+  if (haveMet && core.deadline(call.start, DELIVERY_MS, pair) < NEVER) return 'postponed'
   const changes = [sender.start, sender.stoppedAt, receiver.start]
   const isLost = [...core.splits, ...timeline.frozen].some(
     (split) => overlap(split, delivery) && changes.some((at) => split.start <= at && at <= split.end),
@@ -102,25 +104,14 @@ function checkReached({ history, core }: Facts, verdict: Verdict): void {
   }
 }
 
-/**
- * Whether a member has several answers to a query. Answers carry only a name, which a process can share with its
- * predecessor while the caller still lists that predecessor.
- */
+/** Answers carry only a name, which a process shares with its predecessor until the caller has noticed that exit. */
 function hasRepeatedAnswer(call: Call, { history, timeline }: Facts): boolean {
-  const { runs, topology } = history
-  const caller = timeline.runOf(call)
-  return [...groupBy(call.answers ?? [], ({ from }) => from).values()].some((answers) => {
-    if (answers.length === 1) return false
-    const responder = runs.findLast(({ id }) => answers.some(({ run }) => run === id))
-    if (responder === undefined || new Set(answers.map(({ run }) => run)).size < answers.length) return true
-    const predecessors = runs.filter(
-      (run) =>
-        podOf(topology, run.slot) === podOf(topology, responder.slot) &&
-        run.stoppedAt < responder.start &&
-        timeline.exitNoticedAt(caller, run) >= call.start,
-    )
-    return answers.length > 1 + predecessors.length
-  })
+  const unnoticed = history.runs.filter(
+    (run) => run.stoppedAt < call.end && timeline.exitNoticedAt(timeline.runOf(call), run) >= call.start,
+  )
+  return [...groupBy(call.answers ?? [], ({ from }) => from).values()].some(
+    (answers) => answers.length > Math.min(1 + unnoticed.length, new Set(answers.map(({ run }) => run)).size),
+  )
 }
 
 /** A call is handled at most once, after it began, and its outcome is true. */

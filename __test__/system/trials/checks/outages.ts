@@ -2,6 +2,7 @@
 import { type Feature, featureOf, featuresOf, recoveryMs } from '../features.js'
 import { type Call, callsOf, groupBy, type History, type Run, type Span } from '../history.js'
 import { clocksOf, writesByKey } from './state.js'
+import type { Timeline } from './timeline.js'
 
 /** What can be unavailable: a feature, or the arrival of other members' writes or deletes. */
 export type Service = Feature | 'writes' | 'deletes'
@@ -56,14 +57,14 @@ function unavailable(history: History): Outage[] {
 }
 
 /** The times in which a member showed a value that a running member had replaced. */
-function stale(history: History): Outage[] {
-  const runs = new Map(history.runs.map((run) => [run.id, run]))
+function stale(timeline: Timeline): Outage[] {
+  const { history } = timeline
   const writes = writesByKey(history)
   const { losesTo, mayBeGone } = clocksOf(history)
   const outages = new Map<string, Outage>()
   for (const read of callsOf(history, 'entries')) {
-    const run = runs.get(read.run) as Run
-    const isHeld = (write: Call) => write.result === 'ok' && (runs.get(write.run) as Run).stoppedAt > read.end
+    const run = timeline.runOf(read)
+    const isHeld = (write: Call) => write.result === 'ok' && timeline.runOf(write).stoppedAt > read.end
     for (const [key, all] of writes) {
       const value = read.values?.[key]
       const begun = all.filter(({ start }) => start <= read.end)
@@ -78,7 +79,7 @@ function stale(history: History): Outage[] {
           outages.set(`${run.id} ${service} ${missed.id}`, {
             service,
             run,
-            writer: runs.get(missed.run) as Run,
+            writer: timeline.runOf(missed),
             start,
             end: read.start,
             evidence,
@@ -111,4 +112,7 @@ function stale(history: History): Outage[] {
 }
 
 /** The outages that lasted longer than the recovery time by the clock. */
-export const findOutages = (history: History): Outage[] => [...unavailable(history), ...stale(history)]
+export const findOutages = (timeline: Timeline): Outage[] => [
+  ...unavailable(timeline.history),
+  ...stale(timeline),
+]

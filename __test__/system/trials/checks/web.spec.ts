@@ -79,7 +79,13 @@ test('each violation of sessions is noticed', (t) => {
 })
 
 test('a logout may not return, even if a slow request saves the session', (t) => {
-  const calls = [login(), logout(), sessions(20, []), call('save', 'a', 30, { key: 'v0' }), sessions(40, ['v0'])]
+  const calls = [
+    login(),
+    logout(),
+    sessions(20, []),
+    call('save', 'a', 30, { key: 'v0' }),
+    sessions(40, ['v0']),
+  ]
   t.regex(found(checkSessions, calls), /v40 has the session v0 29 ms after the logout/)
 })
 
@@ -162,10 +168,7 @@ test('each violation of rate limits is noticed', (t) => {
       /counted 1 hits/,
       { calls: [hit('a', 0, 1), hit('b', 5, 1, { end: 10_300 }), hit('c', 400, 1)], faults: partition },
     ],
-    [
-      /counted 1 hits/,
-      { calls: [hit('a', 0, 1), hit('c', 10, 1)], faults: [fault('loss', [1], 0, 20_000)] },
-    ],
+    [/counted 1 hits/, { calls: [hit('a', 0, 1), hit('c', 10, 1)], faults: [fault('loss', [1], 0, 20_000)] }],
     [
       /counted 1 hits/,
       { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: [fault('crash', [3], 0, 20_000)] },
@@ -234,7 +237,10 @@ test('each violation of Socket.IO and presence is noticed', (t) => {
     ],
     [/io fetch v15000 lacks/, { calls: [connected, list('io fetch', 15_000)], faults: elsewhere('pause') }],
     [/online v15000 lacks/, { calls: [connected, list('online', 15_000)], faults: elsewhere('loss') }],
-    [/online v15000 lacks/, { calls: [connected, call('online', 'b', 15_000)], faults: elsewhere('partition') }],
+    [
+      /online v15000 lacks/,
+      { calls: [connected, call('online', 'b', 15_000)], faults: elsewhere('partition') },
+    ],
     [
       /online v30000 lacks/,
       { calls: [connected, ...merging(21_000), list('online', 30_000)], faults: longEpisode },
@@ -273,7 +279,7 @@ test('a Socket.IO server may miss an answer only while a server is outside the c
       message: 'Socket.IO namespace /: other servers did not get a message',
     })
   const crash = (...calls: Call[]): Sketch => ({
-    calls: [members('a', 11_000, 'a', 'c'), ...calls],
+    calls: [members('a', 11_000, 'a', 'c'), members('c', 11_000, 'a', 'c'), ...calls],
     runs: [run('a'), killed('b', 10_000), run('c')],
     faults: [fault('crash', [1], 10_000, 60_000)],
   })

@@ -1,0 +1,30 @@
+// Measures idle traffic as a mean over a minute, so that periodic traffic counts.
+
+export const WINDOW_MS = 5_000
+const WINDOWS = 12
+/** After a stall, members probe each other, and measure their distances again for 10 s. */
+const AFTERMATH_WINDOWS = 2
+const WINDOWS_MAX = 72
+
+export interface Window {
+  /** In bytes per second. */
+  rate: number
+  /** Whether a process had to wait for a CPU. */
+  isStarved: boolean
+}
+
+/**
+ * The mean rate of consecutive windows. Only measured CPU starvation leaves a window out, never its rate.
+ * Throws if too few windows remain.
+ */
+export async function meanIdleRate(next: () => Promise<Window>): Promise<number> {
+  const rates: number[] = []
+  let starvedAt = Number.NEGATIVE_INFINITY
+  for (let n = 0; n < WINDOWS_MAX; n++) {
+    const { rate, isStarved } = await next()
+    if (isStarved) starvedAt = n
+    if (n > starvedAt + AFTERMATH_WINDOWS) rates.push(rate)
+    if (rates.length === WINDOWS) return rates.reduce((sum, each) => sum + each) / WINDOWS
+  }
+  throw new Error(`the machine was short of CPU in all but ${rates.length} of ${WINDOWS_MAX} windows`)
+}
