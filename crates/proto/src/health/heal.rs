@@ -63,6 +63,8 @@ pub struct Heal {
 struct MissedWrites {
     /// When one of the missed writes last arrived, or else `since`.
     progress_at: Mono,
+    /// Whether a missed write did not fit in the store, so that this member cannot catch up.
+    lacks_room: bool,
     since: Mono,
     /// This member has caught up once its entries match a peer's as of this second or later.
     until: Moment,
@@ -144,7 +146,7 @@ impl Heal {
     /// Records that this member may have missed writes by lock holders, up to the current second `clock`.
     pub fn record_missed_writes(&mut self, now: Now, clock: Second) {
         let until = Moment { stamped: clock.plus(1), local: now.wall.second().plus(1) };
-        self.missed = Some(MissedWrites { since: now.mono, progress_at: now.mono, until });
+        self.missed = Some(MissedWrites { since: now.mono, progress_at: now.mono, lacks_room: false, until });
         self.missed_updates_until = Some(until);
     }
 
@@ -180,12 +182,21 @@ impl Heal {
     }
 
     /// Records the arrival of an entry that was written in the second `written`. Locks keep waiting while
-    /// missed writes arrive, however slow the link is.
+    /// missed writes arrive, however slow the link is, unless this member lacks the room for all of them.
     pub fn record_entry(&mut self, now: Mono, written: Second) {
         if self.may_lack_lock_writes(now)
             && let Some(missed) = self.missed.as_mut().filter(|missed| written < missed.until.stamped)
+            && !missed.lacks_room
         {
             missed.progress_at = now;
+        }
+    }
+
+    /// Records that a repaired entry did not fit in the store. Each later delete makes room for one more
+    /// missed write, which would prolong the wait for as long as the store is full.
+    pub fn record_lack_of_room(&mut self) {
+        if let Some(missed) = &mut self.missed {
+            missed.lacks_room = true;
         }
     }
 
@@ -285,6 +296,17 @@ mod tests {
         heal.record_entry(at(50), Second(150));
         assert!(heal.may_lack_lock_writes(at(54)));
         assert!(heal.has_abandoned_catch_up(at(55)), "a new write is no progress");
+    }
+
+    #[test]
+    fn writes_that_trickle_into_a_full_store_do_not_prolong_the_wait() {
+        let at = |seconds| Mono(0) + Duration::from_secs(seconds);
+        let mut heal = Heal::new();
+        heal.record_missed_writes(Now { mono: at(0), wall: crate::time::Wall(100_000) }, Second(100));
+        heal.record_lack_of_room();
+        heal.record_entry(at(25), Second(90));
+        assert!(heal.may_lack_lock_writes(at(29)));
+        assert!(heal.has_abandoned_catch_up(at(30)));
     }
 
     #[test]

@@ -38,8 +38,9 @@ fn scripted(disks: bool, faults: impl IntoIterator<Item = (u64, Fault)>) -> Case
 
 #[test]
 fn slow_the_whole_system_keeps_its_guarantees() {
-    // These include a link and a member that fail in one direction, lost machines, and a slow member.
-    let seeds = [1, 32, 73, 90, 112];
+    // These include a link and a member that fail in one direction, lost machines, a slow member, and a
+    // full member that cannot catch up.
+    let seeds = [1, 2, 32, 73, 90, 112];
     let summary = play(seeds.into_iter(), 1, false, |seed| (run(&draw(seed, None)), None));
     let seen = [
         "locks",
