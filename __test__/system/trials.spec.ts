@@ -71,6 +71,7 @@ test('most plans with a seed function restart a member during a DNS outage, unle
 const ENOUGH: Record<string, number> = {
   'lock: lease renewal, beside a fault': 10,
   'lead: stable leader, beside a fault': 3,
+  'lock: lease renewal, at rest': 3,
   'Sessions, beside a fault': 30,
   'Sessions, after a restart': 30,
   'Last writer wins': 100,

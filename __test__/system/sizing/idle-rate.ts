@@ -1,10 +1,11 @@
-// Measures idle traffic as a mean over a minute, so that periodic traffic counts.
+// Measures idle traffic as a mean over three minutes, so that periodic traffic counts.
 
 export const WINDOW_MS = 5_000
-const WINDOWS = 12
+/** The slowest periodic traffic is the replacement of the liveness connections, every three minutes. */
+const WINDOWS = 36
 /** After a stall, members probe each other, and measure their distances again for 10 s. */
 const AFTERMATH_WINDOWS = 2
-const WINDOWS_MAX = 72
+const WINDOWS_MAX = 108
 
 export interface Window {
   /** In bytes per second. */

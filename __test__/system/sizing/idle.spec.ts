@@ -22,7 +22,7 @@ try {
 
 for (const count of [10, 100]) {
   namespaced(`with every feature open, an idle one of ${count} members sends at most 300 B/s`, async (t) => {
-    t.timeout(900_000)
+    t.timeout(1_200_000)
     const cluster = new MeteredCluster()
     t.teardown(() => cluster.stop())
     await cluster.start(count)

@@ -14,6 +14,8 @@ export const RENEWAL = 'lock: lease renewal'
 export const STABILITY = 'lead: stable leader'
 /** The suffix of the tally of checks in the core while a fault hits another member. */
 export const BESIDE_FAULT = ', beside a fault'
+/** The suffix of the tally of checks at the end of a run, when only renewals extend a lease. */
+const AT_REST = ', at rest'
 /** The coordinator renews its own lease with about this much time to spare. */
 const SPARE_MS = 1_000
 
@@ -43,6 +45,8 @@ export function checkLeases(facts: Facts, verdict: Verdict): void {
       return verdict.admits(guarantee, status)
     }
     for (let end = began + periodMs; end < last; end += periodMs) isDue(end)
+    if (!isLost && holder.fate === 'finished')
+      verdict.admits(guarantee + AT_REST, leaseStatus(call, last, facts))
     if (isLost && isDue(last))
       verdict.fail(
         guarantee,

@@ -24,9 +24,10 @@ const UPDATES: Needs = {
   harms: [...LIMITS, 'link'],
   others: 'withoutQuorum',
 }
+// A member that starts without room does not become ready, which `flush` and the cache wait for.
 const NEEDS: Record<Service, Needs> = {
   set: { guarantee: 'Convergence', harms: LIMITS },
-  flush: { guarantee: 'Storage: full disk', harms: ['disk'] },
+  flush: { guarantee: 'Storage: full disk', harms: [...LIMITS, 'disk'] },
   update: UPDATES,
   create: UPDATES,
   lock: { guarantee: 'lock: availability', harms: ['link'], others: 'withoutQuorum' },
@@ -35,7 +36,7 @@ const NEEDS: Record<Service, Needs> = {
   request: { guarantee: 'request', others: 'withoutMajority' },
   heard: { guarantee: 'broadcast', others: 'withoutMajority' },
   counted: { guarantee: 'Counters', harms: LIMITS, others: 'withoutMajority' },
-  'cache delete': { guarantee: 'Cache', harms: ['link'] },
+  'cache delete': { guarantee: 'Cache', harms: [...LIMITS, 'link'] },
   writes: { guarantee: 'Repair', harms: LIMITS },
   deletes: { guarantee: 'Repair' },
 }

@@ -57,19 +57,18 @@ function secondGroupsIn(episode: Span, timeline: Timeline, core: Core): Span[] {
 
 /** "One member keeps running, or `storage` is set." A member of the core has every replicated value that fits. */
 function lostValuesIn(episode: Span, timeline: Timeline, core: Core): Loss[] {
-  const { hosts, storage } = timeline.history.topology
-  const [restart, ...others] = timeline.during(episode, RESTARTS)
+  const { runs, topology } = timeline.history
   const impairments = timeline.during(episode, [...ISOLATING, ...LIMITS])
   const full = timeline.during(episode, LIMITS).flatMap(({ slots }) => slots)
-  if (restart === undefined || core.sparedIn(episode).some(({ slot }) => !full.includes(slot))) return []
-  const stopped = new Set([restart, ...others].flatMap(({ slots }) => slots))
+  const isKept = (at: number) =>
+    runs.some((run) => run.stoppedAt > at && !full.includes(run.slot) && core.has(instant(at), run))
+  const stopped = timeline.stoppedIn(episode)
+  const exits = stopped.map(({ stoppedAt }) => stoppedAt).filter((at) => !isKept(at))
   // If all members are impaired alike, the quorum that has a value includes one that keeps running.
-  if (2 * stopped.size < hosts.length && impairments.every(({ slots }) => slots.length === hosts.length))
-    return []
-  if (impairments.length + others.length > 0) return [episode]
-  if (restart.kind === 'rolling') return timeline.during(episode, ['starved']).length > 0 ? [episode] : []
-  const lastExit = Math.max(...timeline.stoppedIn(restart).map(({ stoppedAt }) => stoppedAt))
-  return stopped.size < hosts.length ? [] : [{ ...instant(lastExit), keepsFlushed: storage }]
+  const areAlike = impairments.every(({ slots }) => slots.length === topology.hosts.length)
+  if (exits.length === 0 || (areAlike && 2 * stopped.length < topology.hosts.length)) return []
+  if (impairments.length > 0 || timeline.during(episode, RESTARTS).length > 1) return [episode]
+  return exits.map((at) => ({ ...instant(at), keepsFlushed: topology.storage }))
 }
 
 export class Losses {
