@@ -29,12 +29,8 @@ function splitsOf({ timeline, core }: Facts): Split[] {
   return [...core.splits, ...timeline.frozen].flatMap((span) => {
     const [fault, ...others] = timeline.during(span)
     if (others.length === 0 && fault?.kind === 'pause') return []
-    return [
-      {
-        ...span,
-        mixesAt: others.length === 0 && fault?.kind === 'partition' ? fault.end - TRANSIT_MS : span.start,
-      },
-    ]
+    const mixesAt = others.length === 0 && fault?.kind === 'partition' ? fault.end - TRANSIT_MS : span.start
+    return [{ ...span, mixesAt }]
   })
 }
 

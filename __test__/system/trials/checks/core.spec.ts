@@ -31,6 +31,8 @@ test('the core is what the faults spare, and has a quorum if enough voters are i
   const cores: [string, Injected[], Call[]?][] = [
     ['b c, quorum', [short('pause', 0)]],
     ['c', [short('pause', 0), short('cpu', 1)]],
+    ['a c, quorum', [short('loss', 1)]],
+    ['b c', [short('loss', 0)]],
     ['c, quorum', [short('pause', 0), short('block', 1)]],
     ['c, quorum', [short('link', 0, 1)]],
     ['', [short('link', 0, 1), short('pause', 2)]],

@@ -244,6 +244,8 @@ export class Core {
     if (fault && others.length === 0 && isAmong(POWER_OFFS, fault.kind) && isOneDomain(topology, fault.slots))
       return true
     const { items = [], from } = this.#votersAt(at, down) ?? {}
+    // Holders keep their locks "unless several packets are lost", and lost packets do not replace a coordinator.
+    if (down.some(({ cause, run }) => cause === 'loss' && run.memberId === from)) return false
     const isHit = (run: Run) => down.some((each) => each.run === run && each.cause !== 'exit')
     const leaving = runs.filter((run) => run.fate === 'left' && run.stoppedAt <= at && !isHit(run))
     const left = leaving.filter(({ end }) => end < at)

@@ -25,12 +25,11 @@ const answersStatus = (span: Span, { core }: Facts): Status =>
 /** The status of the check that a call which waits for other members does not time out. */
 function waitStatus(call: Call, facts: Facts): Status {
   const { history, timeline, core, replicas } = facts
-  const caller = timeline.runOf(call)
   if (call.op === 'lock' && call.result === 'ERR_HEARSAY_LOCK_LOST')
     return leaseStatus(call, call.done ?? call.end, facts)
   if (call.op === 'io fetch') return answersStatus(call, facts)
   const receiver = history.runs.find(({ memberId }) => memberId === call.to)
-  if (call.to !== undefined && receiver !== undefined) return core.statusOf(call, [caller, receiver])
+  if (call.to && receiver) return core.statusOf(call, [timeline.runOf(call), receiver])
   return replicas.isWhole(timeline.withEpisodes(call)) ? core.statusOf(call, []) : 'postponed'
 }
 

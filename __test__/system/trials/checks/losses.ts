@@ -119,12 +119,11 @@ export class Losses {
       const at = this.replicatedAt(write)
       if (at === NEVER) return NEVER
       // A member that starts in a healthy cluster has the state when it is ready.
-      const copying = { start: write.start, end: reader.readyAt ?? reader.end }
-      if (at < reader.start && !touches(this.#replicas.splits, { ...copying, start: reader.start })) {
-        const lagging = this.#timeline.withEpisodes(instant(at))
-        if (!touches(this.#replicas.splits, write) || lagging.end < reader.start) return copying.end
-      }
-      const joinedAt = this.#timeline.withEpisodes(instant(reader.start)).end
+      const { start, readyAt = NEVER } = reader
+      const isHealthy = !touches(this.#replicas.splits, { start, end: readyAt })
+      const hadArrived = this.#replicas.splits.every((split) => !overlap(split, write) || split.end < start)
+      if (at < start && isHealthy && hadArrived) return readyAt
+      const joinedAt = this.#timeline.withEpisodes(instant(start)).end
       return this.#replicas.deadline(Math.max(at, joinedAt), recoveryMs(history.topology), [reader])
     })
     // At the quiet end, the state has converged.

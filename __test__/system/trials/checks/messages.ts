@@ -63,14 +63,14 @@ function checkBroadcasts(facts: Facts, verdict: Verdict): void {
     const isMissing = (call: Call) => {
       const name = `${call.run} ${call.n}`
       const pair = [receiver, timeline.runOf(call)]
-      if (!seesQuietEnd && replicas.deadline(call.start, DELIVERY_MS, pair, timeline.slow) === NEVER)
-        return false
-      const status = deliveryStatus(call, receiver, left.has(name), facts)
+      // A subscriber that stops loses what is still on its way.
+      const isDue = seesQuietEnd || replicas.deadline(call.start, DELIVERY_MS, pair, timeline.slow) < NEVER
+      const status = isDue ? deliveryStatus(call, receiver, left.has(name), facts) : 'cancelled'
       verdict.admits('broadcast', status)
       return status !== 'cancelled' && !got.has(name)
     }
     const missing = broadcasts
-      .filter(({ key, start }) => start > (receiver.readyAt ?? receiver.end) && topics.includes(key))
+      .filter(({ key, start }) => start > (receiver.readyAt ?? NEVER) && start < receiver.stoppedAt && topics.includes(key))
       .filter(isMissing)
     const told = own('lagged').reduce((sum, { n = 0 }) => sum + n, 0)
     const examples = missing.slice(0, 3).map(({ id }) => id)

@@ -87,9 +87,7 @@ export function checkRateLimits(facts: Facts, verdict: Verdict): void {
     for (const hit of answered) {
       const { id, from, n = 0, start, end } = hit
       const span = { start: (hits[0] as Call).start - timeline.contactMs, end }
-      const isHandedOver =
-        timeline.stoppedIn(span).length > 0 ||
-        history.runs.some(({ start, readyAt = span.end }) => start <= span.end && readyAt >= span.start)
+      const isHandedOver = !facts.core.isWhole(span)
       const isExact = isLossless(span, isHandedOver, late, facts)
       // A server that considers another member the owner replaces its own count with that member's.
       const owner = history.runs.find(({ memberId }) => memberId === from)
