@@ -78,11 +78,12 @@ export async function trial(
       played.push(span)
       await nemesis.play(episode)
       let defects = await awaitRecovery(fleet, meter)
+      span.end = now()
       if (defects.length > 0 && facts().losses.mayNeedOperator(span)) {
         await nemesis.operate()
         defects = await awaitRecovery(fleet, meter)
+        span.end = now()
       }
-      span.end = now()
       if (!hasRecovered(defects)) return
     }
 

@@ -16,20 +16,21 @@ const TAGS = { role: 'worker' }
 const REPORT_MS = 20_000
 
 /** Records the voters after each change. */
-function watchVoters({ cluster, journal }: Workload): void {
+function watchVoters({ cluster, journal }: Workload, leaving: AbortSignal): void {
   let last = ''
-  setInterval(() => {
+  const timer = setInterval(() => {
     const voters = cluster.voters()
     const [items, from] = [voters.map(({ id }) => id), voters.find(({ coordinator }) => coordinator)?.id]
     if (from === undefined || `${from} ${items}` === last) return
     last = `${from} ${items}`
     journal.note({ op: 'voters', items, from })
   }, VOTERS_MS)
+  leaving.addEventListener('abort', () => clearInterval(timer))
 }
 
 /** Starts the loops that need a quorum. Each member keeps one lock, and the leader its task, until `leaving`. */
 export function startLocks(work: Workload, leaving: AbortSignal): void {
-  watchVoters(work)
+  watchVoters(work, leaving)
   const { cluster, journal } = work
   const { tags } = cluster.self
 
