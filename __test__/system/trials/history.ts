@@ -145,3 +145,10 @@ export function groupBy<T, K>(items: Iterable<T>, keyOf: (item: T) => K): Map<K,
 
 export const callsOf = ({ calls }: History, ...ops: string[]): Call[] =>
   calls.filter(({ op }) => ops.includes(op))
+
+export const successesOf = (history: History, ...ops: string[]): Call[] =>
+  callsOf(history, ...ops).filter(({ result }) => result === 'ok')
+
+/** When the application made its last calls. */
+export const restedAt = ({ calm, episodes }: History): number =>
+  Math.max(calm.end, ...episodes.map(({ end }) => end))

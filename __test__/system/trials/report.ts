@@ -10,11 +10,12 @@ import type { Outcome } from './trial.js'
 const EXAMPLES = 3
 
 /** The processes that stayed in the core throughout an episode. */
-function describeCore(episode: Span, { history, core }: Facts): string {
+function describeCore(episode: Span, { history, timeline, core }: Facts): string {
   const spared = core.sparedIn(episode).map(({ id }) => id)
   const gap = core.withoutQuorum.find(({ start }) => episode.start <= start && start <= episode.end)
   const quorum = !history.topology.locks ? '' : gap ? ', without a quorum' : ', with a quorum'
-  return `${spared.join(' ') || 'no process throughout'}${quorum}`
+  const operator = timeline.hasFault(episode, ['operator']) ? ', recovered by an operator' : ''
+  return `${spared.join(' ') || 'no process throughout'}${quorum}${operator}`
 }
 
 /** `command` repeats the run. */

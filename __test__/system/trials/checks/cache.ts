@@ -7,7 +7,7 @@
 //   in `sees` the members that the caller saw both before and after the call.
 // - `cache miss` is a load of a `key` that is never deleted.
 import { runningMs } from '../delays.js'
-import { type Call, callsOf, groupBy, overlap, type Span } from '../history.js'
+import { type Call, callsOf, groupBy, overlap, type Span, successesOf } from '../history.js'
 import { roundTripMs } from '../topology.js'
 import type { Facts } from './facts.js'
 import { touches } from './timeline.js'
@@ -47,12 +47,10 @@ const binds = ({ sees = [] }: Call, get: Call, split: Split, members: number): b
 export function checkCache(facts: Facts, verdict: Verdict): void {
   const { history, timeline, core, replicas } = facts
   const values = new Map(callsOf(history, 'cache load', 'cache set').map((call) => [call.id, call]))
-  const deletes = callsOf(history, 'cache delete', 'cache deleteTag', 'cache clear', 'cache set').filter(
-    ({ result }) => result === 'ok',
-  )
+  const deletes = successesOf(history, 'cache delete', 'cache deleteTag', 'cache clear', 'cache set')
   const splits = splitsOf(facts)
   const members = history.topology.hosts.length
-  for (const get of callsOf(history, 'cache get').filter(({ result }) => result === 'ok')) {
+  for (const get of successesOf(history, 'cache get')) {
     const fail = (text: string) =>
       verdict.fail(CACHE, get.end, `${get.id} read ${get.value} from '${get.key}', ${text}`)
     const made = values.get(get.value as string)
@@ -67,7 +65,12 @@ export function checkCache(facts: Facts, verdict: Verdict): void {
     const later = deletes.filter((call) => call.start > madeAt && call.end < get.start && covers(call, made))
     const during = splits.filter((split) => overlap(split, get))
     const binding = later.find((call) => during.every((split) => binds(call, get, split, members)))
-    verdict.admits(CACHE, later.length > 0 && binding === undefined ? 'postponed' : 'checked')
+    verdict.admits(
+      CACHE,
+      during.every(({ mixesAt }) => get.end < mixesAt && core.has(get, timeline.runOf(get)))
+        ? 'checked'
+        : 'postponed',
+    )
     if (binding !== undefined)
       fail(`${Math.round(get.start - binding.end)} ms after the ${binding.op} ${binding.id}`)
 
@@ -81,9 +84,7 @@ export function checkCache(facts: Facts, verdict: Verdict): void {
   for (const [key, loads] of groupBy(callsOf(history, 'cache miss'), ({ key }) => key)) {
     const span = { start: (loads[0] as Call).start, end: (loads.at(-1) as Call).end }
     // Any member can take part in a load, and a starting member can cause another.
-    const status = replicas.isWhole({ ...span, start: span.start - timeline.contactMs })
-      ? core.statusOf(span, [])
-      : 'postponed'
+    const status = replicas.wholeStatus({ ...span, start: span.start - timeline.contactMs }, span)
     if (verdict.admits('Cache: one load', status) && loads.length > 1)
       verdict.fail(CACHE, span.end, `'${key}' was loaded ${loads.length} times`)
   }

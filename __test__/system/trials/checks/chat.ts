@@ -7,7 +7,7 @@
 // - `io fetch` and `online` list socket IDs as `items`. With the `tag` `watch`, `online` is what the changes of a
 //   watcher add up to.
 import { runningMs } from '../delays.js'
-import { type Call, callsOf, groupBy, type History, overlap, type Run, type Span } from '../history.js'
+import { type Call, callsOf, groupBy, NEVER, overlap, type Run, type Span, successesOf } from '../history.js'
 import type { Facts } from './facts.js'
 import type { Status, Verdict } from './verdict.js'
 
@@ -29,18 +29,15 @@ interface Client extends Span {
   server: Run
 }
 
-function clientsOf(history: History): Client[] {
+function clientsOf({ history, timeline }: Facts): Client[] {
   const closed = new Map(callsOf(history, 'io closed').map(({ key, start }) => [key, start]))
-  return callsOf(history, 'io connected').map(({ key = '', run, end }) => {
-    const server = history.runs.find(({ id }) => id === run) as Run
-    return {
-      id: key,
-      server,
-      start: end,
-      end: Math.min(closed.get(key) ?? server.stoppedAt, server.stoppedAt),
-    }
+  return callsOf(history, 'io connected').map((call) => {
+    const [id, server] = [call.key as string, timeline.runOf(call)]
+    return { id, server, start: call.end, end: Math.min(closed.get(id) ?? NEVER, server.stoppedAt) }
   })
 }
+
+const nameOf = ({ id, server }: Client): string => `the client ${id} of ${server.id}`
 
 /** A client gets a broadcast at most once, and in its server's order. */
 function checkOrder(
@@ -53,11 +50,7 @@ function checkOrder(
   const highest = new Map<string | undefined, number>()
   for (const { from, n = 0, end } of got) {
     const fail = (text: string) =>
-      verdict.fail(
-        SOCKET_IO,
-        end,
-        `the client ${client.id} of ${client.server.id} got number ${n} from ${from}${text}`,
-      )
+      verdict.fail(SOCKET_IO, end, `${nameOf(client)} got number ${n} from ${from}${text}`)
     const emit = emits.get(`${from} ${n}`)
     const before = highest.get(from) ?? -1
     // A message to the namespace can overtake one that is sent to a room just as the client joins it.
@@ -107,7 +100,7 @@ function checkDelivery(client: Client, got: Call[], emits: Call[], context: Cont
     verdict.fail(
       SOCKET_IO,
       first.start,
-      `the client ${client.id} of ${client.server.id} missed ${missed.length} broadcasts, first ${first.id}`,
+      `${nameOf(client)} missed ${missed.length} broadcasts, first ${first.id}`,
     )
 }
 
@@ -121,11 +114,7 @@ function checkListed(list: Call, reader: Run, server: Run, clients: Client[], co
   const { id, op, tag, items = [], start, end } = list
   const [guarantee, goneMs] = op === 'online' ? [PRESENCE, GRACE_MS + contactMs] : [SOCKET_IO, contactMs]
   const fail = (client: Client, verb: string, why = '') =>
-    verdict.fail(
-      guarantee,
-      end,
-      `the ${tag ?? op} ${id} ${verb} the client ${client.id} of ${server.id}${why}`,
-    )
+    verdict.fail(guarantee, end, `the ${tag ?? op} ${id} ${verb} ${nameOf(client)}${why}`)
   const since = (at: number) => (at > start ? 0 : runningMs(history.delays, { start: at, end: start }))
   const statusOf = (other: Run, ms: number) => core.statusOf({ start: start - ms, end }, [reader, other])
   const listed = clients.filter((client) => items.includes(client.id))
@@ -153,7 +142,7 @@ function checkListed(list: Call, reader: Run, server: Run, clients: Client[], co
 export function checkChat(facts: Facts, verdict: Verdict): void {
   const { history, timeline } = facts
   const context = { ...facts, verdict }
-  const clients = clientsOf(history)
+  const clients = clientsOf(facts)
   const got = groupBy(callsOf(history, 'io got'), ({ key }) => key)
   const emits = new Map(callsOf(history, 'io emit').map((call) => [`${call.run} ${call.n}`, call]))
   for (const client of clients) {
@@ -161,7 +150,7 @@ export function checkChat(facts: Facts, verdict: Verdict): void {
     checkDelivery(client, got.get(client.id) ?? [], [...emits.values()], context)
   }
   const byServer = groupBy(clients, ({ server }) => server)
-  for (const list of callsOf(history, 'io fetch', 'online').filter(({ result }) => result === 'ok')) {
+  for (const list of successesOf(history, 'io fetch', 'online')) {
     const { id, op, tag, items = [], end } = list
     if (new Set(items).size < items.length)
       verdict.fail(op === 'online' ? PRESENCE : SOCKET_IO, end, `the ${tag ?? op} ${id} lists a client twice`)

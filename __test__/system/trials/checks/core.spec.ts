@@ -169,6 +169,12 @@ test('older members excuse neither a second group nor the loss of flushed values
   t.true(restart('all', [0, 1, 2, 3], { older: [1] }).losses.lostValues[0]?.keepsFlushed)
 })
 
+test('starvation allows an operator only if it hides the exits', (t) => {
+  const needsOperator = (at: number) =>
+    restart('crash', [0, 1, 2], {}, fault('starved', [0, 1, 2, 3], at, at + 1_000)).needsOperator
+  t.deepEqual([needsOperator(10_000), needsOperator(19_000)], [true, false])
+})
+
 test('the loss of one of three hosts or zones needs no operator', (t) => {
   const needsOperator = (slots: number[], zones: number) => restart('lost', slots, { zones }).needsOperator
   t.deepEqual(

@@ -3,6 +3,7 @@
 //
 // `voters` has the voters' IDs as `items` and the coordinator as `from`, after each change.
 import { runningMs } from '../delays.js'
+import { leaseMs } from '../features.js'
 import {
   type Call,
   callsOf,
@@ -14,7 +15,7 @@ import {
   type Span,
 } from '../history.js'
 import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
-import { hostCount, isSeed, slotsOf, type Topology, wholePods, zoneOf } from '../topology.js'
+import { hostCount, isSeed, roundTripMs, slotsOf, type Topology, wholePods, zoneOf } from '../topology.js'
 import { type Timeline, touches } from './timeline.js'
 import type { Status } from './verdict.js'
 
@@ -30,9 +31,11 @@ export interface Gap extends Span {
   overAt: number
 }
 
-interface Absence extends Gap {
+export interface Absence extends Gap {
   run: Run
   cause: Injected['kind'] | 'start' | 'exit'
+  /** The slots at the ends of a broken link. */
+  link?: number[] | undefined
   /** Whether the process still counts towards a quorum. */
   votes: boolean
 }
@@ -54,9 +57,7 @@ export class Core {
   /** When the core had no quorum of the voters, and when it had no majority of the members. */
   readonly withoutQuorum: Gap[]
   readonly withoutMajority: Gap[]
-  /** The episodes in which a fault hit a running member, and the forming of the cluster. */
-  readonly impaired: Span[]
-  /** Those, and the episodes without a seed, in which a member can be ready in a cluster of its own. */
+  /** The forming of the cluster, and the episodes in which a fault hit a running member or all seeds. */
   readonly splits: Span[]
   readonly #timeline: Timeline
   readonly #voters: Call[]
@@ -69,54 +70,50 @@ export class Core {
     this.#voters = callsOf(timeline.history, 'voters')
     const hits = timeline.during({ start: -NEVER, end: NEVER }, harms).flatMap((fault) => this.#hitsOf(fault))
     this.#absences = [...hits, ...runs.flatMap((run) => this.#lifeOf(run))]
+    const size = topology.hosts.length
     const down = this.#absences.filter(({ votes }) => !votes)
     const gaps = (isEnough: (at: number, active: Absence[]) => boolean) =>
       down.flatMap(({ start }): Gap[] => {
         const active = down.filter((each) => each.start <= start && start <= Math.max(each.end, each.overAt))
-        if (isEnough(start, active)) return []
         const overAt = Math.max(...active.map(({ overAt }) => overAt))
-        return [
-          { start, end: Math.max(overAt, ...active.map(({ end }) => end)) + timeline.contactMs, overAt },
-        ]
+        const end = Math.max(overAt, ...active.map(({ end }) => end)) + timeline.contactMs
+        return isEnough(start, active) ? [] : [{ start, end, overAt }]
       })
     this.withoutQuorum = gaps((at, active) => this.#hasQuorum(at, active))
-    this.withoutMajority = gaps(
-      (_, active) => 2 * new Set(active.map(({ run }) => run.slot)).size < topology.hosts.length,
-    )
-    const isHit = (episode: Span) =>
-      hits.some(({ cause, start, overAt }) => cause !== 'block' && overlap({ start, end: overAt }, episode))
+    this.withoutMajority = gaps((_, active) => 2 * new Set(active.map(({ run }) => run.slot)).size < size)
     const keepsSeed = (episode: Span) =>
       (topology.seeds > 1 && timeline.during(episode, RESTARTS).every(({ kind }) => kind === 'rolling')) ||
       this.sparedIn(episode).some(({ slot }) => isSeed(topology, slot))
-    this.impaired = [{ start: -NEVER, end: calm.start }, ...episodes.filter(isHit)]
-    this.splits = [...this.impaired, ...episodes.filter((episode) => !isHit(episode) && !keepsSeed(episode))]
+    const splitting = harms.filter((kind) => kind !== 'block')
+    const isSplit = (episode: Span) => timeline.during(episode, splitting).length > 0 || !keepsSeed(episode)
+    this.splits = [{ start: -NEVER, end: calm.start }, ...episodes.filter(isSplit)]
   }
 
   /** The core of a whole episode: the processes that ran throughout, and that none of its faults hit. */
   sparedIn(episode: Span): Run[] {
-    const hit = this.#absences.filter(({ start, overAt }) => overlap({ start, end: overAt }, episode))
+    const isHit = (run: Run) =>
+      this.absencesOf(run).some((gap) => overlap({ ...gap, end: gap.overAt }, episode))
     return this.#timeline.history.runs.filter(
-      (run) =>
-        run.start < episode.start && run.stoppedAt > episode.end && !hit.some((each) => each.run === run),
+      (run) => run.start < episode.start && run.stoppedAt > episode.end && !isHit(run),
     )
   }
 
-  /** When this process was outside the core. */
-  absencesOf(run: Run): Gap[] {
-    return this.#absences.filter((absence) => absence.run === run)
+  /** When one of these processes was outside the core. A broken link separates only its two ends. */
+  absencesOf(...runs: Run[]): Absence[] {
+    return this.#absences.filter(
+      ({ run, link }) => runs.includes(run) && runs.every(({ slot }) => link?.includes(slot) ?? true),
+    )
   }
 
   /** When this process was first ready and had met the others. */
   joinedAt(run: Run): number {
-    return (this.#absences.find((each) => each.run === run && each.cause === 'start') as Absence).end
+    return (this.absencesOf(run).find(({ cause }) => cause === 'start') as Absence).end
   }
 
   /** Whether these processes were in the core throughout this span. */
   has(span: Span, ...runs: Run[]): boolean {
-    return (
-      runs.every(({ start, stoppedAt }) => start <= span.start && span.end <= stoppedAt) &&
-      !this.#absences.some((absence) => overlap(absence, span) && runs.includes(absence.run))
-    )
+    const areRunning = runs.every(({ start, stoppedAt }) => start <= span.start && span.end <= stoppedAt)
+    return areRunning && !touches(this.absencesOf(...runs), span)
   }
 
   /** Whether no process was outside the core in this span, and all exits had been noticed. */
@@ -129,6 +126,11 @@ export class Core {
     return !this.has(span, ...runs) ? 'postponed' : touches(starved, span) ? 'starved' : 'checked'
   }
 
+  /** The status of a check that concerns all processes in this span, and that needs CPU time in `busy`. */
+  wholeStatus(span: Span, busy = span): Status {
+    return this.isWhole(span) ? this.statusOf(busy, []) : 'postponed'
+  }
+
   /** The status of a check that a call has waited for this member, as it must for each that it lists as live. */
   waitedFor(call: Call, member: Run): Status {
     if (call.run === member.id || call.sees?.includes(member.memberId as string)) return 'checked'
@@ -137,7 +139,7 @@ export class Core {
 
   /** A postponed deadline: when these processes have run for `ms` in the core, from `at` on and without a break. */
   deadline(at: number, ms: number, runs: Run[], starved = this.#timeline.frozen): number {
-    const breaks = [...this.#absences.filter(({ run }) => runs.includes(run)), ...starved]
+    const breaks = [...this.absencesOf(...runs), ...starved]
     const after = (start: number) => {
       let end = start
       for (let left = ms; left > 1; left = ms - runningMs(this.#timeline.history.delays, { start, end }))
@@ -190,13 +192,13 @@ export class Core {
     const lasting = isAmong([...LIMITS, 'flood'], kind) ? timeline.withEpisodes(fault) : undefined
     const targets =
       kind === 'partition' ? mute : kind === 'flood' ? slotsOf(timeline.history.topology) : slots
-    const start = lasting?.start ?? fault.start
+    const [start, link] = [lasting?.start ?? fault.start, kind === 'link' ? slots : undefined]
     return timeline.history.runs
       .filter((run) => targets.includes(run.slot) && overlap(run, { start, end: lasting?.end ?? overAt }))
       .map((run) => {
         // Broken streams reconnect with a backoff.
         const end = lasting?.end ?? this.#metAt(run, overAt) + timeline.contactMs
-        return { run, cause: kind, start, end, overAt, votes: !mute.includes(run.slot) }
+        return { run, cause: kind, start, end, overAt, link, votes: !mute.includes(run.slot) }
       })
   }
 
@@ -219,12 +221,15 @@ export class Core {
   #lifeOf(run: Run): Absence[] {
     const timeline = this.#timeline
     const { runs } = timeline.history
-    const times = {
+    const [metAt, mayJoinAt] = [this.#metAt(run, run.readyAt ?? run.stoppedAt), this.#mayJoinAt(run)]
+    const joining: Absence = {
+      run,
+      cause: 'start',
       start: run.start,
-      end: this.#metAt(run, run.readyAt ?? run.stoppedAt),
-      overAt: this.#mayJoinAt(run),
+      end: metAt,
+      overAt: mayJoinAt,
+      votes: true,
     }
-    const joining: Absence = { run, cause: 'start', ...times, votes: true }
     if (run.fate === 'finished') return [joining]
     const next = runs.find(({ slot, start }) => slot === run.slot && start > run.start)
     const noticed = runs
@@ -244,8 +249,11 @@ export class Core {
     if (fault && others.length === 0 && isAmong(POWER_OFFS, fault.kind) && isOneDomain(topology, fault.slots))
       return true
     const { items = [], from } = this.#votersAt(at, down) ?? {}
-    // Holders keep their locks "unless several packets are lost", and lost packets do not replace a coordinator.
-    if (down.some(({ cause, run }) => cause === 'loss' && run.memberId === from)) return false
+    // Holders may lose their locks if packets are lost, or a far coordinator resumes while it is being replaced.
+    const isErratic = ({ cause, start, overAt }: Absence) =>
+      cause === 'loss' ||
+      (cause === 'pause' && roundTripMs(topology) > 0 && overAt - start < leaseMs(topology))
+    if (down.some((each) => each.run.memberId === from && isErratic(each))) return false
     const isHit = (run: Run) => down.some((each) => each.run === run && each.cause !== 'exit')
     const leaving = runs.filter((run) => run.fate === 'left' && run.stoppedAt <= at && !isHit(run))
     const left = leaving.filter(({ end }) => end < at)

@@ -1,5 +1,5 @@
 // Checks that calls fail only for a reason in the schedule, and that no member exits by itself.
-import { type Call, callsOf, overlap, type Span } from '../history.js'
+import { type Call, callsOf, overlap } from '../history.js'
 import { LIMITS } from '../plan.js'
 import { siblingsOf } from '../topology.js'
 import type { Facts } from './facts.js'
@@ -18,19 +18,18 @@ const LOCAL = ['set', 'delete', 'ephemeral', 'flush', 'add', 'broadcast', 'rotat
 /** A Socket.IO server warns if it cannot deliver its response to a request, after at most this time. */
 const RESPONSE_MS = 10_000
 
-/** The status of the check that a call succeeds which waits for all members. */
-const answersStatus = (span: Span, { core }: Facts): Status =>
-  core.isWhole(span) ? core.statusOf(span, []) : 'postponed'
-
-/** The status of the check that a call which waits for other members does not time out. */
+/** The status of the check that a call which waits for other members succeeds. */
 function waitStatus(call: Call, facts: Facts): Status {
   const { history, timeline, core, replicas } = facts
-  if (call.op === 'lock' && call.result === 'ERR_HEARSAY_LOCK_LOST')
-    return leaseStatus(call, call.done ?? call.end, facts)
-  if (call.op === 'io fetch') return answersStatus(call, facts)
-  const receiver = history.runs.find(({ memberId }) => memberId === call.to)
-  if (call.to && receiver) return core.statusOf(call, [timeline.runOf(call), receiver])
-  return replicas.isWhole(timeline.withEpisodes(call)) ? core.statusOf(call, []) : 'postponed'
+  const { op, result, to, done = call.end } = call
+  if (op === 'lock' && result === 'ERR_HEARSAY_LOCK_LOST') return leaseStatus(call, done, facts)
+  if (op === 'io fetch') return core.wholeStatus(call)
+  const receivers = history.runs.filter(({ memberId }) => to && memberId === to)
+  // A lock needs only the voters, and a request only its receiver. A full member may be waiting to catch up.
+  const needsVoters = op === 'lock' && !timeline.hasFault(call, [...LIMITS, 'flood'])
+  if (needsVoters && touches(core.withoutQuorum, timeline.withEpisodes(call))) return 'postponed'
+  if (needsVoters || receivers.length > 0) return core.statusOf(call, [timeline.runOf(call), ...receivers])
+  return replicas.wholeStatus(timeline.withEpisodes(call), call)
 }
 
 function isExpected(call: Call, facts: Facts): boolean {
@@ -38,9 +37,7 @@ function isExpected(call: Call, facts: Facts): boolean {
   const { op, result = 'ok', token } = call
   const run = timeline.runOf(call)
   if (result === 'ok' || call.end >= run.stoppedAt) return true
-  const hasFault = (kinds: readonly string[]) =>
-    timeline.during(timeline.withEpisodes(call), kinds).length > 0
-  if (result === 'ERR_HEARSAY_STORE_FULL') return hasFault(LIMITS)
+  if (result === 'ERR_HEARSAY_STORE_FULL') return timeline.hasFault(call, LIMITS)
   if (result === 'ERR_HEARSAY_QUOTA') return op === 'quota'
   // A worker cannot start while the worker that has its port is outside the core.
   if (op === 'start') {
@@ -49,7 +46,7 @@ function isExpected(call: Call, facts: Facts): boolean {
     )
     return result === 'ERR_HEARSAY_BIND' && facts.core.statusOf(call, siblings, timeline.frozen) !== 'checked'
   }
-  if (op === 'flush') return hasFault(['disk']) || touches(timeline.slow, call)
+  if (op === 'flush') return timeline.hasFault(call, ['disk']) || touches(timeline.slow, call)
   if (op === 'backup' || op === 'restore') return touches([...facts.replicas.splits, ...timeline.slow], call)
   // The application releases a lock without waiting for its fenced update.
   if (op === 'update' && token !== undefined && result === 'ERR_HEARSAY_LOCK_LOST') return true
@@ -71,7 +68,7 @@ export function checkErrors(facts: Facts, verdict: Verdict): void {
       const isUndelivered =
         message.endsWith('other servers did not get a message') &&
         TRANSIENT.includes(codes[0] as string) &&
-        answersStatus({ start: end - RESPONSE_MS, end }, facts) !== 'checked'
+        facts.core.wholeStatus({ start: end - RESPONSE_MS, end }) !== 'checked'
       if (!isUndelivered) verdict.fail(ERRORS, end, `${run} emitted a warning: ${message} (${codes})`)
     } else if (!isExpected(call, facts))
       verdict.fail(`${ERRORS}: ${result}`, end, `the ${op} ${id} failed with ${result}: ${message}`)

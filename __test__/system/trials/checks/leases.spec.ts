@@ -46,6 +46,13 @@ for (const [guarantee, lease] of [
     for (const [name, sketch] of Object.entries(kept)) t.is(lost(sketch), '', name)
   })
 
+  test(`${guarantee}: a lease that is lost at rest and taken anew does not count as checked`, (t) => {
+    const again = { ...lease, start: 20_500, began: 20_500, end: 1e9, result: undefined }
+    const runs = [run('a'), run('b', { stoppedAt: 23_000 }), run('c')]
+    const { tallies } = judge(checkLeases, { calls: [lease, again], runs, delays: waited(1_500) })
+    t.deepEqual(tallies[`${guarantee}, at rest`], { starved: 1 })
+  })
+
   test(`${guarantee}: each lease period is one check`, (t) => {
     const { tallies } = judge(checkLeases, { calls: [lease], faults: [hit('pause', 1)] })
     t.deepEqual(tallies, {
@@ -55,8 +62,10 @@ for (const [guarantee, lease] of [
   })
 }
 
-test('a short lock may not be lost in the core either', (t) => {
-  const calls = [call('lock', 'b', 19_000, { end: 20_000, result: LOST })]
-  t.regex(found(checkErrors, { calls, faults: [hit('pause', 2)] }), /the lock v19000 failed/)
-  t.is(found(checkErrors, { calls, faults: [hit('pause', 1)] }), '')
+test('a short lock may neither be lost nor time out in the core', (t) => {
+  for (const result of [LOST, 'ERR_HEARSAY_TIMEOUT']) {
+    const calls = [call('lock', 'b', 19_000, { end: 20_000, result })]
+    t.regex(found(checkErrors, { calls, faults: [hit('pause', 2)] }), /the lock v19000 failed/)
+    t.is(found(checkErrors, { calls, faults: [hit('pause', 1)] }), '')
+  }
 })

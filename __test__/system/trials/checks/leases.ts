@@ -4,7 +4,7 @@
 // has a result before then, the lease was lost.
 import { runningMs } from '../delays.js'
 import { KEPT, leaseMs } from '../features.js'
-import { type Call, callsOf, type Span } from '../history.js'
+import { type Call, callsOf, restedAt, type Span } from '../history.js'
 import { SILENCING } from './core.js'
 import type { Facts } from './facts.js'
 import { touches } from './timeline.js'
@@ -45,7 +45,8 @@ export function checkLeases(facts: Facts, verdict: Verdict): void {
       return verdict.admits(guarantee, status)
     }
     for (let end = began + periodMs; end < last; end += periodMs) isDue(end)
-    if (!isLost && holder.fate === 'finished')
+    // A lease that is taken anew at rest proves no renewal.
+    if (began < restedAt(history) && restedAt(history) < last)
       verdict.admits(guarantee + AT_REST, leaseStatus(call, last, facts))
     if (isLost && isDue(last))
       verdict.fail(

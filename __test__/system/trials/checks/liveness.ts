@@ -41,8 +41,11 @@ const NEEDS: Record<Service, Needs> = {
   deletes: { guarantee: 'Repair' },
 }
 
-/** A full member that returns cannot catch up. Its repair and its locks can wait this long. */
-const FULL_WAITS_MS: Partial<Record<Service, number>> = { deletes: 60_000, lock: 30_000 }
+/** A full member cannot catch up after these faults, so its repair and its locks can wait this long. */
+const FULL_WAITS: Partial<Record<Service, [ms: number, ...causes: string[]]>> = {
+  deletes: [60_000, 'pause'],
+  lock: [30_000, 'pause', 'partition'],
+}
 /** A member checks its health every two seconds, and the application reads it every second. */
 const REPORT_MS = 3_000
 
@@ -96,9 +99,7 @@ const describe = ({ service, run, start, end, evidence }: Outage): string =>
 /** During a long outage, `health()` names the cause on the affected member or on a target of the fault. */
 function checkReported(outage: Outage, { history, timeline }: Facts, verdict: Verdict): void {
   const { service, run } = outage
-  const faults = [outage, ...history.episodes.filter((episode) => overlap(episode, outage))].flatMap((span) =>
-    timeline.during(span),
-  )
+  const faults = timeline.during(timeline.withEpisodes(outage))
   // A paused member reports nothing. And a service that needs other members has not failed while these were
   // shut down on purpose.
   const needsOthers = isAmong(['claim', 'request', 'heard', 'counted'], service)
@@ -144,8 +145,7 @@ function checkCalm({ history, timeline }: Facts, verdict: Verdict): void {
 /** The times after which the deadline of a service begins again for these processes. */
 function breaksOf(service: Service, runs: Run[], core: Core, { history, timeline, losses }: Facts): Span[] {
   const { others } = NEEDS[service]
-  const absences = runs.flatMap((run) => core.absencesOf(run))
-  const gaps = [...absences, ...(others ? core[others] : [])]
+  const absences = core.absencesOf(...runs)
   const isRepair = service === 'writes' || service === 'deletes'
   const more = history.episodes.flatMap((episode) => {
     const during = (...kinds: string[]) => timeline.during(episode, kinds)
@@ -153,16 +153,19 @@ function breaksOf(service: Service, runs: Run[], core: Core, { history, timeline
     const needsRepair = isRepair || (others === 'withoutQuorum' && during('partition', 'pause').length > 0)
     const spans: Span[] = during('flood').filter((flood) => needsRepair && timeline.isSaturated(flood))
     const isFull = during(...LIMITS).some(({ slots }) => runs.some(({ slot }) => slots.includes(slot)))
-    for (const { start, overAt } of isFull ? absences.filter((absence) => overlap(absence, episode)) : [])
-      spans.push({ start, end: overAt + (FULL_WAITS_MS[service] ?? 0) })
-    if ((others === 'withoutQuorum' || service === 'claim') && losses.mayNeedOperator(episode))
-      spans.push({
-        start: (during(...RESTARTS)[0] as Span).start,
-        end: during('operator')[0]?.end ?? episode.end,
-      })
-    return spans
+    const [ms = 0, ...causes] = (isFull && FULL_WAITS[service]) || []
+    for (const gap of absences.filter((each) => overlap(each, episode) && isAmong(causes, each.cause)))
+      spans.push({ start: gap.start, end: gap.overAt + ms })
+    const [start, end] = [
+      during(...RESTARTS)[0]?.start ?? episode.start,
+      during('operator')[0]?.end ?? episode.end,
+    ]
+    const needsVoters = others === 'withoutQuorum' || service === 'claim'
+    return needsVoters && losses.mayNeedOperator(episode) ? [...spans, { start, end }] : spans
   })
-  return [...gaps.map(({ start, overAt }) => ({ start, end: overAt })), ...more]
+  return [...absences, ...(others ? core[others] : [])]
+    .map(({ start, overAt }) => ({ start, end: overAt }))
+    .concat(more)
 }
 
 /** Each service works within the recovery time: in the core during a fault, and elsewhere after it. */
@@ -174,17 +177,12 @@ export function checkLiveness(facts: Facts, verdict: Verdict): void {
     const core = new Core(timeline, [...SILENCING.filter((kind) => kind !== 'link'), ...harms])
     for (const run of history.runs) {
       const breaks = breaksOf(service, [run], core, facts)
-      for (const episode of history.episodes.filter(
-        ({ start, end }) => run.start < start && end < run.stoppedAt,
-      ))
-        verdict.admits('Recovery', touches(breaks, episode) ? 'postponed' : 'checked')
+      const episodes = history.episodes.filter(({ start, end }) => run.start < start && end < run.stoppedAt)
+      for (const each of episodes) verdict.admits('Recovery', touches(breaks, each) ? 'postponed' : 'checked')
     }
     for (const outage of outages.get(service) ?? []) {
-      const { run, writer = run } = outage
-      if (
-        longestMs(history, outage, breaksOf(service, [run, writer], core, facts)) >
-        recoveryMs(history.topology)
-      )
+      const breaks = breaksOf(service, [outage.run, outage.writer ?? outage.run], core, facts)
+      if (longestMs(history, outage, breaks) > recoveryMs(history.topology))
         verdict.fail(guarantee, outage.end, describe(outage), 'recovery')
       checkReported(outage, facts, verdict)
     }

@@ -5,7 +5,9 @@
 // - `lock` has `key`, and once granted `token`, and the times at which its function `began` and was `done`.
 // - `claim` has `key`, and `found` if it returned false. `report` is a claim without `minMembers`.
 import { replicatedMs } from '../features.js'
-import { type Call, callsOf, groupBy, type Run } from '../history.js'
+import { type Call, callsOf, groupBy, type Run, successesOf } from '../history.js'
+import { LIMITS } from '../plan.js'
+import { ISOLATING, POWER_OFFS } from './core.js'
 import type { Facts } from './facts.js'
 import type { Loss } from './losses.js'
 import { touches } from './timeline.js'
@@ -74,14 +76,14 @@ function checkGrants(key: string, grants: Grant[], uses: Use[], verdict: Verdict
  * With `minMembers` above half of all members, a key is granted once, unless the members that recorded the
  * claim have exited.
  */
-function checkClaims({ history, timeline, replicas }: Facts, verdict: Verdict): void {
+function checkClaims({ history, timeline, core }: Facts, verdict: Verdict): void {
   for (const [key, calls] of groupBy(callsOf(history, 'claim'), ({ key }) => key)) {
     const span = {
       start: Math.min(...calls.map(({ start }) => start)),
       end: Math.max(...calls.map(({ end }) => end)),
     }
-    const exits = timeline.stoppedIn(span).length
-    const isForgotten = exits > (touches([...replicas.splits, ...timeline.frozen], span) ? 0 : 1)
+    const isImpaired = touches([...core.splits, ...timeline.frozen], span) || timeline.hasFault(span, LIMITS)
+    const isForgotten = timeline.stoppedIn(span).length > (isImpaired ? 0 : 1)
     if (!verdict.admits('claim', isForgotten ? 'cancelled' : 'checked')) continue
     const winners = calls.filter(({ result, found }) => result === 'ok' && !found)
     if (winners.length > 1)
@@ -90,11 +92,7 @@ function checkClaims({ history, timeline, replicas }: Facts, verdict: Verdict): 
 }
 
 /** The status of the check that a later caller knows the winner of a claim with default options. */
-function reportStatus(
-  winner: Call,
-  call: Call,
-  { history, timeline, core, replicas, losses }: Facts,
-): Status {
+function reportStatus(winner: Call, call: Call, { history, timeline, core, losses }: Facts): Status {
   const { runs, topology } = history
   const early = { start: winner.start, end: winner.end + replicatedMs(topology) }
   const witnessed = core.statusOf(early, [timeline.runOf(winner), timeline.runOf(call)], timeline.frozen)
@@ -109,14 +107,14 @@ function reportStatus(
   const lost = [...losses.secondGroups, ...losses.lostValues.filter((loss) => !isSaved(loss))]
   if (timeline.stoppedIn(early).length > 1 || touches(lost, span)) return 'cancelled'
   // Running members call restarted seeds, but a single seed does not wait for that.
-  const splits = topology.seeds === 1 ? replicas.splits : replicas.impaired
-  if (touches(splits, span)) return 'postponed'
+  const isSplit = topology.seeds === 1 ? touches(core.splits, span) : span.start <= history.calm.start
+  if (isSplit || timeline.hasFault(span, [...ISOLATING, ...POWER_OFFS, ...LIMITS])) return 'postponed'
   return touches(timeline.frozen, span) ? 'starved' : 'checked'
 }
 
 /** With default options, a key is granted once among members that reach each other, also across restarts. */
 function checkReports(facts: Facts, verdict: Verdict): void {
-  const answered = callsOf(facts.history, 'report').filter(({ result }) => result === 'ok')
+  const answered = successesOf(facts.history, 'report')
   for (const [key, calls] of groupBy(answered, ({ key }) => key)) {
     let winner = calls.find(({ found }) => !found)
     for (const call of calls) {

@@ -1,7 +1,7 @@
 // Decides when docs/guarantees.md allows that data or the group of voters is lost. Only that cancels a check.
 import { getOrMake } from '../../../../ts/common/maps.js'
 import { recoveryMs, replicatedMs } from '../features.js'
-import { type Call, callsOf, instant, NEVER, overlap, type Run, type Span } from '../history.js'
+import { type Call, instant, NEVER, overlap, type Run, type Span, successesOf } from '../history.js'
 import { isAmong, LIMITS, RESTARTS } from '../plan.js'
 import { isSeed, podsOf, roundTripMs, wholePods } from '../topology.js'
 import { type Core, ISOLATING, POWER_OFFS } from './core.js'
@@ -87,7 +87,7 @@ export class Losses {
     this.#timeline = timeline
     this.#core = core
     this.#replicas = replicas
-    const flushes = callsOf(history, 'flush').filter(({ result }) => result === 'ok')
+    const flushes = successesOf(history, 'flush')
     this.#flushedAt = new Map(flushes.map(({ run, start }) => [run, start]))
     this.secondGroups = history.episodes.flatMap((episode) => secondGroupsIn(episode, timeline, core))
     this.lostValues = history.episodes.flatMap((episode) => lostValuesIn(episode, timeline, core))
@@ -96,27 +96,33 @@ export class Losses {
   /** Whether all copies of a replicated write may be gone by this time. */
   mayLose({ run, start, end }: Call, until: number): boolean {
     const isFlushed = end < (this.#flushedAt.get(run) ?? 0)
-    return this.lostValues.some(
-      (loss) => overlap(loss, { start, end: until }) && !(loss.keepsFlushed && isFlushed),
-    )
+    const losses = this.lostValues.filter(({ keepsFlushed }) => !(keepsFlushed && isFlushed))
+    return touches(losses, { start, end: until })
+  }
+
+  /** Whether a write must have lasted until the end of the run. */
+  survives(write: Call): boolean {
+    if (this.#timeline.runOf(write).fate === 'finished') return true
+    return this.#replicatedAt(write) < NEVER && !this.mayLose(write, NEVER)
   }
 
   /** When a write has replicated, or never if its process may have exited before. `leave` hands over all writes. */
-  replicatedAt(write: Call): number {
+  #replicatedAt(write: Call): number {
     const writer = this.#timeline.runOf(write)
     const { stoppedAt, fate } = writer
     if (write.op === 'spread' && this.#replicas.has(write, writer)) return write.end
     const at = this.#replicas.deadline(write.end, replicatedMs(this.#timeline.history.topology), [writer])
     const handsOver = fate === 'left' && this.#replicas.has(instant(stoppedAt - 1), writer)
-    return handsOver || fate === 'finished' ? Math.min(at, stoppedAt) : at
+    return handsOver ? Math.min(at, stoppedAt) : at
   }
 
   /** Whether a member must show a write at this read, although the write may not have waited for that member. */
   isDue(write: Call, read: Call): boolean {
-    const { history } = this.#timeline
+    // At the quiet end, the state has converged.
+    if (read.quiet && this.survives(write)) return true
     const reader = this.#timeline.runOf(read)
     const dueAt = getOrMake(this.#dueAt, `${write.id} ${reader.id}`, () => {
-      const at = this.replicatedAt(write)
+      const at = this.#replicatedAt(write)
       if (at === NEVER) return NEVER
       // A member that starts in a healthy cluster has the state when it is ready.
       const { start, readyAt = NEVER } = reader
@@ -124,21 +130,25 @@ export class Losses {
       const hadArrived = this.#replicas.splits.every((split) => !overlap(split, write) || split.end < start)
       if (at < start && isHealthy && hadArrived) return readyAt
       const joinedAt = this.#timeline.withEpisodes(instant(start)).end
-      return this.#replicas.deadline(Math.max(at, joinedAt), recoveryMs(history.topology), [reader])
+      return this.#replicas.deadline(Math.max(at, joinedAt), recoveryMs(this.#timeline.history.topology), [
+        reader,
+      ])
     })
-    // At the quiet end, the state has converged.
-    const hasArrived = read.start >= dueAt || (read.quiet === true && this.replicatedAt(write) < NEVER)
-    return hasArrived && !this.mayLose(write, read.end)
+    return read.start >= dueAt && !this.mayLose(write, read.end)
   }
 
   /** Whether the documentation allows that locks or updates need manual recovery after this episode. */
   mayNeedOperator(episode: Span): boolean {
-    const has = (kinds: readonly string[], span = episode) => this.#timeline.during(span, kinds).length > 0
-    if (!has(RESTARTS)) return false
+    const timeline = this.#timeline
+    const exits = timeline
+      .stoppedIn(episode)
+      .map(({ stoppedAt, end }) => ({ start: stoppedAt, end: end + EXIT_MS }))
     // The only copies of a value can be on members that exit, while a full member knows that the value exists.
-    if (has(LIMITS)) return true
+    if (timeline.hasFault(episode, RESTARTS) && timeline.hasFault(episode, LIMITS)) return true
     // Voters must exit without a witness, or wait for the storage directory of a host that was lost.
-    const lacksDisk = this.#timeline.history.topology.storage && has(['lost'], { ...episode, start: -NEVER })
-    return touches(this.#core.withoutQuorum, episode) && (has([...POWER_OFFS, ...HIDING]) || lacksDisk)
+    const isUnseen = exits.some((exit) => timeline.during(exit, [...POWER_OFFS, ...HIDING]).length > 0)
+    const lacksDisk =
+      timeline.history.topology.storage && timeline.hasFault({ ...episode, start: -NEVER }, ['lost'])
+    return touches(this.#core.withoutQuorum, episode) && (isUnseen || (lacksDisk && exits.length > 0))
   }
 }

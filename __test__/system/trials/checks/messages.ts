@@ -6,7 +6,7 @@
 //   counts `n` lost broadcasts.
 // - `send`, `request`, `any` (a request to any member), `charge` (a request without an answer) and `query`
 //   carry their ID. A member that handles one records `ran` with that ID as `value`.
-import { type Call, callsOf, groupBy, NEVER, overlap, type Run } from '../history.js'
+import { type Call, callsOf, groupBy, NEVER, overlap, type Run, successesOf } from '../history.js'
 import type { Facts } from './facts.js'
 import { touches } from './timeline.js'
 import type { Status, Verdict } from './verdict.js'
@@ -54,7 +54,7 @@ function checkBroadcasts(facts: Facts, verdict: Verdict): void {
       if (from !== run) left.add(`${from} ${n}`)
     }
   }
-  const broadcasts = callsOf(history, 'broadcast').filter(({ result }) => result === 'ok')
+  const broadcasts = successesOf(history, 'broadcast')
   for (const receiver of history.runs) {
     const own = (op: string) => callsOf(history, op).filter(({ run }) => run === receiver.id)
     const topics = own('subscribed').map(({ key }) => key)
@@ -70,7 +70,10 @@ function checkBroadcasts(facts: Facts, verdict: Verdict): void {
       return status !== 'cancelled' && !got.has(name)
     }
     const missing = broadcasts
-      .filter(({ key, start }) => start > (receiver.readyAt ?? NEVER) && start < receiver.stoppedAt && topics.includes(key))
+      .filter(
+        ({ key, start }) =>
+          start > (receiver.readyAt ?? NEVER) && start < receiver.stoppedAt && topics.includes(key),
+      )
       .filter(isMissing)
     const told = own('lagged').reduce((sum, { n = 0 }) => sum + n, 0)
     const examples = missing.slice(0, 3).map(({ id }) => id)

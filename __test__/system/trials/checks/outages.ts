@@ -1,6 +1,6 @@
 // Finds the times in which a feature did not work on a member, or its state was stale.
 import { type Feature, featureOf, featuresOf, recoveryMs } from '../features.js'
-import { type Call, callsOf, groupBy, type History, type Run, type Span } from '../history.js'
+import { type Call, callsOf, groupBy, type History, type Run, restedAt, type Span } from '../history.js'
 import { clocksOf, writesByKey } from './state.js'
 import type { Timeline } from './timeline.js'
 
@@ -19,12 +19,10 @@ export interface Outage extends Span {
 /** The times between two successful calls of a feature. */
 function unavailable(history: History): Outage[] {
   const successes = groupBy(history.calls, featureOf)
-  // The application stops before the last comparison.
-  const restedAt = Math.max(history.calm.end, ...history.episodes.map(({ end }) => end))
   const features = featuresOf(history.topology)
   return history.runs.flatMap((run) =>
     features.flatMap((service) => {
-      const last = Math.min(run.stoppedAt, restedAt)
+      const last = Math.min(run.stoppedAt, restedAt(history))
       const times = (successes.get(service) ?? [])
         .filter(
           (call) => (service === 'lead' || call.run === run.id) && call.end > run.start && call.end < last,
@@ -34,23 +32,13 @@ function unavailable(history: History): Outage[] {
       return [run.start, ...times].flatMap((start, n) => {
         const end = times[n] ?? last
         if (end - start <= recoveryMs(history.topology)) return []
+        const isFailure = (call: Call) =>
+          call.run === run.id && call.message && featureOf({ ...call, result: 'ok' }) === service
         const failed = history.calls.findLast(
-          (call) =>
-            call.run === run.id &&
-            call.message &&
-            call.end > start &&
-            call.end <= end &&
-            featureOf({ ...call, result: 'ok' }) === service,
+          (call) => call.end > start && call.end <= end && isFailure(call),
         )
-        return [
-          {
-            service,
-            run,
-            start,
-            end,
-            evidence: failed ? `${failed.result}: ${failed.message}` : 'no call failed',
-          },
-        ]
+        const evidence = failed ? `${failed.result}: ${failed.message}` : 'no call failed'
+        return [{ service, run, start, end, evidence }]
       })
     }),
   )
@@ -71,41 +59,29 @@ function stale(timeline: Timeline): Outage[] {
       const last = begun.at(-1)
       const shown = begun.find(({ id }) => id === value)
       if (last === undefined || shown === last) continue
-      const note = (service: Service, missed: Call | undefined) => {
-        if (missed === undefined) return
-        const start = Math.max(missed.end, run.readyAt ?? run.start)
-        const evidence = `'${key}' is ${value ?? 'missing'} after the ${missed.op} ${missed.id}`
-        if (read.start - start > recoveryMs(history.topology))
-          outages.set(`${run.id} ${service} ${missed.id}`, {
-            service,
-            run,
-            writer: timeline.runOf(missed),
-            start,
-            end: read.start,
-            evidence,
-          })
-      }
-      if (shown !== undefined) {
-        // A full member must apply a delete, but may lack the room for any other write.
-        if (
-          last.op === 'delete' &&
-          isHeld(last) &&
-          losesTo(shown, last) &&
-          begun.every((write) => write === last || losesTo(write, last))
-        )
-          note('deletes', last)
-        else
-          note(
-            'writes',
-            begun.find((write) => isHeld(write) && losesTo(shown, write)),
-          )
-      } else {
-        const gone = begun.findLast((write) => mayBeGone(write, read.end))
-        note(
-          'writes',
-          begun.find((write) => isHeld(write) && (gone === undefined || losesTo(gone, write))),
-        )
-      }
+      // A missing key may be the effect of a delete or an expiry.
+      const current = shown ?? begun.findLast((write) => mayBeGone(write, read.end))
+      // A full member must apply a delete, but may lack the room for any other write.
+      const isDeleted =
+        shown &&
+        last.op === 'delete' &&
+        isHeld(last) &&
+        begun.every((write) => write === last || losesTo(write, last))
+      const missed = isDeleted
+        ? last
+        : begun.find((write) => isHeld(write) && (!current || losesTo(current, write)))
+      const start = Math.max(missed?.end ?? read.start, run.readyAt ?? run.start)
+      if (missed === undefined || read.start - start <= recoveryMs(history.topology)) continue
+      const [service, writer] = [isDeleted ? 'deletes' : 'writes', timeline.runOf(missed)] as const
+      const evidence = `'${key}' is ${value ?? 'missing'} after the ${missed.op} ${missed.id}`
+      outages.set(`${run.id} ${service} ${missed.id}`, {
+        service,
+        run,
+        writer,
+        start,
+        end: read.start,
+        evidence,
+      })
     }
   }
   return [...outages.values()]

@@ -2,7 +2,7 @@
 // the session again. All have in `sees` the members that the server did not even suspect. `sessions` lists a
 // server's IDs as `items`, and is `quiet` at the end, when the state has converged.
 import { SESSION_MS } from '../features.js'
-import { type Call, callsOf, groupBy, NEVER, type Run } from '../history.js'
+import { type Call, callsOf, groupBy, NEVER, type Run, successesOf } from '../history.js'
 import { skewMs } from '../topology.js'
 import type { Facts } from './facts.js'
 import { BESIDE_FAULT } from './leases.js'
@@ -20,11 +20,10 @@ function statusOf(change: Call, reader: Run, timedOut: Call[], { timeline, core,
     ({ run, start, end }) =>
       run === writer.id && start <= change.start && change.start <= timeline.caughtUpAt(end + SKIP_MS),
   )
-  if (skipping.some((late) => !replicas.has(late, writer, reader))) return 'postponed'
-  if (!core.has(change, writer, reader)) return 'postponed'
-  return skipping.some((late) => timeline.isBusy(late, TIMEOUT_MS / 2))
-    ? 'starved'
-    : core.waitedFor(change, reader)
+  if (!core.has(change, writer, reader) || skipping.some((late) => !replicas.has(late, writer, reader)))
+    return 'postponed'
+  const isStarved = skipping.some((late) => timeline.isBusy(late, TIMEOUT_MS / 2))
+  return isStarved ? 'starved' : core.waitedFor(change, reader)
 }
 
 /** Once a login or logout has completed, every server in the core sees it, and the others do after the recovery. */
@@ -35,13 +34,13 @@ export function checkSessions(facts: Facts, verdict: Verdict): void {
   const timedOut = callsOf(history, 'login', 'logout', 'save').filter(
     ({ start, end }) => end - start >= TIMEOUT_MS,
   )
-  const answered = callsOf(history, 'sessions').filter(({ result }) => result === 'ok')
+  const answered = successesOf(history, 'sessions')
   for (const { id, items = [], end } of answered)
     for (const item of items)
       if (!((logins.get(item)?.start ?? Number.NaN) <= end))
         verdict.fail(SESSIONS, end, `${id} has the session ${item}, which no server wrote`)
 
-  const changes = callsOf(history, 'login', 'logout').filter(({ result }) => result === 'ok')
+  const changes = successesOf(history, 'login', 'logout')
   for (const lists of groupBy(answered, ({ run }) => run).values()) {
     const reader = timeline.runOf(lists[0] as Call)
     for (const change of changes) {
@@ -54,12 +53,10 @@ export function checkSessions(facts: Facts, verdict: Verdict): void {
       if (later.length === 0) continue
       const status = statusOf(change, reader, timedOut, facts)
       const due = status === 'checked' ? later : later.filter((list) => losses.isDue(change, list))
-      const isLost = losses.replicatedAt(change) === NEVER || losses.mayLose(change, reader.start)
-      if (reader.start > change.end)
-        verdict.admits(
-          `${SESSIONS}, after a restart`,
-          due.length > 0 ? 'checked' : isLost ? 'cancelled' : 'postponed',
-        )
+      // A new server is checked on time if it must have the change when it first lists the sessions.
+      const copied =
+        due[0] === later[0] ? 'checked' : due[0] || losses.survives(change) ? 'postponed' : 'cancelled'
+      if (reader.start > change.end) verdict.admits(`${SESSIONS}, after a restart`, copied)
       else if (change.run !== reader.id) {
         verdict.admits(SESSIONS, status)
         if (!core.isWhole(change)) verdict.admits(SESSIONS + BESIDE_FAULT, status)

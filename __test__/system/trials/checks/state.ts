@@ -7,7 +7,7 @@
 //   any more.
 // - `changed` is an event of a watcher, with `key`, the version as `value`, and the type as `from`. `mirror`
 //   has the `values` that these events add up to.
-import { type Call, callsOf, groupBy, type History, overlap } from '../history.js'
+import { type Call, callsOf, groupBy, type History, overlap, successesOf } from '../history.js'
 import { skewMs } from '../topology.js'
 import type { Facts } from './facts.js'
 import type { Verdict } from './verdict.js'
@@ -148,9 +148,8 @@ function checkOrder({ history, timeline, core, losses }: Facts, verdict: Verdict
     }
   }
 
-  const moments = callsOf(history, 'set', 'delete', 'get', 'entries', 'flush', 'spread')
-    .filter(({ result }) => result === 'ok')
-    .flatMap((call) => {
+  const moments = successesOf(history, 'set', 'delete', 'get', 'entries', 'flush', 'spread').flatMap(
+    (call) => {
       let finish: (() => void) | undefined
       const atStart = () => {
         finish = begin(call)
@@ -163,7 +162,8 @@ function checkOrder({ history, timeline, core, losses }: Facts, verdict: Verdict
         { at: call.start, act: atStart },
         { at: call.end, act: atEnd },
       ]
-    })
+    },
+  )
   for (const { act } of moments.sort((a, b) => a.at - b.at)) act()
 }
 

@@ -67,6 +67,11 @@ export class Timeline {
     return this.#faults.filter((fault) => overlap(fault, span) && (!kinds || isAmong(kinds, fault.kind)))
   }
 
+  /** Whether an episode that overlaps this span has such a fault. */
+  hasFault(span: Span, kinds: readonly string[]): boolean {
+    return this.during(this.withEpisodes(span), kinds).length > 0
+  }
+
   stoppedIn(span: Span): Run[] {
     return this.history.runs.filter(
       (run) => run.fate !== 'finished' && overlap(span, { start: run.stoppedAt, end: run.end }),

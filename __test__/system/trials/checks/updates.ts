@@ -2,8 +2,8 @@
 //
 // - `update` has `key`, `saw` with what its function received, `sees`, and `token` if it is fenced.
 // - `peek` has `key`, and the number `n` that `get` returned.
-import { type Call, callsOf, groupBy } from '../history.js'
-import { LIMITS } from '../plan.js'
+import { type Call, callsOf, groupBy, overlap } from '../history.js'
+import { isAmong, LIMITS } from '../plan.js'
 import type { Facts } from './facts.js'
 import { touches } from './timeline.js'
 import type { Verdict } from './verdict.js'
@@ -57,23 +57,17 @@ function checkChain(confirmed: Call[], { losses }: Facts, verdict: Verdict): voi
 }
 
 /** Once an update has resolved, all members that its caller could reach read its value or a later one. */
-function checkVisible(confirmed: Call[], { history, timeline, core, losses }: Facts, verdict: Verdict): void {
+function checkVisible(confirmed: Call[], facts: Facts, verdict: Verdict): void {
+  const { history, timeline, core, replicas, losses } = facts
   for (const peek of callsOf(history, 'peek')) {
     const last = confirmed.findLast(({ key, end }) => key === peek.key && end < peek.start)
     if (last === undefined) continue
-    const [caller, reader] = [timeline.runOf(last), timeline.runOf(peek)]
+    const reader = timeline.runOf(peek)
     // "The caller reaches each live member directly. The member has room for the value."
-    const isHindered = timeline
-      .during(timeline.withEpisodes(last), [...LIMITS, 'link'])
-      .some(
-        ({ kind, slots }) =>
-          slots.includes(reader.slot) &&
-          (kind !== 'link' || (caller !== reader && slots.includes(caller.slot))),
-      )
-    const isLost = touches([...losses.secondGroups, ...losses.lostValues], {
-      start: last.start,
-      end: peek.end,
-    })
+    const isHindered = replicas
+      .absencesOf(timeline.runOf(last), reader)
+      .some((gap) => gap.run === reader && overlap(gap, last) && isAmong([...LIMITS, 'link'], gap.cause))
+    const isLost = touches([...losses.secondGroups, ...losses.lostValues], { ...last, end: peek.end })
     const status = isLost ? 'cancelled' : isHindered ? 'postponed' : core.waitedFor(last, reader)
     if (verdict.admits(VISIBLE, status) && (peek.n ?? 0) < numberOf(last))
       verdict.fail(

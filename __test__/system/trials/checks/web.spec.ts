@@ -66,6 +66,7 @@ test('each violation of sessions is noticed', (t) => {
       { calls: skipping('b'), delays: [...saturated(0, 3), ...saturated(4_000, 2)] },
     ],
     [/v600 lacks/, [login({ end: 500 }), sessions(600, [])]],
+    [/v5 lacks/, { calls: [login(), sessions(5, [])], faults: [fault('link', [0, 2], 0, 20_000)] }],
     [/v5 lacks/, { calls: [login({ sees: ['a', 'c'] }), sessions(5, [], 'c')], faults: partition }],
     [/v12000 has/, { calls: [login(), logout(), sessions(20, []), sessions(12_000, ['v0'])], faults: flood }],
     [/v12000 lacks/, { calls: [login(), sessions(12_000, [])], runs: olderReader, faults: flood }],
@@ -168,7 +169,10 @@ test('each violation of rate limits is noticed', (t) => {
       /counted 1 hits/,
       { calls: [hit('a', 0, 1), hit('b', 5, 1, { end: 10_300 }), hit('c', 400, 1)], faults: partition },
     ],
-    [/counted 1 hits/, { calls: [hit('a', 0, 1), hit('c', 10, 1)], faults: [fault('loss', [1], 0, 20_000)] }],
+    [
+      /counted 1 hits/,
+      { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: [fault('link', [0, 1], 0, 20_000)] },
+    ],
     [
       /counted 1 hits/,
       { calls: [hit('a', 0, 1), hit('b', 10, 1)], faults: [fault('crash', [3], 0, 20_000)] },
