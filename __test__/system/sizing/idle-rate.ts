@@ -3,8 +3,8 @@
 export const WINDOW_MS = 5_000
 /** The slowest periodic traffic is the replacement of the liveness connections, every three minutes. */
 const WINDOWS = 36
-/** After a stall, members probe each other, and measure their distances again for 10 s. */
-const AFTERMATH_WINDOWS = 2
+/** After a stall, members probe each other, and measure their distances again for about 20 s. */
+const AFTERMATH_WINDOWS = 4
 const WINDOWS_MAX = 108
 
 export interface Window {

@@ -2,7 +2,6 @@
 // only measured CPU starvation excuses a check. Outside it, a check is postponed until the recovery.
 //
 // `voters` has the voters' IDs as `items` and the coordinator as `from`, after each change.
-import { runningMs } from '../delays.js'
 import { leaseMs } from '../features.js'
 import {
   type Call,
@@ -76,7 +75,8 @@ export class Core {
       down.flatMap(({ start }): Gap[] => {
         const active = down.filter((each) => each.start <= start && start <= Math.max(each.end, each.overAt))
         const overAt = Math.max(...active.map(({ overAt }) => overAt))
-        const end = Math.max(overAt, ...active.map(({ end }) => end)) + timeline.contactMs
+        const metAt = Math.max(overAt, ...active.map(({ end }) => end))
+        const end = Math.min(metAt + timeline.contactMs, timeline.withEpisodes(instant(start)).end)
         return isEnough(start, active) ? [] : [{ start, end, overAt }]
       })
     this.withoutQuorum = gaps((at, active) => this.#hasQuorum(at, active))
@@ -139,17 +139,8 @@ export class Core {
 
   /** A postponed deadline: when these processes have run for `ms` in the core, from `at` on and without a break. */
   deadline(at: number, ms: number, runs: Run[], starved = this.#timeline.frozen): number {
-    const breaks = [...this.absencesOf(...runs), ...starved]
-    const after = (start: number) => {
-      let end = start
-      for (let left = ms; left > 1; left = ms - runningMs(this.#timeline.history.delays, { start, end }))
-        end += left
-      return end
-    }
-    let span = { start: at, end: after(at) }
-    for (const next of breaks.sort((a, b) => a.start - b.start))
-      if (overlap(next, span) && next.end < NEVER) span = { start: next.end, end: after(next.end) }
-    return runs.every(({ stoppedAt }) => span.end < stoppedAt) ? span.end : NEVER
+    const end = this.#timeline.after(at, ms, [...this.absencesOf(...runs), ...starved])
+    return runs.every(({ stoppedAt }) => end < stoppedAt) ? end : NEVER
   }
 
   /** When a process and the other running ones listed each other again after `at`, or else its episode's end. */

@@ -1,8 +1,7 @@
 // Checks recovery, and that no failure is silent. `health` has the `codes` of a member's problems, once a
 // second, and `problem` each new one.
-import { runningMs } from '../delays.js'
 import { featuresOf, recoveryMs } from '../features.js'
-import { callsOf, groupBy, type History, type Injected, overlap, type Run, type Span } from '../history.js'
+import { callsOf, groupBy, type Injected, overlap, type Run, type Span } from '../history.js'
 import { HARMLESS, isAmong, LIMITS, RESTARTS } from '../plan.js'
 import { hostCount } from '../topology.js'
 import { Core, SILENCING } from './core.js'
@@ -80,24 +79,20 @@ const CAUSES: Partial<Record<Injected['kind'], string[]>> = {
   starved: SLOW,
 }
 
-/** The longest running time within `span` that none of the `breaks` interrupts. */
-function longestMs(history: History, span: Span, breaks: Span[]): number {
-  let [longest, start] = [0, span.start]
-  for (const next of [
-    ...breaks.filter((each) => overlap(each, span)).sort((a, b) => a.start - b.start),
-    { start: span.end, end: span.end },
-  ]) {
-    longest = Math.max(longest, runningMs(history.delays, { start, end: Math.max(start, next.start) }))
-    start = Math.max(start, next.end)
-  }
-  return longest
-}
+/** Whether an outage has lasted for the recovery time and `graceMs`, without one of these breaks. */
+const isOverdue = (
+  { start, end }: Outage,
+  breaks: Span[],
+  { history, timeline }: Facts,
+  graceMs = 0,
+): boolean => timeline.after(start, recoveryMs(history.topology) + graceMs, breaks) < end
 
 const describe = ({ service, run, start, end, evidence }: Outage): string =>
   `${run.id} had no '${service}' for ${Math.round((end - start) / 1_000)} s (${evidence})`
 
 /** During a long outage, `health()` names the cause on the affected member or on a target of the fault. */
-function checkReported(outage: Outage, { history, timeline }: Facts, verdict: Verdict): void {
+function checkReported(outage: Outage, facts: Facts, verdict: Verdict): void {
+  const { history, timeline } = facts
   const { service, run } = outage
   const faults = timeline.during(timeline.withEpisodes(outage))
   // A paused member reports nothing. And a service that needs other members has not failed while these were
@@ -108,23 +103,20 @@ function checkReported(outage: Outage, { history, timeline }: Facts, verdict: Ve
       (isAmong(['pause', 'block'], kind) && slots.includes(run.slot)) ||
       (needsOthers && isAmong(RESTARTS, kind)),
   )
-  if (longestMs(history, outage, breaks) <= recoveryMs(history.topology)) return
+  if (!isOverdue(outage, breaks, facts)) return
   verdict.admits('health')
   const causes = faults.flatMap(({ kind }) => CAUSES[kind] ?? UNREACHABLE)
   const targets = faults
     .filter(({ kind }) => !isAmong([...RESTARTS, ...HARMLESS, 'starved'], kind))
     .flatMap(({ slots }) => slots)
-  const affected = history.runs
-    .filter(({ id, slot }) => id === run.id || targets.includes(slot))
-    .map(({ id }) => id)
+  const isAffected = (each: Run) => each === run || targets.includes(each.slot)
   const reports = callsOf(history, 'health').filter(
-    (call) => affected.includes(call.run) && overlap(call, outage),
+    (call) => overlap(call, outage) && isAffected(timeline.runOf(call)),
   )
   const naming = reports.filter(({ codes }) => codes?.some((code) => causes.includes(code)))
-  const silentMs = longestMs(history, outage, [...breaks, ...naming])
-  if (silentMs <= recoveryMs(history.topology) + REPORT_MS) return
+  if (!isOverdue(outage, [...breaks, ...naming], facts, REPORT_MS)) return
   const codes = new Set(reports.flatMap(({ codes = [] }) => codes))
-  const text = `${describe(outage)}. For ${Math.round(silentMs / 1_000)} s health() named no cause; in all it reported [${[...codes]}]`
+  const text = `${describe(outage)}, and health() named no cause in time; in all it reported [${[...codes]}]`
   verdict.fail('health', outage.end, text, 'silent failure')
 }
 
@@ -182,8 +174,7 @@ export function checkLiveness(facts: Facts, verdict: Verdict): void {
     }
     for (const outage of outages.get(service) ?? []) {
       const breaks = breaksOf(service, [outage.run, outage.writer ?? outage.run], core, facts)
-      if (longestMs(history, outage, breaks) > recoveryMs(history.topology))
-        verdict.fail(guarantee, outage.end, describe(outage), 'recovery')
+      if (isOverdue(outage, breaks, facts)) verdict.fail(guarantee, outage.end, describe(outage), 'recovery')
       checkReported(outage, facts, verdict)
     }
   }

@@ -128,7 +128,7 @@ export class Losses {
       const { start, readyAt = NEVER } = reader
       const isHealthy = !touches(this.#replicas.splits, { start, end: readyAt })
       const hadArrived = this.#replicas.splits.every((split) => !overlap(split, write) || split.end < start)
-      if (at < start && isHealthy && hadArrived) return readyAt
+      if (at < start && isHealthy && hadArrived) return start
       const joinedAt = this.#timeline.withEpisodes(instant(start)).end
       return this.#replicas.deadline(Math.max(at, joinedAt), recoveryMs(this.#timeline.history.topology), [
         reader,

@@ -96,10 +96,8 @@ export function checkRateLimits(facts: Facts, verdict: Verdict): void {
       )?.end
       const isShared = (other: Hit) =>
         other.from === from && statuses.get(other) === 'checked' && other.start > (replacedAt ?? span.start)
-      verdict.admits(
-        RATE_LIMITS,
-        isExact || isShared(hit) ? 'checked' : statuses.get(hit) === 'starved' ? 'starved' : 'postponed',
-      )
+      const missed = statuses.get(hit) === 'starved' ? 'starved' : 'postponed'
+      verdict.admits(RATE_LIMITS, isExact || isShared(hit) ? 'checked' : missed)
       const shared = isShared(hit) ? answered.filter(isShared) : []
       const countedBy = start - (isHandedOver ? timeline.contactMs : 0)
       const counted = answered.filter(

@@ -148,23 +148,13 @@ function checkOrder({ history, timeline, core, losses }: Facts, verdict: Verdict
     }
   }
 
-  const moments = successesOf(history, 'set', 'delete', 'get', 'entries', 'flush', 'spread').flatMap(
-    (call) => {
-      let finish: (() => void) | undefined
-      const atStart = () => {
-        finish = begin(call)
-      }
-      const atEnd = () => {
-        finish?.()
-        finish = undefined
-      }
-      return [
-        { at: call.start, act: atStart },
-        { at: call.end, act: atEnd },
-      ]
-    },
-  )
-  for (const { act } of moments.sort((a, b) => a.at - b.at)) act()
+  const open = new Map<Call, () => void>()
+  const calls = successesOf(history, 'set', 'delete', 'get', 'entries', 'flush', 'spread')
+  const moments = calls.flatMap((call) => [call.start, call.end].map((at) => ({ at, call })))
+  for (const { call } of moments.sort((a, b) => a.at - b.at)) {
+    open.get(call)?.()
+    if (!open.delete(call)) open.set(call, begin(call))
+  }
 }
 
 /**

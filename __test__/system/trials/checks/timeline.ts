@@ -2,6 +2,7 @@
 //
 // `members` has the IDs of a process's live members as `items`, after each change.
 import { getOrMake } from '../../../../ts/common/maps.js'
+import { runningMs } from '../delays.js'
 import {
   type Call,
   callsOf,
@@ -88,6 +89,17 @@ export class Timeline {
       start: Math.min(...spans.map(({ start }) => start)),
       end: Math.max(...spans.map(({ end }) => end)),
     }
+  }
+
+  /** When the processes have first run for `ms` from `at` on, without one of these breaks. */
+  after(at: number, ms: number, breaks: Span[]): number {
+    const from = (start: number) => {
+      const span = { start, end: start }
+      for (let left = ms; left > 1; left = ms - runningMs(this.history.delays, span)) span.end += left
+      return span
+    }
+    const sorted = breaks.filter(({ end }) => end < NEVER).sort((a, b) => a.start - b.start)
+    return sorted.reduce((span, next) => (overlap(next, span) ? from(next.end) : span), from(at)).end
   }
 
   /** Whether a process waited this long for a CPU, in all, within about a second of this span. */
