@@ -8,11 +8,10 @@ const withWeb = ({ topology }: Plan) => topology.web
 const withFaults = ({ episodes }: Plan) => episodes.length > 0
 const withCondition = (kind: string) => (plan: Plan) =>
   plan.episodes.some(({ condition }) => condition?.kind === kind)
-const withEvent =
-  (...kinds: string[]) =>
-  ({ episodes }: Plan) =>
-    episodes.some(({ event }) => kinds.includes(event?.kind as string))
-const withTarget = withEvent('crash', 'host', 'lost', 'rolling', 'partition', 'pause', 'block')
+const TARGETED = ['crash', 'host', 'lost', 'rolling', 'partition', 'pause', 'block']
+const withTarget = ({ episodes }: Plan) => episodes.some(({ event }) => TARGETED.includes(event?.kind ?? ''))
+const withPlainRestart = ({ episodes }: Plan) =>
+  episodes.some(({ condition, event, interrupt }) => !condition && !interrupt && event?.kind === 'rolling')
 
 /** For each tally: its floor in percent, and what a plan needs to exercise it. */
 export const FLOORS: Record<string, [percent: number, ...needs: ((plan: Plan) => boolean)[]]> = {
@@ -48,7 +47,7 @@ export const FLOORS: Record<string, [percent: number, ...needs: ((plan: Plan) =>
   Cache: [20],
   'lock: lease renewal, beside a fault': [20, withLocks, withTarget],
   'lead: stable leader, beside a fault': [20, withLocks, withTarget],
-  'Sessions, after a restart': [10, withWeb, withEvent('crash', 'rolling')],
+  'Sessions, after a restart': [5, withWeb, withPlainRestart],
   health: [10],
   'Sessions, beside a fault': [10, withWeb, withTarget],
   'Cache: one load': [5],

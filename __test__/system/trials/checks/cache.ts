@@ -63,7 +63,9 @@ export function checkCache(facts: Facts, verdict: Verdict): void {
     const madeAt = made.op === 'cache load' ? made.start : made.end
     const life = { start: made.start, end: get.end }
     const later = deletes.filter((call) => call.start > madeAt && call.end < get.start && covers(call, made))
-    const during = splits.filter((split) => overlap(split, get))
+    // Once all members are back in the core, every delete binds again.
+    const isWhole = core.statusOf(get, [], timeline.frozen) === 'checked' && core.isWhole(get)
+    const during = isWhole ? [] : splits.filter((split) => overlap(split, get))
     const binding = later.find((call) => during.every((split) => binds(call, get, split, members)))
     verdict.admits(
       CACHE,
