@@ -21,7 +21,7 @@ const TERM_POLL_INTERVAL: Time = 150 * MS;
 const TERM_POLL_ROUNDS_MAX: u32 = 100;
 
 /// A check that no live member knows a later term. The remaining voters run it before they continue without
-/// voters that an operator has removed, or that new processes have replaced (`L15`).
+/// voters that an operator has removed, or once the whole deployment is back (`L15`).
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct TermPoll {
@@ -94,6 +94,15 @@ impl Locks {
     pub(super) fn is_removed_by_operator(&self, term: &Term) -> bool {
         let is_removed_by_operator = |id: &MemberId| self.peers.get(id).is_some_and(|peer| peer.is_removed);
         term.voters.iter().chain(&self.vote.heirs(term)).any(is_removed_by_operator) && !self.has_dead_peer()
+    }
+
+    /// Whether all missing voters have exited, but this voter noticed that too late to continue without them.
+    pub fn has_late_exits(&self) -> bool {
+        let is_accounted_for = |id: &MemberId| self.is_alive(*id) || self.counts_as_exited(*id);
+        self.is_voter_without_quorum()
+            && self.term.as_ref().is_some_and(|term| term.voters.iter().all(is_accounted_for))
+            && self.vote.poll.is_none()
+            && self.lost_voters().is_empty()
     }
 
     fn has_dead_peer(&self) -> bool {
