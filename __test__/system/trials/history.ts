@@ -6,12 +6,16 @@ import type { Topology } from './topology.js'
 
 export const now = (): number => Number(process.hrtime.bigint() / 1_000n) / 1_000
 
+export const NEVER = Number.POSITIVE_INFINITY
+
 export interface Span {
   start: number
   end: number
 }
 
 export const overlap = (a: Span, b: Span): boolean => a.start <= b.end && b.start <= a.end
+
+export const instant = (at: number): Span => ({ start: at, end: at })
 
 /** The value of a key that `update` changes. `by` is the ID of the call that wrote it. */
 export interface Numbered {
@@ -45,6 +49,8 @@ export interface Call extends Span {
   n?: number
   of?: number
   from?: string
+  /** The ID of the member that a message or request is for. */
+  to?: string
   token?: number
   began?: number
   done?: number
@@ -116,7 +122,7 @@ export interface History extends Schedule {
   calls: Call[]
 }
 
-/** The calls in the journal of a process that has exited. */
+/** The calls in the journal of a process. */
 export function readJournal(file: string, run: Run): Call[] {
   const calls = new Map<string, Call>()
   // A killed process may leave half a line.
@@ -139,3 +145,10 @@ export function groupBy<T, K>(items: Iterable<T>, keyOf: (item: T) => K): Map<K,
 
 export const callsOf = ({ calls }: History, ...ops: string[]): Call[] =>
   calls.filter(({ op }) => ops.includes(op))
+
+export const successesOf = (history: History, ...ops: string[]): Call[] =>
+  callsOf(history, ...ops).filter(({ result }) => result === 'ok')
+
+/** When the application made its last calls. */
+export const restedAt = ({ calm, episodes }: History): number =>
+  Math.max(calm.end, ...episodes.map(({ end }) => end))

@@ -7,9 +7,10 @@
 //   in `sees` the members that the caller saw both before and after the call.
 // - `cache miss` is a load of a `key` that is never deleted.
 import { runningMs } from '../delays.js'
-import { type Call, callsOf, groupBy, type History, overlap, type Span } from '../history.js'
+import { type Call, callsOf, groupBy, overlap, type Span, successesOf } from '../history.js'
 import { roundTripMs } from '../topology.js'
-import { type Assumptions, excuseFor } from './assumptions.js'
+import type { Facts } from './facts.js'
+import { touches } from './timeline.js'
 import type { Verdict } from './verdict.js'
 
 const CACHE = 'Cache'
@@ -24,16 +25,12 @@ interface Split extends Span {
   mixesAt: number
 }
 
-function splitsOf(assumptions: Assumptions): Split[] {
-  return assumptions.unsettled.flatMap((span) => {
-    const [fault, ...others] = assumptions.during(span)
+function splitsOf({ timeline, core }: Facts): Split[] {
+  return [...core.splits, ...timeline.frozen].flatMap((span) => {
+    const [fault, ...others] = timeline.during(span)
     if (others.length === 0 && fault?.kind === 'pause') return []
-    return [
-      {
-        ...span,
-        mixesAt: others.length === 0 && fault?.kind === 'partition' ? fault.end - TRANSIT_MS : span.start,
-      },
-    ]
+    const mixesAt = others.length === 0 && fault?.kind === 'partition' ? fault.end - TRANSIT_MS : span.start
+    return [{ ...span, mixesAt }]
   })
 }
 
@@ -47,14 +44,13 @@ const covers = (call: Call, made: Call): boolean =>
 const binds = ({ sees = [] }: Call, get: Call, split: Split, members: number): boolean =>
   sees.includes(get.from as string) && (get.end < split.mixesAt || sees.length >= members)
 
-export function checkCache(history: History, assumptions: Assumptions, verdict: Verdict): void {
+export function checkCache(facts: Facts, verdict: Verdict): void {
+  const { history, timeline, core, replicas } = facts
   const values = new Map(callsOf(history, 'cache load', 'cache set').map((call) => [call.id, call]))
-  const deletes = callsOf(history, 'cache delete', 'cache deleteTag', 'cache clear', 'cache set').filter(
-    ({ result }) => result === 'ok',
-  )
-  const splits = splitsOf(assumptions)
+  const deletes = successesOf(history, 'cache delete', 'cache deleteTag', 'cache clear', 'cache set')
+  const splits = splitsOf(facts)
   const members = history.topology.hosts.length
-  for (const get of callsOf(history, 'cache get').filter(({ result }) => result === 'ok')) {
+  for (const get of successesOf(history, 'cache get')) {
     const fail = (text: string) =>
       verdict.fail(CACHE, get.end, `${get.id} read ${get.value} from '${get.key}', ${text}`)
     const made = values.get(get.value as string)
@@ -67,29 +63,31 @@ export function checkCache(history: History, assumptions: Assumptions, verdict: 
     const madeAt = made.op === 'cache load' ? made.start : made.end
     const life = { start: made.start, end: get.end }
     const later = deletes.filter((call) => call.start > madeAt && call.end < get.start && covers(call, made))
-    const during = splits.filter((split) => overlap(split, get))
+    // Once all members are back in the core, every delete binds again.
+    const isWhole = core.statusOf(get, [], timeline.frozen) === 'checked' && core.isWhole(get)
+    const during = isWhole ? [] : splits.filter((split) => overlap(split, get))
     const binding = later.find((call) => during.every((split) => binds(call, get, split, members)))
     verdict.admits(
       CACHE,
-      later.length > 0 && binding === undefined ? 'members did not see each other' : undefined,
+      during.every(({ mixesAt }) => get.end < mixesAt && core.has(get, timeline.runOf(get)))
+        ? 'checked'
+        : 'postponed',
     )
     if (binding !== undefined)
       fail(`${Math.round(get.start - binding.end)} ms after the ${binding.op} ${binding.id}`)
 
     const overMs = runningMs(history.delays, { start: made.end, end: get.start }) - (made.ttlMs ?? 0)
     const isDelayed =
-      excuseFor(assumptions.unsettled, life) !== undefined ||
-      assumptions.during(life, ['block', 'flood']).length > 0
+      touches([...replicas.splits, ...timeline.frozen], life) || timeline.during(life, ['block']).length > 0
     if (overMs > TRANSIT_MS + roundTripMs(history.topology) && !isDelayed)
       fail(`${Math.round(overMs)} ms after its TTL`)
   }
 
   for (const [key, loads] of groupBy(callsOf(history, 'cache miss'), ({ key }) => key)) {
     const span = { start: (loads[0] as Call).start, end: (loads.at(-1) as Call).end }
-    const excuse = history.episodes.some((episode) => overlap(episode, span))
-      ? 'a fault can cause another load'
-      : excuseFor([...assumptions.unsettled, ...assumptions.slow], span)
-    if (verdict.admits(CACHE, excuse) && loads.length > 1)
+    // Any member can take part in a load, and a starting member can cause another.
+    const status = replicas.wholeStatus({ ...span, start: span.start - timeline.contactMs }, span)
+    if (verdict.admits('Cache: one load', status) && loads.length > 1)
       verdict.fail(CACHE, span.end, `'${key}' was loaded ${loads.length} times`)
   }
 }
