@@ -123,19 +123,21 @@ fn the_harness_finds_the_planted_bug_and_cuts_it_down() {
 #[test]
 fn inputs_are_neither_all_valid_nor_all_refused() {
     use hearsay_proto::wire::{DecodeError, Framing, Limits, decode};
-    let mut valid = 0;
-    let mut causes = std::collections::BTreeSet::new();
-    for seed in 0..300_000 {
+    let cause_of = |seed| {
         let bytes = datagrams(&mut Maker::new(seed));
-        match decode(&bytes, &Limits { value_bytes_max: 800 }, Framing::Datagram) {
-            Ok(_) => valid += 1,
-            Err(error) => _ = causes.insert(error),
-        }
-    }
-    assert!((75_000..225_000).contains(&valid), "{valid}");
-    let missed: Vec<_> = DecodeError::ALL.iter().filter(|e| !causes.contains(e)).collect();
+        decode(&bytes, &Limits { value_bytes_max: 800 }, Framing::Datagram).err()
+    };
+    let valid = (0..100_000).filter(|seed| cause_of(*seed).is_none()).count();
+    assert!((25_000..75_000).contains(&valid), "{valid}");
     // Damage rarely makes these; the wire's own tests do.
-    assert!(missed.iter().all(|e| matches!(e, DecodeError::Messages | DecodeError::Length)), "{missed:?}");
+    let is_expected = |e: &DecodeError| !matches!(e, DecodeError::Messages | DecodeError::Length);
+    let mut missed = Vec::from_iter(DecodeError::ALL.iter().copied().filter(is_expected));
+    // Some causes need one particular value in one byte, so the search continues until it has found all.
+    let found_all = (0..3_000_000).filter_map(cause_of).any(|cause| {
+        missed.retain(|e| *e != cause);
+        missed.is_empty()
+    });
+    assert!(found_all, "{missed:?}");
 }
 
 #[test]
