@@ -73,6 +73,9 @@ pub(super) struct ActivityLog {
     pub lineage: Lineage,
     /// Newest first. They date a split after the members have forgotten each other.
     forgotten: Vec<(u32, Second)>,
+    /// The process that dated the last conflict that this member lost. Losers take new IDs and may copy each
+    /// other's state, so no other process might date their next comparison with the winner.
+    pub lost_split: Option<(u32, Second)>,
     /// When the previous process last ran, until the first save.
     previous_ran: Option<Second>,
     /// The times of the restored entries, until the first save.
@@ -89,6 +92,7 @@ impl ActivityLog {
             ran: times(),
             lineage: Lineage::default(),
             forgotten: Vec::new(),
+            lost_split: None,
             previous_ran: None,
             restored: times(),
             saved_at: None,
@@ -139,7 +143,7 @@ impl ActivityLog {
     pub fn forget_old(&mut self, now: Second) {
         self.wrote.forget_old(now);
         self.ran.forget_old(now);
-        self.forgotten.clear();
+        self.forgotten = Vec::from_iter(self.lost_split);
     }
 
     /// The activity to report. This member's side has been running since `up`.

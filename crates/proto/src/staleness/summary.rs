@@ -83,14 +83,14 @@ impl HistorySummary {
         Message::History { live_count, table: table.collect() }
     }
 
-    /// The last time at which one process, also a forgotten one, was synchronized with both sides.
-    fn last_shared_with(&self, other: &HistorySummary) -> Second {
+    /// The last process, also a forgotten one, that was synchronized with both sides, and when.
+    pub(super) fn last_shared_with(&self, other: &HistorySummary) -> Option<(u32, Second)> {
         let times = |of: &HistorySummary| -> BTreeMap<u32, Second> {
             let forgotten = of.activity.iter().flat_map(|activity| activity.forgotten.iter().copied());
             forgotten.chain(of.table.iter().map(|(id, t)| (id.0 as u32, *t))).collect()
         };
         let theirs = times(other);
-        times(self).iter().filter_map(|(id, t)| Some(*theirs.get(id)?.min(t))).max().unwrap_or_default()
+        times(self).iter().filter_map(|(id, t)| Some((*id, *theirs.get(id)?.min(t)))).max_by_key(|(_, t)| *t)
     }
 }
 
@@ -109,15 +109,18 @@ pub fn compare(
     let common: Vec<(Second, Second)> =
         mine.table.iter().filter_map(|(id, &t)| Some((t, *theirs.table.get(id)?))).collect();
     let were_apart = common.iter().any(|(a, b)| a.0.abs_diff(b.0) > old_secs);
-    let share_recent_peer = common.iter().any(|(a, b)| *a.min(b) >= before);
+    let since = mine.last_shared_with(theirs).map_or(Second(0), |(_, at)| at);
+    let activity = mine.activity.as_ref().zip(theirs.activity.as_ref());
+    // A restart can make one side forget the only process that it has just shared with the other.
+    let share_recent_peer = common.iter().any(|(a, b)| *a.min(b) >= before)
+        || activity.is_some() && since > Second(0) && since >= before;
     // If both members were down at the same time, neither can have missed a delete that the other made.
     // Restarts can remove the processes whose times would show that one side continued, but not its writes.
-    let activity = mine.activity.as_ref().zip(theirs.activity.as_ref());
     let outlasted = |of: &Activity, other: &Activity| of.wrote > other.ran.plus(old_secs / 4);
     let were_down_together = mine.up.min(theirs.up) >= before
         && common.iter().all(|(a, b)| a.0.abs_diff(b.0) <= old_secs / 4)
         && activity.is_none_or(|(a, b)| !outlasted(a, b) && !outlasted(b, a));
-    let are_unrelated = common.is_empty() || (!share_recent_peer && !were_down_together);
+    let are_unrelated = !share_recent_peer && (common.is_empty() || !were_down_together);
     let both_are_old = mine.began < before && theirs.began < before;
     let is_conflict = were_apart || (are_unrelated && both_are_old);
     if !is_conflict {
@@ -125,7 +128,6 @@ pub fn compare(
     }
     let (mut was_absent, mut was_peer_absent) = (false, false);
     if let Some((a, b)) = activity {
-        let since = mine.last_shared_with(theirs);
         // Filters that merely overlap can be a coincidence, which must not let a stray process win.
         if since > Second(0) || a.lineage == b.lineage && a.lineage != 0 {
             (was_absent, was_peer_absent) =

@@ -431,7 +431,8 @@ impl Meeting {
     /// Changes a key with the steps of `state.update`, and returns the result. A missing value counts as 0.
     fn update(&mut self, host: usize, name: &str, change: &dyn Fn(u8) -> u8) -> Result<u8, String> {
         let key = name.as_bytes();
-        // Groups that merge revoke their locks, so a round can fail before it has written.
+        // Groups that merge revoke their locks, so a round can fail before it has written. So can those of a
+        // given-up member, until the recovered term reaches it.
         for _ in 0..5 {
             let lock = |gossip: &mut Gossip, now| {
                 gossip.attend_locks(now);
@@ -447,6 +448,7 @@ impl Meeting {
             if let Some(value) = written {
                 return is_confirmed.then_some(value).ok_or(format!("an update of {name} was not confirmed"));
             }
+            self.world.run(SECOND / 4);
         }
         let problem = self.world.command(host, |gossip, now| gossip.updates_problem(now)).flatten();
         Err(format!("host {host} cannot update {name} at {:?}: {problem:?}", self.world.now))
@@ -603,8 +605,11 @@ mod tests {
 
     #[test]
     fn slow_the_established_history_wins() {
-        // In the last seed, a larger young side has only a part of the old entries when it compares histories.
-        let summary = play((0..14).chain([15, 7_200_072]), 1, false, |seed| run(seed, None, false));
+        // In the last three seeds, a side has only a part of the old entries when it compares histories, a member
+        // restarts after the sides have agreed, and idle members copy each other's state.
+        let summary = play((0..14).chain([15, 7_200_072, 8_100_075, 8_100_137]), 1, false, |seed| {
+            run(seed, None, false)
+        });
         assert_eq!(summary.failures, []);
         for drawn in
             ["restarts of a side", "crashes during a merge", "discarded entries", "counter additions"]
