@@ -22,7 +22,6 @@ use hearsay_base::codec::Maybe;
 use hearsay_base::layout;
 
 use crate::entry::Version;
-use crate::health::DiscardReason;
 use crate::member::MemberId;
 use crate::time::{Stamp, Wall, millis};
 
@@ -287,6 +286,28 @@ impl Ranking {
     /// Whether `a` wins against `b`. Any version wins against none.
     pub fn outranks(&self, wall: Wall, a: Option<Version>, b: Option<Version>) -> bool {
         a.zip(b).map_or(a > b, |(a, b)| self.compare(wall, a, b).is_gt())
+    }
+}
+
+/// Why entries were discarded.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum DiscardReason {
+    /// They were old, and this member may have missed their deletes (`S7`).
+    LongAbsence,
+    /// They were atomic updates of a young history, and an older history has the same keys.
+    YoungHistory,
+    /// They were atomic updates by processes that a quorum recovery had given up.
+    GivenUp,
+}
+
+impl DiscardReason {
+    /// The name in logs and health reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            DiscardReason::LongAbsence => "long-absence",
+            DiscardReason::YoungHistory => "young-history",
+            DiscardReason::GivenUp => "given-up",
+        }
     }
 }
 

@@ -22,6 +22,7 @@ mod health;
 pub mod history;
 mod join;
 pub mod join_status;
+mod lineage;
 pub mod log_record;
 pub mod member;
 pub mod merkle;

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The modules of `crates/proto` that components share, lowest first. Each may import only earlier ones.
-const SHARED: [&str; 23] = [
+const SHARED: [&str; 24] = [
     "rows_read",
     "join_status",
     "phi",
@@ -17,6 +17,7 @@ const SHARED: [&str; 23] = [
     "member",
     "entry",
     "history",
+    "lineage",
     "record",
     "mtu",
     "metrics",

@@ -61,8 +61,9 @@ use crate::entry::{Key, Version};
 use crate::forming::Forming;
 pub use crate::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus};
 use crate::handover::Handover;
-pub use crate::health::{ClockOff, DiscardReason, Discarded};
+pub use crate::health::{ClockOff, Discarded};
 use crate::health::{Discards, Health};
+pub use crate::history::DiscardReason;
 use crate::join::Join;
 use crate::member::{
     EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, HAS_STORAGE, Incarnation, Liveness, Member, MemberId,

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::Gossip;
 use crate::entry::Entry;
-use crate::health::{DiscardReason, Moment};
+use crate::health::Moment;
+use crate::history::DiscardReason;
 use crate::join::{JoinAction, Matched};
 use crate::member::{Generation, MemberId};
 use crate::output::{ChangeKind, Event};

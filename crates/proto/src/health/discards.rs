@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use crate::history::DiscardReason;
 use crate::log_record::{Fact, LogLevel, LogRecord};
 use crate::time::Mono;
 
@@ -10,28 +11,6 @@ use crate::time::Mono;
 const REPORT_TTL: Duration = Duration::from_secs(3_600);
 /// Discards are collected for this long before they are logged, so that a merge takes few lines.
 const LOG_DELAY: Duration = Duration::from_secs(1);
-
-/// Why entries were discarded.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum DiscardReason {
-    /// They were old, and this member may have missed their deletes (`S7`).
-    LongAbsence,
-    /// They were atomic updates of a young history, and an older history has the same keys.
-    YoungHistory,
-    /// They were atomic updates by processes that a quorum recovery had given up.
-    GivenUp,
-}
-
-impl DiscardReason {
-    /// The name in logs and health reports.
-    pub fn name(self) -> &'static str {
-        match self {
-            DiscardReason::LongAbsence => "long-absence",
-            DiscardReason::YoungHistory => "young-history",
-            DiscardReason::GivenUp => "given-up",
-        }
-    }
-}
 
 /// The recent discards for one reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

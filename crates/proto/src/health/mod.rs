@@ -17,7 +17,7 @@ use std::time::Duration;
 
 pub use capacity::StoreLevel;
 pub use clock::{CLOCK_SEND_INTERVAL, ClockOff};
-pub use discards::{DiscardReason, Discarded, Discards};
+pub use discards::{Discarded, Discards};
 pub use heal::Moment;
 pub use reports::Lost;
 

@@ -9,8 +9,8 @@ use hearsay_locks::types::{SavedVote, VOTERS_MAX};
 
 use crate::entry::Entry;
 use crate::history::Births;
+pub use crate::lineage::Lineage;
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
-pub use crate::staleness::Lineage;
 use crate::time::{Second, Stamp, Wall};
 use crate::wire::{FORGOTTEN_MAX, SavedVoter};
 

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::lineage::Lineage;
+use crate::lineage::Lineage;
 use crate::persistence::rows::SavedActivity;
 use crate::time::Second;
 use crate::wire::{Activity, FORGOTTEN_MAX};

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use super::lineage::are_related;
+use crate::lineage::are_related;
 use crate::member::MemberId;
 use crate::time::Second;
 use crate::wire::{Activity, Message};

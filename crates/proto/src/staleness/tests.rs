@@ -1,9 +1,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::lineage::are_related;
 use super::*;
 use crate::entry::Version;
+use crate::lineage::{Lineage, are_related};
 use crate::member::{Generation, Incarnation, Liveness, Member, Profile, Tags};
 use crate::record::RecordHasher;
 use crate::rng::Rng;

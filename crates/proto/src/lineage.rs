@@ -25,12 +25,12 @@ const QUARTERS: [u32; 4] = [0, 16, 32, 48];
 
 /// Whether two filters may have an ID in common. Related sides never seem unrelated, which would let a deleted
 /// value return, so an empty filter is related to all.
-pub(super) fn are_related(a: u64, b: u64) -> bool {
+pub(crate) fn are_related(a: u64, b: u64) -> bool {
     a == 0 || b == 0 || QUARTERS.iter().all(|quarter| ((a & b) >> quarter) as u16 != 0)
 }
 
 impl Lineage {
-    pub(super) fn record_ids(&mut self, now: Second, ids: &[u64]) {
+    pub(crate) fn record_ids(&mut self, now: Second, ids: &[u64]) {
         let bits = ids.iter().flat_map(|id| QUARTERS.map(|quarter| 1 << ((id >> quarter) & 15) << quarter));
         let all = bits.fold(self.all, |all, bit: u64| all | bit);
         if all != self.all {
@@ -39,20 +39,20 @@ impl Lineage {
     }
 
     /// Adds the filter of a peer whose entries this member has.
-    pub(super) fn merge(&mut self, filter: u64) {
+    pub(crate) fn merge(&mut self, filter: u64) {
         self.before |= filter;
         self.all |= filter;
     }
 
     /// Takes the filter of the peer whose state this member copies. A new member may have greeted both sides.
-    pub(super) fn adopt(&mut self, now: Second, filter: u64) {
+    pub(crate) fn adopt(&mut self, now: Second, filter: u64) {
         if filter != 0 {
             *self = Lineage { before: filter, all: self.all | filter, grew: now };
         }
     }
 
     /// The filter of the IDs from before a meeting that began after `since`.
-    pub(super) fn filter(self, since: Second) -> u64 {
+    pub(crate) fn filter(self, since: Second) -> u64 {
         if self.grew < since { self.all } else { self.before }
     }
 }
