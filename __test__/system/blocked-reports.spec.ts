@@ -213,8 +213,11 @@ test('a block of an idle event loop counts if the measuring timer is the first t
       const before = blockedMs()
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_000)
       measure()
-      console.log(blockedMs() - before)
-      process.exit()
+      // The measurement follows this turn's timers.
+      setImmediate(() => {
+        console.log(blockedMs() - before)
+        process.exit()
+      })
     }, ms)
     const { blockedMs, watchLoop } = await import(${JSON.stringify(module)})
     watchLoop()
