@@ -84,7 +84,7 @@ fn leaves(args: &Options) -> Result<bool, String> {
 
 fn meetings(args: &Options) -> Result<bool, String> {
     let without = args.without(&[("ranking", RepairRule::Ranking)])?;
-    let run = |seed| hearsay_sim::histories::meetings::run(seed, without, args.trace.is_some());
+    let run = |seed| hearsay_sim::histories::meetings::run(seed, without, args.trace);
     Ok(args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some()))
 }
 

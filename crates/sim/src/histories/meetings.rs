@@ -77,8 +77,9 @@ const SCENARIOS: [Scenario; 8] = [
     Scenario::Recovery,
 ];
 
-/// Plays the meeting of one seed. Returns its figures, and the guarantee that it violated.
-pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Option<String>) {
+/// Plays the meeting of one seed, and prints what the host `traced` does. Returns its figures, and the guarantee that
+/// it violated.
+pub fn run(seed: u64, without: Option<RepairRule>, traced: Option<usize>) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed ^ 0x6d65_6574);
     let scenario = SCENARIOS[seed as usize % SCENARIOS.len()];
     let (one, other) = (1 + rng.below(3), 1 + rng.below(3));
@@ -97,6 +98,7 @@ pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Opt
     config.anti_entropy.without = without;
     let mut world = World::new(seed, hosts, config);
     world.locks = true;
+    traced.into_iter().for_each(|host| world.watch(host));
     let has_disks = rng.chance(0.7);
     if has_disks {
         world.add_disks(DISK_LATENCY);
@@ -112,7 +114,7 @@ pub fn run(seed: u64, without: Option<RepairRule>, trace: bool) -> (Figures, Opt
         late: None,
         must_report: false,
         figures: Figures::default(),
-        trace,
+        trace: traced.is_some(),
     };
     let outcome = match scenario {
         Scenario::SecondHistory => meeting.second_history(),
@@ -608,7 +610,7 @@ mod tests {
         // In the last three seeds, a side has only a part of the old entries when it compares histories, a member
         // restarts after the sides have agreed, and idle members copy each other's state.
         let summary = play((0..14).chain([15, 7_200_072, 8_100_075, 8_100_137]), 1, false, |seed| {
-            run(seed, None, false)
+            run(seed, None, None)
         });
         assert_eq!(summary.failures, []);
         for drawn in
@@ -622,7 +624,7 @@ mod tests {
     fn slow_without_the_ranking_each_kind_of_meeting_destroys_data() {
         // A second history, a long absence, forgotten members and a recovery.
         for first_seed in [0, 1, 2, 7] {
-            let run = |seed| run(seed, Some(RepairRule::Ranking), false);
+            let run = |seed| run(seed, Some(RepairRule::Ranking), None);
             let summary = play((first_seed..160).step_by(SCENARIOS.len()), 1, true, run);
             assert_eq!(summary.failed, 1, "{summary}");
         }
