@@ -2,6 +2,7 @@
 //! may exchange old entries with this member, and drops this member's old entries if it was away for too
 //! long.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Gossip;
@@ -69,6 +70,7 @@ impl Gossip {
     }
 
     pub(super) fn compare_history(&mut self, now: Now, from: MemberId, theirs: HistorySummary) {
+        let side = self.staleness.side_of(from, &theirs);
         let (verdict, reply) = self.staleness.handle_history(now, from, theirs, &self.roster);
         let was_requested = reply.is_none();
         if let Some(message) = reply {
@@ -81,13 +83,13 @@ impl Gossip {
                 self.detector.confirm(now, from);
             }
             Reconciliation::Later | Reconciliation::Agree | Reconciliation::Win => {}
-            Reconciliation::Lose => self.rejoin(now, from),
+            Reconciliation::Lose => self.rejoin(now, from, side),
         }
     }
 
     /// Rejoins the cluster after an absence so long that this member may have missed deletes. Drops the old
-    /// entries, takes a new generation, and downloads all entries from the peer `winner`.
-    pub(super) fn rejoin(&mut self, now: Now, winner: MemberId) {
+    /// entries, takes a new generation, and downloads all entries from `winner` or another member of its `side`.
+    pub(super) fn rejoin(&mut self, now: Now, winner: MemberId, side: BTreeSet<MemberId>) {
         let until = self.staleness.newest_old_stamp(now);
         self.queue_ephemerals_for_rewrite();
         let gone = self.store.drop_written_until(now, until);
@@ -107,7 +109,7 @@ impl Gossip {
         let known = self.roster.me().profile.generation.0.saturating_add(1);
         let generation = Generation(known.max(now.wall.0).min(Generation::MAX.0));
         self.run_join_action(now, JoinAction::Renew { generation });
-        self.join.rejoin_and_pull(now, &member, &self.roster);
+        self.join.rejoin_and_pull(now, &member, side, &self.roster);
     }
 
     /// Finishes a rejoin once the state has been downloaded again. Keys that were dropped and did not come

@@ -1,13 +1,14 @@
 //! Downloads (*pulls*) the member list and the state entries during a join, and chooses the peer to download
 //! them from, the *source* (`J1`).
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use hearsay_base::RoundTrip;
 
 use super::near::NearSearch;
-use super::pull::{Pull, PullSource, TRIES_PER_SOURCE_MAX};
+use super::pull::{Pull, PullSource, Sources, TRIES_PER_SOURCE_MAX};
 use super::ready::PULL_RETRY_INTERVAL;
 use super::{HelloReason, Join, JoinAction, PARTNER_CONTACT_COUNT, Phase, PullProgress, SUGGESTED_PEERS_MAX};
 use crate::member::{Member, MemberId};
@@ -89,8 +90,10 @@ impl Join {
     }
 
     /// Rejoins under a new ID, and downloads the member list and the entries from `from`. Called after this
-    /// member has dropped its old entries because it was absent for too long (`S7`).
-    pub fn rejoin_and_pull(&mut self, now: Now, from: &Member, roster: &Roster) {
+    /// member has dropped its old entries because it was absent for too long (`S7`). Only the members of
+    /// `side` can replace `from`.
+    pub fn rejoin_and_pull(&mut self, now: Now, from: &Member, side: BTreeSet<MemberId>, roster: &Roster) {
+        self.sources = Sources::Only(side);
         self.pending.clear();
         self.partner_contacts = [Mono::FAR; PARTNER_CONTACT_COUNT];
         self.next_hello_at = Mono::FAR;
@@ -266,7 +269,7 @@ impl Join {
         if self.phase == Phase::Joined {
             return self.actions.push_back(JoinAction::RepeatedPullEnded);
         }
-        self.phase = Phase::Joined;
+        (self.phase, self.sources) = (Phase::Joined, Sources::Any);
         (self.readiness.joined_at, self.readiness.pull_at) = (now, now + PULL_RETRY_INTERVAL);
         self.readiness.pull_ready_at =
             if self.has_restored_entries { now + PULL_RETRY_INTERVAL } else { now };
@@ -314,7 +317,7 @@ impl Join {
         // first that responds.
         let silent = !pull.source.admitted;
         if pull.tries >= TRIES_PER_SOURCE_MAX || silent {
-            let fit = |id: MemberId| id != pull.source.id && !pull.tried.contains(&id);
+            let fit = |id| id != pull.source.id && !pull.tried.contains(&id) && self.sources.allows(id);
             let fallback = self.welcomed_by.filter(|s| fit(s.id));
             let peer = self.peers.iter().find(|p| fit(p.0)).copied();
             let peer = peer.or_else(|| {

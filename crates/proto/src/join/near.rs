@@ -56,7 +56,7 @@ impl Join {
     pub fn offer_source(&mut self, now: Mono, member: &Member, round_trip: RoundTrip, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         let is_nearer = round_trip.duration() <= pull.source.round_trip.duration() / 2;
-        if is_nearer && pull.near_search.take().is_some() {
+        if is_nearer && self.sources.allows(member.id()) && pull.near_search.take().is_some() {
             pull.source = PullSource { round_trip, ..PullSource::new((member.id(), member.address()), true) };
             pull.tries = 0;
             self.metrics.pulls_from_far += u64::from(round_trip.is_far());

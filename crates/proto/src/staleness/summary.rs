@@ -2,7 +2,7 @@
 //! are compared.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::lineage::are_related;
 use crate::member::MemberId;
@@ -67,6 +67,12 @@ impl HistorySummary {
     /// history, which lists only the sender and begins at the current time.
     pub(super) fn is_in_takeover(&self) -> bool {
         self.table.len() <= 1 && self.table.values().all(|now| *now == self.began)
+    }
+
+    /// The sender and the members that were synchronized with it within `secs`.
+    pub(super) fn side(&self, sender: MemberId, secs: u32) -> BTreeSet<MemberId> {
+        let since = self.table.get(&sender).copied().unwrap_or_default().minus(secs);
+        self.table.iter().filter(|(_, t)| **t >= since).map(|(id, _)| *id).chain([sender]).collect()
     }
 
     pub(super) fn message(&self, me: MemberId) -> Message {

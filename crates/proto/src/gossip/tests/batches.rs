@@ -37,7 +37,7 @@ fn a_member_that_drops_its_old_entries_does_not_send_them_in_batches() {
     }
     // The monotonic clock does not advance while a host is suspended.
     world.hosts.iter_mut().for_each(|host| host.ahead_ms = 30 * HOUR_MS);
-    world.command(0, |g, now| g.rejoin(now, winner));
+    world.command(0, |g, now| g.rejoin(now, winner, [winner].into()));
     world.run(secs(5));
     let sent = world.hosts[0].gossip.metrics(world.now_of(0)).messages.sent;
     assert_eq!((sent[53], world.hosts[1].gossip.len()), (0, 0));
