@@ -346,6 +346,10 @@ impl Locks {
         {
             self.send(from, Body::Term(rival));
         }
+        // A younger group does not answer an older term with its own, which a stranded member needs (`L19`).
+        if self.term.as_ref().is_some_and(|term| term.group < group) && !self.can_decide() {
+            self.handle_known(from, group, number);
+        }
         let is_behind = |term: &Term| {
             // Send the term to a member that has no group even if all its voters have exited, because locks
             // granted in that term may still be held.

@@ -128,6 +128,7 @@ impl Locks {
         for request in self.client.waiting() {
             self.events.push_back(LockEvent::Refused { request, why: Refusal::NoQuorum });
         }
+        self.remember_last_vote();
         let next = Locks::new(id, self.config.clone(), self.rng.clone());
         let before = std::mem::replace(self, next);
         self.now = before.now;

@@ -158,12 +158,26 @@ impl Locks {
 
     /// Saves the term in which this member votes, and the proposal that it has accepted.
     pub(super) fn save_vote(&mut self) {
-        let Some(term) = self.term.as_ref().filter(|_| self.saved_votes.has_storage) else { return };
-        let accepted = self.vote.accepted.clone();
+        if self.saved_votes.has_storage
+            && let Some(vote) = self.current_vote()
+        {
+            self.saved_votes.record(vote);
+        }
+    }
+
+    /// Keeps the vote of a member without storage that is about to take a new ID. Its report is the only evidence
+    /// of the old ID's exit for members that never met that ID.
+    pub(super) fn remember_last_vote(&mut self) {
+        if !self.saved_votes.has_storage && self.is_voter() {
+            self.saved_votes.mine = self.current_vote();
+        }
+    }
+
+    fn current_vote(&self) -> Option<SavedVote> {
+        let (term, accepted) = (self.term.as_ref()?, self.vote.accepted.clone());
         let vote =
             LastVote { id: self.id, group: term.group, number: term.number, accepted: accepted.is_some() };
-        self.saved_votes
-            .record(SavedVote { vote, terms: Some(VotedTerms { current: term.clone(), accepted }) });
+        Some(SavedVote { vote, terms: Some(VotedTerms { current: term.clone(), accepted }) })
     }
 
     /// Acknowledges a Paxos proposal (with ACCEPTED). With storage, the ack waits until the proposal is on
@@ -294,7 +308,7 @@ impl Locks {
     }
 
     /// Handles FORMER, which reports the last vote of an earlier process. The sender has opened that
-    /// process's storage directory, which proves that the process has exited (`L14`).
+    /// process's storage directory, or is that process under a new ID. Either proves the exit (`L14`).
     pub(super) fn handle_former(&mut self, vote: LastVote) {
         let is_needed =
             |term: &Term| term.voters.contains(&vote.id) || self.vote.heirs(term).contains(&vote.id);

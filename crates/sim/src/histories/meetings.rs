@@ -607,11 +607,15 @@ mod tests {
 
     #[test]
     fn slow_the_established_history_wins() {
-        // In the last three seeds, a side has only a part of the old entries when it compares histories, a member
-        // restarts after the sides have agreed, and idle members copy each other's state.
-        let summary = play((0..14).chain([15, 7_200_072, 8_100_075, 8_100_137]), 1, false, |seed| {
-            run(seed, None, None)
-        });
+        let rare = [
+            7_200_072, // A side has only a part of the old entries when it compares histories.
+            8_100_075, // A member restarts after the sides have agreed.
+            8_100_137, // Idle members copy each other's state.
+            8_100_618, // All voters of the surviving group take new IDs.
+            8_100_869, // The winner admits a loser later than the other losers do.
+            8_100_890, // The older group has lost its voters, and gets no heartbeats from the younger one.
+        ];
+        let summary = play((0..14).chain([15]).chain(rare), 1, false, |seed| run(seed, None, None));
         assert_eq!(summary.failures, []);
         for drawn in
             ["restarts of a side", "crashes during a merge", "discarded entries", "counter additions"]
