@@ -19,6 +19,9 @@ const NEWCOMERS_MAX: usize = 64;
 /// The short probe of a newcomer lasts at least this many times as long as its refusal took, because a far
 /// newcomer has no measured round trip yet.
 const PROBE_ROUND_TRIPS: u32 = 4;
+/// How long a member whose connection has closed may need to become a witness. Linux sends each host one ICMP
+/// error a second once its burst is used up.
+const WITNESS_WAIT: Duration = Duration::from_millis(1_100);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
@@ -29,8 +32,9 @@ enum Stage {
     /// This member's connection was refused, and a short probe has started. There is no second one, because a
     /// newcomer that answers it runs behind a firewall.
     Probed,
-    /// Some member's short probe has failed.
-    Accused,
+    /// Some member's short probe has failed. The last-chance pings start at the given time, or with evidence of
+    /// the exit.
+    Accused(Mono),
 }
 
 /// Each newcomer's stage, and when that stage began.
@@ -103,7 +107,7 @@ impl Detector {
             None => false,
             Some(Stage::Joined) => self.has_witness(id),
             Some(Stage::Closed) => !self.connections.is_open(id),
-            Some(Stage::Probed | Stage::Accused) => self.is_probed_or_suspect(id),
+            Some(Stage::Probed | Stage::Accused(_)) => self.is_probed_or_suspect(id),
         }
     }
 
@@ -119,7 +123,7 @@ impl Detector {
 
     /// Whether a liveness connection to `id` was refused, so that none is expected soon.
     pub(super) fn has_refused_connection(&self, id: MemberId) -> bool {
-        matches!(self.newcomers.stage(id), Some(Stage::Probed | Stage::Accused))
+        matches!(self.newcomers.stage(id), Some(Stage::Probed | Stage::Accused(_)))
     }
 
     pub fn is_newcomer(&self, id: MemberId) -> bool {
@@ -136,13 +140,26 @@ impl Detector {
     /// Shortens the running suspicion that `claim` confirms, if the claim reports a credible refusal.
     pub(super) fn apply_refusal(&mut self, now: Mono, claim: &Claim) {
         if self.is_refusal_credible(claim) {
-            self.newcomers.set_stage(now, claim.id, Stage::Accused);
+            let pings_at = match self.newcomers.0.get(&claim.id) {
+                Some((closed_at, Stage::Closed)) => *closed_at + WITNESS_WAIT,
+                Some((_, Stage::Accused(pings_at))) => *pings_at,
+                _ => now,
+            };
+            self.newcomers.set_stage(now, claim.id, Stage::Accused(pings_at));
             self.schedule_final_pings(now, claim.id);
         }
     }
 
     /// Whether `id` was accused within the last seconds as a newcomer that refuses connections.
     pub fn is_refusing_newcomer(&self, id: MemberId) -> bool {
-        self.newcomers.stage(id) == Some(Stage::Accused)
+        self.refusal_pings_at(id).is_some()
+    }
+
+    /// When the last-chance pings to `id` start, if it is such a newcomer.
+    pub(super) fn refusal_pings_at(&self, id: MemberId) -> Option<Mono> {
+        match self.newcomers.stage(id)? {
+            Stage::Accused(pings_at) => Some(pings_at),
+            _ => None,
+        }
     }
 }

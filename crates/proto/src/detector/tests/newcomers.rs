@@ -144,3 +144,22 @@ fn d21_newcomers_get_a_connection_without_waiting_for_the_next_refresh() {
         }
     }
 }
+
+#[test]
+fn d21_reported_refusal_leaves_a_witness_time_for_its_evidence() {
+    let closed = || {
+        let mut w = joined(100);
+        w.d.handle_connection_eof(w.now.mono, id(NEW));
+        accuse(&mut w, Accuser::refused(id(9)));
+        w
+    };
+    assert!((MS(1_000)..=MS(1_250)).contains(&declared(&mut closed())));
+
+    let mut w = closed();
+    w.down.insert(id(NEW));
+    w.run(MS(900));
+    accuse(&mut w, Accuser::witness(id(1)));
+    accuse(&mut w, Accuser::witness(id(2)));
+    assert!(declared(&mut w) <= MS(110));
+    assert!(w.d.is_exit_witnessed(id(NEW)));
+}
