@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
+import { monitorEventLoopDelay } from 'node:perf_hooks'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { until } from '../support/until.js'
@@ -69,18 +70,26 @@ async function diagnoseBalancer(backends: (Cluster | undefined)[], keys: Buffer[
   return found()?.message ?? ''
 }
 
-test('behind a load balancer, a member with other keys is a key mismatch, and a lost backend is not', async (t) => {
-  const keys = [Buffer.alloc(32, 1)]
-  await using same = await Cluster.start({ keys, logger: {} })
-  await using other = await Cluster.start({ keys: [Buffer.alloc(32, 2)], logger: {} })
-  for (const [first, expected] of [
-    [undefined, /a proxy listens there|over TCP/],
-    [other, /does not accept this member/],
-  ] as const) {
-    // A busy event loop delays the proxy's close, which can change a single diagnosis.
-    let message = ''
-    for (let tries = 0; tries < 8 && !expected.test(message); tries++)
-      message = await diagnoseBalancer([first, same], keys)
-    t.regex(message, expected)
-  }
-})
+test.serial(
+  'behind a load balancer, a member with other keys is a key mismatch, and a lost backend is not',
+  async (t) => {
+    const keys = [Buffer.alloc(32, 1)]
+    await using same = await Cluster.start({ keys, logger: {} })
+    await using other = await Cluster.start({ keys: [Buffer.alloc(32, 2)], logger: {} })
+    for (const [first, expected] of [
+      [undefined, /a proxy listens there|over TCP/],
+      [other, /does not accept this member/],
+    ] as const) {
+      // The probe times the proxy's close, so only a stall of the proxy's event loop excuses a wrong diagnosis.
+      const delay = monitorEventLoopDelay()
+      delay.enable()
+      let message: string
+      do {
+        delay.reset()
+        message = await diagnoseBalancer([first, same], keys)
+      } while (!expected.test(message) && delay.max > 50e6)
+      delay.disable()
+      t.regex(message, expected)
+    }
+  },
+)

@@ -2,6 +2,7 @@ import test from 'ava'
 import { Cluster, type Health } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { freePort } from '../support/ports.mjs'
+import { until } from '../support/until.js'
 
 test('a member with a wrong key says so on stderr and is not ready, and the others stay so', async (t) => {
   const silent = await freePort()
@@ -28,4 +29,13 @@ test('a member with a wrong key says so on stderr and is not ready, and the othe
   t.regex(stderr, /^hearsay: lone: the seed 127\.0\.0\.1:\d+ does not answer/m)
   t.notRegex(stderr, /^hearsay: early:/m, 'its seed has only started later')
   t.like(a.health(), { ready: true, healthy: true })
+})
+
+test('a member that became ready while its seeds were vacant gives that up for a seed with other keys', async (t) => {
+  const other = `127.0.0.1:${await freePort()}`
+  await using lone = await Cluster.start({ seeds: [other], keys: [Buffer.alloc(32, 1)], logger: {} })
+  await until(() => lone.health().ready, { everyMs: 100 })
+  await using _old = await Cluster.start({ bind: other, keys: [Buffer.alloc(32, 2)], logger: {} })
+  await until(() => !lone.health().ready, { everyMs: 100 })
+  t.regex(lone.health().reasons.join(), /does not accept this member/)
 })

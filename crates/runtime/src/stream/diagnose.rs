@@ -63,15 +63,12 @@ impl StreamContext {
         if lasted > pause + PROBE_TIMEOUT {
             return Diagnosis::EmptyProxy;
         }
-        let socket = match connect_to(&self.shared, to).await {
-            Ok(socket) => socket,
-            Err(unreachable) => return unreachable,
+        let longer_pause = CLOSE_WAIT_MAX.min(2 * lasted + CLOSE_WAIT_MARGIN);
+        let second = match connect_to(&self.shared, to).await {
+            Ok(socket) => Ok(self.inquire(socket, longer_pause, PROBE_TIMEOUT).await),
+            Err(unreachable) => Err(unreachable),
         };
-        match self.inquire(socket, CLOSE_WAIT_MAX.min(2 * lasted + CLOSE_WAIT_MARGIN), PROBE_TIMEOUT).await {
-            // A load balancer has chosen another backend, which does not refute a prompt rejection.
-            Diagnosis::Member | Diagnosis::Unresponsive if lasted < 2 * pause => Diagnosis::Rejected,
-            diagnosis => diagnosis,
-        }
+        after_close(lasted < 2 * pause, second)
     }
 
     /// Runs a handshake with a `pause` before the last byte of its preamble, and classifies the response. A close
@@ -114,6 +111,15 @@ impl StreamContext {
     }
 }
 
+/// The diagnosis after a close without a response. `second` is that of another connection, or why it did not open.
+fn after_close(was_prompt: bool, second: Result<Diagnosis, Diagnosis>) -> Diagnosis {
+    match second {
+        // A load balancer has chosen another backend, which does not refute a prompt rejection.
+        Ok(Diagnosis::Member | Diagnosis::Unresponsive) | Err(_) if was_prompt => Diagnosis::Rejected,
+        Ok(diagnosis) | Err(diagnosis) => diagnosis,
+    }
+}
+
 async fn connect_to(shared: &Shared, to: SocketAddr) -> Result<TcpStream, Diagnosis> {
     let why = match timeout(PROBE_TIMEOUT, connect(to)).await {
         Ok(Ok(socket)) => return Ok(socket),
@@ -135,5 +141,20 @@ async fn detect_non_member(socket: &TcpStream, within: Duration) -> Option<Diagn
     match timeout(within, socket.peek(&mut [0])).await.ok()? {
         Ok(1..) => Some(Diagnosis::Unreachable(OTHER_PROGRAM.to_owned())),
         _ => Some(Diagnosis::EmptyProxy),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_backend_refutes_only_a_slow_rejection() {
+        let refused = Diagnosis::Unreachable("connection refused".to_owned());
+        for second in [Ok(Diagnosis::Member), Ok(Diagnosis::Unresponsive), Err(refused)] {
+            assert_eq!(after_close(true, second.clone()), Diagnosis::Rejected);
+            assert_ne!(after_close(false, second), Diagnosis::Rejected);
+        }
+        assert_eq!(after_close(true, Ok(Diagnosis::EmptyProxy)), Diagnosis::EmptyProxy);
     }
 }
