@@ -3,6 +3,9 @@ import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { hearsay, start } from '../support/cli.js'
 import { unix } from '../support/signals.js'
+import { staggerTests } from '../support/stagger.js'
+
+staggerTests()
 
 test('an agent keeps running after its stdout is closed, and does not warn about keys or tokens', async (t) => {
   const agent = start(['agent', '--bind', '0.0.0.0:0', '--http', '127.0.0.1:0', '--log-level', 'debug'])

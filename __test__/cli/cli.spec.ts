@@ -11,11 +11,14 @@ import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { hearsay, type Running, start, type Told } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { afterSignal, hasSignals } from '../support/signals.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 let cluster: TestCluster
 let http: string
 const directory = mkdtempSync(join(tmpdir(), 'hearsay-cli-'))
+
+staggerTests()
 
 test.before(async () => {
   cluster = await createTestCluster(3, (i) => ({

@@ -10,9 +10,12 @@ import { Cluster } from '../../ts/index.js'
 import { commandsOn, scratch } from '../support/backups.js'
 import { hearsay, start } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const HOUR_MS = 3_600_000
+
+staggerTests()
 
 test('a new cluster is restored from a backup, with namespaces, counters, claims and expiry times', async (t) => {
   const file = join(scratch(t), 'state.backup')

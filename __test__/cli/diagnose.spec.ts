@@ -1,4 +1,5 @@
 import { request } from 'node:http'
+import { monitorEventLoopDelay } from 'node:perf_hooks'
 import test, { type ExecutionContext } from 'ava'
 import type { Cluster, ClusterOptions } from '../../ts/index.js'
 import { internalsOf, routerOf } from '../../ts/internals.js'
@@ -10,6 +11,7 @@ import { SPACES } from '../../ts/state/watchers.js'
 import { hearsay, start } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { ask } from '../support/http.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const ESCAPE = '\x1b[2J'
@@ -34,6 +36,8 @@ function repeat(t: ExecutionContext, act: () => unknown): void {
   const timer = setInterval(() => void (async () => act())().catch(() => {}), 20)
   t.teardown(() => clearInterval(timer))
 }
+
+staggerTests()
 
 test('memory shows namespaces, prefixes, tombstones and the largest keys, but no hidden key', async (t) => {
   const { a, http, get, print } = await startCluster(t, 1)
@@ -93,20 +97,33 @@ test('topics lists the busiest topics with senders and subscribers, and sums a h
   c.subscribe(`prices${ESCAPE}`, () => {})
   a.respond('quote', () => 1)
   a.namespace('chat').subscribe('secret', () => {})
+  // Each member measures by itself, so send only while all of them count.
+  let rounds = 0
   repeat(t, () => {
-    for (let n = 0; n < 5; n++) b.broadcast(`prices${ESCAPE}`, n)
-    for (let n = 0; n < 2; n++) c.namespace('chat').broadcast(`secret ${n}`, 'x'.repeat(100))
+    if ([a, b, c].some((member) => routerOf(member).taps.size === 0)) return undefined
+    rounds++
+    for (let n = 0; n < 25; n++) b.broadcast(`prices${ESCAPE}`, n)
+    for (let n = 0; n < 5; n++) c.namespace('chat').broadcast(`secret ${n}`, 'x'.repeat(1_000))
     return b.request('m0', 'quote', 1)
   })
-  const { topics } = await get<TopicsAnswer>('/v1/topics?timeoutMs=60000')
+  // A blocked event loop can leave a member's second without messages, or stretch it enough to change the order.
+  const measure = async <T>(call: () => Promise<T>): Promise<T> => {
+    for (;;) {
+      const [roundsBefore, delay] = [rounds, monitorEventLoopDelay()]
+      delay.enable()
+      const result = await call().finally(() => delay.disable())
+      if (rounds > roundsBefore && delay.max < 3e9) return result
+    }
+  }
+  const { topics } = await measure(() => get<TopicsAnswer>('/v1/topics?timeoutMs=60000'))
   t.like(topics, [
     { topic: `prices${ESCAPE}`, kinds: ['broadcast'], senders: ['m1'], subscribers: ['m2'] },
     { namespace: 'chat', topic: undefined, senders: ['m2'], subscribers: ['m0'] },
     { topic: 'quote', kinds: ['request'], subscribers: ['m0'] },
     undefined,
   ])
-  t.is(Math.round((topics[0]?.messagesPerSecond ?? 0) / (topics[2]?.messagesPerSecond ?? 0)), 5)
-  const text = await print('topics', '--sort', 'bytes')
+  t.is(Math.round((topics[0]?.messagesPerSecond ?? 0) / (topics[2]?.messagesPerSecond ?? 0)), 25)
+  const text = await measure(() => print('topics', '--sort', 'bytes'))
   t.regex(text, /\n\(hidden\) +chat .*\nprices\\u001b\[2J +- +broadcast .* m1 +m2\n/)
   t.notRegex(text, /secret/)
   t.deepEqual(

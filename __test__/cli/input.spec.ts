@@ -11,6 +11,9 @@ import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { commandsOn } from '../support/backups.js'
 import { hearsay, main, start } from '../support/cli.js'
+import { staggerTests } from '../support/stagger.js'
+
+staggerTests()
 
 test('JSON with quotes stripped by the shell is rejected unless --string is given', async (t) => {
   await using a = await Cluster.start()

@@ -10,10 +10,13 @@ import { batchArguments, findBatchFile } from '../../ts/cli/start-command.js'
 import { Cluster } from '../../ts/index.js'
 import { hearsay, start } from '../support/cli.js'
 import { unix } from '../support/signals.js'
+import { staggerTests } from '../support/stagger.js'
 import { onTerminal, startOnTerminal } from '../support/terminal.js'
 
 /** A command that prints `runs`. On Windows, `echo` is not a program. */
 const ECHO = ['--', process.execPath, '-p', '"runs"']
+
+staggerTests()
 
 test('lock runs nothing and does not join if the contacted member has not found its cluster', async (t) => {
   const silentSeed = createServer()

@@ -6,6 +6,7 @@ import { hearsayStorage } from '../../ts/integrations/better-auth.js'
 import { sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { commandsOn, scratch } from '../support/backups.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const DAY_MS = 86_400_000
@@ -25,6 +26,8 @@ async function backUp(source: Cluster) {
   return async (target: Cluster, ...flags: string[]) =>
     (await commandsOn(target))(['restore', '-', ...flags], stdout)
 }
+
+staggerTests()
 
 test('counters get their saved sums after additions, deletes and folds', async (t) => {
   await using tc = await createPatientCluster(2)

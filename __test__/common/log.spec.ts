@@ -4,6 +4,7 @@ import { nativeOf } from '../../ts/addon/natives.js'
 import { Cluster, type Logger } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 interface Line {
@@ -17,6 +18,8 @@ function collect(lines: Line[]): Logger {
     void lines.push({ level, message, fields: fields as Record<string, unknown> })
   return { debug: write('debug'), info: write('info'), warn: write('warn'), error: write('error') }
 }
+
+staggerTests()
 
 test('the log names a dead member, its accusers and their evidence', async (t) => {
   const lines: Line[] = []

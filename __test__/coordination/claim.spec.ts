@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { type ClaimOptions, Cluster, type ClusterOptions } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** Makes every member claim every key concurrently. Returns the winners of each key. */
@@ -25,6 +26,8 @@ async function claimAll(
 
 const jobs = (round: string, count = 100): string[] =>
   Array.from({ length: count }, (_, n) => `${round} ${n}`)
+
+staggerTests()
 
 test.serial(
   'each of 300 contested keys has one winner, before, during and after a crash of their owners',

@@ -5,6 +5,7 @@ import { type LeadHost, type Leading, lead } from '../../ts/coordination/lead.js
 import { type Held, type LockHost, Locks } from '../../ts/coordination/lock.js'
 import { Cluster } from '../../ts/index.js'
 import { child } from '../support/child.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
@@ -31,6 +32,8 @@ function mockLocks({ attendMs = 60_000 } = {}) {
   const locks = new Locks({ native: () => native, isSynced: () => true } as unknown as LockHost)
   return { addon, locks }
 }
+
+staggerTests()
 
 test('lock() rejects if the lease expired during the function, even before the loss event', async (t) => {
   const { addon, locks } = mockLocks()

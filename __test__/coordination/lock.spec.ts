@@ -7,6 +7,7 @@ import { Cluster, type Held } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { hearsay } from '../support/cli.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 import { untilAllVote } from '../support/voters.js'
 
@@ -14,6 +15,8 @@ import { untilAllVote } from '../support/voters.js'
 const timeoutMs = 60_000
 
 const code = (error: unknown): unknown => (error as { code?: unknown }).code
+
+staggerTests()
 
 test.serial('a key has one holder at a time, and its fencing tokens increase', async (t) => {
   await using members = await createTestCluster(3)

@@ -3,6 +3,7 @@ import test from 'ava'
 import { RingLookup } from '../../ts/coordination/ring-table.js'
 import { type Cluster, type ClusterRing, HashRing, type RingChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 
 const fast = {
   failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },
@@ -12,6 +13,8 @@ const names = (count: number, prefix = 'n') =>
   Array.from({ length: count }, (_, i) => ({ name: `${prefix}${i}` }))
 const keys = (count: number) => Array.from({ length: count }, (_, i) => `user:${i}`)
 const owners = (ring: { owner(key: string): string | undefined }) => keys(2_000).map((key) => ring.owner(key))
+
+staggerTests()
 
 test('lookups in JavaScript match those of the core, for keys of any length and script', (t) => {
   for (const [count, virtualNodes] of [

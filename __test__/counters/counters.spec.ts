@@ -9,6 +9,7 @@ import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { seeded } from '../support/seeded.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 import { DAY } from './model.js'
 
@@ -20,6 +21,8 @@ const timeoutMs = 90_000
 const defaults = { profile: 'lan' } as const
 const allHave = (sets: Counters[], key: string, sum: number) =>
   until(() => sets.every((set) => set.get(key) === sum))
+
+staggerTests()
 
 test('both sides of a partition count, the sums merge, and leave loses nothing', async (t) => {
   await using members = await createTestCluster(3, defaults)

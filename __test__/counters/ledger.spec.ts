@@ -1,5 +1,6 @@
 import test from 'ava'
 import { seeded } from '../support/seeded.js'
+import { staggerTests } from '../support/stagger.js'
 import { DAY, HOUR, type Member, World } from './model.js'
 
 const wait = () => ({})
@@ -48,6 +49,8 @@ async function history(
   world.heal()
   return { ...seen, sums: world.members.map(read) }
 }
+
+staggerTests()
 
 test('a counter stays exact and bounded through a year of daily deployments and partitions of up to 12 hours', async (t) => {
   const { added, sums, tooHigh, rowsMax, cuts, crashes } = await history(1, 365, 12)

@@ -8,9 +8,12 @@ import { Cluster, type ClusterOptions, type ProblemCode } from '../../ts/index.j
 import { createTestCluster } from '../../ts/testing.js'
 import { holdPort } from '../support/ports.mjs'
 import { problemEvent } from '../support/problem-event.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const key = (fill: number): Buffer => Buffer.alloc(32, fill)
+
+staggerTests()
 
 test('the manual documents exactly the existing problem codes', (t) => {
   const source = readFileSync(new URL('../../ts/health/health.ts', import.meta.url), 'utf8')

@@ -5,6 +5,7 @@ import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
 import { problemEvent } from '../support/problem-event.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** Polls until `cluster` has a problem with `code`, and returns it. */
@@ -15,6 +16,8 @@ async function problem(cluster: Cluster, code: ProblemCode): Promise<Problem> {
 }
 
 const codes = (cluster: Cluster): string[] => cluster.health().problems.map(({ code }) => code)
+
+staggerTests()
 
 test('after a crash, the command line shows the dead member, the time of death and a remedy', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })

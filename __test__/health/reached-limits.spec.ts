@@ -16,12 +16,15 @@ import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { internalsOf, limitReporterOf } from '../../ts/internals.js'
 import { Inbound } from '../../ts/messages/inbound.js'
 import { problemEvent } from '../support/problem-event.js'
+import { staggerTests } from '../support/stagger.js'
 
 const BUSY = { code: 'ERR_HEARSAY_BUSY' }
 
 /** The evidence of each `limit-reached` warning. */
 const reached = (cluster: Cluster): Problem['evidence'][] =>
   cluster.health().problems.flatMap(({ code, evidence }) => (code === 'limit-reached' ? [evidence] : []))
+
+staggerTests()
 
 test('a limit is reported until a minute after it was last reached, and announced once', (t) => {
   const limits = new ReachedLimits()

@@ -9,6 +9,7 @@ import {
   hearsayStorage,
 } from '../../ts/integrations/better-auth.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const PASSWORD = 'password123'
@@ -51,6 +52,8 @@ function sites(
   }
   return { all, links, signUp }
 }
+
+staggerTests()
 
 test('after a crash, demoted administrators have no rights and each reset link works once', async (t) => {
   await using tc = await createTestCluster(3)

@@ -11,6 +11,7 @@ import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { fallbacksOf, roundTripsOf } from '../../ts/internals.js'
 import type { TestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 30 }, (_, i) => `client${i}`)
@@ -24,6 +25,8 @@ async function moveApart(tc: TestCluster): Promise<[Cluster, Cluster]> {
 
 const login = (store: HearsaySessions) =>
   promisify<string, object, void>(store.set.bind(store))('id', { cookie: {} })
+
+staggerTests()
 
 test('rate limits, sessions and items wait for a distant server', async (t) => {
   await using tc = await createPatientCluster(2, { logger: {} })

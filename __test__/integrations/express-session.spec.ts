@@ -11,6 +11,7 @@ import type { Cluster } from '../../ts/index.js'
 import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** A long timeout, because busy machines respond slowly. */
@@ -59,6 +60,8 @@ async function serve(t: ExecutionContext, cluster: Cluster, gate: EventEmitter):
   await once(server, 'listening')
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
+
+staggerTests()
 
 test('all Express servers share a session, which survives a crash and stays destroyed after a logout', async (t) => {
   await using tc = await createTestCluster(3)

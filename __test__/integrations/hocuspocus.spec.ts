@@ -8,6 +8,7 @@ import type { Cluster } from '../../ts/index.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** An in-memory database for one document. */
@@ -65,6 +66,8 @@ const textOf = (connection: DirectConnection): string => {
   return document?.getText('t').toString() ?? ''
 }
 const sorted = (text: string): string => [...text].sort().join('')
+
+staggerTests()
 
 test('concurrent edits on several servers converge, and the last store has them all', async (t) => {
   await using tc = await createPatientCluster(3)

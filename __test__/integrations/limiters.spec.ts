@@ -5,6 +5,7 @@ import { HearsayThrottlerStorage } from '../../ts/integrations/rate-limit/thrott
 import { type LimiterOptions, RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** A timeout long enough that every server responds, however busy the machine is. */
@@ -18,6 +19,8 @@ const limiters = (
   options: Omit<LimiterOptions, 'storeClient'>,
 ): [RateLimiterHearsay, RateLimiterHearsay] =>
   clusters.map((storeClient) => new RateLimiterHearsay({ storeClient, ...options })) as never
+
+staggerTests()
 
 test('rate-limiter-flexible shares points and blocks between servers', async (t) => {
   await using tc = await createPatientCluster(2)

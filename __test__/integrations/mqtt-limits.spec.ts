@@ -15,6 +15,7 @@ import {
 import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { seeded } from '../support/seeded.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 process.removeAllListeners('warning')
@@ -78,6 +79,8 @@ async function publish({ login }: Broker, payloads: string[], retain = false): P
     await Promise.race([client.publishAsync('t', payload, { qos: 2, retain }), closed])
   await client.endAsync()
 }
+
+staggerTests()
 
 test('a full queue drops and counts new messages on every broker, and disconnects no publisher', async (t) => {
   const [a, b] = await brokers(t, { queueMax: 3 })

@@ -9,6 +9,7 @@ import { HearsayPersistence } from '../../ts/integrations/mqtt/persistence.js'
 import { Subscriptions } from '../../ts/integrations/mqtt/subscriptions.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** Starts a broker, and returns its port and persistence. */
@@ -28,6 +29,8 @@ async function broker(t: ExecutionContext, cluster: Cluster): Promise<[number, H
 
 const login = (port: number, clientId: string): Promise<MqttClient> =>
   connectAsync(`mqtt://127.0.0.1:${port}`, { clientId, clean: false, reconnectPeriod: 0 })
+
+staggerTests()
 
 test('a client with a session receives messages from other brokers, and its missed messages at any broker', async (t) => {
   await using tc = await createTestCluster(2)

@@ -26,6 +26,7 @@ import {
 } from '../../ts/integrations/nestjs-microservices.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** Starts a microservice in the way that NestJS does. */
@@ -41,6 +42,8 @@ async function serve(
   await new Promise<void>((resolve, reject) => server.listen((error) => (error ? reject(error) : resolve())))
   return server
 }
+
+staggerTests()
 
 test('HearsayModule starts a member, injects it into providers, and leaves when the application closes', async (t) => {
   await using other = await Cluster.start({ profile: 'local' })

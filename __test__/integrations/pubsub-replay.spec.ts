@@ -10,6 +10,7 @@ import { eventTarget } from '../../ts/integrations/pubsub.js'
 import { currentMember } from '../../ts/lazy-cluster.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { catchUpAfterFallback, createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 interface Posts {
@@ -70,6 +71,8 @@ async function read(stream: Text): Promise<string> {
   for await (const part of stream ?? []) text += part
   return text
 }
+
+staggerTests()
 
 test('createPubSub() of GraphQL Yoga receives events from all servers', async (t) => {
   await using tc = await createTestCluster(2)

@@ -7,6 +7,7 @@ import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 
 type Listener = (message: Message, done: () => void) => void
 
@@ -20,6 +21,8 @@ const next = (emitter: HearsayEmitter, topic: string): Promise<Message> =>
     }
     emitter.on(topic, listener)
   })
+
+staggerTests()
 
 test('a GraphQL subscription receives events from all servers', async (t) => {
   await using tc = await createPatientCluster(2)

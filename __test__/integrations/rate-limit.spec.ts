@@ -8,6 +8,7 @@ import { Counts, type Hit } from '../../ts/integrations/rate-limit/counts.js'
 import { fastifyStore, HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const KEYS = Array.from({ length: 40 }, (_, n) => `client ${n}`)
@@ -24,6 +25,8 @@ function stores(clusters: readonly Cluster[], options?: RateLimitOptions): Store
 }
 
 const hits = async (store: Store, key: string): Promise<number> => (await store.increment(key)).totalHits
+
+staggerTests()
 
 test('servers share their counts, and continue from them when an owner dies', async (t) => {
   await using tc = await createTestCluster(3)

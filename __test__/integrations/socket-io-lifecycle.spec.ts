@@ -10,6 +10,7 @@ import { values } from '../../ts/integrations/common/values.js'
 import type { HubAdapter } from '../../ts/integrations/socket-io/hub.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const PATIENT = { heartbeatInterval: 600_000, heartbeatTimeout: 3_600_000, requestsTimeout: 60_000 }
@@ -38,6 +39,8 @@ const withoutInit = (create: Factory): Factory =>
   function adapter(namespace) {
     return Object.assign(create(namespace), { init() {} })
   }
+
+staggerTests()
 
 test('a server created after its member has joined discovers the others without init()', async (t) => {
   await using tc = await createPatientCluster(2)

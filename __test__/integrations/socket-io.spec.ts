@@ -14,6 +14,7 @@ import {
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { MemberProcess } from '../support/member-process.mjs'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** No server times out during a test, so only member events can remove one. */
@@ -62,6 +63,8 @@ function advanceClock(t: ExecutionContext, ms: number): void {
     performance.now = now
   })
 }
+
+staggerTests()
 
 test('two processes exchange ordered messages and acknowledgements, and stop waiting for a killed server', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })

@@ -24,6 +24,7 @@ import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { leaveNow } from '../../ts/operation/leave-now.js'
 import { presence } from '../../ts/presence/index.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const load = (entry: string) => createRequire(import.meta.url)(`../../dist/${entry}.cjs`)
@@ -52,6 +53,8 @@ const copy: typeof import('../../ts/index.js') &
   ...load('integrations/opentelemetry'),
   ...load('integrations/pubsub'),
 }
+
+staggerTests()
 
 test('events that one copy publishes reach the subscribers of another', async (t) => {
   await using cluster = await Cluster.start()

@@ -6,6 +6,7 @@ import { Cluster } from '../../ts/index.js'
 import { type DriverOptions, hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { catchUpAfterFallback, createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** The driver options for each kind of backing store. */
@@ -45,6 +46,8 @@ for (const [place, options] of Object.entries(PLACES)) {
     t.is(await b.getItem('short'), null)
   })
 }
+
+staggerTests()
 
 test('watch() reports the changes of other servers until it is stopped', async (t) => {
   await using tc = await createPatientCluster(2)

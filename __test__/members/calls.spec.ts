@@ -4,7 +4,10 @@ import test from 'ava'
 import { Cluster, type HearsayError, type Member, type Problem } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
+
+staggerTests()
 
 test('peers see and reach the advertise address', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })

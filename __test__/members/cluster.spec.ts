@@ -3,7 +3,10 @@ import { createServer } from 'node:net'
 import test from 'ava'
 import { Cluster, type ClusterEvent, HearsayError, type Member } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
+
+staggerTests()
 
 test('a single member reports itself in members(), size, phi(), metrics() and health()', async (t) => {
   await using cluster = await Cluster.start({ name: 'solo', tags: { zone: 'eu', role: 'db' } })

@@ -15,6 +15,7 @@ import type { Cluster } from '../../ts/index.js'
 import { Announcer } from '../../ts/members/announcer.js'
 import { type ClusterEvents, type Lagged, toClusterEvent } from '../../ts/members/events.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 
 function stream(options: Partial<StreamOptions<string, string>> = {}) {
   const seen = { dropped: 0, closed: 0 }
@@ -37,6 +38,8 @@ async function rest(made: AsyncIterableIterator<string>): Promise<string[]> {
   for await (const item of made) items.push(item)
   return items
 }
+
+staggerTests()
 
 test('a stream yields items in order, including those pushed before the first next()', async (t) => {
   const { made, seen } = stream()

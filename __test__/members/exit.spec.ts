@@ -1,5 +1,6 @@
 import test from 'ava'
 import { child } from '../support/child.js'
+import { staggerTests } from '../support/stagger.js'
 
 const ends = test.macro(async (t, script: string, stdout: string) => {
   const ended = await child(script)
@@ -7,6 +8,8 @@ const ends = test.macro(async (t, script: string, stdout: string) => {
   t.is(ended.code, 0)
   t.is(ended.stdout, stdout)
 })
+
+staggerTests()
 
 test(
   'the process exits after stop()',

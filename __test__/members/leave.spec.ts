@@ -10,6 +10,7 @@ import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
@@ -17,6 +18,8 @@ async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
   for await (const answer of answers) list.push(answer)
   return list
 }
+
+staggerTests()
 
 test('a leaving member answers the queries it has accepted, and gets no new ones', async (t) => {
   await using tc = await createTestCluster(3)

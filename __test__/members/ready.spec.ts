@@ -7,7 +7,10 @@ import { join } from 'node:path'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { Joining } from '../../ts/members/joining.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
+
+staggerTests()
 
 test('a member without seeds is ready immediately, and emits ready once', async (t) => {
   await using a = await Cluster.start({ name: 'a' })

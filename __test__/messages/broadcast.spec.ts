@@ -7,10 +7,13 @@ import type { NativeCluster } from '../../ts/native.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** For waits that must succeed. On a loaded machine, the default timeout can pass first. */
 const patient = { timeoutMs: 60_000 }
+
+staggerTests()
 
 test.serial('every member, including the sender, receives each broadcast once and in order', async (t) => {
   await using tc = await createTestCluster(3)

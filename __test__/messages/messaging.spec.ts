@@ -7,6 +7,7 @@ import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const numbers = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, n) => from + n)
@@ -19,6 +20,8 @@ function listen(clusters: readonly Cluster[], topic = 't'): unknown[][] {
     return heard
   })
 }
+
+staggerTests()
 
 test('a synchronous burst reaches every member completely, including the sender', async (t) => {
   await using tc = await createPatientCluster(3)

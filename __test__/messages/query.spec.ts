@@ -3,6 +3,7 @@ import test from 'ava'
 import type { Answer, Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
@@ -12,6 +13,8 @@ async function all(answers: AsyncIterable<Answer>): Promise<Answer[]> {
 }
 
 const byName = (a: Answer, b: Answer): number => (a.from < b.from ? -1 : 1)
+
+staggerTests()
 
 test('every member answers a query once, including the sender, and the loop ends without a timeout', async (t) => {
   await using tc = await createTestCluster(3)

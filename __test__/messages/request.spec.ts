@@ -9,7 +9,10 @@ import { Requests } from '../../ts/messages/requests.js'
 import type { NativeCluster } from '../../ts/native.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
+
+staggerTests()
 
 test.serial('request() reaches only the named member, which may be the caller', async (t) => {
   await using tc = await createPatientCluster(3)

@@ -2,7 +2,10 @@ import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
+
+staggerTests()
 
 test('send() delivers once and only to its target, despite packet loss', async (t) => {
   await using tc = await createTestCluster(3)

@@ -9,6 +9,7 @@ import { routes } from '../../ts/operation/http/routes.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { child } from '../support/child.js'
 import { ask, collect, type Line } from '../support/http.js'
+import { staggerTests } from '../support/stagger.js'
 
 const [token, readToken] = ['token-that-may-change', 'token-that-may-only-read']
 const bearer = (secret: string) => ({ authorization: `Bearer ${secret}` })
@@ -17,6 +18,8 @@ const changes = routes
   .filter(({ method }) => method !== 'GET')
   .map(({ method, at }) => ({ method, at, path: at.endsWith('/') ? `${at}x` : at }))
 const codes = (cluster: Cluster) => cluster.health().problems.map(({ code }) => code)
+
+staggerTests()
 
 test('a cross-origin request cannot make changes, however it is authorized', async (t) => {
   await using a = await Cluster.start({ logger: {} })

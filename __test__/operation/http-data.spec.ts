@@ -5,6 +5,7 @@ import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { SPACES } from '../../ts/state/watchers.js'
 import { ask, collect, type Line } from '../support/http.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const [token, readToken] = ['token-that-may-change', 'token-that-may-only-read']
@@ -18,6 +19,8 @@ const startBackup = (port: number): Promise<IncomingMessage> =>
     const options = { host: '127.0.0.1', port, path: '/v1/backup', method: 'POST', agent: false }
     request(options, resolve).on('error', reject).end()
   })
+
+staggerTests()
 
 test('only exposed namespaces and counters are served', async (t) => {
   const lines: Line[] = []

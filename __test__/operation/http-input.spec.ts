@@ -3,6 +3,7 @@ import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 
 interface Answered {
   status: number
@@ -35,6 +36,8 @@ function ask(port: number, path: string, asked: Asked = {}): Promise<Answered> {
     )
   })
 }
+
+staggerTests()
 
 test('a misspelled field or parameter is rejected on every route without side effects', async (t) => {
   await using a = await Cluster.start()

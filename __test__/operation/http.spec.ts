@@ -11,6 +11,7 @@ import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { ask } from '../support/http.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 type Events = [type: string, data: Record<string, unknown>][]
@@ -56,6 +57,8 @@ async function refused(
   t.regex(error.message, message)
   t.true(['ERR_HEARSAY_OPTION', 'ERR_HEARSAY_BIND'].includes(error.code))
 }
+
+staggerTests()
 
 test('the health, readiness, metrics, members, state, ring and info routes work', async (t) => {
   await using tc = await createTestCluster(2, (i) => ({ tags: { role: i === 0 ? 'api' : 'db' } }))

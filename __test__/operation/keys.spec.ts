@@ -6,6 +6,7 @@ import { keyId } from '../../ts/operation/operator/key-id.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const [OLD, NEW] = [new Uint8Array(32).fill(1), new Uint8Array(32).fill(2)] as const
@@ -48,6 +49,8 @@ function traffic(clusters: readonly Cluster[]) {
   }
   return { more, count }
 }
+
+staggerTests()
 
 test('a three-step rotation with rotateKeys() loses no message', async (t) => {
   await using tc = await createTestCluster(4, { keys: [OLD] })

@@ -13,6 +13,7 @@ import { formatPrometheusText } from '../../ts/operation/metrics/text.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { freePort } from '../support/ports.mjs'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 /** Returns a `test` that is skipped unless `program`, from Debian's prometheus package, is installed. */
@@ -45,6 +46,8 @@ const sampleOf = (text: string, sample: string): number => {
   const line = text.split('\n').find((one) => one.startsWith(`${sample} `))
   return Number(line?.slice(sample.length + 1))
 }
+
+staggerTests()
 
 test('prometheus() has HELP and TYPE for every family, and counts events', async (t) => {
   await using tc = await createPatientCluster(3)

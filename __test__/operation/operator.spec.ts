@@ -10,9 +10,12 @@ import { queryAllMembers, queryLocks } from '../../ts/operation/operator/query.j
 import { report } from '../../ts/operation/operator/report.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const [old, next] = [randomBytes(32), randomBytes(32)]
+
+staggerTests()
 
 test('a key that one member has twice counts once, and is removed entirely', async (t) => {
   await using a = await Cluster.start({ keys: [old, next, next] })

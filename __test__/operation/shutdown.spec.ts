@@ -12,7 +12,10 @@ import { io as connect } from 'socket.io-client'
 import { WebSocket, WebSocketServer } from 'ws'
 import { Cluster } from '../../ts/index.js'
 import { defaultDelayMs } from '../../ts/operation/shutdown.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
+
+staggerTests()
 
 test('shutdown() leaves the cluster even if server.close() throws', async (t) => {
   const cluster = await Cluster.start()

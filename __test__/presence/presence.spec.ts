@@ -7,6 +7,7 @@ import { Rooms, ServerPresence } from '../../ts/presence/rooms.js'
 import { read, type UpdateBatch } from '../../ts/presence/wire.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until as poll } from '../support/until.js'
 
 const GRACE_MS = 300
@@ -24,6 +25,8 @@ async function until<T>(t: import('ava').ExecutionContext, look: () => T, wanted
   await poll(() => JSON.stringify(look()) === JSON.stringify(wanted)).catch(() => {})
   t.deepEqual(look(), wanted)
 }
+
+staggerTests()
 
 test('a person is listed once per room, regardless of the number of tabs and servers', async (t) => {
   await using tc = await createTestCluster(3)

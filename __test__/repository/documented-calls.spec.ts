@@ -6,12 +6,15 @@ import { counters } from '../../ts/counters/index.js'
 import { Cluster } from '../../ts/index.js'
 import { presence } from '../../ts/presence/index.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 100_000
 const HOUR = 3_600_000
 const members = await createPatientCluster(3)
 const [a, b, c] = members.clusters as [Cluster, Cluster, Cluster]
+staggerTests()
+
 test.after.always(() => members.stopAll())
 
 const aborted = (signal: AbortSignal) => until(() => signal.aborted)

@@ -137,7 +137,7 @@ test.serial('lock joins by DNS name with --cluster and --keys-file, after bootst
 })
 
 test.serial('an agent with --bootstrap-expect is ready once that many members have met', async (t) => {
-  const { address, http, leave } = await agent(t, ['--bootstrap-expect', '2'])
+  const { address, http, leave } = await agent(t, ['--bootstrap-expect', '2', '--deployment-size', '2'])
   const isReady = async () => (await fetch(`${http}/readyz`)).ok
   const health = async () => (await hearsay(['health'], { HEARSAY_HTTP: http })).stdout
   await until(async () => (await health()).includes('awaiting-members'), { everyMs: 1_000 })

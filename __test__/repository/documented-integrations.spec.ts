@@ -33,6 +33,7 @@ import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 60_000
@@ -46,6 +47,8 @@ const lazy = lazyCluster({
   profile: 'local',
   failureDetector: { patienceMs: 30_000 },
 })
+
+staggerTests()
 
 test.before(async () => {
   const started = await lazy()

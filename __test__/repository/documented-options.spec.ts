@@ -17,6 +17,7 @@ import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { getCluster, setCluster, withHearsay } from '../../ts/integrations/next.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 100_000
@@ -24,6 +25,8 @@ const HOUR = 3_600_000
 const failureDetector = { patienceMs: 30_000 }
 const members = await createPatientCluster(2)
 const [a, b] = members.clusters as [Cluster, Cluster]
+staggerTests()
+
 test.after.always(() => members.stopAll())
 
 const byName = (member: Cluster) => member.self.address.replace('127.0.0.1', 'localhost')

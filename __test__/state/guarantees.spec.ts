@@ -7,6 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import test from 'ava'
 import { Cluster, type StateChange } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.mjs'
 
 /** Test clusters default to the `local` profile, so select the production default. */
@@ -26,6 +27,8 @@ function tick(): void {
   const now = Date.now()
   while (Date.now() <= now + 1);
 }
+
+staggerTests()
 
 test('both sides of a partition accept writes, and the last write, delete or expiry wins', async (t) => {
   await using tc = await createTestCluster(3, DEFAULTS)

@@ -4,7 +4,10 @@ import { writeIgnoringQuotas } from '../../ts/addon/natives.js'
 import { Cluster, type Codec, type StateChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
+
+staggerTests()
 
 test('the keys of a namespace are separate in lists, counts and watchers', async (t) => {
   await using tc = await createTestCluster(2)

@@ -6,6 +6,7 @@ import test from 'ava'
 import { Cluster, type StateChange } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 interface Schema {
@@ -20,6 +21,8 @@ async function take<T>(from: AsyncIterable<T>, count: number): Promise<T[]> {
   }
   return items
 }
+
+staggerTests()
 
 test('set(), get(), has(), delete() and size work on a single member', async (t) => {
   await using cluster = await Cluster.start()

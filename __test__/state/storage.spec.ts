@@ -5,9 +5,12 @@ import anyTest, { type TestFn } from 'ava'
 import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { freePort } from '../support/ports.mjs'
+import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 const test = anyTest as TestFn<{ directory: string; clusters: Cluster[] }>
+
+staggerTests()
 
 test.beforeEach(async (t) => {
   t.context = { directory: await mkdtemp(join(tmpdir(), 'hearsay-test-')), clusters: [] }

@@ -2,12 +2,15 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import test from 'ava'
 import { Cluster, type HearsayError } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 
 const increment = (n = 0) => n + 1
 const codeOf = (result: PromiseSettledResult<unknown>) =>
   result.status === 'fulfilled'
     ? result.value
     : ((result.reason as HearsayError).code ?? result.reason.message)
+
+staggerTests()
 
 test.serial(
   'concurrent updates on all members return distinct numbers, and every member reads the latest',

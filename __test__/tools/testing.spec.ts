@@ -6,11 +6,14 @@ import { join } from 'node:path'
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
+import { staggerTests } from '../support/stagger.js'
 
 const fast = {
   failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },
   antiEntropy: { settleMs: 1_000, confirmMs: 100 },
 }
+
+staggerTests()
 
 test('createTestCluster() starts members that see each other and converge', async (t) => {
   await using tc = await createTestCluster(5)
