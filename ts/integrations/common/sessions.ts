@@ -1,4 +1,4 @@
-import { isRunning, shortenTombstones, writeIgnoringQuotas } from '../../addon/natives.js'
+import { isRunning, packedMembers, shortenTombstones, writeIgnoringQuotas } from '../../addon/natives.js'
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
@@ -162,6 +162,8 @@ export class Sessions {
   })
   /** The changes that wait for a server's acknowledgement. */
   readonly #waits = new Set<{ name: string; timeoutMs: number | undefined; skip(): void }>()
+  /** The other live members, and the encoded list from which they were decoded. */
+  #others: { packed: Buffer | undefined; members: Member[] } | undefined
   #backgroundCount = 0
   #sweepTimer: Timer | undefined
 
@@ -303,6 +305,13 @@ export class Sessions {
     return recent.expiresAt > performance.now() ? { at: recent.at, data: JSON.parse(recent.text) } : undefined
   }
 
+  /** Whether this server has a version of the session that was written at `at` or later. */
+  #hasVersion(sid: string, at: number): boolean {
+    const recent = this.#recentWrites.get(sid)
+    if (recent?.text !== undefined && recent.at >= at && recent.expiresAt > performance.now()) return true
+    return (this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at ?? 0) >= at
+  }
+
   /** Stores the session with this JSON text in place of the version `found`. Returns the new version's `at`. */
   #write(sid: string, text: string, ttlMs: number, found: StoredSession | undefined): number {
     const at = Math.max(epochMs(), (found?.at ?? 0) + 1)
@@ -357,8 +366,14 @@ export class Sessions {
    * Sends a change to all other servers. Servers that do not answer get it later through the shared state.
    */
   async #notifyAll(change: OutgoingChange, timeoutMs?: number): Promise<void> {
-    const others = this.#cluster.members().filter(({ name }) => name !== this.#selfName)
-    await Promise.all(others.map((member) => this.#notify(member, change, timeoutMs)))
+    // Comparing the bytes of the list is cheaper than decoding it for every write.
+    const packed = packedMembers(this.#cluster)
+    if (packed === undefined || !this.#others?.packed?.equals(packed))
+      this.#others = {
+        packed,
+        members: this.#cluster.members().filter(({ name }) => name !== this.#selfName),
+      }
+    await Promise.all(this.#others.members.map((member) => this.#notify(member, change, timeoutMs)))
   }
 
   async #notify({ name, liveness }: Member, change: OutgoingChange, timeoutMs?: number): Promise<void> {
@@ -421,7 +436,7 @@ export class Sessions {
     if (!isStoredSession(change) || typeof sid !== 'string' || typeof ttlMs !== 'number')
       throw this.#inbound.drop()
     const { at, data } = change
-    if (!this.#isDestroyed(sid) && (this.#newestVersion(sid)?.at ?? 0) < at)
+    if (!this.#isDestroyed(sid) && !this.#hasVersion(sid, at))
       this.#cacheChange(sid, {
         at,
         text: JSON.stringify(data),
