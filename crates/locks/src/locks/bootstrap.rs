@@ -214,8 +214,14 @@ impl Bootstrap {
 impl Locks {
     /// The message to piggyback on a heartbeat, if one is due: the term that this member knows.
     pub fn heartbeat_piggyback(&mut self, now: Time) -> Option<LockMessage> {
-        let term = self.term.as_ref().filter(|_| now >= self.bootstrap.next_piggyback_at)?;
+        let message = self.known_message().filter(|_| now >= self.bootstrap.next_piggyback_at)?;
         self.bootstrap.next_piggyback_at = now + TERM_PIGGYBACK_INTERVAL;
+        Some(message)
+    }
+
+    /// Returns KNOWN, which a member with a later term answers with that term.
+    pub fn known_message(&self) -> Option<LockMessage> {
+        let term = self.term.as_ref()?;
         Some(LockMessage { group: term.group, term: term.number, body: Body::Known })
     }
 

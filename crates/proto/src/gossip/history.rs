@@ -102,6 +102,14 @@ impl Gossip {
         }
         self.store.ranking.record_history(births.oldest);
         self.store.ranking.record_recovery(now.wall, births.recovery);
+        // This member's updates fail until it has the recovered term, which a heartbeat would bring only later.
+        if let Some((Recovery { term: (group, number), .. }, known)) =
+            births.recovery.zip(self.locking.locks.known_message())
+            && known.group == group
+            && known.term < number
+        {
+            self.post(from, Message::Locks(Box::new(known)), Class::Detector);
+        }
         // A sender that knows less about a recovery would demote other updates than this member.
         let known = self.store.ranking.births();
         if self.store.ranking.recent_recovery(now.wall).is_some()

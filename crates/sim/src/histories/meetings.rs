@@ -450,7 +450,6 @@ impl Meeting {
             if let Some(value) = written {
                 return is_confirmed.then_some(value).ok_or(format!("an update of {name} was not confirmed"));
             }
-            self.world.run(SECOND / 4);
         }
         let problem = self.world.command(host, |gossip, now| gossip.updates_problem(now)).flatten();
         Err(format!("host {host} cannot update {name} at {:?}: {problem:?}", self.world.now))
@@ -614,6 +613,7 @@ mod tests {
             8_100_618, // All voters of the surviving group take new IDs.
             8_100_869, // The winner admits a loser later than the other losers do.
             8_100_890, // The older group has lost its voters, and gets no heartbeats from the younger one.
+            9_101_239, // A given-up member updates before a heartbeat has brought it the recovered term.
         ];
         let summary = play((0..14).chain([15]).chain(rare), 1, false, |seed| run(seed, None, None));
         assert_eq!(summary.failures, []);
