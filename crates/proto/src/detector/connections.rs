@@ -100,8 +100,8 @@ impl Detector {
     ///
     /// A small cluster is fully connected. In a larger one, each member connects to ln N +
     /// [`SPARE_CONNECTIONS`] random peers. `voters` lists the lock voters if this member is one of them.
-    /// Voters are always fully connected to each other. In a small cluster, this member also connects to each
-    /// newcomer, which may exit before it opens its own connection (`D21`).
+    /// Voters are always fully connected to each other. A newcomer may exit before it opens its own connections
+    /// (`D21`), so all members of a small cluster connect to it, and at least one of a larger cluster.
     pub fn connection_partners(&mut self, roster: &Roster, voters: &[MemberId]) -> Vec<MemberId> {
         let me = roster.my_id();
         let all = roster.live_count() <= self.config.observe_all_up_to;
@@ -129,8 +129,8 @@ impl Detector {
                 |id: &&MemberId| edges::initiates_edge(me, **id) && has_liveness_connections(roster, **id);
             let more = voters.iter().filter(is_mine).filter(|id| !connections.chosen.contains(id));
             partners.extend(more);
-            for id in self.newcomers.ids().filter(|id| all && has_liveness_connections(roster, *id)) {
-                if !partners.contains(&id) {
+            for id in self.newcomers.ids().filter(|id| has_liveness_connections(roster, *id)) {
+                if !partners.contains(&id) && (all || follows(roster, id)) {
                     partners.push(id);
                 }
             }
@@ -231,4 +231,13 @@ impl Detector {
 
 pub(super) fn has_liveness_connections(roster: &Roster, id: MemberId) -> bool {
     roster.is_live(id) && roster.profile(id).is_some_and(|profile| profile.has_liveness_connections())
+}
+
+/// Whether this member has the next ID after `id`, among the members with liveness connections.
+pub(super) fn follows(roster: &Roster, id: MemberId) -> bool {
+    let distance = |to: MemberId| to.0.wrapping_sub(id.0);
+    let nearer = 1..distance(roster.my_id());
+    !roster
+        .live_ids()
+        .any(|other| nearer.contains(&distance(other)) && has_liveness_connections(roster, other))
 }
