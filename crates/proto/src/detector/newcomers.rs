@@ -19,9 +19,6 @@ const NEWCOMERS_MAX: usize = 64;
 /// The short probe of a newcomer lasts at least this many times as long as its refusal took, because a far
 /// newcomer has no measured round trip yet.
 const PROBE_ROUND_TRIPS: u32 = 4;
-/// How long a member whose connection has closed may need to become a witness. Linux sends each host one ICMP
-/// error a second once its burst is used up.
-const WITNESS_WAIT: Duration = Duration::from_millis(1_100);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
@@ -32,9 +29,8 @@ enum Stage {
     /// This member's connection was refused, and a short probe has started. There is no second one, because a
     /// newcomer that answers it runs behind a firewall.
     Probed,
-    /// Some member's short probe has failed. The last-chance pings start at the given time, or with evidence of
-    /// the exit.
-    Accused(Mono),
+    /// Some member's short probe has failed.
+    Accused,
 }
 
 /// Each newcomer's stage, and when that stage began.
@@ -92,7 +88,10 @@ impl Detector {
     }
 
     /// Records that a liveness connection to `id` was closed without a goodbye and without a reset.
-    pub fn handle_connection_eof(&mut self, now: Mono, id: MemberId) {
+    pub fn handle_connection_eof(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+        if let Some((incarnation, _)) = roster.status(id).filter(|_| self.is_newcomer(id)) {
+            self.late_witnesses.record_close(now, id, incarnation);
+        }
         if self.newcomers.stage(id) == Some(Stage::Joined) {
             self.newcomers.set_stage(now, id, Stage::Closed);
         }
@@ -108,7 +107,7 @@ impl Detector {
             None => false,
             Some(Stage::Joined) => self.has_witness(id),
             Some(Stage::Closed) => !self.connections.is_open(id),
-            Some(Stage::Probed | Stage::Accused(_)) => self.is_probed_or_suspect(id),
+            Some(Stage::Probed | Stage::Accused) => self.is_probed_or_suspect(id),
         }
     }
 
@@ -124,7 +123,7 @@ impl Detector {
 
     /// Whether a liveness connection to `id` was refused, so that none is expected soon.
     pub(super) fn has_refused_connection(&self, id: MemberId) -> bool {
-        matches!(self.newcomers.stage(id), Some(Stage::Probed | Stage::Accused(_)))
+        matches!(self.newcomers.stage(id), Some(Stage::Probed | Stage::Accused))
     }
 
     pub fn is_newcomer(&self, id: MemberId) -> bool {
@@ -141,26 +140,13 @@ impl Detector {
     /// Shortens the running suspicion that `claim` confirms, if the claim reports a credible refusal.
     pub(super) fn apply_refusal(&mut self, now: Mono, claim: &Claim) {
         if self.is_refusal_credible(claim) {
-            let pings_at = match self.newcomers.0.get(&claim.id) {
-                Some((closed_at, Stage::Closed)) => *closed_at + WITNESS_WAIT,
-                Some((_, Stage::Accused(pings_at))) => *pings_at,
-                _ => now,
-            };
-            self.newcomers.set_stage(now, claim.id, Stage::Accused(pings_at));
+            self.newcomers.set_stage(now, claim.id, Stage::Accused);
             self.schedule_final_pings(now, claim.id);
         }
     }
 
     /// Whether `id` was accused within the last seconds as a newcomer that refuses connections.
     pub fn is_refusing_newcomer(&self, id: MemberId) -> bool {
-        self.refusal_pings_at(id).is_some()
-    }
-
-    /// When the last-chance pings to `id` start, if it is such a newcomer.
-    pub(super) fn refusal_pings_at(&self, id: MemberId) -> Option<Mono> {
-        match self.newcomers.stage(id)? {
-            Stage::Accused(pings_at) => Some(pings_at),
-            _ => None,
-        }
+        self.newcomers.stage(id) == Some(Stage::Accused)
     }
 }

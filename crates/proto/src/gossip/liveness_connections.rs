@@ -42,10 +42,12 @@ impl Gossip {
         Some(self.observed_addresses.stream_to(address))
     }
 
-    /// Whether another member has witnessed the exit of `id`; `None` if `id` is neither a suspect nor being
-    /// probed.
-    pub fn suspect_has_witness(&self, id: MemberId) -> Option<bool> {
-        self.detector.has_other_witness(id, self.roster.my_id())
+    /// Whether another member has witnessed the exit of `id`; `None` if checking its ports is of no more use.
+    pub fn suspect_has_witness(&self, now: Now, id: MemberId) -> Option<bool> {
+        let me = self.roster.my_id();
+        let is_late =
+            || !self.roster.is_live(id) && self.detector.late_witness_claim(now.mono, id, me).is_some();
+        self.detector.has_other_witness(id, me).or_else(|| is_late().then_some(false))
     }
 
     /// Whether `id` has joined within the last seconds (`D21`).
@@ -82,7 +84,7 @@ impl Gossip {
     /// Records that a liveness connection to `id` was closed without a goodbye and without a reset. Call it
     /// before checking the ports.
     pub fn handle_connection_eof(&mut self, now: Now, id: MemberId) {
-        self.detector.handle_connection_eof(now.mono, id);
+        self.detector.handle_connection_eof(now.mono, id, &self.roster);
     }
 
     /// Tells the locks whether this member's own exit would go unwitnessed (`L26`).
@@ -158,9 +160,27 @@ impl Gossip {
             return;
         }
         self.with_forming(now, |forming, cx| forming.handle_witness(cx, id, None));
+        let me = self.roster.my_id();
+        let claim = self.detector.late_witness_claim(now.mono, id, me);
+        claim.iter().for_each(|claim| self.count_witnesses(now, claim));
         if self.roster.is_live(id) {
             self.log_process_exit(id);
-            self.suspect_member(now, id, Accuser::witness(self.roster.my_id()));
+            self.suspect_member(now, id, Accuser::witness(me));
+        } else if let Some(claim) = claim {
+            // A suspicion of a dead member is not gossiped, and only the locks need it.
+            let voters = self.locks_term().map(|term| term.voters.clone()).unwrap_or_default();
+            for to in voters.into_iter().filter(|to| ![me, id].contains(to)) {
+                self.post(to, Message::Claims(vec![claim.clone()]), Class::Detector);
+            }
+        }
+    }
+
+    /// Confirms the exit of a newcomer that is already dead, once enough witnesses have reported it (`D21`).
+    pub(super) fn count_witnesses(&mut self, now: Now, suspicion: &Claim) {
+        if let Some(exit) = self.detector.record_witnesses(now.mono, suspicion)
+            && self.roster.status(exit.id) == Some((exit.incarnation, Liveness::Dead))
+        {
+            self.handle_exit_confirmed(now, &exit);
         }
     }
 

@@ -407,7 +407,7 @@ async fn probe_suspect(shared: &Shared, id: MemberId, at: SocketAddr, saw_close:
     let interval = probe_interval_max(shared, id).min(SUSPECT_PROBE_INTERVAL);
     let began = Instant::now();
     while began.elapsed() < SUSPECT_PROBE_TIME
-        && let Ok(Some(has_witness)) = shared.with(|gossip, _| gossip.suspect_has_witness(id))
+        && let Ok(Some(has_witness)) = shared.with(|gossip, now| gossip.suspect_has_witness(now, id))
     {
         // Another witness has seen the UDP port refuse, which leaves the scarce errors for other exits.
         if has_witness && saw_close {

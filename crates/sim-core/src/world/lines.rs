@@ -292,7 +292,8 @@ impl World {
                 if times == 0 {
                     self.with(host, |g, now| g.handle_connection_broken(now, id));
                 }
-                let Some(has_witness) = self.gossip(host).and_then(|g| g.suspect_has_witness(id)) else {
+                let now = self.clock(host);
+                let Some(has_witness) = self.gossip(host).and_then(|g| g.suspect_has_witness(now, id)) else {
                     return;
                 };
                 if !(has_witness && self.lines.ever_open.contains(&(host, id))) {

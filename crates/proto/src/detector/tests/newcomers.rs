@@ -146,20 +146,16 @@ fn d21_newcomers_get_a_connection_without_waiting_for_the_next_refresh() {
 }
 
 #[test]
-fn d21_reported_refusal_leaves_a_witness_time_for_its_evidence() {
-    let closed = || {
-        let mut w = joined(100);
-        w.d.handle_connection_eof(w.now.mono, id(NEW));
-        accuse(&mut w, Accuser::refused(id(9)));
-        w
+fn d21_late_evidence_needs_two_witnesses_of_one_incarnation() {
+    let mut w = joined(100);
+    let mut record = |accuser, incarnation| {
+        let (incarnation, accusers) = (Incarnation(incarnation), vec![accuser]);
+        let claim = Claim { id: id(NEW), incarnation, liveness: Liveness::Suspect, accusers };
+        w.d.record_witnesses(w.now.mono, &claim).map(|exit| (exit.liveness, exit.accusers.len()))
     };
-    assert!((MS(1_000)..=MS(1_250)).contains(&declared(&mut closed())));
-
-    let mut w = closed();
-    w.down.insert(id(NEW));
-    w.run(MS(900));
-    accuse(&mut w, Accuser::witness(id(1)));
-    accuse(&mut w, Accuser::witness(id(2)));
-    assert!(declared(&mut w) <= MS(110));
-    assert!(w.d.is_exit_witnessed(id(NEW)));
+    let too_few = [(Accuser::witness(id(1)), 0), (Accuser::refused(id(2)), 0), (Accuser::witness(id(3)), 1)];
+    for (accuser, incarnation) in too_few.into_iter().cycle().take(6) {
+        assert_eq!(record(accuser, incarnation), None);
+    }
+    assert_eq!(record(Accuser::witness(id(2)), 0), Some((Liveness::Dead, 2)));
 }
