@@ -258,7 +258,8 @@ impl Join {
 
     /// Downloads all entries from `from`, for a member that has joined without them.
     pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, roster: &Roster) {
-        if let Some(profile) = roster.profile(from).filter(|_| self.pull.is_none()) {
+        let is_allowed = self.sources.allows(from) || !roster.live_ids().any(|id| self.sources.allows(id));
+        if let Some(profile) = roster.profile(from).filter(|_| is_allowed && self.pull.is_none()) {
             let source = PullSource::new((profile.id, profile.address), true);
             self.pull.insert(Pull::new(now, Tree::Entries, source)).is_announced = true;
             self.send_pull(now, roster);
@@ -269,7 +270,7 @@ impl Join {
         if self.phase == Phase::Joined {
             return self.actions.push_back(JoinAction::RepeatedPullEnded);
         }
-        (self.phase, self.sources) = (Phase::Joined, Sources::Any);
+        self.phase = Phase::Joined;
         (self.readiness.joined_at, self.readiness.pull_at) = (now, now + PULL_RETRY_INTERVAL);
         self.readiness.pull_ready_at =
             if self.has_restored_entries { now + PULL_RETRY_INTERVAL } else { now };

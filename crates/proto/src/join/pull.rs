@@ -47,7 +47,7 @@ impl PullSource {
     }
 }
 
-/// The members that may serve the download of a join.
+/// The members that may serve the downloads of a member that is not synced.
 pub(super) enum Sources {
     Any,
     /// The side that won a conflict (`S14`). A fellow loser would return the entries that were just dropped.

@@ -33,8 +33,8 @@ const CLOSE_WAIT_MAX: Duration = Duration::from_secs(4);
 const OTHER_PROGRAM: &str = "another program or an incompatible version answers there";
 
 impl StreamContext {
-    /// Connects to `to` and classifies what listens there.
-    pub(crate) async fn probe_address(&self, to: SocketAddr) -> Diagnosis {
+    /// Connects to `to` and classifies what listens there. `is_shared` is whether several members share `to`.
+    pub(crate) async fn probe_address(&self, to: SocketAddr, is_shared: bool) -> Diagnosis {
         if self.shared.faults.is_cut(to) {
             return Diagnosis::Unreachable("partitioned by an injected test fault".to_owned());
         }
@@ -51,14 +51,20 @@ impl StreamContext {
         let was_late = matches!(before, Some((_, Diagnosis::Unresponsive | Diagnosis::EmptyProxy)));
         let within = if was_late { SLOW_PEER_PROBE_TIMEOUT } else { PROBE_TIMEOUT };
         match self.inquire(socket, pause, within).await {
-            Diagnosis::Rejected => self.explain_close(to, connected_at.elapsed(), pause).await,
+            Diagnosis::Rejected => self.explain_close(to, is_shared, connected_at.elapsed(), pause).await,
             diagnosis => diagnosis,
         }
     }
 
     /// Classifies a peer that outwaited a probe's `pause`, and closed the connection after `lasted` without
     /// responding (`H3`). It is a member with other keys, unless a longer pause shows a proxy's timeout.
-    async fn explain_close(&self, to: SocketAddr, lasted: Duration, pause: Duration) -> Diagnosis {
+    async fn explain_close(
+        &self,
+        to: SocketAddr,
+        is_shared: bool,
+        lasted: Duration,
+        pause: Duration,
+    ) -> Diagnosis {
         // A member rejects a handshake immediately, so a slow close indicates a proxy.
         if lasted > pause + PROBE_TIMEOUT {
             return Diagnosis::EmptyProxy;
@@ -68,7 +74,7 @@ impl StreamContext {
             Ok(socket) => Ok(self.inquire(socket, longer_pause, PROBE_TIMEOUT).await),
             Err(unreachable) => Err(unreachable),
         };
-        after_close(lasted < 2 * pause, second)
+        after_close(lasted < 2 * pause, is_shared, second)
     }
 
     /// Runs a handshake with a `pause` before the last byte of its preamble, and classifies the response. A close
@@ -112,10 +118,12 @@ impl StreamContext {
 }
 
 /// The diagnosis after a close without a response. `second` is that of another connection, or why it did not open.
-fn after_close(was_prompt: bool, second: Result<Diagnosis, Diagnosis>) -> Diagnosis {
+fn after_close(was_prompt: bool, is_shared: bool, second: Result<Diagnosis, Diagnosis>) -> Diagnosis {
     match second {
         // A load balancer has chosen another backend, which does not refute a prompt rejection.
-        Ok(Diagnosis::Member | Diagnosis::Unresponsive) | Err(_) if was_prompt => Diagnosis::Rejected,
+        Ok(Diagnosis::Member | Diagnosis::Unresponsive) if was_prompt => Diagnosis::Rejected,
+        // At the address of one process, a refusal shows that the close was its exit.
+        Err(_) if was_prompt && is_shared => Diagnosis::Rejected,
         Ok(diagnosis) | Err(diagnosis) => diagnosis,
     }
 }
@@ -151,10 +159,11 @@ mod tests {
     #[test]
     fn another_backend_refutes_only_a_slow_rejection() {
         let refused = Diagnosis::Unreachable("connection refused".to_owned());
-        for second in [Ok(Diagnosis::Member), Ok(Diagnosis::Unresponsive), Err(refused)] {
-            assert_eq!(after_close(true, second.clone()), Diagnosis::Rejected);
-            assert_ne!(after_close(false, second), Diagnosis::Rejected);
+        for second in [Ok(Diagnosis::Member), Ok(Diagnosis::Unresponsive), Err(refused.clone())] {
+            assert_eq!(after_close(true, true, second.clone()), Diagnosis::Rejected);
+            assert_ne!(after_close(false, true, second), Diagnosis::Rejected);
         }
-        assert_eq!(after_close(true, Ok(Diagnosis::EmptyProxy)), Diagnosis::EmptyProxy);
+        assert_eq!(after_close(true, true, Ok(Diagnosis::EmptyProxy)), Diagnosis::EmptyProxy);
+        assert_eq!(after_close(true, false, Err(refused.clone())), refused);
     }
 }

@@ -93,7 +93,9 @@ impl LivenessConnections {
         self.due = None;
         let Ok(partners) = shared.with(|gossip, _| gossip.connection_partners()) else { return };
         self.by_partner.retain(|id, task| {
-            let stays = partners.contains(id);
+            // The task may still be checking the ports of a peer that has just been declared dead (`D21`).
+            let stays = partners.contains(id)
+                || matches!(shared.with(|gossip, now| gossip.suspect_has_witness(now, *id)), Ok(Some(_)));
             if !stays {
                 task.abort();
             }
@@ -694,6 +696,23 @@ mod tests {
             "it is no successor of itself"
         );
         answering.abort();
+    }
+
+    #[tokio::test]
+    async fn a_refresh_does_not_abort_the_port_checks_of_a_former_partner() {
+        let shared = without_driver(&sockets(), &keys());
+        let mut record = shared.with(|gossip, _| gossip.me().unwrap()).unwrap();
+        let profile = Arc::make_mut(&mut record.profile);
+        // Without capabilities, it is no partner.
+        (profile.id, profile.name, profile.revision) = (OTHER, "other".into(), 0);
+        shared.with(|gossip, now| gossip.adopt(now, &[record])).unwrap();
+        let (mut connections, mut tasks) = (LivenessConnections::default(), JoinSet::new());
+        for is_doubted in [false, true] {
+            connections.by_partner.insert(OTHER, tasks.spawn(std::future::pending()));
+            connections.refresh(&shared, &mut tasks);
+            assert_eq!(connections.by_partner.contains_key(&OTHER), is_doubted);
+            shared.with(|gossip, now| gossip.handle_connection_broken(now, OTHER)).unwrap();
+        }
     }
 
     /// On Linux all of 127.0.0.0/8 is local, so a connection can have two different addresses without leaving

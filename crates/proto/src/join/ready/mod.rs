@@ -431,6 +431,7 @@ impl Join {
         (self.readiness.ready, self.readiness.is_held) = (true, false);
         self.readiness.is_store_full = false;
         self.readiness.peers = PeerSyncStatus::default();
+        self.sources = super::Sources::Any;
         if !std::mem::replace(&mut self.readiness.is_reported, true) {
             self.actions.push_back(JoinAction::Ready);
         }
