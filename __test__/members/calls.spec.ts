@@ -124,6 +124,7 @@ test('pending calls keep the process alive after unref()', async (t) => {
 
 test('health() reports a silent seed and a stop, and recovers after a join', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
+  await a.ready()
   t.like(a.health(), { healthy: true, ready: true }, 'alone without seeds is as it should be')
   await using b = await Cluster.start({ name: 'b', profile: 'local', seeds: [a.self.address] })
   await b.ready({ members: 2, timeoutMs: 60_000 })

@@ -390,6 +390,11 @@ impl Locks {
         let (to, had_role) = (next.coordinator, self.coordinator.is_some());
         let listed =
             start.holders.clone().filter(|_| next.coordinator != self.id && next.merged_into.is_none());
+        // After a merge, only the final term makes the other voters switch to the surviving group.
+        if next.merged_into.is_some() {
+            let others = next.voters.iter().copied().filter(|id| *id != self.id).collect();
+            self.send_all(others, &Body::Term(next.clone()));
+        }
         self.adopt_term(next, start);
         self.announce_term();
         if let Some(recovery) =

@@ -7,7 +7,7 @@ use super::Gossip;
 use crate::budget::Class;
 use crate::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
 use crate::history::is_marked;
-use crate::member::{Claim, Liveness, Member, MemberId};
+use crate::member::{Claim, HAS_STORAGE, Liveness, Member, MemberId};
 use crate::output::{Change, ChangeKind, Event};
 use crate::record::{EntryHash, Record, RumorId, Tree};
 use crate::replica::{Replica, Replicas};
@@ -167,6 +167,9 @@ impl Gossip {
                 (true, true)
             }
             Merged::Replaced { old, .. } => {
+                if record.profile.revision & HAS_STORAGE != 0 {
+                    self.staleness.handle_restart(*old, id);
+                }
                 self.remove_member_state(now, *old, false);
                 self.handle_liveness_change(now, id, None);
                 (true, true)

@@ -614,6 +614,8 @@ mod tests {
             8_100_869, // The winner admits a loser later than the other losers do.
             8_100_890, // The older group has lost its voters, and gets no heartbeats from the younger one.
             9_101_239, // A given-up member updates before a heartbeat has brought it the recovered term.
+            9_200_147, // A stray process crashes before it has saved the merge.
+            9_201_294, // Both coordinators crash right after the groups have merged.
         ];
         let summary = play((0..14).chain([15]).chain(rare), 1, false, |seed| run(seed, None, None));
         assert_eq!(summary.failures, []);
