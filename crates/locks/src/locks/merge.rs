@@ -64,8 +64,14 @@ impl Locks {
         if term.group == mine.group {
             return;
         }
+        let is_stranded = !left && !self.is_voter() && !self.is_alive(mine.coordinator);
         match &mut self.coordinator {
             Some(coordinator) => coordinator.begin_merge_into(self.now, theirs),
+            // The voters may have switched already, and their coordinator cannot report that.
+            None if is_stranded => {
+                let voters = mine.voters.into_iter().filter(|id| self.is_alive(*id)).collect();
+                self.send_all(voters, &Body::Ask { urgent: false, bootstrap_at: None });
+            }
             None if from != mine.coordinator => {
                 self.bootstrap.forwarded_rival = Some(theirs.clone());
                 self.send(mine.coordinator, Body::Term(theirs));

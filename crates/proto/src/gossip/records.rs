@@ -166,9 +166,9 @@ impl Gossip {
                 self.handle_liveness_change(now, id, None);
                 (true, true)
             }
-            Merged::Replaced { old, .. } => {
+            Merged::Replaced { old, was } => {
                 if record.profile.revision & HAS_STORAGE != 0 {
-                    self.staleness.handle_restart(*old, id);
+                    self.staleness.handle_restart(*old, was.is_live(), id);
                 }
                 self.remove_member_state(now, *old, false);
                 self.handle_liveness_change(now, id, None);
