@@ -140,8 +140,8 @@ pub enum Body {
         /// `next` are finished. Number 0 marks a key that the member held in a group that it has left
         /// (`L18`).
         26 Sync { at: Time as Number, next: u64 as Number, live: Vec<SyncEntry> as Rest<REQUESTS_MAX> },
-        /// To members whose term includes this voter: the sender now has the voter's storage directory, so
-        /// the voter has exited.
+        /// To members whose term includes this voter: the sender has the voter's storage directory, or is
+        /// that voter under a new ID. The voter has exited.
         27 Former(vote: LastVote),
         /// The sender stops bootstrapping a group in favor of another member, which voids all agreements to
         /// its requests up to `asked`.

@@ -129,8 +129,11 @@ impl Detector {
                 |id: &&MemberId| edges::initiates_edge(me, **id) && has_liveness_connections(roster, **id);
             let more = voters.iter().filter(is_mine).filter(|id| !connections.chosen.contains(id));
             partners.extend(more);
-            for id in self.newcomers.ids().filter(|id| has_liveness_connections(roster, *id)) {
-                if !partners.contains(&id) && (all || follows(roster, id)) {
+            let next = roster.next_on_ring();
+            let is_watched =
+                |id: &MemberId| (all || next == Some(*id)) && has_liveness_connections(roster, *id);
+            for id in self.newcomers.ids().filter(is_watched) {
+                if !partners.contains(&id) {
                     partners.push(id);
                 }
             }
@@ -231,13 +234,4 @@ impl Detector {
 
 pub(super) fn has_liveness_connections(roster: &Roster, id: MemberId) -> bool {
     roster.is_live(id) && roster.profile(id).is_some_and(|profile| profile.has_liveness_connections())
-}
-
-/// Whether this member has the next ID after `id`, among the members with liveness connections.
-pub(super) fn follows(roster: &Roster, id: MemberId) -> bool {
-    let distance = |to: MemberId| to.0.wrapping_sub(id.0);
-    let nearer = 1..distance(roster.my_id());
-    !roster
-        .live_ids()
-        .any(|other| nearer.contains(&distance(other)) && has_liveness_connections(roster, other))
 }

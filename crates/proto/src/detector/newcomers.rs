@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Detector;
-use super::connections::{follows, has_liveness_connections};
+use super::connections::has_liveness_connections;
 use crate::member::{Claim, Liveness, MemberId};
 use crate::roster::Roster;
 use crate::tables::make_room;
@@ -69,7 +69,7 @@ impl Detector {
         if self.running && has_liveness_connections(roster, id) {
             self.newcomers.set_stage(now, id, Stage::Joined);
             self.connections.has_new_partners |=
-                self.connections.would_choose(roster.my_id(), id) || follows(roster, id);
+                self.connections.would_choose(roster.my_id(), id) || roster.next_on_ring() == Some(id);
         }
     }
 

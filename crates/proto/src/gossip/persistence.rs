@@ -96,7 +96,7 @@ impl Gossip {
             Write::Voters(_) | Write::FormerIds(_) | Write::Survivor(_) => {
                 self.forming.restore(now.mono, row)
             }
-            Write::History(table) => self.staleness.restore(table, &self.roster),
+            Write::History(table) => self.staleness.restore(now, table, &self.roster),
             Write::Births(births) => self.store.ranking.restore(*births),
             Write::Activity(saved) => self.staleness.restore_activity(now, saved),
             Write::Entry { key_hash, entry } => {

@@ -20,7 +20,7 @@ pub struct HistorySummary {
     /// it is the second table row that has the sender's ID.
     pub up: Second,
     /// Number of live members, including the sender, that were synchronized with the sender within half of
-    /// the tombstone lifetime.
+    /// the tombstone lifetime. Members that have just gone still count.
     pub live_count: u16,
     /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,

@@ -526,7 +526,7 @@ fn a_restarted_member_judges_its_absence_by_the_stored_table() {
     let met = |stored: &[(MemberId, Second)]| {
         let mut a = Staleness::new(&Config::lan(), at(LATE));
         a.handle_accepted(Stamp::at(Wall(START * 1_000)));
-        a.restore(stored, &roster(1, &[]));
+        a.restore(at(LATE), stored, &roster(1, &[]));
         let r = roster(1, &[2]);
         a.handle_new_member(MemberId(2));
         // Member 11 is this member's previous instance.
@@ -599,7 +599,7 @@ fn match_after_a_long_absence_advances_only_that_peer() {
 fn takeover_without_old_entries_discards_the_restored_table() {
     let r = roster(1, &[2, 3]);
     let mut a = Staleness::new(&Config::lan(), at(LATE));
-    a.restore(&[(MemberId(3), second(LATE - 20))], &r);
+    a.restore(at(LATE), &[(MemberId(3), second(LATE - 20))], &r);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_history(at(LATE), MemberId(2), summary(1, 0, &[(2, LATE), (3, 7_000)]), &r);
     assert_eq!(a.last_synced(at(LATE), MemberId(3), &r), Some(second(7_000)));
@@ -766,5 +766,19 @@ fn takeover_matches_the_reference_model() {
         assert_eq!(takeover.accepts_old_pages(second(100)), model.accepts_old_pages, "step {step}");
         assert_eq!(takeover.awaits_history(second(100)), model.awaits_history, "step {step}");
         assert!(!takeover.accepts_old_pages(second(101)) && !takeover.awaits_history(second(101)));
+    }
+}
+
+#[test]
+fn a_side_keeps_its_size_for_a_minute_after_a_loss_or_a_restart() {
+    let (mut a, alone) = (staleness(), roster(1, &[]));
+    a.handle_gone(at(100), MemberId(2), &alone);
+    assert_eq!([159, 160].map(|secs| a.summary(at(secs), &alone).live_count), [2, 1]);
+
+    let saved = [(7, 1_000), (8, 996), (9, 996), (10, 980)].map(|(id, t)| (MemberId(id), second(t)));
+    for (restart, expected) in [(1_005, [3, 1]), (LATE, [1, 1])] {
+        let mut a = Staleness::new(&Config::lan(), at(restart));
+        a.restore(at(restart), &saved, &alone);
+        assert_eq!([59, 60].map(|secs| a.summary(at(restart + secs), &alone).live_count), expected);
     }
 }

@@ -621,6 +621,8 @@ mod tests {
             9_101_239, // A given-up member updates before a heartbeat has brought it the recovered term.
             9_200_147, // A stray process crashes before it has saved the merge.
             9_201_294, // Both coordinators crash right after the groups have merged.
+            9_201_461, // A winner restarts from disk, and meets the losers before its own side.
+            9_202_851, // So does a member that meets stray processes.
         ];
         let summary = play((0..14).chain([15]).chain(rare), 1, false, |seed| run(seed, None, None));
         assert_eq!(summary.failures, []);

@@ -1,8 +1,10 @@
 //! Tests a member that has written entries while waiting for its seed, and then meets the newly started seed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::network::World;
+use crate::member::{Liveness, MemberId};
 use crate::rng::Rng;
 
 fn secs(n: u64) -> Duration {
@@ -42,4 +44,17 @@ fn slow_new_seed_soon_gets_the_old_entries_of_a_member_that_waited_for_it() {
         let after = time_until_seed_has_write(secs(13 * 3_600), seed, false);
         assert!(after < secs(6), "{after:?}");
     }
+}
+
+#[test]
+fn a_member_that_had_left_before_it_was_known_was_never_synchronized() {
+    let mut net = World::new();
+    net.add("a", 0);
+    let (now, gossip) = (net.now_of(0), &mut net.hosts[0].gossip);
+    let mut left = gossip.roster.me();
+    let profile = Arc::make_mut(&mut left.profile);
+    (profile.id, profile.name, left.liveness) = (MemberId(7), "left".into(), Liveness::Left);
+    gossip.roster.merge(now, &left);
+    gossip.handle_liveness_change(now, left.id(), None);
+    assert_eq!(gossip.staleness.last_synced(now, left.id(), &gossip.roster), None);
 }
