@@ -7,7 +7,7 @@ use super::Gossip;
 use crate::budget::Class;
 use crate::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
 use crate::history::is_marked;
-use crate::member::{Claim, Liveness, Member, MemberId};
+use crate::member::{Claim, HAS_STORAGE, Liveness, Member, MemberId};
 use crate::output::{Change, ChangeKind, Event};
 use crate::record::{EntryHash, Record, RumorId, Tree};
 use crate::replica::{Replica, Replicas};
@@ -166,7 +166,10 @@ impl Gossip {
                 self.handle_liveness_change(now, id, None);
                 (true, true)
             }
-            Merged::Replaced { old, .. } => {
+            Merged::Replaced { old, was } => {
+                if record.profile.revision & HAS_STORAGE != 0 {
+                    self.staleness.handle_restart(*old, was.is_live(), id);
+                }
                 self.remove_member_state(now, *old, false);
                 self.handle_liveness_change(now, id, None);
                 (true, true)

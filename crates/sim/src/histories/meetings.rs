@@ -2,7 +2,7 @@
 //! Members restart from disk before the meeting, and crash during the merge. The checks follow "Which history
 //! wins" in `docs/guarantees.md`, and use only what an application sees.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -528,7 +528,12 @@ impl Meeting {
             world.views_full() && world.members().all(|(_, of)| group(of) == world.gossip(0).and_then(group))
         };
         if let Some(&Some(last)) = self.expected.get("orders").filter(|_| self.rng.chance(0.5)) {
-            self.world.run_until(TIMEOUT, SECOND / 50, is_one).ok_or("the groups of voters do not merge")?;
+            self.world.run_until(TIMEOUT, SECOND / 50, is_one);
+            // A member that has restarted may learn of a group only from its first lock.
+            let groups = BTreeSet::from_iter(self.world.members().filter_map(|(_, of)| group(of)));
+            if groups.len() > 1 || !self.world.views_full() {
+                return Err("the groups of voters do not merge".to_owned());
+            }
             self.note("updates during a merge");
             self.check_next_order(last)?;
         }
@@ -614,6 +619,10 @@ mod tests {
             8_100_869, // The winner admits a loser later than the other losers do.
             8_100_890, // The older group has lost its voters, and gets no heartbeats from the younger one.
             9_101_239, // A given-up member updates before a heartbeat has brought it the recovered term.
+            9_200_147, // A stray process crashes before it has saved the merge.
+            9_201_294, // Both coordinators crash right after the groups have merged.
+            9_201_461, // A winner restarts from disk, and meets the losers before its own side.
+            9_202_851, // So does a member that meets stray processes.
         ];
         let summary = play((0..14).chain([15]).chain(rare), 1, false, |seed| run(seed, None, None));
         assert_eq!(summary.failures, []);
