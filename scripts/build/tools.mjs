@@ -60,10 +60,10 @@ export const tools = {
  * Runs a command in the repository, or in `cwd`; `env` adds to the environment. With `asks` it can ask the person at the terminal. With `collect` its output is shown on stderr and also
  * given back, with `quiet` only given back, with `silent` a missing program is not reported either; with `toStderr` everything it
  * prints goes to stderr, so that stdout stays the caller's. With `captures` its stdout is only given back, and its stderr is shown.
- * With `yields` it has the lowest priority.
+ * With `yields` it has the lowest priority. `collect` does not show what `hides` matches.
  *
  * @param {string[]} line
- * @param {{ asks?: boolean, captures?: boolean, collect?: boolean, quiet?: boolean, silent?: boolean, toStderr?: boolean, yields?: boolean, cwd?: string, env?: NodeJS.ProcessEnv }} [options]
+ * @param {{ asks?: boolean, captures?: boolean, collect?: boolean, hides?: RegExp, quiet?: boolean, silent?: boolean, toStderr?: boolean, yields?: boolean, cwd?: string, env?: NodeJS.ProcessEnv }} [options]
  * @returns {Promise<{ code: number, output: string, stdout: string }>} `output` is what it wrote to both
  */
 export function run(
@@ -72,6 +72,7 @@ export function run(
     asks = false,
     captures = false,
     collect = false,
+    hides,
     quiet = false,
     silent = false,
     toStderr = false,
@@ -102,7 +103,7 @@ export function run(
       stream?.on('data', (text) => {
         output += text
         if (stream === child.stdout) stdout += text
-        if (collect) process.stderr.write(text)
+        if (collect) process.stderr.write(hides === undefined ? text : text.replace(hides, ''))
       })
     }
     child.on('error', (error) => {

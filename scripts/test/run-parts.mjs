@@ -13,6 +13,9 @@ import { succeeds } from './parts.mjs'
 /** Has a file for each part, to which its test processes append their times. */
 const TIMES = temporary('times')
 
+/** ava prints such a line for each hook that passes. */
+const PASSED_HOOK = /^# .* hook for .*\n/gm
+
 /** @type {(began: number) => number} */
 const secondsSince = (began) => (performance.now() - began) / 1_000
 
@@ -55,7 +58,13 @@ async function runPart(name, part, env) {
   writeFileSync(times, '')
   const heading = `\n--- ${name}\n`
   if (isForeground) process.stderr.write(heading)
-  const options = { quiet: true, collect: isForeground, yields, env: { ...env, HEARSAY_TEST_TIMES: times } }
+  const options = {
+    quiet: true,
+    collect: isForeground,
+    hides: PASSED_HOOK,
+    yields,
+    env: { ...env, HEARSAY_TEST_TIMES: times },
+  }
   const { code, output } = await run([...line, ...selected], options)
   if (!isForeground) process.stderr.write(`${heading}${output}---\n`)
   if (code !== 0 && hint !== undefined) process.stderr.write(`${hint}\n`)
