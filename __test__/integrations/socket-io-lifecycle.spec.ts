@@ -250,3 +250,21 @@ test('a late announcement of a server that has been rolled back does not stop th
   await space.broadcast('alive', true).reached()
   await t.notThrowsAsync(until(sendsHeartbeats))
 })
+
+test('requests do not wait for a crashed server that only its late broadcast names', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [crashed] = await Promise.all(tc.clusters.map((cluster) => server(t, createAdapter(cluster))))
+  await until(async () => crashed !== undefined && (await countOf(crashed.io)) === 3)
+  // The new member hears nothing until its client has connected, and is never told of the dead member.
+  const joiner = await tc.add({ seeds: [] })
+  const { io, url } = await server(t, createAdapter(joiner, PATIENT))
+  const late = once((await client(t, url)) as never, 'news')
+  crashed?.io.emit('news')
+  await tc.clusters[0]?.broadcast('flush', 0).reached()
+  await tc.kill(0)
+  await until(() => tc.clusters[1]?.size === 2)
+  await joiner.join([tc.clusters[1]?.self.address ?? ''])
+  await late
+  t.is(joiner.member('m0'), undefined)
+  t.is((await io.fetchSockets()).length, 1)
+})

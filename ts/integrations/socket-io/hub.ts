@@ -174,7 +174,8 @@ export class Hub {
       const servers = await this.#exchangeAnnouncements(member, [adapter.announcement])
       return !servers.some(([, other]) => other === uid)
     } catch (error) {
-      return codeOf(error) === 'ERR_HEARSAY_NO_ANSWER'
+      // A member that died before this one joined is unknown, so no event removes its servers.
+      return ['ERR_HEARSAY_NO_ANSWER', 'ERR_HEARSAY_UNKNOWN_MEMBER'].includes(codeOf(error))
     }
   }
 
