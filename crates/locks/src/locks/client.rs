@@ -37,6 +37,8 @@ pub struct Client {
     pub held_until: Time,
     /// Timestamp of the newest message to the coordinator. Timestamps increase strictly.
     pub last_timestamp: Time,
+    /// Timestamp of the first message to any coordinator; 0 before it.
+    first_timestamp: Time,
     /// The coordinator's record of this member's requests may be stale, so the member must send the full list
     /// (SYNC).
     pub needs_sync: bool,
@@ -104,7 +106,16 @@ impl Client {
 
     pub fn next_timestamp(&mut self, now: Time) -> Time {
         self.last_timestamp = now.max(self.last_timestamp + 1);
+        if self.first_timestamp == 0 {
+            self.first_timestamp = self.last_timestamp;
+        }
         self.last_timestamp
+    }
+
+    /// Whether a response that repeats the timestamp `at` can be for this process. One for an earlier process at
+    /// the same address has that process's clock and request numbers (`L10`).
+    fn may_have_sent(&self, at: Time) -> bool {
+        (self.first_timestamp..=self.last_timestamp).contains(&at)
     }
 }
 
@@ -437,6 +448,15 @@ impl Locks {
     pub(super) fn handle_coordinator_message(&mut self, from: MemberId, body: &Body) {
         let is_coordinator = self.term.as_ref().is_some_and(|t| t.coordinator == from);
         if !is_coordinator && !self.config.lacks(LockRule::OldMessages) {
+            return;
+        }
+        let is_foreign = match *body {
+            // A new coordinator requests a SYNC without a timestamp, and a needless SYNC is harmless.
+            Body::Answer { holds: false, sync: true, .. } => false,
+            Body::Answer { at, .. } | Body::Grant { at, .. } => !self.client.may_have_sent(at),
+            _ => false,
+        };
+        if is_foreign {
             return;
         }
         self.client.unanswered_since = None;

@@ -165,6 +165,27 @@ fn a_release_that_crosses_a_change_of_voters_is_repeated_to_the_same_coordinator
 }
 
 #[test]
+fn responses_to_an_earlier_process_at_the_same_address_are_ignored() {
+    let (mut member, coordinator) = (member(0, 0), MemberId(1));
+    let send = |member: &mut Locks, body| {
+        member.handle(START, coordinator, LockMessage { group: 7, term: 2, body });
+    };
+    let term =
+        Term { group: 7, number: 2, coordinator, voters: vec![coordinator], base: 1, merged_into: None };
+    send(&mut member, Body::Term(term));
+    let request = member.lock(START, 5, 30 * SECOND).unwrap();
+    let (own, foreign) = (member.client.last_timestamp, START + 3_600 * SECOND);
+    send(&mut member, Body::Answer { at: own, holds: false, sync: false });
+
+    send(&mut member, Body::Grant { at: foreign, request, token: 1, confirm: false });
+    assert!(!member.holds(START, request));
+    send(&mut member, Body::Grant { at: own, request, token: 2, confirm: false });
+    assert!(member.holds(START, request));
+    send(&mut member, Body::Answer { at: foreign, holds: true, sync: false });
+    assert!(!member.holds(START + LocksConfig::lan().session, request));
+}
+
+#[test]
 fn only_a_new_proposal_gives_its_coordinator_a_lease() {
     let (me, voter) = (MemberId(0), MemberId(2));
     let term = |number, coordinator| {
