@@ -46,8 +46,8 @@ impl Gossip {
     }
 
     /// Loads rows read from disk, without emitting events. Call it any number of times before
-    /// [`Gossip::join`], with rows in any order. The saved generation is not restored here: pass it in
-    /// [`crate::Identity`].
+    /// [`Gossip::join`], with the history before the members and otherwise in any order. The saved generation is
+    /// not restored here: pass it in [`crate::Identity`].
     pub fn restore(&mut self, now: Now, rows: &[Write]) {
         self.restore_hashed(now, &HashedRows::new(self.hasher(), rows));
     }
@@ -84,6 +84,7 @@ impl Gossip {
                     let address = persistence::restored_address(row.address, self.roster.me().address());
                     self.join.remember(address, row.id, name, &mut self.rng);
                     self.forming.restore_peer(row.id, row.liveness, address);
+                    self.staleness.restore_peer(row.id);
                 }
             }
             Write::Clusters(ids) => {

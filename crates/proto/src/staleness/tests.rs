@@ -775,10 +775,13 @@ fn a_side_keeps_its_size_for_a_minute_after_a_loss_or_a_restart() {
     a.handle_gone(at(100), MemberId(2), &alone);
     assert_eq!([159, 160].map(|secs| a.summary(at(secs), &alone).live_count), [2, 1]);
 
-    let saved = [(7, 1_000), (8, 996), (9, 996), (10, 980)].map(|(id, t)| (MemberId(id), second(t)));
+    // 6 and 7 are this member's own earlier processes.
+    let saved = [(6, 998), (7, 1_000), (8, 996), (9, 996), (10, 980)];
+    let saved = saved.map(|(id, t)| (MemberId(id), second(t)));
     for (restart, expected) in [(1_005, [3, 1]), (LATE, [1, 1])] {
         let mut a = Staleness::new(&Config::lan(), at(restart));
         a.restore(at(restart), &saved, &alone);
+        [8, 9, 10].into_iter().for_each(|id| a.restore_peer(MemberId(id)));
         assert_eq!([59, 60].map(|secs| a.summary(at(restart + secs), &alone).live_count), expected);
     }
 }

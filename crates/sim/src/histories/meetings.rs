@@ -623,6 +623,7 @@ mod tests {
             9_201_294, // Both coordinators crash right after the groups have merged.
             9_201_461, // A winner restarts from disk, and meets the losers before its own side.
             9_202_851, // So does a member that meets stray processes.
+            9_415_635, // A stray process restarts twice within seconds.
         ];
         let summary = play((0..14).chain([15]).chain(rare), 1, false, |seed| run(seed, None, None));
         assert_eq!(summary.failures, []);
