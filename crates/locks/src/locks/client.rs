@@ -27,6 +27,12 @@ const TRY_LOCK_TIMEOUT: Time = 5 * SECOND;
 /// How long after it has met its first peer a member delays its first request for liveness connections (`L26`).
 const WITNESS_TIMEOUT: Time = SECOND;
 
+/// The first request number of a process: 20 bits of its random ID. A grant that was in flight to an earlier process
+/// at the same address then matches no request, even if both were equally old (`L10`).
+pub fn first_request(id: MemberId) -> u64 {
+    1 + (id.0 >> 44)
+}
+
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone, Hash))]
 pub struct Client {
@@ -113,7 +119,7 @@ impl Client {
     }
 
     /// Whether a response that repeats the timestamp `at` can be for this process. One for an earlier process at
-    /// the same address has that process's clock and request numbers (`L10`).
+    /// the same address has that process's clock (`L10`).
     fn may_have_sent(&self, at: Time) -> bool {
         (self.first_timestamp..=self.last_timestamp).contains(&at)
     }

@@ -106,7 +106,7 @@ impl Locks {
             campaign: None,
             proposal: None,
             coordinator: None,
-            client: Client::new(1),
+            client: Client::new(client::first_request(id)),
             bootstrap: Bootstrap::default(),
             saved_votes: SavedVotes::default(),
             leave_by: None,

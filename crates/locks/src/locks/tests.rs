@@ -166,6 +166,7 @@ fn a_release_that_crosses_a_change_of_voters_is_repeated_to_the_same_coordinator
 
 #[test]
 fn responses_to_an_earlier_process_at_the_same_address_are_ignored() {
+    let earlier = member(0x1234_5678_9abc_def0, 0).lock(START, 5, 30 * SECOND).unwrap();
     let (mut member, coordinator) = (member(0, 0), MemberId(1));
     let send = |member: &mut Locks, body| {
         member.handle(START, coordinator, LockMessage { group: 7, term: 2, body });
@@ -178,6 +179,7 @@ fn responses_to_an_earlier_process_at_the_same_address_are_ignored() {
     send(&mut member, Body::Answer { at: own, holds: false, sync: false });
 
     send(&mut member, Body::Grant { at: foreign, request, token: 1, confirm: false });
+    send(&mut member, Body::Grant { at: own, request: earlier, token: 1, confirm: false });
     assert!(!member.holds(START, request));
     send(&mut member, Body::Grant { at: own, request, token: 2, confirm: false });
     assert!(member.holds(START, request));
