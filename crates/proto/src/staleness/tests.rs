@@ -775,6 +775,10 @@ fn a_side_keeps_its_size_for_a_minute_after_a_loss_or_a_restart() {
     a.handle_gone(at(100), MemberId(2), &alone);
     assert_eq!([159, 160].map(|secs| a.summary(at(secs), &alone).live_count), [2, 1]);
 
+    let mut resumed = staleness();
+    resumed.handle_gone(at(LATE), MemberId(2), &alone);
+    assert_eq!(resumed.summary(at(LATE), &alone).live_count, 1);
+
     // 6 and 7 are this member's own earlier processes.
     let saved = [(6, 998), (7, 1_000), (8, 996), (9, 996), (10, 980)];
     let saved = saved.map(|(id, t)| (MemberId(id), second(t)));
