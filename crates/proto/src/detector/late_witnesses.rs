@@ -59,7 +59,7 @@ impl Detector {
         accusers.dedup_by_key(|a| a.id);
         accusers.truncate(self.config.accusers);
         table.insert(now, key, accusers.clone());
-        (accusers.len() == self.config.accusers).then(|| Claim {
+        (accusers.len() == self.config.accusers).then_some(Claim {
             liveness: Liveness::Dead,
             accusers,
             ..*claim
