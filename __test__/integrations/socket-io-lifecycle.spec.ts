@@ -259,11 +259,15 @@ test('requests do not wait for a crashed server that only its late broadcast nam
   const joiner = await tc.add({ seeds: [] })
   const { io, url } = await server(t, createAdapter(joiner, PATIENT))
   const late = once((await client(t, url)) as never, 'news')
+  // A server that has just opened also leaves a late heartbeat.
+  await server(t, createAdapter(tc.clusters[0] as Cluster))
   crashed?.io.emit('news')
   await tc.clusters[0]?.broadcast('flush', 0).reached()
   await tc.kill(0)
-  await until(() => tc.clusters[1]?.size === 2)
+  const survivors = tc.clusters.slice(1, 3)
+  await until(() => survivors.every(({ size }) => size === 2))
   await joiner.join([tc.clusters[1]?.self.address ?? ''])
+  await until(() => survivors.every(({ size }) => size === 3))
   await late
   t.is(joiner.member('m0'), undefined)
   t.is((await io.fetchSockets()).length, 1)

@@ -144,6 +144,8 @@ interface RemoteServer {
   takes: RoomInterest | undefined
   /** The IDs of the multi-room packets received from the server. */
   copies: BoundedMap<number, true>
+  /** Whether a request or response has announced it. Unlike a broadcast, these cannot come from an exited process. */
+  isConfirmed: boolean
   /** Whether its member is being queried whether the server still exists. */
   isVerifying: boolean
 }
@@ -436,10 +438,9 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   async #checkAwaitedServer(uid: string): Promise<void> {
     const server = this.#servers.get(uid)
     if (server === undefined) return
-    const { from, at, takes } = server
+    const { from, at, isConfirmed } = server
     this.#hub.probe(from)
-    // A server that has not announced itself may be known only from a late broadcast of its member's previous process.
-    const isDoubtful = takes === undefined || performance.now() - at >= this.#heartbeatTimeoutMs
+    const isDoubtful = !isConfirmed || performance.now() - at >= this.#heartbeatTimeoutMs
     if (server.isVerifying || !isDoubtful) return
     server.isVerifying = true
     const isGone = await this.#hub.deniesServer(from, uid, this)
@@ -560,7 +561,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   addServer(uid: string, from: string, takes: RoomInterest): void {
-    if (uid !== this.uid) this.#recordServerSeen(uid, from).takes = takes
+    if (uid !== this.uid) Object.assign(this.#recordServerSeen(uid, from), { takes, isConfirmed: true })
   }
 
   startJoinGrace(): void {
@@ -801,6 +802,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       at: 0,
       takes: undefined,
       copies: new BoundedMap(SEEN_PACKET_IDS_MAX),
+      isConfirmed: false,
       isVerifying: false,
     })
     // Announcements are requests, so they can arrive after the broadcast in which their server closed.
