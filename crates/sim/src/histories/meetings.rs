@@ -2,7 +2,7 @@
 //! Members restart from disk before the meeting, and crash during the merge. The checks follow "Which history
 //! wins" in `docs/guarantees.md`, and use only what an application sees.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -528,11 +528,16 @@ impl Meeting {
             world.views_full() && world.members().all(|(_, of)| group(of) == world.gossip(0).and_then(group))
         };
         if let Some(&Some(last)) = self.expected.get("orders").filter(|_| self.rng.chance(0.5)) {
-            self.world.run_until(TIMEOUT, SECOND / 50, is_one);
-            // A member that has restarted may learn of a group only from its first lock.
-            let groups = BTreeSet::from_iter(self.world.members().filter_map(|(_, of)| group(of)));
-            if groups.len() > 1 || !self.world.views_full() {
-                return Err("the groups of voters do not merge".to_owned());
+            if self.world.run_until(TIMEOUT, SECOND / 50, is_one).is_none() {
+                // A member that has restarted may learn of a group only from its first lock.
+                for host in all.clone() {
+                    self.world.command(host, |gossip, now| {
+                        group(gossip).is_none().then(|| gossip.lock(now, 0, SECOND))
+                    });
+                }
+                self.world
+                    .run_until(SECOND, SECOND / 50, is_one)
+                    .ok_or("the groups of voters do not merge")?;
             }
             self.note("updates during a merge");
             self.check_next_order(last)?;
