@@ -114,6 +114,34 @@ for (const isLateFirst of [true, false])
     t.is((await b.get?.(key))?.totalHits, 5)
   })
 
+test('a hit counts once if its silent owner is declared dead, and then gets the request', async (t) => {
+  await using tc = await createTestCluster(2)
+  const [caller, owner] = tc.clusters as [Cluster, Cluster]
+  const [a, b] = stores(tc.clusters) as [Store, Store]
+  const ring = caller.ring()
+  const [key = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
+  await hits(b, probe)
+  await hits(a, probe)
+
+  const space = caller.namespace('rate-limit', { codec: 'json' })
+  const { request } = space
+  let deliver = async (): Promise<unknown> => undefined
+  space.request = async (...args) => {
+    space.request = request
+    deliver = () => space.request(...args)
+    tc.partition([0], [1])
+    await until(() => caller.size === 1)
+    throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'declared dead', { mayHaveRun: true })
+  }
+  t.is(await hits(a, key), 1)
+  tc.heal()
+  const latest = await hits(b, probe)
+  await until(async () => caller.size === 2 && (await a.get?.(probe))?.totalHits === latest)
+  await a.get?.(key)
+  await deliver()
+  t.is((await b.get?.(key))?.totalHits, 1)
+})
+
 test('lost requests neither lift a block nor make a count negative', (t) => {
   const hit: Hit = {
     act: 'add',
