@@ -3,6 +3,7 @@ import type { DelayMeter } from './delays.js'
 import { featuresOf, recoveryMs } from './features.js'
 import type { Fleet, Member } from './fleet.js'
 import { now } from './history.js'
+import { skewMs } from './topology.js'
 
 /** A feature is seen to work only at the application's next call. */
 const NEXT_CALL_MS = 3_000
@@ -58,4 +59,16 @@ export async function awaitRecovery(fleet: Fleet, meter: DelayMeter): Promise<st
     return lasting.length === 0
   })
   return lasting ?? []
+}
+
+/** Returns whether all members have the same Merkle root within the recovery time. */
+export function awaitEqualRoots(fleet: Fleet, meter: DelayMeter): Promise<boolean> {
+  // Each member drops short tombstones by its own clock. With skew, members have each root at different times.
+  const roots = fleet.all.map(() => new Set<string>())
+  return meter.until(recoveryMs(fleet.topology), async () => {
+    const all = await Promise.all(fleet.all.map(({ process }) => process.call('status')))
+    if (skewMs(fleet.topology) === 0) for (const seen of roots) seen.clear()
+    for (const [n, { root }] of all.entries()) roots[n]?.add(root)
+    return all.some(({ root }) => roots.every((seen) => seen.has(root)))
+  })
 }

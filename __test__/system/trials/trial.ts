@@ -11,9 +11,9 @@ import { type Injected, now, type Schedule } from './history.js'
 import { Machines } from './machines.js'
 import { Nemesis } from './nemesis.js'
 import type { Plan } from './plan.js'
-import { awaitRecovery } from './recovery.js'
+import { awaitEqualRoots, awaitRecovery } from './recovery.js'
 import type { Programs } from './sandbox.js'
-import { skewMs, slotsOf } from './topology.js'
+import { slotsOf } from './topology.js'
 
 /** How long the application runs before the first fault, and in a run without faults. */
 const [CALM_MS, FAULTLESS_MS] = [4_000, 45_000]
@@ -89,15 +89,7 @@ export async function trial(
 
     await Promise.all(fleet.all.map(({ process }) => process.call('rest')))
     await meter.until(leaseMs(topology) + QUIET_MS, async () => false)
-    // Each member drops short tombstones by its own clock. With skew, members have each root at different times.
-    const roots = fleet.all.map(() => new Set<string>())
-    const areEqual = async () => {
-      const all = await Promise.all(fleet.all.map(({ process }) => process.call('status')))
-      if (skewMs(topology) === 0) for (const seen of roots) seen.clear()
-      for (const [n, { root }] of all.entries()) roots[n]?.add(root)
-      return all.some(({ root }) => roots.every((seen) => seen.has(root)))
-    }
-    if (!(await meter.until(recoveryMs(topology), areEqual)))
+    if (!(await awaitEqualRoots(fleet, meter)))
       verdict.fail('Convergence', now(), 'the Merkle roots differ although no member writes', 'recovery')
     await Promise.all(fleet.all.map(({ process }) => process.call('finish')))
   }

@@ -3,7 +3,7 @@ import type { DelayMeter } from '../delays.js'
 import { FEATURES } from '../features.js'
 import type { Fleet } from '../fleet.js'
 import { type Call, NEVER } from '../history.js'
-import { awaitRecovery } from '../recovery.js'
+import { awaitEqualRoots, awaitRecovery } from '../recovery.js'
 import { check } from './check.js'
 import { call, judge, topologyWith } from './fixture.js'
 
@@ -76,4 +76,18 @@ test('a cluster has not recovered while a member has a defect', async (t) => {
   t.deepEqual(await defectsWith({ hasDeadVoter: true }), ['b lists a dead voter'])
   t.deepEqual(await defectsWith({ worked: { ...worked, lock: 0 } }), ["b has no 'lock'"])
   t.deepEqual(await defectsWith({ view: { ...view, k: '2' } }), ["'k' differs"])
+})
+
+test('members must have the same Merkle root, and at the same time unless their clocks differ', async (t) => {
+  const meter = {
+    until: async (_ms: number, probe: () => Promise<boolean>) => (await probe()) || probe(),
+  } as DelayMeter
+  const converges = (aheadS: number[], ...histories: string[][]) => {
+    const all = histories.map((roots) => ({ process: { call: async () => ({ root: roots.shift() }) } }))
+    return awaitEqualRoots({ all, topology: topologyWith({ aheadS }) } as unknown as Fleet, meter)
+  }
+  t.true(await converges([0, 0], ['x', 'y'], ['y', 'y']))
+  t.false(await converges([0, 0], ['x', 'y'], ['y', 'z']))
+  t.true(await converges([0, 5], ['x', 'y'], ['y', 'z']))
+  t.false(await converges([0, 5], ['x', 'x'], ['y', 'z']))
 })
