@@ -26,6 +26,14 @@ fn members_that_start_together_do_not_wait_for_each_other() {
     }
 }
 
+/// Clock skew and expiring keys keep one peer from comparing its entries for several seconds.
+#[test]
+fn a_cold_start_waits_for_a_peer_that_answers_but_cannot_compare_yet() {
+    for seed in [9_402_255, 9_419_013] {
+        assert_eq!(run(seed, None, None).1, None, "seed {seed}");
+    }
+}
+
 #[test]
 fn a_cold_start_waits_for_the_disk_of_a_member_with_a_fast_clock() {
     let mut world = World::new(1, 3, Config::lan());

@@ -217,9 +217,7 @@ impl Join {
         if !self.awaits_match() {
             return;
         }
-        if entries == Compared::Differ {
-            self.readiness.peers.differed_at = now;
-        }
+        self.readiness.peers.record_comparison(now, with, entries);
         let is_due =
             self.phase == Phase::Joined && self.pull.is_none() && self.readiness.pull_ready_at <= now;
         if is_due && self.readiness.peers.is_worth_pulling(with, roster) {

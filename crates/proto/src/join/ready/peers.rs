@@ -10,6 +10,7 @@ use crate::member::MemberId;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
+use crate::wire::Compared;
 
 /// When a large cluster starts and no member has the full state, a member is synced once its entries match
 /// those of this many peers.
@@ -50,7 +51,7 @@ pub(super) struct PeerSyncStatus {
     pub(super) has_matched: bool,
     /// When this member started comparing entries with its peers.
     since: Option<Mono>,
-    /// When a comparison of entries with a peer last found a difference.
+    /// When a comparison last showed that a peer has, or may have, other entries.
     pub(super) differed_at: Mono,
     /// The last time at which a member with more entries than this one may have been running.
     pub(super) blocked_at: Mono,
@@ -74,6 +75,14 @@ impl PeerSyncStatus {
     pub(super) fn is_worth_pulling(&self, id: MemberId, roster: &Roster) -> bool {
         self.is_ready(id)
             || self.sources.is_partial(id) && !self.has_matched && self.sources.are_all_unsynced(roster)
+    }
+
+    /// Records the answer of `id` to a comparison. A peer that cannot compare yet, as with clock skew, may have
+    /// more entries.
+    pub(super) fn record_comparison(&mut self, now: Mono, id: MemberId, entries: Compared) {
+        if entries == Compared::Differ || entries == Compared::Not && !self.equal.contains(&id) {
+            self.differed_at = now;
+        }
     }
 
     /// Records a completed anti-entropy session with `id`. Returns whether enough sessions have completed to
