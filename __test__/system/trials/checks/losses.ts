@@ -50,9 +50,12 @@ function secondGroupsIn(episode: Span, timeline: Timeline, core: Core): Span[] {
     )
     return isUnnoticed || isAmong(POWER_OFFS, fault.kind) ? [started] : []
   })
+  // Two groups merge within the recovery time, once all their members run and reach each other.
+  const ends = timeline.during(episode, [...HIDING, ...RESTARTS]).map(({ end }) => end)
+  const mergedAt = timeline.after(Math.max(episode.start, ...ends), recoveryMs(topology), timeline.frozen)
   return [hidden, ...moved]
     .filter(areMost)
-    .map(([first]) => ({ start: (first as Run).start, end: episode.end }))
+    .map(([first]) => ({ start: (first as Run).start, end: Math.min(mergedAt, episode.end) }))
 }
 
 /** "One member keeps running, or `storage` is set." A member of the core has every replicated value that fits. */
@@ -63,12 +66,14 @@ function lostValuesIn(episode: Span, timeline: Timeline, core: Core): Loss[] {
   const isKept = (at: number) =>
     runs.some((run) => run.stoppedAt > at && !full.includes(run.slot) && core.has(instant(at), run))
   const stopped = timeline.stoppedIn(episode)
-  const exits = stopped.map(({ stoppedAt }) => stoppedAt).filter((at) => !isKept(at))
+  const exits = stopped.filter(({ stoppedAt }) => !isKept(stoppedAt))
   // If all members are impaired alike, the quorum that has a value includes one that keeps running.
   const areAlike = impairments.every(({ slots }) => slots.length === topology.hosts.length)
-  if (exits.length === 0 || (areAlike && 2 * stopped.length < topology.hosts.length)) return []
-  if (impairments.length > 0 || timeline.during(episode, RESTARTS).length > 1) return [episode]
-  return exits.map((at) => ({ ...instant(at), keepsFlushed: topology.storage }))
+  if (areAlike && 2 * stopped.length < topology.hosts.length) return []
+  const isPlain = impairments.length === 0 && timeline.during(episode, RESTARTS).length <= 1
+  return exits.map(({ stoppedAt, end }) =>
+    isPlain ? { ...instant(stoppedAt), keepsFlushed: topology.storage } : { start: stoppedAt, end },
+  )
 }
 
 export class Losses {
