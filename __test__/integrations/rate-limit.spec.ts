@@ -125,10 +125,11 @@ test('a hit counts once if its silent owner is declared dead, and then gets the 
 
   const space = caller.namespace('rate-limit', { codec: 'json' })
   const { request } = space
-  let deliver = async (): Promise<unknown> => undefined
+  let held: Parameters<typeof request>
+  const deliver = () => space.request(...held)
   space.request = async (...args) => {
+    held = args
     space.request = request
-    deliver = () => space.request(...args)
     tc.partition([0], [1])
     await until(() => caller.size === 1)
     throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'declared dead', { mayHaveRun: true })
