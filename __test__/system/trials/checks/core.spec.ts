@@ -169,6 +169,15 @@ test('older members excuse neither a second group nor the loss of flushed values
   t.true(restart('all', [0, 1, 2, 3], { older: [1] }).losses.lostValues[0]?.keepsFlushed)
 })
 
+test('a long episode cancels checks only at its exits, and until two groups must have merged', (t) => {
+  const full = fault('bytes', [0, 1, 2, 3], 5_000, 200_000)
+  const hidden = fault('dns', [0, 1, 2, 3], 5_000, 25_000)
+  const { losses } = restart('crash', [0, 1], { seedsBy: 'dns' }, hidden, full)
+  const write = (at: number) => call('update', 'c', at)
+  t.deepEqual([losses.mayLose(write(9_000), 30_000), losses.mayLose(write(25_000), 150_000)], [true, false])
+  t.deepEqual(losses.secondGroups, [{ start: 20_000, end: 55_000 }])
+})
+
 test('starvation allows an operator only if it hides the exits', (t) => {
   const needsOperator = (at: number) =>
     restart('crash', [0, 1, 2], {}, fault('starved', [0, 1, 2, 3], at, at + 1_000)).needsOperator
