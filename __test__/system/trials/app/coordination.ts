@@ -144,7 +144,8 @@ export function startClaims(work: Workload): void {
       call.found = !(await cluster.claim(key))
     })
   }
-  work.loop(5_000, () => Promise.all([report(0), report(1)]))
+  // The oldest key outlasts the recovery time, after which a postponed check is due.
+  work.loop(5_000, () => Promise.all([0, 1, 5].map(report)))
 }
 
 interface Holder {

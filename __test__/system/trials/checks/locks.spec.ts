@@ -115,7 +115,7 @@ test('a claim with default options survives a restart of the seeds, unless there
     found(checkLocks, {
       topology: topologyWith({ seeds }),
       calls: [call('report', 'c', 0, { found: false }), call('report', 'a2', 9_000, { found: false })],
-      runs: [killed('a', 5_000), killed('b', 5_000), run('c'), run('a2', { start: 8_000 })],
+      runs: [killed('a', 5_000), killed('b', 5_000), run('c'), run('a2', { start: 8_000, readyAt: 8_500 })],
       faults: [fault('seeds', [0, 1], 5_000, 8_000), ...others],
     })
   t.regex(twice(2), /'k' was granted to v0 and v9000/)
@@ -151,4 +151,21 @@ test('a partition excuses a second claim only on the side that missed the first'
   t.is(twice('b', 0), '')
   t.regex(twice('c', 0), /was granted/)
   t.regex(twice('b', 5_000), /was granted/)
+})
+
+test('a postponed claim or update is due at the end of the recovery time', (t) => {
+  const faults = [fault('partition', [1], 0, 20_000)]
+  const claimAt = (at: number) =>
+    found(checkLocks, {
+      calls: [call('report', 'a', 1, { found: false }), call('report', 'b', at, { found: false })],
+      faults,
+    })
+  const peekAt = (at: number) =>
+    found(checkUpdates, {
+      calls: [update('a', 5_000, 0, 0, { sees: ['a', 'c'] }), call('peek', 'b', at, { n: 0 })],
+      faults,
+    })
+  t.deepEqual([claimAt(50_000), peekAt(50_000)], ['', ''])
+  t.regex(claimAt(55_000), /was granted/)
+  t.regex(peekAt(55_000), /Visibility/)
 })

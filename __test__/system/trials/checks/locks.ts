@@ -119,7 +119,9 @@ function checkReports(facts: Facts, verdict: Verdict): void {
     let winner = calls.find(({ found }) => !found)
     for (const call of calls) {
       if (winner === undefined || call === winner || call.start < winner.start) continue
-      if (verdict.admits('claim', reportStatus(winner, call, facts)) && !call.found)
+      const status = reportStatus(winner, call, facts)
+      verdict.admits('claim', status)
+      if (!call.found && facts.losses.isDue(winner, call, status))
         verdict.fail('claim', call.end, `'${key}' was granted to ${winner.id} and ${call.id}`)
       if (!call.found) winner = call
     }

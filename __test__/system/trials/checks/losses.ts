@@ -6,6 +6,7 @@ import { isAmong, LIMITS, RESTARTS } from '../plan.js'
 import { isSeed, podsOf, roundTripMs, wholePods } from '../topology.js'
 import { type Core, ISOLATING, POWER_OFFS } from './core.js'
 import { CONTACT_TRIPS, type Timeline, touches } from './timeline.js'
+import type { Status } from './verdict.js'
 
 /** Faults that can hide an exit or a start from other members. */
 const HIDING = [...ISOLATING, 'starved']
@@ -121,8 +122,9 @@ export class Losses {
     return handsOver ? Math.min(at, stoppedAt) : at
   }
 
-  /** Whether a member must show a write at this read, although the write may not have waited for that member. */
-  isDue(write: Call, read: Call): boolean {
+  /** Whether a member must show a write at this read. A postponed or starved check is due after the recovery. */
+  isDue(write: Call, read: Call, status: Status): boolean {
+    if (status === 'checked' || status === 'cancelled') return status === 'checked'
     // At the quiet end, the state has converged.
     if (read.quiet && this.survives(write)) return true
     const reader = this.#timeline.runOf(read)

@@ -52,7 +52,7 @@ export function checkSessions(facts: Facts, verdict: Verdict): void {
       const later = lists.filter(({ start, end }) => start > change.end && end < until)
       if (later.length === 0) continue
       const status = statusOf(change, reader, timedOut, facts)
-      const due = status === 'checked' ? later : later.filter((list) => losses.isDue(change, list))
+      const due = later.filter((list) => losses.isDue(change, list, status))
       // A new server is checked on time if it must have the change when it first lists the sessions.
       const copied =
         due[0] === later[0] ? 'checked' : due[0] || losses.survives(change) ? 'postponed' : 'cancelled'

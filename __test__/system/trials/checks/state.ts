@@ -125,7 +125,7 @@ function checkOrder({ history, timeline, core, losses }: Facts, verdict: Verdict
     const read = (key: string, value: string | undefined) => {
       const spread = spreads
         .get(key)
-        ?.findLast(({ spread }) => core.waitedFor(spread, run) === 'checked' || losses.isDue(spread, call))
+        ?.findLast(({ spread }) => losses.isDue(spread, call, core.waitedFor(spread, run)))
       return [
         key,
         checkRead(call, key, value, later(own.get(key), spread), writes.get(key) ?? [], clocks, verdict),

@@ -69,7 +69,8 @@ function checkVisible(confirmed: Call[], facts: Facts, verdict: Verdict): void {
       .some((gap) => gap.run === reader && overlap(gap, last) && isAmong([...LIMITS, 'link'], gap.cause))
     const isLost = touches([...losses.secondGroups, ...losses.lostValues], { ...last, end: peek.end })
     const status = isLost ? 'cancelled' : isHindered ? 'postponed' : core.waitedFor(last, reader)
-    if (verdict.admits(VISIBLE, status) && (peek.n ?? 0) < numberOf(last))
+    verdict.admits(VISIBLE, status)
+    if ((peek.n ?? 0) < numberOf(last) && losses.isDue(last, peek, status))
       verdict.fail(
         VISIBLE,
         peek.end,
