@@ -232,6 +232,19 @@ export async function check(
   for (let i = 0; i < 3; i++) write()
   world.at(500, trouble)
   await world.run(pace * ms + wait.timeoutMs + 1_000)
+  const repeated = await repeatedLoads(world)
+  if (repeated > 0) isWrong(`${repeated} loads were repeated after the trouble`)
   for (const host of world.hosts) host.cache.close()
   return verdict
+}
+
+/** All members read the same new keys. Returns the extra loads, which show that they disagree on the owners. */
+export async function repeatedLoads(world: World): Promise<number> {
+  const keys = Array.from({ length: 40 }, (_, n) => `new/${n}`)
+  const loaded: string[] = []
+  const load = (key: string): number => loaded.push(key)
+  for (const host of world.hosts)
+    host.now(() => Promise.all(keys.map((key) => host.cache.get(key, { load }))))
+  await world.run(3_000)
+  return loaded.length - new Set(loaded).size
 }

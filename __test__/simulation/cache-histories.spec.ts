@@ -3,7 +3,7 @@ import { Flights } from '../../ts/cache/flights.js'
 import { Memory } from '../../ts/cache/memory.js'
 import { Peers } from '../../ts/cache/peers.js'
 import { seeds } from '../support/seeded.js'
-import { check, type Trouble } from './cache-checker.js'
+import { check, repeatedLoads, type Trouble } from './cache-checker.js'
 import { Host, World } from './cache-model.js'
 import { Regions } from './regions.js'
 
@@ -24,7 +24,7 @@ const TROUBLES: Readonly<Record<string, { troubles: readonly Trouble[]; wrongOnc
   'members that start alone and meet the others': { troubles: ['meet', 'leave'], wrongOnce: [10] },
   'groups that start apart and meet the others': {
     troubles: ['merge', 'join', 'leave', 'crash', 'pause'],
-    wrongOnce: [164, 230, 1200903],
+    wrongOnce: [8, 164, 230, 1200903],
   },
   partitions: { troubles: ['cut'], wrongOnce: [221, 1100065] },
   'all of it': { troubles: ['join', 'meet', 'leave', 'crash', 'pause'], wrongOnce: [501719, 800367] },
@@ -206,3 +206,30 @@ test.serial(
     for (const host of [a, b]) host.cache.close()
   },
 )
+
+test.serial('a partition during the handshakes leaves no old value and no second owner', async (t) => {
+  const failed: string[] = []
+  for (let seed = 1; seed <= 60; seed++) {
+    const world = new World(seed)
+    let version = 1
+    const hosts = Array.from({ length: 4 }, () => world.join({ ttlMs: 600_000 }, async () => version))
+    const away = hosts[world.pick(4)] as Host
+    const others = hosts.filter((host) => host !== away)
+    for (const host of hosts) for (const other of hosts) host.sees(other)
+    await world.run(world.between(0, 15))
+    away.side = 1
+    const read = async () => (await Promise.all([away.cache.get('x'), world.run(8_000)]))[0]
+    await read()
+    // An isolated member declares no deaths.
+    for (const other of others) other.loses(away, 'memberDied')
+    version = 2
+    await Promise.all([others[0]?.cache.delete('x'), world.run(20_000)])
+    away.side = 0
+    for (const other of others) world.at(world.between(0, 400), () => other.findsAgain(away))
+    await world.run(10_000)
+    if ((await read()) !== 2) failed.push(`seed ${seed}: an old value`)
+    if ((await repeatedLoads(world)) > 0) failed.push(`seed ${seed}: a second owner`)
+    for (const host of hosts) host.cache.close()
+  }
+  t.deepEqual(failed, [])
+})

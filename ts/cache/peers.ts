@@ -137,6 +137,8 @@ export class Peers {
   readonly #inbound: Inbound
   readonly #clock: Clock
   readonly #host: PeersHost
+  /** The members that have started caching. The ring omits some of them until the handshakes are complete. */
+  readonly #owners = new Set<string>()
   readonly #ring = new HashRing()
   /** Members whose last request failed. They are skipped as owners until they answer again. */
   readonly #unresponsive = new Set<string>()
@@ -435,6 +437,7 @@ export class Peers {
     this.#reconnectedPeers.delete(name)
     this.#formerOwners.delete(name)
     this.#unansweredSince.delete(name)
+    this.#owners.delete(name)
     this.#ring.remove(name)
     this.#wakeIfSynced()
   }
@@ -495,6 +498,8 @@ export class Peers {
     // The member may have reset without a handshake, while it considered this one dead.
     this.#skipped.recordReset(run, episode)
     const wasLost = this.#reconnectedPeers.delete(name) || this.#deadPeers.has(name)
+    // It may also have started caching, which it announces only to members that it considers live.
+    if (!wasLost && this.instances.get(name) === run) this.#addToRing(name)
     this.#wakeIfSynced()
     return { is: wasLost ? 'done' : 'neverLost' }
   }
@@ -520,12 +525,14 @@ export class Peers {
 
   #addPeer(name: string, run: string): void {
     this.instances.set(name, run)
-    this.#deadPeers.delete(name)
+    // A peer's message can arrive before the event of its return, which must still send the missed deletes.
+    if (this.#deadPeers.get(name)?.run !== run) this.#deadPeers.delete(name)
     this.#unresponsive.delete(name)
     this.#blocked.forget(name)
   }
 
   #addToRing(name: string): void {
+    this.#owners.add(name)
     if (!this.#ring.has(name)) this.#ring.add({ name })
   }
 
@@ -589,8 +596,7 @@ export class Peers {
       }
     }
     if (this.#hasEnded) return
-    for (const [name, reply] of handshakes)
-      if (reply?.isSettled && this.instances.has(name)) this.#addToRing(name)
+    for (const name of this.#owners) this.#addToRing(name)
     this.isSettled = true
     this.#peersBeforeReset = undefined
     this.#host.opened()

@@ -45,8 +45,8 @@ export interface SetOptions extends CacheWait {
 /** Options of {@link cache}. Set the same on all members. */
 export interface CacheOptions {
   /**
-   * TTL of values in milliseconds. It also bounds staleness after a partition or a missing `delete`. Default
-   * 60,000.
+   * TTL of values in milliseconds. Together with `staleMs`, it bounds staleness after a partition or a missing
+   * `delete`. Default 60,000.
    */
   ttlMs?: number | undefined
   /**
