@@ -404,7 +404,9 @@ impl Gossip {
                 self.detector.confirm(now, from);
             }
         }
-        if entries == Compared::Differ && (self.is_repair_paused(now) || self.awaits_late_batches(now)) {
+        // A starting peer may need entries that only this member has, and can fetch them only in a session.
+        let is_paused = sender.is_ready && self.is_repair_paused(now);
+        if entries == Compared::Differ && (is_paused || self.awaits_late_batches(now)) {
             entries = Compared::Not;
         }
         self.record_peer_readiness(from, sender.is_complete);
@@ -485,7 +487,7 @@ impl Gossip {
             settled,
             members: flags.members,
             entries,
-            quick: self.health.heal.may_skip_confirmation(now.mono),
+            quick: self.health.heal.may_skip_confirmation(now.mono) || self.join.needs_session_with(from),
         };
         self.sync.handle_comparison(now, &comparison, &mut self.rng);
     }

@@ -128,3 +128,52 @@ fn overwrites_do_not_end_the_pause_of_a_member_that_is_full_by_bytes() {
     let fetched = world.gossip(2).unwrap().metrics(world.clock(2)).sync.records_received;
     assert!(fetched <= 15 * EXTRA as u64, "{fetched} records fetched in vain");
 }
+
+/// Hosts 1 and 2 restart from disk beside host 0, which lacks most keys but has the last write. Returns the
+/// time until both are ready.
+fn restart_beside_full_member(seed: u64, skew_secs: u32, restarts_too: bool) -> Duration {
+    // With this many keys, a restarted member compares its entries instead of downloading them.
+    const FITTING: usize = 1_200;
+    let mut small = Config::lan();
+    small.limits.entries_max = FITTING;
+    let mut world = World::new(seed, 3, Config::lan());
+    world.checker.audit_every_steps(20_000);
+    world.add_disks(SECOND / 200);
+    world.configure(0, small);
+    world.hosts[seed as usize % 3].clock_offset_ms = i64::from(skew_secs) * 1_000;
+    world.start_all(SECOND);
+    for keys in [0..FITTING, FITTING..FITTING + 3_000] {
+        keys.for_each(|n| world.write(1, &key(n), [1; 8]));
+        world.run(SECOND * 10);
+    }
+    (1..3).for_each(|host| world.crash(host));
+    world.write(0, &key(0), [2; 8]);
+    let version = |world: &World, host| world.gossip(host).unwrap().version_of(key(0).as_bytes());
+    let last = version(&world, 0);
+    world.run(SECOND);
+    if restarts_too {
+        world.crash(0);
+    }
+    world.start(1, &[0, 1, 2]);
+    if restarts_too {
+        world.run(SECOND * 7 * (seed as u32 % 2));
+        world.start(0, &[0, 1, 2]);
+        // A cold start does not wait for a seed that it last found stopped.
+        world.run(SECOND / 2);
+    }
+    world.start(2, &[0, 1, 2]);
+    let are_ready = |world: &World| {
+        let ready = (1..3).filter(|host| world.gossip(*host).unwrap().is_ready());
+        ready.inspect(|host| assert_eq!(version(world, *host), last, "seed {seed}")).count() == 2
+    };
+    world.run_until(SECOND * 90, SECOND / 100, are_ready).unwrap()
+}
+
+#[test]
+fn members_that_restart_beside_a_full_member_are_soon_ready_with_its_last_write() {
+    for (seed, restarts_too) in (0..5).flat_map(|seed| [(seed, true), (seed, false)]) {
+        let skew_secs = if seed < 2 { 0 } else { 9 };
+        let took = restart_beside_full_member(seed, skew_secs, restarts_too);
+        assert!(took <= SECOND * (skew_secs + 5), "seed {seed}, {restarts_too}: {took:?}");
+    }
+}

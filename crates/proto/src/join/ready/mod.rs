@@ -226,6 +226,11 @@ impl Join {
         }
     }
 
+    /// Whether this member's start waits for anti-entropy with the peer `id`, which lacks the full state.
+    pub fn needs_session_with(&self, id: MemberId) -> bool {
+        self.awaits_match() && self.readiness.peers.needs_session_with(id)
+    }
+
     /// Whether this member serves its entries to joining members. `is_empty` is whether its store is empty.
     pub fn serves_entries(&self, now: Mono, is_empty: bool) -> bool {
         let is_new =

@@ -85,6 +85,11 @@ impl PeerSyncStatus {
         }
     }
 
+    /// A full peer's Merkle root never matches, so only sessions show that it has no further entries.
+    pub(super) fn needs_session_with(&self, id: MemberId) -> bool {
+        !self.is_ready(id) && self.sessions.get(&id).is_none_or(|count| *count < SESSIONS_PER_MATCH)
+    }
+
     /// Records a completed anti-entropy session with `id`. Returns whether enough sessions have completed to
     /// count the entries of both as equal.
     pub(super) fn record_session(&mut self, id: MemberId) -> bool {
