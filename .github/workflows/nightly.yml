@@ -118,7 +118,7 @@ jobs:
       - run: npm run setup
       - run: sudo apt-get update && sudo apt-get install -y vde-switch vde-wirefilter
       # Ubuntu lets only root create user namespaces. A failure prints its seed, its schedule and the violated guarantee.
-      - run: sudo "$(command -v node)" __test__/system/main.mjs whole --previous .cache/previous.tgz --seed "${{ github.run_number }}000" --minutes 150 --parallel 3
+      - run: sudo "$(command -v node)" __test__/system/main.mjs whole --previous .cache/previous.tgz --seed "${{ github.run_number }}000" --minutes 150 --parallel 2
       - if: failure()
         run: sudo chmod -R a+rX /tmp/hearsay-whole-*
       - if: failure()

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { DelayMeter } from './delays.js'
 import { recoveryMs } from './features.js'
 import { type Fleet, keyOf, type Member } from './fleet.js'
-import { type Injected, now } from './history.js'
+import { groupBy, type Injected, now } from './history.js'
 import type { Machines } from './machines.js'
 import type { Episode, Fault } from './plan.js'
 import { siblingsOf, slotsOf, wholePods } from './topology.js'
@@ -64,11 +64,17 @@ export class Nemesis {
     })
   }
 
-  /** The documented manual recovery: one `hearsay recover`, on any member, and the `force-leave` it advises. */
+  /** The documented manual recovery: one `hearsay recover`, and the `force-leave` and `set` that members advise. */
   operate(): Promise<void> {
     return this.#logged({ kind: 'operator', slots: slotsOf(this.#fleet.topology) }, async () => {
       await this.#fleet.at(0).process.call('recoverQuorum')
       for (const { process } of this.#fleet.all) await process.call('giveUpDirectories')
+      const updates = this.#fleet.calls().filter(({ op, result }) => op === 'update' && result !== undefined)
+      for (const [key = '', calls] of groupBy(updates, ({ key }) => key)) {
+        const failures = calls.slice(calls.findLastIndex(({ result }) => result === 'ok') + 1)
+        if (failures.some(({ message }) => message?.includes('or set the key')))
+          await this.#fleet.at(0).process.call('replaceLostValue', key)
+      }
     })
   }
 

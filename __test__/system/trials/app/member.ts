@@ -58,6 +58,8 @@ export interface MemberCalls extends LoadCalls, StateCalls, BackupCalls {
   rotateKeys(keys: string[]): Promise<unknown>
   /** Does what `health()` advises when voters have exited without evidence. */
   recoverQuorum(): Promise<void>
+  /** Does what `health()` advises for `update-value-missing`. */
+  replaceLostValue(key: string): Promise<unknown>
   /** Ends a wait for lost storage directories while the quorum works. */
   giveUpDirectories(): Promise<void>
   /** Stops the application's calls, and waits for the open ones. The long leases continue. */
@@ -156,6 +158,8 @@ const calls: Partial<MemberCalls> = {
         const { status, directories } = await cluster.recoverQuorum()
         if (status === 'not-needed') await forceLeave(directories)
       },
+      replaceLostValue: (key) =>
+        journal.record({ op: 'replace', key }, () => cluster.state.set(key, cluster.state.get(key) ?? {})),
       async finish() {
         if (calls.snapshot === undefined) throw new Error('the member is not ready')
         calls.snapshot(true)
