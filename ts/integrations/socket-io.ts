@@ -104,7 +104,7 @@ export interface AdapterOptions {
   /**
    * Interval between heartbeats, in milliseconds. Default 5,000.
    *
-   * A server sends them only while a server of the previous hearsay release is in the cluster.
+   * A server sends them only while a server of a release before commit `32f04763` is in the cluster.
    */
   heartbeatInterval?: number | undefined
   /**
