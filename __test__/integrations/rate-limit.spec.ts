@@ -1,7 +1,9 @@
+import { once } from 'node:events'
 import rateLimitPlugin from '@fastify/rate-limit'
 import test, { type ExecutionContext } from 'ava'
 import type { Store } from 'express-rate-limit'
 import fastify, { type FastifyInstance } from 'fastify'
+import { nativeOf } from '../../ts/addon/natives.js'
 import { type Cluster, HearsayError } from '../../ts/index.js'
 import type { RateLimitOptions } from '../../ts/integrations/rate-limit/counters.js'
 import { Counts, type Hit } from '../../ts/integrations/rate-limit/counts.js'
@@ -141,6 +143,27 @@ test('a hit counts once if its silent owner is declared dead, and then gets the 
   await a.get?.(key)
   await deliver()
   t.is((await b.get?.(key))?.totalHits, 1)
+})
+
+test('a hit goes to the next owner if its owner is killed during the request', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [caller, next, owner] = tc.clusters as [Cluster, Cluster, Cluster]
+  const [a, b] = stores(tc.clusters) as [Store, Store]
+  const ring = caller.ring()
+  const key = KEYS.find(
+    (one) => `${ring.owners(one, 2)}` === `${owner.self.name},${next.self.name}`,
+  ) as string
+  await until(() => tc.clusters.every((cluster) => nativeOf(cluster).connectedPeerCount() === 2))
+  for (const count of [1, 2, 3]) t.is(await hits(b, key), count)
+
+  const space = caller.namespace('rate-limit', { codec: 'json' })
+  const { request } = space
+  space.request = async () => {
+    space.request = request
+    await Promise.all([once(caller, 'memberDied'), owner.stop()])
+    throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'declared dead', { mayHaveRun: true })
+  }
+  t.is(await hits(a, key), 4)
 })
 
 test('lost requests neither lift a block nor make a count negative', (t) => {

@@ -22,6 +22,11 @@ export function packedMembers(cluster: object): Buffer | undefined {
   return attempt(() => findNative(cluster)?.members())
 }
 
+/** Whether a member that was declared dead may still be running. False if the cluster has stopped. */
+export function mayBePaused(cluster: object, name: string): boolean {
+  return attempt(() => findNative(cluster)?.mayBePaused(name)) ?? false
+}
+
 /**
  * Runs synchronous writes that must succeed even if a namespace has reached its quota, such as recording a
  * logout. The written entries still count towards the quota.

@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto'
+import { mayBePaused } from '../../addon/natives.js'
 import type { AnyCluster, ClusterSource } from '../../any-cluster.js'
 import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
@@ -63,9 +64,6 @@ const TRANSFER_BATCH_MAX = 200
 /** While searching for counts to hand over, how many keys are checked before yielding to the event loop. */
 const SCAN_BATCH_SIZE = 1_000
 
-/** How many suspected members are remembered. */
-const SUSPECTS_MAX = 1_000
-
 /** Limiter names are truncated to this length. */
 const LIMITER_NAME_LENGTH_MAX = 128
 /** How long `health()` reports `limiter-full` after an unexpired count was evicted. */
@@ -95,8 +93,6 @@ export class Counters {
   readonly #withoutLimiter = new Set<string>()
   /** Members that are handing over their counts. They take over no key, but still forward hits. */
   readonly #leaving = new Set<string>()
-  /** By member ID: the incarnation in which it was last suspected. */
-  readonly #suspects = new BoundedMap<string, number>(SUSPECTS_MAX)
   /**
    * How many times a member has announced that it runs a rate limiter. If this number changes during a
    * request, an error saying that the recipient has no limiter may be out of date.
@@ -130,7 +126,6 @@ export class Counters {
       for (const name of removed) this.#forget(name)
       void this.#transferCounts()
     })
-    cluster.on('memberSuspected', ({ id, incarnation }) => this.#suspects.set(id, incarnation))
     this.#inbound.respond(COUNT_TOPIC, isAnything, (payload, { from }) => {
       const request = this.#inbound.decode(() => checkRequest(payload))
       if (request.isOpening) {
@@ -247,14 +242,6 @@ export class Counters {
     return maySkip(this.#view.report(name), timeoutMs) || this.#view.isOverdue('rateLimit', name)
   }
 
-  /** Whether a member that was declared dead may only have been paused. An exit is not preceded by a suspicion. */
-  #mayResume(name: string): boolean {
-    const member = attempt(() => this.#cluster.member(name))
-    if (member === undefined || member.liveness === 'left') return false
-    const suspected = this.#suspects.get(member.id)
-    return member.liveness === 'dead' ? suspected === member.incarnation : suspected !== undefined
-  }
-
   async #requestCount(
     hit: CountRequest,
     timeoutMs: number | undefined,
@@ -295,7 +282,8 @@ export class Counters {
       } catch (error) {
         const { mayHaveRun } = error as HearsayError
         // A paused owner counts the hit when it resumes, so no other owner may count it too.
-        const isLate = codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER' && mayHaveRun && this.#mayResume(owner)
+        const isLate =
+          codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER' && mayHaveRun && mayBePaused(this.#cluster, owner)
         const code = isLate ? 'ERR_HEARSAY_TIMEOUT' : codeOf(error)
         if (!mayHaveRun) this.#counts.markUnsent(key, (request.alone ?? 0) - (hit.alone ?? 0))
         if (code === 'ERR_HEARSAY_NO_ANSWER' && announcements === this.#announcementCount)

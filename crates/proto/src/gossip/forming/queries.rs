@@ -59,6 +59,11 @@ impl Gossip {
         self.with_view(|view| self.forming.has_exit_evidence(view, &self.locking.locks, id))
     }
 
+    /// As [`Self::has_exit_evidence`], but also trusts a closed port behind NAT or a proxy, which locks must not.
+    pub fn has_probably_exited(&self, id: MemberId) -> bool {
+        self.detector.is_exit_witnessed(id) || self.has_exit_evidence(id)
+    }
+
     /// The members whose processes the locks consider exited. This includes members that are only presumed to
     /// have exited, which is enough to restore a lost quorum of voters (`L15`).
     pub fn locks_exited(&self) -> impl Iterator<Item = MemberId> + '_ {
