@@ -264,7 +264,12 @@ impl Gossip {
                 let synced = self.staleness.last_synced(now, from.id, &self.roster);
                 self.sync.handle_message(now, from.id, &message, synced, &mut trees);
             }
-            Message::Busy { tree: Some(tree), .. } => self.sync.handle_busy(now, from.id, tree),
+            Message::Busy { tree: Some(tree), .. } => {
+                if tree == Tree::Entries {
+                    self.join.record_declined_session(from.id);
+                }
+                self.sync.handle_busy(now, from.id, tree);
+            }
             Message::Busy { id: Some(id), .. } => {
                 self.handover.handle_busy(from.id, id);
                 self.sync.handle_missing(now, from.id, id);
@@ -458,6 +463,7 @@ impl Gossip {
         }
         if flags.entries != Compared::Not {
             self.join.record_comparable();
+            self.store.keep_history_for(now, settled);
         }
         self.record_peer_readiness(from, sender.is_complete);
         self.update_replication_lag(now, from, flags.entries);
@@ -496,7 +502,7 @@ impl Gossip {
     /// acknowledged.
     pub(super) fn send_heartbeat(&mut self, now: Now, to: MemberId, seq: u32, once: bool, deaf: bool) {
         let clock = self.advertised_clock(now);
-        let settle_secs = self.settle_secs(now, clock);
+        let settle_secs = self.settle_secs(now, to, clock);
         let settled = clock.second().minus(u32::from(settle_secs));
         self.arriving_peers.expire(settled);
         let roots = self.heartbeat_roots(now, to, settled);

@@ -498,10 +498,10 @@ impl Gossip {
     /// The age, in seconds before a heartbeat's `clock`, of the state snapshot that the heartbeat offers for
     /// comparison. If a peer has pushed `clock` ahead of the local wall clock, the difference is added,
     /// because this member has no snapshot of a time in its future.
-    pub(super) fn settle_secs(&self, now: Now, clock: Stamp) -> u8 {
+    pub(super) fn settle_secs(&self, now: Now, to: MemberId, clock: Stamp) -> u8 {
         let ahead = clock.second().0.saturating_sub(now.wall.second().0);
         let ahead = ahead.min(CLOCK_AHEAD_MAX.as_secs() as u32) as u8;
-        self.join.settle_secs(now).saturating_add(ahead)
+        self.join.settle_secs(now, to).saturating_add(ahead)
     }
 
     /// Whether this member has this version of a record or a newer one. `large` is whether the record is too

@@ -131,7 +131,7 @@ fn overwrites_do_not_end_the_pause_of_a_member_that_is_full_by_bytes() {
 
 /// Hosts 1 and 2 restart from disk beside host 0, which lacks most keys but has the last write. Returns the
 /// time until both are ready.
-fn restart_beside_full_member(seed: u64, skew_secs: u32, restarts_too: bool) -> Duration {
+fn restart_beside_full_member(seed: u64, skew_secs: i64, restarts_too: bool) -> Duration {
     // With this many keys, a restarted member compares its entries instead of downloading them.
     const FITTING: usize = 1_200;
     let mut small = Config::lan();
@@ -140,9 +140,15 @@ fn restart_beside_full_member(seed: u64, skew_secs: u32, restarts_too: bool) -> 
     world.checker.audit_every_steps(20_000);
     world.add_disks(SECOND / 200);
     world.configure(0, small);
-    world.hosts[seed as usize % 3].clock_offset_ms = i64::from(skew_secs) * 1_000;
+    world.hosts[0].clock_offset_ms = skew_secs * 1_000;
     world.start_all(SECOND);
-    for keys in [0..FITTING, FITTING..FITTING + 3_000] {
+    // While keys expire, a member cannot compare a snapshot that is ahead of its clock.
+    for n in 1..100_u64 {
+        world.command(1, |gossip, now| {
+            gossip.set(now, n.to_string().as_bytes(), [0].into(), Some(1_000 * n)).unwrap()
+        });
+    }
+    for keys in [0..FITTING - 99, FITTING..FITTING + 3_000] {
         keys.for_each(|n| world.write(1, &key(n), [1; 8]));
         world.run(SECOND * 10);
     }
@@ -171,9 +177,12 @@ fn restart_beside_full_member(seed: u64, skew_secs: u32, restarts_too: bool) -> 
 
 #[test]
 fn members_that_restart_beside_a_full_member_are_soon_ready_with_its_last_write() {
-    for (seed, restarts_too) in (0..5).flat_map(|seed| [(seed, true), (seed, false)]) {
-        let skew_secs = if seed < 2 { 0 } else { 9 };
+    for (seed, restarts_too) in (0..9).flat_map(|seed| [(seed, true), (seed, false)]) {
+        let skew_secs = [0, 9, -9][seed as usize % 3];
         let took = restart_beside_full_member(seed, skew_secs, restarts_too);
-        assert!(took <= SECOND * (skew_secs + 5), "seed {seed}, {restarts_too}: {took:?}");
+        assert!(
+            took <= SECOND * if skew_secs == 0 { 6 } else { 20 },
+            "seed {seed}, {restarts_too}: {took:?}"
+        );
     }
 }

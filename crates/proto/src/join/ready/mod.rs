@@ -189,6 +189,11 @@ impl Join {
         self.readiness.comparable = true;
     }
 
+    /// Records that the peer `with` declined an anti-entropy session for entries.
+    pub fn record_declined_session(&mut self, with: MemberId) {
+        self.readiness.peers.record_declined_session(with);
+    }
+
     /// Records that a peer offered a snapshot that this member's clock has not reached. The peer may have more
     /// entries, so neither a cold start nor a seed's search may finish without it.
     pub fn record_postponed_comparison(&mut self, now: Mono) {
@@ -249,17 +254,19 @@ impl Join {
             && !self.is_store_full()
     }
 
-    /// Age, in seconds, of the snapshots of entries that this member compares with its peers.
+    /// Age, in seconds, of the snapshots of entries that this member compares with the peer `with`.
     ///
     /// A member that is not synced yet must not use snapshots from before its start, so it begins with age 0.
     /// The age then ramps up to the configured value, because anti-entropy cannot start on entries that are
     /// still changing.
-    pub fn settle_secs(&self, now: Now) -> u8 {
+    pub fn settle_secs(&self, now: Now, with: MemberId) -> u8 {
+        let is_slow = self.awaits_match() && self.readiness.peers.may_have_slow_clock(with);
+        let age = self.settle_secs.max(if is_slow { CLOCK_AHEAD_MAX.as_secs() as u8 + 1 } else { 0 });
         let passed = now.wall.second().0.saturating_sub(
             self.readiness.earliest_conclusive_snapshot(now).0 + COMPARE_CURRENT_ENTRIES_SECS,
         );
-        let is_young = self.awaits_match() && self.needs_fresh_match && passed < u32::from(self.settle_secs);
-        if is_young { passed as u8 } else { self.settle_secs }
+        let is_young = self.awaits_match() && self.needs_fresh_match && passed < u32::from(age);
+        if is_young { passed as u8 } else { age }
     }
 
     /// Records whether a peer has the full state, as it reported when comparing entries or serving a

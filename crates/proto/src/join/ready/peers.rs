@@ -46,6 +46,8 @@ pub(super) struct PeerSyncStatus {
     sessions: BTreeMap<MemberId, u8>,
     /// Peers without the full state whose entries this member has matched or downloaded completely.
     equal: BTreeSet<MemberId>,
+    /// Peers that declined the usual snapshot, perhaps because their clocks had not reached it.
+    slow_clocks: BTreeSet<MemberId>,
     /// Whether this member's entries have matched those of any peer without the full state, even in a
     /// snapshot from before this member's start.
     pub(super) has_matched: bool,
@@ -83,6 +85,20 @@ impl PeerSyncStatus {
         if entries == Compared::Differ || entries == Compared::Not && !self.equal.contains(&id) {
             self.differed_at = now;
         }
+        // The answer does not say whether the snapshot was too new or too old, so alternate.
+        if entries == Compared::Not && !self.slow_clocks.remove(&id) {
+            self.slow_clocks.insert(id);
+        }
+    }
+
+    /// A peer with a fast clock can compare the older snapshot, but lacks the history for a session on it.
+    pub(super) fn record_declined_session(&mut self, id: MemberId) {
+        self.slow_clocks.remove(&id);
+    }
+
+    /// Whether to offer `id` an older snapshot. A synced peer needs none, because its entries can be downloaded.
+    pub(super) fn may_have_slow_clock(&self, id: MemberId) -> bool {
+        !self.is_ready(id) && self.slow_clocks.contains(&id)
     }
 
     /// A full peer's Merkle root never matches, so only sessions show that it has no further entries.
@@ -93,7 +109,9 @@ impl PeerSyncStatus {
     /// Records a completed anti-entropy session with `id`. Returns whether enough sessions have completed to
     /// count the entries of both as equal.
     pub(super) fn record_session(&mut self, id: MemberId) -> bool {
-        (self.check_at, self.compare_at) = (Mono(0), Mono(0));
+        if self.is_ready(id) || self.needs_session_with(id) {
+            (self.check_at, self.compare_at) = (Mono(0), Mono(0));
+        }
         let sessions = self.sessions.entry(id).or_default();
         *sessions = sessions.saturating_add(1);
         *sessions >= SESSIONS_PER_MATCH
@@ -125,6 +143,7 @@ impl PeerSyncStatus {
         self.ready.retain(|id, _| roster.is_live(*id));
         self.sessions.retain(|id, _| roster.is_live(*id));
         self.equal.retain(|id| roster.is_live(*id));
+        self.slow_clocks.retain(|id| roster.is_live(*id));
         if self.awaits || now < self.sources.awaited_until || self.synced_peers(roster).next().is_some() {
             // Peers may still copy more entries from a synced member. Forget which peers matched, and compare
             // again once no synced member is left.
