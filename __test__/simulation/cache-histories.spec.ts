@@ -136,6 +136,8 @@ async function readAfterPause(): Promise<unknown> {
   await world.run(4_000)
   version = 2
   await Promise.all([deleting.cache.delete('x'), world.run(500)])
+  // Otherwise it would resend the delete, and the reader would not depend on its own reset.
+  deleting.crash()
   hanging.pause(4_000)
   reading.now(read)
   await world.run(10_000)
@@ -232,4 +234,26 @@ test.serial('a partition during the handshakes leaves no old value and no second
     for (const host of hosts) host.cache.close()
   }
   t.deepEqual(failed, [])
+})
+
+test.serial('missed deletes reach a member that is partitioned again just after its return', async (t) => {
+  const world = new World(1)
+  let version = 1
+  const [a, b] = [0, 1].map(() => world.join({ ttlMs: 600_000 }, async () => version)) as [Host, Host]
+  const read = async () => (await Promise.all([b.cache.get('x'), world.run(3_000)]))[0]
+  await world.run(500)
+  t.is(await read(), 1)
+  b.side = 1
+  a.loses(b, 'memberDied')
+  version = 2
+  await Promise.all([a.cache.delete('x'), world.run(30_000)])
+  a.findsAgain(b)
+  await world.run(5_000)
+  a.loses(b, 'memberDied')
+  await world.run(5_000)
+  b.side = 0
+  a.findsAgain(b)
+  await world.run(3_000)
+  t.is(await read(), 2)
+  for (const host of [a, b]) host.cache.close()
 })

@@ -150,6 +150,8 @@ export class Peers {
    * deletes since then, however long the failure detector took.
    */
   readonly #unansweredSince = new Map<string, number>()
+  /** By reconnected peer: since when it has missed deletes, until it has acknowledged them all. */
+  readonly #missedSince = new Map<string, { readonly at: number }>()
   /** Members that have reconnected after a partition, and have not yet reported the deletes on their side. */
   readonly #reconnectedPeers = new Set<string>()
   /** Callers that wait until `isSynced` is true. */
@@ -202,7 +204,8 @@ export class Peers {
       this.#seenMembers.delete(name)
       this.#blocked.forget(name)
       if (this.instances.get(name) !== id) return
-      this.#deadPeers.set(name, { run: id, at: this.#unansweredSince.get(name) ?? this.#clock.now() })
+      const at = this.#missedSince.get(name)?.at ?? this.#unansweredSince.get(name) ?? this.#clock.now()
+      this.#deadPeers.set(name, { run: id, at })
       this.removePeer(name, id)
     })
     this.#onMemberEvent('memberLeft', ({ name, id }) => {
@@ -437,6 +440,7 @@ export class Peers {
     this.#reconnectedPeers.delete(name)
     this.#formerOwners.delete(name)
     this.#unansweredSince.delete(name)
+    this.#missedSince.delete(name)
     this.#owners.delete(name)
     this.#ring.remove(name)
     this.#wakeIfSynced()
@@ -715,6 +719,8 @@ export class Peers {
       this.#wakeIfSynced()
     })
     const missed = [...parts(this.#host.deletedSince(died.at))]
+    this.#missedSince.set(name, died)
+    let acknowledged = 0
     for (const [i, { drop }] of missed.entries()) {
       const reply = await this.#tryNotify(name, run, {
         ask: 'missed',
@@ -723,6 +729,8 @@ export class Peers {
         episode: this.#episode,
         ...this.stamp(),
       })
+      if (reply !== undefined && ++acknowledged === missed.length && this.#missedSince.get(name) === died)
+        this.#missedSince.delete(name)
       if (reply?.is === 'neverLost') this.#reconnectedPeers.delete(name)
     }
     this.#wakeIfSynced()
