@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { createPubSub } from 'graphql-yoga'
@@ -418,4 +419,35 @@ test('a stop does not mistake a writer for a reader because of its stream ID', a
   // The writer would fail to parse the end of a stream, with an unhandled rejection.
   await tc.stopAll()
   t.is(await read(stream), 'half')
+})
+
+test('a server that started alone replays the events of the servers that it meets later', async (t) => {
+  await using a = await Cluster.start({ name: 'a' })
+  const early = new HearsayEvents<Posts>(a)
+  const first = early.subscribe('posts')
+  for (const n of [1, 2]) early.publish('posts', n)
+  const lastEventId = (await take(first, 2))[0]?.[0]
+  // The broadcasts must predate the second server, or it would receive them without a fetch.
+  await sleep(1_100)
+  await using b = await Cluster.start({ name: 'b' })
+  const late = new HearsayEvents<Posts>(b)
+  const alone = late.subscribe('posts', { lastEventId })
+  late.publish('posts', 3)
+  await take(alone, 1)
+  await Promise.all([once(a, 'memberJoined'), once(b, 'memberJoined'), b.join([a.self.address])])
+  late.publish('posts', 4)
+  const resumed = late.subscribe('posts', { lastEventId })
+  const replayed = await take(resumed, 2)
+  late.publish('posts', 5)
+  t.deepEqual(numbers([...replayed, ...(await take(resumed, 1))]).sort(), [2, 3, 4])
+})
+
+test('a fetch does not bring back events that are older than keepMs', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  new HearsayEvents<Posts>(a, { keepMs: 50 }).publish('posts', 1)
+  await sleep(100)
+  const events = new HearsayEvents<Posts>(b)
+  events.publish('posts', 2)
+  t.deepEqual(numbers(await take(events.subscribe('posts', { lastEventId: '0' }), 1)), [2])
 })

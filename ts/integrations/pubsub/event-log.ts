@@ -196,9 +196,10 @@ export class EventLog {
       stopAccepting()
       await this.#transferAll(performance.now() + timeoutMs)
     })
-    // A member that was unreachable may have events that this server could not fetch, so fetch past events
-    // again.
-    cluster.on('memberRevived', () => this.#invalidateHistory(this.#topics.keys()))
+    // A member that was unknown or unreachable may have events that this server could not fetch, so fetch past
+    // events again.
+    for (const event of ['memberJoined', 'memberRevived'] as const)
+      cluster.on(event, () => this.#invalidateHistory(this.#topics.keys()))
     void this.#abortOnStop()
   }
 
@@ -553,6 +554,8 @@ export class EventLog {
     for (let index = first; index < topics.length; index++) {
       for (const { wire, at, sequence } of this.#topics.get(topics[index] ?? '')?.retained.values() ?? []) {
         if (index === first && sequence <= after) continue
+        // Otherwise, servers that fetch from each other could keep an event forever.
+        if (now - at >= this.#keepMs) continue
         bytes += sizeOf(wire)
         if (bytes > PAGE_BYTES_MAX && events.length > 0) return { events, from: [index, sequence - 1] }
         events.push([index, now - at, ...wire])
