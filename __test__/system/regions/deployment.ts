@@ -5,6 +5,7 @@ import { ask } from '../../support/member-process.mjs'
 import { PORT } from '../netns/lab.mjs'
 import { HostedMembers } from './hosted.js'
 import { addressOf, type Links, RegionNetwork } from './network.js'
+import { prioritize } from './priority.js'
 
 /** One process per region runs that region's members. Members are assigned to the regions in turn. */
 export class Deployment extends HostedMembers {
@@ -15,6 +16,8 @@ export class Deployment extends HostedMembers {
     await this.#network.connect(links)
     const regions = [...links.delaysMs.keys()]
     await this.spawn(regions.map((i) => this.#network.launcher(i)))
+    // Only now, because loading the modules at that priority would starve other tests.
+    for (const { child } of this.processes) prioritize(child.pid)
     const common = {
       seeds: regions.map((i) => `${addressOf(i)}:${PORT}`),
       keys: [randomBytes(32)],

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { until } from '../../support/until.js'
 import { Lab, obstacle as namespaceObstacle } from '../netns/lab.mjs'
+import { prioritize } from './priority.js'
 
 export interface Links {
   /** Each region's one-way delay to a central switch. A round trip is twice the sum of two delays. */
@@ -84,6 +85,8 @@ export class RegionNetwork {
   #start(...line: string[]): void {
     const [program = '', ...args] = [...this.#lab.launcher('hub'), ...line]
     // Both programs exit when their standard input closes.
-    this.#programs.push(spawn(program, args, { stdio: ['pipe', 'ignore', 'ignore'] }))
+    const child = spawn(program, args, { stdio: ['pipe', 'ignore', 'ignore'] })
+    prioritize(child.pid)
+    this.#programs.push(child)
   }
 }
