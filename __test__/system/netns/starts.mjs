@@ -197,6 +197,8 @@ export const starts = {
 
   'start: one of two restarts while UDP is cut': on(2, async (lab) => {
     const [one, two] = await cluster(lab, [1, 2], [at(1), at(2)])
+    // Locks resume because the survivor witnesses the kill, so its liveness connection must be open by then.
+    await sleep(5_000)
     cutApart(lab, [1], [2], 'meta l4proto udp')
     await two.kill()
     const again = await lab.serve('m2', [at(1), at(2)])
