@@ -1,4 +1,4 @@
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { Flights } from '../../ts/cache/flights.js'
 import { Memory } from '../../ts/cache/memory.js'
 import { Peers } from '../../ts/cache/peers.js'
@@ -183,17 +183,23 @@ test.serial('a member that was cut off gets what was written meanwhile to its ke
   for (const host of hosts) host.cache.close()
 })
 
+/** Two partitioned members. `b` has cached the value 1, and any further load returns 2. */
+async function partitionWithStaleValue(t: ExecutionContext) {
+  const world = new World(1)
+  let version = 1
+  const [a, b] = [0, 1].map(() => world.join({ ttlMs: 600_000 }, async () => version)) as [Host, Host]
+  const read = async () => (await Promise.all([b.cache.get('x'), world.run(3_000)]))[0]
+  await world.run(500)
+  t.is(await read(), 1)
+  b.side = 1
+  version = 2
+  return { world, a, b, read }
+}
+
 test.serial(
   'a delete reaches a partitioned member, however late that member was declared dead',
   async (t) => {
-    const world = new World(1)
-    let version = 1
-    const [a, b] = [0, 1].map(() => world.join({ ttlMs: 600_000 }, async () => version)) as [Host, Host]
-    const read = async () => (await Promise.all([b.cache.get('x'), world.run(3_000)]))[0]
-    await world.run(500)
-    t.is(await read(), 1)
-    b.side = 1
-    version = 2
+    const { world, a, b, read } = await partitionWithStaleValue(t)
     const deleted = a.cache.delete('x', { timeoutMs: 60_000 })
     // A single member that suspects another waits this long with the profile `wan`.
     await world.run(18_000)
@@ -237,15 +243,8 @@ test.serial('a partition during the handshakes leaves no old value and no second
 })
 
 test.serial('missed deletes reach a member that is partitioned again just after its return', async (t) => {
-  const world = new World(1)
-  let version = 1
-  const [a, b] = [0, 1].map(() => world.join({ ttlMs: 600_000 }, async () => version)) as [Host, Host]
-  const read = async () => (await Promise.all([b.cache.get('x'), world.run(3_000)]))[0]
-  await world.run(500)
-  t.is(await read(), 1)
-  b.side = 1
+  const { world, a, b, read } = await partitionWithStaleValue(t)
   a.loses(b, 'memberDied')
-  version = 2
   await Promise.all([a.cache.delete('x'), world.run(30_000)])
   a.findsAgain(b)
   await world.run(5_000)
