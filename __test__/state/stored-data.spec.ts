@@ -1,5 +1,5 @@
 // Opens storage directories and backups that earlier releases wrote with `__test__/system/upgrade/write-fixtures.ts`:
-// commit 391822dd in format 1, and commit 32f04763 in format 2. Never replace them by files of a later release.
+// commit 391822dd in format 1, and commits 32f04763 and 696b889f in format 2. Never replace them by files of a later release.
 
 import { cp, mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -14,14 +14,18 @@ import { hearsay } from '../support/cli.js'
 import { until } from '../support/until.js'
 
 const FIXTURES = fileURLToPath(new URL('fixtures', import.meta.url))
-const fixtureOf = (format: number, name: string): string => join(FIXTURES, `format-${format}`, name)
+const RELEASES = { 'format 1': 'format-1', 'format 2': 'format-2', '696b889f': '696b889f' }
+type Release = keyof typeof RELEASES
+const fixtureOf = (release: Release, name: string): string => join(FIXTURES, RELEASES[release], name)
 
 /** Copies the directories of these members to one storage path, as if they had shared it. */
-async function copyOf(t: ExecutionContext, format: number, ...names: string[]): Promise<string> {
+async function copyOf(t: ExecutionContext, release: Release, ...names: string[]): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'hearsay-stored-'))
   t.teardown(() => rm(path, { recursive: true, force: true }))
   for (const [index, name] of names.entries()) {
-    await cp(fixtureOf(format, name), index === 0 ? path : join(path, String(index + 1)), { recursive: true })
+    await cp(fixtureOf(release, name), index === 0 ? path : join(path, String(index + 1)), {
+      recursive: true,
+    })
   }
   return path
 }
@@ -52,34 +56,34 @@ async function assertData(t: ExecutionContext, cluster: Cluster, orders: number)
   t.is(await get('logged-out'), null)
 }
 
-for (const format of [1, 2]) {
-  test(`directories of the previous release open whole, and updates wait for the voter that they name (format ${format})`, async (t) => {
-    const path = await copyOf(t, format, 'a')
-    t.is(await formatOf(path), format)
+for (const release of Object.keys(RELEASES) as Release[]) {
+  test(`directories of the previous release open whole, and updates wait for the voter that they name (${release})`, async (t) => {
+    const path = await copyOf(t, release, 'a')
+    t.is(await formatOf(path), release === 'format 1' ? 1 : 2)
     await using a = await start('a', path)
     t.is(await formatOf(path), 2)
     await assertData(t, a, 6)
-    await using _b = await start('b', await copyOf(t, format, 'b'), [a.self.address])
+    await using _b = await start('b', await copyOf(t, release, 'b'), [a.self.address])
     const order = nextOrder(a)
     await until(() =>
       a.health().problems.some(({ code, member }) => code === 'updates-waiting' && member === 'c'),
     )
-    await using c = await start('c', await copyOf(t, format, 'c'), [a.self.address])
+    await using c = await start('c', await copyOf(t, release, 'c'), [a.self.address])
     t.is(await order, 8)
     await assertData(t, c, 8)
   })
 
-  test(`directories of the previous release under one path are merged (format ${format})`, async (t) => {
-    await using member = await start('a', await copyOf(t, format, 'a', 'b', 'c'))
+  test(`directories of the previous release under one path are merged (${release})`, async (t) => {
+    await using member = await start('a', await copyOf(t, release, 'a', 'b', 'c'))
     await assertData(t, member, 7)
     t.is(await nextOrder(member), 8)
   })
 
-  test(`a backup of the previous release is restored whole (format ${format})`, async (t) => {
+  test(`a backup of the previous release is restored whole (${release})`, async (t) => {
     await using member = await Cluster.start({ cluster: 'fixture' })
     const token = 'token-of-the-restore'
     const { url } = await member.listen({ port: 0, token, allowBackup: true })
-    const { code, stderr } = await hearsay(['restore', fixtureOf(format, 'state.backup'), '--http', url], {
+    const { code, stderr } = await hearsay(['restore', fixtureOf(release, 'state.backup'), '--http', url], {
       HEARSAY_TOKEN: token,
     })
     t.is(code, 0, stderr)
@@ -88,11 +92,11 @@ for (const format of [1, 2]) {
 }
 
 test('storage downgrade converts all directories of a path, and none while one is in use', async (t) => {
-  const path = await copyOf(t, 1, 'a')
+  const path = await copyOf(t, 'format 1', 'a')
   const second = join(path, '2')
   const formats = () => Promise.all([path, second].map(formatOf))
   await (await start('a', path)).stop()
-  await cp(fixtureOf(1, 'c'), second, { recursive: true })
+  await cp(fixtureOf('format 1', 'c'), second, { recursive: true })
   await using running = await start('c', second)
   const refused = await hearsay(['storage', 'downgrade', path])
   t.regex(refused.stderr, /in use by another member/)
@@ -110,7 +114,7 @@ test('storage downgrade converts all directories of a path, and none while one i
 })
 
 test('storage downgrade fails for a path without a store', async (t) => {
-  const { code, stderr } = await hearsay(['storage', 'downgrade', await copyOf(t, 1)])
+  const { code, stderr } = await hearsay(['storage', 'downgrade', await copyOf(t, 'format 1')])
   t.is(code, 1)
   t.regex(stderr, /is not a storage directory/)
 })
