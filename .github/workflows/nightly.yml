@@ -202,6 +202,7 @@ jobs:
       - run: cargo run --release --locked -p hearsay-sim -- deletes --seed "${{ github.run_number }}0000" --histories 10000
       - run: cargo run --release --locked -p hearsay-sim -- deletes --rough --seed "${{ github.run_number }}0000" --histories 5000
       - run: cargo run --release --locked -p hearsay-sim -- deletes --histories 300 --without-s7
+      - run: cargo run --release --locked -p hearsay-sim -- merges --seed "${{ github.run_number }}0000" --seeds 3000
       - run: cargo run --release --locked -p hearsay-sim -- deletes --ttls --seed "${{ github.run_number }}0000" --histories 2000
       - run: cargo run --release --locked -p hearsay-sim -- deletes --ttls --histories 100 --without inheritance
       - run: cargo run --release --locked -p hearsay-sim -- acceptance sync --small

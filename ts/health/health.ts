@@ -90,6 +90,7 @@ export type ProblemCode =
   | 'locks-not-bootstrapped'
   | 'lock-groups-merged'
   | 'entries-discarded'
+  | 'deletes-unverified'
   | 'updates-waiting'
   | 'updates-lost'
   | 'update-value-missing'
@@ -348,6 +349,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     "Check the data that locks and `update` protect. To rule out a split brain, set `locks.bootstrap: 'manual'`.",
   ],
   'entries-discarded': describeDiscards,
+  'deletes-unverified': ({ facts }) => [
+    `deleted keys may have returned in a merge: this member cannot check ${facts.values} of the old values that it accepted`,
+    'Check the keys that were deleted while the members were apart, and delete them again.',
+  ],
   'updates-waiting': ({ member, facts }) => [
     `updates have waited ${formatDuration(facts.waitedMs)} for ${member}, whose storage may have newer values`,
     `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,

@@ -40,12 +40,11 @@ export interface Lagged {
 /**
  * The argument of the `rejoined` event.
  *
- * This member was unreachable for over 12 hours, half of a tombstone's TTL, so its old entries could have
- * restored deleted keys. It dropped them, took a new generation and is fetching the cluster's state. Watchers
- * see a delete for each dropped key that does not return.
+ * This member has removed values whose deletes it missed over a day ago, and watchers have seen a delete for
+ * each. A long merge emits the event about once a second.
  */
 export interface Rejoined {
-  /** The number of dropped keys: those that had a value and were last written over 12 hours ago. */
+  /** The number of values removed since the previous event. */
   dropped: number
 }
 
@@ -81,10 +80,7 @@ export type ClusterEvents = {
   seedFailed: [failure: SeedFailed]
   /** Another live member has this name, so this member stops. */
   nameConflict: [other: Member]
-  /**
-   * This member's side lost a merge after over 12 hours apart. It has dropped its old keys and is fetching
-   * the cluster's state.
-   */
+  /** This member has removed values that were deleted during its long absence. */
   rejoined: [rejoined: Rejoined]
   /**
    * This member was too slow or unreachable for too long, and has missed events, state changes or broadcasts.

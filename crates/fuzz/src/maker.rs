@@ -14,10 +14,10 @@ use hearsay_proto::record::{Record, RumorId, Tree};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
-    AckFlags, Activity, AnswerStatus, Beat, Cluster, Compared, DiffItem, Field, ForcedTerm, Framing, Header,
-    Limits, ListRange, ListTag, LoopStatus, LostProcess, Message, Page, PolledKey, ProcessRecord,
-    QuorumReport, RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem, append_to_batch,
-    begin, encode_message,
+    AckFlags, AnswerStatus, Beat, Cluster, Compared, CoverageRow, CoverageRows, DiffItem, Field, ForcedTerm,
+    Framing, Header, Limits, ListRange, ListTag, LoopStatus, LostProcess, Message, Page, PolledKey,
+    ProcessRecord, QuorumReport, RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem,
+    append_to_batch, begin, encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -188,7 +188,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 55] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 56] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -258,17 +258,13 @@ const MESSAGES: [fn(&mut Maker) -> Message; 55] = [
         });
         Message::Births { group: m.number(), births: Births { own, oldest, recovery } }
     },
+    |m| Message::CoveragePoll { writers: m.any(), keys: m.any() },
     |m| {
-        let forgotten = (0..m.below(4)).map(|_| m.any()).collect();
-        let activity = Box::new(Activity { wrote: m.any(), ran: m.any(), lineage: m.number(), forgotten });
-        Message::Summary {
-            live_count: m.any(),
-            now: m.any(),
-            began: m.any(),
-            up: m.any(),
-            activity,
-            table: m.any(),
-        }
+        let [writers, keys] = [(); 2].map(|()| {
+            (0..m.below(4)).map(|_| CoverageRow { id: m.number(), until: m.any(), used: m.any() }).collect()
+        });
+        let rows = CoverageRows { began: m.any(), evicted: m.any(), expired: m.any(), writers, keys };
+        Message::Coverage { taken: m.any(), rows: Box::new(rows) }
     },
     |m| Message::GroupsMerged { confirmed: m.any() },
     |m| Message::QuorumPoll { asked: m.number(), forced: m.any::<Option<ForcedTerm>>().map(Box::new) },

@@ -56,7 +56,34 @@ impl fmt::Debug for Version {
     }
 }
 
+/// The counter of a repeated delete's stamp, and the low bits of its writer field. The other bits of that field hold
+/// the millisecond of the deleted value.
+const REPEATED_COUNTER: u64 = 0xfff0;
+const REPEATED_MARKER: u64 = 0x0d_e1e7;
+const REPEATED_MARKER_BITS: u32 = 20;
+
 impl Version {
+    /// The version of a repeated delete (`S7`). Its tombstone lasts as if written at `dated`, but wins only against
+    /// the values that were written up to `deleted`.
+    pub(crate) fn repeated(dated: Wall, deleted: Wall) -> Version {
+        let writer = MemberId(deleted.0 << REPEATED_MARKER_BITS | REPEATED_MARKER);
+        Version { stamp: Stamp(Stamp::at(dated).0 | REPEATED_COUNTER), writer }
+    }
+
+    /// Whether this is the version of a repeated delete.
+    pub fn is_repeated(self) -> bool {
+        self.stamp.0 & 0xffff == REPEATED_COUNTER
+            && self.writer.0 & ((1 << REPEATED_MARKER_BITS) - 1) == REPEATED_MARKER
+    }
+
+    /// The timestamp by which this version is ordered.
+    pub fn ranked_stamp(self) -> Stamp {
+        if !self.is_repeated() {
+            return self.stamp;
+        }
+        self.stamp.min(Stamp(Stamp::at(Wall(self.writer.0 >> REPEATED_MARKER_BITS)).0 | 0xffff))
+    }
+
     /// Formats the version as 32 hex digits, which sort in the same order as the versions.
     pub fn digits(self) -> [u8; 32] {
         // Every write returns its version, and formatting it with `write!` would take a tenth of the write's

@@ -278,7 +278,8 @@ impl Ranking {
         let rank = |version: Version| {
             let demoted = Birth::of_version(version)
                 .filter(|birth| *birth > self.births.oldest && self.is_young(wall, *birth));
-            (!version.stamp.is_default(), Reverse(demoted), !self.is_given_up(wall, version), version)
+            let stamp = version.ranked_stamp();
+            (!stamp.is_default(), Reverse(demoted), !self.is_given_up(wall, version), stamp, version)
         };
         rank(a).cmp(&rank(b))
     }

@@ -177,8 +177,7 @@ pub enum Event {
     NameConflict {
         other: Member,
     },
-    /// This member was absent for so long that it may have missed deletes. It has dropped its old entries and
-    /// rejoined (`S7`).
+    /// This member has removed values after a long absence (`S7`).
     Rejoined {
         dropped: u64,
     },

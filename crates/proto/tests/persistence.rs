@@ -45,7 +45,7 @@ impl Disk {
                 Write::Entry { key_hash, entry } => drop(self.entries.insert(key_hash, entry)),
                 Write::NoEntry { key_hash } => drop(self.entries.remove(&key_hash)),
                 Write::Clusters(ids) => self.clusters = ids,
-                Write::Activity(_) => {}
+                Write::Coverage(_) => {}
                 other => panic!("a member without locks saved {other:?}"),
             }
         }
@@ -146,7 +146,7 @@ fn writes_are_batched_and_count_as_saved_only_when_confirmed() {
     let mut gossip = start(at(0), &Disk::default());
     let (first, ..) = drain(&mut gossip, at(100));
     assert!(
-        matches!(&first[..], [Batch { writes, .. }] if matches!(&writes[..], [Write::Own(_), Write::History(_), Write::Activity(_)])),
+        matches!(&first[..], [Batch { writes, .. }] if matches!(&writes[..], [Write::Own(_), Write::History(_), Write::Coverage(_)])),
         "{first:?}"
     );
     let begun = at(101);
@@ -229,7 +229,7 @@ fn restart_restores_the_saved_state() {
     let rows = batches
         .iter()
         .flat_map(|b| &b.writes)
-        .filter(|w| !matches!(w, Write::Own(_) | Write::History(_) | Write::Activity(_)))
+        .filter(|w| !matches!(w, Write::Own(_) | Write::History(_) | Write::Coverage(_)))
         .count();
     assert_eq!(rows, 1, "{batches:?}");
     disk.apply(&batches[0]);
@@ -369,7 +369,7 @@ fn persist_rest_saves_pending_writes_after_a_leave() {
     let mut gossip = start(at(0), &disk);
     let own = gossip.persist_own(at(0));
     assert!(
-        matches!(&own.writes[..], [Write::Own(Own { seen, .. }), Write::History(_), Write::Activity(_)] if *seen == at(0).wall)
+        matches!(&own.writes[..], [Write::Own(Own { seen, .. }), Write::History(_), Write::Coverage(_)] if *seen == at(0).wall)
     );
     gossip.handle_persisted(own.seq);
     set(&mut gossip, at(0), "k", "v");

@@ -88,6 +88,14 @@ pub enum Command {
     ///
     /// Rule for --without: ranking.
     Meetings,
+    /// Randomized test of long absences: each side keeps its writes and its deletes
+    ///
+    /// Rules for --without: repeated-deletes, complete-copy.
+    Merges {
+        /// Draws only this situation
+        #[arg(long)]
+        only: Option<hearsay_sim::histories::merges::Situation>,
+    },
     /// Randomized test of deletes, partitions and absences: no deleted value comes back
     ///
     /// Rule for --without, with --ttls: inheritance.

@@ -12,11 +12,11 @@ use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
 use hearsay_sim::acceptance::{self, Scale, measure};
 use hearsay_sim::acceptance::{ablation, patience};
-use hearsay_sim::histories::deletes;
 use hearsay_sim::histories::locks::{Kind, RunOptions};
 use hearsay_sim::histories::messages::{self, Broken, spread};
 use hearsay_sim::histories::swarm::{self, Case, system};
 use hearsay_sim::histories::{Figures, Summary, play};
+use hearsay_sim::histories::{deletes, merges};
 use hearsay_sim::papers::{self, Effort};
 use hearsay_sim::papers::{baseline, phi};
 use hearsay_sim::scenarios::update::Updates;
@@ -213,6 +213,12 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         Command::Locks { only } => locks(args, only)?,
         Command::Atomic => atomic(args)?,
         Command::Meetings => meetings(args)?,
+        Command::Merges { only } => {
+            let without = args.without(&merges::RULES)?;
+            let situation = |seed| only.unwrap_or(merges::Situation::of_seed(seed));
+            let run = |seed| merges::run(seed, situation(seed), without, args.trace.is_some());
+            args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some())
+        }
         Command::Leaves => leaves(args)?,
         Command::Deletes { histories, without_s7, rough, ttls } => {
             let without = args.without(&[("inheritance", RepairRule::Inheritance)])?;

@@ -265,6 +265,16 @@ pub enum RepairRule {
     Inheritance,
     /// `S14`: when two histories meet, the established one wins.
     Ranking,
+    /// `S7`: a member that is sent a deleted value repeats the delete.
+    RepeatedDeletes,
+    /// `S7`: a member takes a peer's coverage only once it has all of that peer's entries.
+    CompleteCopy,
+    /// `S7`: a member that cannot load all entries discards its saved coverage.
+    CompleteRestore,
+    /// `S7`: a value that has expired under a fast clock does not count as deleted.
+    EarlyExpiry,
+    /// `S7`: a write with an outdated timestamp is not covered by its writer's row.
+    Backdating,
 }
 
 impl AntiEntropy {

@@ -7,7 +7,7 @@ use crate::budget::Class;
 use crate::entry::Version;
 use crate::health::Discarded;
 use crate::history::{Birth, Births, DiscardReason, Recovery, is_marked};
-use crate::member::{MemberId, RANKS_HISTORIES};
+use crate::member::{MERGES_HISTORIES, MemberId};
 use crate::time::Now;
 use crate::wire::Message;
 
@@ -45,7 +45,7 @@ impl Gossip {
 
     /// Call it when a member's liveness changes, or the member is removed.
     pub(super) fn update_unranking_member(&mut self, id: MemberId) {
-        let is_older = self.roster.profile(id).is_some_and(|peer| peer.revision & RANKS_HISTORIES == 0);
+        let is_older = self.roster.profile(id).is_some_and(|peer| peer.revision & MERGES_HISTORIES == 0);
         self.store.ranking.set_unranking(id, is_older && self.roster.is_live(id));
     }
 

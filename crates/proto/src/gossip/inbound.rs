@@ -308,7 +308,9 @@ impl Gossip {
                 let from = self.roster.profile(from.id).map(|p| p.address);
                 self.join.handle_cluster(now, from, &cluster);
             }
-            Message::History { .. } | Message::Summary { .. } => self.handle_history(now, from.id, message),
+            Message::History { .. } => self.handle_history(now, from.id, message),
+            Message::CoveragePoll { writers, keys } => self.handle_coverage_poll(now, from.id, writers, keys),
+            Message::Coverage { taken, rows } => self.handle_coverage(now, from.id, taken, *rows),
             Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
             Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
             Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),
@@ -418,6 +420,7 @@ impl Gossip {
         if entries == Compared::Equal {
             self.handover.record_match(from, settled, now.mono);
             self.record_match(now, from, settled, Matched::Beat);
+            self.extend_coverage(now, from, settled, Matched::Beat);
             self.health.capacity.record_match(now, settled, sender.is_complete);
         }
         if (members, entries) == (Compared::Equal, Compared::Equal) {
@@ -471,6 +474,7 @@ impl Gossip {
             Compared::Equal => {
                 self.handover.record_match(from, settled, at);
                 self.record_match(now, from, settled, Matched::Ack);
+                self.extend_coverage(now, from, settled, Matched::Ack);
                 self.health.capacity.record_match(now, settled, sender.is_complete);
                 Compared::Equal
             }
@@ -484,6 +488,7 @@ impl Gossip {
             other => other,
         };
         if !self.leave.has_begun() {
+            self.join.postpone_pull(self.staleness.merge.settles_at);
             self.join.handle_compared(now.mono, from, flags.entries, &self.roster);
         }
         let comparison = Comparison {
@@ -727,7 +732,8 @@ impl Gossip {
                 self.join.record_entry(stamp);
             }
         }
-        if self.join.handle_page(now, from, page, &self.roster) == PullProgress::Ignored {
+        let progress = self.join.handle_page(now, from, page, &self.roster);
+        if progress == PullProgress::Ignored {
             return;
         }
         let refused = self.health.capacity.entries_refused();
@@ -739,6 +745,12 @@ impl Gossip {
         self.store.finish_page(page.last);
         if self.health.capacity.entries_refused() > refused {
             self.join.handle_store_full(now);
+        }
+        if (page.tree, progress) == (Tree::Entries, PullProgress::Complete)
+            && let Some(rows) = self.staleness.exchange.take_downloaded(now.mono, from)
+            && !self.health.capacity.lacks_entries()
+        {
+            self.store.coverage.merge(now.wall.second(), &rows);
         }
         for claim in &page.claims {
             self.handle_claim(now, from, claim);

@@ -53,6 +53,9 @@ impl Gossip {
     }
 
     pub(super) fn log_discards(&mut self) {
+        if let dropped @ 1.. = std::mem::take(&mut self.discards.removed) {
+            self.emit(Event::Rejoined { dropped });
+        }
         for record in self.discards.take_log_records() {
             self.emit(Event::Logged(record));
         }

@@ -16,6 +16,7 @@ mod claims;
 mod clock;
 mod commands;
 mod contents;
+mod coverage;
 mod ephemeral;
 mod forming;
 mod frames;
@@ -66,9 +67,9 @@ use crate::health::{Discards, Health};
 pub use crate::history::DiscardReason;
 use crate::join::Join;
 use crate::member::{
-    EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, HAS_STORAGE, Incarnation, Liveness, Member, MemberId,
-    Profile, RANKS_HISTORIES, READS_PARTIAL_LISTS, REPORTS_BLOCKED_LOOP, RESERVES_STAMPS,
-    SHORTENS_TOMBSTONES, TAGS_BYTES_MAX, Tags, tags_bytes,
+    EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, Incarnation, Liveness, MERGES_HISTORIES, Member,
+    MemberId, Profile, READS_PARTIAL_LISTS, REPORTS_BLOCKED_LOOP, RESERVES_STAMPS, SHORTENS_TOMBSTONES,
+    TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::mtu::MtuDiscovery;
@@ -226,7 +227,7 @@ impl Gossip {
                 | SHORTENS_TOMBSTONES
                 | READS_PARTIAL_LISTS
                 | REPORTS_BLOCKED_LOOP
-                | RANKS_HISTORIES
+                | MERGES_HISTORIES
                 | voters::capabilities(&config)
                 | bulk::capabilities(&config),
             address: identity.address,
@@ -239,6 +240,7 @@ impl Gossip {
         let mix = rng.u64();
         let mut store = Store::new(&config, hasher.clone());
         store.set_own_id(me.id());
+        store.coverage.clear(now.wall.second());
         let locks = Locks::new(me.id(), config.locks.clone(), rng.fork());
         Ok(Gossip {
             label: wire::label_hash(&config.label),
@@ -332,7 +334,7 @@ impl Gossip {
     /// Removes members that died or left long ago.
     fn forget_members(&mut self, now: Now) {
         for member in self.roster.handle_timeout(now.mono) {
-            self.remove_member_state(now, member.id(), member.profile.revision & HAS_STORAGE != 0);
+            self.remove_member_state(now, member.id());
             self.forming.forget(&mut self.locking.locks, member.id());
             self.emit(Event::MemberForgotten(member));
         }

@@ -23,19 +23,22 @@ pub(super) enum Notice {
     Clock,
     /// Tells the peer of an older history, to which its entry has lost (`S14`).
     Births,
+    /// Sends the peer this member's coverage (`S7`).
+    Coverage,
 }
 
 /// For each kind of notice: the name of its table in audit errors, and the minimum interval between two
 /// notices to the same peer.
-const INTERVALS: [(&str, Duration); 5] = [
+const INTERVALS: [(&str, Duration); 6] = [
     ("notices", Duration::from_millis(200)),
     ("successors", Duration::from_secs(1)),
     ("moved", Duration::from_secs(10)),
     ("told clocks", CLOCK_SEND_INTERVAL),
     ("told births", Duration::from_millis(200)),
+    ("sent coverages", Duration::from_secs(1)),
 ];
 
-pub(super) struct NoticeLimiter([Recent<MemberId>; 5]);
+pub(super) struct NoticeLimiter([Recent<MemberId>; 6]);
 
 impl NoticeLimiter {
     pub(super) fn new() -> NoticeLimiter {

@@ -2,6 +2,7 @@
 
 use super::Gossip;
 use super::outbound::ReadyOutput;
+use crate::config::RepairRule;
 use crate::history::Birth;
 use crate::member::HAS_STORAGE;
 use crate::output::Output;
@@ -9,7 +10,7 @@ use crate::persistence;
 use crate::persistence::rows::{Batch, VoterList, Write};
 use crate::record::{EntryHash, RecordHasher};
 use crate::store::PREFETCHED_ENTRIES;
-use crate::time::Now;
+use crate::time::{Now, Stamp};
 
 /// A member that has restored at least this many entries from disk skips the full state download when it
 /// joins, and lets anti-entropy fetch the differences (`J1`). With fewer entries, the full download is faster
@@ -46,7 +47,7 @@ impl Gossip {
     }
 
     /// Loads rows read from disk, without emitting events. Call it any number of times before
-    /// [`Gossip::join`], with the history before the members and otherwise in any order. The saved generation is
+    /// [`Gossip::join`], with its own row and the history first, and otherwise in any order. The saved generation is
     /// not restored here: pass it in [`crate::Identity`].
     pub fn restore(&mut self, now: Now, rows: &[Write]) {
         self.restore_hashed(now, &HashedRows::new(self.hasher(), rows));
@@ -63,7 +64,14 @@ impl Gossip {
             rows.iter().flat_map(|(_, hash)| hash).for_each(|hash| self.store.prefetch(hash.key_hash));
             rows.iter().for_each(|(row, hash)| self.restore_row(now, row, hash.as_ref()));
         }
-        self.join.set_restored_entries(self.store.rows() >= ENTRIES_TO_SKIP_PULL);
+        if self.health.capacity.lacks_entries()
+            && !self.config.anti_entropy.lacks(RepairRule::CompleteRestore)
+        {
+            self.store.coverage.clear(now.wall.second());
+        }
+        // A download would make the member ready before its peers have seen the values that they have deleted.
+        let entries_min = if self.staleness.was_down_long { 1 } else { ENTRIES_TO_SKIP_PULL };
+        self.join.set_restored_entries(self.store.rows() >= entries_min);
     }
 
     fn restore_row(&mut self, now: Now, row: &Write, hash: Option<&EntryHash>) {
@@ -74,7 +82,8 @@ impl Gossip {
         match row {
             Write::Own(own) => {
                 self.store.clock.adopt(own.clock);
-                self.staleness.record_running(now, own.seen.second());
+                self.staleness.was_down_long = self.staleness.is_old(now, Stamp::at(own.seen));
+                self.staleness.exchange.poll_soon(now.mono);
                 self.locking.previous_instance = Some(own.id);
                 self.forming.restore(now.mono, row);
             }
@@ -89,7 +98,6 @@ impl Gossip {
             }
             Write::Clusters(ids) => {
                 self.persistence.restore_clusters(ids);
-                self.staleness.record_cluster_ids(now, ids);
                 self.forming.restore(now.mono, row);
                 ids.iter().for_each(|id| self.join.restore_cluster(*id));
             }
@@ -99,9 +107,12 @@ impl Gossip {
             }
             Write::History(table) => self.staleness.restore(now, table, &self.roster),
             Write::Births(births) => self.store.ranking.restore(*births),
-            Write::Activity(saved) => self.staleness.restore_activity(now, saved),
+            Write::Coverage(saved) => {
+                if self.locking.previous_instance == Some(saved.process) {
+                    self.store.coverage.merge(now.wall.second(), &saved.rows);
+                }
+            }
             Write::Entry { key_hash, entry } => {
-                self.staleness.record_restored(now, entry);
                 self.staleness.handle_accepted(entry.version.stamp);
                 let fits = hash.is_some_and(|hash| self.store.restore(now, *key_hash, entry, hash));
                 if !fits {
@@ -136,10 +147,8 @@ impl Gossip {
     /// startup, the host must save one such batch before any peer learns of this process, and then call
     /// [`Gossip::handle_persisted`].
     pub fn persist_own(&mut self, now: Now) -> Batch {
-        let history = || {
-            let table = self.staleness.summary(now, &self.roster).table.into_iter().collect();
-            [Write::History(table), Write::Activity(self.staleness.save_activity(now))]
-        };
+        let history =
+            || Write::History(self.staleness.summary(now, &self.roster).table.into_iter().collect());
         // Save the timestamp of the newest write instead of the wall clock, which may be wrong.
         let mut writes = self.persistence.begin_batch(now, &self.roster, self.store.clock.newest(), history);
         self.persistence.save_clusters(self.forming.ids_to_save(self.join.cluster_ids()), &mut writes);
@@ -148,6 +157,8 @@ impl Gossip {
         self.forming.cold_start.save(&self.roster, &mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
         let (recorded, taken) = self.store.unsaved_counts();
+        let (me, coverage) = (self.roster.my_id(), &mut self.store.coverage);
+        self.persistence.save_coverage(now, me, coverage, recorded == taken, &mut writes);
         Batch {
             discarded: self.store.take_discarded(),
             ..self.persistence.finish_batch(writes, recorded, taken)
@@ -164,7 +175,10 @@ impl Gossip {
             return Some(batch);
         }
         let (recorded, taken) = self.store.unsaved_counts();
-        let has_unsaved = recorded > taken || self.forming.cold_start.has_unsaved(&self.roster);
+        self.persistence.hurry_coverage();
+        let has_unsaved = self.persistence.track_coverage(&mut self.store.coverage)
+            || recorded > taken
+            || self.forming.cold_start.has_unsaved(&self.roster);
         (self.persistence.is_on() && has_unsaved).then(|| self.persist_own(now))
     }
 
@@ -197,6 +211,7 @@ impl Gossip {
         let (recorded, taken) = self.store.unsaved_counts();
         let clusters = self.forming.ids_to_save(self.join.cluster_ids());
         self.persistence.record_changes(now.mono, recorded, taken, &self.roster, clusters);
+        self.persistence.track_coverage(&mut self.store.coverage);
         let has_voters = self.persistence.is_on() && self.forming.cold_start.has_unsaved(&self.roster);
         self.persistence.await_votes(self.locking.locks.unsaved_votes().0 || has_voters);
         let due = self.persistence.deadline(taken) <= now.mono;

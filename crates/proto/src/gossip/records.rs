@@ -12,7 +12,7 @@ use crate::output::{Change, ChangeKind, Event};
 use crate::record::{EntryHash, Record, RumorId, Tree};
 use crate::replica::{Replica, Replicas};
 use crate::roster::{Merged, Roster};
-use crate::store::{MergedEntry, PREFETCHED_ENTRIES, RefusedEntry, Retention, Store};
+use crate::store::{MergedEntry, PREFETCHED_ENTRIES, RefusedEntry, Retention, Store, is_discard};
 use crate::sync::members::MemberIndex;
 use crate::sync::{Arrived, Divergence, Found, MergeOutcome};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
@@ -170,7 +170,7 @@ impl Gossip {
                 if record.profile.revision & HAS_STORAGE != 0 {
                     self.staleness.handle_restart(*old, was.is_live(), id);
                 }
-                self.remove_member_state(now, *old, false);
+                self.remove_member_state(now, *old);
                 self.handle_liveness_change(now, id, None);
                 (true, true)
             }
@@ -226,11 +226,11 @@ impl Gossip {
     }
 
     /// Removes all state for a member ID, after the instance was replaced or the member was forgotten.
-    /// `left_directory` is whether it has a storage directory that no successor has taken over.
-    pub(super) fn remove_member_state(&mut self, now: Now, old: MemberId, left_directory: bool) {
+    pub(super) fn remove_member_state(&mut self, now: Now, old: MemberId) {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
-        self.staleness.handle_forgotten(old, left_directory || !self.has_exit_evidence(old));
+        self.staleness.handle_forgotten(old);
+        self.store.coverage.record_gone(old);
         self.update_unranking_member(old);
         self.rumors.drop_claim(old);
         self.health.heal.forget(old);
@@ -300,13 +300,22 @@ impl Gossip {
         let rumor = hash.rumor();
         if self.may_be_deleted(now, from, entry.borrowed(), source) {
             self.record_arrived(now, rumor, MergeOutcome::Rejected);
+            self.staleness.exchange.record_gap(now.mono);
             self.traffic.dropped_records_refused += 1;
+            return false;
+        }
+        if let Some(delete) = self.store.repeated_delete(now, hash.key_hash, entry) {
+            self.record_arrived(now, rumor, MergeOutcome::Known);
+            if self.merge_entry(now, from, &delete, self.hasher().entry(&delete), Source::Quiet) {
+                self.spread_own(now, delete);
+            }
             return false;
         }
         if entry.is_ephemeral() {
             self.expect_writer(entry.version.writer);
         }
         let merged = self.store.merge_hashed(now, entry, &hash);
+        self.record_merged_entry(now, entry, &merged, source);
         let is_new = matches!(merged, MergedEntry::Accepted { .. });
         let outcome = match merged {
             MergedEntry::Refused(RefusedEntry::Full) => MergeOutcome::StoreFull,
@@ -334,10 +343,16 @@ impl Gossip {
         match merged {
             MergedEntry::Accepted { entry, before } => {
                 self.staleness.handle_accepted(entry.version.stamp);
-                self.staleness.record_write(now, &entry);
-                if let Some(before) = before.filter(|before| before.version > version) {
-                    let reason = self.store.ranking.discard_reason(now.wall, before.version);
-                    self.discards.record(now.mono, reason, 1);
+                match before.filter(|before| is_discard(before.version, version)) {
+                    Some(before) if !version.is_repeated() => {
+                        let reason = self.store.ranking.discard_reason(now.wall, before.version);
+                        self.discards.record(now.mono, reason, 1);
+                    }
+                    Some(before) if before.live => {
+                        self.discards.record_repeated_delete(now.mono);
+                        self.staleness.merge.record_removal(now.mono);
+                    }
+                    _ => {}
                 }
                 let dropped_version = self.dropped.remove(&entry.key);
                 let renewed = before.is_some_and(|b| b.live && b.renewed);

@@ -1,6 +1,5 @@
-//! Keeps a member that was away for a long time from resurrecting deleted keys (`S7`). Determines which peers
-//! may exchange old entries with this member, and drops this member's old entries if it was away for too
-//! long.
+//! Compares histories with peers that may have been away for long (`S7`). Beside a member of commit `696b889f`, the
+//! smaller side drops its old entries and rejoins.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +18,6 @@ use crate::wire::Message;
 impl Gossip {
     /// Records that this member and `peer` had the same entries in their snapshots of the second `settled`.
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
-        self.staleness.record_cluster_ids(now, self.join.cluster_ids());
         self.staleness.handle_match(now, peer, settled, &self.roster);
         // Timestamps follow the fastest clock, so a snapshot is older by its lead than it seems.
         let lead_ms = self.advertised_clock(now).wall().0.saturating_sub(now.wall.0);
@@ -58,7 +56,7 @@ impl Gossip {
         }
     }
 
-    /// Handles a peer's synchronization history (HISTORY or SUMMARY). If it is compatible with this member's, the two
+    /// Handles a peer's synchronization history. If it is compatible with this member's, the two
     /// can immediately exchange entries of any age. Otherwise one of them was away for too long, and drops
     /// its old entries.
     pub(super) fn handle_history(&mut self, now: Now, from: MemberId, message: Message) {
@@ -93,6 +91,7 @@ impl Gossip {
         let until = self.staleness.newest_old_stamp(now);
         self.queue_ephemerals_for_rewrite();
         let gone = self.store.drop_written_until(now, until);
+        self.persistence.invalidate_coverage();
         self.rumors.drop_entries_until(until);
         self.relay.drop_entries_until(until);
         let dropped = gone.len() as u64;
@@ -114,8 +113,7 @@ impl Gossip {
 
     /// Finishes a rejoin once the state has been downloaded again. Keys that were dropped and did not come
     /// back are reported to watchers as deleted.
-    pub(super) fn end_rejoin(&mut self, now: Now) {
-        self.staleness.record_cluster_ids(now, self.join.cluster_ids());
+    pub(super) fn end_rejoin(&mut self) {
         self.staleness.handle_joined();
         for (key, version) in std::mem::take(&mut self.dropped) {
             let entry = Entry { key, value: Arc::default(), version, tombstone: true, ttl_ms: None };

@@ -127,8 +127,8 @@ impl Gossip {
                 WritePlan::Done(outcome) => return Ok(outcome),
                 WritePlan::Store { entry, had_value } => (entry, had_value),
             };
-        let planned = entry.version;
-        let entry = self.store.write(now, entry)?;
+        let planned = self.store.mark_if_backdated(now, key, entry.version);
+        let entry = self.store.write(now, Entry { version: planned, ..entry })?;
         if self.updates.fits_datagram(&entry) {
             // Bypass the usual replication, because the update sends the entry to every member itself. The
             // relay tree would batch the entry, which adds up to 20 ms to each hop.

@@ -1,4 +1,4 @@
-//! Counts the entries that this member has discarded because its history lost to another (`S14`), for
+//! Counts the entries that this member has discarded in a merge (`S7`, `S14`), for
 //! `health()` and the log.
 
 use std::time::Duration;
@@ -26,6 +26,8 @@ pub struct Discarded {
 pub struct Discards {
     by_reason: [Option<Discarded>; 3],
     log_at: Option<Mono>,
+    /// The values that repeated deletes have removed since the last `rejoined` event.
+    pub removed: u64,
 }
 
 impl Discards {
@@ -38,6 +40,11 @@ impl Discards {
         let (total, unlogged) = recent.map_or((0, 0), |known| (known.entries, known.unlogged));
         *slot = Some(Discarded { reason, entries: total + entries, at: now, unlogged: unlogged + entries });
         self.log_at.get_or_insert(now + LOG_DELAY);
+    }
+
+    pub fn record_repeated_delete(&mut self, now: Mono) {
+        self.removed += 1;
+        self.record(now, DiscardReason::LongAbsence, 1);
     }
 
     pub fn recent(&self, now: Mono) -> Vec<Discarded> {

@@ -181,6 +181,13 @@ impl Join {
         PullProgress::More
     }
 
+    /// Records that `from` has sent something that precedes its pages, which can take long on a slow link.
+    pub fn record_pull_progress(&mut self, now: Mono, from: MemberId) {
+        if let Some(pull) = self.pull.as_mut().filter(|pull| pull.streaming && pull.source.id == from) {
+            pull.restart_timeout(now);
+        }
+    }
+
     /// Continues the download from another peer, because the current one is still joining and has nothing to
     /// serve. Tries two other peers, then the seed. If all of them are new, the download is abandoned and
     /// left to anti-entropy.

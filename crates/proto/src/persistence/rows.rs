@@ -9,10 +9,9 @@ use hearsay_locks::types::{SavedVote, VOTERS_MAX};
 
 use crate::entry::Entry;
 use crate::history::Births;
-pub use crate::lineage::Lineage;
 use crate::member::{Generation, Incarnation, Liveness, MemberId};
 use crate::time::{Second, Stamp, Wall};
-use crate::wire::{FORGOTTEN_MAX, SavedVoter};
+use crate::wire::{CoverageRows, SavedVoter};
 
 /// What a member saves about itself, to continue after a restart.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,16 +67,12 @@ impl VoterList {
     }
 }
 
-/// When a member's side of the cluster ran and wrote (`S14`).
+/// The values that a directory has had (`S7`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct SavedActivity {
-    pub lineage: Lineage,
-    /// Forgotten members that may still have the state: the low half of each ID, and its last synchronized time.
-    pub forgotten: Vec<(u32, Second)>,
-    /// The last write of each recent period.
-    pub wrote: Vec<Second>,
-    /// The last time of each recent period at which a member was running.
-    pub ran: Vec<Second>,
+pub struct SavedCoverage {
+    /// The rows count only if this is [`Own::id`]. An older release may have dropped entries since, and kept this row.
+    pub process: MemberId,
+    pub rows: CoverageRows,
 }
 
 /// A row to write or remove. At startup, rows are loaded as the same variants.
@@ -87,7 +82,7 @@ pub enum Write {
     Own(Own),
     /// For each peer, the second up to which this member has all of that peer's entries (`S7`).
     History(Vec<(MemberId, Second)>),
-    Activity(SavedActivity),
+    Coverage(SavedCoverage),
     /// When this member's history began (`S14`).
     Births(Births),
     /// A peer's row.
@@ -131,7 +126,7 @@ pub enum Write {
 pub enum RowKey {
     Own,
     History,
-    Activity,
+    Coverage,
     Births,
     Clusters,
     Vote { directory: u64, id: MemberId },
@@ -147,7 +142,7 @@ impl Write {
         match self {
             Write::Own(_) => RowKey::Own,
             Write::History(_) => RowKey::History,
-            Write::Activity(_) => RowKey::Activity,
+            Write::Coverage(_) => RowKey::Coverage,
             Write::Births(_) => RowKey::Births,
             Write::Member(SavedPeer { name, .. }) | Write::NoMember(name) => RowKey::Member(name.clone()),
             Write::Entry { key_hash, .. } | Write::NoEntry { key_hash } => RowKey::Entry(*key_hash),
@@ -209,12 +204,7 @@ layout! {
         address: SocketAddr,
         name: Arc<str> as Key,
     };
-    struct SavedActivity {
-        lineage: Lineage,
-        forgotten: Vec<(u32, Second)> as U8<FORGOTTEN_MAX>,
-        wrote: Vec<Second> as U8<255>,
-        ran: Vec<Second> as U8<255>,
-    };
+    struct SavedCoverage { process: MemberId, rows: CoverageRows };
     struct VoterList { group: u64, base: u64, list: Vec<SavedVoter> as U8<VOTERS_MAX> };
 }
 

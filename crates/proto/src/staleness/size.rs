@@ -1,4 +1,4 @@
-//! Remembers the size of this member's side across a crash, so that a restart cannot decide a conflict (`S14`).
+//! Remembers the size of this member's side across a crash, so that a restart cannot decide a conflict (`S7`).
 
 use crate::time::Second;
 

@@ -1,13 +1,11 @@
 //! The summary that members exchange in HISTORY messages before sharing old entries, and how two summaries
 //! are compared.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::lineage::are_related;
 use crate::member::MemberId;
 use crate::time::Second;
-use crate::wire::{Activity, Message};
+use crate::wire::Message;
 
 /// The content of a HISTORY message: how far back a member's state goes, and when each peer was last
 /// synchronized with it.
@@ -24,8 +22,6 @@ pub struct HistorySummary {
     pub live_count: u16,
     /// When each member was last synchronized with the sender.
     pub table: BTreeMap<MemberId, Second>,
-    /// `None` beside an earlier release, and in an empty history. With it, the summary is sent as SUMMARY.
-    pub activity: Option<Activity>,
 }
 
 /// The result of comparing two members' histories, from the local member's point of view.
@@ -42,25 +38,17 @@ pub enum Reconciliation {
 }
 
 impl HistorySummary {
-    /// Decodes a HISTORY or SUMMARY message.
+    /// Decodes a HISTORY message.
     pub fn from_message(from: MemberId, message: Message) -> Option<HistorySummary> {
-        let (live_count, began, up, rows, activity) = match message {
-            Message::History { live_count, table } => {
-                let mut own = table.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
-                (live_count, own.next().unwrap_or_default(), own.next().unwrap_or_default(), table, None)
-            }
-            Message::Summary { live_count, now, began, up, activity, mut table } => {
-                table.push((from, now));
-                (live_count, began, up, table, Some(*activity))
-            }
-            _ => return None,
-        };
+        let Message::History { live_count, table: rows } = message else { return None };
+        let mut own = rows.iter().filter(|(id, _)| *id == from).map(|(_, t)| *t);
+        let (began, up) = (own.next().unwrap_or_default(), own.next().unwrap_or_default());
         let mut table = BTreeMap::new();
         for (id, t) in rows {
             let known = table.entry(id).or_insert_with(|| t);
             *known = t.max(*known);
         }
-        Some(HistorySummary { live_count, began, up, table, activity })
+        Some(HistorySummary { live_count, began, up, table })
     }
 
     /// Whether the sender is still copying another member's state. The sender signals this with an empty
@@ -78,25 +66,10 @@ impl HistorySummary {
     pub(super) fn message(&self, me: MemberId) -> Message {
         let HistorySummary { live_count, began, up, .. } = *self;
         let rows = self.table.iter().map(|(id, t)| (*id, *t));
-        if let Some(activity) = self.activity.clone().map(Box::new) {
-            let now = self.table.get(&me).copied().unwrap_or_default();
-            let table = rows.filter(|(id, _)| *id != me).collect();
-            return Message::Summary { live_count, now, began, up, activity, table };
-        }
         // Repeat `began` in the last row. Without it, some earlier releases fall back to older rules for
         // deciding a conflict.
         let table = [(me, began), (me, up)].into_iter().chain(rows).chain([(me, began)]);
         Message::History { live_count, table: table.collect() }
-    }
-
-    /// The last process, also a forgotten one, that was synchronized with both sides, and when.
-    pub(super) fn last_shared_with(&self, other: &HistorySummary) -> Option<(u32, Second)> {
-        let times = |of: &HistorySummary| -> BTreeMap<u32, Second> {
-            let forgotten = of.activity.iter().flat_map(|activity| activity.forgotten.iter().copied());
-            forgotten.chain(of.table.iter().map(|(id, t)| (id.0 as u32, *t))).collect()
-        };
-        let theirs = times(other);
-        times(self).iter().filter_map(|(id, t)| Some((*id, *theirs.get(id)?.min(t)))).max_by_key(|(_, t)| *t)
     }
 }
 
@@ -115,41 +88,15 @@ pub fn compare(
     let common: Vec<(Second, Second)> =
         mine.table.iter().filter_map(|(id, &t)| Some((t, *theirs.table.get(id)?))).collect();
     let were_apart = common.iter().any(|(a, b)| a.0.abs_diff(b.0) > old_secs);
-    let since = mine.last_shared_with(theirs).map_or(Second(0), |(_, at)| at);
-    let activity = mine.activity.as_ref().zip(theirs.activity.as_ref());
-    // A restart can make one side forget the only process that it has just shared with the other.
-    let share_recent_peer = common.iter().any(|(a, b)| *a.min(b) >= before)
-        || activity.is_some() && since > Second(0) && since >= before;
+    let share_recent_peer = common.iter().any(|(a, b)| *a.min(b) >= before);
     // If both members were down at the same time, neither can have missed a delete that the other made.
-    // Restarts can remove the processes whose times would show that one side continued, but not its writes.
-    let outlasted = |of: &Activity, other: &Activity| of.wrote > other.ran.plus(old_secs / 4);
-    let were_down_together = mine.up.min(theirs.up) >= before
-        && common.iter().all(|(a, b)| a.0.abs_diff(b.0) <= old_secs / 4)
-        && activity.is_none_or(|(a, b)| !outlasted(a, b) && !outlasted(b, a));
+    let were_down_together =
+        mine.up.min(theirs.up) >= before && common.iter().all(|(a, b)| a.0.abs_diff(b.0) <= old_secs / 4);
     let are_unrelated = !share_recent_peer && (common.is_empty() || !were_down_together);
     let both_are_old = mine.began < before && theirs.began < before;
     let is_conflict = were_apart || (are_unrelated && both_are_old);
     if !is_conflict {
         return Reconciliation::Agree;
-    }
-    let (mut was_absent, mut was_peer_absent) = (false, false);
-    if let Some((a, b)) = activity {
-        // Filters that merely overlap can be a coincidence, which must not let a stray process win.
-        if since > Second(0) || a.lineage == b.lineage && a.lineage != 0 {
-            (was_absent, was_peer_absent) =
-                (a.was_absent(b, since, old_secs), b.was_absent(a, since, old_secs));
-        } else if !are_related(a.lineage, b.lineage) {
-            // Neither side has had the other's values, so neither can have deleted them. A side erases the other
-            // only if it is the working cluster by both its size and its writes.
-            let works = |of: &Activity, other: &Activity| {
-                of.wrote > Second(0) && of.wrote >= other.wrote.min(before.minus(old_secs / 4))
-            };
-            return match mine.live_count.cmp(&theirs.live_count) {
-                Ordering::Greater if works(a, b) => Reconciliation::Win,
-                Ordering::Less if works(b, a) => Reconciliation::Lose,
-                _ => Reconciliation::Agree,
-            };
-        }
     }
     // Ties in size go to the side that kept running while the other was down, and then to the side with the
     // smallest ID among the members that only one side has seen recently.
@@ -163,8 +110,7 @@ pub fn compare(
             .copied()
             .unwrap_or(MemberId(u64::MAX))
     };
-    let own = (!was_absent, mine.live_count, kept_running(newest.0, newest.1), smallest(theirs, mine), peer);
-    let other =
-        (!was_peer_absent, theirs.live_count, kept_running(newest.1, newest.0), smallest(mine, theirs), me);
+    let own = (mine.live_count, kept_running(newest.0, newest.1), smallest(theirs, mine), peer);
+    let other = (theirs.live_count, kept_running(newest.1, newest.0), smallest(mine, theirs), me);
     if own > other { Reconciliation::Win } else { Reconciliation::Lose }
 }

@@ -2,12 +2,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::*;
-use crate::entry::Version;
-use crate::lineage::{Lineage, are_related};
 use crate::member::{Generation, Incarnation, Liveness, Member, Profile, Tags};
 use crate::record::RecordHasher;
 use crate::rng::Rng;
-use crate::wire::{Activity, message_bytes};
 
 const DAY: u32 = 86_400;
 const HALF: u32 = DAY / 2;
@@ -48,7 +45,7 @@ fn staleness() -> Staleness {
 
 fn summary(live_count: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary {
     let table = table.iter().map(|&(id, t)| (MemberId(id), second(t))).collect();
-    HistorySummary { live_count, began: second(began), up: second(began), table, activity: None }
+    HistorySummary { live_count, began: second(began), up: second(began), table }
 }
 
 /// The verdicts that `a` and `b` each compute.
@@ -75,193 +72,6 @@ fn side_with_fewer_live_members_loses() {
     let mine = summary(3, 0, &[(9, LATE), (8, LATE), (7, LATE), (1, 10)]);
     let other = summary(2, 0, &[(1, LATE), (2, LATE), (9, 10)]);
     assert_eq!(both(9, &mine, 1, &other), (Reconciliation::Win, Reconciliation::Lose));
-}
-
-/// The filter of a cluster with this one ID.
-fn lineage(id: u64) -> u64 {
-    let mut lineage = Lineage::default();
-    lineage.record_ids(second(0), &[id]);
-    lineage.filter(second(0))
-}
-
-fn with_activity(summary: &HistorySummary, cluster_id: u64, [wrote, ran]: [u64; 2]) -> HistorySummary {
-    let (wrote, ran, lineage) = (second(wrote), second(ran), lineage(cluster_id));
-    HistorySummary {
-        activity: Some(Activity { wrote, ran, lineage, forgotten: Vec::new() }),
-        ..summary.clone()
-    }
-}
-
-fn with_forgotten(mut summary: HistorySummary, members: &[(u32, u64)]) -> HistorySummary {
-    summary.activity.as_mut().unwrap().forgotten = members.iter().map(|&(id, t)| (id, second(t))).collect();
-    summary
-}
-
-#[test]
-fn side_that_was_down_or_idle_loses_whatever_its_size() {
-    const OLD: u64 = LATE - HALF as u64;
-    let (win, lose) = (Reconciliation::Win, Reconciliation::Lose);
-    let related =
-        (summary(1, 0, &[(1, LATE), (2, 1_000)]), summary(2, 0, &[(2, LATE), (3, LATE), (1, 1_000)]));
-    let forgotten = (summary(1, 0, &[(1, LATE)]), summary(2, 0, &[(2, LATE), (3, LATE)]));
-    for (small, large) in [related, forgotten] {
-        for (case, of_small, of_large, expected) in [
-            ("the large side was down", [OLD, OLD], [900, 1_000], (win, lose)),
-            ("it stopped soon after the split", [OLD, OLD], [9_000, 9_000], (win, lose)),
-            ("it only idled", [5_000, 5_000], [900, OLD], (win, lose)),
-            ("it had a short outage", [OLD, OLD], [OLD - 20_000, OLD - 20_000], (lose, win)),
-            ("it rarely writes", [OLD, OLD], [5_000, OLD], (lose, win)),
-            ("the small side only idled", [900, OLD], [5_000, 5_000], (lose, win)),
-            ("neither wrote", [900, OLD], [900, 1_000], (lose, win)),
-        ] {
-            // Both sides have lost another member since, which does not date their split.
-            let small = with_forgotten(with_activity(&small, 1, of_small), &[(8, 90_000), (2, 1_000)]);
-            let large = with_forgotten(with_activity(&large, 1, of_large), &[(9, 90_000)]);
-            assert_eq!(both(1, &small, 2, &large), expected, "{case}");
-            let earlier_release = HistorySummary { activity: None, ..large };
-            assert_eq!(both(1, &small, 2, &earlier_release), (lose, win), "{case}");
-        }
-    }
-}
-
-#[test]
-fn related_sides_that_cannot_date_their_split_never_merge() {
-    const OLD: u64 = LATE - HALF as u64;
-    let (win, lose) = (Reconciliation::Win, Reconciliation::Lose);
-    let working = with_activity(&summary(1, 0, &[(1, LATE)]), 1, [OLD, OLD]);
-    for (case, of_large, expected) in [
-        ("it was down", [900, 1_000], (win, lose)),
-        ("it may have written after the split", [900, OLD], (lose, win)),
-    ] {
-        let large = with_activity(&summary(2, 0, &[(2, LATE), (3, LATE)]), 1, of_large);
-        assert_eq!(both(1, &working, 2, &large), expected, "{case}");
-        let mut merged = working.clone();
-        merged.activity.as_mut().unwrap().lineage |= lineage(2);
-        assert_eq!(both(1, &merged, 2, &large), (lose, win), "{case}, and the lineages only overlap");
-    }
-}
-
-#[test]
-fn lineage_omits_the_ids_of_a_current_meeting_and_keeps_those_of_earlier_ones() {
-    let mut merged = Lineage::default();
-    merged.record_ids(second(0), &[1]);
-    merged.record_ids(second(100), &[1, 2]);
-    let knows = |of: Lineage, since| [1, 2, 3].map(|id| are_related(of.filter(second(since)), lineage(id)));
-    assert_eq!(knows(merged, 100), [true, false, false]);
-    assert_eq!(knows(merged, 101), [true, true, false]);
-    merged.record_ids(second(200), &[3]);
-    assert_eq!(knows(merged, 0), [true, true, false]);
-    assert!(are_related(0, lineage(1)));
-    merged.adopt(second(300), lineage(2));
-    assert_eq!(knows(merged, 300), [false, true, false], "a new member has only its source's state");
-}
-
-#[test]
-fn only_the_last_forgotten_members_that_may_return_are_remembered() {
-    let (mut a, r) = (staleness(), roster(1, &[]));
-    for id in 2..100 {
-        a.track_individually(MemberId(id), second(id), &r);
-        a.handle_forgotten(MemberId(id), id % 2 == 0);
-    }
-    let mut restarted = staleness();
-    restarted.restore_activity(at(LATE), &a.save_activity(at(LATE)));
-    let expected = (0..FORGOTTEN_MAX as u32).map(|n| 98 - 2 * n).map(|id| (id, second(id.into())));
-    assert_eq!(restarted.activity.summary(second(LATE), second(0)).forgotten, Vec::from_iter(expected));
-}
-
-#[test]
-fn stray_process_that_writes_does_not_erase_a_quiet_cluster() {
-    const OLD: u64 = LATE - HALF as u64;
-    for (case, of_cluster, stray_began) in [
-        ("the cluster was idle", [4_000, OLD], 5_000),
-        ("the cluster was down", [6_000, 7_000], 5_000),
-        ("the stray side is older than the cluster", [6_000, 7_000], 100),
-        ("it started with the cluster", [6_000, 7_000], 2_000),
-    ] {
-        // The members of a stopped cluster return one by one.
-        for (size, stray_size) in [(1, 1), (3, 1)] {
-            let cluster = with_activity(&summary(size, 2_000, &[(2, LATE)]), 1, of_cluster);
-            let stray = with_activity(&summary(stray_size, stray_began, &[(1, LATE)]), 2, [OLD, OLD]);
-            assert_eq!(
-                both(1, &stray, 2, &cluster),
-                (Reconciliation::Agree, Reconciliation::Agree),
-                "{case}"
-            );
-        }
-    }
-}
-
-#[test]
-fn forgotten_members_do_not_erase_a_cluster_that_began_without_them() {
-    const OLD: u64 = LATE - HALF as u64;
-    let (agree, win) =
-        ((Reconciliation::Agree, Reconciliation::Agree), (Reconciliation::Win, Reconciliation::Lose));
-    for (case, wrote) in [("it keeps writing", OLD), ("it wrote only at its start", 5_000)] {
-        for (size, expected) in [(1, win), (2, agree), (3, agree)] {
-            let cluster = with_activity(&summary(2, 5_000, &[(2, LATE)]), 1, [wrote, OLD]);
-            let forgotten = with_activity(&summary(size, 100, &[(1, LATE)]), 2, [900, OLD]);
-            assert_eq!(both(2, &cluster, 1, &forgotten), expected, "{case}, {size} forgotten");
-        }
-    }
-}
-
-#[test]
-fn member_that_alone_returned_from_a_power_cut_beats_the_others() {
-    const OLD: u64 = LATE - HALF as u64;
-    let survivor = with_activity(&summary(1, 0, &[(1, LATE), (8, 1_000), (9, 1_000)]), 1, [OLD, OLD]);
-    let others = with_activity(&summary(2, 0, &[(2, LATE), (8, 1_000), (9, 1_000)]), 1, [900, 1_000]);
-    assert_eq!(both(1, &survivor, 2, &others), (Reconciliation::Win, Reconciliation::Lose));
-}
-
-#[test]
-fn activity_counts_once_it_is_old_and_survives_restarts() {
-    let mut log = ActivityLog::new(HALF);
-    (0..100_000).step_by(100).for_each(|t| log.record_write(second(t), second(t)));
-    let mut saved = log.save(second(100_000));
-    assert!(saved.wrote.len() <= 16);
-    for restart in [LATE - 600, LATE - 300, LATE] {
-        log = ActivityLog::new(HALF);
-        log.restore(second(restart), &saved);
-        log.record_write(second(restart), second(restart));
-        saved = log.save(second(restart));
-    }
-    let Activity { wrote, ran, .. } = log.summary(second(LATE), second(LATE));
-    assert_eq!((wrote, ran), (second(99_900), second(100_000)));
-}
-
-#[test]
-fn old_entries_of_another_side_are_no_activity() {
-    let entry = |secs| {
-        let version = Version { stamp: Stamp::at(at(secs).wall), writer: MemberId(2) };
-        Entry { key: Arc::from(*b"k"), value: Arc::default(), version, tombstone: false, ttl_ms: None }
-    };
-    let mut merging = Staleness::new(&Config::lan(), at(LATE));
-    merging.record_write(at(LATE), &entry(900));
-    let saved = merging.save_activity(at(LATE));
-    let mut restarted = Staleness::new(&Config::lan(), at(LATE + 9));
-    [900, LATE + 5].into_iter().for_each(|secs| restarted.record_restored(at(LATE + 9), &entry(secs)));
-    restarted.restore_activity(at(LATE + 9), &saved);
-    assert_eq!(restarted.save_activity(at(LATE + 9)).wrote, [second(LATE + 5)]);
-}
-
-#[test]
-fn state_of_a_release_without_activity_records_does_not_count_as_idle() {
-    let wrote = |of: &Staleness| of.activity.summary(second(2 * LATE), second(0)).wrote;
-    let mut from_peer = staleness();
-    from_peer.merge_history(at(LATE), &summary(3, 0, &[(2, LATE)]), &roster(1, &[2]));
-    assert_eq!(wrote(&from_peer), second(LATE - u64::from(HALF)));
-
-    let mut from_disk = staleness();
-    from_disk.record_running(at(LATE), second(5_000));
-    let saved = from_disk.save_activity(at(LATE));
-    assert_eq!(wrote(&from_disk), second(5_000));
-
-    // A directory with records says when it wrote.
-    let mut restarted = staleness();
-    restarted.record_running(at(LATE), second(9_000));
-    restarted.restore_activity(at(LATE), &saved);
-    restarted.save_activity(at(LATE));
-    assert_eq!(wrote(&restarted), second(5_000));
 }
 
 #[test]
@@ -298,9 +108,6 @@ fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
     let up_since = |summary: &HistorySummary, secs| HistorySummary { up: second(secs), ..summary.clone() };
     let (mine, other) = (up_since(&mine, LATE - 60), up_since(&other, LATE - 60));
     assert_eq!(both(1, &mine, 2, &other), (Reconciliation::Agree, Reconciliation::Agree));
-    let stopped = with_activity(&other, 1, [900, 1_500]);
-    assert_eq!(both(1, &with_activity(&mine, 1, [900, 1_000]), 2, &stopped).0, Reconciliation::Agree);
-    assert_eq!(both(1, &with_activity(&mine, 1, [90_000, 90_000]), 2, &stopped).0, Reconciliation::Win);
     let later = summary(1, 0, &[(2, LATE), (9, 1_000 + u64::from(HALF) / 4 + 1)]);
     let later = up_since(&later, LATE - 60);
     assert_ne!(
@@ -315,19 +122,7 @@ fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
 #[test]
 fn summary_round_trips_through_the_wire_format() {
     let mine = HistorySummary { up: second(9), ..summary(3, 7, &[(1, LATE), (2, 5)]) };
-    for mine in [with_forgotten(with_activity(&mine, 1, [11, 12]), &[(3, 4)]), mine] {
-        assert_eq!(HistorySummary::from_message(MemberId(1), mine.message(MemberId(1))), Some(mine));
-    }
-}
-
-#[test]
-fn summary_is_shorter_than_history_with_up_to_two_forgotten_members() {
-    let plain = summary(3, 0, &[(1, LATE), (2, LATE), (3, LATE)]);
-    let bytes = |of: &HistorySummary| message_bytes(&of.message(MemberId(1)));
-    let ranked =
-        |count| with_forgotten(with_activity(&plain, 1, [11, 12]), &[(4, 5), (6, 7), (8, 9)][..count]);
-    assert_eq!(bytes(&plain), 77);
-    assert_eq!([0, 1, 2, 3].map(|count| bytes(&ranked(count))), [58, 66, 74, 82]);
+    assert_eq!(HistorySummary::from_message(MemberId(1), mine.message(MemberId(1))), Some(mine));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::lifecycle::EntryMeta;
 use super::table::Row;
 use super::{EXPIRED_PER_TICK_MAX, EXPIRY_BATCH_INTERVAL, Store};
+use crate::config::RepairRule;
 use crate::entry::{Entry, Version};
 use crate::record::RecordHasher;
 use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, millis};
@@ -189,7 +190,7 @@ impl Store {
         };
         let (meta, bytes) = (EntryMeta::of_row(&row), row.bytes());
         let is_early = meta.tombstone && meta.ttl_ms.is_some() && self.phase_start_ms(meta) > now.wall.0;
-        if !is_early || meta.version != version || self.lacks_revival {
+        if !is_early || meta.version != version || self.lacks(RepairRule::Lifetimes) {
             return false;
         }
         let state = self.key_state_of(&self.hasher.version(key_hash, row.key, version), meta);

@@ -117,6 +117,7 @@ impl Store {
         if let Some((held, bytes, tag)) = held {
             if held.version != meta.version {
                 self.replaced_at = self.last_now.mono;
+                self.update_coverage(key_hash, held, meta);
             }
             let of_held = EntryHash { tag, ..*hash };
             let old = self.key_state_of(&of_held, held);
@@ -213,6 +214,7 @@ impl Store {
                 let entry = row.entry();
                 let tombstone = tombstone_of(&entry);
                 self.keep_expired_value(key_hash, &entry, false);
+                self.record_expiry(meta);
                 let is_visible =
                     !meta.is_ephemeral() || self.ephemerals.is_visible(meta.version.writer, key_hash);
                 self.store_entry(&hash, &tombstone);

@@ -148,6 +148,9 @@ impl Store {
     /// Merges an entry that the caller has already converted to a tombstone if it has expired.
     fn merge_current(&mut self, now: Now, entry: &Arc<Entry>, hash: &EntryHash) -> MergedEntry {
         let (entry, key_hash, meta) = (entry.clone(), hash.key_hash, EntryMeta::of(entry));
+        if meta.tombstone {
+            self.record_expiry(meta);
+        }
         if self.phase_end_ms(meta).is_some_and(|end| end <= now.wall.0) {
             // The tombstone is past its removal time, but peers may have stored it until then. If the key is
             // unknown here, add the entry to the key's history, so that the Merkle roots of earlier seconds
@@ -201,7 +204,8 @@ impl Store {
             return MergedEntry::Refused(RefusedEntry::Full);
         }
         if self.pages.unsaved.is_some() && self.discarded.len() < self.limits.entries_max {
-            self.discarded.extend(held.filter(|row| row.version > entry.version).map(|row| row.entry()));
+            let is_discarded = |row: &Row<'_>| is_discard(row.version, entry.version);
+            self.discarded.extend(held.filter(is_discarded).map(|row| row.entry()));
         }
         self.memory.intake.entries = self.memory.intake.entries.saturating_add(1);
         self.memory.intake.bytes = self.memory.intake.bytes.saturating_add(bytes);
@@ -217,4 +221,10 @@ fn is_renewal(held: &Row<'_>, entry: &Entry) -> bool {
         && entry.is_ephemeral()
         && EntryMeta::of_row(held).is_ephemeral()
         && held.has_value(&entry.value)
+}
+
+/// Whether replacing `held` by `new` is reported, because it is no ordinary overwrite: a delete was repeated (`S7`),
+/// or a later update has lost (`S14`).
+pub fn is_discard(held: Version, new: Version) -> bool {
+    !held.is_repeated() && !held.stamp.is_default() && (new.is_repeated() || held > new)
 }

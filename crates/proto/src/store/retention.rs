@@ -62,6 +62,11 @@ impl Retention {
         (writer.0 >> 8) & 0xff_ffff == RETENTION_MARKER
     }
 
+    /// The writer field of a version with this retention.
+    pub(super) fn mark(self, id: MemberId) -> MemberId {
+        MemberId(id.0 << 32 | RETENTION_MARKER << 8 | u64::from(self.0))
+    }
+
     /// The low 32 bits of the writer's member ID, which are all that a version with a short tombstone
     /// retention or a young history's mark keeps of the ID. `None` for an ordinary version.
     pub fn writer_id_low_bits(version: Version) -> Option<u32> {
@@ -147,7 +152,7 @@ impl Store {
         if retention.ms() >= self.tombstone_lifetime_ms {
             return id;
         }
-        MemberId(id.0 << 32 | RETENTION_MARKER << 8 | u64::from(retention.0))
+        retention.mark(id)
     }
 
     /// Ensures that a key is remembered for as long as an overwritten version of it might still arrive.

@@ -40,6 +40,10 @@ pub trait StreamSource {
     fn id_collisions(&mut self, _id: RumorId, _of: &Record) -> Vec<Record> {
         Vec::new()
     }
+    /// The COVERAGE messages for a peer that downloads the entries (`S7`).
+    fn coverage(&self, _peer: MemberId) -> Vec<Message> {
+        Vec::new()
+    }
     /// The page of members or entries that starts at the key hash `from`. It has up to `bytes_max` bytes, but
     /// includes the first record even if that is larger.
     fn page(&mut self, tree: Tree, from: u64, bytes_max: usize) -> Page;

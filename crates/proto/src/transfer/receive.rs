@@ -101,7 +101,7 @@ impl Transfer {
             }
             Message::Pull { tree, cursor } => {
                 if pulls_served < PULLS_SERVED_MAX || s.pull_served.is_some() {
-                    s.pull_served = Some((tree, cursor));
+                    (s.pull_served, s.coverage) = (Some((tree, cursor)), None);
                 } else if s.queue.len() < QUEUED_RESPONSES_MAX {
                     s.queue.push_back(QueuedItem::Control(Message::Busy { tree: Some(tree), id: None }));
                     self.metrics.busy_sent += 1;
@@ -154,7 +154,7 @@ impl Transfer {
             | Message::Answer { .. }
             | Message::Done { .. }
             | Message::History { .. }
-            | Message::Summary { .. }
+            | Message::Coverage { .. }
             | Message::Locks(_)
             | Message::Batch { .. }
             | Message::BatchAck { .. }

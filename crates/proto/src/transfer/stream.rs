@@ -94,6 +94,8 @@ pub(super) struct Stream {
     /// The state download that is being served on this stream: whether it is for members or entries, and the
     /// key hash at which the next page starts.
     pub(super) pull_served: Option<(Tree, u64)>,
+    /// The unsent messages that precede the first page of the entries. `None` until they are built.
+    pub(super) coverage: Option<Vec<Message>>,
     /// The records that this member has requested on this stream.
     pub(super) requested: Requests,
     pub(super) active_at: Mono,
@@ -119,6 +121,7 @@ impl Stream {
             arriving_record: None,
             last_sent_frame: 0,
             pull_served: None,
+            coverage: None,
             requested: Requests::default(),
             active_at: now,
             received_at: now,

@@ -8,8 +8,8 @@ use hearsay_base::messages;
 use hearsay_locks::LockMessage;
 
 use super::PageRecords;
-use super::activity::Activity;
 use super::batch::BATCH_BYTES_MAX;
+use super::coverage::CoverageRows;
 use super::event_loop::LoopStatus;
 use super::forms::{Padded, Zeros, name_is_valid};
 use super::recovery::{ForcedTerm, QuorumReport};
@@ -660,16 +660,11 @@ messages! {
             group: u64,
             births: Births,
         },
-        /// Replaces HISTORY between members that rank histories (`S14`).
-        88 "summary" Summary {
-            live_count: u16,
-            /// The sender's time, which HISTORY puts in the table like the next two fields.
-            now: Second,
-            began: Second,
-            up: Second,
-            activity: Box<Activity>,
-            table: Vec<(MemberId, Second)> as Rest,
-        },
+        /// Requests the tables of the receiver's coverage whose digests differ from these (`S7`).
+        90 "coverage_poll" CoveragePoll { writers: u32, keys: u32 },
+        /// A part of the sender's coverage at the time `taken` (`S7`). Answers COVERAGE_POLL, and precedes the pages
+        /// of a download.
+        91 "coverage" Coverage { taken: Second, rows: Box<CoverageRows> },
     }
 }
 

@@ -5,9 +5,9 @@
 //! releases may send, are skipped and counted. [`encode_message`] rejects any message that the decoder would
 //! reject.
 
-mod activity;
 mod batch;
 mod count;
+mod coverage;
 mod datagram;
 mod event_loop;
 mod forms;
@@ -22,9 +22,9 @@ pub use hearsay_base::codec::{
     Decode, DecodeError, Field, Form, Layout, Limits, Reader, Rest, Sink, TOPIC_BYTES_MAX,
 };
 
-pub use activity::{Activity, FORGOTTEN_MAX};
 pub use batch::{BATCH_BYTES_MAX, append_to_batch, decode_batch};
 pub use count::{count_kinds, kind_name};
+pub use coverage::{CoverageRow, CoverageRows};
 pub use datagram::*;
 pub use event_loop::LoopStatus;
 pub use forms::name_is_valid;

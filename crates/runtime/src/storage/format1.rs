@@ -86,7 +86,7 @@ pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
         Write::Vote { directory, saved } => export_vote(directory, &saved),
         Write::Voters(voters) => export_voters(&voters),
         Write::FormerIds(ids) => ids.into_iter().map(|id| id_row(FORMER_ID, id)).collect(),
-        Write::Activity(_)
+        Write::Coverage(_)
         | Write::Births(_)
         | Write::Survivor(_)
         | Write::NoSurvivor(_)

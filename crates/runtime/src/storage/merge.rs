@@ -1,17 +1,20 @@
 //! Merges another store under the same storage path into this member's store.
 //!
-//! The versions of each key are ranked as in replication (`S14`). A store is *stale* if it was unused for so long
-//! that tombstones may have expired. A key found only in a stale store was either deleted later, or never
-//! reached the other store. It counts as deleted if it was written before the two stores were last in sync.
+//! The versions of each key are ranked as in replication (`S14`). A key that only one store has was deleted if
+//! the other store covers its value (`S7`).
+//!
+//! Stores of earlier releases have no coverage. One of them is *stale* if it was unused for so long that tombstones
+//! may have expired. Its key counts as deleted if it was written before the two stores were last in sync.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_proto::coverage::Coverage;
 use hearsay_proto::entry::{Entry, Version};
-use hearsay_proto::history::{Births, Ranking, is_marked};
+use hearsay_proto::history::{Births, DiscardReason, Ranking, is_marked};
 use hearsay_proto::member::MemberId;
-use hearsay_proto::persistence::rows::{Own, RowKey, SavedPeer, VoterList, Write};
+use hearsay_proto::persistence::rows::{Own, RowKey, SavedCoverage, SavedPeer, VoterList, Write};
 use hearsay_proto::time::{Second, Wall};
 use hearsay_proto::wire::SavedVoter;
 
@@ -33,6 +36,7 @@ struct StoreSummary {
     votes: BTreeMap<RowKey, Write>,
     voters: VoterList,
     births: Option<Births>,
+    coverage: Option<SavedCoverage>,
     former_ids: Vec<MemberId>,
     survivors: Vec<SavedVoter>,
 }
@@ -54,8 +58,10 @@ impl StoreSummary {
             Write::Voters(voters) => self.voters.clone_from(voters),
             Write::FormerIds(ids) => self.former_ids.clone_from(ids),
             Write::Survivor(member) => self.survivors.push(member.clone()),
-            // The merged entries and the row of the newer member show the other store's activity.
-            Write::Activity(_) => {}
+            Write::Coverage(saved) => {
+                self.coverage =
+                    self.own.as_ref().filter(|own| own.id == saved.process).map(|_| saved.clone());
+            }
             Write::Births(births) => self.births = Some(*births),
             Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_) => {}
         }
@@ -102,13 +108,23 @@ impl DiskStore {
         // Every member saves a row that describes itself, so a store without that row has never been used.
         let Some(their_own) = theirs.own.clone() else { return Ok(()) };
         self.read(|rows| rows.iter().for_each(|row| mine.index_row(row)))?;
-        let synced = mine.synced_with(&theirs);
-        let was_known = |version: &Version| synced.is_some_and(|synced| version.stamp.second() <= synced);
-        let stale = |left: &Own, other: &Own| is_stale(left, other, tombstone_lifetime);
-        let (i_am_stale, they_are_stale) =
-            mine.own.as_ref().map_or((false, false), |own| (stale(own, &their_own), stale(&their_own, own)));
+        let newer = mine.own.clone().filter(|own| own.seen >= their_own.seen).unwrap_or(their_own.clone());
+        let last_seen = newer.seen;
+        let coverage_of = |stores: &[&StoreSummary]| {
+            let mut coverage = Coverage::new(tombstone_lifetime, last_seen.second());
+            let saved = stores.iter().flat_map(|store| &store.coverage);
+            saved.for_each(|saved| coverage.merge(last_seen.second(), &saved.rows));
+            coverage
+        };
+        let my_coverage = coverage_of(&[&mine]);
+        let synced = mine.synced_with(&theirs).filter(|_| mine.coverage.is_none());
+        let is_outdated = |own: Option<&Own>, entry: &Entry| {
+            own.is_some_and(|own| is_stale(own, &newer, tombstone_lifetime))
+                && synced.is_some_and(|synced| entry.version.stamp.second() <= synced)
+        };
 
-        let (mut body, mut failure, mut key_hashes) = (Vec::new(), None::<Failure>, BTreeSet::new());
+        let (mut body, mut failure) = (Vec::new(), None::<Failure>);
+        let (mut deleted, mut outdated) = (Vec::new(), Vec::new());
         // Marked versions can be ranked only once the births of both stores are known.
         let mut rivals = Vec::new();
         other.read(|rows| {
@@ -117,17 +133,23 @@ impl DiskStore {
                     theirs.index_row(row);
                     continue;
                 };
-                if i_am_stale {
-                    key_hashes.insert(*key_hash);
-                }
-                let is_newer = match mine.entries.get(key_hash) {
-                    Some(version) if *version == entry.version => false,
-                    Some(version) if is_marked(version.writer) || is_marked(entry.version.writer) => {
-                        rivals.push(Rival { key_hash: *key_hash, mine: *version, theirs: Arc::clone(entry) });
+                let needs_ranking = |version: Version| is_marked(version.writer) || version.is_repeated();
+                let is_newer = match mine.entries.remove(key_hash) {
+                    Some(version) if version == entry.version => false,
+                    Some(version) if needs_ranking(version) || needs_ranking(entry.version) => {
+                        rivals.push(Rival { key_hash: *key_hash, mine: version, theirs: Arc::clone(entry) });
                         false
                     }
-                    Some(version) => entry.version > *version,
-                    None => !(they_are_stale && was_known(&entry.version)),
+                    Some(version) => entry.version > version,
+                    None if my_coverage.proves_delete(last_seen, *key_hash, entry) => {
+                        deleted.push(Arc::clone(entry));
+                        false
+                    }
+                    None if is_outdated(Some(&their_own), entry) => {
+                        outdated.push(row.clone());
+                        false
+                    }
+                    None => true,
                 };
                 if is_newer && failure.is_none() {
                     rows::put(row, &mut body);
@@ -139,14 +161,37 @@ impl DiskStore {
         })?;
         let mut ranking = Ranking::new(tombstone_lifetime, false);
         [mine.births, theirs.births].into_iter().flatten().for_each(|births| ranking.restore(births));
-        let last_seen = mine.own.as_ref().map_or(their_own.seen, |own| own.seen.max(their_own.seen));
         self.rank_rivals(rivals, ranking, last_seen, &their_own, &mut body)?;
-        if i_am_stale {
-            let gone = mine
-                .entries
-                .iter()
-                .filter(|(key_hash, version)| !key_hashes.contains(key_hash) && was_known(version));
-            gone.for_each(|(&key_hash, _)| rows::put(&Write::NoEntry { key_hash }, &mut body));
+        // The row of their coverage can follow their entries, so only now is it known which rule applies.
+        if theirs.coverage.is_some() {
+            body.extend(rows::body(&outdated));
+        }
+        let their_coverage = coverage_of(&[&theirs]);
+        let is_deleted = |key_hash: u64, entry: &Entry| match theirs.coverage {
+            Some(_) => their_coverage.proves_delete(last_seen, key_hash, entry),
+            None => is_outdated(mine.own.as_ref(), entry),
+        };
+        // The entries that remain in the summary are those that the other store lacks.
+        if !mine.entries.is_empty() {
+            self.read(|rows| {
+                for row in rows {
+                    if let Write::Entry { key_hash, entry } = row
+                        && mine.entries.contains_key(key_hash)
+                        && is_deleted(*key_hash, entry)
+                    {
+                        rows::put(&Write::NoEntry { key_hash: *key_hash }, &mut body);
+                        deleted.extend((!entry.tombstone).then(|| Arc::clone(entry)));
+                    }
+                }
+            })?;
+        }
+        if !deleted.is_empty() {
+            *self.discarded_updates.entry(DiscardReason::LongAbsence).or_default() += deleted.len() as u64;
+            self.save_discarded(&newer, deleted);
+        }
+        if mine.coverage.is_some() || theirs.coverage.is_some() {
+            let rows = coverage_of(&[&mine, &theirs]).rows(last_seen.second());
+            rows::put(&Write::Coverage(SavedCoverage { process: newer.id, rows }), &mut body);
         }
         // Write the member rows last, atomically with the remaining entries. They decide which store counts
         // as stale, so they must not change before a retry of this merge.
@@ -169,9 +214,9 @@ impl DiskStore {
         let (mut discarded, mut replaced) = (Vec::new(), BTreeSet::new());
         for Rival { key_hash, mine, theirs } in rivals {
             if ranking.compare(wall, theirs.version, mine).is_gt() {
-                replaced.extend((mine > theirs.version).then_some(key_hash));
+                replaced.extend((mine > theirs.version && !mine.is_repeated()).then_some(key_hash));
                 rows::put(&Write::Entry { key_hash, entry: theirs }, body);
-            } else if theirs.version > mine {
+            } else if theirs.version > mine && !theirs.version.is_repeated() {
                 discarded.push(theirs);
             }
         }

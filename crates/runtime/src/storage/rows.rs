@@ -14,7 +14,7 @@ use hearsay_locks::types::{LastVote, SavedVote, VotedTerms};
 use hearsay_proto::entry::{Entry, KEY_BYTES_MAX};
 use hearsay_proto::history::Births;
 use hearsay_proto::member::{MemberId, NAME_BYTES_MAX};
-use hearsay_proto::persistence::rows::{Own, Saved, SavedActivity, SavedPeer, VoterList, Write};
+use hearsay_proto::persistence::rows::{Own, Saved, SavedCoverage, SavedPeer, VoterList, Write};
 use hearsay_proto::wire::{Decode, Field, Form, Limits, Reader, Rest, SavedVoter, Sink, name_is_valid};
 
 const OWN: u8 = 1;
@@ -33,10 +33,11 @@ const NO_SURVIVOR: u8 = 13;
 /// Tags from this one on are for data that a member can do without. A reader skips such a row if it does not
 /// know the tag. Any other unknown row makes it reject the file.
 const FIRST_OPTIONAL: u8 = 128;
-const ACTIVITY: u8 = 129;
+// Directories of commit `696b889f` have a row with the tag 129.
 const BIRTHS: u8 = 130;
+const COVERAGE: u8 = 131;
 /// The optional tags that this release knows.
-const KNOWN_OPTIONAL: [u8; 2] = [ACTIVITY, BIRTHS];
+const KNOWN_OPTIONAL: [u8; 2] = [COVERAGE, BIRTHS];
 
 /// A row in the body of a batch.
 pub(super) struct Row<'a> {
@@ -77,7 +78,7 @@ impl<'a> Row<'a> {
         match (self.tag, self.key) {
             (OWN, []) => value(self.value, Own::read).filter(|own| is_name(&own.name)).map(Write::Own),
             (HISTORY, []) => value(self.value, <Rest>::read).map(Write::History),
-            (ACTIVITY, []) => read_whole(self.value).ok().map(Write::Activity),
+            (COVERAGE, []) => read_whole(self.value).ok().map(Write::Coverage),
             (BIRTHS, []) => read_whole(self.value).ok().map(Write::Births),
             (MEMBER, key) => {
                 let name: Arc<str> = std::str::from_utf8(key).ok().filter(|name| is_name(name))?.into();
@@ -196,7 +197,7 @@ impl Indexer {
         let previous_at = match row.tag {
             OWN => self.own.replace((at, row.parse()?)).map(|(at, _)| at),
             HISTORY => self.history.replace((at, row.parse()?)).map(|(at, _)| at),
-            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | ACTIVITY | BIRTHS => {
+            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | COVERAGE | BIRTHS => {
                 self.others.insert((row.tag, row.key.into()), at)
             }
             NO_MEMBER => self.others.remove(&(MEMBER, row.key.into())),
@@ -248,7 +249,7 @@ pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
     match write {
         Write::Own(own) => put_row(OWN, &[], own, Own::put, out),
         Write::History(table) => put_row(HISTORY, &[], table, <Rest>::put, out),
-        Write::Activity(saved) => put_row(ACTIVITY, &[], saved, SavedActivity::put, out),
+        Write::Coverage(saved) => put_row(COVERAGE, &[], saved, SavedCoverage::put, out),
         Write::Births(births) => put_row(BIRTHS, &[], births, Births::put, out),
         Write::Member(member) => put_row(MEMBER, member.name.as_bytes(), member, SavedPeer::put, out),
         Write::NoMember(name) => put_row(NO_MEMBER, name.as_bytes(), &(), |(), _| {}, out),
@@ -288,7 +289,7 @@ mod tests {
     use hearsay_proto::member::{Generation, Incarnation, Liveness};
     use hearsay_proto::time::{Second, Stamp, Wall};
 
-    use hearsay_proto::persistence::rows::Lineage;
+    use hearsay_proto::wire::{CoverageRow, CoverageRows};
 
     use super::*;
 
@@ -330,14 +331,18 @@ mod tests {
                 "0408001c0000000900000000000000050000000000000006000000000000000360ea00000000000001006b",
             ),
             (
-                Write::Activity(SavedActivity {
-                    lineage: Lineage { before: 1, all: 5, grew: Second(6) },
-                    forgotten: vec![(7, Second(4))],
-                    wrote: vec![Second(2)],
-                    ran: vec![Second(3)],
+                Write::Coverage(SavedCoverage {
+                    process: MemberId(9),
+                    rows: CoverageRows {
+                        began: Second(1),
+                        evicted: Second(2),
+                        expired: Second(3),
+                        writers: vec![CoverageRow { id: 4, until: Stamp(5), used: Second(6) }],
+                        keys: Vec::new(),
+                    },
                 }),
-                "8100002700000001000000000000000500000000000000060000000107000000040000000102000000\
-                 0103000000",
+                "8300002c00000009000000000000000100000002000000030000000100\
+                 04000000000000000500000000000000060000000000",
             ),
             (Write::Births(Births::NONE), "82000011000000ffffffffffffffffffffffffffffffff00"),
             (Write::NoMember("api-2".into()), "050500000000006170692d32"),

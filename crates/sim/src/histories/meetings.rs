@@ -256,7 +256,7 @@ impl Meeting {
         self.merge()
     }
 
-    /// A side that keeps working wins against one that is down or idle meanwhile.
+    /// A side that is down or idle undoes no work of the other side.
     fn long_absence(&mut self) -> Result<(), String> {
         let (winners, losers, all) = (self.winners.clone(), self.losers.clone(), 0..self.losers.end);
         self.start(&all);
@@ -287,7 +287,7 @@ impl Meeting {
         self.merge()
     }
 
-    /// If both sides write after their split, the larger side wins, however long ago its last write was.
+    /// If both sides write after their split, both keep their writes.
     fn long_partition(&mut self) -> Result<(), String> {
         let (winners, losers, all) = (self.winners.clone(), self.losers.clone(), 0..self.losers.end);
         self.note("sides that both write");
@@ -303,8 +303,7 @@ impl Meeting {
         self.roll(&winners);
         self.roll(&losers);
         self.world.run(30 * SECOND);
-        self.set(&losers, "dropped", Some(1))?;
-        self.expected.insert("dropped".to_owned(), None);
+        self.set(&losers, "also kept", Some(1))?;
         self.world.run(LIFETIME);
         self.merge()
     }
@@ -589,30 +588,6 @@ impl Meeting {
 mod tests {
     use super::*;
     use crate::histories::play;
-
-    /// The bytes that the cluster sends while a member joins, once it has lost a member and has old entries.
-    fn join_bytes(without: Option<RepairRule>) -> u64 {
-        let mut config = Config::lan();
-        (config.tombstone_lifetime, config.anti_entropy.without) = (LIFETIME / 4, without);
-        let mut world = World::new(1, 4, config);
-        (0..3).for_each(|host| world.start(host, &[0]));
-        world.run(5 * SECOND);
-        world.command(0, |gossip, now| gossip.set(now, b"k", Arc::from([1]), None).unwrap());
-        world.crash(2);
-        world.run(LIFETIME / 6);
-        let before = world.bytes_sent();
-        world.start(3, &[0]);
-        world.run(10 * SECOND);
-        assert!(world.is_whole());
-        world.bytes_sent() - before
-    }
-
-    #[test]
-    fn ranking_adds_no_bytes_to_a_join() {
-        let (ranked, unranked) = (join_bytes(None), join_bytes(Some(RepairRule::Ranking)));
-        println!("{ranked} bytes, and {unranked} without the ranking");
-        assert!(ranked <= unranked, "{ranked} > {unranked}");
-    }
 
     #[test]
     fn slow_the_established_history_wins() {

@@ -6,6 +6,7 @@ mod groups;
 pub mod leaves;
 pub mod locks;
 pub mod meetings;
+pub mod merges;
 pub mod messages;
 mod operator;
 pub mod starts;

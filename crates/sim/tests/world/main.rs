@@ -7,6 +7,7 @@ mod busy;
 mod distance;
 mod ephemeral;
 mod full;
+mod gaps;
 mod identity;
 mod killed;
 mod leaves;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use hearsay_proto::config::RepairRule;
 use hearsay_proto::{Config, Event};
 
 use hearsay_sim::histories::deletes::LIFETIME;
@@ -40,14 +41,14 @@ fn returning(seed: u64, members: usize, share: f64, disk: bool, stale_check: boo
     let last = members - 1;
     let mut config = Config::local();
     config.tombstone_lifetime = LIFETIME;
-    config.anti_entropy.stale_check = stale_check;
+    config.anti_entropy.without = (!stale_check).then_some(RepairRule::RepeatedDeletes);
     let mut world = World::new(seed, members, config);
     if disk {
         world.add_disks(DISK_LATENCY);
     }
     let reports = world.collect_events(vec![None; members], |reports, _, host, event| {
         if let Event::Rejoined { dropped } = event {
-            reports[host] = Some(*dropped);
+            *reports[host].get_or_insert(0) += *dropped;
         }
     });
     world.start_whole(members);
@@ -91,34 +92,32 @@ fn returning(seed: u64, members: usize, share: f64, disk: bool, stale_check: boo
 }
 
 #[test]
-fn a_member_that_returns_after_tombstones_expired_drops_its_old_keys() {
+fn a_member_that_returns_after_tombstones_expired_drops_only_the_deleted_keys() {
     for (seed, disk) in [(1, false), (2, false), (3, true), (4, true)] {
         let r = returning(seed, 5, 1.5, disk, true);
         assert_eq!(
             (r.resurrected, r.lost, r.dropped, r.others_rejoined),
-            (0, 0, Some(100), 0),
+            (0, 0, Some(50), 0),
             "{seed}: {r:?}"
         );
         assert!(r.equal_s.is_some(), "{seed}: {r:?}");
     }
 }
 
-/// With two members, neither sees more members than the other. The one that went on running has the newer
-/// state.
 #[test]
-fn of_two_members_the_one_that_was_down_drops_its_past() {
+fn of_two_members_the_one_that_was_down_drops_the_deleted_keys() {
     for seed in 1..=6 {
         let r = returning(seed, 2, 1.5, true, true);
         assert_eq!(
             (r.resurrected, r.lost, r.dropped, r.others_rejoined),
-            (0, 0, Some(100), 0),
+            (0, 0, Some(50), 0),
             "{seed}: {r:?}"
         );
     }
 }
 
 #[test]
-fn two_members_that_were_down_lose_to_the_one_that_kept_working() {
+fn two_members_that_were_down_get_the_work_of_the_one_that_kept_working() {
     let mut config = Config::local();
     config.tombstone_lifetime = LIFETIME;
     let mut world = World::new(1, 3, config);

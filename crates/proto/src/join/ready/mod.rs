@@ -231,6 +231,11 @@ impl Join {
         }
     }
 
+    /// Keeps a download from making this member synced before `until`, because it removes no deleted values.
+    pub fn postpone_pull(&mut self, until: Mono) {
+        self.readiness.pull_ready_at = self.readiness.pull_ready_at.max(until);
+    }
+
     /// Whether this member's start waits for anti-entropy with the peer `id`, which lacks the full state.
     pub fn needs_session_with(&self, id: MemberId) -> bool {
         self.awaits_match() && self.readiness.peers.needs_session_with(id)

@@ -58,7 +58,7 @@ fn fields(row: &Row) -> String {
     let pointers = [
         ("Arc<Profile>", "Profile"),
         ("Box<LockMessage>", "LockMessage"),
-        ("Box<Activity>", "Activity"),
+        ("Box<CoverageRows>", "CoverageRows"),
         ("Box<ForcedTerm>", "ForcedTerm"),
         ("Box<QuorumReport>", "QuorumReport"),
         ("Tags as ", ""),
@@ -146,7 +146,8 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<Births>(),
         part::<Recovery>(),
         part::<Birth>(),
-        part::<Activity>(),
+        part::<CoverageRows>(),
+        part::<CoverageRow>(),
         part::<LockMessage>(),
         part::<Holders>(),
         part::<SyncEntry>(),

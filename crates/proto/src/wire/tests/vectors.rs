@@ -221,18 +221,16 @@ fn messages() -> Vec<Message> {
                 }),
             },
         },
-        Message::Summary {
-            live_count: 3,
-            now: Second(9),
-            began: Second(1),
-            up: Second(2),
-            activity: Box::new(Activity {
-                wrote: Second(4),
-                ran: Second(5),
-                lineage: 6,
-                forgotten: vec![(7, Second(3))],
+        Message::CoveragePoll { writers: 1, keys: 2 },
+        Message::Coverage {
+            taken: Second(9),
+            rows: Box::new(CoverageRows {
+                began: Second(1),
+                evicted: Second(2),
+                expired: Second(3),
+                writers: vec![CoverageRow { id: 4, until: Stamp(5), used: Second(6) }],
+                keys: Vec::new(),
             }),
-            table: vec![(id, settled)],
         },
         Message::QuorumPoll { asked: 5, forced: Some(Box::new(ForcedTerm { term: term_of(id), view: 6 })) },
         Message::QuorumReport {

@@ -18,7 +18,9 @@ use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::gossip::DiscardReason;
 use hearsay_proto::history::{Birth, Ranking};
 use hearsay_proto::member::{Generation, Incarnation, MemberId};
+use hearsay_proto::persistence::rows::SavedCoverage;
 use hearsay_proto::time::{Second, Stamp, Wall};
+use hearsay_proto::wire::{CoverageRow, CoverageRows};
 
 use super::crashes::{TestRng, kill};
 use super::rows;
@@ -334,6 +336,29 @@ fn leave(
         Write::Entry { key_hash, entry: Arc::clone(entry) }
     }));
     store.write(&writes).unwrap();
+}
+
+#[test]
+fn merging_stores_removes_and_saves_only_the_values_that_one_has_had() {
+    let old = 100 * 24 * HOUR;
+    let (deleted, missed) = (entry(1, old - 2 * HOUR, 1, 10), entry(2, old - HOUR, 1, 10));
+    for left in [1, 2] {
+        let directories = MemoryDirectories::default();
+        leave(&directories, left, 1, old, &[], &[Arc::clone(&deleted), Arc::clone(&missed)]);
+        leave(&directories, 3 - left, 2, 2 * old, &[(1, old)], &[]);
+        let writers = vec![CoverageRow { id: 1, until: deleted.version.stamp, used: Second(0) }];
+        let saved =
+            SavedCoverage { process: MemberId(2), rows: CoverageRows { writers, ..Default::default() } };
+        let disk = Box::new(directories.disk(3 - left));
+        DiskStore::open(PathBuf::from("disk"), "test", disk)
+            .unwrap()
+            .write(&[Write::Coverage(saved)])
+            .unwrap();
+        let mut store = open_in(&directories, "test", false, DAY).unwrap();
+        assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2], "stale directory {left}");
+        assert_eq!(store.discarded_updates.get(&DiscardReason::LongAbsence), Some(&1));
+        assert!(matches!(store.discard_file, Some(Ok(_))));
+    }
 }
 
 #[test]

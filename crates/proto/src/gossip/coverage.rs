@@ -1,0 +1,110 @@
+//! Extends this member's coverage by comparisons with its peers, and exchanges it with them (`S7`).
+
+use std::sync::Arc;
+
+use super::Gossip;
+use super::notice_limiter::Notice;
+use super::records::Source;
+use crate::budget::Class;
+use crate::config::RepairRule;
+use crate::coverage::{digest, messages};
+use crate::entry::Entry;
+use crate::join::Matched;
+use crate::member::{MERGES_HISTORIES, MemberId};
+use crate::store::MergedEntry;
+use crate::time::{Now, Second};
+use crate::wire::{CoverageRows, Message};
+
+/// An entry that arrives this long after its write was missed rather than in flight.
+const IN_FLIGHT_SECS_MAX: u32 = 20;
+
+impl Gossip {
+    /// The old values that this member has accepted in a merge of the last hour, although it cannot rule out that
+    /// they were deleted.
+    pub fn unverified_values(&self, now: Now) -> u64 {
+        self.staleness.merge.unverified(now.mono)
+    }
+
+    /// Records the result of merging a peer's entry.
+    pub(super) fn record_merged_entry(
+        &mut self,
+        now: Now,
+        entry: &Arc<Entry>,
+        merged: &MergedEntry,
+        source: Source,
+    ) {
+        let (coverage, exchange) = (&mut self.store.coverage, &mut self.staleness.exchange);
+        if entry.tombstone || !coverage.lasts(entry.ttl_ms) {
+            return;
+        }
+        let stamp = entry.version.stamp;
+        match merged {
+            MergedEntry::Accepted { before, .. } => {
+                if self.roster.is_live(entry.version.writer) {
+                    coverage.record_entry(entry);
+                }
+                if before.is_some() || stamp.is_default() {
+                    return;
+                }
+                if stamp.second().plus(IN_FLIGHT_SECS_MAX) < now.wall.second() {
+                    exchange.record_repair(now.mono);
+                }
+                if coverage.is_at_risk(now.wall, entry) {
+                    exchange.poll_soon(now.mono);
+                    if source != Source::Page && coverage.may_have_forgotten(stamp) {
+                        self.staleness.merge.record_unverified();
+                    }
+                }
+            }
+            MergedEntry::Refused(_) => exchange.record_gap(now.mono),
+            MergedEntry::Known | MergedEntry::Stale { .. } => {}
+        }
+    }
+
+    /// Records that this member has all entries that `peer` had in the second `settled`.
+    pub(super) fn extend_coverage(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
+        let (coverage, exchange) = (&mut self.store.coverage, &mut self.staleness.exchange);
+        if self.health.capacity.lacks_entries()
+            || how == Matched::Session && !exchange.trusts_sessions(now.mono)
+        {
+            return;
+        }
+        coverage.record_match(peer, settled);
+        if let Some(rows) = exchange.take_matched(peer, settled) {
+            coverage.merge(now.wall.second(), &rows);
+        }
+        let has_coverage = || self.roster.profile(peer).is_some_and(|of| of.revision & MERGES_HISTORIES != 0);
+        if let Some(peer) = exchange.take_comparison(settled) {
+            self.detector.confirm(now, peer);
+        } else if has_coverage() && exchange.take_poll(now.mono, peer) {
+            let rows = coverage.rows(now.wall.second());
+            let poll = Message::CoveragePoll { writers: digest(&rows.writers), keys: digest(&rows.keys) };
+            self.post(peer, poll, Class::Members);
+        }
+    }
+
+    pub(super) fn handle_coverage_poll(&mut self, now: Now, from: MemberId, writers: u32, keys: u32) {
+        if !self.notice_limiter.is_due(now.mono, Notice::Coverage, from) {
+            return;
+        }
+        let mut rows = self.store.coverage.rows(now.wall.second());
+        for (table, theirs) in [(&mut rows.writers, writers), (&mut rows.keys, keys)] {
+            if digest(table) == theirs {
+                table.clear();
+            }
+        }
+        for message in messages(now.wall.second(), &rows) {
+            self.transfer.answer(now, from, message, &self.roster);
+        }
+    }
+
+    pub(super) fn handle_coverage(&mut self, now: Now, from: MemberId, taken: Second, rows: CoverageRows) {
+        if self.config.anti_entropy.lacks(RepairRule::CompleteCopy) {
+            self.store.coverage.merge(now.wall.second(), &rows);
+        }
+        self.join.record_pull_progress(now.mono, from);
+        // Either clock can date a comparison.
+        let taken = taken.max(self.advertised_clock(now).second());
+        self.staleness.exchange.handle_rows(from, taken, rows);
+    }
+}
