@@ -238,6 +238,10 @@ impl Ranking {
             && self.is_on()
     }
 
+    pub(crate) fn has_older_members(&self) -> bool {
+        !self.unranking_members.is_empty()
+    }
+
     fn is_on(&self) -> bool {
         self.unranking_members.is_empty() && !self.is_disabled
     }

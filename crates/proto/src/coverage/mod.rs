@@ -119,9 +119,18 @@ impl Coverage {
         self.live_writers.get(&version.writer).is_some_and(|newest| version.stamp <= *newest)
     }
 
-    /// Whether a delete of a value with this timestamp may have been evicted, or precede the coverage.
-    pub(crate) fn may_have_forgotten(&self, stamp: Stamp) -> bool {
-        !stamp.is_default() && (stamp.second() < self.began || stamp.second() <= self.evicted())
+    /// Whether a delete of this value may precede the coverage, have been evicted, or look like an early expiry.
+    pub(crate) fn may_have_forgotten(&self, entry: &Entry) -> bool {
+        let written = entry.version.stamp.second();
+        written < self.began
+            || written <= self.evicted()
+            || entry.ttl_ms.is_some_and(|ttl| expiry(entry.version, ttl) <= self.expired)
+    }
+
+    /// The stamp for a default of an unknown key. It exceeds that of the writer's deleted defaults.
+    pub(crate) fn default_stamp(&self, key_hash: u64, writer: MemberId) -> Stamp {
+        let deleted = self.keys.until(key_id(key_hash, Version { stamp: Stamp(0), writer }));
+        Stamp(deleted.map_or(0, |stamp| stamp.0.min(0xff00)) + 1)
     }
 
     fn evicted(&self) -> Second {

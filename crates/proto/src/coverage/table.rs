@@ -17,7 +17,11 @@ impl<const KEPT: usize> Table<KEPT> {
     pub const ROWS_MAX: usize = KEPT + KEPT / 8;
 
     pub fn covers(&self, id: u64, stamp: Stamp) -> bool {
-        self.rows.get(&id).is_some_and(|(until, _)| stamp <= *until)
+        Some(stamp) <= self.until(id)
+    }
+
+    pub fn until(&self, id: u64) -> Option<Stamp> {
+        self.rows.get(&id).map(|(until, _)| *until)
     }
 
     /// Postpones the eviction of a row, if it exists.

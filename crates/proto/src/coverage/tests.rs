@@ -57,7 +57,7 @@ fn a_full_coverage_keeps_the_rows_of_recent_deletes_and_admits_what_it_forgot() 
         }
     }
     assert_eq!([1, 2, 905].map(|n| coverage.proves_delete(LATE, 7, &value(n, n))), [true, false, true]);
-    assert_eq!([2, 905].map(|n| coverage.may_have_forgotten(value(n, n).version.stamp)), [true, false]);
+    assert_eq!([2, 905].map(|n| coverage.may_have_forgotten(&value(n, n))), [true, false]);
 
     (0..45_000).for_each(|key| coverage.record_replaced(Second(6_000), key, value(2, 2).version));
     let rows = coverage.rows(Second(6_000));

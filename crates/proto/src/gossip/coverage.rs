@@ -51,7 +51,7 @@ impl Gossip {
                 }
                 if coverage.is_at_risk(now.wall, entry) {
                     exchange.poll_soon(now.mono);
-                    if source != Source::Page && coverage.may_have_forgotten(stamp) {
+                    if source != Source::Page && coverage.may_have_forgotten(entry) {
                         self.staleness.merge.record_unverified();
                     }
                 }
@@ -65,7 +65,7 @@ impl Gossip {
     pub(super) fn extend_coverage(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
         let (coverage, exchange) = (&mut self.store.coverage, &mut self.staleness.exchange);
         if self.health.capacity.lacks_entries()
-            || how == Matched::Session && !exchange.trusts_sessions(now.mono)
+            || how == Matched::Session && !exchange.trusts_session(now, settled)
         {
             return;
         }

@@ -56,9 +56,8 @@ impl Gossip {
         }
     }
 
-    /// Handles a peer's synchronization history. If it is compatible with this member's, the two
-    /// can immediately exchange entries of any age. Otherwise one of them was away for too long, and drops
-    /// its old entries.
+    /// Handles a peer's synchronization history. Unless one of the two loses a conflict, they can immediately
+    /// exchange entries of any age.
     pub(super) fn handle_history(&mut self, now: Now, from: MemberId, message: Message) {
         if self.config.anti_entropy.stale_check
             && let Some(theirs) = HistorySummary::from_message(from, message)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::coverage::ROWS_MAX;
 use crate::member::MemberId;
-use crate::time::{Mono, Second};
+use crate::time::{Mono, Now, Second};
 use crate::wire::CoverageRows;
 
 /// A member requests a peer's coverage this often during a tombstone's lifetime: every ten minutes.
@@ -89,14 +89,15 @@ impl CoverageExchange {
         self.offer.iter_mut().for_each(|offer| offer.is_downloading = false);
     }
 
-    /// Records that an entry has arrived which this member had missed.
+    /// Records that this member had missed an entry, or has failed to fetch one.
     pub fn record_repair(&mut self, now: Mono) {
         self.sessions_count_at = now + REPAIR_QUIET_TIME;
     }
 
     /// Whether a complete session is as good as equal roots, which a busy cluster may never have.
-    pub fn trusts_sessions(&self, now: Mono) -> bool {
-        self.sessions_count_at <= now
+    pub fn trusts_session(&self, now: Now, settled: Second) -> bool {
+        let length = Duration::from_secs(now.wall.second().0.saturating_sub(settled.0).into());
+        self.sessions_count_at + length <= now.mono
     }
 
     /// The rows that a complete download from `source` confirms.
@@ -116,5 +117,42 @@ impl CoverageExchange {
         let offer = self.offer.as_mut().filter(|offer| offer.rows.is_some() && offer.taken < settled)?;
         offer.comparisons = offer.comparisons.saturating_add(1);
         (offer.comparisons <= COMPARISONS_MAX).then_some(offer.from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::Wall;
+
+    const PEER: MemberId = MemberId(1);
+
+    fn downloading() -> CoverageExchange {
+        let mut exchange = CoverageExchange::new(Duration::from_secs(86_400), Mono(0));
+        exchange.handle_pull(PEER, 0);
+        exchange.handle_rows(PEER, Second(10), CoverageRows::default());
+        exchange
+    }
+
+    #[test]
+    fn rows_of_an_incomplete_download_wait_for_a_later_match_with_their_sender() {
+        assert!(downloading().take_downloaded(Mono(0), PEER).is_some());
+        let (mut rejected, mut switched) = (downloading(), downloading());
+        rejected.record_gap(Mono(0));
+        switched.handle_pull(MemberId(2), 5);
+        for mut exchange in [rejected, switched] {
+            assert_eq!(exchange.take_downloaded(Mono(0), PEER), None);
+            assert_eq!(exchange.take_matched(MemberId(2), Second(11)), None);
+            assert_eq!(exchange.take_matched(PEER, Second(10)), None);
+            assert!(exchange.take_matched(PEER, Second(11)).is_some());
+        }
+    }
+
+    #[test]
+    fn a_session_counts_only_if_it_began_long_after_a_repair() {
+        let mut exchange = downloading();
+        exchange.record_repair(Mono(0));
+        let now = Now { mono: Mono(0) + Duration::from_secs(500), wall: Wall(500_000) };
+        assert_eq!([119, 120].map(|began| exchange.trusts_session(now, Second(began))), [false, true]);
     }
 }

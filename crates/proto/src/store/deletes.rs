@@ -6,7 +6,7 @@ use super::lifecycle::EntryMeta;
 use super::{Retention, Store};
 use crate::config::RepairRule;
 use crate::entry::{Entry, Version};
-use crate::time::{Now, Stamp, Wall};
+use crate::time::{Now, Wall};
 
 /// A write that replaces a default within this time has probably found that default on all members.
 const RECENT_WRITE_MS: u64 = 60_000;
@@ -19,17 +19,26 @@ impl Store {
             return None;
         }
         let (held, stamp) = (self.pages.get(key_hash), entry.version.ranked_stamp());
+        // An older member sets a default again under the version of its deleted one.
+        if stamp.is_default() && self.ranking.has_older_members() {
+            return None;
+        }
         let hides_delete = |held: Version| {
-            (held.stamp.is_default() || held.is_repeated()) && held.ranked_stamp().wall() < stamp.wall()
+            (held.stamp.is_default() || held.is_repeated())
+                && self.ranking.outranks(now.wall, Some(entry.version), Some(held))
         };
         if held.is_some_and(|row| row.key != &*entry.key || !hides_delete(row.version)) {
             return None;
         }
         // A default that was set after the delete takes the tombstone's place, and wins against it.
         let default = held.filter(|row| !row.tombstone).map(|row| row.entry().value.clone());
+        // Members with different defaults must not write the same version.
+        let salt_ms = default
+            .as_ref()
+            .map_or(0, |value| self.hasher.key_hash(value) % (self.tombstone_lifetime_ms / 8).max(1));
         let deleted = Wall(stamp.wall().0 + u64::from(default.is_some()));
         // Older members order the tombstone by this date, so it precedes their recent writes.
-        let dated = Wall(now.wall.0.saturating_sub(self.tombstone_lifetime_ms / 4) / 1_000 * 1_000);
+        let dated = Wall(now.wall.0.saturating_sub(self.tombstone_lifetime_ms / 4) / 1_000 * 1_000 + salt_ms);
         Some(Arc::new(Entry {
             key: entry.key.clone(),
             tombstone: default.is_none(),
@@ -73,13 +82,5 @@ impl Store {
             return Version { writer: Retention::FULL.mark(version.writer), ..version };
         }
         version
-    }
-
-    /// The stamp of a default for an unknown key. It grows slowly, so that a process that sets a default again after
-    /// a forgotten delete does not repeat the deleted version.
-    pub(super) fn default_stamp(&mut self, now: Now) -> Stamp {
-        let first = *self.first_default_at.get_or_insert(now.wall);
-        let periods = now.wall.0.saturating_sub(first.0) / (self.tombstone_lifetime_ms / 2).max(1);
-        Stamp(1 + periods.min(0xfff0))
     }
 }

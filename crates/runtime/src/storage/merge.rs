@@ -124,7 +124,7 @@ impl DiskStore {
         };
 
         let (mut body, mut failure) = (Vec::new(), None::<Failure>);
-        let (mut deleted, mut outdated) = (Vec::new(), Vec::new());
+        let (mut deleted, mut outdated, mut their_defaults) = (Vec::new(), Vec::new(), HashMap::new());
         // Marked versions can be ranked only once the births of both stores are known.
         let mut rivals = Vec::new();
         other.read(|rows| {
@@ -136,15 +136,23 @@ impl DiskStore {
                 let needs_ranking = |version: Version| is_marked(version.writer) || version.is_repeated();
                 let is_newer = match mine.entries.remove(key_hash) {
                     Some(version) if version == entry.version => false,
+                    // A default may have been set after a delete, so it counts as no version.
+                    Some(version) if entry.version.stamp.is_default() && version > entry.version => {
+                        mine.entries.insert(*key_hash, version);
+                        their_defaults.insert(*key_hash, row.clone());
+                        false
+                    }
+                    held if held.is_none_or(|held| held.stamp.is_default())
+                        && my_coverage.proves_delete(last_seen, *key_hash, entry) =>
+                    {
+                        deleted.push(Arc::clone(entry));
+                        false
+                    }
                     Some(version) if needs_ranking(version) || needs_ranking(entry.version) => {
                         rivals.push(Rival { key_hash: *key_hash, mine: version, theirs: Arc::clone(entry) });
                         false
                     }
                     Some(version) => entry.version > version,
-                    None if my_coverage.proves_delete(last_seen, *key_hash, entry) => {
-                        deleted.push(Arc::clone(entry));
-                        false
-                    }
                     None if is_outdated(Some(&their_own), entry) => {
                         outdated.push(row.clone());
                         false
@@ -169,7 +177,7 @@ impl DiskStore {
         let their_coverage = coverage_of(&[&theirs]);
         let is_deleted = |key_hash: u64, entry: &Entry| match theirs.coverage {
             Some(_) => their_coverage.proves_delete(last_seen, key_hash, entry),
-            None => is_outdated(mine.own.as_ref(), entry),
+            None => !their_defaults.contains_key(&key_hash) && is_outdated(mine.own.as_ref(), entry),
         };
         // The entries that remain in the summary are those that the other store lacks.
         if !mine.entries.is_empty() {
@@ -179,7 +187,8 @@ impl DiskStore {
                         && mine.entries.contains_key(key_hash)
                         && is_deleted(*key_hash, entry)
                     {
-                        rows::put(&Write::NoEntry { key_hash: *key_hash }, &mut body);
+                        let removal = Write::NoEntry { key_hash: *key_hash };
+                        rows::put(their_defaults.get(key_hash).unwrap_or(&removal), &mut body);
                         deleted.extend((!entry.tombstone).then(|| Arc::clone(entry)));
                     }
                 }

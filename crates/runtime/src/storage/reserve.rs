@@ -187,6 +187,8 @@ impl DiskStore {
                 next.append_unsynced(&body_without_removals(page.iter().take(count - from)))?;
                 from += page.len();
             }
+            // The changes may remove entries that the saved coverage relies on. A later batch saves it again.
+            next.append_unsynced(&body_without_removals([Write::Coverage(Default::default())].iter()))?;
             Ok(())
         })
     }

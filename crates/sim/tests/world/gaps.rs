@@ -136,7 +136,9 @@ fn a_partial_joiner_erases_nothing() {
 fn a_directory_without_its_last_batches_erases_nothing() {
     let gap = |s: &mut Sides| {
         s.other.clone().for_each(|host| s.world.empty_disk(host, SECOND));
-        begin_download(s, |world| world.hosts[2].disk.as_ref().unwrap().entries().count() > 150);
+        begin_download(s, |world| {
+            world.hosts.iter().any(|host| (100..400).contains(&host.disk.as_ref().unwrap().entries().count()))
+        });
         assert_eq!(s.lacking(2), 0);
         s.restart(s.other.clone());
     };
