@@ -222,7 +222,13 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         Command::Leaves => leaves(args)?,
         Command::Deletes { histories, without_s7, rough, ttls } => {
             let without = args.without(&[("inheritance", RepairRule::Inheritance)])?;
-            let style = deletes::Style { stale_check: !without_s7, rough, ttls, without };
+            let style = deletes::Style {
+                stale_check: !without_s7,
+                rough,
+                ttls,
+                without,
+                trace: args.trace.is_some(),
+            };
             args.sum_up(&deletes::run(seed..seed + histories, style, args.threads), style.is_broken())
         }
         Command::Topics => {

@@ -11,7 +11,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use self::table::Table;
@@ -25,6 +25,8 @@ type Keys = Table<32_768>;
 
 /// Maximum number of rows in both tables.
 pub(crate) const ROWS_MAX: usize = Writers::ROWS_MAX + Keys::ROWS_MAX;
+/// Maximum number of replaced values that wait for a comparison with their writer. The oldest is dropped.
+const UNCOMPARED_MAX: usize = 256;
 /// Rows in one COVERAGE, which then fits in a frame under any limits.
 const ROWS_PER_MESSAGE: usize = 2_048;
 
@@ -39,6 +41,8 @@ pub struct Coverage {
     writers: Writers,
     /// The replaced values that the version vector will never cover, such as the last writes of a process.
     keys: Keys,
+    /// The last replaced values of live writers. They need rows only if their writer goes before a comparison.
+    uncompared: VecDeque<(MemberId, CoverageRow)>,
     began: Second,
     /// The latest expiry that the store has processed. It is in the future after a fast clock was corrected.
     pub(crate) expired: Second,
@@ -166,17 +170,30 @@ impl Coverage {
     }
 
     pub(crate) fn record_gone(&mut self, writer: MemberId) {
-        self.live_writers.remove(&writer);
+        if self.live_writers.remove(&writer).is_none() {
+            return;
+        }
+        for (_, row) in self.uncompared.iter().filter(|(of, _)| *of == writer) {
+            if !self.writers.covers(writer.0, row.until) {
+                self.keys.raise(*row);
+                self.is_unsaved = true;
+            }
+        }
     }
 
     /// Records that a lasting value was overwritten or deleted.
     pub(crate) fn record_replaced(&mut self, now: Second, key_hash: u64, version: Version) {
         self.is_unsaved = true;
-        // The next comparison with a live writer covers the value, so busy keys need no rows.
-        if !version.stamp.is_default() && self.has_reached(version) || self.covers_writer(version) {
+        let row = CoverageRow { id: key_id(key_hash, version), until: version.stamp, used: now };
+        if self.covers_writer(version) {
             self.writers.touch(version.writer.0, now);
+        } else if version.stamp.is_default() || !self.has_reached(version) {
+            self.keys.raise(row);
         } else {
-            self.keys.raise(CoverageRow { id: key_id(key_hash, version), until: version.stamp, used: now });
+            if self.uncompared.len() == UNCOMPARED_MAX {
+                self.uncompared.pop_front();
+            }
+            self.uncompared.push_back((version.writer, row));
         }
     }
 

@@ -36,13 +36,17 @@ fn a_replaced_value_of_an_unknown_writer_covers_only_its_key() {
 }
 
 #[test]
-fn overwrites_of_a_live_writer_take_no_rows() {
+fn overwrites_take_rows_only_if_their_writer_goes_before_a_comparison() {
     let mut coverage = Coverage::new(DAY, Second(0));
     for n in 1..1_000 {
         coverage.record_entry(&value(1, n));
         coverage.record_replaced(Second(1_000), n, value(1, n).version);
     }
     assert_eq!(messages(Second(0), &coverage.rows(Second(1_000))), []);
+    coverage.record_match(MemberId(1), Second(997));
+    coverage.record_gone(MemberId(1));
+    assert_eq!(coverage.rows(Second(1_000)).keys.len(), 3);
+    assert!(coverage.proves_delete(LATE, 999, &value(1, 999)));
 }
 
 #[test]

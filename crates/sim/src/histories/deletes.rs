@@ -14,7 +14,7 @@ use std::time::Duration;
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::entry::{Key, NAMESPACED, Version};
 use hearsay_proto::member::MemberId;
-use hearsay_proto::output::ChangeKind;
+use hearsay_proto::output::{Change, ChangeKind};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::store::Retention;
 use hearsay_proto::{Config, Event};
@@ -155,6 +155,8 @@ pub struct Style {
     pub ttls: bool,
     /// A rule that is switched off.
     pub without: Option<RepairRule>,
+    /// Prints the faults, and the changes that each member reports.
+    pub trace: bool,
 }
 
 impl Style {
@@ -248,8 +250,13 @@ impl History {
         let newest = vec![BTreeMap::new(); self.members];
         let values_at = vec![BTreeSet::new(); self.members];
         let seen = Seen { newest, values_at, ..Seen::default() };
-        let seen =
-            world.collect_events(seen, |seen, now, host, event| seen.told(host, now.0 as f64 / 1e9, event));
+        let seen = world.collect_events(seen, move |seen, now, host, event| {
+            let at = now.0 as f64 / 1e9;
+            if let (true, Event::StateChanged(Change { kind, entry, .. })) = (style.trace, event) {
+                println!("{at:.1} s: host {host}: {kind:?} {} {}", entry.key.escape_ascii(), entry.version);
+            }
+            seen.told(host, at, event);
+        });
         for (host, offset_ms) in world.hosts.iter_mut().zip(&self.offsets_ms) {
             host.clock_offset_ms = *offset_ms;
         }
@@ -262,6 +269,9 @@ impl History {
         let start = world.now;
         for timed in &self.schedule {
             world.run((start + Duration::from_millis(timed.at_ms)).since(world.now));
+            if style.trace {
+                println!("{:.1} s: {:?}", world.now.0 as f64 / 1e9, timed.fault);
+            }
             let mut seen = seen.borrow_mut();
             match timed.fault {
                 Fault::Crash { host } | Fault::Start { host } => seen.forget(host),
@@ -307,7 +317,7 @@ pub fn run(seeds: Range<u64>, style: Style, threads: usize) -> Summary {
 mod tests {
     use super::*;
 
-    const USUAL: Style = Style { stale_check: true, rough: false, ttls: false, without: None };
+    const USUAL: Style = Style { stale_check: true, rough: false, ttls: false, without: None, trace: false };
 
     #[test]
     fn no_deleted_value_returns_on_a_member_that_saw_the_delete() {

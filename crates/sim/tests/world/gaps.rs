@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
+use hearsay_proto::member::MERGES_HISTORIES;
 use hearsay_sim::histories::deletes::LIFETIME;
 use hearsay_sim::world::World;
 
@@ -360,5 +361,39 @@ fn one_write_of_a_stray_member_erases_nothing() {
         s.meet();
         assert_eq!((s.lacking(0), s.read("stray")), (0, Some(1)));
         assert!(s.world.members().all(|(host, of)| of.discarded(s.world.clock(host)).is_empty()));
+    }
+}
+
+#[test]
+fn a_delete_holds_although_its_value_was_the_last_write_before_a_pause() {
+    let mut s = Sides::running(2, None);
+    s.world.write(2, "last", [1]);
+    s.world.run(SECOND / 2);
+    s.world.pause(2);
+    s.delete(0, "last");
+    s.world.run(LIFETIME * 3 / 2);
+    s.world.resume(2);
+    s.meet();
+    assert_eq!(s.read("last"), None);
+}
+
+#[test]
+fn beside_older_members_the_larger_side_keeps_its_writes_and_its_deletes() {
+    for older in [&[0][..], &[0, 1], &[0, 2], &[2]] {
+        let mut s = Sides::new(2, None);
+        for host in ALL {
+            s.world.start(host, &[]);
+            let lacked = if older.contains(&host) { MERGES_HISTORIES } else { 0 };
+            s.world.command(host, |g, _| g.remove_capabilities(lacked));
+        }
+        (1..3).for_each(|host| s.world.join(host, 0));
+        s.write(10, 1, None);
+        s.cut();
+        s.delete(0, "k0");
+        s.write(10, 1, None);
+        s.world.write(2, "stray", [1]);
+        s.world.run(LIFETIME * 5 / 4);
+        s.meet();
+        assert_eq!((s.lacking(0), s.read("k0")), (1, None), "older members {older:?}");
     }
 }
