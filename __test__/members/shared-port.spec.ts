@@ -44,7 +44,10 @@ for (const form of ['no seeds', 'their own port', 'a function'] as const) {
 }
 
 for (const [manager, setUp] of Object.entries({
-  'node:cluster': "process.send = () => {}; process.getBuiltinModule('node:cluster').isWorker = true",
+  'node:cluster': `
+    process.send = () => {}
+    process.getBuiltinModule = undefined // as in Node.js 21 to 22.2
+    Object.assign((await import('node:cluster')).default, { isWorker: true })`,
   PM2: "process.env.NODE_APP_INSTANCE = '1'",
 })) {
   test(`a worker of ${manager} warns once if its options cannot lead it to the other workers`, async (t) => {

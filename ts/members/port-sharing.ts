@@ -1,4 +1,6 @@
 import type cluster from 'node:cluster'
+// Import the whole module, because webpack replaces a `createRequire` that is imported by name.
+import Module from 'node:module'
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { warnOnce } from '../common/check.js'
@@ -131,7 +133,10 @@ const portOf = (address: string): string => address.slice(address.lastIndexOf(':
 /** Whether this is a worker of `node:cluster`. Loads it lazily, because it costs memory. */
 const isClusterWorker = (): boolean =>
   process.send !== undefined &&
-  (process.getBuiltinModule('node:cluster') as unknown as typeof cluster).isWorker
+  (Module.createRequire(process.execPath)('node:cluster') as typeof cluster).isWorker
+
+/** Whether PM2 or `node:cluster` has started this process. */
+export const isManagedWorker = (): boolean => process.env.NODE_APP_INSTANCE !== undefined || isClusterWorker()
 
 /** Warns once if this process is one of several workers, and its options cannot lead it to the others. */
 export function warnOfLoneWorker({ bind, seeds }: CheckedOptions, log: Log, isAlone: () => boolean): void {
@@ -153,7 +158,7 @@ export function warnOfLoneWorker({ bind, seeds }: CheckedOptions, log: Log, isAl
  * Whether a process manager runs several copies of this process, and the address `other` is on this machine.
  */
 function sharesProcessManager(other: string): boolean {
-  if (!isClusterWorker() && process.env.NODE_APP_INSTANCE === undefined) return false
+  if (!isManagedWorker()) return false
   const host = other.slice(0, other.lastIndexOf(':')).replace(/^\[|\]$/g, '')
   const addresses = Object.values(networkInterfaces()).flat()
   return isIP(host) !== 0 && addresses.some((address) => address?.address === host)
