@@ -267,6 +267,7 @@ test.serial('shutdown() skips its default delay only in local development', asyn
   const { env } = process
   t.teardown(() => {
     process.env = env
+    process.stdout.isTTY = false
   })
   const delayWith = (variables: NodeJS.ProcessEnv, member: Cluster): number => {
     process.env = variables
@@ -274,12 +275,24 @@ test.serial('shutdown() skips its default delay only in local development', asyn
   }
   await using local = await Cluster.start()
   await using reachable = await Cluster.start({ bind: '0.0.0.0:0', keys: [psk] })
+  const watched = { WATCH_REPORT_DEPENDENCIES: '1' }
+  t.is(delayWith({}, local), 5_000)
+  for (const sign of [
+    watched,
+    { NODE_ENV: 'development' },
+    { NODE_ENV: 'test' },
+    { NODE_TEST_CONTEXT: 'child' },
+  ])
+    t.is(delayWith(sign, local), 0)
+  process.stdout.isTTY = true
+  t.is(delayWith({}, local), 0)
   for (const NODE_ENV of ['production', 'staging']) t.is(delayWith({ NODE_ENV }, local), 5_000)
   t.is(delayWith({ KUBERNETES_SERVICE_HOST: '127.0.0.1' }, local), 5_000)
-  t.is(delayWith({}, reachable), 5_000)
+  t.is(delayWith({ NODE_APP_INSTANCE: '0', NODE_ENV: 'development' }, local), 5_000)
+  t.is(delayWith(watched, reachable), 5_000)
   const other = await Cluster.start({ seeds: [local.self.address] })
   await until(() => local.size === 2)
-  t.is(delayWith({}, local), 5_000)
+  t.is(delayWith(watched, local), 5_000)
   await other.leave()
   await until(() => local.size === 1)
 

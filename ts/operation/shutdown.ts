@@ -6,6 +6,7 @@ import { attempt } from '../common/errors.js'
 import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
 import { internalsOf } from '../internals.js'
+import { isManagedWorker } from '../members/port-sharing.js'
 import { isLoopback } from '../options/check.js'
 import { destroyConnections, hasNoHttpConnections, isServingRequest, socketsOf } from './connections.js'
 import { http2SessionsOf } from './http2-sessions.js'
@@ -33,8 +34,8 @@ export interface ShutdownOptions {
    * How long to keep accepting requests after the readiness probe starts failing, in milliseconds: at most
    * 600,000. Default 5,000.
    *
-   * The default is 0 in local development: the member is alone and bound to loopback, `NODE_ENV` is unset,
-   * `development` or `test`, and the process does not run in Kubernetes.
+   * The default is 0 for a member that is alone on loopback in local development, such as in a terminal or a
+   * test (docs/development.md#watch-mode).
    */
   delayMs?: number | undefined
   /**
@@ -172,13 +173,20 @@ async function close(
   await Promise.all(cuts)
 }
 
+/** Whether there is a sign that a developer runs this process, and none that it is deployed. */
+function isDevelopment(): boolean {
+  if (process.env.KUBERNETES_SERVICE_HOST || isManagedWorker()) return false
+  if (process.env.NODE_ENV) return ['development', 'test'].includes(process.env.NODE_ENV)
+  // `node --watch` and `node --test` set these variables.
+  return Boolean(
+    process.env.WATCH_REPORT_DEPENDENCIES || process.env.NODE_TEST_CONTEXT || process.stdout.isTTY,
+  )
+}
+
 /** The default of `delayMs`. No load balancer needs time to remove a process on a developer's machine. */
 export function defaultDelayMs(cluster: OperatedCluster): number {
-  const isDeployed =
-    !['', 'development', 'test'].includes(process.env.NODE_ENV ?? '') ||
-    Boolean(process.env.KUBERNETES_SERVICE_HOST)
   const isLocal = attempt(() => cluster.size === 1 && isLoopback(nativeOf(cluster).localAddress()))
-  return isLocal && !isDeployed ? 0 : 5_000
+  return isLocal && isDevelopment() ? 0 : 5_000
 }
 
 /**
