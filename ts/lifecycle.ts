@@ -63,9 +63,7 @@ export class Lifecycle implements ComponentHost {
    * the member stops.
    */
   #pendingStartStep: Deferred<void> | undefined
-  /**
-   * The initial join through the `seeds` option. Undefined if `seeds` is empty or is a discovery function.
-   */
+  /** The initial join, which bootstraps a cluster if `seeds` is empty. Undefined for a discovery function. */
   #firstJoin: Promise<void> | undefined
   /**
    * Settles when caches and rate limits have been handed over to other members, and the functions that hold
@@ -333,6 +331,8 @@ export class Lifecycle implements ComponentHost {
       case 'startFailed':
         return this.#releaseAfterStop(startFailure(event, this.#options))
       case 'joinEnded':
+        // A join that needs no network can finish before the `started` event.
+        if (this.#phase === 'starting') this.#firstJoin = Promise.resolve()
         return joining.ended()
       case 'memberDied':
       case 'memberLeft':
@@ -367,7 +367,7 @@ export class Lifecycle implements ComponentHost {
       this.#portSharing.started(bind, this.native.localAddress())
       // Start the join timeout only now, because opening the storage and resolving host names could use it
       // up.
-      if (Array.isArray(seeds) && seeds.length > 0) this.#firstJoin = this.components.joining.wait()
+      if (Array.isArray(seeds)) this.#firstJoin ??= this.components.joining.wait()
     }
     this.#pendingStartStep?.resolve()
   }

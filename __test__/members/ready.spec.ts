@@ -5,12 +5,24 @@ import { type AddressInfo, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { Cluster } from '../../ts/index.js'
+import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { Joining } from '../../ts/members/joining.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
 staggerTests()
+
+test.serial('a member without other seeds is ready when start() resolves', async (t) => {
+  const isReady = async (options: ClusterOptions): Promise<boolean> => {
+    await using member = await Cluster.start(options)
+    return member.health().ready
+  }
+  // `start` races with the native thread, so one attempt would rarely show a fault.
+  for (let round = 0; round < 30; round++) {
+    const results = await Promise.all([{}, {}, {}, {}, { seeds: () => [] }].map(isReady))
+    t.deepEqual(results, Array(5).fill(true))
+  }
+})
 
 test('a member without seeds is ready immediately, and emits ready once', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
