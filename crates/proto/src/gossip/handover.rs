@@ -9,13 +9,14 @@ use crate::budget::Class;
 use crate::config::RepairRule;
 use crate::entry::{Entry, Version};
 use crate::handover::HandoverEntries;
-use crate::member::MemberId;
+use crate::member::{CAPABILITIES, MemberId};
 use crate::output::Event;
-use crate::record::RumorId;
+use crate::record::{Record, RumorId};
 use crate::replica::Known;
 use crate::roster::Roster;
 use crate::store::{Retention, Store};
 use crate::time::{Now, Second};
+use crate::wire::{HOP_COLD, Message};
 
 /// The store, together with the member table that resolves the writers of its entries.
 struct Entries<'a>(&'a Store, &'a Roster);
@@ -94,7 +95,8 @@ impl Gossip {
     /// limit allows. These messages count as membership traffic, because the entries themselves use up the
     /// other traffic classes.
     fn drive_handover(&mut self, now: Now) {
-        let wait = self.detector.response_wait(self.handover.target());
+        let previous = self.handover.target();
+        let wait = self.detector.response_wait(previous);
         let entries = Entries(&self.store, &self.roster);
         self.handover.review_target(
             now.mono,
@@ -104,6 +106,14 @@ impl Gossip {
             &entries,
             &mut self.rng,
         );
+        if let Some(to) = self.handover.target().filter(|&to| Some(to) != previous) {
+            // The target recognises a handover by this member's current record, which may have just changed.
+            let me = self.roster.me();
+            if me.profile.revision & !CAPABILITIES > 0 {
+                let record = Message::Record { hop: HOP_COLD, record: Record::Member(me) };
+                self.post_together(now, to, vec![record], Class::Members);
+            }
+        }
         let wait = self.detector.response_wait(self.handover.target());
         // Require bandwidth for twice the payload, to leave enough for headers and other messages to the same
         // peer.

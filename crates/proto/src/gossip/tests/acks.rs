@@ -273,3 +273,24 @@ fn only_calls_that_wait_for_datagrams_are_reported_to_the_host() {
     net.command(0, |g, now| g.spread(now, b"k", None, 2, secs(5)).unwrap());
     assert_eq!(callers(&mut net), [true; 3]);
 }
+
+#[test]
+fn a_leaving_peer_declines_a_handover_right_after_a_change_of_tags() {
+    let mut net = World::joined(3);
+    net.run(secs(5));
+    // Only the first member stays, and the writer cannot reach it.
+    net.isolate(0);
+    net.command(1, |g, now| {
+        g.set(now, b"other", b"v".as_slice().into(), None).unwrap();
+        g.leave(now, secs(30));
+    });
+    net.command(2, |g, now| g.set(now, b"key", b"v".as_slice().into(), None)).unwrap();
+    net.run(Duration::from_millis(50));
+    net.command(2, |g, now| {
+        // Gossip has not delivered the new record yet.
+        g.roster.update_me(now.mono, |me| std::sync::Arc::make_mut(&mut me.profile).revision += 1);
+        g.leave(now, secs(2));
+    });
+    net.run(secs(3));
+    assert!(net.hosts[2].events.iter().any(|event| matches!(event, Event::WritesUnconfirmed { .. })));
+}
