@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing)]
 
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::time::Duration;
 
 use hearsay_base::testing::{Network, Step};
@@ -127,15 +128,20 @@ impl World {
         }
     }
 
-    /// Gives the machine of all members this address beside loopback. They notice that one after another.
+    /// Gives the machine of all members this address beside loopback.
     fn move_machine(&mut self, ip: &str) {
-        let ip = at(ip).ip();
-        self.hosts.iter_mut().for_each(|host| host.ips = vec![ip, at("127.0.0.1").ip()]);
-        for host in 0..self.hosts.len() {
-            let interfaces = if ip.is_loopback() { Vec::new() } else { vec![Interface { ip, prefix: 24 }] };
-            let (proposed, now) = (SocketAddr::new(ip, self.hosts[host].port), self.clock());
-            let local =
-                Local { interfaces, proposed, why: "guessed".to_owned(), by_seed: false, only: false };
+        self.set_addresses(0..self.hosts.len(), &[ip, "127.0.0.1"], false);
+    }
+
+    /// Replaces the addresses of one machine and proposes the first. Its members notice that one after another.
+    fn set_addresses(&mut self, hosts: Range<usize>, ips: &[&str], by_seed: bool) {
+        let ips: Vec<IpAddr> = ips.iter().map(|ip| at(ip).ip()).collect();
+        self.hosts[hosts.clone()].iter_mut().for_each(|host| host.ips.clone_from(&ips));
+        for host in hosts {
+            let interfaces =
+                ips.iter().filter(|ip| !ip.is_loopback()).map(|&ip| Interface { ip, prefix: 24 }).collect();
+            let (proposed, now) = (SocketAddr::new(ips[0], self.hosts[host].port), self.clock());
+            let local = Local { interfaces, proposed, why: "guessed".to_owned(), by_seed, only: false };
             self.hosts[host].gossip.handle_local(now, local);
             self.drain(host);
             self.run(Duration::from_secs(1));
@@ -236,4 +242,41 @@ fn offline_member_keeps_its_address_if_it_has_peers_on_other_machines() {
     world.run(LONG);
     world.move_machine("127.0.0.1");
     assert_eq!([world.address(0), world.address(1)], [at("10.0.0.1"), at("10.0.0.2")]);
+}
+
+#[test]
+fn workers_give_up_a_bridge_address_when_the_network_returns() {
+    let ips = ["10.0.0.1", "172.17.0.1"];
+    for (workers, outage_secs, by_seed) in [(2, 0, true), (2, 8, true), (2, 40, false), (4, 8, false)] {
+        let mut world = World::new();
+        world.add(&["10.0.0.2"], None, true);
+        for port in (PORT..).take(workers) {
+            world.add_at(port, &ips, Some("10.0.0.2"), true);
+        }
+        world.run(LONG);
+        world.set_addresses(1..workers + 1, &ips[1..], false);
+        world.run(Duration::from_secs(outage_secs));
+        assert_eq!(world.address(1), at(ips[1]));
+        world.set_addresses(1..workers + 1, &ips, by_seed);
+        world.run(LONG);
+        for host in 1..=workers {
+            assert_eq!(world.address(host).ip(), at(ips[0]).ip(), "{workers} workers, {outage_secs} s");
+            assert_eq!(world.alive(host), workers + 1);
+        }
+    }
+}
+
+#[test]
+fn workers_stay_together_when_a_route_to_their_seeds_appears() {
+    let mut world = World::new();
+    for port in PORT..PORT + 2 {
+        world.add_at(port, &["172.17.0.1"], Some("172.17.0.1"), true);
+    }
+    world.run(3 * LONG);
+    world.set_addresses(0..2, &["10.0.0.1", "172.17.0.1"], true);
+    world.run(LONG);
+    assert_eq!(
+        [0, 1].map(|host| (world.address(host).ip(), world.alive(host))),
+        [(at("10.0.0.1").ip(), 2); 2]
+    );
 }

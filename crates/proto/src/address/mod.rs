@@ -75,7 +75,7 @@ pub struct Local {
 }
 
 impl Local {
-    fn has(&self, ip: IpAddr) -> bool {
+    pub(crate) fn has(&self, ip: IpAddr) -> bool {
         self.interfaces.iter().any(|i| i.ip == ip)
     }
 
@@ -150,8 +150,8 @@ impl OwnAddress {
     /// advertise if one was chosen.
     ///
     /// The first report keeps the current address. A later report changes the address if its interface has
-    /// disappeared. It also does if this member is alone, no peer has confirmed the address, and the route to
-    /// a seed uses another one.
+    /// disappeared. It also does if no live peer is on another machine (`alone`), no peer has confirmed the
+    /// address, and the route to a seed uses another one.
     pub fn handle_local(
         &mut self,
         now: Mono,
@@ -271,8 +271,8 @@ impl OwnAddress {
         self.round_ends_at.min(self.next_round)
     }
 
-    /// Starts a vote on this member's address if one is due and this member has peers. If this returns true,
-    /// the caller must send address queries to [`VOTERS`] peers.
+    /// Starts a vote on this member's address if one is due and a peer is on another machine. If this returns
+    /// true, the caller must send address queries to [`VOTERS`] peers.
     pub fn start_vote_if_due(&mut self, now: Mono, alone: bool) -> bool {
         if self.next_round > now {
             return false;

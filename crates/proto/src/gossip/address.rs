@@ -19,7 +19,9 @@ impl Gossip {
     /// `Event::AddressChosen` reports the first choice and each change.
     pub fn handle_local(&mut self, now: Now, local: Local) {
         if self.check_can_write().is_ok() {
-            let (me, alone) = (self.roster.me().address(), self.is_alone());
+            let me = self.roster.me().address();
+            // Another worker may have moved to a new interface before this member has noticed it.
+            let alone = self.remote_peers().filter_map(|id| self.address_of(id)).all(|at| local.has(at.ip()));
             let choice = self.own_address.handle_local(now.mono, local, me, alone);
             let choice =
                 choice.or_else(|| self.own_address.offline_choice(me).filter(|_| self.is_one_machine()));
@@ -50,6 +52,13 @@ impl Gossip {
 
     fn is_alone(&self) -> bool {
         self.roster.live_count() <= 1
+    }
+
+    /// The live peers on other machines. A peer on this machine reaches every local address, so it cannot tell
+    /// which one to advertise.
+    fn remote_peers(&self) -> impl Iterator<Item = MemberId> {
+        let is_remote = |id| self.address_of(id).is_some_and(|at| !self.own_address.is_own(at));
+        self.roster.live_ids().filter(move |&id| id != self.roster.my_id() && is_remote(id))
     }
 
     /// Advertises the chosen address, if any, and notifies the user.
@@ -122,8 +131,10 @@ impl Gossip {
     pub(super) fn address_timeout(&mut self, now: Now) {
         let choice = self.own_address.finish_vote(now.mono, self.roster.me().address());
         self.apply_address_choice(now, choice);
-        if self.own_address.start_vote_if_due(now.mono, self.is_alone()) {
-            for id in self.roster.pick_live(&mut self.rng, VOTERS) {
+        let alone = self.remote_peers().next().is_none();
+        if self.own_address.start_vote_if_due(now.mono, alone) {
+            let voters: Vec<MemberId> = self.remote_peers().collect();
+            for id in self.roster.pick(&mut self.rng, VOTERS, |id| voters.contains(&id)) {
                 let Some(to) = self.address_of(id) else { continue };
                 if let Some(query) = self.own_address.next_query(now.mono, to, true, &mut self.rng) {
                     self.post_to(to, query, Class::Detector);
