@@ -1,3 +1,4 @@
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
@@ -7,9 +8,10 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { batchArguments, findBatchFile } from '../../ts/cli/start-command.js'
+import { afterPendingReads } from '../../ts/common/timers.js'
 import { Cluster } from '../../ts/index.js'
-import { hearsay, start } from '../support/cli.js'
-import { unix } from '../support/signals.js'
+import { hearsay, main, start } from '../support/cli.js'
+import { hasSignals, unix } from '../support/signals.js'
 import { staggerTests } from '../support/stagger.js'
 import { onTerminal, startOnTerminal } from '../support/terminal.js'
 
@@ -133,6 +135,64 @@ onTerminal('Ctrl-C reaches the command under a lock exactly once', async (t) => 
     'signal 4 .',
   )
 })
+
+/** A script whose child prints `cleaned` some time after SIGTERM, and the ID of `hearsay` at its start. */
+const SCRIPT = `sh -c 'trap "sleep 1; echo cleaned; exit" TERM; sleep 60 & echo "$0 works"; wait; echo survived' $PPID; :`
+
+/** Linux shares the CPU among sessions, so several new ones would starve the members of the other tests. */
+const serialOnUnix = hasSignals ? test.serial : test.skip
+
+for (const [what, signal, script, expected] of [
+  ['waits for the children of a script', 'SIGTERM', SCRIPT, /works\ncleaned\n$/],
+  [
+    'kills an orphan that ignores it',
+    'SIGTERM',
+    `( (trap '' TERM; echo works; sleep 60; echo survived) & ); sleep 60`,
+    /^works\n$/,
+  ],
+  ['takes its job along', 'SIGKILL', `sleep 1; ${SCRIPT}`, /works\n$/],
+] as const) {
+  serialOnUnix(`after ${signal}, lock ${what}`, async (t) => {
+    await using a = await Cluster.start()
+    const line = [main, 'lock', '--join', a.self.address, 'job', '--', 'sh', '-c', script]
+    // A new session has no terminal, as under cron.
+    const lock = spawn(process.execPath, line, { detached: true })
+    let printed = ''
+    lock.stdout.on('data', (text) => {
+      printed += text
+    })
+    // The pipe stays open while any process of the job runs.
+    const closed = once(lock, 'close')
+    await once(lock.stdout, 'data')
+    lock.kill(signal)
+    await a.lock('job', { timeoutMs: 60_000 })
+    await new Promise<void>((resolve) => afterPendingReads(resolve))
+    t.regex(printed, expected)
+    await closed
+    t.regex(printed, expected)
+  })
+}
+
+unix('lock leaves the background processes of a successful command running', async (t) => {
+  await using a = await Cluster.start()
+  const script = '(while kill -0 $PPID; do sleep 0.1; done; echo survived) &'
+  const lock = await hearsay(['lock', '--join', a.self.address, 'job', '--', 'sh', '-c', script])
+  t.like(lock, { code: 0, stdout: 'survived\n' })
+})
+
+onTerminal(
+  'a script under a lock can prompt on the terminal, and SIGTERM reaches its children',
+  async (t) => {
+    await using a = await Cluster.start()
+    const script = `read password < /dev/tty || exit; ${SCRIPT}`
+    const terminal = startOnTerminal(['lock', '--join', a.self.address, 'job', '--', 'sh', '-c', script], {})
+    terminal.type('secret\n')
+    await terminal.shows('works')
+    process.kill(Number(/(\d+) works/.exec(terminal.printed())?.[1]), 'SIGTERM')
+    t.is(await terminal.ended, 143)
+    t.regex(terminal.printed(), /cleaned/)
+  },
+)
 
 test('findBatchFile resolves a name to the batch file that cmd.exe would run', (t) => {
   const files = ['C:\\node\\npm', 'C:\\node\\npm.CMD', 'C:\\node\\node.EXE', 'C:\\my tools\\node.CMD']

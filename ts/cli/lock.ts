@@ -1,4 +1,3 @@
-import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { constants } from 'node:os'
 import { Cluster } from '../cluster.js'
@@ -8,12 +7,10 @@ import type { Held } from '../coordination/lock.js'
 import { type Args, CommandFailed, parseDuration } from './args.js'
 import { ErrorResponse, pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
+import { Job } from './job.js'
 import { readKeys } from './keys-file.js'
-import { startCommand } from './start-command.js'
 import { ignoredVariables } from './variables.js'
 
-/** When the lock is lost, the command gets SIGTERM, followed by SIGKILL after this delay. */
-const KILL_DELAY_MS = 5_000
 /** Maximum wait for the lock, in seconds. */
 const WAIT_MAX_S = 2_147_483
 /** The timeout for joining the cluster is `--wait`, clamped to this range of seconds. */
@@ -73,29 +70,33 @@ function chooseBindAddress(seeds: readonly string[]): string {
 }
 
 /**
- * Waits for the command and returns its exit code. Forwards signals to it, and terminates it if the lock is
- * lost.
+ * Waits for the command and returns its exit code. Forwards signals, and terminates the job if the lock is
+ * lost. In both cases it also waits for the processes that the command has started.
  */
-async function superviseCommand(child: ChildProcess, held: Held): Promise<number> {
-  // Do not forward SIGINT at a terminal. The command already receives Ctrl-C directly, and many programs skip
-  // their cleanup on a second SIGINT.
+async function superviseCommand(job: Job, held: Held): Promise<number> {
+  let isInterrupted = false
   const forward = (signal: NodeJS.Signals): void => {
-    if (signal !== 'SIGINT' || !process.stdin.isTTY) child.kill(signal)
+    isInterrupted = true
+    // Many servers reload on SIGHUP, which their workers must survive.
+    if (signal === 'SIGHUP') job.command.kill(signal)
+    else job.signal(signal)
   }
   const endCommand = (): void => {
     process.stderr.write(
       `hearsay: the lock '${plain(held.key)}' was lost, so the command is being terminated\n`,
     )
-    child.kill('SIGTERM')
-    setTimeout(() => child.kill('SIGKILL'), KILL_DELAY_MS).unref()
+    job.signal('SIGTERM')
+    void job.terminate()
   }
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
   for (const signal of signals) process.on(signal, forward)
   held.signal.addEventListener('abort', endCommand, { once: true })
   try {
-    const [code, signal] = (await once(child, 'exit')) as [number | null, NodeJS.Signals | null]
+    const [code, signal] = (await once(job.command, 'exit')) as [number | null, NodeJS.Signals | null]
+    if (isInterrupted || signal !== null || held.signal.aborted) await job.terminate()
     return code ?? 128 + (signal === null ? 0 : constants.signals[signal])
   } finally {
+    job.close()
     held.signal.removeEventListener('abort', endCommand)
     for (const signal of signals) process.off(signal, forward)
   }
@@ -116,8 +117,8 @@ const lock: Command = {
   summary: 'runs a command while holding a distributed lock',
   details: [
     'Write -- before the command: hearsay lock backup -- pg_dump --file all.sql app',
-    'The command receives a fencing token in HEARSAY_LOCK_TOKEN, and is terminated if the lock is lost. hearsay exits with the exit code of the command.',
-    'If hearsay itself is killed by SIGKILL, the command continues without the lock. Have your database reject lower tokens.',
+    'The command receives a fencing token in HEARSAY_LOCK_TOKEN, and is terminated with its child processes if the lock is lost. hearsay exits with the exit code of the command.',
+    'If hearsay itself is killed by SIGKILL, the command can continue without the lock. Have your database reject lower tokens.',
     'A temporary member holds the lock. Its seeds are --join, or else the members that the agent at --http knows.',
     'If that agent has not joined its cluster yet, or sees too few members, the command waits until it does.',
   ].join('\n'),
@@ -145,7 +146,7 @@ const lock: Command = {
     let isWaiting = true
     const ended = new AbortController()
     for (const name of ['SIGTERM', 'SIGHUP'] as const)
-      process.once(name, () => {
+      process.on(name, () => {
         if (isWaiting) process.exitCode = 128 + constants.signals[name]
         ended.abort()
       })
@@ -176,11 +177,11 @@ const lock: Command = {
       const held = await cluster.lock(key, { timeoutMs: Math.round(wait * 1_000), signal })
       isWaiting = false
       const env = { ...process.env, HEARSAY_LOCK_TOKEN: String(held.token) }
-      const child = startCommand(file, commandArgs, env)
-      const failed = once(child, 'error').then(([error]) => {
+      const job = new Job(file, commandArgs, env)
+      const failed = once(job.command, 'error').then(([error]) => {
         throw new CommandFailed(`${file} could not be started: ${messageOf(error)}`)
       })
-      const code = await Promise.race([superviseCommand(child, held), failed])
+      const code = await Promise.race([superviseCommand(job, held), failed])
       // Check the lock again: if the machine was suspended, the command may have finished before the loss was
       // detected.
       if (held.signal.aborted && code === 0) {

@@ -1,6 +1,6 @@
 // Starts the command of `hearsay lock`. On Windows, programs such as `npm` are batch files, which only
 // cmd.exe can run.
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+import { type ChildProcess, type SpawnOptions, spawn, spawnSync } from 'node:child_process'
 import { statSync } from 'node:fs'
 import { win32 } from 'node:path'
 import { attempt, messageOf } from '../common/errors.js'
@@ -54,30 +54,30 @@ export function batchArguments(file: string, args: readonly string[]): string[] 
   return ['/d', '/e:on', '/v:off', '/s', '/c', `"${[script, ...args.map(quoteForCmd)].join(' ')}"`]
 }
 
-function startBatchFile(file: string, args: readonly string[], env: NodeJS.ProcessEnv): ChildProcess {
+function startOnWindows(name: string, args: readonly string[], options: SpawnOptions): ChildProcess {
   const system = (program: string): string =>
     win32.join(process.env.SystemRoot ?? 'C:\\Windows', 'System32', program)
-  const options = { stdio: 'inherit', env, windowsVerbatimArguments: true } as const
-  const child = spawn(system('cmd.exe'), batchArguments(file, args), options)
-  const killShell = child.kill.bind(child)
-  // Killing only cmd.exe would leave the script's programs running without the lock.
+  // Only `process.env` matches names such as `Path` case-insensitively, and a copy of it does not.
+  const batch = findBatchFile(name, process.env, process.cwd())
+  const child =
+    batch === undefined
+      ? spawn(name, args, options)
+      : spawn(system('cmd.exe'), batchArguments(batch, args), { ...options, windowsVerbatimArguments: true })
+  const killCommand = child.kill.bind(child)
+  // Killing only the command would leave the programs that it started running without the lock.
   child.kill = (signal) => {
     if (child.exitCode !== null || child.signalCode !== null) return false
     const { status } = spawnSync(system('taskkill.exe'), ['/pid', String(child.pid), '/t', '/f'])
-    return status === 0 || killShell(signal)
+    return status === 0 || killCommand(signal)
   }
   return child
 }
 
-/** Starts a command on this process's terminal. No shell interprets its arguments. */
-export function startCommand(name: string, args: readonly string[], env: NodeJS.ProcessEnv): ChildProcess {
+/** Starts a command with this process's standard streams. No shell interprets its arguments. */
+export function startCommand(name: string, args: readonly string[], options: SpawnOptions): ChildProcess {
+  const start = process.platform === 'win32' ? startOnWindows : spawn
   try {
-    // Search with `process.env` instead of `env`: on Windows only `process.env` matches names such as `Path`
-    // case-insensitively.
-    const batch = process.platform === 'win32' ? findBatchFile(name, process.env, process.cwd()) : undefined
-    return batch === undefined
-      ? spawn(name, args, { stdio: 'inherit', env })
-      : startBatchFile(batch, args, env)
+    return start(name, args, { ...options, stdio: 'inherit' })
   } catch (error) {
     throw new CommandFailed(`${name} could not be started: ${messageOf(error)}`)
   }

@@ -1,0 +1,94 @@
+import { type ChildProcess, spawn } from 'node:child_process'
+import { closeSync, openSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { attempt } from '../common/errors.js'
+import { listProcesses, type ProcessIds } from './process-list.js'
+import { startCommand } from './start-command.js'
+
+/** How long the processes of a terminated job have before SIGKILL. */
+const KILL_DELAY_MS = 5_000
+/** How often a terminated job is checked for remaining processes. */
+const EXIT_POLL_INTERVAL_MS = 50
+/** How often the descendants of a command on a terminal are recorded. */
+const TRACK_INTERVAL_MS = 500
+
+function hasTerminal(): boolean {
+  const terminal = attempt(() => openSync('/dev/tty', 'r'))
+  if (terminal !== undefined) closeSync(terminal)
+  return terminal !== undefined
+}
+
+/** Kills a process group if this process dies before it has called the returned function. */
+function killGroupOnCrash(group: number): () => void {
+  const script = `read done || kill -s KILL -- -${group}`
+  const guard = spawn('/bin/sh', ['-c', script], { detached: true, stdio: ['pipe', 'ignore', 'ignore'] })
+  // The job also runs in an image without a shell.
+  guard.on('error', () => {}).stdin.on('error', () => {})
+  return () => void guard.stdin.end('\n')
+}
+
+/**
+ * The command of `hearsay lock`, and the processes that it starts.
+ *
+ * The command normally gets its own session, which identifies these processes. On a terminal that would break
+ * password prompts and Ctrl-Z, so the command stays in this session and its descendants are tracked instead.
+ */
+export class Job {
+  readonly command: ChildProcess
+  /** The ID of the command's session and process group, if it has its own. */
+  readonly #session: number | undefined
+  /** Stops watching the job, and leaves any remaining processes running. */
+  readonly close: () => void
+  #descendants: Set<number | undefined>
+  #isSignalled = false
+
+  constructor(name: string, args: readonly string[], env: NodeJS.ProcessEnv) {
+    const detached = process.platform !== 'win32' && !hasTerminal()
+    this.command = startCommand(name, args, { env, detached })
+    this.#session = detached ? this.command.pid : undefined
+    this.#descendants = new Set([this.command.pid])
+    if (this.#session === undefined) {
+      // Ctrl-C can kill a script before its children, which then have another parent.
+      const tracker = setInterval(() => this.#findProcesses(), TRACK_INTERVAL_MS)
+      this.close = () => clearInterval(tracker)
+    } else {
+      // A supervisor's SIGKILL to this process's group does not reach another session.
+      this.close = killGroupOnCrash(this.#session)
+    }
+  }
+
+  /** Sends a signal to each process of the job. */
+  signal(signal: NodeJS.Signals): void {
+    this.#isSignalled = true
+    const session = this.#session
+    // The terminal has already delivered Ctrl-C, and many programs skip their cleanup on a second SIGINT.
+    if (signal === 'SIGINT' && session === undefined && process.stdin.isTTY) return
+    const others = this.#findProcesses().filter(
+      ({ pid, group }) => pid !== this.command.pid && group !== session,
+    )
+    if (session === undefined) this.command.kill(signal)
+    else attempt(() => process.kill(-session, signal))
+    for (const { pid } of others) attempt(() => process.kill(pid, signal))
+  }
+
+  /** Sends SIGTERM unless the job has had a signal, and SIGKILL later. Resolves when no process remains. */
+  async terminate(): Promise<void> {
+    if (!this.#isSignalled) this.signal('SIGTERM')
+    const killAt = performance.now() + KILL_DELAY_MS
+    while (this.#findProcesses().length > 0 || (this.command.exitCode ?? this.command.signalCode) === null) {
+      if (performance.now() >= killAt) this.signal('SIGKILL')
+      await sleep(EXIT_POLL_INTERVAL_MS)
+    }
+  }
+
+  #findProcesses(): ProcessIds[] {
+    const all = listProcesses()
+    const wanted = this.#session ?? all.find(({ pid }) => pid === process.pid)?.session
+    const inSession = all.filter(({ session }) => session === wanted)
+    if (this.#session !== undefined) return inSession
+    const found = new Set(inSession.filter(({ pid }) => this.#descendants.has(pid)))
+    for (const { pid } of found) for (const other of inSession) if (other.parent === pid) found.add(other)
+    this.#descendants = new Set([...found].map(({ pid }) => pid))
+    return [...found]
+  }
+}
