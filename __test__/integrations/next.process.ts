@@ -34,6 +34,8 @@ class Handler implements NextCacheHandler {
 }
 
 pages.set('/prices', { tags: ['prices'], text: 'as built', madeAt: Number(process.env.BUILT_AT ?? 0) })
+// The application registers its handler before hearsay does.
+const asked = process.env.HANDLES_SIGTERM && new Promise((resolve) => process.once('SIGTERM', resolve))
 const Sharing = shareTags(Handler)
 if (process.env.OWN_CLUSTER) setCluster(await Cluster.start({ seeds: [process.env.OWN_CLUSTER] }))
 answer({
@@ -49,6 +51,6 @@ answer({
   address: async () => (await getCluster())?.self.address,
   members: async () => (await getCluster())?.members().length,
   liveness: async (name: string) => (await getCluster())?.member(name)?.liveness,
-  asked: () => new Promise((resolve) => process.once('SIGTERM', resolve)),
+  asked: () => asked,
   exit: () => void setImmediate(() => process.exit(0)),
 })

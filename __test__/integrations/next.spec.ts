@@ -60,13 +60,16 @@ unix(
     const a = await instance(t, { HEARSAY_BIND: '127.0.0.1:0' })
     await a.call('get', '/')
     const HEARSAY_SEEDS = await a.call<string>('address')
-    const b = await instance(t, { HEARSAY_BIND: '127.0.0.1:0', HEARSAY_NAME: 'b', HEARSAY_SEEDS })
+    const b = await instance(t, {
+      HEARSAY_BIND: '127.0.0.1:0',
+      HEARSAY_NAME: 'b',
+      HEARSAY_SEEDS,
+      HANDLES_SIGTERM: '1',
+    })
     await b.call('get', '/')
     const members = (): Promise<number> => a.call('members')
     await until(async () => (await members()) === 2)
     const asked = b.call('asked')
-    // Calls are handled in order, so this one proves that the signal listener is installed.
-    await b.call('members')
     const ended = b.kill('SIGTERM')
     await asked
     await b.call('revalidate', ['prices'])

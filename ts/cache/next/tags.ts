@@ -152,8 +152,9 @@ export class SharedTags {
       }
       if (!this.#leaving) after(RESTART_DELAY_MS, run).unref()
     }
+    // Run first, because the application's `once` listeners are removed when they run.
     for (const signal of ['SIGTERM', 'SIGINT'] as const)
-      process.once(signal, () => this.#leaveOnSignal(signal))
+      process.prependOnceListener(signal, () => this.#leaveOnSignal(signal))
     void run()
   }
 
@@ -212,7 +213,10 @@ export class SharedTags {
       process.once('exit', () => this.cluster && leaveNow(this.cluster))
       return
     }
+    const ignoreRepeat = (): void => {}
+    process.on(signal, ignoreRepeat)
     await this.cluster?.leave()
+    process.off(signal, ignoreRepeat)
     process.kill(process.pid, signal)
   }
 
