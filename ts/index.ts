@@ -58,7 +58,7 @@ export type { HandlerOptions, RequestHandler } from './operation/http/handler.js
 export type { Listening, ListenOptions } from './operation/http/server.js'
 export type { Metrics } from './operation/metrics/metrics.js'
 export type { MetricRegistry, RegisterOptions } from './operation/metrics/registry.js'
-export type { ClosableServer, ShutdownOptions } from './operation/shutdown.js'
+export type { ClosableServer, RuntimeServer, ShutdownOptions } from './operation/shutdown.js'
 export type { ClusterOptions, Limits, PhiModel, RumorInterest } from './options/options.js'
 export type { Fence, FenceOptions } from './state/fence.js'
 export type { OthersOptions, SpreadOptions } from './state/spread.js'

@@ -61,6 +61,8 @@ export interface ClusterInternals {
 
   /** The first call of `shutdown`. */
   shutdown?: Promise<void>
+  /** When the `timeoutMs` of `shutdown` expires, by `performance.now()`. Set once its servers have closed. */
+  shutdownDeadline?: number
   /**
    * The promise that integrations await until this member has received the state; null once they need not
    * wait.

@@ -15,7 +15,7 @@ import {
 import type { Member } from './common/member.js'
 import { BULK_TRIPS } from './common/round-trips.js'
 import { IS_NODE } from './common/runtime.js'
-import { setImmediate } from './common/timers.js'
+import { performance, setImmediate } from './common/timers.js'
 import { outsideTrace } from './common/untraced.js'
 import { type ClusterFacade, type ComponentHost, Components, type Phase } from './components.js'
 import { warnOfReadableStore } from './health/store-mode.js'
@@ -192,22 +192,18 @@ export class Lifecycle implements ComponentHost {
   }
 
   /**
-   * Leaves the cluster gracefully, and resolves when the member has stopped. `timeoutMs` applies twice: to
+   * Leaves the cluster gracefully, and resolves when the member has stopped. The timeout applies twice: to
    * handing over caches and locks, and then to the addon's own leave.
    */
   async leave(chosenMs: number | undefined): Promise<void> {
-    const timeoutMs =
-      chosenMs ?? roundTripsOf(this.#cluster).timeoutMs(LEAVE_TIMEOUT_MS, { trips: BULK_TRIPS })
+    const phaseMs = chosenMs ?? roundTripsOf(this.#cluster).timeoutMs(LEAVE_TIMEOUT_MS, { trips: BULK_TRIPS })
     const { claiming, joining, locks, waiters } = this.components
-    const handOvers = handOversOf(this.#cluster)
-    if (this.#phase === 'running' && (handOvers.length > 0 || locks.haveWork)) {
-      this.#handingOver ??= Promise.all([
-        locks.stepDown(stoppedError(), timeoutMs),
-        ...handOvers.map((handOver) => handOver(timeoutMs)),
-      ])
+    if (this.#phase === 'running' && (handOversOf(this.#cluster).length > 0 || locks.haveWork)) {
+      this.#handingOver ??= this.#handOver(phaseMs)
       await this.#handingOver
     }
     if (this.#phase === 'running') {
+      const timeoutMs = phaseMs + this.#unusedShutdownMs
       this.#phase = 'leaving'
       this.#saveSelfAndMetrics()
       this.#lifetime.expectStop(timeoutMs)
@@ -222,6 +218,24 @@ export class Lifecycle implements ComponentHost {
       }
     }
     await this.stopped
+  }
+
+  /** The remaining `timeoutMs` of a `shutdown` whose servers have closed, which extends the leave. */
+  get #unusedShutdownMs(): number {
+    return Math.max(0, Math.floor((internalsOf(this.#cluster).shutdownDeadline ?? 0) - performance.now()))
+  }
+
+  /** Waits for the functions that hold locks, and transfers caches and rate limits to other members. */
+  async #handOver(phaseMs: number): Promise<void> {
+    const { locks } = this.components
+    // Wait for long jobs first, because data that changes after its transfer would be lost.
+    if (this.#unusedShutdownMs > 0) await locks.stepDown(stoppedError(), this.#unusedShutdownMs)
+    if (this.#phase !== 'running') return
+    const timeoutMs = phaseMs + this.#unusedShutdownMs
+    await Promise.all([
+      locks.stepDown(stoppedError(), timeoutMs),
+      ...handOversOf(this.#cluster).map((handOver) => handOver(timeoutMs)),
+    ])
   }
 
   /** Stops the driver without notifying other members, and rejects all pending calls. */

@@ -1,4 +1,4 @@
-import { once } from 'node:events'
+import { EventEmitter, once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer, get, type ServerResponse } from 'node:http'
 import http2 from 'node:http2'
@@ -12,6 +12,8 @@ import { io as connect } from 'socket.io-client'
 import { WebSocket, WebSocketServer } from 'ws'
 import { Cluster } from '../../ts/index.js'
 import { defaultDelayMs } from '../../ts/operation/shutdown.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { gate } from '../support/gate.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -96,6 +98,58 @@ test('shutdown() closes connections that outlast timeoutMs', async (t) => {
   await cluster.shutdown({ server: [server], delayMs: 0, timeoutMs: 50 })
   await t.throwsAsync(response.text())
   t.throws(() => cluster.state.get('k'))
+})
+
+test('shutdown() gives the rest of timeoutMs to a job under a lock, then to a running responder', async (t) => {
+  await using group = await createPatientCluster(2)
+  const [caller, worker] = group.running as [Cluster, Cluster]
+  const [locked, requested, jobDone] = [gate(), gate(), gate()]
+  const timeoutMs = 60_000
+  // Each piece of work outlasts the default timeout of its phase of `leave`.
+  worker.respond('render', () => {
+    requested.open()
+    return jobDone.opened.then(() => sleep(2_500, 'rendered'))
+  })
+  const order: string[] = []
+  const job = worker.lock('job', async ({ signal }) => {
+    locked.open()
+    await once(signal, 'abort')
+    await sleep(2_500)
+    order.push('first holder')
+    jobDone.open()
+  })
+  const answer = caller.request(worker.self.name, 'render', null, { timeoutMs })
+  await Promise.all([locked.opened, requested.opened])
+  const next = caller.lock('job', () => order.push('next holder'), { timeoutMs })
+  await Promise.all([worker.shutdown({ delayMs: 0, timeoutMs }), job, next, answer])
+  t.deepEqual(order, ['first holder', 'next holder'])
+  t.is(await answer, 'rendered')
+})
+
+test('shutdown() leaves although a job outlasts timeoutMs and the tags are full', async (t) => {
+  const cluster = await Cluster.start({ tags: { a: 'x'.repeat(250), b: 'x'.repeat(250) } })
+  await new Promise((locked) => void cluster.lock('job', () => new Promise(locked)))
+  await cluster.shutdown({ delayMs: 0, timeoutMs: 50 })
+  t.throws(() => cluster.size, { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('a draining member gets load-balanced requests only if no other member can take them', async (t) => {
+  await using group = await createPatientCluster(2)
+  const [staying, draining] = group.running as [Cluster, Cluster]
+  const stopResponding = staying.respond('who', () => 'staying')
+  draining.respond('who', () => 'draining')
+  const closed = gate()
+  const ended = draining.shutdown({ server: { close: () => closed.opened }, delayMs: 0, timeoutMs: 600_000 })
+  const announced = gate()
+  staying.on('memberUpdated', ({ tags }) => tags.role && tags['hearsay.draining'] && announced.open())
+  await draining.updateTags({ role: 'replaced' })
+  await announced.opened
+  const ask = (): Promise<unknown> => staying.request({ tags: {} }, 'who', null, { timeoutMs: 60_000 })
+  t.deepEqual(await Promise.all(Array.from({ length: 20 }, ask)), Array(20).fill('staying'))
+  stopResponding()
+  t.is(await ask(), 'draining')
+  closed.open()
+  await ended
 })
 
 /** TLS with a pre-shared key, which needs no certificate. */
@@ -314,17 +368,14 @@ test("the guide's Fastify listing runs the close hooks and finishes its event st
   const hooks: string[] = []
   app.addHook('preClose', async () => void hooks.push('preClose'))
   app.addHook('onClose', async () => void hooks.push(`onClose with ${cluster.size} member`))
-  let terminate = async (): Promise<void> => {}
-  const fakeProcess = {
-    once(_signal: string, handler: typeof terminate): void {
-      terminate = handler
-    },
+  const fakeProcess: EventEmitter = Object.assign(new EventEmitter(), {
     exit: () => hooks.push('exit'),
-  }
+  })
   const body = listing.replace(/^import .*\n/gm, '')
   new Function('app', 'cluster', 'process', body)(app, cluster, fakeProcess)
   const response = await fetch(`${await app.listen({ port: 0, host: '127.0.0.1' })}/events`)
-  await terminate()
+  for (const signal of ['SIGTERM', 'SIGTERM', 'SIGINT']) t.true(fakeProcess.emit(signal))
+  await until(() => hooks.includes('exit'))
   await t.notThrowsAsync(response.text())
   t.deepEqual(hooks, ['preClose', 'onClose with 1 member', 'exit'])
 })

@@ -75,10 +75,21 @@ test('every rule and page that a comment names exists', (t) => {
 
 const read = (file: string): string => readFileSync(join(root, file), 'utf8')
 
-test('listings that stop a server on SIGTERM use `shutdown`, which waits for load balancers', (t) => {
-  for (const page of pages)
-    for (const [, code = ''] of readFileSync(page, 'utf8').matchAll(/```[jt]s\b.*\n([\s\S]*?)```/g))
-      if (/SIGTERM/.test(code) && /server|app\./.test(code)) t.regex(code, /cluster\.shutdown\(/, page)
+test('listings and examples handle signals as the shutdown guide does', (t) => {
+  const recipe =
+    /^const stopRequested = .*process\.on\(.*/m.exec(read('docs/shutdown.md'))?.[0] ?? 'no recipe'
+  for (const file of [
+    ...pages,
+    ...files(join(root, 'examples'), /\.(ts|m?js)$/),
+    join(root, 'ts/cluster.ts'),
+  ]) {
+    const text = readFileSync(file, 'utf8')
+    for (const code of file.endsWith('.md') ? (text.match(/```[jt]s\b[\s\S]*?```/g) ?? []) : [text]) {
+      if (!/(?<!kill\()'SIGTERM'/.test(code)) continue
+      t.true(code.includes(recipe), file)
+      t.regex(code, /cluster\.shutdown\(/, file)
+    }
+  }
 })
 
 test('one page lists the environment variables that the package reads, and no others', (t) => {

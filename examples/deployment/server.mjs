@@ -22,21 +22,10 @@ const {
 
 const seeds = HEARSAY_SEEDS.split(',').filter((seed) => seed !== '')
 
-let server
-let starting
+// Listen before the member starts: process 1 of a container never gets a signal that it does not handle.
+const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
 
-// PM2 and Ctrl+C send SIGINT, other platforms SIGTERM. Process 1 of a container never gets a signal for which it has no handler, so they are
-// there before the member starts.
-for (const signal of ['SIGTERM', 'SIGINT']) {
-  process.once(signal, async () => {
-    const cluster = await starting
-    // /readyz answers 503 from now on. Requests are served for some seconds more, then HTTP is closed, and last the member leaves.
-    await cluster.shutdown({ server, delayMs: Number(SHUTDOWN_DELAY_MS) })
-    process.exit(0)
-  })
-}
-
-starting = Cluster.start({
+const cluster = await Cluster.start({
   name: HOSTNAME,
   cluster: 'api',
   bind: HEARSAY_BIND,
@@ -46,7 +35,6 @@ starting = Cluster.start({
   tags: ZONE ? { zone: ZONE } : {},
   ...(STORAGE_PATH && { storage: { path: STORAGE_PATH } }),
 })
-const cluster = await starting
 
 // /metrics, the live page and the command line. Only HEARSAY_TOKEN allows changes.
 if (HEARSAY_TOKEN || HEARSAY_READ_TOKEN) {
@@ -77,6 +65,12 @@ app.get(['/healthz', '/livez'], (_request, response) =>
   response.sendStatus(cluster.health().live ? 200 : 503),
 )
 
-server = app.listen(Number(PORT))
+const server = app.listen(Number(PORT))
 await once(server, 'listening')
 console.log(`listening on port ${server.address().port}, member at ${cluster.self.address}`)
+
+void stopRequested.then(async () => {
+  // Fails /readyz, keeps serving for the delay, closes the server, and leaves the cluster.
+  await cluster.shutdown({ server, delayMs: Number(SHUTDOWN_DELAY_MS) })
+  process.exit(0)
+})

@@ -4,6 +4,8 @@ import express from 'express'
 import { Cluster } from 'hearsay'
 import { ready, seeds } from '../processes.mjs'
 
+const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
+
 const app = express()
 app.get('/orders', (_request, response) => response.json({ orders: 3, from: cluster.self.name }))
 const server = app.listen(0, '127.0.0.1')
@@ -14,7 +16,7 @@ const cluster = await Cluster.start({
   tags: { role: 'orders', url: `http://127.0.0.1:${server.address().port}` },
 })
 
-process.once('SIGTERM', async () => {
+void stopRequested.then(async () => {
   await cluster.updateTags({ role: 'ending' }) // now gateways send no requests here
   await cluster.shutdown({ server, delayMs: 1_000 }) // serves those that are on their way, closes HTTP, leaves
   process.exit(0)

@@ -5,23 +5,16 @@ import { buildApp, type Schema } from './app.ts'
 
 const { SERVER_NAME, PORT = '0', SHUTDOWN_DELAY_MS } = process.env
 
-async function start() {
-  const cluster = await Cluster.start<Schema>({ name: SERVER_NAME, seeds: seeds() })
-  const app = buildApp(cluster)
-  await app.listen({ host: '127.0.0.1', port: Number(PORT) })
-  return { app, cluster }
-}
+// Listen before the member starts: process 1 of a container never gets a signal that it does not handle.
+const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
 
-// Register the handlers first: process 1 of a container never gets a signal that it does not handle.
-for (const signal of ['SIGTERM', 'SIGINT'] as const) {
-  process.once(signal, async () => {
-    const { app, cluster } = await starting
-    const delayMs = SHUTDOWN_DELAY_MS === undefined ? undefined : Number(SHUTDOWN_DELAY_MS)
-    await cluster.shutdown({ server: [app, app.server], delayMs })
-    process.exit(0)
-  })
-}
+const cluster = await Cluster.start<Schema>({ name: SERVER_NAME, seeds: seeds() })
+const app = buildApp(cluster)
+await app.listen({ host: '127.0.0.1', port: Number(PORT) })
 
-const starting = start()
-const { app, cluster } = await starting
+void stopRequested.then(async () => {
+  const delayMs = SHUTDOWN_DELAY_MS === undefined ? undefined : Number(SHUTDOWN_DELAY_MS)
+  await cluster.shutdown({ server: [app, app.server], delayMs })
+  process.exit(0)
+})
 ready('http', app.server, cluster)

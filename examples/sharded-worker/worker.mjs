@@ -4,6 +4,8 @@ import { createServer } from 'node:http'
 import { Cluster } from 'hearsay'
 import { ready, seeds } from '../processes.mjs'
 
+const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
+
 const feeds = Array.from({ length: 100 }, (_, index) => `feed-${index}`)
 
 const cluster = await Cluster.start({ seeds: seeds(), tags: { role: 'worker' } })
@@ -18,13 +20,13 @@ const timer = setInterval(() => {
   }
 }, 100)
 
-process.once('SIGTERM', async () => {
-  clearInterval(timer)
-  await cluster.leave()
-  process.exit(0)
-})
-
 const server = createServer((_request, response) => response.end(JSON.stringify([...polled.keys()])))
 server.listen(0, '127.0.0.1')
 await once(server, 'listening')
+
+void stopRequested.then(async () => {
+  clearInterval(timer)
+  await cluster.shutdown({ server, delayMs: 0 }) // no load balancer sends requests here
+  process.exit(0)
+})
 ready('http', server, cluster)

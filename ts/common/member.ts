@@ -37,6 +37,9 @@ export interface MemberFilter {
   tags?: Readonly<Record<string, string | undefined>> | undefined
 }
 
+/** The tag that `shutdown` adds. Load-balanced requests avoid members that have it. */
+export const DRAINING_TAG = 'hearsay.draining'
+
 /** Maximum encoded size of a member's tags, in bytes. */
 const TAGS_BYTES_MAX = 512
 

@@ -8,7 +8,7 @@ import { HttpAdapterHost } from '@nestjs/core'
 import { Cluster } from '../cluster.js'
 import { checkVersion } from '../common/supported.js'
 import type { LazyCluster } from '../lazy-cluster.js'
-import { type ClosableServer, defaultDelayMs } from '../operation/shutdown.js'
+import { type ClosableServer, defaultDelayMs, shutDown } from '../operation/shutdown.js'
 import type { ClusterOptions } from '../options/options.js'
 
 checkVersion('@nestjs/core')
@@ -64,7 +64,7 @@ function shutdownHooks(
         // request.
         const http: ClosableServer | undefined = host?.httpAdapter?.getHttpServer?.()
         const server = [{ close }, ...(typeof http?.close === 'function' ? [http] : [])]
-        shutdown = cluster.shutdown({ server, delayMs, timeoutMs: CLOSE_TIMEOUT_MS })
+        shutdown = shutDown(cluster, { server, delayMs }, CLOSE_TIMEOUT_MS)
         // If the application has already called `cluster.shutdown`, the fake server's `close` is never
         // called. Continue when that earlier shutdown finishes.
         shutdown.then(resolve, reject)

@@ -5,7 +5,7 @@ import { Backoff } from '../common/backoff.js'
 import { boolean, object, oneOf } from '../common/check.js'
 import { AbortError, attempt, fromNative, HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
-import { hasTags, type Member, tags } from '../common/member.js'
+import { DRAINING_TAG, hasTags, type Member, tags } from '../common/member.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { after, performance } from '../common/timers.js'
@@ -97,6 +97,7 @@ export interface BalancerHost {
 interface Candidate {
   name: string
   near: boolean
+  isDraining?: boolean
   /** The member gets no requests before this time, by `performance.now()`. */
   availableAt: number
   /** Number of requests in flight to the member, for this topic and tag selector. */
@@ -287,8 +288,8 @@ export class LoadBalancer {
     const wanted = Object.fromEntries(group.tags)
     group.candidates = this.#members
       .filter((member) => member.liveness === 'alive' && hasTags(member, wanted))
-      .map(({ name, zone: memberZone }) => {
-        const candidate = known.get(name) ?? {
+      .map(({ name, zone: memberZone, tags }) => {
+        const candidate: Candidate = known.get(name) ?? {
           name,
           near: false,
           availableAt: 0,
@@ -300,6 +301,7 @@ export class LoadBalancer {
           backoff: new Backoff(...TIMEOUT_BACKOFF_MS),
         }
         candidate.near = memberZone === zone
+        candidate.isDraining = DRAINING_TAG in tags
         return candidate
       })
     group.membersVersion = this.#membersVersion
@@ -314,6 +316,8 @@ export class LoadBalancer {
     )
     const responsive = free.filter(({ backoffMs, backoffUntil }) => backoffMs === 0 || backoffUntil <= now)
     if (responsive.length > 0) free = responsive
+    const staying = free.filter(({ isDraining }) => !isDraining)
+    if (staying.length > 0) free = staying
     const sameZone = near ? free.filter((candidate) => candidate.near) : []
     if (sameZone.length > 0) free = sameZone
     const picked = this.#pickLessBusyOfTwo(free)

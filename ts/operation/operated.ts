@@ -30,5 +30,6 @@ export interface OperatedCluster extends Messaging, Pick<EventEmitter<ClusterEve
   prometheus(): string
   ring(options?: RingOptions): ClusterRing
   root(): string
+  updateTags(tags: Readonly<Record<string, string>>): Promise<void>
   voters(): Voter[]
 }

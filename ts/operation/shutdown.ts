@@ -1,9 +1,11 @@
+import { EventEmitter } from 'node:events'
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http'
 import { Server as NetServer } from 'node:net'
 import { nativeOf } from '../addon/natives.js'
 import { type Check, integer, object, wrong } from '../common/check.js'
 import { attempt } from '../common/errors.js'
-import { after, clearInterval, setInterval, sleep } from '../common/timers.js'
+import { DRAINING_TAG } from '../common/member.js'
+import { after, clearInterval, performance, setInterval, sleep } from '../common/timers.js'
 import type { Health } from '../health/health.js'
 import { internalsOf } from '../internals.js'
 import { isManagedWorker } from '../members/port-sharing.js'
@@ -26,10 +28,15 @@ export interface ClosableServer
   clients?: unknown
 }
 
+/** The result of `Bun.serve` or `Deno.serve`. */
+export type RuntimeServer =
+  | { readonly pendingRequests: number; stop(closeActiveConnections?: boolean): unknown }
+  | { readonly finished: Promise<void>; shutdown(): Promise<void> }
+
 /** Options of `cluster.shutdown`. */
 export interface ShutdownOptions {
   /** The servers to drain. Without one, the member only waits for `delayMs` and leaves. */
-  server?: ClosableServer | readonly ClosableServer[] | undefined
+  server?: ClosableServer | RuntimeServer | readonly (ClosableServer | RuntimeServer)[] | undefined
   /**
    * How long to keep accepting requests after the readiness probe starts failing, in milliseconds: at most
    * 600,000. Default 5,000.
@@ -39,19 +46,24 @@ export interface ShutdownOptions {
    */
   delayMs?: number | undefined
   /**
-   * How long in-flight requests then have before their connections are closed, in milliseconds: at most
-   * 3,600,000. Default 10,000.
+   * How long running work then has to finish, in milliseconds: at most 3,600,000. Default 10,000.
+   *
+   * HTTP requests come first. Functions that hold locks, responders and replication get the remaining time,
+   * in addition to the default timeout of `leave`.
    */
   timeoutMs?: number | undefined
 }
 
-const checkServers: Check<ClosableServer[]> = (value, path) => {
-  const list = Array.isArray(value) ? value : [value]
-  const isServer = (item: unknown): boolean =>
-    typeof item === 'object' && item !== null && 'close' in item && typeof item.close === 'function'
-  if (!list.every(isServer)) throw wrong(path, 'a server with a close method, or an array of them', value)
-  return list
-}
+const checkServers: Check<ClosableServer[]> = (value, path) =>
+  (Array.isArray(value) ? value : [value]).map((server): ClosableServer => {
+    const has = (method: string): boolean =>
+      typeof server === 'object' && typeof server?.[method] === 'function'
+    if (has('close')) return server
+    if (has('shutdown') && 'finished' in server) return { close: () => server.shutdown() }
+    if (has('stop') && 'pendingRequests' in server)
+      return { close: async () => server.stop(), closeAllConnections: () => void server.stop(true) }
+    throw wrong(path, 'a server with a close method, or an array of them', value)
+  })
 
 const checkShutdownOptions = object({
   server: checkServers,
@@ -85,9 +97,11 @@ export function withShutdownReadiness(cluster: object, health: Health): Health {
  * when the server closes.
  */
 function disableKeepAlive(server: ClosableServer): void {
-  if (!(server instanceof NetServer)) return
+  // In Bun, a server of `node:http` is not a `net.Server`.
+  if (!(server instanceof NetServer || (server instanceof EventEmitter && server.closeIdleConnections)))
+    return
   // A `request` listener would switch an HTTP/2 server that handles streams to the compatibility API.
-  if (http2SessionsOf(server) !== undefined && server.listenerCount('request') === 0) return
+  if (server instanceof NetServer && http2SessionsOf(server) && server.listenerCount('request') === 0) return
   // Prepend the listener, so that it runs before the application responds.
   server.prependListener('request', (_request: IncomingMessage, response: ServerResponse) => {
     response.shouldKeepAlive = false
@@ -189,27 +203,47 @@ export function defaultDelayMs(cluster: OperatedCluster): number {
   return isLocal && isDevelopment() ? 0 : 5_000
 }
 
+/** Tags this member, so that callers send their load-balanced requests to other members. */
+function announceDraining(cluster: OperatedCluster): void {
+  const addTag = (): void => {
+    const { tags } = cluster.self
+    // If the tag does not fit, this member keeps serving its share of the requests until it leaves.
+    if (!(DRAINING_TAG in tags)) cluster.updateTags({ ...tags, [DRAINING_TAG]: 'true' }).catch(() => {})
+  }
+  addTag()
+  // The application may replace its tags during the shutdown.
+  cluster.on('memberUpdated', addTag)
+}
+
 /**
  * Implements `Cluster.shutdown`: drains the servers, then leaves the cluster. Repeated calls return the first
- * call's promise.
+ * call's promise. `closeTimeoutMs` replaces `timeoutMs` for the servers only.
  */
-export function shutDown(cluster: OperatedCluster, options: ShutdownOptions): Promise<void> {
+export function shutDown(
+  cluster: OperatedCluster,
+  options: ShutdownOptions,
+  closeTimeoutMs?: number,
+): Promise<void> {
   const {
     server = [],
     delayMs = defaultDelayMs(cluster),
     timeoutMs = 10_000,
   } = checkShutdownOptions(options, '')
+  const closeMs = closeTimeoutMs ?? timeoutMs
+  const internals = internalsOf(cluster)
   const end = async (): Promise<void> => {
+    announceDraining(cluster)
     for (const closable of server) disableKeepAlive(closable)
     await sleep(delayMs)
+    const deadline = performance.now() + timeoutMs
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
-    const closing = Promise.all(others.map((closable) => close(closable, timeoutMs, Promise.resolve())))
+    const closing = Promise.all(others.map((closable) => close(closable, closeMs, Promise.resolve())))
     const gracefulClose = Promise.race([closing, sleep(WEBSOCKET_CLOSE_TIMEOUT_MS, { ref: false })])
-    await Promise.all([closing, ...http.map((closable) => close(closable, timeoutMs, gracefulClose))])
+    await Promise.all([closing, ...http.map((closable) => close(closable, closeMs, gracefulClose))])
+    internals.shutdownDeadline = deadline
     await cluster.leave()
   }
-  const internals = internalsOf(cluster)
   internals.shutdown ??= end()
   return internals.shutdown
 }

@@ -44,7 +44,8 @@ export function started(cluster, functions) {
 
 /** As `started`, with the graceful shutdown of docs/shutdown.md. */
 export function serve(cluster, functions, server) {
-  process.once('SIGTERM', async () => {
+  const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
+  void stopRequested.then(async () => {
     await cluster.shutdown({ server })
     process.exit(0)
   })
