@@ -275,8 +275,9 @@ fn workers_stay_together_when_a_route_to_their_seeds_appears() {
     world.run(3 * LONG);
     world.set_addresses(0..2, &["10.0.0.1", "172.17.0.1"], true);
     world.run(LONG);
-    assert_eq!(
-        [0, 1].map(|host| (world.address(host).ip(), world.alive(host))),
-        [(at("10.0.0.1").ip(), 2); 2]
-    );
+    assert_eq!([0, 1].map(|host| world.alive(host)), [2; 2]);
+    world.add(&["10.0.0.2"], Some("10.0.0.1"), true);
+    world.run(LONG);
+    assert_eq!([0, 1].map(|host| world.address(host).ip()), [at("10.0.0.1").ip(); 2]);
+    assert_eq!([0, 1, 2].map(|host| world.alive(host)), [3; 3]);
 }
