@@ -1,0 +1,1 @@
+export function listing(page: string, marker: string, edits?: Record<string, string>): string
