@@ -293,7 +293,7 @@ export class Lifecycle implements ComponentHost {
    * batch.
    */
   #dispatchBatch(events: NativeEvent[]): void {
-    const { announcer, durability, log, pending, rings, router, waiters, watchers } = this.components
+    const { announcer, log, pending, rings, router, waiters, watchers } = this.components
     const isMuted = this.#isStopping
     const batch: Published[] = []
     const thrown: unknown[] = []
@@ -308,7 +308,6 @@ export class Lifecycle implements ComponentHost {
       failure = fatalErrorOf(event, this.#portSharing) ?? failure
       if (isMuted) continue
       router.handleEvent(event, thrown)
-      durability.handleEvent(event)
       pending.handleEvent(event)
       const published = event instanceof MemberEvent ? event : toClusterEvent(event)
       if (published !== undefined) batch.push(published)

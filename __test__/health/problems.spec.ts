@@ -258,14 +258,14 @@ test('a member that advertises an unreachable address reports udp-closed', async
 
 test('limit-reached names the limit that has rejected a call', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
-  cluster.respond('never', () => new Promise(() => {}))
-  const query = () => cluster.query('never', null, { timeoutMs: 60_000 })
-  for (let count = 0; count < 1_024; count++) query()
+  cluster.state.set('key', 1)
+  const spread = () => cluster.state.spread('key', { others: 65_535, timeoutMs: 60_000 })
+  for (let count = 0; count < 16; count++) spread().catch(() => {})
   t.deepEqual(codes(cluster), [])
-  t.throws(query, { code: 'ERR_HEARSAY_BUSY' })
+  await t.throwsAsync(spread, { code: 'ERR_HEARSAY_BUSY' })
   t.like(await problem(cluster, 'limit-reached'), {
     severity: 'warning',
-    evidence: { detail: 'queries', max: 1_024 },
+    evidence: { detail: 'awaited acknowledgements', max: 1_048_576 },
   })
 })
 

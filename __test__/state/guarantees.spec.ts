@@ -188,10 +188,12 @@ test('an error of setAndSpread or deleteAndSpread tells whether the write was ap
   t.like(await t.throwsAsync(state.deleteAndSpread('k', { timeoutMs: 20 })), late)
   t.deepEqual(state.entries(), [['late', 2]])
   const abort = new AbortController()
-  const calls = Array.from({ length: 1_025 }, (_, n) =>
-    t.throwsAsync(state.setAndSpread('late', n, { signal: abort.signal })),
-  )
-  t.like(await calls.at(-1), { code: 'ERR_HEARSAY_BUSY', mayHaveRun: true })
+  const { signal } = abort
+  const aborted = t.throwsAsync(state.setAndSpread('late', 3, { signal }))
+  // These calls use up all the acknowledgements that a member may await.
+  for (let left = 2 ** 20 - (a.size - 1); left > 0; left -= 65_535)
+    state.spread('late', { others: Math.min(left, 65_535), signal }).catch(() => {})
+  t.like(await t.throwsAsync(state.setAndSpread('late', 4)), { code: 'ERR_HEARSAY_BUSY', mayHaveRun: true })
   abort.abort()
-  t.like((await Promise.all(calls))[0], { name: 'AbortError', mayHaveRun: true })
+  t.like(await aborted, { name: 'AbortError', mayHaveRun: true })
 })

@@ -1,32 +1,15 @@
-import { type NativeEvent, readMember } from '../addon/packed.js'
+import { readMember } from '../addon/packed.js'
 import { type Acknowledged, DEFAULT_TIMEOUT_MS, type PendingCalls } from '../addon/pending.js'
-import { linkedAbortController } from '../common/abort.js'
 import { attempt, callAddon, stoppedError, throwIfAborted } from '../common/errors.js'
-import { performance } from '../common/timers.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
 import type { NativeCluster } from '../native.js'
 import { type Awaited, outcomeOf, type SlowCalls } from './slow-calls.js'
 import { type Spread, spreadTimeoutError } from './spread.js'
 
-/** The events that change the number of live members. */
-const MEMBER_COUNT_EVENTS: ReadonlySet<string> = new Set([
-  'memberJoined',
-  'memberRevived',
-  'memberDied',
-  'memberLeft',
-])
+/** Makes the addon wait for all live peers, including those that join meanwhile. */
+const ALL_PEERS = 2 ** 32 - 1
 
 const hasAnnouncedLeave = (native: NativeCluster): boolean => readMember(native.me())?.liveness === 'left'
-
-/** A leaving member can still write, but is no longer among the live members. */
-function countLivePeers(native: NativeCluster): number {
-  // The native thread can announce the leave between two calls, so the count is read again after it.
-  const withSelf = native.liveCount()
-  return hasAnnouncedLeave(native) ? native.liveCount() : withSelf - 1
-}
-
-/** Has the addon wait for `count` acknowledgements of a write, and returns the ID of that wait. */
-type StartSpread = (native: NativeCluster, count: number, timeoutMs: number) => number
 
 /** @internal What {@link Durability} needs from its cluster. */
 export interface DurabilityHost {
@@ -39,11 +22,6 @@ export interface DurabilityHost {
 /** @internal Waits until writes are replicated (`state.spread`) or on disk (`state.flush`). */
 export class Durability {
   readonly #host: DurabilityHost
-  /**
-   * One controller for each `state.spread` call that waits for all live members. Aborting it restarts that
-   * wait with the current membership.
-   */
-  readonly #spreadRestarts = new Set<AbortController>()
   #lastFlushId = 0
 
   constructor(host: DurabilityHost) {
@@ -54,20 +32,17 @@ export class Durability {
    * Implements `State.spread`. `key` includes the namespace prefix; errors show `shortKey`, which does not.
    */
   async spread(key: string, shortKey: string, options: Spread & { timeoutMs: number }): Promise<void> {
-    const { version, others, timeoutMs, signal } = options
+    const { version, others = ALL_PEERS, timeoutMs, signal } = options
     const { pending, slowCalls } = this.#host
     let waiter: number | undefined
-    const start: StartSpread = (native, count, ms) => {
-      waiter = native.spread(key, version, count, ms)
+    const start = (native: NativeCluster): number => {
+      waiter = native.spread(key, version, others, timeoutMs)
       return waiter
     }
     const wait = slowCalls.track('spread', key, () => this.#awaited(waiter))
     let outcome = 'ok'
     try {
-      const acknowledged =
-        others === undefined
-          ? await this.#spreadToAll(start, timeoutMs, signal)
-          : await pending.waitForAcks((native) => start(native, others, timeoutMs), signal)
+      const acknowledged = await pending.waitForAcks(start, signal)
       if (acknowledged.count < acknowledged.of)
         throw this.#hasLeft() ? stoppedError() : spreadTimeoutError(shortKey, timeoutMs, acknowledged)
     } catch (error) {
@@ -85,11 +60,10 @@ export class Durability {
   }
 
   /** Waits like a `spread` to all live members, but resolves with the missing members after a timeout. */
-  acknowledgements(key: string, timeoutMs: number): Promise<Acknowledged> {
-    return this.#spreadToAll(
-      (native, count, ms) => native.spread(key, undefined, count, ms),
-      timeoutMs,
-      undefined,
+  acknowledgements(key: string, timeoutMs: number, signal?: AbortSignal): Promise<Acknowledged> {
+    return this.#host.pending.waitForAcks(
+      (native) => native.spread(key, undefined, ALL_PEERS, timeoutMs),
+      signal,
     )
   }
 
@@ -101,37 +75,6 @@ export class Durability {
     const id = ++this.#lastFlushId
     callAddon(native, (n) => n.flush(id, timeoutMs))
     await this.#host.pending.wait(`flush ${id}`, signal)
-  }
-
-  /** When the membership changes, restarts the `state.spread` calls that wait for all live members. */
-  handleEvent(event: NativeEvent): void {
-    if (MEMBER_COUNT_EVENTS.has(event.type)) for (const restart of [...this.#spreadRestarts]) restart.abort()
-  }
-
-  /** Waits until all other live members have acknowledged a write, including members that join meanwhile. */
-  async #spreadToAll(
-    start: StartSpread,
-    timeoutMs: number,
-    signal: AbortSignal | undefined,
-  ): Promise<Acknowledged> {
-    const deadline = performance.now() + timeoutMs
-    for (;;) {
-      const { controller, unlink } = linkedAbortController(signal)
-      this.#spreadRestarts.add(controller)
-      try {
-        const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
-        return await this.#host.pending.waitForAcks(
-          (n) => start(n, countLivePeers(n), remainingMs),
-          controller.signal,
-        )
-      } catch (error) {
-        // Wait again if a membership change aborted the wait. Any other error goes to the caller.
-        if (signal?.aborted || !controller.signal.aborted) throw error
-      } finally {
-        this.#spreadRestarts.delete(controller)
-        unlink()
-      }
-    }
   }
 
   /** Whether this member is leaving or has stopped. */

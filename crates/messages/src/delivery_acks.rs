@@ -5,12 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearsay_base::Backoff;
+use hearsay_base::tables::Timed;
 use hearsay_base::time::Mono;
 use hearsay_proto::member::MemberId;
 
-/// Maximum number of calls that may wait concurrently for the delivery of a broadcast. Further calls are
-/// rejected.
-pub const DELIVERY_WAITS_MAX: usize = 1_024;
+/// Maximum number of calls that may wait for all of so many members. It holds 5,000 calls a second until a lost
+/// host is declared dead. Each call lists the members, so a large cluster allows fewer.
+pub fn waiting_calls_max(members: usize) -> usize {
+    ((1 << 20) / members.max(1)).clamp(1_024, 32_768)
+}
+
 /// Maximum members polled per 20 ms tick, which covers 1,000 members in half a second.
 const POLLS_PER_TICK_MAX: usize = 50;
 /// Backoff between polls of one member for its position in this member's log.
@@ -24,7 +28,6 @@ struct DeliveryWait {
     missing: BTreeSet<MemberId>,
     counted: u64,
     of: u64,
-    until: Mono,
 }
 
 /// A finished wait: its id, how many members have the message, and out of how many.
@@ -32,7 +35,10 @@ pub type FinishedWait = (u64, u64, u64);
 
 #[derive(Default)]
 pub struct DeliveryAcks {
-    waits: BTreeMap<u64, DeliveryWait>,
+    /// Due when they time out, or immediately once they are complete.
+    waits: Timed<u64, DeliveryWait>,
+    /// The message numbers that each member has yet to acknowledge, with their waits.
+    owed: BTreeMap<MemberId, BTreeSet<(u64, u64)>>,
     /// When each member was last polled, and the interval until its next poll.
     polls: BTreeMap<MemberId, (Mono, Duration)>,
     last_id: u64,
@@ -46,7 +52,11 @@ impl DeliveryAcks {
         // The total includes this member, which already has the message.
         let of = members.len() as u64 + 1;
         self.polls.retain(|id, _| !members.contains(id));
-        self.waits.insert(wait, DeliveryWait { number, missing: members, counted: 1, of, until });
+        for id in &members {
+            self.owed.entry(*id).or_default().insert((number, wait));
+        }
+        let due = if members.is_empty() { Mono(0) } else { until };
+        self.waits.insert(wait, due, DeliveryWait { number, missing: members, counted: 1, of });
         wait
     }
 
@@ -56,7 +66,17 @@ impl DeliveryAcks {
     }
 
     pub fn cancel(&mut self, wait: u64) {
-        self.waits.remove(&wait);
+        self.remove(wait);
+    }
+
+    fn remove(&mut self, id: u64) -> Option<FinishedWait> {
+        let wait = self.waits.remove(&id)?;
+        for member in &wait.missing {
+            if let Some(owed) = self.owed.get_mut(member) {
+                owed.remove(&(wait.number, id));
+            }
+        }
+        Some((id, wait.counted, wait.of))
     }
 
     pub fn len(&self) -> usize {
@@ -72,27 +92,29 @@ impl DeliveryAcks {
     /// any wait is complete.
     pub fn record_position(&mut self, from: MemberId, next: u64, has_missed: impl Fn(u64) -> bool) -> bool {
         let mut is_complete = false;
-        for wait in self.waits.values_mut().filter(|wait| wait.number < next) {
-            wait.counted += u64::from(wait.missing.remove(&from) && !has_missed(wait.number));
-            is_complete |= wait.missing.is_empty();
+        let Some(owed) = self.owed.get_mut(&from) else { return false };
+        while let Some((number, id)) = owed.first().copied().filter(|(number, _)| *number < next) {
+            owed.pop_first();
+            let Some(wait) = self.waits.get_mut(&id) else { continue };
+            wait.counted += u64::from(wait.missing.remove(&from) && !has_missed(number));
+            if wait.missing.is_empty() {
+                is_complete = true;
+                self.waits.set_due(id, Mono(0));
+            }
         }
         is_complete
     }
 
     /// Stops waiting for a member that has died or left.
     pub fn handle_member_gone(&mut self, id: MemberId) {
-        for wait in self.waits.values_mut() {
-            wait.missing.remove(&id);
-        }
+        self.record_position(id, u64::MAX, |_| true);
+        self.owed.remove(&id);
         self.polls.remove(&id);
     }
 
     /// Removes and returns the waits that have completed or timed out.
     pub fn take_finished(&mut self, now: Mono) -> Vec<FinishedWait> {
-        let is_over = |wait: &DeliveryWait| wait.missing.is_empty() || wait.until <= now;
-        let over: Vec<u64> = self.waits.iter().filter(|(_, wait)| is_over(wait)).map(|(id, _)| *id).collect();
-        let finished =
-            over.into_iter().filter_map(|id| self.waits.remove(&id).map(|w| (id, w.counted, w.of))).collect();
+        let finished = std::iter::from_fn(|| self.remove(self.waits.next_due(now)?)).collect();
         if self.waits.is_empty() {
             self.polls.clear();
         }
@@ -100,11 +122,10 @@ impl DeliveryAcks {
     }
 
     pub fn due_polls(&mut self, now: Mono) -> Vec<MemberId> {
-        let missing: BTreeSet<MemberId> =
-            self.waits.values().flat_map(|wait| &wait.missing).copied().collect();
+        self.owed.retain(|_, owed| !owed.is_empty());
         let polls = &mut self.polls;
         let mut due = Vec::new();
-        for id in missing {
+        for &id in self.owed.keys() {
             let (at, interval) = polls.get(&id).copied().unwrap_or((Mono(0), Duration::ZERO));
             if due.len() < POLLS_PER_TICK_MAX && (interval.is_zero() || at + interval <= now) {
                 polls.insert(id, (now, POLL_BACKOFF.next(interval)));

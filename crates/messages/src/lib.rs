@@ -46,7 +46,6 @@ mod subscriptions;
 
 pub use chunk::{Chunk, ChunkName, Malformed, Seal, topic_hash};
 pub use context::{CONTEXT_BYTES_MAX, CONTEXT_TOPIC};
-pub use delivery_acks::DELIVERY_WAITS_MAX;
 pub use exchange::{ExchangeEvent, FailureReason, REQUEST_TOPIC, REQUESTS_MAX, status};
 pub use frames::{Announced, ChunkHead, DatagramMessage, Head, KINDS, Scope, hello};
 pub use host::{MessengerAction, Published, Sink};

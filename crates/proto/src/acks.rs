@@ -7,20 +7,24 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::entry::{Entry, Key, Version};
-use crate::member::MemberId;
+use crate::entry::{Key, Version};
+use crate::member::{MemberId, Profile};
 use crate::metrics::MessagingMetrics;
 use crate::output::{CallError, Event};
 use crate::record::RumorId;
 use crate::rng::Rng;
 use crate::roster::Roster;
+use crate::tables::Timed;
 use crate::time::{Mono, Now};
 use crate::wire::{Message, POLLED_KEYS_MAX, PolledKey};
 
 /// Maximum number of calls that wait concurrently for a write to replicate. Further calls are rejected.
-pub const WAITERS_MAX: usize = 1_024;
+/// It holds 5,000 calls a second until a lost host is declared dead.
+pub const WAITERS_MAX: usize = 32_768;
+/// As the number of wanted acknowledgements: all live peers, including those that join during the wait.
+const ALL_PEERS: usize = u32::MAX as usize;
 /// Maximum number of acknowledgements that all waiting calls together may need. Further calls are rejected.
-const AWAITED_ACKS_MAX: usize = 1 << 18;
+const AWAITED_ACKS_MAX: usize = 1 << 20;
 /// Maximum number of acknowledgement requests (POLL) in a burst. With [`POLL_INTERVAL`], this allows at most
 /// 500 in any second.
 const POLL_BURST: u32 = 50;
@@ -62,8 +66,6 @@ pub enum AckAction {
 pub struct Target {
     pub key: Key,
     pub asked: PolledKey,
-    /// The key's latest version, if the awaited one has been overwritten.
-    pub newer: Option<RumorId>,
 }
 
 /// A call that waits for enough members to acknowledge a version.
@@ -72,8 +74,10 @@ struct Waiter {
     /// Newer versions of the key that peers were also asked to acknowledge. A late acknowledgement of any of
     /// them still counts, even if the key has changed again.
     polled_newer: VecDeque<RumorId>,
-    /// Number of acknowledgements needed from other members.
+    /// Number of acknowledgements needed from other members, or [`ALL_PEERS`].
     wanted: usize,
+    /// This call's share of [`AWAITED_ACKS_MAX`].
+    reserved: usize,
     /// Members that have acknowledged the version.
     confirmed: BTreeSet<MemberId>,
     /// Members that have yet to be asked for an acknowledgement in the current round of polling.
@@ -89,33 +93,43 @@ struct Waiter {
 }
 
 impl Waiter {
-    fn is_confirmed_by(&self, ids: &[RumorId]) -> bool {
-        let Target { asked, newer, .. } = &self.target;
-        ids.iter().any(|id| *id == asked.id() || Some(*id) == *newer || self.polled_newer.contains(id))
+    /// The live peers that have not acknowledged.
+    fn missing<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = &'a Profile> {
+        roster.live_profiles().filter(|peer| peer.id != roster.my_id() && !self.confirmed.contains(&peer.id))
     }
 
-    /// Returns the version IDs to ask a peer about: the awaited version, and the key's latest version if that
-    /// is newer. Remembers the newer version, so that its acknowledgement counts.
-    fn ids_to_poll(&mut self) -> impl Iterator<Item = RumorId> {
-        if let Some(newer) = self.target.newer.filter(|newer| self.polled_newer.back() != Some(newer)) {
-            if self.polled_newer.len() == NEWER_VERSIONS_POLLED_MAX {
-                self.polled_newer.pop_front();
-            }
-            self.polled_newer.push_back(newer);
-        }
-        [self.target.asked.id()].into_iter().chain(self.target.newer)
-    }
-
-    /// Names of up to [`MISSING_NAMES_MAX`] live members that have not acknowledged.
     fn missing_member_names(&self, roster: &Roster) -> Vec<Arc<str>> {
-        let is_missing = |id: MemberId| id != roster.my_id() && !self.confirmed.contains(&id);
-        let missing = roster.live_profiles().filter(|profile| is_missing(profile.id));
-        missing.take(MISSING_NAMES_MAX).map(|profile| profile.name.clone()).collect()
+        self.missing(roster).take(MISSING_NAMES_MAX).map(|profile| profile.name.clone()).collect()
     }
 
-    fn deadline(&self, send_at: Mono) -> Mono {
-        self.until.min(if self.unpolled.is_empty() { self.next_round } else { send_at })
+    fn is_done(&self, roster: &Roster) -> bool {
+        self.confirmed.len() >= needed(self.wanted, roster)
+            && (self.wanted != ALL_PEERS || self.missing(roster).next().is_none())
     }
+
+    /// The number of acknowledgements that count, and the number needed.
+    fn progress(&self, roster: &Roster) -> (usize, usize) {
+        let counts = |id: &&MemberId| self.wanted != ALL_PEERS || roster.is_live(**id);
+        (self.confirmed.iter().filter(counts).count(), needed(self.wanted, roster))
+    }
+
+    fn deadline(&self) -> Mono {
+        if self.unpolled.is_empty() { self.until.min(self.next_round) } else { self.until }
+    }
+}
+
+fn needed(wanted: usize, roster: &Roster) -> usize {
+    // A leaving member can still write, but is no longer live.
+    if wanted == ALL_PEERS {
+        roster.live_count() - usize::from(roster.is_live(roster.my_id()))
+    } else {
+        wanted
+    }
+}
+
+/// The numbers of the calls that an index lists under `key`, oldest first.
+fn listed<K: Ord + Copy>(index: &BTreeSet<(K, u64)>, key: K) -> impl Iterator<Item = u64> + '_ {
+    index.range((key, 0)..=(key, u64::MAX)).map(|(_, number)| *number)
 }
 
 /// Tracks replication acknowledgements in both directions: local calls that wait for them, and peers'
@@ -123,7 +137,14 @@ impl Waiter {
 #[derive(Default)]
 pub struct ReplicationAcks {
     actions: VecDeque<AckAction>,
-    waiters: BTreeMap<u64, Waiter>,
+    /// Thousands of calls wait beside a lost host, so no datagram or timer may scan them.
+    waiters: Timed<u64, Waiter>,
+    /// The calls that an acknowledgement of each version ID confirms.
+    by_version: BTreeSet<(RumorId, u64)>,
+    /// The calls that have yet to poll each member in their current round.
+    by_unpolled: BTreeSet<(MemberId, u64)>,
+    /// The calls that have yet to poll any member in their current round.
+    polling: BTreeSet<u64>,
     next_number: u64,
     /// Total number of acknowledgements that all waiting calls need.
     awaited: usize,
@@ -163,7 +184,8 @@ impl ReplicationAcks {
         timeout: Duration,
         roster: &Roster,
     ) -> Result<u64, CallError> {
-        if self.awaited + wanted > AWAITED_ACKS_MAX {
+        let reserved = needed(wanted, roster);
+        if self.awaited + reserved > AWAITED_ACKS_MAX {
             return Err(CallError::TooMany { what: "awaited acknowledgements", max: AWAITED_ACKS_MAX });
         }
         if self.waiters.len() >= WAITERS_MAX {
@@ -171,7 +193,7 @@ impl ReplicationAcks {
         }
         let number = self.next_number;
         self.next_number += 1;
-        self.awaited += wanted;
+        self.awaited += reserved;
         let doublings = usize::BITS - roster.live_count().leading_zeros();
         let arrives = (REPLICATION_DELAY_PER_DOUBLING * doublings).saturating_sub(age);
         let round_interval = if arrives.is_zero() { ROUND_INTERVAL } else { arrives };
@@ -179,6 +201,7 @@ impl ReplicationAcks {
             target,
             polled_newer: VecDeque::new(),
             wanted,
+            reserved,
             confirmed: BTreeSet::new(),
             unpolled: BTreeSet::new(),
             next_round: now.mono,
@@ -186,8 +209,9 @@ impl ReplicationAcks {
             has_polled: false,
             until: now.mono + timeout,
         };
-        self.waiters.insert(number, waiter);
-        self.finish_if_done(number);
+        self.by_version.insert((waiter.target.asked.id(), number));
+        self.waiters.insert(number, now.mono, waiter);
+        self.review(number, roster);
         Ok(number)
     }
 
@@ -203,45 +227,51 @@ impl ReplicationAcks {
 
     fn remove(&mut self, number: u64) -> Option<Waiter> {
         let waiter = self.waiters.remove(&number)?;
-        self.awaited -= waiter.wanted;
+        self.awaited -= waiter.reserved;
+        self.polling.remove(&number);
+        for id in waiter.polled_newer.iter().chain([&waiter.target.asked.id()]) {
+            self.by_version.remove(&(*id, number));
+        }
+        for member in &waiter.unpolled {
+            self.by_unpolled.remove(&(*member, number));
+        }
         Some(waiter)
     }
 
-    fn finish_if_done(&mut self, number: u64) {
-        if self.waiters.get(&number).is_some_and(|w| w.confirmed.len() >= w.wanted) {
-            self.finish(number, Vec::new());
+    /// Finishes a call that has its acknowledgements, or else schedules its next step.
+    fn review(&mut self, number: u64, roster: &Roster) {
+        match self.waiters.get(&number) {
+            Some(waiter) if waiter.is_done(roster) => self.finish(number, roster),
+            Some(waiter) => self.waiters.set_due(number, waiter.deadline()),
+            None => {}
         }
     }
 
-    /// Stops polling a member that left, died or restarted. Calls keep waiting even if too few members
-    /// remain, because a replacement member can still acknowledge.
+    /// Takes a member out of a call's current round.
+    fn skip_in_round(&mut self, number: u64, member: MemberId) {
+        let Some(waiter) = self.waiters.get_mut(&number) else { return };
+        self.by_unpolled.remove(&(member, number));
+        if waiter.unpolled.remove(&member) && waiter.unpolled.is_empty() {
+            self.polling.remove(&number);
+        }
+    }
+
+    /// Stops polling a member that left, died or restarted. Calls for a number of members keep waiting even if
+    /// too few remain, because a replacement member can still acknowledge.
     pub fn handle_gone(&mut self, id: MemberId) {
-        for waiter in self.waiters.values_mut() {
-            waiter.unpolled.remove(&id);
+        for number in self.waiters.iter().map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.skip_in_round(number, id);
+            // The timer reviews the call, by when the roster also has the member's successor.
+            self.waiters.set_due(number, self.tokens_at);
         }
     }
 
-    fn finish(&mut self, number: u64, missing: Vec<Arc<str>>) {
-        if let Some(waiter) = self.remove(number) {
-            let (count, of) = (waiter.confirmed.len() as u64, waiter.wanted as u64);
-            self.actions.push_back(AckAction::Emit(Event::Confirmed { waiter: number, count, of, missing }));
-        }
-    }
-
-    /// Handles an entry that was written or merged here. If calls are waiting for an older version of its
-    /// key, an acknowledgement of this newer version now counts for them too. `outranks` is whether the entry
-    /// wins against a version.
-    pub fn handle_changed(
-        &mut self,
-        entry: &Entry,
-        outranks: impl Fn(Version) -> bool,
-        id: impl Fn() -> RumorId,
-    ) {
-        let targets = self.waiters.values_mut().map(|waiter| &mut waiter.target);
-        let mut newer = None;
-        for target in targets.filter(|target| target.key == entry.key && outranks(target.asked.version)) {
-            target.newer = Some(*newer.get_or_insert_with(&id));
-        }
+    fn finish(&mut self, number: u64, roster: &Roster) {
+        let Some(waiter) = self.remove(number) else { return };
+        let (count, of) = waiter.progress(roster);
+        let missing = if count < of { waiter.missing_member_names(roster) } else { Vec::new() };
+        let event = Event::Confirmed { waiter: number, count: count as u64, of: of as u64, missing };
+        self.actions.push_back(AckAction::Emit(event));
     }
 
     /// Records that `to` asked for acknowledgements of versions that this member lacks, so that this member
@@ -302,18 +332,15 @@ impl ReplicationAcks {
     }
 
     /// Handles a SEEN message, with which `from` acknowledges that it has the versions `ids`.
-    pub fn handle_seen(&mut self, from: MemberId, ids: &[RumorId]) {
-        let mut done = Vec::new();
-        let seen = &mut self.metrics.seen_received;
-        for (&number, waiter) in &mut self.waiters {
-            if waiter.is_confirmed_by(ids) && waiter.confirmed.insert(from) {
-                *seen += 1;
-                waiter.unpolled.remove(&from);
-                done.push(number);
+    pub fn handle_seen(&mut self, from: MemberId, ids: &[RumorId], roster: &Roster) {
+        for id in ids {
+            for number in listed(&self.by_version, *id).collect::<Vec<_>>() {
+                if self.waiters.get_mut(&number).is_some_and(|waiter| waiter.confirmed.insert(from)) {
+                    self.metrics.seen_received += 1;
+                    self.skip_in_round(number, from);
+                    self.review(number, roster);
+                }
             }
-        }
-        for number in done {
-            self.finish_if_done(number);
         }
     }
 
@@ -323,76 +350,93 @@ impl ReplicationAcks {
 
     /// When [`ReplicationAcks::handle_timeout`] is due.
     pub fn deadline(&self) -> Mono {
-        let send_at = self.next_poll_at();
-        self.waiters.values().map(|w| w.deadline(send_at)).min().unwrap_or(Mono::FAR)
+        self.waiters.deadline().min(if self.polling.is_empty() { Mono::FAR } else { self.next_poll_at() })
     }
 
     /// Fails the waiting calls that have timed out, and asks peers for missing acknowledgements as far as the
-    /// rate limit allows.
-    pub fn handle_timeout(&mut self, now: Now, roster: &Roster, rng: &mut Rng) {
+    /// rate limit allows. `newer` returns a key's latest version, if the awaited one has been overwritten.
+    pub fn handle_timeout(
+        &mut self,
+        now: Now,
+        roster: &Roster,
+        rng: &mut Rng,
+        newer: impl Fn(&Target) -> Option<RumorId>,
+    ) {
         let gained = now.mono.since(self.tokens_at).as_nanos() / POLL_INTERVAL.as_nanos();
         let gained = u32::try_from(gained).unwrap_or(u32::MAX);
         self.tokens = self.tokens.saturating_add(gained).min(POLL_BURST);
         self.tokens_at =
             if self.tokens == POLL_BURST { now.mono } else { self.tokens_at + POLL_INTERVAL * gained };
-        let over: Vec<u64> =
-            self.waiters.iter().filter(|(_, w)| w.until <= now.mono).map(|(number, _)| *number).collect();
-        for number in over {
-            let missing =
-                self.waiters.get(&number).map_or(Vec::new(), |waiter| waiter.missing_member_names(roster));
-            self.finish(number, missing);
-        }
-        for waiter in self.waiters.values_mut() {
-            if !waiter.unpolled.is_empty() || waiter.next_round > now.mono {
-                continue;
+        while let Some(number) = self.waiters.next_due(now.mono) {
+            if self.waiters.get(&number).is_some_and(|waiter| waiter.until <= now.mono) {
+                self.finish(number, roster);
+            } else {
+                self.start_round_if_due(now.mono, number, roster, rng);
+                self.review(number, roster);
             }
-            if waiter.has_polled {
-                waiter.round_interval = ROUND_INTERVAL;
-            }
-            waiter.has_polled = true;
-            waiter.next_round = now.mono + waiter.round_interval;
-            let confirmed = &waiter.confirmed;
-            let missing = waiter.wanted.saturating_sub(confirmed.len());
-            let others = roster.pick(rng, missing + EXTRA_POLLED_MEMBERS, |id| !confirmed.contains(&id));
-            waiter.unpolled = others.into_iter().filter(|id| roster.is_live(*id)).collect();
         }
         while self.tokens > 0 {
-            let Some((to, ids, keys)) = self.next_poll(now.mono) else { break };
+            let Some(to) = self.next_polled_member() else { break };
             self.tokens -= 1;
-            self.metrics.polls_sent += 1;
-            self.actions.push_back(AckAction::Send { to, message: Message::Poll(ids) });
-            for keys in keys.chunks(POLLED_KEYS_MAX) {
-                self.actions.push_back(AckAction::Send { to, message: Message::PollKeys(keys.to_vec()) });
-            }
+            self.poll(now.mono, to, roster, &newer);
         }
     }
 
-    /// Picks the next member to ask for acknowledgements. Returns the member, the version IDs that any
-    /// waiting call needs from it, and the keys whose awaited version has since been overwritten.
-    fn next_poll(&mut self, now: Mono) -> Option<(MemberId, Vec<RumorId>, Vec<PolledKey>)> {
-        let has_round = |(number, w): (&u64, &Waiter)| w.unpolled.first().map(|to| (*number, *to));
-        let turn = self.waiters.range(self.turn..).find_map(has_round);
-        let (number, to) = turn.or_else(|| self.waiters.iter().find_map(has_round))?;
-        self.turn = number + 1;
-        let mut ids: Vec<RumorId> = Vec::new();
-        let mut keys = Vec::new();
-        let mut is_full = false;
-        for waiter in self.waiters.values_mut() {
-            if is_full || !waiter.unpolled.contains(&to) {
-                continue;
-            }
-            is_full = ids.len() + 1 + usize::from(waiter.target.newer.is_some()) > POLL_IDS_MAX;
-            if is_full {
-                continue;
-            }
-            waiter.unpolled.remove(&to);
-            waiter.next_round = now + waiter.round_interval;
-            ids.extend(waiter.ids_to_poll().filter(|id| !ids.contains(id)).collect::<Vec<_>>());
-            if waiter.target.newer.is_some() && !keys.contains(&waiter.target.asked) {
-                keys.push(waiter.target.asked);
-            }
+    fn start_round_if_due(&mut self, now: Mono, number: u64, roster: &Roster, rng: &mut Rng) {
+        let Some(waiter) = self.waiters.get_mut(&number).filter(|waiter| waiter.deadline() <= now) else {
+            return;
+        };
+        if waiter.has_polled {
+            waiter.round_interval = ROUND_INTERVAL;
         }
-        Some((to, ids, keys))
+        waiter.has_polled = true;
+        waiter.next_round = now + waiter.round_interval;
+        let (count, of) = waiter.progress(roster);
+        let others = roster
+            .pick(rng, of.saturating_sub(count) + EXTRA_POLLED_MEMBERS, |id| !waiter.confirmed.contains(&id));
+        for id in others.into_iter().filter(|id| roster.is_live(*id)) {
+            waiter.unpolled.insert(id);
+            self.by_unpolled.insert((id, number));
+            self.polling.insert(number);
+        }
+    }
+
+    fn next_polled_member(&mut self) -> Option<MemberId> {
+        let number = *self.polling.range(self.turn..).next().or(self.polling.first())?;
+        self.turn = number + 1;
+        self.waiters.get(&number)?.unpolled.first().copied()
+    }
+
+    /// Polls a member for as many calls as fit in one message.
+    fn poll(&mut self, now: Mono, to: MemberId, roster: &Roster, newer: impl Fn(&Target) -> Option<RumorId>) {
+        let mut ids = BTreeSet::new();
+        let mut keys = Vec::new();
+        // A call adds up to two IDs.
+        while ids.len() + 2 <= POLL_IDS_MAX {
+            let Some(number) = listed(&self.by_unpolled, to).next() else { break };
+            let Some(waiter) = self.waiters.get_mut(&number) else { break };
+            waiter.next_round = now + waiter.round_interval;
+            let is_first = ids.insert(waiter.target.asked.id());
+            if let Some(newer) = newer(&waiter.target) {
+                ids.insert(newer);
+                keys.extend(is_first.then_some(waiter.target.asked));
+                if self.by_version.insert((newer, number)) {
+                    waiter.polled_newer.push_back(newer);
+                }
+                if waiter.polled_newer.len() > NEWER_VERSIONS_POLLED_MAX
+                    && let Some(oldest) = waiter.polled_newer.pop_front()
+                {
+                    self.by_version.remove(&(oldest, number));
+                }
+            }
+            self.skip_in_round(number, to);
+            self.review(number, roster);
+        }
+        self.metrics.polls_sent += 1;
+        self.actions.push_back(AckAction::Send { to, message: Message::Poll(ids.into_iter().collect()) });
+        for keys in keys.chunks(POLLED_KEYS_MAX) {
+            self.actions.push_back(AckAction::Send { to, message: Message::PollKeys(keys.to_vec()) });
+        }
     }
 
     pub fn poll_action(&mut self) -> Option<AckAction> {
@@ -402,10 +446,5 @@ impl ReplicationAcks {
     /// The number of calls that are waiting for acknowledgements.
     pub fn len(&self) -> usize {
         self.waiters.len()
-    }
-
-    /// Whether no call is waiting for acknowledgements.
-    pub fn is_empty(&self) -> bool {
-        self.waiters.is_empty()
     }
 }

@@ -9,7 +9,7 @@ import { queryAllMembers } from '../operator/query.js'
 import { UNSUPPORTED_REQUEST } from '../operator/shapes.js'
 import type { RestoreAnswer } from './backup-format.js'
 
-/** A restore uses at most a quarter of the member's capacity for `spread`, in keys and in acknowledgements. */
+/** A restore uses only a small part of the member's capacity for `spread`, in keys and in acknowledgements. */
 const AWAITED_KEYS_MAX = 256
 const AWAITED_ACKS_MAX = 65_536
 /** The slowest replication that the timeout allows for, in bytes per millisecond. */

@@ -199,7 +199,7 @@ impl Exchange {
     /// Starts a query of the members in `waiting`. Returns its number, and the message to broadcast.
     ///
     /// # Errors
-    /// [`CallError::TooMany`]: 1,024 queries are in flight.
+    /// [`CallError::TooMany`]: too many queries are in flight.
     pub fn query(
         &mut self,
         now: Mono,

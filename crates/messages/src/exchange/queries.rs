@@ -18,9 +18,8 @@ use super::common::SharedState;
 use super::format;
 use super::reliable::{DIRECT_BIT, MessagePurpose, ReliableChannel};
 use crate::context::{CONTEXT_TOPIC, envelope};
+use crate::delivery_acks::waiting_calls_max;
 
-/// Maximum outbound queries in flight; further calls are rejected.
-const OUTBOUND_QUERIES_MAX: usize = 1_024;
 /// Maximum inbound queries that wait for a responder; further ones are answered with an error.
 const INBOUND_QUERIES_MAX: usize = 4_096;
 /// A member without a responder answers a query with 'none' after a random delay, so that the requester gets
@@ -130,7 +129,7 @@ impl Queries {
     /// Starts a query of the members in `waiting`. Returns its number, and the entry to broadcast.
     ///
     /// # Errors
-    /// [`CallError::TooMany`]: 1,024 queries are in flight.
+    /// [`CallError::TooMany`]: too many queries are in flight.
     pub fn start(
         &mut self,
         now: Mono,
@@ -141,8 +140,9 @@ impl Queries {
         filter: &Tags,
         timeout: Duration,
     ) -> Result<(u32, Arc<Entry>), CallError> {
-        if self.outbound.len() >= OUTBOUND_QUERIES_MAX {
-            return Err(CallError::TooMany { what: "queries", max: OUTBOUND_QUERIES_MAX });
+        let max = waiting_calls_max(self.live_count as usize);
+        if self.outbound.len() >= max {
+            return Err(CallError::TooMany { what: "queries", max });
         }
         let number = self.next & !DIRECT_BIT;
         self.next = self.next.wrapping_add(1);

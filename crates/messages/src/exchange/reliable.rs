@@ -4,6 +4,7 @@
 //! They carry `cluster.send`, answers to queries, and requests and answers that a broken stream may have
 //! lost.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,9 @@ pub const DIRECT_BIT: u32 = 1 << 31;
 /// twice these limits.
 pub const IN_FLIGHT_MESSAGES_MAX: usize = 4_096;
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
+/// Up to this total, the application's messages and answers count against [`IN_FLIGHT_MESSAGES_MAX`] per
+/// receiver, so that a lost host leaves room for the other members.
+const ALL_RECEIVERS_MESSAGES_MAX: usize = 32_768;
 /// Number of attempts with exponential backoff, which starts at the expected time for an ack. Later retries
 /// follow every [`SLOW_RETRY_INTERVAL`].
 const BACKOFF_ATTEMPTS: u32 = 3;
@@ -88,6 +92,7 @@ struct InFlightMessage {
 pub struct ReliableChannel {
     last: u32,
     in_flight: Timed<InFlightKey, InFlightMessage>,
+    count_by_receiver: BTreeMap<MemberId, usize>,
     /// The application's messages that have timed out, but whose acks may wait unread in a stream.
     overdue: Vec<InFlightKey>,
     bytes: usize,
@@ -102,6 +107,7 @@ impl ReliableChannel {
         ReliableChannel {
             last,
             in_flight: Timed::default(),
+            count_by_receiver: BTreeMap::new(),
             overdue: Vec::new(),
             bytes: 0,
             wait,
@@ -118,6 +124,9 @@ impl ReliableChannel {
     fn remove(&mut self, key: InFlightKey) -> Option<InFlightMessage> {
         let item = self.in_flight.remove(&key)?;
         self.bytes -= item.bytes;
+        if let Some(count @ 2..) = self.count_by_receiver.remove(&item.to) {
+            self.count_by_receiver.insert(item.to, count - 1);
+        }
         Some(item)
     }
 
@@ -190,8 +199,11 @@ impl ReliableChannel {
     ) -> Result<(), CallError> {
         let bytes = message_bytes(&message);
         let factor = if purpose == MessagePurpose::Query { 2 } else { 1 };
-        if self.len() >= IN_FLIGHT_MESSAGES_MAX * factor || self.bytes + bytes > IN_FLIGHT_BYTES_MAX * factor
-        {
+        let is_per_receiver = matches!(purpose, MessagePurpose::User | MessagePurpose::Query)
+            && self.len() < ALL_RECEIVERS_MESSAGES_MAX * factor;
+        let count =
+            if is_per_receiver { self.count_by_receiver.get(&to).copied().unwrap_or(0) } else { self.len() };
+        if count >= IN_FLIGHT_MESSAGES_MAX * factor || self.bytes + bytes > IN_FLIGHT_BYTES_MAX * factor {
             let (what, max) = ("unacknowledged messages", IN_FLIGHT_MESSAGES_MAX);
             common.reached_limits.insert((what, max));
             return Err(CallError::TooMany { what, max });
@@ -199,6 +211,7 @@ impl ReliableChannel {
         let key = key(to, number);
         self.remove(key);
         self.bytes += bytes;
+        *self.count_by_receiver.entry(to).or_default() += 1;
         let item = InFlightMessage { to, purpose, message, bytes, tries: 0, until };
         self.in_flight.insert(key, at.min(until), item);
         if at <= now {

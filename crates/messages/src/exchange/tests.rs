@@ -761,6 +761,15 @@ fn send_delivers_locally_skips_other_instances_and_reports_failures() {
 }
 
 #[test]
+fn queries_in_flight_are_limited() {
+    let mut a = exchange();
+    let silent = BTreeMap::from([(MemberId(9), Arc::from("silent"))]);
+    let mut query = || a.query(Mono(0), silent.clone(), "q", (b"?", &[]), &Tags::new(), SECOND).err();
+    assert!((0..32_768).all(|_| query().is_none()));
+    assert_eq!(query(), Some(CallError::TooMany { what: "queries", max: 32_768 }));
+}
+
+#[test]
 fn send_limits_payload_size_and_messages_in_flight() {
     let mut a = exchange();
     let mut send = |bytes: usize| a.send(Mono(0), id(1), "t", vec![0; bytes].into(), SECOND);
@@ -768,6 +777,10 @@ fn send_limits_payload_size_and_messages_in_flight() {
     assert_eq!(send((1 << 20) + 1), Err(too_long));
     assert!((0..4_096).all(|_| send(1).is_ok()));
     assert_eq!(send(1), Err(CallError::TooMany { what: "unacknowledged messages", max: 4_096 }));
+    let accepted = (2..12)
+        .flat_map(|to| [to; 4_096])
+        .take_while(|to| a.send(Mono(0), id(*to), "t", [0].into(), SECOND).is_ok());
+    assert_eq!(accepted.count(), 32_768 - 4_096, "a silent receiver leaves room for the others");
 }
 
 #[test]

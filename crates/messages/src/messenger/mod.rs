@@ -23,7 +23,7 @@ use hearsay_proto::metrics::LogMetrics;
 use hearsay_proto::output::Event;
 
 use crate::chunk::Seal;
-use crate::delivery_acks::{DELIVERY_WAITS_MAX, DeliveryAcks};
+use crate::delivery_acks::{DeliveryAcks, waiting_calls_max};
 use crate::drain::Drain;
 use crate::exchange::{DeferredEvent, Exchange};
 use crate::frames::DatagramMessage;
@@ -329,7 +329,7 @@ impl Messenger {
     /// the wait; `None` if there are too many waits. [`Event::Confirmed`] reports the result, at the latest
     /// after `timeout`.
     pub fn wait_for_delivery(&mut self, now: Mono, number: u64, timeout: Duration) -> Option<u64> {
-        if self.delivery_acks.len() >= DELIVERY_WAITS_MAX {
+        if self.delivery_acks.len() >= self.delivery_waits_max() {
             return None;
         }
         let wait = self.delivery_acks.wait(number, self.ring.others().collect(), now + timeout);
@@ -337,6 +337,11 @@ impl Messenger {
         self.flush_skipped();
         self.next_tick_at = Mono::FAR;
         Some(wait)
+    }
+
+    /// How many calls of [`Messenger::wait_for_delivery`] may wait concurrently.
+    pub fn delivery_waits_max(&self) -> usize {
+        waiting_calls_max(self.ring.others().count() + 1)
     }
 
     /// Cancels a wait started by [`Messenger::wait_for_delivery`], without an event.

@@ -22,7 +22,7 @@ const EXPEDITED_WRITE_AGE_MAX: Duration = Duration::from_secs(1);
 
 impl Gossip {
     /// Starts waiting until `members` peers have `version` of `key` or a newer one. `version` defaults to the
-    /// newest known version, which may be a delete.
+    /// newest known version, which may be a delete. `u32::MAX` members means all live peers.
     ///
     /// Returns a waiter ID. `Event::Confirmed` with that ID follows within `timeout`.
     ///
@@ -48,9 +48,6 @@ impl Gossip {
                 version: requested,
                 tag: self.rumor_id_of_version(key, requested).tag,
             },
-            newer: newest
-                .filter(|newest| self.store.ranking.compare(now.wall, *newest, requested).is_gt())
-                .map(|newest| self.rumor_id_of_version(key, newest)),
         };
         let latest = newest.unwrap_or(requested).max(requested);
         self.expedite_write(now, key_hash);
@@ -95,14 +92,18 @@ impl Gossip {
         hasher.version(hasher.key_hash(key), key, version).rumor()
     }
 
-    /// Reports a newly stored entry to the local callers that wait for its replication. Also acknowledges the
-    /// entry to peers that asked about it before it arrived.
+    pub(super) fn acks_timeout(&mut self, now: Now) {
+        let (store, hasher) = (&self.store, self.roster.hasher());
+        self.acks.handle_timeout(now, &self.roster, &mut self.rng, |Target { key, asked }| {
+            let newest = store.version_of(key)?;
+            let is_newer = store.ranking.compare(now.wall, newest, asked.version).is_gt();
+            is_newer.then(|| hasher.version(asked.key_hash, key, newest).rumor())
+        });
+    }
+
+    /// Acknowledges a newly stored entry to peers that asked about it before it arrived.
     pub(super) fn acknowledge_entry(&mut self, now: Now, entry: &Entry) {
         let compare = |asked| self.store.ranking.compare(now.wall, entry.version, asked);
-        if !self.acks.is_empty() {
-            let hasher = self.roster.hasher();
-            self.acks.handle_changed(entry, |asked| compare(asked).is_gt(), || hasher.entry_rumor(entry));
-        }
         if self.acks.has_pending_polls() {
             let hash = self.roster.hasher().entry(entry);
             for (to, polled) in self.acks.take_key_requesters(hash.key_hash, |asked| compare(asked).is_ge()) {
@@ -148,7 +149,7 @@ impl Gossip {
         self.rumors.handle_seen(now, ids);
         // A late acknowledgement from a member that is gone must not replace that of a live one.
         if self.roster.is_live(from) {
-            self.acks.handle_seen(from, ids);
+            self.acks.handle_seen(from, ids, &self.roster);
         }
         self.with_updates(now, |updates, cx| updates.handle_seen(cx, from, ids));
         self.handover.handle_seen(now.mono, from, ids);

@@ -305,7 +305,7 @@ impl Gossip {
         self.join.deadline() => self.join.handle_timeout(now, &self.roster, &mut self.rng),
         self.ready_deadline() => self.ready_timeout(now),
         self.transfer.deadline() => self.transfer.handle_timeout(now, &self.roster),
-        self.acks.deadline() => self.acks.handle_timeout(now, &self.roster, &mut self.rng),
+        self.acks.deadline() => self.acks_timeout(now),
         self.updates.deadline() => self.updates_timeout(now),
         self.rumors.deadline() => self.rumors_timeout(now),
         self.sync.deadline() => self.sync_timeout(now),

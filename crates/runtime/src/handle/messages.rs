@@ -100,8 +100,9 @@ impl Handle {
     /// [`Error::Call`] if too many waits are pending; [`Error::Stopped`].
     pub fn published(&self, number: u64, timeout: Duration) -> Result<u64, Error> {
         self.messages.refresh_view();
-        let wait = self.with_messenger(|messenger, now| messenger.wait_for_delivery(now, number, timeout))?;
-        let max = hearsay_messages::DELIVERY_WAITS_MAX;
+        let (wait, max) = self.with_messenger(|messenger, now| {
+            (messenger.wait_for_delivery(now, number, timeout), messenger.delivery_waits_max())
+        })?;
         self.checked(wait.ok_or(CallError::TooMany { what: "calls waiting for acknowledgements", max }))
     }
 

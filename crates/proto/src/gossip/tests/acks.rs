@@ -139,6 +139,37 @@ fn spread_counts_the_replacement_of_a_dead_member() {
 }
 
 #[test]
+fn spread_to_all_follows_the_live_members() {
+    let mut net = members(3, 3);
+    net.isolate(2);
+    net.command(0, |g, now| g.set(now, b"k", b"1"[..].into(), None).unwrap());
+    let all = net.command(0, |g, now| g.spread(now, b"k", None, u32::MAX as usize, secs(60)).unwrap());
+    let new = net.add_with(Config::lan(), "m3", crate::member::Tags::new(), 0);
+    net.isolate(2);
+    net.join(new, 0);
+    net.run(secs(2));
+    assert_eq!(net.confirmed(0, all), None, "a new member does not stand in for a silent one");
+    net.run_until(secs(30), |net| net.hosts[0].gossip.live_count() == 3);
+    net.run(ms(1));
+    assert_eq!(net.confirmed(0, all), Some((2, 2)));
+}
+
+#[test]
+fn slow_spread_holds_all_calls_until_a_lost_host_is_dead() {
+    let mut net = members(4, 3);
+    net.isolate(3);
+    let spread = |g: &mut crate::Gossip, now| g.spread(now, b"k", None, u32::MAX as usize, secs(18));
+    net.command(0, |g, now| {
+        g.set(now, b"k", b"1"[..].into(), None).unwrap();
+        assert!((0..32_768).all(|_| spread(g, now).is_ok()));
+        assert!(matches!(spread(g, now), Err(CallError::TooMany { max: 32_768, .. })));
+    });
+    net.run(secs(12));
+    let is_success = |event: &&Event| matches!(event, Event::Confirmed { count: 2, of: 2, .. });
+    assert_eq!(net.hosts[0].events.iter().filter(is_success).count(), 32_768);
+}
+
+#[test]
 fn leave_waits_for_messages_in_flight_until_its_timeout() {
     for finishes in [true, false] {
         let mut net = members(2, 5);
