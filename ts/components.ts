@@ -157,6 +157,7 @@ export class Components {
       failed,
       limitReached,
       roundTrips,
+      blocked: () => this.peerView.reports(),
       undecodable: () => countMalformed(cluster),
       responderFailed: (topic, error) => this.#recordFailure('responder', { topic }, error),
     })

@@ -201,6 +201,26 @@ test('destroy() of an unknown session writes nothing to the state', async (t) =>
   for (const cluster of tc.clusters) t.like(cluster.metrics().store, { keys: 0, tombstones: 0 })
 })
 
+test('a member without a session store causes no failed requests', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [web] = tc.clusters as [Cluster]
+  const store = new HearsaySessions(web, PATIENT)
+  await invoke(store, 'set', 'known', inDays(1))
+  for (const sid of ['known', 'unknown']) await invoke(store, 'destroy', sid)
+  t.regex(web.prometheus(), /^hearsay_request_duration_seconds_count.*outcome="ok".* [1-9]/m)
+  t.notRegex(web.prometheus(), /^hearsay_request_duration_seconds_count.*outcome="error".* [1-9]/m)
+})
+
+test('in a large cluster, replicas confirm a write whose direct message is not answered', async (t) => {
+  await using tc = await createPatientCluster(10)
+  const [web, stalled] = tc.clusters as [Cluster, Cluster]
+  const space = stalled.namespace('express-session', { codec: 'json' })
+  space.respond('written', () => new Promise(() => {}))
+  await invoke(new HearsaySessions(web, PATIENT), 'set', 'id', inDays(1))
+  t.true(space.state.has('+id'))
+  t.is(web.metrics().fallbacks.sessions, 0)
+})
+
 test('a logout survives a partition, because its marker outlives the session', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsaySessions(cluster)) as [
@@ -323,11 +343,11 @@ test.serial(
     t.true(serialized >= 1 && serialized <= 3, `${serialized}`)
     JSON.stringify = stringify
 
-    const requests = () => tc.clusters[0]?.metrics().messages.directsSent ?? 0
+    const stored = () => tc.clusters[0]?.namespace('express-session').state.get('+s"')
     const later = { ...cookie, expires: new Date(cookie.expires.getTime() + 1_000) }
-    const before = requests()
+    const before = stored()
     await invoke(writer, 'set', 's"', { cookie: later, roles: ['counted', 'new'] })
-    t.is(requests(), before)
+    t.deepEqual(stored(), before)
     for (const changed of [
       { cookie, roles: { 0: 'counted', 1: 'new' } },
       { cookie, roles: { 0: 'counted', 1: 'new', cookie: 1 } },

@@ -210,6 +210,22 @@ test('a request stops waiting for a server whose close was missed', async (t) =>
   t.is(await countOf(io), 1)
 })
 
+test('at its timeout, a request leaves out a suspected server, but fails for any other', async (t) => {
+  await using tc = await createPatientCluster(2, { logger: {} })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const { io } = await server(t, createAdapter(a, { ...PATIENT, requestsTimeout: 100 }))
+  const other = await server(t, createAdapter(b, PATIENT))
+  other.io.on('unanswered', () => {})
+  await until(async () => (await countOf(io)) === 2)
+  await t.throwsAsync(io.serverSideEmitWithAck('unanswered'), { message: /timeout reached/ })
+  tc.partition([0], [1])
+  await until(() => a.member('m1')?.liveness === 'suspect')
+  const { socketIo = 0 } = a.metrics().fallbacks
+  t.deepEqual(await io.fetchSockets(), [])
+  t.is(a.metrics().fallbacks.socketIo, socketIo + 1)
+  tc.heal()
+})
+
 /** Starts a server, and a member whose messages the test writes. */
 async function serverWithPeer(t: ExecutionContext, [a, peer]: readonly Cluster[]) {
   if (a === undefined || peer === undefined) throw new Error('two members are required')

@@ -39,11 +39,13 @@ function world(seed: number, count: number, options: { slots: number; deaths: nu
   )
   const runs = new Map<number, string[]>()
   const counts = { asked: 0, refused: 0 }
+  const blocked = new Map<string, true>()
   let deaths = options.deaths
   const balancer = new LoadBalancer({
     name: 'm0',
     limitReached: () => {},
     roundTrips: NO_DELAY,
+    blocked: () => blocked,
     members: () => members.map((one) => ({ ...one })),
     load: (name) => slots.get(name)?.load ?? 0,
     random,
@@ -74,7 +76,7 @@ function world(seed: number, count: number, options: { slots: number; deaths: nu
       }
       return name
     }
-  return { balancer, ask, runs, counts, members }
+  return { balancer, ask, runs, counts, members, blocked }
 }
 
 inVirtualTime('with 200 callers and 16 slots, every request runs once and few are rejected', async (t) => {
@@ -106,6 +108,7 @@ inVirtualTime(
       name: 'm0',
       limitReached: () => {},
       roundTrips: NO_DELAY,
+      blocked: () => new Map(),
       members: () => members,
       load: (name) => slots.get(name)?.load ?? 0,
       random: seeded(7),
@@ -194,6 +197,7 @@ inVirtualTime('a member whose requests time out is avoided until it answers agai
     name: 'a',
     limitReached: () => {},
     roundTrips: NO_DELAY,
+    blocked: () => new Map(),
     members: () => members,
     load: () => 0,
     random: seeded(1),
@@ -222,4 +226,18 @@ inVirtualTime('a member whose requests time out is avoided until it answers agai
   groups.handleMemberEvent({ type: 'memberLeft' } as MemberEvent)
   isBlocked = true
   t.deepEqual([await request(), await request()], ['late', 'late'])
+})
+
+inVirtualTime('a blocked member gets requests only if all members are blocked', async (t) => {
+  const { balancer, ask, blocked } = world(1, 2, { slots: 1, deaths: 0 })
+  const answering = async () =>
+    new Set(
+      await Promise.all(
+        Array.from({ length: 20 }, (_, n) => balancer.request({ tags: {} }, 't', {}, ask(n))),
+      ),
+    )
+  blocked.set('m1', true)
+  t.deepEqual(await answering(), new Set(['m0']))
+  blocked.set('m0', true)
+  t.is((await answering()).size, 2)
 })

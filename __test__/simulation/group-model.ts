@@ -38,6 +38,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
   const groups = new LoadBalancer({
     name: 'caller',
     limitReached: () => {},
+    blocked: () => new Map(),
     roundTrips: NO_DELAY,
     members: () => [...workers.keys()].map((name) => ({ name, liveness: 'alive', tags: {} }) as Member),
     load: (name) => workers.get(name)?.places.load ?? 0,

@@ -118,11 +118,11 @@ exceptOnWindows('the native thread does not wake an idle event loop', async (t) 
   t.is(pings, 0)
 })
 
-test('logins and rate limits do not wait for a blocked server, and count that as a fallback', async (t) => {
+test('direct session changes and rate limits do not wait for a blocked server, and count that as a fallback', async (t) => {
   const { cluster, peer, view, reported } = await startPair(t)
   await peer.call('blockEventLoop')
   await reported()
-  await sessionsOn(cluster).login('user')
+  await sessionsOn(cluster).logout('unknown')
   t.deepEqual(new Set(await hitAll(cluster)), new Set([1]))
   const { sessions, rateLimit = 0 } = fallbacksOf(cluster).counts()
   t.is(sessions, 1)
@@ -130,31 +130,44 @@ test('logins and rate limits do not wait for a blocked server, and count that as
   t.false(view.isOverdue('sessions', 'peer') || view.isOverdue('rateLimit', 'peer'), 'no call has timed out')
 })
 
-test('logins and rate limits with a timeout of their own wait for a shorter block', async (t) => {
+test('direct session changes and rate limits with a timeout of their own wait for a shorter block', async (t) => {
   const { cluster, peer, directory, reported } = await startPair(t)
-  const { login } = sessionsOn(cluster, PATIENT)
+  const { logout } = sessionsOn(cluster, PATIENT)
   // The first hit of a key also queries its former owner, with a fixed timeout.
   await hitAll(cluster, PATIENT)
   const before = { ...fallbacksOf(cluster).counts() }
   const file = join(directory, 'resume')
   const resumed = peer.call('resume', file)
   await reported(0)
-  const calls = [login('early'), hitAll(cluster, PATIENT)]
+  const calls = [logout('early'), hitAll(cluster, PATIENT)]
   // The report is repeated while these calls wait.
   await reported()
-  calls.push(login('late'))
+  calls.push(logout('late'))
   writeFileSync(file, '')
   await Promise.all([resumed, ...calls])
   t.deepEqual(fallbacksOf(cluster).counts(), before)
 })
 
-test('a login stops waiting once the block has lasted as long as its timeout', async (t) => {
+test('a direct session change stops waiting once the block has lasted as long as its timeout', async (t) => {
   const { cluster, peer, view, reported } = await startPair(t)
   await peer.call('blockEventLoop')
   await reported(3_000)
-  await sessionsOn(cluster, { timeoutMs: 5_000 }).login('user')
+  await sessionsOn(cluster, { timeoutMs: 5_000 }).logout('unknown')
   t.true((view.report('peer')?.forMs ?? 0) >= 5_000)
-  t.false(view.isOverdue('sessions', 'peer'), 'the login has not timed out')
+  t.false(view.isOverdue('sessions', 'peer'), 'the change has not timed out')
+})
+
+test('the replica of a blocked server confirms logins and logouts', async (t) => {
+  const { cluster, peer, directory, reported } = await startPair(t)
+  const { login, logout } = sessionsOn(cluster, PATIENT)
+  await login('old')
+  const file = join(directory, 'resume')
+  const read = peer.call<unknown[]>('readAfter', file, ['old', 'new'])
+  await reported(0)
+  await Promise.all([logout('old'), login('new')])
+  t.is(fallbacksOf(cluster).counts().sessions, 0)
+  writeFileSync(file, '')
+  t.deepEqual(await read, [null, { cookie: {} }])
 })
 
 test('a skipped change reaches its server after waiting in the queue of its sender', async (t) => {

@@ -201,7 +201,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #closedServers = new BoundedMap<string, string>(CLOSED_SERVERS_MAX)
   /** Servers whose broadcasts arrived after their member was gone. Kept only to drop duplicate packets. */
   readonly #goneServers = new BoundedMap<string, RemoteServer>(CLOSED_SERVERS_MAX)
-  readonly #requests = new PendingRequests()
+  readonly #requests = new PendingRequests((uid) => this.#skipSilent(uid))
   readonly #requestsTimeoutMs: number
   readonly #heartbeatTimeoutMs: number
   #serverCheckTimer: NodeJS.Timeout | undefined
@@ -420,6 +420,14 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       }
     }
     return live
+  }
+
+  /** The default timeout expires just before a lost host is declared dead, which must not fail the request. */
+  #skipSilent(uid: string): boolean {
+    const member = this.#servers.get(uid)?.from
+    if (member === undefined || !this.#hub.isKnownSilent(member)) return false
+    this.#hub.recordFallback(member)
+    return true
   }
 
   /** Checks for unresponsive servers until no request is pending. */

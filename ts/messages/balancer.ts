@@ -88,6 +88,8 @@ export interface BalancerHost {
   members(): Member[]
   /** The estimated number of requests at a member. */
   load(member: string): number
+  /** The members that report a blocked event loop, by name. */
+  blocked(): ReadonlyMap<string, unknown>
   /** A random number from 0 to 1. */
   random(): number
   roundTrips: RoundTrips
@@ -311,7 +313,10 @@ export class LoadBalancer {
   /** Picks the less loaded of two random members with free capacity. */
   #pickMember(group: MemberGroup, near: boolean): Candidate | undefined {
     const now = performance.now()
-    let free = this.#candidates(group, now).filter(
+    const [all, blocked] = [this.#candidates(group, now), this.#host.blocked()]
+    // Queueing for a busy member is better than waiting for a blocked one, whose requests cannot be recalled.
+    const running = blocked.size === 0 ? all : all.filter(({ name }) => !blocked.has(name))
+    let free = (running.length > 0 ? running : all).filter(
       ({ availableAt, inFlight, limit }) => availableAt <= now && inFlight < limit,
     )
     const responsive = free.filter(({ backoffMs, backoffUntil }) => backoffMs === 0 || backoffUntil <= now)

@@ -1,7 +1,14 @@
 import { MemberEvent, type NativeEvent, readMembers } from '../addon/packed.js'
 import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { checkName } from '../common/check.js'
-import { callAddon, copyWithCurrentStack, type Deferred, stoppedError, traced } from '../common/errors.js'
+import {
+  callAddon,
+  codeOf,
+  copyWithCurrentStack,
+  type Deferred,
+  stoppedError,
+  traced,
+} from '../common/errors.js'
 import type { Outcome } from '../common/latencies.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { Semaphore } from '../common/semaphore.js'
@@ -9,10 +16,12 @@ import type { Telemetry } from '../common/telemetry.js'
 import { performance } from '../common/timers.js'
 import { isInternal, type Operation, type Tracing } from '../common/tracing.js'
 import { checkWait, type WaitOptions } from '../common/wait.js'
+import type { BalancerHost } from './balancer.js'
 import { type AnyMember, type AnyOptions, LoadBalancer, type SendRequest } from './balancer.js'
 import { isConnectionless } from './connectionless.js'
 import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import { checkHandler, type Handler } from './handlers.js'
+import { isResponderOptional } from './optional-responder.js'
 import { Publisher, type PublisherHost, type Sent } from './publisher.js'
 import { type Answers, checkQueryOptions, Queries, type QueryOptions } from './queries.js'
 import { readReply } from './replies.js'
@@ -38,6 +47,7 @@ import { MessageTransport } from './transport.js'
 export interface RouterHost extends Encoding, PublisherHost, RespondersHost, SubscriptionsHost {
   telemetry: Telemetry
   roundTrips: RoundTrips
+  blocked: BalancerHost['blocked']
 }
 
 /**
@@ -85,6 +95,7 @@ export class MessageRouter {
       load: (member) => this.#requests.load(member),
       roundTrips: host.roundTrips,
       limitReached: host.limitReached,
+      blocked: host.blocked,
       random: Math.random,
     })
   }
@@ -180,6 +191,9 @@ export class MessageRouter {
       }
       outcome = 'ok'
       return answer
+    } catch (error) {
+      if (codeOf(error) === 'ERR_HEARSAY_NO_ANSWER' && isResponderOptional(options)) outcome = 'ok'
+      throw error
     } finally {
       if (!isInternal(namespace)) this.#host.telemetry.requests.record(namespace ?? short, outcome, startedAt)
     }

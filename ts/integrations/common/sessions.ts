@@ -1,4 +1,5 @@
 import { isRunning, packedMembers, shortenTombstones, writeIgnoringQuotas } from '../../addon/natives.js'
+import type { Acknowledged } from '../../addon/pending.js'
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
@@ -10,7 +11,9 @@ import { isAnything, isString, listOf } from '../../common/shapes.js'
 import { after, epochMs, performance, type Timer } from '../../common/timers.js'
 import { fallbacksOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
+import { optionalResponder } from '../../messages/optional-responder.js'
 import type { Namespace } from '../../namespace.js'
+import { hostOf } from '../../state/state.js'
 import { shared } from './shared.js'
 
 const CHANGE_TOPIC = 'written'
@@ -28,6 +31,10 @@ const UNKNOWN_IDS_MAX = 10_000
 const UNKNOWN_IDS_PER_SWEEP = 500
 /** How long a change waits on a LAN for a server's acknowledgement, unless the caller sets a timeout. */
 const ACK_TIMEOUT_MS = 500
+/** How long a change waits on a LAN for one kind of acknowledgement, before it also requests the other kind. */
+const HEAD_START_MS = 50
+/** With more peers, the direct message goes first, because polls for replication are rate-limited. */
+const POLLED_PEERS_MAX = 8
 /** How long a change for a skipped server may stay queued on a LAN, for example behind a full socket buffer. */
 const BACKGROUND_TIMEOUT_MS = 5_000
 /**
@@ -127,9 +134,9 @@ const isSameExceptExpiry = (a: SessionContent, b: SessionContent): boolean =>
 /**
  * Stores sessions in the shared state, so they survive as long as any member does.
  *
- * A user's next request can reach any server before replication does. Each write is therefore also sent
- * directly to all servers, and waits for their acknowledgements. A server keeps such a change until its
- * replica has it, however long replication takes.
+ * A user's next request can reach any server before replication does. Each write therefore waits until all
+ * replicas have it, which needs no other event loop. If replication lags, the write is also sent directly, and
+ * a server keeps it until its replica has it.
  */
 export class Sessions {
   /**
@@ -214,9 +221,12 @@ export class Sessions {
       const extendedMs = expiryOf(data, now, ttlMs) - expiryOf(found.data, found.at, ttlMs)
       if (extendedMs >= 0 && extendedMs < remaining / 10 && isSameExceptExpiry(found.data, data)) return
     }
+    // A version that has not replicated here may outrank this write in the state, and would then confirm it.
+    const recent = this.#recentWrites.get(sid)
+    const key = recent === undefined || this.#hasReplicated(sid, recent) ? SESSION_PREFIX + sid : undefined
     const at = this.#write(sid, text, remaining, found)
     const head = `"sid":${JSON.stringify(sid)},"ttlMs":${remaining},"replaces":${found?.at ?? 0}`
-    await this.#notifyAll(new JsonText(`{${head},"at":${at},"data":${text}}`), timeoutMs)
+    await this.#notifyAll(new JsonText(`{${head},"at":${at},"data":${text}}`), timeoutMs, key)
   }
 
   /**
@@ -358,14 +368,55 @@ export class Sessions {
     }
     const change = { gone: ids }
     this.#applyChange(change)
-    await this.#notifyAll(change, timeoutMs)
+    const marker = ids.length === 1 && firstError === undefined ? DESTROYED_PREFIX + ids[0] : undefined
+    await this.#notifyAll(change, timeoutMs, marker)
     if (firstError !== undefined) throw firstError
   }
 
   /**
-   * Sends a change to all other servers. Servers that do not answer get it later through the shared state.
+   * Waits until all other servers have a change, either in their replica of the state key `key` or as a direct
+   * message. Servers that do not answer get it later through the shared state.
    */
-  async #notifyAll(change: OutgoingChange, timeoutMs?: number): Promise<void> {
+  async #notifyAll(change: OutgoingChange, timeoutMs?: number, key?: string): Promise<void> {
+    let servers = this.#otherMembers()
+    if (servers.length === 0) return
+    const roundTrips = roundTripsOf(this.#cluster)
+    const waitMs = timeoutMs ?? roundTrips.timeoutMs(ACK_TIMEOUT_MS, { trips: 3 })
+    const headStartMs = Math.min(waitMs, roundTrips.timeoutMs(HEAD_START_MS))
+    const isSilent = ({ name, liveness }: Member): boolean =>
+      liveness !== 'alive' || this.#view.isOverdue('sessions', name)
+    if (servers.length <= POLLED_PEERS_MAX && !servers.some(isSilent)) {
+      const acks = await this.#pollReplicas(key, headStartMs)
+      // The list of missing members is truncated if many have joined meanwhile.
+      if (acks !== undefined && acks.missing.length === acks.of - acks.count)
+        servers = servers.filter(({ name }) => acks.missing.includes(name))
+      if (servers.length === 0) return
+    }
+    // A blocked event loop answers no message, but its replica can still confirm.
+    const replicated = deferred<void>()
+    let polling: AbortController | undefined
+    const timer = after(headStartMs, async () => {
+      polling = new AbortController()
+      const acks = await this.#pollReplicas(key, waitMs, polling.signal)
+      if (acks?.missing.length === 0) replicated.resolve()
+    })
+    await Promise.all(servers.map((server) => this.#notify(server, change, replicated.promise, timeoutMs)))
+    timer.cancel()
+    polling?.abort()
+  }
+
+  /** Waits until all replicas have a key, for at most `timeoutMs`. Undefined if they cannot be polled. */
+  #pollReplicas(
+    key: string | undefined,
+    timeoutMs: number,
+    signal?: AbortSignal,
+  ): Promise<Acknowledged | undefined> | undefined {
+    if (key === undefined) return undefined
+    const { durability, space } = hostOf(this.#space.state)
+    return durability.acknowledgements(space + key, timeoutMs, signal).catch(() => undefined)
+  }
+
+  #otherMembers(): Member[] {
     // Comparing the bytes of the list is cheaper than decoding it for every write.
     const packed = packedMembers(this.#cluster)
     if (packed === undefined || !this.#others?.packed?.equals(packed))
@@ -373,10 +424,15 @@ export class Sessions {
         packed,
         members: this.#cluster.members().filter(({ name }) => name !== this.#selfName),
       }
-    await Promise.all(this.#others.members.map((member) => this.#notify(member, change, timeoutMs)))
+    return this.#others.members
   }
 
-  async #notify({ name, liveness }: Member, change: OutgoingChange, timeoutMs?: number): Promise<void> {
+  async #notify(
+    { name, liveness }: Member,
+    change: OutgoingChange,
+    replicated: Promise<void>,
+    timeoutMs?: number,
+  ): Promise<void> {
     const fallbacks = fallbacksOf(this.#cluster)
     const report = this.#view.report(name)
     if (report?.uses('sessions') === false) return
@@ -390,8 +446,13 @@ export class Sessions {
     const wait = { name, timeoutMs, skip: () => skipped.resolve(SKIPPED) }
     this.#waits.add(wait)
     try {
-      const acknowledged = this.#space.request(name, CHANGE_TOPIC, change, { timeoutMs: waitMs })
-      if ((await Promise.race([acknowledged, skipped.promise])) !== SKIPPED) return
+      const acknowledged = this.#space.request(
+        name,
+        CHANGE_TOPIC,
+        change,
+        optionalResponder({ timeoutMs: waitMs }),
+      )
+      if ((await Promise.race([acknowledged, replicated, skipped.promise])) !== SKIPPED) return
     } catch (error) {
       const code = codeOf(error)
       if (NO_SERVER_ERRORS.includes(code)) return
@@ -414,7 +475,7 @@ export class Sessions {
     const release = (): void => {
       if (hasRoom) this.#backgroundCount--
     }
-    this.#space.request(name, CHANGE_TOPIC, change, { timeoutMs }).then(release, release)
+    this.#space.request(name, CHANGE_TOPIC, change, optionalResponder({ timeoutMs })).then(release, release)
   }
 
   /**

@@ -29,6 +29,12 @@ interface PendingRequest extends ResponseHandlers {
  */
 export class PendingRequests {
   readonly #pending = new Map<string, PendingRequest>()
+  readonly #skipSilent: (server: string) => boolean
+
+  /** At a request's timeout, `skipSilent` decides whether it completes without a server that has not answered. */
+  constructor(skipSilent: (server: string) => boolean) {
+    this.#skipSilent = skipSilent
+  }
 
   get size(): number {
     return this.#pending.size
@@ -62,6 +68,9 @@ export class PendingRequests {
       if (handlers.single) for (const server of [...unfinished.keys()]) this.#markServerFinished(id, server)
     }
     const timeOut = (): void => {
+      if (handlers.onTimeout !== undefined)
+        for (const server of [...unfinished.keys()])
+          if (this.#skipSilent(server)) this.#markServerFinished(id, server)
       if (this.#pending.delete(id)) handlers.onTimeout?.()
     }
     const timer = after(timeoutMs, () => afterPendingReads(timeOut))

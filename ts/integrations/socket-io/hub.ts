@@ -154,6 +154,14 @@ export class Hub {
     )
   }
 
+  /** Whether a member is suspected, or reports a blocked event loop. */
+  isKnownSilent(member: string): boolean {
+    return (
+      this.#view.report(member) !== undefined ||
+      attempt(() => this.#cluster.member(member))?.liveness === 'suspect'
+    )
+  }
+
   /** Reveals a paused process without any traffic, if the failure detector waits longer than the adapter. */
   #suspectMs(member: string): number {
     const since = this.#suspectedAt.get(member)
