@@ -46,6 +46,8 @@ function handshakes(
     checkForPause: () => {},
     deletedSince: () => ({ keys: [], tags: [], all: false }),
     forgetAll: note('forget'),
+    hideValues: () => {},
+    endHiding: () => {},
     clearAll: async () => note('clear')(),
     closed: note('close'),
     opened: note('open'),

@@ -150,3 +150,47 @@ test.serial('a delete that waits for a blocked member finishes after the cache h
   a.cache.close()
   t.is(await within(10_000, deleted), undefined)
 })
+
+for (const backlogMs of [0, 1_500, 5_000]) {
+  test.serial(
+    `the others keep their values if a paused member returns with a backlog of ${backlogMs} ms`,
+    async (t) => {
+      const { world, database, a, b, blocked, readAll } = await start(t)
+      blocked.pause(8_000)
+      if (backlogMs > 0) world.at(8_000, () => blocked.block(backlogMs))
+      await world.run(16_000)
+      const { loads } = database
+      for (const host of [a, b]) await readAll(host)
+      t.is(database.loads, loads)
+    },
+  )
+}
+
+for (const reports of [true, false]) {
+  test.serial(
+    `no old value is served if a reconnected member reports its deletes ${reports ? 'late' : 'never'}`,
+    async (t) => {
+      const { world, database, a, b, blocked, within, readAll } = await start(t)
+      blocked.side = 1
+      for (const host of [a, b]) {
+        host.loses(blocked, 'memberDied')
+        blocked.loses(host, 'memberDied')
+      }
+      database.version = 2
+      await within(100, blocked.cache.delete(KEYS.slice(0, 10)))
+      blocked.side = 0
+      blocked.block(1_700)
+      for (const host of [a, b]) {
+        host.findsAgain(blocked)
+        blocked.findsAgain(host)
+      }
+      t.is(await within(1_400, a.cache.get('k0')), 2)
+      if (!reports) blocked.crash()
+      await world.run(5_000)
+      t.deepEqual(
+        await readAll(a),
+        KEYS.map((_, i) => (i < 10 || !reports ? 2 : 1)),
+      )
+    },
+  )
+}

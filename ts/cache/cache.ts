@@ -122,6 +122,8 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       checkForPause: () => this.#checkForPause(clock.now()),
       deletedSince: (time) => this.#memory.drops.since(time),
       forgetAll: () => this.#memory.clear(),
+      hideValues: () => this.#memory.hide(),
+      endHiding: (areValid) => this.#memory.endHiding(areValid),
       clearAll: () => this.#deletes.clearAll(),
       closed: () => this.#memory.close(),
       opened: () => {
@@ -346,7 +348,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       case 'get':
         return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.serve(request)
       case 'peek':
-        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.peek(request.key)
+        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.peek(from, request.key)
       case 'loading':
         this.#owner.renewLoad(request.token)
         break

@@ -114,7 +114,7 @@ export class MissHandler {
       // Yield until `find` has added this fetch to `memory.fetches`, where a concurrent delete can invalidate
       // it.
       await null
-      const end = this.#clock.now() + this.#times.loadMs
+      let end = this.#clock.now() + this.#times.loadMs
       let token: number | undefined
       let before: string | undefined
       for (let failures = 0; failures < OWNER_FAILURES_MAX; ) {
@@ -159,6 +159,8 @@ export class MissHandler {
             // The value is too large to send, so each process loads its own copy.
             return load === undefined ? undefined : (await this.#loadAndKeepCopy(key, load, false)).text
           case 'wait':
+            // After a tag delete, a lookup can wait for two loads in turn.
+            if (token !== undefined && token !== reply.token) end = this.#clock.now() + this.#times.loadMs
             token = reply.token
             break
           case 'again':

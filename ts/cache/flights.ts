@@ -45,6 +45,11 @@ export class Flights<F extends Flight> {
     return this.#byKey.get(key)?.find((flight) => flight.isOpen && fits(flight))
   }
 
+  /** Returns a lookup or load of this key whose result may still be cached, depending on its tags. */
+  findCacheable(key: string): F | undefined {
+    return this.#byKey.get(key)?.find((flight) => !flight.isDropped)
+  }
+
   has(key: string): boolean {
     return this.#byKey.has(key)
   }

@@ -250,9 +250,10 @@ export class HandOver {
 
   /**
    * Sends a newly joined member the values whose keys it now owns. That member also fetches them from here on
-   * a miss, but only during its first `ttlMs`.
+   * a miss, until this transfer has succeeded.
    */
   async #transferToNewOwner(name: string): Promise<void> {
+    const [run, arrivals] = [this.#peers.instances.get(name), this.#arrivalCount]
     let scanned = 0
     let puts: Put[] = []
     try {
@@ -267,6 +268,9 @@ export class HandOver {
         await this.#clock.pause(1)
       }
       await this.#sendInParts(name, puts)
+      // A later arrival may be a reset of this peer, which has dropped the values again.
+      if (arrivals === this.#arrivalCount && this.#peers.instances.get(name) === run && run !== undefined)
+        this.#peers.handedOver.add(name)
     } catch {
       // The peer is gone or unresponsive, or this member has stopped. The values stay here, where the new
       // owner can fetch them.

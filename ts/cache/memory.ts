@@ -103,9 +103,23 @@ export class Memory {
    * missed.
    */
   clear(): void {
-    const everything = { keys: [], tags: [], all: true }
     for (const store of [this.own, this.copies]) store.clear()
-    for (const flights of [this.fetches, this.running, this.loads]) flights.mark(everything)
+    this.#invalidateFlights()
+  }
+
+  /** Acts like `clear`, but keeps the values unused until `endHiding`. */
+  hide(): void {
+    for (const store of [this.own, this.copies]) store.hide()
+    this.#invalidateFlights()
+  }
+
+  endHiding(areValid: boolean): void {
+    for (const store of [this.own, this.copies]) store.endHiding(areValid)
+  }
+
+  #invalidateFlights(): void {
+    for (const flights of [this.fetches, this.running, this.loads])
+      flights.mark({ keys: [], tags: [], all: true })
   }
 
   /**

@@ -32,7 +32,7 @@ export class Owner {
   readonly #outcomes = new WeakMap<GrantedLoad, Deferred<Reply>>()
   /**
    * The token that identifies the next load. It starts at a random number, so that tokens differ between
-   * owners and across restarts.
+   * owners and across restarts. Tokens are even: the odd number after each is for `#serveAfter`.
    */
   #nextLoadToken = Math.floor(Math.random() * 2 ** 20) * 2 ** 32
   /** Until this time, a miss first queries the key's former owner. */
@@ -60,9 +60,28 @@ export class Owner {
   serve({ key, canLoad, token }: CacheRequest & { ask: 'get' }): Reply | Promise<Reply> {
     const load = token === undefined ? undefined : this.#loadsByToken.get(token)
     if (load !== undefined) return this.#awaitLoad(load)
+    const earlier = token === undefined ? undefined : this.#loadsByToken.get(token - 1)
+    return earlier?.key === key ? this.#serveAfter(earlier) : this.#serveKey(key, canLoad, false)
+  }
+
+  /**
+   * Serves a request once a load has finished, because a tag was deleted between the start of that load and the
+   * request. The load's value is then in the cache, unless it has that tag.
+   */
+  async #serveAfter(load: GrantedLoad): Promise<Reply> {
+    const { is } = load.isDropped ? { is: 'again' } : await this.#awaitLoad(load)
+    return is === 'wait' ? { is, token: load.token + 1 } : this.#serveKey(load.key, true, true)
+  }
+
+  /** `hasWaited` keeps constant deletes of a value's tag from delaying a request by more than one load. */
+  #serveKey(key: string, canLoad: boolean, hasWaited: boolean): Reply | Promise<Reply> {
     const now = this.#clock.now()
     const entry = this.#servableEntry(key, now)
     if (entry !== undefined && now < entry.freshUntil) return replyWith(entry, now)
+    const { loads, isOpen } = this.#memory
+    const mayWait = canLoad && !hasWaited && isOpen && loads.findShareable(key) === undefined
+    const earlier = mayWait ? loads.findCacheable(key) : undefined
+    if (earlier !== undefined) return entry === undefined ? this.#serveAfter(earlier) : replyWith(entry, now)
     return this.#serveMiss(key, canLoad, entry, now)
   }
 
@@ -92,12 +111,14 @@ export class Owner {
   }
 
   /**
-   * Answers with the value if it is cached and fresh. Otherwise answers `again`, and does not start a load.
+   * Answers with the value if it is cached and fresh. Otherwise answers `done` if the member `from` has been
+   * sent all its values, or else `again`. Never starts a load.
    */
-  peek(key: string): Reply {
+  peek(from: string, key: string): Reply {
     const now = this.#clock.now()
     const entry = this.#servableEntry(key, now)
-    if (entry === undefined || now >= entry.freshUntil) return { is: 'again' }
+    if (entry === undefined || now >= entry.freshUntil)
+      return { is: this.#peers.handedOver.has(from) ? 'done' : 'again' }
     return replyWith(entry, now)
   }
 
@@ -157,7 +178,8 @@ export class Owner {
   }
 
   #grantLoad(key: string): GrantedLoad {
-    const load = new GrantedLoad(key, this.#nextLoadToken++, this.#clock.now())
+    const load = new GrantedLoad(key, this.#nextLoadToken, this.#clock.now())
+    this.#nextLoadToken += 2
     this.#loadsByToken.set(load.token, load)
     this.#memory.loads.add(key, load)
     return load
@@ -208,7 +230,7 @@ export class Owner {
 
   /**
    * Fetches a value from the key's former owner, which saves a load. This is tried only during the first
-   * `ttlMs` after this member joined the hash ring.
+   * `ttlMs` after this member joined the hash ring, and until the former owner has handed over its values.
    */
   async #fetchFromFormerOwner(key: string): Promise<Reply | undefined> {
     const now = this.#clock.now()
@@ -223,6 +245,7 @@ export class Owner {
       if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#peers.recordFallback(former)
       return undefined
     })
+    if (reply?.is === 'done') this.#peers.forgetFormerOwner(former)
     const isUsable =
       reply?.is === 'value' && !load.isDropped && !drops.isRecent(key, reply.tags, this.#clock.now())
     this.recordLoadOutcome(load.token, isUsable ? reply : { is: 'again' })

@@ -47,8 +47,10 @@ const RESEND_DELAY_MS = 1_500
  * reject values of keys that were invalidated during the partition.
  */
 const TRANSFER_DELAY_MS = 20_000
-/** If a reconnected peer does not report its deletes within this time, this member clears its cache. */
+/** If a reconnected peer does not report its deletes within this time, this member hides its values. */
 const MISSED_DELETES_TIMEOUT_MS = 1_000
+/** How often to check whether a blocked peer can receive the deletes that it missed. */
+const RESUME_CHECK_INTERVAL_MS = 100
 /** Timeout of a handshake, after which this member probes the peer for an unreported block. */
 const HELLO_TIMEOUT_MS = 2_000
 /** Timeout of later attempts. It exceeds the response time of any peer that has passed that check. */
@@ -92,6 +94,10 @@ export interface PeersHost {
   deletedSince(time: number): Drop
   /** Clears the local cache, because deletes may have been missed. */
   forgetAll(): void
+  /** Stops using the values that are cached now, because a peer may yet report their deletes. */
+  hideValues(): void
+  /** Uses the hidden values again if they are valid, and otherwise drops them. */
+  endHiding(areValid: boolean): void
   /** Clears the cache on all members. */
   clearAll(): Promise<void>
   /** Clears the local cache, and stops caching until `opened` is called. */
@@ -121,6 +127,8 @@ interface HandshakeReply {
 export class Peers {
   /** The other members with this cache: name to process instance id. */
   readonly instances: Map<string, string> = new Map()
+  /** Peers that have been sent all the values of their keys since their last handshake. */
+  readonly handedOver: Set<string> = new Set()
   /** The name of this member. */
   readonly me: string
   /**
@@ -154,6 +162,8 @@ export class Peers {
   readonly #missedSince = new Map<string, { readonly at: number }>()
   /** Members that have reconnected after a partition, and have not yet reported the deletes on their side. */
   readonly #reconnectedPeers = new Set<string>()
+  /** Reconnected members whose report is late. Reads no longer wait for it, but skip the earlier values. */
+  readonly #lateReporters = new Set<string>()
   /** Callers that wait until `isSynced` is true. */
   readonly #syncWaiters: (() => void)[] = []
   /** Peers that were already caching when this member joined, and so may hold values of its keys. */
@@ -385,6 +395,10 @@ export class Peers {
       : undefined
   }
 
+  forgetFormerOwner(name: string): void {
+    this.#formerOwners.delete(name)
+  }
+
   /**
    * Handles a failed request: skips the member until it answers again, or removes it if it does not have this
    * cache.
@@ -439,6 +453,8 @@ export class Peers {
     this.#unresponsive.delete(name)
     this.#reconnectedPeers.delete(name)
     this.#formerOwners.delete(name)
+    this.handedOver.delete(name)
+    this.#abandonReport(name)
     this.#unansweredSince.delete(name)
     this.#missedSince.delete(name)
     this.#owners.delete(name)
@@ -449,14 +465,17 @@ export class Peers {
   /** Answers a member's handshake. */
   handleHello(
     name: string,
-    { run, isSettled, others, digests, episode }: CacheRequest & { ask: 'hello' },
+    { run, isSettled, others, digests, episode, isRepeat }: CacheRequest & { ask: 'hello' },
   ): Reply {
     const isNew = this.instances.get(name) !== run
     const names = this.#roster.pack(this.instances.keys(), digests)
     const reply = { is: 'known' as const, ...names, ...this.#introduction() }
     this.#addPeer(name, run)
     this.#skipped.recordReset(run, episode)
-    if (isSettled) this.#mergeWith(name, isNew, others)
+    // The handshake of a resumed peer can overtake the event of its return, which exchanges the missed deletes.
+    const isReturning = isNew && isRepeat === true && this.#deadPeers.has(name)
+    if (isReturning) this.#hideUntilReport(name)
+    if (isSettled) this.#mergeWith(name, isNew && !isReturning, others)
     return reply
   }
 
@@ -501,11 +520,27 @@ export class Peers {
   handleDeletesReported(name: string, { run, episode }: CacheRequest & { ask: 'missed' }): Reply {
     // The member may have reset without a handshake, while it considered this one dead.
     this.#skipped.recordReset(run, episode)
-    const wasLost = this.#reconnectedPeers.delete(name) || this.#deadPeers.has(name)
+    const wasLost = this.#acceptReport(name) || this.#deadPeers.has(name)
     // It may also have started caching, which it announces only to members that it considers live.
     if (!wasLost && this.instances.get(name) === run) this.#addToRing(name)
     this.#wakeIfSynced()
     return { is: wasLost ? 'done' : 'neverLost' }
+  }
+
+  /** Records that a member has reported its deletes. Returns whether that report was awaited. */
+  #acceptReport(name: string): boolean {
+    const wasLate = this.#lateReporters.delete(name)
+    if (wasLate && this.#lateReporters.size === 0) this.#host.endHiding(true)
+    return this.#reconnectedPeers.delete(name) || wasLate
+  }
+
+  #hideUntilReport(name: string): void {
+    this.#lateReporters.add(name)
+    this.#host.hideValues()
+  }
+
+  #abandonReport(name: string): void {
+    if (this.#lateReporters.delete(name)) this.#host.endHiding(false)
   }
 
   end(): void {
@@ -529,6 +564,7 @@ export class Peers {
 
   #addPeer(name: string, run: string): void {
     this.instances.set(name, run)
+    this.handedOver.delete(name)
     // A peer's message can arrive before the event of its return, which must still send the missed deletes.
     if (this.#deadPeers.get(name)?.run !== run) this.#deadPeers.delete(name)
     this.#unresponsive.delete(name)
@@ -657,7 +693,8 @@ export class Peers {
         }
         const timeoutMs = this.roundTrips.timeoutMs(lanMs, { member: name, trips: 5 })
         const roster = this.#roster
-        const hello = { ask: 'hello' as const, digests: roster.digests, ...this.#introduction() }
+        const isRepeat = this.instances.get(name) === member.id
+        const hello = { ask: 'hello' as const, digests: roster.digests, isRepeat, ...this.#introduction() }
         const reply = await this.#skipped.unlessSkipped(name, this.request(name, hello, timeoutMs))
         if (reply === undefined) continue
         if (reply.is !== 'known') return undefined
@@ -714,7 +751,7 @@ export class Peers {
     this.#clock.after(this.roundTrips.timeoutMs(MISSED_DELETES_TIMEOUT_MS, { member: name }), () => {
       if (this.#reconnectedPeers.delete(name)) {
         this.recordFallback(name)
-        this.#host.forgetAll()
+        this.#hideUntilReport(name)
       }
       this.#wakeIfSynced()
     })
@@ -722,20 +759,24 @@ export class Peers {
     this.#missedSince.set(name, died)
     let acknowledged = 0
     for (const [i, { drop }] of missed.entries()) {
-      const reply = await this.#tryNotify(name, run, {
-        ask: 'missed',
-        drop,
-        isLast: i === missed.length - 1,
-        episode: this.#episode,
-        ...this.stamp(),
-      })
+      const isLast = i === missed.length - 1
+      const send = (): Promise<Reply | undefined> =>
+        this.#tryNotify(name, run, { ask: 'missed', drop, isLast, episode: this.#episode, ...this.stamp() })
+      let reply = await send()
+      // A blocked peer needs no deletes, but its answer releases the hidden values.
+      while (reply === undefined && this.isSkipped(name)) {
+        while (this.isSkipped(name)) await this.#clock.pause(RESUME_CHECK_INTERVAL_MS)
+        if (this.#hasEnded || this.#missedSince.get(name) !== died) return
+        reply = await send()
+      }
       if (reply !== undefined && ++acknowledged === missed.length && this.#missedSince.get(name) === died)
         this.#missedSince.delete(name)
-      if (reply?.is === 'neverLost') this.#reconnectedPeers.delete(name)
+      if (reply?.is === 'neverLost') this.#acceptReport(name)
     }
     this.#wakeIfSynced()
     if (this.instances.get(name) === run) this.#addToRing(name)
     this.#clock.after(this.healingMs, () => {
+      this.#abandonReport(name)
       for (const { drop } of missed)
         void this.#tryNotify(name, run, { ask: 'drop', drop, puts: [], isFirst: false, ...this.stamp() })
     })

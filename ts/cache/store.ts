@@ -16,6 +16,8 @@ export interface Entry {
    */
   sharedAt: number
   wasRead: boolean
+  /** A hidden entry is not served, but deletes and evictions apply to it. */
+  isHidden: boolean
   bytes: number
 }
 
@@ -23,7 +25,7 @@ export interface Entry {
  * Heap bytes of an entry, excluding its text and tags: the object, its slots in the map and the eviction
  * order, and the string headers.
  */
-const ENTRY_OVERHEAD_BYTES = 264
+const ENTRY_OVERHEAD_BYTES = 272
 /** Heap bytes of each tag of an entry, excluding its text: its slots in the entry's list and in the index. */
 const TAG_OVERHEAD_BYTES = 60
 
@@ -87,7 +89,7 @@ export class Store {
   /** Returns the entry of a key, fresh or stale, unless it has expired. */
   get(key: string, now: number): Entry | undefined {
     const entry = this.#entries.get(key)
-    if (entry === undefined) return undefined
+    if (entry === undefined || entry.isHidden) return undefined
     if (entry.staleUntil <= now) {
       this.delete(key)
       return undefined
@@ -96,8 +98,20 @@ export class Store {
     return entry
   }
 
-  entries(): IterableIterator<[string, Entry]> {
-    return this.#entries[Symbol.iterator]()
+  *entries(): IterableIterator<[string, Entry]> {
+    for (const pair of this.#entries) if (!pair[1].isHidden) yield pair
+  }
+
+  hide(): void {
+    for (const entry of this.#entries.values()) entry.isHidden = true
+  }
+
+  /** Serves the hidden entries again if they are valid, and otherwise deletes them. */
+  endHiding(areValid: boolean): void {
+    for (const [key, entry] of [...this.#entries]) {
+      if (areValid) entry.isHidden = false
+      else if (entry.isHidden) this.delete(key)
+    }
   }
 
   /** Records that a value of this key was sent to another member, even if it is not cached here. */
@@ -129,6 +143,7 @@ export class Store {
       tags,
       sharedAt: Number.NEGATIVE_INFINITY,
       wasRead: false,
+      isHidden: false,
       bytes,
     }
     this.#entries.set(key, entry)

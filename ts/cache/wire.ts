@@ -72,7 +72,7 @@ export interface Puts {
 export type CacheRequest =
   /** Requests a value, or permission to load it. With `token`, polls for the result of that running load. */
   | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined }
-  /** Requests a value only if it is cached. */
+  /** Requests a value only if it is cached. The reply `done` says that all values have been handed over. */
   | { ask: 'peek'; key: string }
   /** Renews the lease of a running load. */
   | { ask: 'loading'; token: number }
@@ -95,8 +95,11 @@ export type CacheRequest =
   | { ask: 'list'; token: number; prefix: string }
   /** Hands values over to their new owner. */
   | ({ ask: 'take' } & Puts)
-  /** The handshake: the sender has this cache, and must receive deletes. `digests` are those of its `Roster`. */
-  | ({ ask: 'hello'; digests?: string | undefined } & Introduction)
+  /**
+   * The handshake: the sender has this cache, and must receive deletes. `digests` are those of its `Roster`.
+   * `isRepeat` means that the receiver already is the sender's peer.
+   */
+  | ({ ask: 'hello'; digests?: string | undefined; isRepeat?: boolean | undefined } & Introduction)
   /** Announces that the sender has started caching. */
   | { ask: 'here'; run: string }
 
@@ -151,6 +154,7 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   canLoad: isFlag,
   isFirst: isFlag,
   isSettled: isFlag,
+  isRepeat: isFlag,
   isLast: isFlag,
   all: isFlag,
   tags: isTexts,
@@ -162,7 +166,7 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
 /** Fields that only some deletes, handshakes or transferred values have. */
-const OPTIONAL_FIELDS = ['batch', 'after', 'prefixes', 'digests', 'bits', 'episode']
+const OPTIONAL_FIELDS = ['batch', 'after', 'prefixes', 'digests', 'bits', 'episode', 'isRepeat']
 
 const VALUE_FIELDS = ['leftMs', 'staleMs', 'tags']
 const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
