@@ -7,6 +7,7 @@ import { nodeCommand } from '../../__test__/support/member-process.mjs'
 import { CALL_TIMEOUT_MS, startFleet } from '../fleet.mjs'
 import { now } from '../processes.mjs'
 import { Deliveries } from './deliveries.mjs'
+import { FAULTS, sampleCalls } from './faults.mjs'
 import { ROOMS, workloads } from './workloads.mjs'
 
 const MEMBER = nodeCommand(new URL('member.mjs', import.meta.url))
@@ -75,8 +76,14 @@ export class Application {
   }
 
   /** Makes one HTTP request, and returns the response's headers. @param {string} name */
-  async #request(name, path = workloads[name].path, user = this.#requests % USERS) {
-    const port = this.#ports[name][this.#requests++ % PROCESSES]
+  async #request(
+    name,
+    path = workloads[name].path,
+    user = this.#requests % USERS,
+    index = this.#requests % PROCESSES,
+  ) {
+    this.#requests++
+    const port = this.#ports[name][index]
     const headers = { 'x-user': user, cookie: this.#cookies[user] ?? '' }
     const [response] = await once(
       get({ host: '127.0.0.1', port, path, headers, agent: this.#agent }),
@@ -143,6 +150,32 @@ export class Application {
     const { calls } = await work()
     await sleep(SETTLE_MS)
     return ((this.#fleet.usage().cpuMs - before) * 1_000) / calls
+  }
+
+  /**
+   * Times these workloads on the other processes, while the last process has a fault.
+   *
+   * @param {string[]} names
+   * @param {number} ms
+   * @param {string} [fault] one of `FAULTS`
+   * @returns {Promise<import('./faults.mjs').Sample[][]>} the calls of each workload
+   */
+  async besideFault(names, ms, fault) {
+    const { processes } = this.#fleet
+    const sample = async (/** @type {string} */ name) => {
+      const { path } = workloads[name]
+      const samples = processes
+        .slice(0, -1)
+        .map((member, index) =>
+          path === undefined
+            ? member.call('sample', name, ms)
+            : sampleCalls(() => this.#request(name, path, undefined, index), ms),
+        )
+      return (await Promise.all(samples)).flat()
+    }
+    const samples = Promise.all(names.map(sample))
+    for (const end = now() + ms; fault !== undefined && now() < end; ) await FAULTS[fault](processes.at(-1))
+    return samples
   }
 
   /** Replaces the background load. @param {Record<string, number>} rates calls per second in all processes together */

@@ -1,6 +1,7 @@
 // `npm run bench:apps`: runs the workloads of a web application in three processes, on hearsay and on Redis. It
-// prints one table for each workload alone, and one for calls beside other load. Options, after `--`:
-//   --only lock,mixed  these workloads; `mixed` is the second table
+// prints one table for each workload alone, one for calls beside other load, and one for calls beside a faulty
+// process. Options, after `--`:
+//   --only lock,mixed  these workloads; `mixed` is the second table, and `faults` the third
 //   --runs 3           the number of rounds, in each of which the systems take turns
 //   --builds old=DIR   further builds of hearsay; each directory has `dist`, `native` and `node_modules`
 //   --json FILE        writes all figures
@@ -14,6 +15,7 @@ import { median, quantile } from '../processes.mjs'
 import { between, number } from '../report.mjs'
 import { flag, inTurn, integer, setUp, someOf, text } from '../runner.mjs'
 import { serverVersion } from '../servers.mjs'
+import { FAULTS } from './faults.mjs'
 import { workloads } from './workloads.mjs'
 
 /** The calls whose latency is measured beside other load. */
@@ -25,6 +27,22 @@ const LOADS = {
   '5,000 writes a second': { write: 5_000 },
   'mixed load': { write: 500, fewCounters: 600, presence: 200, cacheMiss: 200 },
 }
+/** The calls whose latency is measured beside a faulty process. */
+const BESIDE_FAULT = [
+  'lock',
+  'sessionWrite',
+  'limit',
+  'cacheMiss',
+  'claim',
+  'cacheDelete',
+  'update',
+  'setAndSpread',
+  'fetchSockets',
+]
+const FAULT_MS = 10_000
+/** Long enough for the failure detector to learn the heartbeat intervals. */
+const BEFORE_FAULT_MS = 5_000
+const SLOW_CALL_MS = 200
 const ALONE = Object.keys(workloads).filter((name) => workloads[name].busyCalls ?? workloads[name].gapMs)
 const PACED_MS = 500
 const WARM_UP_ROUNDS = 2
@@ -34,13 +52,13 @@ const HTTP_WARM_UP_ROUNDS = 5
 const LOAD_SETTLE_MS = 700
 
 const { options } = await setUp({
-  only: someOf([...ALONE, 'mixed']),
+  only: someOf([...ALONE, 'mixed', 'faults']),
   runs: integer,
   builds: text,
   json: text,
   docs: flag,
 })
-const { only: wanted = [...ALONE, 'mixed'], runs = 3 } = options
+const { only: wanted = [...ALONE, 'mixed', 'faults'], runs = 3 } = options
 const skipped = await prepare(['redis'])
 if (skipped.redis !== undefined) {
   console.error(`Redis cannot run: ${skipped.redis}`)
@@ -132,6 +150,32 @@ async function measureMixed() {
   )
 }
 
+/** Measures calls by workload, system and fault. Each fault gets new processes, and runs once. */
+async function measureFaults() {
+  const rows = BESIDE_FAULT.map((name) => byTitle((title) => ({ name, title, faults: {} })))
+  for (const fault of Object.keys(FAULTS)) {
+    for (const contestant of contestants) {
+      const application = await Application.start(contestant, BESIDE_FAULT)
+      try {
+        await application.besideFault(BESIDE_FAULT, BEFORE_FAULT_MS)
+        for (const [row, samples] of (
+          await application.besideFault(BESIDE_FAULT, FAULT_MS, fault)
+        ).entries()) {
+          rows[row][contestant.title].faults[fault] = {
+            calls: samples.length,
+            worstMs: Math.max(...samples.map(({ ms }) => ms)),
+            slow: samples.filter(({ ms }) => ms > SLOW_CALL_MS).length,
+            failed: samples.filter(({ hasFailed }) => hasFailed).length,
+          }
+        }
+      } finally {
+        await application.stop()
+      }
+    }
+  }
+  return rows.flatMap(Object.values)
+}
+
 /** @param {string[]} headings @param {string[][]} rows */
 const markdown = (headings, rows) =>
   [headings, headings.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`).join('\n')
@@ -147,6 +191,7 @@ for (const name of ALONE.filter((name) => wanted.includes(name))) {
   )
 }
 const mixed = wanted.includes('mixed') ? await measureMixed() : []
+const faults = wanted.includes('faults') ? await measureFaults() : []
 
 const ours = titles.slice(0, -1)
 const aloneTable = markdown(
@@ -167,15 +212,27 @@ const mixedTable = markdown(
   ['median / p99, ms', 'system', ...Object.keys(LOADS)],
   mixed.map(({ name, title, loads }) => [workloads[name].title, title, ...Object.values(loads).map(latency)]),
 )
-const tables = [Object.keys(alone).length > 0 && aloneTable, mixed.length > 0 && mixedTable].filter(Boolean)
-const report = [
-  ...tables,
-  `\`npm run bench:apps\`. ${about}; ${new Date().toISOString().slice(0, 10)}.`,
-].join('\n\n')
-console.log(report)
-if (options.json !== undefined)
-  writeFileSync(options.json, `${JSON.stringify({ about, alone, mixed }, null, 2)}\n`)
-if (options.docs) {
+const stall = ({ calls, worstMs, slow, failed }) =>
+  `${number(worstMs)} / ${Math.ceil((100 * slow) / calls)}%${failed > 0 ? `; ${failed} of ${calls} fail` : ''}`
+const faultsTable = markdown(
+  [`worst latency, ms / calls over ${SLOW_CALL_MS} ms`, 'system', ...Object.keys(FAULTS)],
+  faults.map(({ name, title, faults }) => [
+    workloads[name].title,
+    title,
+    ...Object.values(faults).map(stall),
+  ]),
+)
+const sections = [
+  ['apps', '', [Object.keys(alone).length > 0 && aloneTable, mixed.length > 0 && mixedTable].filter(Boolean)],
+  ['faults', ' -- --only faults', faults.length > 0 ? [faultsTable] : []],
+]
+for (const [section, args, tables] of sections) {
+  if (tables.length === 0) continue
+  const source = `\`npm run bench:apps${args}\`. ${about}; ${new Date().toISOString().slice(0, 10)}.`
+  const report = `\n${[...tables, source].join('\n\n')}\n`
+  console.log(report)
   const page = join(ROOT, 'docs/peers.md')
-  writeFileSync(page, between(readFileSync(page, 'utf8'), 'apps', `\n${report}\n`))
+  if (options.docs) writeFileSync(page, between(readFileSync(page, 'utf8'), section, report))
 }
+if (options.json !== undefined)
+  writeFileSync(options.json, `${JSON.stringify({ about, alone, mixed, faults }, null, 2)}\n`)

@@ -7,6 +7,7 @@ import { answer } from '../../__test__/support/calls.mjs'
 import { need } from '../messaging/kinds/need.mjs'
 import { now } from '../processes.mjs'
 import { Deliveries } from './deliveries.mjs'
+import { sampleCalls } from './faults.mjs'
 import { workloads } from './workloads.mjs'
 
 const CALLERS = 32
@@ -73,5 +74,7 @@ answer({
     }
   },
 
+  sample: (workload, ms) => sampleCalls(calls[workload], ms),
+  block: (ms) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms),
   takeDeliveries: () => deliveries.take(),
 })

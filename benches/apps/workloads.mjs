@@ -97,6 +97,12 @@ async function serveRooms(app, adapter) {
   return { call, port: await listen(http) }
 }
 
+/** @type {(adapter: unknown) => Promise<Offer>} */
+async function offerFetchSockets(adapter) {
+  const io = new (await import('socket.io')).Server({ adapter })
+  return { call: () => io.fetchSockets() }
+}
+
 /** @type {(app: App, channels: string[], listener: (message: any) => void) => Promise<void>} */
 async function subscribe({ connect }, channels, listener) {
   const subscriber = connect()
@@ -291,6 +297,26 @@ export const workloads = {
     title: '`setAndSpread`, or `SET`',
     hearsay: ({ cluster, name }) => ({ call: (i) => cluster.state.setAndSpread(`last/${name}`, i) }),
     redis: ({ redis, name }) => ({ call: (i) => redis.set(`last/${name}`, i) }),
+  },
+  claim: {
+    title: '`claim`, or `SET NX`',
+    hearsay: ({ cluster, name }) => ({ call: (i) => cluster.claim(`${name}/${i}`) }),
+    redis: ({ redis, name }) => ({ call: (i) => redis.set(`claim/${name}/${i}`, 1, 'PX', 60_000, 'NX') }),
+  },
+  cacheDelete: {
+    title: 'cache delete',
+    async hearsay({ cluster, load, name }) {
+      const pages = (await load('cache/index.js')).cache(cluster, 'pages')
+      return { call: (i) => pages.delete(`${name}/${i}`) }
+    },
+    redis: ({ redis, name }) => ({ call: (i) => redis.del(`page/${name}/${i}`) }),
+  },
+  fetchSockets: {
+    title: 'Socket.IO `fetchSockets`',
+    hearsay: async ({ cluster, load }) =>
+      offerFetchSockets((await load('integrations/socket-io.js')).createAdapter(cluster)),
+    redis: ({ connect }) =>
+      offerFetchSockets(need('@socket.io/redis-adapter').createShardedAdapter(connect(), connect())),
   },
   write: {
     title: 'write of 100 bytes',
