@@ -1,15 +1,23 @@
 // After `leave`, `lazyCluster` starts a new member. Integrations that only listen must move to that member
 // too.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
 import * as hocuspocus from '@hocuspocus/server'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { type Namespace, Server } from 'socket.io'
+import { cache } from '../../ts/cache/index.js'
 import { Cluster, lazyCluster } from '../../ts/index.js'
+import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { HearsayPubSub } from '../../ts/integrations/graphql-subscriptions.js'
 import { HearsayDocuments } from '../../ts/integrations/hocuspocus.js'
 import { HearsayEmitter } from '../../ts/integrations/mqemitter.js'
 import { instrument } from '../../ts/integrations/opentelemetry.js'
+import { HearsayEvents } from '../../ts/integrations/pubsub.js'
+import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { hearsayDriver } from '../../ts/integrations/unstorage.js'
+import { presence } from '../../ts/presence/index.js'
 import { until } from '../support/until.js'
 
 const timeoutMs = 60_000
@@ -101,3 +109,73 @@ test.serial(
     await Promise.all([other, here.connection, there.connection].map((one) => one.disconnect()))
   },
 )
+
+/** Starts a member alone, and puts `word` into every feature that tracks its peers. */
+async function startWithFeatures(t: ExecutionContext, name: string, word: string) {
+  const cluster = await Cluster.start({ name, failureDetector, logger: {} })
+  const io = new Server({ adapter: createAdapter(cluster, PATIENT) }).on('who', (answer) => answer(word))
+  const [pages, online] = [cache(cluster, 'pages', { timeoutMs }), presence(cluster, { graceMs: 0 })]
+  const [events, limiter] = [new HearsayEvents(cluster), new HearsayStore(cluster, { timeoutMs })]
+  const sessions = new HearsaySessions(cluster)
+  const document = await openDocument(cluster, 'shared')
+  t.teardown(async () => {
+    await cluster.stop()
+    await document.connection.disconnect()
+  })
+  limiter.init({ windowMs: 600_000 })
+  online.add('room', word)
+  events.publish('words', word)
+  /** Returns the events that a new subscriber gets before one that it publishes itself. */
+  const replay = async (): Promise<unknown[]> => {
+    const [replayed, end] = [[] as unknown[], Math.random()]
+    for await (const [, event] of events.subscribe('words', { lastEventId: '0' })) {
+      if (replayed.push(event) === 1) events.publish('words', end)
+      if (event === end) break
+    }
+    return replayed
+  }
+  await Promise.all([pages.set('page', word), document.append(word), replay()])
+  await promisify<string, object, void>(sessions.set.bind(sessions))(word, { cookie: {} })
+  return { word, cluster, io, pages, online, replay, limiter, sessions, document }
+}
+
+/** Drops a cluster's member events. The returned function reports that, as an overflowing queue does. */
+function loseMemberEvents(cluster: Cluster): () => void {
+  const { emit } = cluster
+  cluster.emit = (...args: unknown[]) =>
+    String(args[0]).startsWith('member') || Reflect.apply(emit, cluster, args)
+  return () => {
+    cluster.emit = emit
+    cluster.emit('lagged', { source: 'events', dropped: 1 })
+  }
+}
+
+for (const losesEvents of [false, true]) {
+  test(`every feature meets a member that started apart, and its successor${losesEvents ? ', despite lost events' : ''}`, async (t) => {
+    const a = await startWithFeatures(t, 'a', 'stays')
+    for (const word of ['first', 'second']) {
+      const b = await startWithFeatures(t, 'b', word)
+      // Otherwise the two would still receive each other's earlier broadcasts.
+      await sleep(1_100)
+      const reports = losesEvents ? [a, b].map(({ cluster }) => loseMemberEvents(cluster)) : []
+      await b.cluster.join([a.cluster.self.address], { timeoutMs })
+      await until(() => a.cluster.member('b')?.id === b.cluster.self.id && b.cluster.size === 2)
+      await a.cluster.state.setAndSpread('met', word)
+      for (const report of reports) report()
+      for (const [here, there] of [
+        [a, b],
+        [b, a],
+      ] as const) {
+        await until(async () => String(await here.io.serverSideEmitWithAck('who')) === there.word)
+        await until(() => here.online.count('room') === 2 && here.online.get('room', there.word))
+        await until(() => here.document.read()?.includes(there.word))
+        await until(async () => (await here.replay()).includes(there.word))
+        await until(() => promisify(here.sessions.get).call(here.sessions, there.word))
+        await until(async () => (await here.pages.get('page')) === undefined)
+      }
+      await a.limiter.increment(word)
+      t.is((await b.limiter.increment(word)).totalHits, 2)
+      await b.cluster.stop()
+    }
+  })
+}

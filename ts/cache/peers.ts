@@ -7,6 +7,7 @@ import type { Member } from '../common/member.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { HashRing } from '../coordination/ring.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../internals.js'
+import { followPeers } from '../members/peer-feed.js'
 import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
@@ -188,7 +189,7 @@ export class Peers {
   #cachedRoster: Roster | undefined
   /** The encoded member list at the last `catchUp`, to detect changes cheaply. Member events reset it. */
   #lastMemberList: Buffer | undefined
-  readonly #cleanups: (() => void)[] = []
+  readonly #stopFollowing: () => void
   #hasEnded = false
   #lastSequence = 0
   /** The highest sequence number of a delete or write received from each peer process. */
@@ -210,21 +211,10 @@ export class Peers {
       this.request(name, PING, timeoutMs),
     )
     this.#seenMembers = new Map(cluster.members().map(({ name, id }) => [name, id]))
-    this.#onMemberEvent('memberDied', ({ name, id }) => {
-      this.#seenMembers.delete(name)
-      this.#blocked.forget(name)
-      if (this.instances.get(name) !== id) return
-      const at = this.#missedSince.get(name)?.at ?? this.#unansweredSince.get(name) ?? this.#clock.now()
-      this.#deadPeers.set(name, { run: id, at })
-      this.removePeer(name, id)
+    this.#stopFollowing = followPeers(cluster, {
+      up: (member) => this.#handleUp(member),
+      down: (member, mayReturn) => this.#handleDown(member, mayReturn),
     })
-    this.#onMemberEvent('memberLeft', ({ name, id }) => {
-      this.#seenMembers.delete(name)
-      this.#blocked.forget(name)
-      this.removePeer(name, id)
-    })
-    this.#onMemberEvent('memberJoined', ({ name, id }) => this.#handleJoined(name, id))
-    this.#onMemberEvent('memberRevived', ({ name, id }) => void this.#handleRevived(name, id))
     this.settled = this.#startHandshakes()
   }
 
@@ -238,22 +228,35 @@ export class Peers {
     // decoding.
     const listed = packedMembers(this.#cluster)
     if (listed !== undefined && this.#lastMemberList?.equals(listed)) return this.settled
-    for (const { name, id } of this.#cluster.members()) {
-      if (this.#seenMembers.get(name) === id) continue
-      this.#cachedRoster = undefined
-      if (this.#deadPeers.get(name)?.run === id) void this.#handleRevived(name, id)
-      else this.#handleJoined(name, id)
-    }
+    for (const member of this.#cluster.members())
+      if (this.#seenMembers.get(member.name) !== member.id) this.#handleUp(member)
     this.#lastMemberList = listed
     return this.settled
   }
 
-  #handleJoined(name: string, run: string): void {
-    this.#seenMembers.set(name, run)
-    this.#blocked.forget(name)
+  #handleUp({ name, id }: Member): void {
+    this.#seenMembers.set(name, id)
+    this.#handleListChange(name)
     const before = this.instances.get(name)
-    if (before !== undefined && before !== run) this.removePeer(name, before)
-    this.#startHandshake(name)
+    if (before !== undefined && before !== id) this.removePeer(name, before)
+    const died = this.#deadPeers.get(name)
+    this.#deadPeers.delete(name)
+    if (died?.run === id) void this.#handleRevived(name, died)
+    else this.#startHandshake(name)
+  }
+
+  #handleDown({ name, id }: Member, mayReturn: boolean): void {
+    this.#seenMembers.delete(name)
+    this.#handleListChange(name)
+    const at = this.#missedSince.get(name)?.at ?? this.#unansweredSince.get(name) ?? this.#clock.now()
+    if (mayReturn && this.instances.get(name) === id) this.#deadPeers.set(name, { run: id, at })
+    this.removePeer(name, id)
+  }
+
+  #handleListChange(name: string): void {
+    this.#lastMemberList = undefined
+    this.#cachedRoster = undefined
+    this.#blocked.forget(name)
   }
 
   /** Whether the handshakes are complete, and all reconnected members have reported their deletes. */
@@ -546,20 +549,7 @@ export class Peers {
   end(): void {
     this.#hasEnded = true
     this.#skipped.end()
-    for (const end of this.#cleanups) end()
-  }
-
-  #onMemberEvent(
-    event: 'memberDied' | 'memberLeft' | 'memberJoined' | 'memberRevived',
-    act: (member: Member) => void,
-  ): void {
-    const listener = (member: Member): void => {
-      this.#lastMemberList = undefined
-      this.#cachedRoster = undefined
-      act(member)
-    }
-    this.#cluster.on(event, listener)
-    this.#cleanups.push(() => this.#cluster.off(event, listener))
+    this.#stopFollowing()
   }
 
   #addPeer(name: string, run: string): void {
@@ -736,15 +726,8 @@ export class Peers {
   }
 
   /** Exchanges missed deletes with a member that has reconnected after a partition. `get` waits for this. */
-  async #handleRevived(name: string, run: string): Promise<void> {
-    this.#seenMembers.set(name, run)
-    this.#blocked.forget(name)
-    const died = this.#deadPeers.get(name)
-    this.#deadPeers.delete(name)
-    if (died?.run !== run) {
-      this.#startHandshake(name)
-      return
-    }
+  async #handleRevived(name: string, died: { run: string; at: number }): Promise<void> {
+    const { run } = died
     this.#addPeer(name, run)
     this.#skipped.review()
     this.#reconnectedPeers.add(name)

@@ -1,4 +1,3 @@
-import { EventEmitter } from 'node:events'
 import { type AttachedCache, type HandOver, internalsOf } from '../internals.js'
 
 /**
@@ -8,21 +7,7 @@ import { type AttachedCache, type HandOver, internalsOf } from '../internals.js'
 export function attach(cluster: object, part: AttachedCache): () => void {
   const parts = internalsOf(cluster).caches
   parts.set(part.name, part)
-  adjustListenerLimit(cluster, 1)
-  return () => {
-    if (parts.delete(part.name)) adjustListenerLimit(cluster, -1)
-  }
-}
-
-/**
- * Adjusts the cluster's listener limit. Each cache adds listeners, which would otherwise trigger the leak
- * warning of Node.js.
- */
-function adjustListenerLimit(cluster: object, more: number): void {
-  if (!(cluster instanceof EventEmitter)) return
-  const limit = cluster.getMaxListeners()
-  // A limit of 0 means unlimited, so leave it unchanged.
-  if (limit > 0) cluster.setMaxListeners(limit + more)
+  return () => void parts.delete(part.name)
 }
 
 /** @internal The caches of a cluster. */

@@ -30,6 +30,7 @@ import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 import { fallbacksOf, roundTripsOf } from '../internals.js'
 import type { Lagged } from '../members/events.js'
+import { followPeers } from '../members/peer-feed.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './common/parts.js'
@@ -198,12 +199,16 @@ export class HearsayDocuments implements Extension {
     // Resubscribe the documents that were opened before `lazyCluster` replaced its member.
     for (const open of this.#openDocuments.values()) this.#subscribeToDocument(open)
     this.#syncAllDocuments()
-    // Lost events may include `memberRevived`. Documents do not depend on the state's watchers.
+    // Documents do not depend on the state's watchers.
     const onLagged = ({ source }: Lagged): void => {
       if (source !== 'watch') this.#syncAllDocuments()
     }
-    cluster.on('memberRevived', this.#syncAllDocuments).on('lagged', onLagged)
-    return () => cluster.off('memberRevived', this.#syncAllDocuments).off('lagged', onLagged)
+    const stopFollowing = followPeers(cluster, { up: (_, isBack) => isBack && this.#syncAllDocuments() })
+    cluster.on('lagged', onLagged)
+    return () => {
+      stopFollowing()
+      cluster.off('lagged', onLagged)
+    }
   }
 
   /**

@@ -3,11 +3,11 @@ import type { Clock } from '../cache/clock.js'
 import { Backoff } from '../common/backoff.js'
 import { argument, callable } from '../common/check.js'
 import { attempt, codeOf, throwLater } from '../common/errors.js'
-import type { Member } from '../common/member.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
 import { isAnything } from '../common/shapes.js'
 import { epochMs, type Timer } from '../common/timers.js'
 import { fallbacksOf, roundTripsOf } from '../internals.js'
+import { followPeers } from '../members/peer-feed.js'
 import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
@@ -132,13 +132,14 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#rooms = new Rooms(graceMs)
     this.#inbound.respond('who', isAnything, (fetchId, { from }) => this.#nextListPage(from, fetchId))
     this.#inbound.subscribe('said', isAnything, (bytes, { from }) => this.#receive(from, bytes))
-    const gone = ({ name, id }: Member): void => this.#handleGone(name, id)
-    cluster.on('memberDied', gone).on('memberLeft', gone)
-    cluster.on('memberJoined', ({ name, id }) => {
-      this.#dropStaleEntries(name)
-      void this.#fetchListOnce(name, id)
+    followPeers(cluster, {
+      up: ({ name, id }, isBack) => {
+        this.#dropStaleEntries(name)
+        if (isBack) this.#refetchList(name, id)
+        else void this.#fetchListOnce(name, id)
+      },
+      down: ({ name, id }) => this.#handleGone(name, id),
     })
-    cluster.on('memberRevived', ({ name, id }) => this.#refetchList(name, id))
     cluster.on('lagged', ({ source }) => {
       if (source !== 'watch')
         this.#resyncTimer ??= clock.after(RESYNC_DELAY_MS, () => this.#refetchAllLists())

@@ -7,6 +7,7 @@ import type { Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { performance, queueMicrotask, sleep } from '../../common/timers.js'
 import { fallbacksOf, internalsOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
+import { followPeers } from '../../members/peer-feed.js'
 import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
@@ -302,9 +303,9 @@ export class Hub {
       this.announce(name, this.#allAdapters())
     }
     const onSuspected = ({ name }: Member): void => void this.#suspectedAt.set(name, performance.now())
-    cluster.on('memberDied', onGone).on('memberLeft', onGone).on('memberSuspected', onSuspected)
-    cluster.on('memberJoined', onJoined).on('memberRevived', onJoined)
+    cluster.on('memberSuspected', onSuspected)
     const cleanups = [
+      followPeers(cluster, { up: onJoined, down: onGone }),
       this.heartbeats.listen(this.inbound),
       this.inbound.respond(ANNOUNCE_TOPIC, isAnnouncements, (announcements, { from }) => {
         if (announcements.length > 0) this.heartbeats.record(from, areQuiet(announcements))
@@ -321,8 +322,7 @@ export class Hub {
     return () => {
       for (const cleanup of cleanups) cleanup()
       this.#suspectedAt.clear()
-      cluster.off('memberDied', onGone).off('memberLeft', onGone).off('memberSuspected', onSuspected)
-      cluster.off('memberJoined', onJoined).off('memberRevived', onJoined)
+      cluster.off('memberSuspected', onSuspected)
     }
   }
 

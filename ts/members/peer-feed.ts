@@ -1,0 +1,94 @@
+import { attempt } from '../common/errors.js'
+import { getOrMake } from '../common/maps.js'
+import type { Member } from '../common/member.js'
+import type { Lagged } from './events.js'
+
+/** Receives the process instances that come and go. A change can be reported twice. */
+export interface PeerFollower {
+  /** An instance is live. `isBack` means that it may have been considered dead, and missed messages. */
+  up(member: Member, isBack: boolean): void
+  /** An instance has left, was replaced or was declared dead. Only in the last case `mayReturn` is true. */
+  down?(member: Member, mayReturn: boolean): void
+}
+
+type FeedEvent = 'memberJoined' | 'memberRevived' | 'memberDied' | 'memberLeft' | 'lagged'
+
+/** What the feed needs of a cluster. */
+interface FeedCluster {
+  readonly self: Member
+  members(): Member[]
+  member(name: string): Member | undefined
+  on(event: FeedEvent, listener: (event: Member | Lagged) => void): unknown
+  off(event: FeedEvent, listener: (event: Member | Lagged) => void): unknown
+}
+
+/** Turns a cluster's member events, which can be lost, into changes that add up to its member list. */
+class PeerFeed {
+  readonly #cluster: FeedCluster
+  readonly #followers = new Set<PeerFollower>()
+  /** The live peers as the followers know them, by name. */
+  #known = new Map<string, Member>()
+  readonly #listeners: [FeedEvent, (event: Member | Lagged) => void][] = [
+    ['memberJoined', (member) => this.#up(member as Member, false)],
+    ['memberRevived', (member) => this.#up(member as Member, true)],
+    ['memberDied', (member) => this.#down(member as Member, true)],
+    ['memberLeft', (member) => this.#down(member as Member, false)],
+    ['lagged', (lagged) => (lagged as Lagged).source === 'events' && this.#reconcile()],
+  ]
+
+  constructor(cluster: FeedCluster) {
+    this.#cluster = cluster
+  }
+
+  follow(follower: PeerFollower): () => void {
+    if (this.#followers.size === 0) {
+      this.#known = this.#livePeers() ?? new Map()
+      for (const [event, listener] of this.#listeners) this.#cluster.on(event, listener)
+    }
+    this.#followers.add(follower)
+    return () => {
+      if (this.#followers.delete(follower) && this.#followers.size === 0)
+        for (const [event, listener] of this.#listeners) this.#cluster.off(event, listener)
+    }
+  }
+
+  /** Undefined once this member has stopped. */
+  #livePeers(): Map<string, Member> | undefined {
+    return attempt(() => {
+      const live = new Map(this.#cluster.members().map((member) => [member.name, member]))
+      live.delete(this.#cluster.self.name)
+      return live
+    })
+  }
+
+  #up(member: Member, isBack: boolean): void {
+    const known = this.#known.get(member.name)
+    if (known !== undefined && known.id !== member.id) this.#down(known, false)
+    this.#known.set(member.name, member)
+    for (const follower of this.#followers) follower.up(member, isBack)
+  }
+
+  #down(member: Member, mayReturn: boolean): void {
+    if (this.#known.get(member.name)?.id === member.id) this.#known.delete(member.name)
+    for (const follower of this.#followers) follower.down?.(member, mayReturn)
+  }
+
+  #reconcile(): void {
+    const live = this.#livePeers()
+    if (live === undefined) return
+    for (const [name, known] of this.#known)
+      if (!live.has(name)) this.#down(known, attempt(() => this.#cluster.member(name))?.liveness !== 'left')
+    for (const [name, member] of live) {
+      const known = this.#known.get(name)
+      // If both a death and its revival were lost, only the incarnation differs.
+      if (known?.id !== member.id || known.incarnation !== member.incarnation) this.#up(member, true)
+    }
+  }
+}
+
+const feeds = new WeakMap<FeedCluster, PeerFeed>()
+
+/** Reports future changes of a cluster's live peers. Returns a function that stops that. */
+export function followPeers(cluster: FeedCluster, follower: PeerFollower): () => void {
+  return getOrMake(feeds, cluster, () => new PeerFeed(cluster)).follow(follower)
+}
