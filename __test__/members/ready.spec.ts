@@ -87,6 +87,22 @@ test('a new cluster waits for bootstrapExpect members, and a running one does no
   t.true(c.health().ready)
 })
 
+test('health warns while the members or bootstrapExpect exceed deploymentSize', async (t) => {
+  const options = { deploymentSize: 1, logger: {} }
+  const problem = (of: Cluster) =>
+    of.health().problems.find(({ code }) => code === 'deployment-size-exceeded')
+  await using a = await Cluster.start(options)
+  t.is(problem(a), undefined)
+  await using b = await Cluster.start({ ...options, bootstrapExpect: 2 })
+  t.regex(problem(b)?.message ?? '', /^`bootstrapExpect` exceeds `deploymentSize` \(1\)/)
+
+  await using c = await Cluster.start({ ...options, seeds: [a.self.address] })
+  await until(() => problem(a))
+  t.like(problem(a), { severity: 'warning', evidence: { size: 1, detail: 'the number of live members' } })
+  await c.leave()
+  await until(() => problem(a) === undefined)
+})
+
 test('a member whose seeds do not answer is not ready yet', async (t) => {
   await using a = await Cluster.start({ name: 'a', seeds: ['127.0.0.1:9'], joinTimeoutMs: 100 })
   await t.throwsAsync(a.ready({ timeoutMs: 300 }), { code: 'ERR_HEARSAY_TIMEOUT', message: /no seed/ })

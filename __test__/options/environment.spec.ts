@@ -42,6 +42,20 @@ test('variables are trimmed, and lists may have one item per line', (t) => {
   })
 })
 
+test.serial('an expected size without seeds causes one warning', async (t) => {
+  const warnings: string[] = []
+  const record = ({ message }: Error) => warnings.push(message)
+  process.on('warning', record)
+  t.teardown(() => process.off('warning', record))
+  const countAfter = async (expected: string): Promise<number> => {
+    t.is(environmentOptions({ HEARSAY_SEEDS: '', HEARSAY_BOOTSTRAP_EXPECT: expected }), undefined)
+    await new Promise(setImmediate)
+    return warnings.filter((text) => text.startsWith('HEARSAY_BOOTSTRAP_EXPECT is ignored')).length
+  }
+  t.deepEqual([await countAfter(''), await countAfter('1')], [0, 0])
+  t.deepEqual([await countAfter('3'), await countAfter('3')], [1, 1])
+})
+
 test('the error for an invalid variable names it', async (t) => {
   for (const name of [
     'HEARSAY_KEYS',

@@ -84,6 +84,7 @@ export type ProblemCode =
   | 'members-full'
   | 'no-lock-quorum'
   | 'quorum-at-risk'
+  | 'deployment-size-exceeded'
   | 'high-latency'
   | 'detection-delayed'
   | 'state-incomplete'
@@ -335,6 +336,10 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   'quorum-at-risk': ({ detail, facts }) => [
     `locks and updates would stop if ${detail} were lost: it runs ${facts.votersThere} of ${facts.voters} voters`,
     'Run members on at least three hosts, and in three zones if they have a `zone` tag. hearsay then spreads the voters. `hearsay locks` lists them.',
+  ],
+  'deployment-size-exceeded': ({ detail, facts }) => [
+    `${detail} exceeds \`deploymentSize\` (${facts.size}); with more members than that, a lock can have two holders after a reboot`,
+    'Raise `deploymentSize` on all members, or remove it and set `storage`.',
   ],
   'state-incomplete': ({ member, address }) => [
     `this member has not received the whole state, and ${member} at ${address}, which may have more of it, is unreachable; \`ready()\`, locks and updates wait`,

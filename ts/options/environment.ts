@@ -1,3 +1,4 @@
+import { warnOnce } from '../common/check.js'
 import { codeOf, HearsayError, messageOf } from '../common/errors.js'
 import type { ClusterOptions } from './options.js'
 
@@ -26,7 +27,11 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
   )
   const expected = variable('HEARSAY_BOOTSTRAP_EXPECT', env)
   const size = variable('HEARSAY_DEPLOYMENT_SIZE', env)
-  if (seeds.length === 0 && bind === undefined) return undefined
+  if (seeds.length === 0 && bind === undefined) {
+    const text = `HEARSAY_BOOTSTRAP_EXPECT is ignored, because HEARSAY_SEEDS is empty: this process runs standalone, and grants its own locks. Set HEARSAY_SEEDS`
+    if (expected !== undefined && expected !== '1') warnOnce('HEARSAY_BOOTSTRAP_EXPECT', () => text)
+    return undefined
+  }
   return {
     seeds,
     ...(keys.join() === 'none' ? {} : { keys: keys.length === 0 ? undefined : keys }),

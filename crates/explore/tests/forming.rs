@@ -99,6 +99,17 @@ fn seeds_that_restart_in_a_partition_form_a_second_group_unless_they_expect_all_
 }
 
 #[test]
+fn a_sole_seed_that_restarts_from_disk_in_a_partition_forms_no_group_if_it_expects_members() {
+    let steps =
+        [Partition, Start].map(|fault| Step { fault, hosts: vec![0], delay: Duration::from_secs(32) });
+    for expect in [1, 2] {
+        let outcome = one_fault(with_storage(Deployment { expect, ..one_seed() })).replay(&steps);
+        assert!(outcome.violations.is_empty(), "{outcome:#?}");
+        assert_eq!(outcome.documented_splits > 0, expect == 1);
+    }
+}
+
+#[test]
 fn the_search_finds_a_second_group_if_members_agree_against_their_own_seeds() {
     assert_needed(LockRule::OwnCensus, "one group", bounds(three(Unequal), 2, &[Partition, Start], &[9]));
 }

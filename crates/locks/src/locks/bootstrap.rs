@@ -85,6 +85,8 @@ pub struct Joined {
     /// Each missing voter counts as exited, and the whole deployment is live. No newer voter can be running, so
     /// the remaining voters may continue the group (`L15`).
     pub are_all_back: bool,
+    /// Every missing voter was still heard at this time or later; 0 if that is unknown.
+    pub missing_voters_heard_at: Time,
     /// Members that have appeared at seed addresses that had no live member when `sees_all` was computed.
     pub joining_members: Vec<MemberId>,
     /// A time at which no process was running at any seed address that still has no known member. 0 if that

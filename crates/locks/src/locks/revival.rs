@@ -48,7 +48,7 @@ impl Locks {
     /// Marks the exited voters and proposed voters that may be excluded from the quorum, once this voter has
     /// ruled out that they elected a later term (`L15`).
     pub(super) fn tick_revival(&mut self) {
-        let are_all_back = self.bootstrap.joined.are_all_back && !self.has_dead_peer();
+        let are_all_back = self.bootstrap.joined.are_all_back && !self.has_peer_lost_with_quorum();
         let may_poll = |term: &Term| are_all_back || self.is_removed_by_operator(term);
         if !self.is_voter_without_quorum() || !self.term.as_ref().is_some_and(may_poll) {
             self.vote.poll = None;
@@ -107,6 +107,13 @@ impl Locks {
 
     fn has_dead_peer(&self) -> bool {
         self.peers.dead_count() > 0
+    }
+
+    /// Whether a peer has died since the missing voters were last heard. It may have inherited the group from them
+    /// behind a partition.
+    fn has_peer_lost_with_quorum(&self) -> bool {
+        let heard_at = self.bootstrap.joined.missing_voters_heard_at;
+        self.peers.dead().filter_map(|id| self.peers.get(&id)).any(|peer| peer.since >= heard_at)
     }
 
     /// Asks the live members whether they know a later term. An operator's removal proves that a voter has

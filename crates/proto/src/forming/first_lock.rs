@@ -182,10 +182,12 @@ impl Forming {
             return false;
         }
         if cx.locks.term().is_some() {
+            self.objections.is_restarting = false;
             return true;
         }
         self.record_census(cx);
-        self.has_seen_majority() || cx.view.join.is_synced && self.presumes_seeds_dead(cx)
+        self.awaited_for_locks(&cx.view).is_none()
+            && (self.has_seen_majority() || cx.view.join.is_synced && self.presumes_seeds_dead(cx))
     }
 
     /// Updates the list of seeds whose ports are checked. Returns the progress of the join and the results of those
@@ -222,6 +224,7 @@ impl Forming {
             awaits_calls: self.awaits_calls(cx),
             sees_all: self.ports.sees_all(),
             are_all_back: self.are_all_back(&view, cx.locks),
+            missing_voters_heard_at: self.missing_voters_heard_at(&view, cx.locks),
             vacant_at,
             joining_members,
         }

@@ -62,7 +62,7 @@ impl Forming {
     pub(crate) fn founds_at(&self, view: &View<'_>) -> Mono {
         let View { roster, seeds, join, .. } = *view;
         // A member that has objected compares its entries instead, because the peer that it awaited may have the state.
-        let needs_peers = || self.may_object(view) || self.is_founding_forbidden(view);
+        let needs_peers = || self.may_object() || self.is_founding_forbidden(view);
         if !join.started_alone || join.is_synced || join.is_found_by_cluster || needs_peers() {
             Mono::FAR
         } else if !seeds.is_pending()

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use hearsay_locks::Locks;
 
+use super::objections::count_members;
 use super::{Forming, View};
 use crate::member::{Liveness, MemberId};
 
@@ -24,6 +25,13 @@ impl Memory {
     pub fn is_back_without(&self, view: &View<'_>, address: SocketAddr) -> bool {
         let is_back = |ip: &IpAddr| view.roster.live_profiles().any(|profile| profile.address.ip() == *ip);
         self.count_hosts(view) > 1 && !self.hosts.contains(&address.ip()) && self.hosts.iter().all(is_back)
+    }
+
+    /// Whether several members are live, on more than half as many hosts as were saved. Hosts are counted instead of
+    /// compared, because pods return at new addresses.
+    pub fn are_most_back(&self, view: &View<'_>) -> bool {
+        let live = BTreeSet::from_iter(view.roster.live_profiles().map(|profile| profile.address.ip()));
+        live.len() * 2 > self.count_hosts(view) && count_members(view.roster, 2, |_| true) == 2
     }
 
     /// The number of hosts that the cluster had, including this member's.

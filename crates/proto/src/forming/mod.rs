@@ -20,6 +20,9 @@ mod silent_seeds;
 mod survivor;
 mod view;
 
+use std::collections::BTreeMap;
+
+use hearsay_locks::types::Time;
 use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::config::Config;
@@ -34,6 +37,7 @@ use far_seeds::FarSeeds;
 use founding::Founding;
 use memory::Memory;
 use objections::Objections;
+pub use objections::Sign;
 use ports::SeedChecks;
 use recovery::Recovery;
 pub use recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
@@ -56,6 +60,8 @@ pub struct Forming {
     silent_seeds: SilentSeeds,
     far_seeds: FarSeeds,
     exits: ExitDetector,
+    /// With `deploymentSize`, when the last datagram of each voter arrived.
+    voters_heard_at: BTreeMap<MemberId, Time>,
     /// The storage directories that may hold updates that this member lacks.
     pub cold_start: ColdStart,
     recovery: Recovery,
@@ -75,6 +81,7 @@ impl Forming {
             silent_seeds: SilentSeeds::default(),
             far_seeds: FarSeeds::default(),
             exits: ExitDetector::new(config),
+            voters_heard_at: BTreeMap::new(),
             cold_start: ColdStart::default(),
             recovery: Recovery::default(),
         }
@@ -82,8 +89,11 @@ impl Forming {
 
     /// Restores a row of the storage directory. Rows can come in any order.
     pub fn restore(&mut self, now: Mono, row: &Write) {
-        if matches!(row, Write::Clusters(ids) if !ids.is_empty()) {
+        // A new cluster can have voters seconds before it has an ID.
+        let has_voted = matches!(row, Write::Vote { saved, .. } if saved.vote.group != 0);
+        if has_voted || matches!(row, Write::Clusters(ids) if !ids.is_empty()) {
             self.objections.remembers_cluster = true;
+            self.objections.is_restarting = true;
         }
         self.cold_start.restore(now, row);
     }

@@ -17,8 +17,17 @@ use crate::time::Mono;
 
 /// How long a sign of a cluster that this member cannot join counts.
 const UNJOINABLE_CLUSTER_WAIT: Duration = Duration::from_secs(30);
-/// Maximum number of addresses with such a sign. A full table evicts its oldest sign.
+/// Maximum number of such signs. A full table evicts its oldest sign.
 const SIGNS_MAX: usize = 16;
+
+/// Why this member cannot join a process that runs at a seed.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Sign {
+    /// The process has other keys, or its cluster is full. A rollout can cause that on most hosts.
+    Rejection,
+    /// The clocks differ, UDP is blocked, or the process is paused.
+    Fault,
+}
 
 #[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Objections {
@@ -26,10 +35,12 @@ pub(super) struct Objections {
     option: usize,
     /// Whether this member or its storage directory has been part of a cluster.
     pub remembers_cluster: bool,
-    /// Whether this process has been synced, or an operator has confirmed that no other cluster runs.
-    is_formed: bool,
+    /// Whether this process has restarted from a cluster's directory, and has known no group of voters since.
+    pub is_restarting: bool,
+    /// The most members that have been live together during that restart, up to `option`.
+    met: usize,
     /// The addresses of processes that this member cannot join, each with the time until which that counts.
-    signs: BTreeMap<SocketAddr, Mono>,
+    signs: BTreeMap<(SocketAddr, Sign), Mono>,
     /// The peers whose latest datagram had an objection.
     peers: BTreeSet<MemberId>,
 }
@@ -38,7 +49,8 @@ impl Objections {
     pub fn new(config: &Config) -> Objections {
         Objections {
             option: config.bootstrap_expect,
-            is_formed: false,
+            is_restarting: false,
+            met: 1,
             remembers_cluster: false,
             signs: BTreeMap::new(),
             peers: BTreeSet::new(),
@@ -46,9 +58,15 @@ impl Objections {
     }
 
     pub fn record_cluster(&mut self) {
-        (self.remembers_cluster, self.is_formed) = (true, true);
+        self.remembers_cluster = true;
         self.signs.clear();
         self.peers.clear();
+    }
+
+    pub fn record_members(&mut self, roster: &Roster) {
+        if self.is_restarting && self.met < self.option {
+            self.met = self.met.max(count_members(roster, self.option, |_| true));
+        }
     }
 
     pub fn forget(&mut self, id: MemberId) {
@@ -66,16 +84,19 @@ impl Objections {
 }
 
 /// The number of live members for which `counts` holds, up to `max`. Workers that share a port count once, also
-/// after its owner has exited.
+/// after its owner has exited. So do a process and its predecessor at the same address.
 pub(super) fn count_members(roster: &Roster, max: usize, counts: fn(&Profile) -> bool) -> usize {
     let members = || roster.live_profiles().filter(|profile| counts(profile));
     let is_worker = |profile: &&Profile| profile.revision & SHARES_PORT != 0;
-    let owners: Vec<IpAddr> = members().filter(|p| !is_worker(p)).take(max).map(|p| p.address.ip()).collect();
-    if owners.len() == max {
-        return max;
+    let mut owners = BTreeSet::new();
+    for profile in members().filter(|profile| !is_worker(profile)) {
+        if owners.insert(profile.address) && owners.len() == max {
+            return max;
+        }
     }
     let workers = members().filter(is_worker).map(|profile| profile.address.ip());
-    let without_owner: BTreeSet<IpAddr> = workers.filter(|ip| !owners.contains(ip)).collect();
+    let without_owner: BTreeSet<IpAddr> =
+        workers.filter(|ip| owners.iter().all(|at| at.ip() != *ip)).collect();
     max.min(owners.len() + without_owner.len())
 }
 
@@ -85,27 +106,27 @@ fn has_found_cluster(view: &View<'_>) -> bool {
 }
 
 impl Forming {
-    /// How many members must meet before this one founds a cluster. A directory lowers `bootstrapExpect` to a
-    /// majority of the hosts that it remembers, so that a cluster that was scaled down can restart.
-    pub(super) fn expected_members(&self, view: &View<'_>) -> usize {
-        let Objections { option, remembers_cluster, is_formed, .. } = self.objections;
-        if is_formed {
-            1
-        } else if remembers_cluster {
-            option.min(self.memory.count_hosts(view) / 2 + 1)
-        } else {
-            option
-        }
+    /// How many members must meet before this one founds a cluster.
+    fn expected_members(&self) -> usize {
+        if self.objections.remembers_cluster { 1 } else { self.objections.option }
+    }
+
+    /// While a restarted member supports no bootstrap, how many members have met and how many are expected. Its
+    /// directory lowers `bootstrapExpect` to a majority of the saved hosts, so that a scaled-down cluster can restart.
+    pub fn awaited_for_locks(&self, view: &View<'_>) -> Option<(usize, usize)> {
+        let Objections { option, is_restarting, met, .. } = self.objections;
+        let expected = is_restarting.then(|| option.min(self.memory.count_hosts(view) / 2 + 1))?;
+        (met < expected).then_some((met, expected))
     }
 
     /// Whether this member would object without its peers.
-    pub(super) fn may_object(&self, view: &View<'_>) -> bool {
-        self.expected_members(view) > 1 || !self.objections.signs.is_empty()
+    pub(super) fn may_object(&self) -> bool {
+        self.expected_members() > 1 || !self.objections.signs.is_empty()
     }
 
     /// While this member waits for `bootstrapExpect` members, how many have met and how many are expected.
     pub fn awaited_members(&self, view: &View<'_>) -> Option<(usize, usize)> {
-        let expected = self.expected_members(view);
+        let expected = self.expected_members();
         let is_waiting = expected > 1 && !has_found_cluster(view);
         is_waiting
             .then(|| (count_members(view.roster, expected, |_| true), expected))
@@ -114,9 +135,9 @@ impl Forming {
 
     /// Records a sign of a cluster at `address` that this member cannot join, such as a wrong encryption key or
     /// clock skew. A member that is synced is unaffected, so that unauthenticated senders cannot disable it.
-    pub fn record_unjoinable(&mut self, now: Mono, address: SocketAddr) {
-        make_room(&mut self.objections.signs, &address, SIGNS_MAX, |until| *until);
-        self.objections.signs.insert(address, now + UNJOINABLE_CLUSTER_WAIT);
+    pub fn record_unjoinable(&mut self, now: Mono, address: SocketAddr, sign: Sign) {
+        make_room(&mut self.objections.signs, &(address, sign), SIGNS_MAX, |until| *until);
+        self.objections.signs.insert((address, sign), now + UNJOINABLE_CLUSTER_WAIT);
     }
 
     /// Records whether the latest datagram of a member had an objection.
@@ -140,8 +161,9 @@ impl Forming {
         if self.objections.option > 1 && !self.objections.remembers_cluster { &[] } else { cluster_ids }
     }
 
-    /// The addresses at which this member has a sign of a cluster that it cannot join. A live member there voids
-    /// the sign, and so does the return of all saved hosts, unless others may share that address.
+    /// The addresses at which this member has a sign of a cluster that it cannot join. A fault is void once most
+    /// saved hosts are back. A live member at the address voids any sign, and so does the return of all saved hosts,
+    /// unless others may share that address.
     pub fn unjoinable_seeds(&self, view: &View<'_>) -> Vec<SocketAddr> {
         if self.objections.signs.is_empty()
             || has_found_cluster(view)
@@ -155,7 +177,12 @@ impl Forming {
                 || self.objections.remembers_cluster && self.memory.is_back_without(view, at)
         };
         let counts = |at: &SocketAddr| shared.contains(at) || !is_void(*at);
-        self.objections.signs.keys().copied().filter(counts).collect()
+        let are_most_back = self.objections.remembers_cluster && self.memory.are_most_back(view);
+        let signs =
+            self.objections.signs.keys().filter(|(_, sign)| *sign == Sign::Rejection || !are_most_back);
+        let mut addresses = Vec::from_iter(signs.map(|(at, _)| *at).filter(counts));
+        addresses.dedup();
+        addresses
     }
 
     /// Whether this member objects to founding a cluster: it expects more members, or has a sign of another cluster.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::Gossip;
 use crate::budget::Class;
-use crate::forming::Forming;
+use crate::forming::{Forming, Sign};
 use crate::health::{ClockOff, Lost, live_peers};
 use crate::member::{Member, MemberId};
 use crate::output::{Event, StreamId};
@@ -54,6 +54,8 @@ pub struct HealthSignals {
     pub unjoinable_seeds: Vec<SocketAddr>,
     /// While this member waits for `bootstrapExpect` members, how many have met and how many are expected.
     pub awaited_members: Option<(usize, usize)>,
+    /// See [`Forming::exceeded_size`].
+    pub exceeded_size: Option<(usize, &'static str)>,
     /// Live members that respond to pings through other members but not directly (`D18`), and for how long.
     pub unreachable: Vec<(Member, Duration)>,
     /// Members beyond the supported round trip, farthest first, each with its round trip.
@@ -124,6 +126,7 @@ impl Gossip {
             searched_seeds: self.with_view(Forming::searched_seeds),
             unjoinable_seeds: self.with_view(|view| self.forming.unjoinable_seeds(view)),
             awaited_members: self.with_view(|view| self.forming.awaited_members(view)),
+            exceeded_size: self.with_view(Forming::exceeded_size),
             unreachable: (self.detector.unreachable(now))
                 .filter_map(|(id, lasting)| Some((self.roster.get(id)?, lasting)))
                 .collect(),
@@ -239,7 +242,7 @@ impl Gossip {
     /// Handles the rejection of this member's HELLO by a cluster that has reached its member limit.
     pub(crate) fn handle_cluster_full(&mut self, now: Now, from: SocketAddr) {
         if self.join.has_pending_hello(now, from) {
-            self.forming.record_unjoinable(now.mono, from);
+            self.forming.record_unjoinable(now.mono, from, Sign::Rejection);
             self.health.reports.record_refused_as_full(now.mono, from, None);
         }
     }

@@ -10,6 +10,7 @@ use super::notice_limiter::Notice;
 use super::records::{MerkleTrees, Source, find_record, with_dead_as_suspect};
 use crate::budget::Class;
 use crate::detector::AckMatch;
+use crate::forming::Sign;
 use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
 use crate::member::{Claim, Liveness, Member, MemberId};
 use crate::record::{Record, RumorId, Tree};
@@ -618,7 +619,7 @@ impl Gossip {
         if self.join.has_pending_hello(now, from.address)
             && self.health.clocks.check_excessive_skew(now, member, from.wall_ms)
         {
-            self.forming.record_unjoinable(now.mono, from.address);
+            self.forming.record_unjoinable(now.mono, from.address, Sign::Fault);
             return;
         }
         // A restarted seed also joins by answering a call. It knows this member now, so it forms no group alone.

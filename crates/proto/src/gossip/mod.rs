@@ -60,7 +60,7 @@ pub use crate::config::Seed;
 use crate::detector::Detector;
 use crate::entry::{Key, Version};
 use crate::forming::Forming;
-pub use crate::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus};
+pub use crate::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus, Sign};
 use crate::handover::Handover;
 pub use crate::health::{ClockOff, Discarded};
 use crate::health::{Discards, Health};

@@ -101,7 +101,10 @@ impl Gossip {
                 self.forming.restore(now.mono, row);
                 ids.iter().for_each(|id| self.join.restore_cluster(*id));
             }
-            Write::Vote { directory, saved } => self.restore_vote(*directory, saved),
+            Write::Vote { directory, saved } => {
+                self.restore_vote(*directory, saved);
+                self.forming.restore(now.mono, row);
+            }
             Write::Voters(_) | Write::FormerIds(_) | Write::Survivor(_) => {
                 self.forming.restore(now.mono, row)
             }

@@ -34,8 +34,9 @@ impl Process {
                     self.seeds.remember(peer.address, peer.id, name, &mut self.rng);
                     self.forming.restore_peer(peer.id, peer.liveness, peer.address);
                 }
-                _ => self.forming.restore(self.now.mono, row),
+                _ => {}
             }
+            self.forming.restore(self.now.mono, row);
         }
         if let Some(Write::Own(previous)) = disk.rows.get(&RowKey::Own) {
             self.locks.end_restore(previous.id);

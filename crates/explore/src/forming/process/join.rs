@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_proto::Seed;
-use hearsay_proto::forming::Forming;
+use hearsay_proto::forming::{Forming, Sign};
 use hearsay_proto::join_status::JoinStatus;
 use hearsay_proto::member::{MemberId, Profile};
 use hearsay_proto::wire::Message;
@@ -204,7 +204,7 @@ impl Process {
     /// Handles the diagnosis that the seed at this address has another encryption key.
     pub fn handle_rejected_key(&mut self, seed: SocketAddr) {
         if !self.join.status.is_synced {
-            self.forming.record_unjoinable(self.now.mono, seed);
+            self.forming.record_unjoinable(self.now.mono, seed, Sign::Rejection);
         }
     }
 }

@@ -18,6 +18,7 @@ impl Forming {
 
     /// Handles a new member, or a change of a member's liveness or record.
     pub fn handle_member(&mut self, cx: &mut Context<'_>, id: MemberId) {
+        self.objections.record_members(cx.view.roster);
         self.with_exits(cx, |exits, cx| exits.handle_member(id, cx.roster));
     }
 
@@ -41,6 +42,7 @@ impl Forming {
         acks: impl IntoIterator<Item = u32>,
     ) {
         self.recovery.handle_sender(sender);
+        self.record_voter_heard(cx, sender);
         for seq in acks {
             self.with_exits(cx, |exits, cx| exits.handle_ack(cx, from, sender, seq));
         }

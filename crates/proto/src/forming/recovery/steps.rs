@@ -125,7 +125,9 @@ impl Forming {
             is_blocked: locks.is_vote_blocked(),
             can_bootstrap: locks.can_bootstrap_with(&Vec::from_iter(peers.iter().copied())),
             is_synced: cx.view.join.is_synced && has_updates,
-            lacks_seeds: !self.census(&cx.view).missing().is_empty() || self.objects(&cx.view),
+            lacks_seeds: !self.census(&cx.view).missing().is_empty()
+                || self.objects(&cx.view)
+                || self.awaited_for_locks(&cx.view).is_some(),
             is_truncated: false,
             view: checksum(peers.iter().copied().chain([me])),
             token_floor: locks.token_floor(),

@@ -233,6 +233,11 @@ impl Gossip {
                     "{when}, more than half of the seeds must be members; {here} of {all} are; not seen yet: {unseen}"
                 ));
             }
+            if let Some((met, expected)) = self.with_view(|view| self.forming.awaited_for_locks(view)) {
+                return Some(format!(
+                    "after a restart, locks need {expected} members (bootstrapExpect), and have {met}"
+                ));
+            }
             let dissenters = self.locking.locks.dissenters().filter_map(|id| self.name_of(id));
             let dissenters = Vec::from_iter(dissenters.take(NAMED_DISSENTERS_MAX)).join(", ");
             if !dissenters.is_empty() {
@@ -277,11 +282,9 @@ impl Gossip {
         }
         Some(match self.config.deployment_size {
             _ if self.config.locks.is_bootstrap_manual => format!("{text}; {LATE_EXITS}"),
-            0 => format!(
-                "{text}; {LATE_EXITS}; on a fixed number of servers, locks resume by themselves if you set deploymentSize"
-            ),
+            0 => format!("{text}; {LATE_EXITS}; locks resume by themselves if you set storage"),
             size => format!(
-                "{text}; {LATE_EXITS}; locks resume once exactly {size} members (deploymentSize) are live and none is dead"
+                "{text}; {LATE_EXITS}; locks resume once exactly {size} members (deploymentSize) are live, unless a member that was lost with the quorum is still dead"
             ),
         })
     }

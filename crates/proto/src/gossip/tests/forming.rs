@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::network::{Host, World, config};
 use super::secs;
+use crate::forming::Sign;
 use crate::gossip::BootstrapProblem;
 use crate::member::{Accuser, Claim, HAS_LOCKS, Incarnation, Liveness, MemberId};
 use crate::output::{Event, Output, StreamId};
@@ -70,7 +71,7 @@ impl World {
     fn reject(&mut self, host: usize, seed: usize, seconds: u64) {
         let at = self.hosts[seed].address;
         for _ in 0..seconds {
-            self.command(host, |g, now| g.record_unjoinable(now, at));
+            self.command(host, |g, now| g.record_unjoinable(now, at, Sign::Rejection));
             self.run(secs(1));
         }
     }
@@ -272,11 +273,40 @@ fn slow_locks_resume_when_the_coordinator_of_two_servers_of_a_fixed_size_has_reb
 }
 
 #[test]
+fn slow_a_lost_visitor_keeps_locks_from_resuming_only_if_it_was_lost_with_the_quorum() {
+    for is_lost_earlier in [true, false] {
+        let mut world = hosts(3, false);
+        (0..2).for_each(|host| world.boot_with(host, of_size(2), world.seeds(&[0, 1])));
+        assert!(world.locks(0, secs(10)));
+        let mut visitor = of_size(2);
+        visitor.locks.declines_to_vote = true;
+        world.boot_with(2, visitor, world.seeds(&[0, 1]));
+        world.run(secs(8));
+        if is_lost_earlier {
+            world.power_off(&[2]);
+            world.run(secs(10));
+            world.power_off(&[0]);
+            world.run(secs(25));
+        } else {
+            // The visitor inherits the group behind a partition.
+            world.isolate(1);
+            world.run(secs(25));
+            world.stop(0);
+            assert!(world.locks(2, secs(10)));
+            world.cut.clear();
+            world.isolate(2);
+        }
+        world.boot_with(0, of_size(2), world.seeds(&[0, 1]));
+        assert_eq!(world.locks(1, secs(30)), is_lost_earlier);
+    }
+}
+
+#[test]
 fn slow_a_survivor_that_cannot_rule_out_newer_voters_waits_and_says_why() {
     let mut world = reboot_coordinator(&expecting(2), 0, &[0, 1]);
     assert!(!world.locks(1, secs(30)));
     let why = world.hosts[1].gossip.locks_problem().unwrap();
-    assert!(why.contains("as after a reboot") && why.ends_with("set deploymentSize"), "{why}");
+    assert!(why.contains("as after a reboot") && why.ends_with("set storage"), "{why}");
 }
 
 #[test]
@@ -422,9 +452,12 @@ fn a_member_has_still_reached_its_cluster_when_dns_lists_starting_pods() {
     }
 }
 
-/// Three members with storage, of which the first has taken a lock.
+const MONTH_MS: u64 = 30 * 86_400_000;
+
+/// Three members with storage, of which the first has taken a lock. Their clocks can be set back by a month.
 fn cluster_with_storage() -> World {
     let mut world = hosts(3, true);
+    world.hosts.iter_mut().for_each(|host| host.ahead_ms = MONTH_MS);
     world.boot(&[0, 1, 2], &[0, 1, 2]);
     assert!(world.locks(0, secs(10)));
     world.run(secs(5));
@@ -536,14 +569,86 @@ fn locks_resume_when_the_only_voter_continues_under_a_new_id() {
 }
 
 #[test]
-fn a_restarted_seed_expects_a_majority_of_the_hosts_in_its_directory() {
+fn a_restarted_seed_is_ready_but_its_locks_expect_a_majority_of_the_hosts_in_its_directory() {
     let mut world = hosts(3, true);
     (0..3).for_each(|host| world.boot_with(host, expecting(3), world.seeds(&[0])));
     world.run(secs(10));
-    world.isolate(0);
-    world.boot_with(0, expecting(3), world.seeds(&[0]));
-    assert!(!world.locks(0, secs(20)));
-    assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).awaited_members, Some((1, 2)));
+    world.power_off(&[1, 2]);
+    for _ in 0..2 {
+        world.boot_with(0, expecting(3), world.seeds(&[0]));
+        assert!(!world.locks(0, secs(20)));
+        assert_eq!(world.readiness(), [true]);
+        let why = "after a restart, locks need 2 members (bootstrapExpect), and have 1".to_owned();
+        assert_eq!(world.hosts[0].gossip.bootstrap_problem(), Some(BootstrapProblem::NoQuorum(why)));
+    }
+    world.boot_with(1, expecting(3), world.seeds(&[0]));
+    world.run(secs(5));
+    world.stop(1);
+    assert!(world.locks(0, secs(20)), "it is enough to have met them");
+}
+
+#[test]
+fn one_of_two_servers_restarts_while_the_other_is_down_and_both_keep_their_writes() {
+    let mut world = hosts(2, true);
+    (0..2).for_each(|host| world.boot_with(host, expecting(2), world.seeds(&[0, 1])));
+    world.run(secs(10));
+    world.power_off(&[0]);
+    world.command(1, |g, now| g.set(now, b"missed", b"v"[..].into(), None)).unwrap();
+    world.run(secs(2));
+    world.power_off(&[1]);
+    world.boot_with(0, expecting(2), world.seeds(&[0, 1]));
+    assert!(!world.locks(0, secs(12)));
+    assert_eq!(world.readiness(), [true]);
+    assert!(may_claim(&mut world, 0));
+    world.command(0, |g, now| g.set(now, b"alone", b"v"[..].into(), None)).unwrap();
+    world.boot_with(1, expecting(2), world.seeds(&[0, 1]));
+    assert!(world.locks(0, secs(20)));
+    world.run_until(secs(20), |world| world.hosts.iter().all(|host| host.gossip.len() == 2));
+}
+
+#[test]
+fn most_saved_hosts_restart_beside_one_with_a_wrong_clock() {
+    for subnet in [0, 1] {
+        let mut world = cluster_with_storage();
+        world.power_off(&[0, 1, 2]);
+        (0..3).for_each(|host| world.hosts[host].address.set_ip([10, 0, subnet, host as u8 + 1].into()));
+        world.hosts[2].ahead_ms -= MONTH_MS;
+        world.boot(&[2, 0], &[0, 1, 2]);
+        world.run(secs(12));
+        assert_eq!(world.readiness(), [false; 2], "either clock may be the wrong one");
+        world.boot(&[1], &[0, 1, 2]);
+        world.run(secs(12));
+        assert_eq!(world.readiness(), [true, true, false]);
+        assert!(world.locks(0, secs(20)), "{:?}", world.hosts[0].gossip.describe_missing_voters());
+    }
+}
+
+#[test]
+fn most_saved_hosts_that_restart_with_a_wrong_clock_erase_nothing() {
+    let write = |world: &mut World, host, key: &[u8]| {
+        world.command(host, |g, now| g.set(now, key, b"v"[..].into(), None)).unwrap();
+        world.run(secs(2));
+    };
+    for saved in [0, 1] {
+        let mut world = cluster_with_storage();
+        (0..saved).for_each(|_| write(&mut world, 2, b"saved"));
+        (0..2).for_each(|host| world.hosts[host].ahead_ms -= MONTH_MS);
+        world.boot(&[0, 1], &[0, 1, 2]);
+        world.run(secs(15));
+        write(&mut world, 0, b"wrong clock");
+        write(&mut world, 2, b"right clock");
+        (0..2).for_each(|host| world.hosts[host].ahead_ms += MONTH_MS);
+        world.run_until(secs(90), |world| world.hosts.iter().all(|host| host.gossip.len() == saved + 2));
+    }
+}
+
+#[test]
+fn most_saved_hosts_do_not_restart_beside_one_that_rejects_their_key() {
+    let mut world = cluster_with_storage();
+    world.isolate(2);
+    world.boot(&[0, 1], &[0, 1, 2]);
+    (0..8).for_each(|_| (0..2).for_each(|host| world.reject(host, 2, 1)));
+    assert_eq!(world.readiness(), [false, false, true]);
 }
 
 #[test]
@@ -571,7 +676,7 @@ fn a_sign_at_a_virtual_ip_counts_although_a_new_member_responds_there() {
     world.boot_behind_balancer(1, 0);
     world.run(secs(3));
     assert_eq!(world.hosts[0].gossip.health_signals(world.now_of(0)).searched_seeds, [VIRTUAL_IP]);
-    world.command(0, |g, now| g.record_unjoinable(now, VIRTUAL_IP));
+    world.command(0, |g, now| g.record_unjoinable(now, VIRTUAL_IP, Sign::Rejection));
     world.run(secs(20));
     assert_eq!(world.readiness(), [false; 2]);
 }
@@ -609,6 +714,25 @@ fn slow_locks_resume_after_a_late_exit_once_the_whole_deployment_is_live() {
     assert!(world.hosts[1].gossip.locks_problem().unwrap().contains("exactly 2 members"));
     world.boot_with(3, of_size(2), listed(&world, &[1, 3]));
     assert!(world.locks(1, secs(20)));
+}
+
+#[test]
+fn workers_visitors_and_predecessors_do_not_exceed_the_deployment_size() {
+    let mut world = hosts(5, false);
+    let is_exceeded = |w: &World| w.hosts[0].gossip.health_signals(w.now_of(0)).exceeded_size.is_some();
+    let mut visitor = config();
+    visitor.locks.declines_to_vote = true;
+    let seeds = world.seeds(&[0]);
+    (0..2).for_each(|host| world.boot_with(host, of_size(2), seeds.clone()));
+    world.boot_worker(2, 0, of_size(2), &[0]);
+    world.boot_with(3, visitor, seeds.clone());
+    world.run(secs(2));
+    world.restart_with(of_size(2), 1, "renamed");
+    world.command(1, |g, now| g.join(now, seeds));
+    world.run_until(secs(2), |world| world.hosts[0].gossip.live_count() == 5);
+    assert!(!is_exceeded(&world));
+    world.boot(&[4], &[0]);
+    world.run_until(secs(2), is_exceeded);
 }
 
 fn witnessed(gossip: &Gossip, id: MemberId) -> Claim {

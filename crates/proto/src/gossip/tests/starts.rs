@@ -5,6 +5,7 @@ use super::network::{World, address};
 use super::secs;
 use crate::Seed;
 use crate::forming::SeedState;
+use crate::forming::Sign;
 use crate::member::{HAS_LOCKS, MemberId};
 use crate::rng::Rng;
 
@@ -110,7 +111,7 @@ fn check(form: Form, workers: usize, has_storage: bool, who: Restart, fault: Fau
             world.command(host, |g, now| g.refresh_seeds(now, seeds));
         }
         if fault == Fault::Key {
-            world.command(host, |g, now| g.record_unjoinable(now, address(1)));
+            world.command(host, |g, now| g.record_unjoinable(now, address(1), Sign::Rejection));
         }
     }
     world.run(secs(20));
