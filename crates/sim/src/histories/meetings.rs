@@ -209,7 +209,7 @@ impl Meeting {
         self.merge()
     }
 
-    /// A recovered side keeps its values, although the members that it gave up continue to update them.
+    /// The later update of a key wins, also if a recovery has given up its writer.
     fn recovery(&mut self) -> Result<(), String> {
         let (winners, losers, all) = (self.winners.clone(), self.losers.clone(), 0..self.losers.end);
         self.start(&all);
@@ -242,12 +242,11 @@ impl Meeting {
             self.start(&losers);
         } else {
             self.note("given-up sides that update");
-            for key in ["orders", "orders", "limit", "new", "new"] {
-                let host = self.pick(&losers);
-                self.update(host, key, &|old| old + 1)?;
+            for key in ["orders", "orders", "limit", "new", "new", "own"] {
+                self.increment(&losers, key)?;
             }
-            self.must_report = true;
-            self.increment(&losers, "own")?;
+            self.increment(&winners, "new")?;
+            self.increment(&winners, "new")?;
             self.maybe_restart(&losers);
         }
         self.set(&losers, "plain", Some(2))?;
@@ -616,8 +615,8 @@ mod tests {
 
     #[test]
     fn slow_without_the_ranking_each_kind_of_meeting_destroys_data() {
-        // A second history, a long absence, forgotten members and a recovery.
-        for first_seed in [0, 1, 2, 7] {
+        // A second history, a long absence and forgotten members.
+        for first_seed in [0, 1, 2] {
             let run = |seed| run(seed, Some(RepairRule::Ranking), None);
             let summary = play((first_seed..160).step_by(SCENARIOS.len()), 1, true, run);
             assert_eq!(summary.failed, 1, "{summary}");

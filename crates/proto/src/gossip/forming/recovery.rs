@@ -34,15 +34,7 @@ impl Gossip {
     pub fn recover_quorum(&mut self, now: Now, call: RecoveryCall) -> Result<RecoveryStatus, CallError> {
         self.check_not_leaving()?;
         let has_updates = !self.health.heal.may_lack_updates();
-        let term = self.locks_term().cloned();
-        let status = self.with_lock_input(now, |forming, cx| forming.recover(cx, call, has_updates));
-        if let RecoveryStatus::Announcing(awaited) = &status {
-            if self.locks_term() != term.as_ref() {
-                self.begin_recovered_history(now);
-            }
-            awaited.iter().for_each(|to| self.remind_of_births(now, *to));
-        }
-        Ok(status)
+        Ok(self.with_lock_input(now, |forming, cx| forming.recover(cx, call, has_updates)))
     }
 
     pub(in crate::gossip) fn handle_quorum_poll(
@@ -54,10 +46,6 @@ impl Gossip {
     ) {
         if let Some(forced) = forced {
             self.with_lock_input(now, |forming, cx| forming.handle_forced_term(cx, *forced));
-            // The initiator's BIRTHS may be lost, and the initiator may exit before it repeats it.
-            if self.store.ranking.recent_recovery(now.wall).is_none() {
-                self.begin_recovered_history(now);
-            }
         }
         let has_updates = !self.health.heal.may_lack_updates();
         let mut report = self.with_lock_input(now, |forming, cx| forming.quorum_report(cx, has_updates));

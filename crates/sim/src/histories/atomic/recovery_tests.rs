@@ -137,6 +137,16 @@ fn a_recovery_after_a_full_restart_gives_up_the_missing_directories() {
 }
 
 #[test]
+fn a_recovery_after_a_full_restart_gives_up_the_expected_members() {
+    let mut deployment = Deployment::new(1, 3, 3, Config { bootstrap_expect: 2, ..Config::lan() });
+    let users = &mut deployment.users;
+    lose(users, &[0, 1, 2], 10);
+    users.world.start(0, &[0]);
+    users.run_for(SECOND * 20);
+    assert_recovers(users, &[0], 15);
+}
+
+#[test]
 fn a_working_cluster_is_not_changed() {
     let mut unused = Users::new(1, 3, 3, Config::lan());
     unused.run_for(SECOND * 8);
@@ -212,6 +222,20 @@ fn given_up_voters_that_were_only_paused_follow_the_new_term() {
     (0..3).for_each(|host| users.world.resume(host));
     users.run_for(SECOND * 20);
     assert!(updates(&mut users, &[0, 1, 2, 3, 4], SECOND * 10));
+}
+
+#[test]
+fn a_mistaken_recovery_on_an_isolated_member_undoes_no_update() {
+    let mut users = cluster(3, Config::lan());
+    users.world.network.partition(|host| u32::from(host == 2));
+    users.run_for(SECOND * 12);
+    (0..2).for_each(|host| users.world.excuse_exit(host));
+    assert!(operate(&mut users, &[2]));
+    users.run_for(SECOND);
+    assert!(updates(&mut users, &[0, 1], SECOND * 15));
+    users.world.network.heal();
+    users.run_for(SECOND * 30);
+    assert!(updates(&mut users, &[0, 1, 2], SECOND * 15));
 }
 
 fn plan_id(users: &mut Users, host: usize) -> u64 {
