@@ -186,7 +186,7 @@ export class Components {
       limitReached,
     )
 
-    this.rings = new Rings(() => cluster.members(), failed)
+    this.rings = new Rings(cluster, failed)
     this.peerView = new PeerView({
       roundTrips,
       now: () => performance.now(),

@@ -1,9 +1,12 @@
 import { once } from 'node:events'
 import test from 'ava'
+import type { NativeEvent } from '../../ts/addon/packed.js'
+import { Rings } from '../../ts/coordination/ring.js'
 import { RingLookup } from '../../ts/coordination/ring-table.js'
-import { type Cluster, type ClusterRing, HashRing, type RingChange } from '../../ts/index.js'
+import { type Cluster, type ClusterRing, HashRing, type Member, type RingChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { staggerTests } from '../support/stagger.js'
+import { until } from '../support/until.js'
 
 const fast = {
   failureDetector: { heartbeatIntervalMs: 200, patienceMs: 500, minStdDevMs: 20 },
@@ -122,6 +125,7 @@ test('invalid arguments throw a specific error and leave the ring unchanged', (t
   }
   t.throws(() => ring.add({ name: '' }), option)
   t.throws(() => ring.add({} as never), option)
+  t.throws(() => ring.add({ name: 'b', wieght: 2 } as never), option)
   t.throws(() => ring.owner(1 as never), argument)
   t.throws(() => ring.owners('k', -1), argument)
   t.throws(() => ring.owners('k', undefined as never), argument)
@@ -150,6 +154,8 @@ test('cluster.ring() applies filter and weightTag, and follows the membership un
   })
   t.is(ring.version, alone.version, 'the ring of the names themselves')
   t.false(owners(ring).includes('m3'))
+  t.deepEqual(owners(new HashRing(a.members())), owners(whole))
+  t.is(new HashRing(a.members(), { zoneAware: true }).version, a.ring({ zoneAware: true }).version)
 
   const changes: RingChange[] = []
   ring.on('change', (change) => changes.push(change))
@@ -236,6 +242,50 @@ test('a suspicion leaves the ring unchanged, and a partition removes and restore
     )
     t.is(list.at(-1)?.version, whole)
   }
+})
+
+test('a restart that overtakes failure detection is a death and a join, also on the ring', async (t) => {
+  await using tc = await createTestCluster(2, { failureDetector: { lines: false, patienceMs: 60_000 } })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const [ring, old] = [a.ring(), b.self.id]
+  const [changes, events]: [unknown[], string[]] = [[], []]
+  ring.on('change', ({ added, removed }) => changes.push([added, removed, ring.owners('k', 2).sort()]))
+  a.on('memberDied', ({ id, liveness }) => events.push(`${liveness} ${id}`))
+  a.on('memberJoined', ({ id }) => events.push(`joined ${id}`))
+  const { id } = (await tc.restart(1)).self
+  await until(() => events.includes(`joined ${id}`))
+  t.deepEqual(events, [`dead ${old}`, `joined ${id}`])
+  t.deepEqual(changes, [
+    [[], ['m1'], ['m0']],
+    [['m1'], [], ['m0', 'm1']],
+  ])
+})
+
+test("a refresh does not hide a peer's restart, and a member's own new ID is not a restart", (t) => {
+  const member = (name: string, id: string) => ({ name, id, tags: {} }) as Member
+  let members = [member('self', '1'), member('peer', '2')]
+  const rings = new Rings({ self: member('self', '1'), members: () => members }, ({ message }) =>
+    t.fail(message),
+  )
+  const changes: string[] = []
+  rings.open().on('change', ({ added, removed }) => {
+    changes.push(`+${added} -${removed}`)
+    rings.refresh()
+  })
+  members = [member('self', '3'), member('peer', '4')]
+  rings.refresh()
+  rings.follow([{ type: 'lagged' } as NativeEvent], [])
+  t.deepEqual(changes, ['+ -peer', '+peer -'])
+})
+
+test("updateTags() changes the member's own ring immediately, and the event follows", async (t) => {
+  const filter = { tags: { role: 'db' } }
+  await using tc = await createTestCluster(1, filter)
+  const [a] = tc.clusters as [Cluster]
+  const ring = a.ring({ filter })
+  await a.updateTags({})
+  t.deepEqual([ring.size, ring.owner('k')], [0, undefined])
+  t.deepEqual(await once(ring, 'change'), [{ added: [], removed: ['m0'], version: ring.version }])
 })
 
 test('a lookup of more owners than there are nodes stops at the last node', (t) => {

@@ -33,7 +33,8 @@ export interface RingOptions extends HashRingOptions {
 /**
  * A change of a ring. Members that join or leave together are reported in one event.
  *
- * Both lists are empty if only weights or zones changed.
+ * Both lists are empty if only weights or zones changed, or if this member changed its tags and immediately
+ * restored them.
  */
 export interface RingChange {
   /** Names of the members that were added. */

@@ -35,9 +35,16 @@ const ringMember = object({
   zone: (value, path) => (value === null ? null : text(value, path)),
 })
 
+/** Drops the fields of a cluster's `Member` that a ring does not use. In other nodes, unknown fields are typos. */
+function withoutMemberFields(node: unknown): unknown {
+  if (typeof node !== 'object' || node === null || !('liveness' in node)) return node
+  const { name, weight, zone } = node as Member & RingMember
+  return { name, weight, zone: zone || null }
+}
+
 /** Validates one node of a `HashRing`. */
 function toRingEntry(member: unknown, path: string): RingEntry {
-  const { name, weight = 1, zone } = ringMember(member, path)
+  const { name, weight = 1, zone } = ringMember(withoutMemberFields(member), path)
   if (name === undefined) throw wrong(`${path}.name`, 'a string that is not empty', undefined)
   return { name, weight, ...(zone ? { zone } : {}) }
 }
@@ -116,7 +123,7 @@ export class HashRing extends Ring {
   readonly #names = new Set<string>()
 
   /**
-   * Creates a ring with these nodes.
+   * Creates a ring with these nodes, which can be the result of `cluster.members()`.
    *
    * @throws `ERR_HEARSAY_OPTION` for an invalid option or node.
    */
@@ -160,7 +167,10 @@ export class HashRing extends Ring {
 
 /** The events of a {@link ClusterRing}. */
 export interface ClusterRingEvents {
-  /** Members, weights or zones have changed, so keys may have new owners. */
+  /**
+   * Members, weights or zones have changed, so keys may have new owners. A restarted member is removed in one
+   * event, and added in the next.
+   */
   change: [change: RingChange]
 }
 
@@ -174,7 +184,9 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
   readonly #ring: Ring
   readonly #onClose: (ring: ClusterRing) => void
   readonly #options: RingOptions
-  #entries = new Map<string, RingEntry>()
+  #entries = new Map<string, RingEntry & { id: string }>()
+  /** The entries at the last `change` event. */
+  #reported = this.#entries
 
   /** @internal Use `cluster.ring()`. `closed` is called when the user has closed the ring. */
   constructor(members: readonly Member[], closed: (ring: ClusterRing) => void, options?: RingOptions) {
@@ -183,6 +195,7 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
     this.#options = clusterRingOptions(options ?? {}, 'ring')
     this.#ring = new Ring(this.#options)
     this.update(members)
+    this.#reported = this.#entries
   }
 
   /** Returns the name of the member that owns a key, or `undefined` if no member matches the filter. */
@@ -213,23 +226,33 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
     this.#onClose(this)
   }
 
-  /**
-   * @internal Rebuilds the ring for these members. Returns what changed; undefined if the ring is the same.
-   */
-  update(members: readonly Member[]): RingChange | undefined {
-    const { filter } = this.#options
-    const wanted = new Map<string, RingEntry>()
-    for (const member of members)
-      if (hasTags(member, filter?.tags)) wanted.set(member.name, this.#ringEntryOf(member))
-    const added = [...wanted.keys()].filter((name) => !this.#entries.has(name))
-    const removed = [...this.#entries.keys()].filter((name) => !wanted.has(name))
-    const changed = [...wanted.values()].filter((entry) => {
-      const known = this.#entries.get(entry.name)
-      return known?.weight !== entry.weight || known.zone !== entry.zone
+  /** @internal Rebuilds the ring for these members. */
+  update(members: readonly Member[]): void {
+    const entries = members
+      .filter((member) => hasTags(member, this.#options.filter?.tags))
+      .map((member) => ({ ...this.#ringEntryOf(member), id: member.id }))
+    const wanted = new Map(entries.map((entry) => [entry.name, entry]))
+    const removed = missingFrom(wanted, this.#entries)
+    const changed = entries.filter(({ name, id, weight, zone }) => {
+      const known = this.#entries.get(name)
+      return known?.id !== id || known.weight !== weight || known.zone !== zone
     })
-    if (!this.#ring.change(changed, removed)) return undefined
+    if (changed.length + removed.length === 0) return
+    this.#ring.change(changed, removed)
     this.#entries = wanted
-    return { added, removed, version: this.version }
+  }
+
+  /** @internal Whether listeners know this member's name as that of an earlier process. */
+  hasRestarted({ name, id }: Member): boolean {
+    return (this.#reported.get(name)?.id ?? id) !== id
+  }
+
+  /** @internal Returns what has changed since the last call, if anything. */
+  takeChange(): RingChange | undefined {
+    const [before, after] = [this.#reported, this.#entries]
+    if (before === after) return undefined
+    this.#reported = after
+    return { added: missingFrom(before, after), removed: missingFrom(after, before), version: this.version }
   }
 
   /**
@@ -250,6 +273,11 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
 
 bindListeners(ClusterRing.prototype)
 
+/** The keys of `other` that `map` lacks. */
+function missingFrom(map: ReadonlyMap<string, unknown>, other: ReadonlyMap<string, unknown>): string[] {
+  return [...other.keys()].filter((name) => !map.has(name))
+}
+
 /**
  * Events after which the rings are rebuilt, because the live members or their tags have changed. `lagged` is
  * included because it means that such events may have been lost.
@@ -269,8 +297,12 @@ export class Rings {
   readonly #onError: (error: Error) => void
   readonly #rings = new Set<ClusterRing>()
 
-  constructor(members: () => readonly Member[], failed: (error: Error) => void) {
-    this.#members = members
+  constructor(cluster: { readonly self: Member; members(): Member[] }, failed: (error: Error) => void) {
+    this.#members = () => {
+      // This member gets a new ID when it rejoins, which its own rings must not take for a restart.
+      const { name } = cluster.self
+      return cluster.members().map((member) => (member.name === name ? { ...member, id: '' } : member))
+    }
     this.#onError = failed
   }
 
@@ -281,6 +313,11 @@ export class Rings {
     return ring
   }
 
+  /** Rebuilds all rings after a local call has changed the membership. `change` follows with the addon's event. */
+  refresh(): void {
+    this.#forEachRing((ring, members) => ring.update(members))
+  }
+
   /**
    * Rebuilds all rings if these events affect the membership, then emits `change`. Errors that listeners
    * throw are added to `thrown`.
@@ -288,23 +325,36 @@ export class Rings {
   follow(events: readonly NativeEvent[], thrown: unknown[]): void {
     if (this.#rings.size === 0 || !events.some(({ type }) => VIEW_EVENTS.has(type))) return
     const changes: [ClusterRing, RingChange][] = []
-    const members = attempt(this.#members)
-    // The member has stopped, so the rings keep their last state.
-    if (members === undefined) return
-    for (const ring of this.#rings) {
-      try {
-        const change = ring.update(members)
-        if (change !== undefined) changes.push([ring, change])
-      } catch (error) {
-        this.#onError(fromNative(error))
-      }
-    }
+    let hasRestarts = false
+    this.#forEachRing((ring, members) => {
+      // A restarted member has lost its memory, so listeners first see the ring without it.
+      const others = members.filter((member) => !ring.hasRestarted(member))
+      ring.update(others)
+      hasRestarts ||= others.length < members.length
+      const change = ring.takeChange()
+      if (change !== undefined) changes.push([ring, change])
+    })
     for (const [ring, change] of changes) {
       if (!this.#rings.has(ring)) continue
       try {
         ring.emit('change', change)
       } catch (error) {
         thrown.push(error)
+      }
+    }
+    if (hasRestarts) this.follow(events, thrown)
+  }
+
+  #forEachRing(visit: (ring: ClusterRing, members: readonly Member[]) => void): void {
+    if (this.#rings.size === 0) return
+    const members = attempt(this.#members)
+    // The member has stopped, so the rings keep their last state.
+    if (members === undefined) return
+    for (const ring of this.#rings) {
+      try {
+        visit(ring, members)
+      } catch (error) {
+        this.#onError(fromNative(error))
       }
     }
   }

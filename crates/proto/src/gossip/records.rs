@@ -160,6 +160,7 @@ impl Gossip {
         }
         let id = record.id();
         let rumor = self.roster.hasher().member_rumor(&record.profile);
+        let previous = self.roster.by_name(record.name());
         let merged = self.roster.merge(now, &record);
         let (is_new, spread) = match &merged {
             Merged::New => {
@@ -171,6 +172,11 @@ impl Gossip {
                     self.staleness.handle_restart(*old, was.is_live(), id);
                 }
                 self.remove_member_state(now, *old);
+                // The restart has overtaken failure detection, which will never report the old process.
+                if let Some(previous) = previous.filter(|_| was.is_live()) {
+                    self.detector_counts.deaths += 1;
+                    self.emit(Event::MemberDied(Member { liveness: Liveness::Dead, ..previous }));
+                }
                 self.handle_liveness_change(now, id, None);
                 (true, true)
             }

@@ -404,7 +404,8 @@ fn replaced_instance_is_sent_its_successors_record_once_a_second_and_never_as_de
     world.hosts[again].address = address(again);
     world.join(again, 0);
     world.run(secs(6));
-    assert_eq!(world.member_events(0).last().unwrap(), "joined c");
+    let events = world.member_events(0);
+    assert!(events.ends_with(&["died c".into(), "joined c".into()]), "{events:?}");
     let new = world.id(again);
     assert_ne!(old, new);
     let sender_address = address(60);
