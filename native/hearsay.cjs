@@ -837,6 +837,7 @@ module.exports.__napiBindingTarget = __napiStampBindingTarget(nativeBinding, __n
 module.exports = nativeBinding
 module.exports.NativeCluster = nativeBinding.NativeCluster
 module.exports.NativeMerkle = nativeBinding.NativeMerkle
+module.exports.NativeMerkleComparison = nativeBinding.NativeMerkleComparison
 module.exports.NativePhi = nativeBinding.NativePhi
 module.exports.NativeRing = nativeBinding.NativeRing
 module.exports.NativeSimulation = nativeBinding.NativeSimulation

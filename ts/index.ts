@@ -73,7 +73,7 @@ export type {
 } from './state/state.js'
 export type { CurrentValue, UpdateOptions } from './state/update.js'
 export type { StateChange } from './state/watchers.js'
-export { MerkleTree } from './tools/merkle.js'
+export { type MerkleMessage, MerkleTree } from './tools/merkle.js'
 export { PhiAccrualDetector, type PhiOptions } from './tools/phi.js'
 export {
   type SimulatedLoad,

@@ -356,6 +356,8 @@ const tools = (is: Is): void => {
   is<number>()(tree.size)
   is<string>()(tree.root())
   is<string[]>()(tree.diff(new MerkleTree()))
+  is<Uint8Array<ArrayBuffer>>()(tree.answer(new Uint8Array()))
+  is<Promise<string[]>>()(tree.diffRemote((question) => tree.answer(question)))
   // @ts-expect-error bytes or text
   tree.set('k', 1)
   // @ts-expect-error with another tree

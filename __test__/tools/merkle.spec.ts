@@ -1,5 +1,6 @@
 import test from 'ava'
 import { MerkleTree } from '../../ts/index.js'
+import { createPatientCluster } from '../support/cluster.js'
 
 test('trees with equal content have the same root, regardless of insertion order', (t) => {
   const [a, b] = [new MerkleTree(), new MerkleTree()]
@@ -57,4 +58,77 @@ test('MerkleTree rejects invalid arguments', (t) => {
   t.throws(() => tree.set('\ud800', 'x'), { code: 'ERR_HEARSAY_ARGUMENT' })
   t.throws(() => tree.set('k', {} as never), { code: 'ERR_HEARSAY_ARGUMENT', message: /^value must be/ })
   t.throws(() => tree.diff({} as never), { code: 'ERR_HEARSAY_ARGUMENT' })
+})
+
+const numbered = (count: number) => new MerkleTree(Array.from({ length: count }, (_, i) => [`k${i}`, 'same']))
+
+test('the constructor takes a Map or other pairs, and rejects anything else', (t) => {
+  const tree = new MerkleTree()
+  tree.set('k0', 'same')
+  t.is(new MerkleTree(new Map([['k0', Buffer.from('same')]])).root(), tree.root())
+  t.is(numbered(1).root(), tree.root())
+  for (const entries of [{ key: 'value' }, ['ab'], [['key', 1]], 5])
+    t.throws(() => new MerkleTree(entries as never), { code: 'ERR_HEARSAY_ARGUMENT' })
+})
+
+test('diffRemote() compares equal trees in one round trip of under 100 bytes', async (t) => {
+  const [a, b] = [numbered(100), numbered(100)]
+  const sizes: number[] = []
+  const keys = await a.diffRemote((question) => {
+    const answer = b.answer(question)
+    sizes.push(question.length, answer.length)
+    return answer
+  })
+  t.deepEqual([keys, sizes], [[], [27, 10]])
+})
+
+test('concurrent diffRemote() calls over RPC find the same keys as diff()', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = [numbered(1_000), numbered(990)]
+  for (const key of ['k7', '', 'ä']) b.set(key, 'theirs')
+  const compare = tc.clusters.map((cluster, i) => {
+    const [tree, space] = [i === 0 ? a : b, cluster.namespace('trees', { codec: 'bytes' })]
+    space.respond('compare', (question) => tree.answer(question))
+    return () => tree.diffRemote((question) => space.request(`m${1 - i}`, 'compare', question))
+  })
+  t.is(a.diff(b).length, 13)
+  t.deepEqual(await Promise.all(compare.map((run) => run())), [a.diff(b), a.diff(b)])
+})
+
+test('a malformed message gets a typed error, and an error of the transport is passed on', async (t) => {
+  const [a, b] = [numbered(100), numbered(50)]
+  const code = 'ERR_HEARSAY_CODEC'
+  const damages: ((bytes: Uint8Array) => Uint8Array)[] = [
+    () => new Uint8Array(),
+    () => new Uint8Array(100_000),
+    (bytes) => bytes.subarray(0, -1),
+    (bytes) => bytes.with(1, 2),
+  ]
+  for (const damage of damages) {
+    await t.throwsAsync(
+      a.diffRemote((question) => b.answer(damage(question))),
+      { code, message: /MerkleTree question/ },
+    )
+    await t.throwsAsync(
+      a.diffRemote((question) => damage(b.answer(question))),
+      { code, message: /MerkleTree answer/ },
+    )
+  }
+  let cached: Uint8Array | undefined
+  await t.throwsAsync(
+    a.diffRemote((question) => (cached ??= b.answer(question))),
+    { code },
+  )
+  const argument = { code: 'ERR_HEARSAY_ARGUMENT' }
+  t.throws(() => b.answer('text'), argument)
+  await t.throwsAsync(
+    a.diffRemote(() => null),
+    argument,
+  )
+  await t.throwsAsync(a.diffRemote(b as never), argument)
+  const error = new Error('connection reset')
+  await t.throwsAsync(
+    a.diffRemote(() => Promise.reject(error)),
+    { is: error },
+  )
 })

@@ -1,6 +1,11 @@
 import { types } from 'node:util'
 import { checkKey, wrongArgument } from '../common/check.js'
+import { callAddon } from '../common/errors.js'
 import { binding, type NativeMerkle } from '../native.js'
+
+// This means `Uint8Array<ArrayBuffer>`, which `fetch` requires and TypeScript before 5.7 rejects.
+/** A question or answer of {@link MerkleTree.diffRemote}: a `Uint8Array` of opaque bytes. */
+export type MerkleMessage = ReturnType<Uint8Array['slice']>
 
 /**
  * A map with a Merkle root, for comparing two maps quickly.
@@ -20,8 +25,20 @@ import { binding, type NativeMerkle } from '../native.js'
 export class MerkleTree {
   readonly #native: NativeMerkle
 
-  constructor() {
+  /**
+   * Creates a tree from a `Map` or other `[key, value]` pairs. The tree does not follow later changes of the map.
+   *
+   * @throws `ERR_HEARSAY_ARGUMENT` for an invalid entry.
+   */
+  constructor(entries?: Iterable<readonly [key: string, value: string | Uint8Array]> | null) {
     this.#native = binding().NativeMerkle.create()
+    if (entries === undefined || entries === null) return
+    if (typeof entries[Symbol.iterator] !== 'function')
+      throw wrongArgument('entries', 'a Map or a list of [key, value] pairs', entries)
+    for (const entry of entries) {
+      if (!Array.isArray(entry)) throw wrongArgument('each entry', 'a [key, value] pair', entry)
+      this.set(entry[0], entry[1])
+    }
   }
 
   /** Sets a key, and returns whether its value changed. */
@@ -68,4 +85,48 @@ export class MerkleTree {
       throw wrongArgument('other', 'a MerkleTree', other)
     return this.#native.diff(other.#native)
   }
+
+  /**
+   * Lists the keys that differ from a tree in another process, sorted.
+   *
+   * `request` must deliver each question to that tree's {@link MerkleTree.answer}, and return the result. A
+   * message has at most 64 KiB, unless a single key needs more. Both trees may change meanwhile: the list is
+   * exact for every key that neither side writes. To cancel or time out, throw from `request`.
+   *
+   * @throws The error of `request`, `ERR_HEARSAY_CODEC` for a malformed answer, or `ERR_HEARSAY_ARGUMENT` if
+   * `request` does not return a `Uint8Array`.
+   * @example
+   * ```ts
+   * import { MerkleTree } from 'hearsay'
+   *
+   * const tree = new MerkleTree([['key', 'value']])
+   * const trees = cluster.namespace('trees', { codec: 'bytes' })
+   * trees.respond('compare', (question) => tree.answer(question))
+   * const keys = await tree.diffRemote((question) => trees.request('web-2', 'compare', question))
+   * ```
+   */
+  async diffRemote(request: (question: MerkleMessage) => unknown): Promise<string[]> {
+    if (typeof request !== 'function') throw wrongArgument('request', 'a function', request)
+    const comparison = binding().NativeMerkleComparison.create(this.#native)
+    for (let question = comparison.question(); question !== null; question = comparison.question()) {
+      const answer = checkMessage(await request(question as MerkleMessage), 'the result of request')
+      callAddon(comparison, (native) => native.handleAnswer(this.#native, answer))
+    }
+    return callAddon(comparison, (native) => native.finish())
+  }
+
+  /**
+   * Answers a question from another tree's {@link MerkleTree.diffRemote}, and keeps no state about it.
+   *
+   * @throws `ERR_HEARSAY_CODEC` for a malformed question, or `ERR_HEARSAY_ARGUMENT` if it is not a `Uint8Array`.
+   */
+  answer(question: unknown): MerkleMessage {
+    const bytes = checkMessage(question, 'question')
+    return callAddon(this.#native, (native) => native.answer(bytes)) as MerkleMessage
+  }
+}
+
+function checkMessage(message: unknown, name: string): Uint8Array {
+  if (types.isUint8Array(message)) return message
+  throw wrongArgument(name, "a Uint8Array (in a cluster, use a namespace with codec: 'bytes')", message)
 }

@@ -1,12 +1,13 @@
 //! The stand-alone tools: phi detector, Merkle map and hash ring.
 
-use hearsay_proto::merkle::MerkleMap;
+use hearsay_proto::merkle::{Comparison, MerkleMap, MessageError};
 use hearsay_proto::phi::{PhiAccrualDetector, PhiError, PhiOptions};
 use hearsay_proto::ring::{HashRing, RingError, RingMember, RingOptions};
+use hearsay_proto::wire::DecodeError;
 use napi::bindgen_prelude::{Float64ArraySlice, Uint8Array, Uint32Array};
 use napi_derive::napi;
 
-use crate::convert::{JsError, PhiSettings, model};
+use crate::convert::{Copied, JsError, PhiSettings, model};
 
 fn phi_refused(error: PhiError) -> JsError {
     let code = match error {
@@ -144,6 +145,55 @@ impl NativeMerkle {
     pub fn diff(&self, other: &NativeMerkle) -> Vec<String> {
         let keys = self.inner.diff(&other.inner).keys;
         keys.into_iter().map(|key| String::from_utf8_lossy(&key).into_owned()).collect()
+    }
+
+    /// Answers a question from the comparison of another map.
+    #[napi(ts_return_type = "Buffer")]
+    pub fn answer(&self, question: &[u8]) -> Result<Copied<Vec<u8>>, JsError> {
+        self.inner.answer(question).map(Copied).map_err(|error| malformed("question", error))
+    }
+}
+
+fn malformed(message: &str, error: MessageError) -> JsError {
+    let cause = match error {
+        MessageError::Checksum => "wrong checksum".to_owned(),
+        MessageError::Format(error) => error.to_string(),
+    };
+    let advice = "pass each question of diffRemote() to answer(), and return its bytes unchanged";
+    JsError::new("ERR_HEARSAY_CODEC", format!("cannot decode the MerkleTree {message} ({cause}); {advice}"))
+}
+
+/// A comparison of a local map with a map in another process.
+#[napi]
+pub struct NativeMerkleComparison {
+    inner: Comparison,
+}
+
+#[napi]
+impl NativeMerkleComparison {
+    /// Starts a comparison at the root of the local map.
+    #[napi(factory)]
+    pub fn create(map: &NativeMerkle) -> NativeMerkleComparison {
+        NativeMerkleComparison { inner: Comparison::new(&map.inner) }
+    }
+
+    /// The question for the other map, or null if the comparison has finished.
+    #[napi(ts_return_type = "Buffer | null")]
+    pub fn question(&self) -> Option<Copied<Vec<u8>>> {
+        self.inner.question().map(Copied)
+    }
+
+    /// Applies the answer to the current question.
+    #[napi]
+    pub fn handle_answer(&mut self, map: &NativeMerkle, answer: &[u8]) -> Result<(), JsError> {
+        self.inner.handle_answer(&map.inner, answer).map_err(|error| malformed("answer", error))
+    }
+
+    /// Returns the differing keys in key order, and frees the comparison's memory.
+    #[napi]
+    pub fn finish(&mut self) -> Result<Vec<String>, JsError> {
+        let keys = std::mem::take(&mut self.inner).into_keys().into_iter().map(String::from_utf8);
+        keys.collect::<Result<_, _>>().map_err(|_| malformed("answer", DecodeError::Utf8.into()))
     }
 }
 

@@ -1,11 +1,13 @@
 //! A map with a Merkle root.
 
+use std::cmp::Ordering;
+use std::ops::ControlFlow;
 use std::sync::OnceLock;
 
 /// Maximum entries in a leaf before it splits.
-const LEAF_ENTRIES_MAX: usize = 16;
+pub(super) const LEAF_ENTRIES_MAX: usize = 16;
 /// The number of nibbles in a key hash. A leaf at this depth cannot split.
-const DEPTH_MAX: usize = 64;
+pub(super) const DEPTH_MAX: usize = 64;
 
 /// A map from byte strings to value hashes, with a 32-byte Merkle root. Equal maps have equal roots
 /// regardless of insertion order. Different maps have different roots, assuming that unkeyed BLAKE3 is
@@ -30,14 +32,14 @@ pub struct Diff {
 }
 
 #[derive(Clone, Debug)]
-struct Entry {
-    key_hash: [u8; 32],
-    value_hash: [u8; 32],
-    key: Box<[u8]>,
+pub(super) struct Entry {
+    pub(super) key_hash: [u8; 32],
+    pub(super) value_hash: [u8; 32],
+    pub(super) key: Box<[u8]>,
 }
 
 #[derive(Clone, Debug)]
-struct Node {
+pub(super) struct Node {
     digest: OnceLock<[u8; 32]>,
     content: Content,
 }
@@ -116,6 +118,68 @@ impl MerkleMap {
         diff.keys.sort_unstable();
         diff
     }
+
+    /// The entries whose key hashes start with the nibbles of `path`.
+    pub(super) fn subtree(&self, path: &[u8]) -> Subtree<'_> {
+        let mut subtree = self.root.as_subtree();
+        for nibble in path {
+            match subtree {
+                Subtree::Inner(_, children) => {
+                    subtree = children.get(usize::from(*nibble)).map_or(Subtree::Leaf(&[]), Node::as_subtree);
+                }
+                Subtree::Leaf(entries) => {
+                    let start = entries.partition_point(|entry| compare_path(&entry.key_hash, path).is_lt());
+                    let end = entries.partition_point(|entry| compare_path(&entry.key_hash, path).is_le());
+                    return Subtree::Leaf(entries.get(start..end).unwrap_or_default());
+                }
+            }
+        }
+        subtree
+    }
+}
+
+/// A node or a part of a leaf. Its digest depends only on its entries, so maps of different depth can compare it.
+#[derive(Clone, Copy)]
+pub(super) enum Subtree<'a> {
+    Leaf(&'a [Entry]),
+    Inner(&'a Node, &'a [Node; 16]),
+}
+
+impl Subtree<'_> {
+    pub(super) fn digest(self) -> [u8; 32] {
+        match self {
+            Self::Leaf(entries) => {
+                digest_of(0, entries.iter().flat_map(|entry| [&entry.key_hash, &entry.value_hash]))
+            }
+            Self::Inner(node, _) => *node.digest(),
+        }
+    }
+
+    /// Visits the entries of a subtree at `depth` whose key hashes are above `after`, in ascending order.
+    pub(super) fn visit(
+        self,
+        depth: usize,
+        mut after: Option<&[u8; 32]>,
+        visit: &mut dyn FnMut(&Entry) -> ControlFlow<()>,
+    ) -> ControlFlow<()> {
+        match self {
+            Self::Leaf(entries) => {
+                entries.iter().filter(|entry| Some(&entry.key_hash) > after).try_for_each(visit)
+            }
+            Self::Inner(_, children) => {
+                let first = after.map_or(0, |after| child_index(after, depth));
+                children
+                    .iter()
+                    .skip(first)
+                    .try_for_each(|child| child.as_subtree().visit(depth + 1, after.take(), visit))
+            }
+        }
+    }
+}
+
+/// Compares the first nibbles of a key hash with `path`.
+pub(super) fn compare_path(key_hash: &[u8; 32], path: &[u8]) -> Ordering {
+    (0..path.len()).map(|depth| child_index(key_hash, depth) as u8).cmp(path.iter().copied())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,7 +189,7 @@ enum Change {
     Added,
 }
 
-fn hash(bytes: &[u8]) -> [u8; 32] {
+pub(super) fn hash(bytes: &[u8]) -> [u8; 32] {
     *blake3::hash(bytes).as_bytes()
 }
 
@@ -190,6 +254,13 @@ impl Node {
         Self { digest: OnceLock::new(), content: Content::Inner { count, children } }
     }
 
+    fn as_subtree(&self) -> Subtree<'_> {
+        match &self.content {
+            Content::Leaf(entries) => Subtree::Leaf(entries),
+            Content::Inner { children, .. } => Subtree::Inner(self, children),
+        }
+    }
+
     fn count(&self) -> usize {
         match &self.content {
             Content::Leaf(entries) => entries.len(),
@@ -199,9 +270,7 @@ impl Node {
 
     fn digest(&self) -> &[u8; 32] {
         self.digest.get_or_init(|| match &self.content {
-            Content::Leaf(entries) => {
-                digest_of(0, entries.iter().flat_map(|entry| [&entry.key_hash, &entry.value_hash]))
-            }
+            Content::Leaf(entries) => Subtree::Leaf(entries).digest(),
             Content::Inner { children, .. } => digest_of(1, children.iter().map(Self::digest)),
         })
     }
@@ -314,8 +383,8 @@ impl Node {
         loop {
             let order = match (ours.peek(), theirs.peek()) {
                 (Some(a), Some(b)) => a.key_hash.cmp(&b.key_hash),
-                (Some(_), None) => core::cmp::Ordering::Less,
-                (None, Some(_)) => core::cmp::Ordering::Greater,
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
                 (None, None) => return,
             };
             let a = if order.is_le() { ours.next() } else { None };

@@ -5,7 +5,7 @@
 //! its 16 children.
 //!
 //! [`MerkleMap`] is a standalone map with a collision-resistant root. The TypeScript API exposes it as
-//! `MerkleTree`.
+//! `MerkleTree`. A [`Comparison`] finds its differences from a map in another process.
 //!
 //! # Why sums are safe here
 //!
@@ -23,6 +23,7 @@
 mod delta;
 mod key;
 mod map;
+mod remote;
 mod tree;
 
 #[cfg(test)]
@@ -33,6 +34,7 @@ pub use delta::Delta;
 pub(crate) use key::HASHES;
 pub use key::HashKey;
 pub use map::{Diff, MerkleMap};
+pub use remote::{Comparison, MessageError};
 pub use tree::{
     BUCKETS, FANOUT, LEVEL_MAX, MerkleTree, bucket_range, child_digests, differing, list_level, node_exists,
 };

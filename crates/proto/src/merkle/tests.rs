@@ -2,7 +2,9 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
+use super::remote::{MESSAGE_BYTES_MAX, seal};
 use super::*;
+use crate::rng::Rng;
 
 fn key() -> HashKey {
     HashKey::new("test")
@@ -369,4 +371,157 @@ fn diff_skips_equal_subtrees() {
     a.set(b"ab", b"c");
     b.set(b"a", b"bc");
     assert_ne!(a.root(), b.root());
+}
+
+/// A map whose keys are these numbers, padded to `width` bytes.
+fn numbered(numbers: impl Iterator<Item = usize>, width: usize) -> MerkleMap {
+    let mut map = MerkleMap::new();
+    for number in numbers {
+        map.set(format!("{number:0width$}").as_bytes(), b"value");
+    }
+    map
+}
+
+/// Returns the differing keys and the size of each message. `write` gets each map while a message travels to it.
+fn compare(
+    ours: &mut MerkleMap,
+    theirs: &mut MerkleMap,
+    mut write: impl FnMut(&mut MerkleMap),
+) -> (Vec<Vec<u8>>, Vec<usize>) {
+    let (mut comparison, mut sizes) = (Comparison::new(ours), Vec::new());
+    while let Some(question) = comparison.question() {
+        write(theirs);
+        let answer = theirs.answer(&question).unwrap();
+        write(ours);
+        comparison.handle_answer(ours, &answer).unwrap();
+        sizes.extend([question.len(), answer.len()]);
+    }
+    (comparison.into_keys(), sizes)
+}
+
+#[test]
+fn slow_ten_remote_differences_in_a_million_keys_take_8_round_trips_and_20_kb() {
+    let mut ours = numbered(0..1_000_000, 36);
+    let root = ours.root();
+    let mut theirs = ours.clone();
+    let mut rng = Rng::from_number(1);
+    for _ in 0..50 {
+        let changed: Vec<_> = (0..10).map(|_| format!("{:036}", rng.below(1_000_000)).into_bytes()).collect();
+        for key in &changed {
+            match rng.below(3) {
+                0 => ours.delete(key),
+                1 => theirs.delete(key),
+                _ => theirs.set(key, b"other"),
+            };
+        }
+        let (keys, sizes) = compare(&mut ours, &mut theirs, |_| {});
+        assert_eq!(keys.len(), 10);
+        assert!(sizes.len() <= 2 * 8 && sizes.iter().sum::<usize>() <= 20_000, "{sizes:?}");
+        for key in keys {
+            ours.set(&key, b"value");
+            theirs.set(&key, b"value");
+        }
+        assert_eq!((ours.root(), theirs.root()), (root, root));
+    }
+}
+
+#[test]
+fn remote_comparison_is_exact_in_bounded_messages() {
+    // Long keys fill the answers, and many keys fill the questions.
+    for (a, b, width) in [
+        (0..0, 0..0, 1),
+        (0..16, 0..17, 1),
+        (0..0, 0..500, 500),
+        (0..16, 2..60, 20_000),
+        (0..100, 20..600, 2_000),
+        (0..5_000, 2_500..7_500, 1),
+    ] {
+        let (mut ours, mut theirs) = (numbered(a, width), numbered(b, width));
+        for _ in 0..2 {
+            let (keys, sizes) = compare(&mut ours, &mut theirs, |_| {});
+            assert!(keys == ours.diff(&theirs).keys, "{} and {} keys", ours.len(), theirs.len());
+            assert!(sizes.iter().all(|size| *size <= MESSAGE_BYTES_MAX), "{sizes:?}");
+            std::mem::swap(&mut ours, &mut theirs);
+        }
+    }
+}
+
+#[test]
+fn a_key_that_exceeds_a_message_travels_alone() {
+    let (mut ours, mut theirs) = (numbered(0..40, 1), numbered(0..80, 1));
+    for byte in 0..5 {
+        theirs.set(&vec![byte; 100_000], b"value");
+    }
+    let (keys, sizes) = compare(&mut ours, &mut theirs, |_| {});
+    assert!(keys == ours.diff(&theirs).keys);
+    assert_eq!(sizes.iter().max(), Some(&100_017));
+}
+
+#[test]
+fn writes_during_a_remote_comparison_do_not_affect_other_keys() {
+    for seed in 0..30 {
+        let mut rng = Rng::from_number(seed);
+        let (count, width) = ([10, 40, 300][rng.below(3)], [1, 5_000][rng.below(2)]);
+        let mut ours = numbered((0..count).filter(|_| rng.below(5) > 0), width);
+        let mut theirs = numbered((0..count).filter(|_| rng.below(5) > 0), width);
+        let expected = ours.diff(&theirs).keys;
+        // Enough keys come and go to split and merge the nodes that are being compared.
+        let (mut keys, _) = compare(&mut ours, &mut theirs, |map| {
+            let is_adding = rng.below(2) == 0;
+            for number in 0..=u8::MAX {
+                let key = [b'w', number];
+                let _ = if is_adding { map.set(&key, &[rng.below(2) as u8]) } else { map.delete(&key) };
+            }
+        });
+        keys.retain(|key| key[0] != b'w');
+        assert!(keys == expected, "seed {seed}");
+    }
+}
+
+#[test]
+fn malformed_items_behind_a_valid_checksum_change_nothing() {
+    let (ours, theirs) = (numbered(0..20, 1), numbered(5..40, 1));
+    let mut rng = Rng::from_number(1);
+    let mut mutate = |message: &[u8], question: &[u8]| {
+        let mut items = message[1..message.len() - 8].to_vec();
+        let place = rng.below(items.len());
+        match rng.below(3) {
+            0 => items.truncate(place),
+            1 => items.insert(place, rng.below(3) as u8),
+            _ => items[place] = rng.below(256) as u8,
+        }
+        seal(&items, question)
+    };
+    let (mut bad_questions, mut bad_answers) = (0, 0);
+    for _ in 0..300 {
+        let (mut comparison, mut is_misled) = (Comparison::new(&ours), false);
+        while let Some(question) = comparison.question() {
+            bad_questions += usize::from(theirs.answer(&mutate(&question, &[])).is_err());
+            let answer = theirs.answer(&question).unwrap();
+            if comparison.handle_answer(&ours, &mutate(&answer, &question)).is_ok() {
+                is_misled = true;
+            } else {
+                bad_answers += 1;
+                comparison.handle_answer(&ours, &answer).unwrap();
+            }
+        }
+        assert!(is_misled || comparison.into_keys() == ours.diff(&theirs).keys);
+    }
+    assert!(bad_questions > 300 && bad_answers > 300, "{bad_questions} {bad_answers}");
+}
+
+#[test]
+fn an_answer_without_progress_is_rejected() {
+    let map = MerkleMap::new();
+    let mut comparison = Comparison::new(&map);
+    let mut is_accepted = |items: &[u8]| {
+        let answer = seal(items, &comparison.question().unwrap());
+        comparison.handle_answer(&map, &answer).is_ok()
+    };
+    let (different, empty_page, page) = ([1], [0, 0, 0, 1], [1, 1, b'k', 0, 0, 0, 1]);
+    assert!(!is_accepted(&[]));
+    assert!(is_accepted(&different));
+    assert!(!is_accepted(&empty_page));
+    assert!(is_accepted(&page));
+    assert!(!is_accepted(&page));
 }
