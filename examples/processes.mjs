@@ -16,6 +16,11 @@ export async function start(file, ...seeds) {
   return {
     url,
     seed,
+    /** Blocks its traffic with exactly these addresses, as a network partition would. */
+    async cut(addresses) {
+      child.send(addresses)
+      await once(child, 'message')
+    },
     /** Ends the process as a crash would. */
     async kill() {
       child.kill('SIGKILL')
@@ -56,5 +61,11 @@ export const seeds = () => (process.env.SEEDS ?? '').split(',').filter((seed) =>
  */
 export function ready(protocol, server, cluster) {
   process.once('disconnect', () => process.exit())
+  process.on('message', async (addresses) => {
+    const { faults } = await import('hearsay/testing')
+    faults(cluster).heal()
+    faults(cluster).cut(addresses)
+    process.send('cut')
+  })
   process.send?.({ url: `${protocol}://127.0.0.1:${server.address().port}`, seed: cluster.self.address })
 }
