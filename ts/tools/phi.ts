@@ -50,6 +50,9 @@ const exchangeBuffer = new Float64Array(HEARTBEAT_BATCH_SIZE)
  * Phi is -log10 of the probability that the next heartbeat is still to come. Pass all times in milliseconds,
  * from one monotonic clock.
  *
+ * An interval in which phi reached the threshold is an outage, and stays out of the window. If such intervals
+ * recur within 16 heartbeats, the detector gradually adapts to them, except with the model `'pekko'`.
+ *
  * @example
  * ```ts
  * import { PhiAccrualDetector } from 'hearsay'

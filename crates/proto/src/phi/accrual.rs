@@ -3,8 +3,11 @@
 use core::fmt;
 use core::time::Duration;
 
-use super::model::{Model, phi};
+use super::model::{Model, Threshold, phi};
 use super::window::{ArrivalWindow, WINDOW_MAX};
+
+/// A heartbeat that is late within this many heartbeats of another late one indicates a slowdown, not an outage.
+const SLOWDOWN_HEARTBEATS: u8 = 16;
 
 /// Options of a [`PhiAccrualDetector`]. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
@@ -89,15 +92,21 @@ impl fmt::Display for PhiError {
 impl core::error::Error for PhiError {}
 
 /// A phi accrual failure detector for one resource. The caller supplies times in milliseconds from any
-/// monotonic clock, and every interval between heartbeats is sampled.
+/// monotonic clock.
+///
+/// An interval in which phi reached the threshold is an outage, and is not sampled. If such intervals recur, the
+/// resource has slowed down. They are then sampled, up to twice the silence at which phi reaches the threshold.
 ///
 /// With [`Model::Pekko`] it matches Pekko's `PhiAccrualFailureDetector`: it starts with two estimated
-/// samples, uses the logistic formula, and does not sample an interval in which phi reached the threshold.
+/// samples, uses the logistic formula, and never samples an interval in which phi reached the threshold.
 #[derive(Clone, Debug)]
 pub struct PhiAccrualDetector {
     pub(super) options: PhiOptions,
     window: ArrivalWindow,
     last_ms: Option<f64>,
+    threshold: Threshold,
+    /// Number of heartbeats since the last late one.
+    timely_heartbeats: u8,
 }
 
 impl PhiAccrualDetector {
@@ -122,20 +131,20 @@ impl PhiAccrualDetector {
         {
             return refuse("first_heartbeat_estimate_ms", estimate_ms, "a finite number above 0");
         }
-        Ok(Self { window: ArrivalWindow::new(options.window_size), last_ms: None, options })
+        Ok(Self {
+            window: ArrivalWindow::new(options.window_size),
+            last_ms: None,
+            threshold: Threshold::new(options.model, options.threshold),
+            timely_heartbeats: u8::MAX,
+            options,
+        })
     }
 
     /// Records a heartbeat at `now_ms`. Errors: [`PhiError::TimeNotFinite`], [`PhiError::TimeBackwards`].
     pub fn heartbeat(&mut self, now_ms: f64) -> Result<(), PhiError> {
         match self.silence_ms(now_ms)? {
             None => self.push_initial_estimate(),
-            Some(silence_ms) => {
-                let outage = self.options.model == Model::Pekko
-                    && self.phi_after(silence_ms) >= self.options.threshold;
-                if !outage {
-                    self.window.push(duration_from_ms(silence_ms));
-                }
-            }
+            Some(interval_ms) => self.record_interval(interval_ms),
         }
         self.last_ms = Some(now_ms);
         Ok(())
@@ -177,6 +186,26 @@ impl PhiAccrualDetector {
     #[must_use]
     pub fn samples(&self) -> usize {
         self.window.len()
+    }
+
+    fn record_interval(&mut self, interval_ms: f64) {
+        let mean_ms = self.window.mean_ms() + self.options.acceptable_pause_ms;
+        // A very low threshold is reached before the mean, but a heartbeat is not late by then.
+        let limit_with = |std_dev_ms| self.threshold.timeout(mean_ms, std_dev_ms).max(mean_ms);
+        // Most heartbeats are timely even with the least deviation, which saves computing the real one.
+        let mut limit_ms = limit_with(self.options.min_std_dev_ms);
+        if interval_ms > limit_ms {
+            limit_ms = self.fit().map_or(f64::INFINITY, |(_, std_dev_ms)| limit_with(std_dev_ms));
+        }
+        let is_late = interval_ms > limit_ms;
+        let is_outage = match self.options.model {
+            Model::Pekko => self.phi_after(interval_ms) >= self.options.threshold,
+            Model::Normal | Model::Exponential => is_late && self.timely_heartbeats >= SLOWDOWN_HEARTBEATS,
+        };
+        self.timely_heartbeats = if is_late { 0 } else { self.timely_heartbeats.saturating_add(1) };
+        if !is_outage {
+            self.window.push(duration_from_ms(interval_ms.min(limit_ms * 2.0)));
+        }
     }
 
     fn phi_after(&self, silence_ms: f64) -> f64 {

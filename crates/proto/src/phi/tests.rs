@@ -505,13 +505,40 @@ fn pekko_the_outage_interval_is_not_recorded() {
     assert!(fd.available());
     fd.beat(1);
     assert!(fd.available());
-    // The other models sample every interval.
-    let mut fd = scripted(PhiOptions { model: Model::Normal, ..with_pause }, &intervals);
-    fd.beat(1000);
-    assert!(!fd.available());
-    assert_eq!(fd.detector.samples(), 999);
-    fd.beat(1);
-    near(fd.detector.mean(), (999.0 * 1000.0 + 300_100.0) / 1000.0, 1e-9);
+}
+
+/// Records heartbeats with these intervals. Returns how many were late, and the silence that is then tolerated.
+fn late_and_limit(model: Model, intervals: &[&[f64]]) -> (usize, f64) {
+    let mut fd = detector(PhiOptions { model, ..PhiOptions::default() });
+    let (mut now, mut late) = (0.0, 0);
+    for interval in [1000.0; 1001].into_iter().chain(intervals.concat()) {
+        now += interval;
+        late += usize::from(fd.phi(now).unwrap() >= 8.0);
+        fd.heartbeat(now).unwrap();
+    }
+    let (mean, std_dev) = fd.fit().unwrap();
+    (late, Threshold::new(model, 8.0).timeout(mean, std_dev))
+}
+
+#[test]
+fn outages_do_not_delay_the_next_detection() {
+    for model in [Model::Normal, Model::Exponential, Model::Pekko] {
+        let (_, limit) = late_and_limit(model, &[]);
+        assert_eq!(late_and_limit(model, &[&[600_000.0], &[1000.0; 60], &[600_000.0]]), (2, limit));
+        // Outages in a row look like a slowdown.
+        let (late, after_flapping) = late_and_limit(model, &[&[600_000.0; 4]]);
+        assert!(late == 4 && after_flapping < limit * 1.2, "{model:?}: {after_flapping}");
+    }
+}
+
+#[test]
+fn a_lasting_slowdown_and_recurring_pauses_are_learned() {
+    for (model, slow) in [(Model::Normal, 5000.0), (Model::Exponential, 30_000.0)] {
+        for pattern in [&[slow][..], &[1000.0, 1000.0, 1000.0, slow]] {
+            let (late, limit) = late_and_limit(model, &[&pattern.repeat(200)]);
+            assert!(late < 40 && limit > slow, "{model:?} {pattern:?}: {late} late, limit {limit}");
+        }
+    }
 }
 
 #[test]
@@ -585,11 +612,10 @@ fn detector_applies_defaults_and_rejects_invalid_input() {
     assert!(matches!(fd.heartbeat(f64::NAN), Err(PhiError::TimeNotFinite { .. })));
     assert!(matches!(fd.phi(f64::INFINITY), Err(PhiError::TimeNotFinite { .. })));
     assert_eq!((fd.samples(), fd.mean()), (1, 500.0));
-    // Intervals of zero and of one hour are both sampled.
+    // An interval of zero is sampled, but an outage of one hour is not.
     fd.heartbeat(1500.0).unwrap();
     fd.heartbeat(3_601_500.0).unwrap();
-    assert_eq!(fd.samples(), 3);
-    near(fd.mean(), 3_600_500.0 / 3.0, 1e-6);
+    assert_eq!((fd.samples(), fd.mean()), (2, 250.0));
     for options in [
         PhiOptions { threshold: 0.0, ..PhiOptions::default() },
         PhiOptions { threshold: f64::NAN, ..PhiOptions::default() },
