@@ -76,6 +76,7 @@ export type { StateChange } from './state/watchers.js'
 export { type MerkleMessage, MerkleTree } from './tools/merkle.js'
 export { PhiAccrualDetector, type PhiOptions } from './tools/phi.js'
 export {
+  type SimulatedDetection,
   type SimulatedLoad,
   type SimulatedSpread,
   type SimulatedTimes,

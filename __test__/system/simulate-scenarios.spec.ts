@@ -19,16 +19,19 @@ test('joins and partitions have their figures', async (t) => {
   t.true(cut.figures.fullViewsMs !== null && cut.figures.equalRootsMs !== null)
 })
 
-test('crashes are found by the patience of the settings given', async (t) => {
+test('lost hosts are found by the patience of the settings given', async (t) => {
   const last = async (patienceMs: number): Promise<number> => {
     const { figures, failures } = await simulate({
       members: 20,
-      scenario: { kind: 'crash', crashes: 3 },
-      config: { profile: 'lan', failureDetector: { patienceMs, lines: false } },
+      scenario: { kind: 'crash', crashes: 2 },
+      config: { profile: 'lan', failureDetector: { patienceMs } },
     })
     t.deepEqual([failures, figures.falseDeaths, figures.unnoticed], [[], 0, 0])
-    t.true((figures.firstSuspicionMs.median ?? 0) < (figures.firstDeathMs.median ?? 0))
-    return figures.lastDeathMs.median ?? 0
+    const { firstSuspicionMs, firstDeathMs, lastDeathMs, falseDeaths, unnoticed } = figures.lostHost
+    t.deepEqual([falseDeaths, unnoticed], [0, 0])
+    t.true((firstSuspicionMs.median ?? 0) < (firstDeathMs.median ?? 0))
+    t.true((figures.lastDeathMs.max ?? Number.NaN) < 500, 'a killed process needs no patience')
+    return lastDeathMs.median ?? 0
   }
   const longer = (await last(8_000)) - (await last(2_000))
   t.true(longer > 5_000 && longer < 7_000, String(longer))

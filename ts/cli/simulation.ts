@@ -19,7 +19,7 @@ const CHARTS: Readonly<Record<SimulationKind, readonly [figure: string, title: s
   rumor: ['allMs', 'a write has reached all members after'],
   broadcast: ['allMs', 'a broadcast has reached all members after'],
   query: ['allMs', 'all members have answered after'],
-  crash: ['lastDeathMs', 'the last member knows of a crash after'],
+  crash: ['lastDeathMs', 'the last member knows of a killed process after'],
   join: ['fullViewsMs', 'every member knows all after'],
   partition: ['equalRootsMs', 'after a partition all replicas are equal after'],
 }
@@ -42,11 +42,10 @@ function figureRows(figures: object, prefix = ''): [string, string][] {
   return Object.entries(figures).flatMap(([name, value]): [string, string][] => {
     const title = prefix + camelCaseToWords(name)
     if (isSimulatedTimes(value)) {
-      const { median, p99, max } = value
-      const text =
-        median === null
-          ? 'none'
-          : `${formatNumber(median)} / ${formatNumber(p99 ?? 0)} / ${formatNumber(max ?? 0)} ms`
+      const times = [value.median, value.p99, value.max].map((ms) =>
+        ms === null ? 'timeout' : formatNumber(ms),
+      )
+      const text = `${times.join(' / ')} ms`
       return [[`${title}, median / p99 / longest`, text]]
     }
     if (typeof value === 'object' && value !== null) return figureRows(value, `${title}: `)

@@ -24,7 +24,7 @@ export interface SimulationScenarios {
     /** Number of queries, 1 to 1,000. Default 20. */
     queries?: number | undefined
   }
-  /** Random members crash and restart, one at a time. */
+  /** Random processes are killed and restart, one at a time. Then as many hosts are lost and return. */
   crash: {
     /** Number of crashes, 1 to 1,000. Default 5. */
     crashes?: number | undefined
@@ -71,8 +71,8 @@ export interface SimulateOptions<K extends SimulationKind = SimulationKind> {
 }
 
 /**
- * Statistics of durations in milliseconds, or `null` without samples. With fewer than 100 samples, `p99` is
- * the maximum.
+ * Statistics of durations in milliseconds. A statistic is `null` if it depends on a sample that exceeded the
+ * scenario's time limit. With fewer than 100 samples, `p99` is the maximum.
  */
 export interface SimulatedTimes {
   count: number
@@ -98,7 +98,7 @@ export interface SimulatedSpread {
   mostMs: SimulatedTimes
   /** Latency until all other members had a write. */
   allMs: SimulatedTimes
-  /** Writes that some member still lacked after two seconds, and that were left to anti-entropy. */
+  /** Writes that some member still lacked after two seconds. The latencies include them, up to a minute. */
   late: number
   /** Mean number of times that a member sent each payload. */
   copies: number
@@ -108,6 +108,20 @@ export interface SimulatedSpread {
   datagramsPerWrite: number
   /** Idle traffic. */
   idle: SimulatedLoad
+}
+
+/** How fast members detect one kind of failure. */
+export interface SimulatedDetection {
+  /** Time from a failure until the first suspicion. */
+  firstSuspicionMs: SimulatedTimes
+  /** Time from a failure until the first member declared the failed member dead. */
+  firstDeathMs: SimulatedTimes
+  /** Time from a failure until all members knew of the death. */
+  lastDeathMs: SimulatedTimes
+  /** False positives: times that a running member was considered dead. */
+  falseDeaths: number
+  /** Failures that some member had not detected after a minute, or up to ten if the options need that long. */
+  unnoticed: number
 }
 
 /** The measurements of each scenario. */
@@ -124,17 +138,10 @@ export interface SimulationFigures {
     /** Idle traffic. */
     idle: SimulatedLoad
   }
-  crash: {
-    /** Time from a crash until the first suspicion. */
-    firstSuspicionMs: SimulatedTimes
-    /** Time from a crash until the first member declared the crashed member dead. */
-    firstDeathMs: SimulatedTimes
-    /** Time from a crash until all members knew of the death. */
-    lastDeathMs: SimulatedTimes
-    /** False positives: times that a running member was considered dead. */
-    falseDeaths: number
-    /** Crashes that some member had not detected after a minute. */
-    unnoticed: number
+  /** The outer figures are those of killed processes, which peers notice by their closed connections. */
+  crash: SimulatedDetection & {
+    /** The figures of hosts that fall silent. These show the effect of the `failureDetector` options. */
+    lostHost: SimulatedDetection
     /** Idle traffic. */
     idle: SimulatedLoad
   }

@@ -4,18 +4,29 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{AT_MOST, Bench, Figures, IDLE, Request, load, quantiles};
+use super::{AT_MOST, Bench, Figures, IDLE, NEVER, Request, load, quantiles};
 use crate::world::{MemberEvent, World};
 
 /// How often it is checked whether all members know of a change.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Longest pause between two writes during a partition.
 const WRITE_GAP: Duration = Duration::from_millis(20);
+/// Longest wait for the detection of a failure, whatever the options.
+const DETECTION_WAIT_MAX: Duration = Duration::from_secs(600);
 
 impl Bench {
     pub(super) fn crash(&mut self) -> Figures {
+        let idle = load(self.world.load(IDLE));
+        let mut figures = self.detect(World::crash);
+        let lost_host = self.detect(World::vanish).into_iter().collect();
+        figures.extend([("lostHost", lost_host), ("idle", idle)]);
+        figures
+    }
+
+    /// Lets random members `fail` and restart, one at a time, and measures their detection.
+    fn detect(&mut self, fail: fn(&mut World, usize)) -> Figures {
         let (members, world) = (self.request.members, &mut self.world);
-        let idle = load(world.load(IDLE));
+        let wait = world.gossip(0).map_or(AT_MOST, |g| g.detection_time().clamp(AT_MOST, DETECTION_WAIT_MAX));
         let (mut suspected, mut died, mut known) = (Vec::new(), Vec::new(), Vec::new());
         let (mut unnoticed, mut false_deaths) = (0, 0);
         for _ in 0..self.request.count {
@@ -24,17 +35,15 @@ impl Bench {
             world.member_events.clear();
             world.run(rest);
             false_deaths += world.count(MemberEvent::Died);
-            world.crash(victim);
+            fail(world, victim);
             let at = world.now;
-            let is_noticed = world.run_until(AT_MOST, CHECK_EVERY, |w| w.all_see(|_| members - 1)).is_some();
+            let is_noticed = world.run_until(wait, CHECK_EVERY, |w| w.all_see(|_| members - 1)).is_some();
             false_deaths += world.seconds_to(MemberEvent::Died, at, |host| host != victim).count();
             let times =
                 |event| world.seconds_to(event, at, |host| host == victim).map(|seconds| seconds * 1e3);
-            if is_noticed {
-                suspected.extend(times(MemberEvent::Suspected).reduce(f64::min));
-                died.extend(times(MemberEvent::Died).reduce(f64::min));
-                known.extend(times(MemberEvent::Died).reduce(f64::max));
-            }
+            suspected.push(times(MemberEvent::Suspected).fold(NEVER, f64::min));
+            died.push(times(MemberEvent::Died).fold(NEVER, f64::min));
+            known.push(if is_noticed { times(MemberEvent::Died).fold(0.0, f64::max) } else { NEVER });
             unnoticed += usize::from(!is_noticed);
             world.start(victim, &[(victim + 1) % members]);
             world.expect(AT_MOST, CHECK_EVERY, "full views after a restart", World::views_full);
@@ -45,7 +54,6 @@ impl Bench {
             ("lastDeathMs", quantiles(known)),
             ("falseDeaths", json!(false_deaths)),
             ("unnoticed", json!(unnoticed)),
-            ("idle", idle),
         ]
     }
 

@@ -24,6 +24,8 @@ const REST: Duration = Duration::from_secs(15);
 const IDLE: Duration = Duration::from_secs(20);
 /// Longest wait for a state of the cluster.
 const AT_MOST: Duration = Duration::from_secs(60);
+/// The duration of something that did not finish in time. It sorts last, and is `null` in JSON.
+const NEVER: f64 = f64::INFINITY;
 
 /// Lets something happen to the members, and measures it.
 pub type Scenario = fn(&mut Bench) -> Figures;
@@ -36,7 +38,7 @@ pub const SCENARIOS: [(&str, Scenario); 6] = [
     ("broadcast", Bench::broadcast),
     // Random members ask everybody, one after the other; all respond.
     ("query", Bench::query),
-    // Random members crash and come back, one after the other.
+    // Random members are killed and come back, one after the other. Then as many hosts are lost.
     ("crash", Bench::crash),
     // All members join by one of them. They start one after the other.
     (JOIN, Bench::join),

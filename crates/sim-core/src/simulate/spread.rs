@@ -7,14 +7,15 @@ use hearsay_proto::Event;
 use hearsay_proto::member::Tags;
 use serde_json::json;
 
-use super::{AT_MOST, Bench, Figures, IDLE, Request, load, quantiles};
+use super::{AT_MOST, Bench, Figures, IDLE, NEVER, Request, load, quantiles};
 use crate::observe::Meter;
 use crate::world::World;
 
-/// Time between two writes. If a member lacks a write after this time, anti-entropy has to bring it.
+/// Time between two writes. A write that takes longer is late, and delays the next one.
 const WRITE_EVERY: Duration = Duration::from_secs(2);
 /// How often it is checked which members have a write.
 const CHECK_EVERY: Duration = Duration::from_micros(250);
+const CHECK_LATE_EVERY: Duration = Duration::from_millis(10);
 
 impl Bench {
     pub(super) fn rumor(&mut self) -> Figures {
@@ -89,12 +90,15 @@ impl Bench {
                         list.push(passed.as_secs_f64() * 1e3);
                     }
                 }
-                if missing.is_empty() || passed >= WRITE_EVERY || self.world.is_stopped() {
+                if missing.is_empty() || passed >= AT_MOST || self.world.is_stopped() {
                     break;
                 }
-                self.world.run(CHECK_EVERY);
+                self.world.run(if passed < WRITE_EVERY { CHECK_EVERY } else { CHECK_LATE_EVERY });
             }
-            late += usize::from(!missing.is_empty());
+            for list in [&mut half, &mut most, &mut all] {
+                list.resize(number + 1, NEVER);
+            }
+            late += usize::from(self.world.now.since(start) > WRITE_EVERY);
             self.world.run(WRITE_EVERY.saturating_sub(self.world.now.since(start)));
         }
         let (bytes_per_write, datagrams_per_write) = meter.per(&self.world, times);
@@ -125,7 +129,10 @@ impl Bench {
             let answers = self.world.ask_all(asker, &Tags::new(), Duration::from_secs(2), CHECK_EVERY);
             match answers.ended {
                 Some((took, 0)) => times.push(took.as_secs_f64() * 1e3),
-                ended => silent += ended.map_or(0, |(_, silent)| silent),
+                ended => {
+                    times.push(NEVER);
+                    silent += ended.map_or(0, |(_, silent)| silent);
+                }
             }
             self.world.run(WRITE_EVERY.saturating_sub(self.world.now.since(start)));
         }
