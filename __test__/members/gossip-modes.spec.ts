@@ -23,8 +23,8 @@ for (const [name, gossip] of Object.entries(variants)) {
 }
 
 test('members of different modes converge', async (t) => {
-  const modes = ['push', 'pull', 'push-pull'] as const
-  await using test = await createTestCluster(6, (i) => ({ gossip: { mode: modes[i % 3] } }))
+  const modes = ['push', 'pull', 'push-pull', 'pull-only', 'pull-only', 'push-pull'] as const
+  await using test = await createTestCluster(6, (i) => ({ gossip: { mode: modes[i] } }))
   test.clusters.forEach((cluster, i) => void cluster.state.set(`from/${i}`, i))
   await test.converged({ timeoutMs: 20_000 })
   for (const cluster of test.clusters) t.is(cluster.state.size, 6)

@@ -171,7 +171,7 @@ test(
   refused,
   { gossip: { mode: 'shout' } },
   O,
-  "gossip.mode must be 'push-pull' or 'push' or 'pull', got 'shout'",
+  "gossip.mode must be 'push-pull' or 'push' or 'pull' or 'pull-only', got 'shout'",
 )
 const rumor = (rumor: unknown) => ({ gossip: { rumor } })
 const whole = /^gossip\.rumor must be 'adaptive' or \{ feedback, loss, k \}, got /

@@ -19,6 +19,23 @@ test('the rumor scenario reaches every member and reports its cost', async (t) =
   t.true(simulatedMs > 10_000)
 })
 
+test('late writes and unanswered queries count in the latencies', async (t) => {
+  const { figures } = await simulate({
+    members: 4,
+    scenario: { kind: 'rumor', writes: 2 },
+    config: { gossip: { mode: 'pull-only', fanout: 1, intervalMs: 60_000 } },
+  })
+  t.is(figures.late, 2)
+  t.true(times(figures.allMs, 2) && (figures.allMs.median ?? 0) > 2_000)
+  const far = await simulate({
+    members: 2,
+    delayMs: 2_000,
+    scenario: { kind: 'query', queries: 1 },
+    config: { failureDetector: { patienceMs: 600_000 } },
+  })
+  t.like(far.figures.allMs, { count: 1, max: null })
+})
+
 test('the broadcast and query scenarios report their figures', async (t) => {
   const broadcast = await simulate({
     members: 20,

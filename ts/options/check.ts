@@ -211,7 +211,7 @@ const cluster = object(
     profile: oneOf('local', 'lan', 'wan'),
     gossip: object({
       // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
-      mode: oneOf('push-pull', 'push', 'pull'),
+      mode: oneOf('push-pull', 'push', 'pull', 'pull-only'),
       intervalMs: integer(10, 60_000),
       fanout: integer(1, 16),
       rumor,

@@ -70,14 +70,21 @@ export interface ClusterOptions {
     | {
         // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * How updates are gossiped. `'push-pull'` sends a new update in full, and later only its ID so that
-         * others can pull it. `'push'` always sends it in full, and `'pull'` only its ID. Membership changes
-         * are always sent in full. Default `'push-pull'`.
+         * How updates are gossiped (docs/how-it-works.md#push-and-pull). `'push-pull'` sends an update in
+         * full and later its ID, `'push'` always in full, and `'pull'` only its ID. With `'pull-only'`,
+         * members poll random peers in every round. Default `'push-pull'`.
          */
-        mode?: 'push-pull' | 'push' | 'pull' | undefined
-        /** Interval between gossip rounds while there are updates to send. 10..60000; default 200. */
+        mode?: 'push-pull' | 'push' | 'pull' | 'pull-only' | undefined
+        /**
+         * Interval between gossip rounds while there are updates to send, and always with `'pull-only'`. It
+         * affects small writes only if you also change `gossip.mode` or `gossip.rumor`. 10..60000; default
+         * 200.
+         */
         intervalMs?: number | undefined
-        /** Number of members that are contacted in each round. 1..16; default 3. */
+        /**
+         * Number of members that are contacted in each round. It affects small writes only if you also change
+         * `gossip.mode` or `gossip.rumor`. 1..16; default 3.
+         */
         fanout?: number | undefined
         /**
          * When a member stops gossiping an update. `'adaptive'` stops after ceil(ln N / 3) + 1 rounds with N
@@ -98,8 +105,9 @@ export interface ClusterOptions {
          */
         model?: PhiModel | undefined
         /**
-         * The phi at which a silent member is probed. With the other defaults, phi reaches 8 after 2.56 s.
-         * Above 0; default 8.
+         * The phi at which a silent member is probed and then suspected. With the other defaults, phi reaches
+         * 8 after 2.56 s and 12 after 2.70 s. To tolerate longer pauses, raise `patienceMs` or `minStdDevMs`
+         * instead. Above 0; default 8.
          */
         threshold?: number | undefined
         /** Number of recent heartbeat intervals from which phi is computed. 2..10000; default 64. */

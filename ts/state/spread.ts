@@ -7,7 +7,7 @@ import { type Wait, type WaitOptions, waitShape } from '../common/wait.js'
 export interface SpreadOptions extends WaitOptions {
   /**
    * Timeout in milliseconds. The default outlasts failure detection: twice `failureDetector.patienceMs` plus
-   * 10 s.
+   * 10 s, and more if other options or an overload delay the detection.
    */
   timeoutMs?: number | undefined
   /**

@@ -188,7 +188,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 56] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 57] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -226,6 +226,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 56] = [
     |m| Message::Inquiry { name: m.any(), address: m.any() },
     |m| Message::ClockReport { wall_ms: m.any() },
     |_| Message::NoStream,
+    |_| Message::RumorPoll,
     |m| {
         let mut entries = Vec::new();
         (0..m.below(4)).for_each(|_| append_to_batch(&m.any(), &mut entries));

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::budget::{Budget, DATAGRAM_OVERHEAD};
+use hearsay_proto::config::Mode;
 use hearsay_proto::entry::{Entry, Version};
-use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, MemberId, Profile};
+use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, MemberId, POLLS_RUMORS, Profile};
 use hearsay_proto::record::{Record, RecordHasher, RumorId};
 use hearsay_proto::relay::{Relay, RelayContext};
 use hearsay_proto::rng::Rng;
@@ -22,6 +23,9 @@ use hearsay_proto::wire::{HEADER_BYTES, HEADER_RELAYS, Message, message_bytes};
 
 use crate::network::Network;
 use crate::queue::Queue;
+
+/// Members that poll never stop sending, even if the rumor has gone cold.
+const DURATION_MAX: Duration = Duration::from_secs(600);
 
 /// How one update spread.
 #[derive(Clone, Debug, Default)]
@@ -100,7 +104,8 @@ fn member(number: u64) -> Member {
         name: format!("m{number}").into(),
         generation: Generation(1),
         id: MemberId(number + 1),
-        revision: 0,
+        // Only members that poll read this bit.
+        revision: POLLS_RUMORS,
         address: SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, a, b, c)), 7946),
         tags: Default::default(),
     };
@@ -159,6 +164,12 @@ pub fn spread(config: &Config, roster: &Roster, loss: f64, seed: u64) -> Spread 
         spread: Spread { members, ..Spread::default() },
         sent: [0; 2],
     };
+    if config.gossip.mode == Mode::PullOnly {
+        for site in 0..members {
+            model.parts(site);
+            model.drain(site);
+        }
+    }
     model.receive_update(origin, ArrivedBy::Own);
     model.drain(origin);
     while model.spread.times_ms.len() < members && model.step() {}
@@ -208,7 +219,7 @@ impl LargeModel<'_> {
     }
 
     fn step(&mut self) -> bool {
-        let Some((due, event)) = self.queue.pop(Mono::FAR) else { return false };
+        let Some((due, event)) = self.queue.pop(Mono(0) + DURATION_MAX) else { return false };
         self.now = at(due);
         match event {
             SimEvent::Timer(site) => {
@@ -266,6 +277,10 @@ impl LargeModel<'_> {
                     let Site { parts: Some(parts), budget, .. } = &mut self.sites[site] else { continue };
                     let mut find = |_| has_update.then(|| Record::Entry(entry.clone()));
                     parts.1.handle_want(now, from, ids, budget, &mut find);
+                }
+                Message::RumorPoll => {
+                    let Site { parts: Some(parts), budget, .. } = &mut self.sites[site] else { continue };
+                    parts.1.handle_poll(now.mono, from, budget);
                 }
                 Message::Seen(ids) => rumors.handle_seen(now, ids),
                 _ => {}

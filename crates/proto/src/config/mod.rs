@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use hearsay_locks::types::LocksConfig;
 
+use crate::member::POLLS_RUMORS;
 use crate::mtu::BASE_DATAGRAM_BYTES;
 use crate::phi::Model;
 use crate::record::Hashes;
@@ -32,6 +33,8 @@ pub enum Mode {
     Push,
     /// Records are only announced by ID, and members request those that they lack.
     Pull,
+    /// Members poll random peers for the IDs of new entries (`R7`).
+    PullOnly,
 }
 
 /// How a member decides to stop gossiping a rumor, after Demers et al. (1987).
@@ -72,7 +75,7 @@ pub enum Bootstrap {
 
 choices! {
     Bootstrap { "auto" = Auto, "manual" = Manual }
-    Mode { "push-pull" = PushPull, "push" = Push, "pull" = Pull }
+    Mode { "push-pull" = PushPull, "push" = Push, "pull" = Pull, "pull-only" = PullOnly }
     Loss { "coin" = Coin, "counter" = Counter }
     Model { "normal" = Normal, "exponential" = Exponential, "pekko" = Pekko }
 }
@@ -94,13 +97,15 @@ options! {
     /// Settings for the replication of records.
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct Gossip {
-        /// How updates are gossiped. `'push-pull'` sends a new update in full, and later only its ID so that
-        /// others can pull it. `'push'` always sends it in full, and `'pull'` only its ID. Membership changes
-        /// are always sent in full.
+        /// How updates are gossiped (docs/how-it-works.md#push-and-pull). `'push-pull'` sends an update in full
+        /// and later its ID, `'push'` always in full, and `'pull'` only its ID. With `'pull-only'`, members poll
+        /// random peers in every round.
         pub mode: Mode = Mode::PushPull => "gossip.mode",
-        /// Interval between gossip rounds while there are updates to send.
+        /// Interval between gossip rounds while there are updates to send, and always with `'pull-only'`. It
+        /// affects small writes only if you also change `gossip.mode` or `gossip.rumor`.
         pub interval: Duration = ms(200) => "gossip.intervalMs" in 10..=60_000,
-        /// Number of members that are contacted in each round.
+        /// Number of members that are contacted in each round. It affects small writes only if you also change
+        /// `gossip.mode` or `gossip.rumor`.
         pub fanout: usize = 3 => "gossip.fanout" in 1..=16,
         /// Number of members to which a new rumor is sent without waiting for a gossip round.
         pub flush_peers: usize = 4 => in 1..=16,
@@ -117,6 +122,11 @@ options! {
 }
 
 impl Gossip {
+    /// The capability bits that follow from these settings.
+    pub(crate) fn capabilities(&self) -> u64 {
+        if self.mode == Mode::PullOnly { POLLS_RUMORS } else { 0 }
+    }
+
     /// Whether records are replicated along the relay tree.
     pub(crate) fn has_tree(&self) -> bool {
         self.relay && self.mode == Mode::PushPull && self.interest == Interest::Adaptive
@@ -165,7 +175,8 @@ options! {
         // A probe starts after the silence t at which phi(t) = threshold. In the normal model, t = mu + z
         // max(sigma, `min_std_dev`), with z = 5.612 for a threshold of 8. That is 2.56 s if heartbeats arrive
         // on time. In the exponential model, t = mu ln 10 x threshold.
-        /// The phi at which a silent member is probed. With the other defaults, phi reaches 8 after 2.56 s.
+        /// The phi at which a silent member is probed and then suspected. With the other defaults, phi reaches 8
+        /// after 2.56 s and 12 after 2.70 s. To tolerate longer pauses, raise `patienceMs` or `minStdDevMs` instead.
         pub threshold: f64 = 8.0 => "failureDetector.threshold" in Above(0.0),
         // The window starts with two samples: `beat_period` plus and minus 10 %.
         /// Number of recent heartbeat intervals from which phi is computed.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::contacts::REQUEST_BIT;
 use super::rtt::Rtt;
+use super::tolerance::Tolerance;
 use super::{Detector, DetectorAction, OBSERVED_MAX, TooManyObserved};
 use crate::config;
 use crate::config::DetectorRule;
@@ -103,6 +104,11 @@ impl HeartbeatArrivals {
     }
 
     /// When the peer will be probed unless a heartbeat arrives (`D4`).
+    fn probe_at(&self, tolerance: Option<Tolerance>) -> Mono {
+        self.last.max(self.probe_ended_at) + tolerance.map_or(self.limit, |t| t.probe_after.min(self.limit))
+    }
+
+    /// When the silence reaches its limit.
     fn overdue_at(&self) -> Mono {
         self.last.max(self.probe_ended_at) + self.limit
     }
@@ -519,6 +525,16 @@ impl Detector {
         Some(at)
     }
 
+    /// Until when the phi options tolerate the silence of `id`, whose probe starts now (`D4`).
+    pub(super) fn tolerated_until(&self, now: Mono, id: MemberId) -> Option<Mono> {
+        let tolerance = self.tolerance?;
+        let measured =
+            self.edges.all_arrivals().filter(|(peer, _)| *peer == id).map(|(_, r)| r.overdue_at()).max();
+        // A peer that is not monitored gets as long as the least regular partner whose heartbeat is due now.
+        let limit = self.edges.all_arrivals().map(|(_, r)| r.limit).fold(tolerance.limit, Duration::max);
+        Some(measured.unwrap_or(now + limit.saturating_sub(self.config.beat_period)))
+    }
+
     pub(super) fn edges_deadline(&self) -> Mono {
         if self.edges.replace.is_some() {
             return Mono::default();
@@ -527,7 +543,8 @@ impl Detector {
         let next = acks.fold(self.edges.next_beat, Mono::min);
         // `is_probed_or_suspect` is the expensive check, so it runs only for a timer that would be the
         // earliest.
-        let silences = self.edges.all_arrivals().map(|(id, arrivals)| (id, arrivals.overdue_at()));
+        let silences =
+            self.edges.all_arrivals().map(|(id, arrivals)| (id, arrivals.probe_at(self.tolerance)));
         silences
             .fold(next, |next, (id, at)| if at < next && !self.is_probed_or_suspect(id) { at } else { next })
     }
@@ -543,7 +560,9 @@ impl Detector {
                 silent.push(edge.id);
             }
         }
-        silent.extend(self.edges.all_arrivals().filter(|(_, r)| r.overdue_at() <= now).map(|(id, _)| id));
+        silent.extend(
+            self.edges.all_arrivals().filter(|(_, r)| r.probe_at(self.tolerance) <= now).map(|(id, _)| id),
+        );
         for id in silent {
             if !self.is_probed_or_suspect(id) {
                 self.probe_if_live(now, id, roster);

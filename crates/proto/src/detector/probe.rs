@@ -26,6 +26,9 @@ const ISOLATED_BACKOFF_STEPS_MAX: u32 = 7;
 /// eight times this value (`D6`).
 const ISOLATED_RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Delay before repeating a probe while the phi options tolerate the silence (`D4`).
+const TOLERATED_RETRY_DELAY: Duration = Duration::from_secs(2);
+
 /// How long a probe without any response counts as evidence that this member is isolated. Must exceed the
 /// longest delay between probe retries.
 const ISOLATION_EVIDENCE_TTL: Duration = Duration::from_secs(15);
@@ -41,7 +44,7 @@ const PEER_SEARCH_PINGS_MAX: usize = 256;
 /// Minimum time that a probe waits for a response before it pings again.
 const PROBE_ROUND_DURATION_MIN: Duration = Duration::from_millis(100);
 /// Maximum time that a probe's first attempt waits for a response before it pings again.
-const PROBE_ROUND_DURATION_MAX: Duration = Duration::from_millis(250);
+pub(super) const PROBE_ROUND_DURATION_MAX: Duration = Duration::from_millis(250);
 
 /// After this long without a response from any member, silent peers are marked as dead locally (`D14`).
 pub(super) const ISOLATION_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,6 +57,8 @@ struct Probe {
     /// refute it (`D12`).
     report: Option<Box<Claim>>,
     first_began_at: Mono,
+    /// An attempt that begins before this time raises no suspicion (`D4`).
+    tolerated_until: Option<Mono>,
     /// When the current attempt started.
     began: Mono,
     /// The detector's count of received responses when this attempt started. If the count is unchanged at the
@@ -161,10 +166,15 @@ impl Detector {
         incarnation: Incarnation,
         report: Option<Box<Claim>>,
     ) {
+        // The first accuser has already waited for the threshold.
+        let is_accused = report.is_some() || self.suspicions.contains(id);
         if let Some(probe) = self.probes.running.get_mut(&id) {
             if report.is_some() {
                 probe.incarnation = probe.incarnation.max(incarnation);
                 probe.report = report;
+            }
+            if is_accused && probe.tolerated_until.take().is_some() && probe.round == 0 {
+                self.begin_attempt(now, id);
             }
             return;
         }
@@ -184,7 +194,8 @@ impl Detector {
         }
         self.metrics.probes += 1;
         self.edges.record_probe_start(id);
-        let probe = Probe { incarnation, report, first_began_at: now, ..Probe::default() };
+        let tolerated_until = self.tolerated_until(now, id).filter(|_| !is_accused);
+        let probe = Probe { incarnation, report, tolerated_until, first_began_at: now, ..Probe::default() };
         self.probes.running.insert(id, now, probe);
         self.begin_attempt(now, id);
     }
@@ -300,6 +311,7 @@ impl Detector {
         };
         let no_receipts =
             !probe.relays.is_empty() && probe.receipts == 0 && !self.config.lacks(DetectorRule::Receipts);
+        let tolerated_until = probe.tolerated_until.filter(|until| probe.began < *until);
         if probe.short_time.is_some() {
             // No receipt is needed, because all relays may be newcomers that have exited too.
             let (pings, relays, relayed) = (probe.round, probe.relays.len(), probe.receipts > 0);
@@ -312,7 +324,7 @@ impl Detector {
             self.metrics.isolated += 1;
             let pinging_since = self.answered_at.max(probe.first_began_at);
             self.unanswered = Some((unanswered_since.unwrap_or(pinging_since), now));
-            if now - pinging_since >= ISOLATION_TIMEOUT {
+            if now - pinging_since >= ISOLATION_TIMEOUT && tolerated_until.is_none() {
                 self.declare_isolated(now, id);
                 return;
             }
@@ -321,6 +333,11 @@ impl Detector {
             probe.round = 0;
             self.probes.running.set_due(id, due);
             self.search_reachable_peers(now, roster, rng);
+        } else if let Some(until) = tolerated_until {
+            probe.round = 0;
+            self.probes.running.set_due(id, until.min(now + TOLERATED_RETRY_DELAY));
+            // No relay reaches the member either, so the fault is not in the direct link (`D18`).
+            self.links.remove(&id);
         } else if no_receipts && probe.no_relay_retries < NO_RELAY_RETRIES_MAX {
             // Some members responded, but no relay did. Retry with longer rounds and other relays.
             probe.no_relay_retries += 1;

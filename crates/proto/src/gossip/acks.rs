@@ -15,8 +15,6 @@ use crate::store::Retention;
 use crate::time::Now;
 use crate::wire::{Message, PolledKey};
 
-/// A generous upper bound on the time to suspect an unresponsive member, which usually takes about 1.5 s.
-const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(10);
 /// An older write has passed or bypassed its collector.
 const EXPEDITED_WRITE_AGE_MAX: Duration = Duration::from_secs(1);
 
@@ -72,9 +70,7 @@ impl Gossip {
 
     /// The time needed to declare a member dead after its host vanishes, including a safety margin.
     pub fn detection_time(&self) -> Duration {
-        // A suspect that only one peer accuses gets twice the usual time (`patience`) to prove that it is
-        // alive.
-        self.config.detector.patience * 2 + SUSPICION_DELAY_MAX
+        self.detector.detection_time()
     }
 
     /// Names of some live members for which a waiter of [`Gossip::spread`] is still waiting.
@@ -126,6 +122,10 @@ impl Gossip {
         self.report_departures(from);
         let (seen, missing): (Vec<RumorId>, Vec<RumorId>) =
             ids.into_iter().partition(|&id| self.knows_record(id, false));
+        if self.rumors.is_polling() {
+            // A caller waits for these entries, so request them before the next round (`R7`).
+            self.rumors.handle_ihave(now, from, &missing);
+        }
         self.acks.record_query(now.mono, from, missing.into_iter());
         if !seen.is_empty() {
             self.post(from, Message::Seen(seen), Class::Entries);

@@ -172,7 +172,7 @@ pub(super) fn shed_entries(messages: &mut Vec<Message>) -> bool {
         // dropped together with them.
         Message::Relay { .. } | Message::Record { .. } | Message::IHave { .. } if has_entry => false,
         Message::Walk { tree: Tree::Entries, .. } | Message::List { tree: Tree::Entries, .. } => false,
-        Message::PartialList { .. } => false,
+        Message::PartialList { .. } | Message::RumorPoll => false,
         _ => true,
     });
     messages.len() < before

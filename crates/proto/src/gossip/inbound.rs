@@ -246,6 +246,7 @@ impl Gossip {
             }
             Message::IHave { repair, large, ids } => self.handle_ihave(now, from.id, repair, large, &ids),
             Message::Want { repair, ids, .. } => self.handle_want(now, from.id, repair, &ids),
+            Message::RumorPoll => self.rumors.handle_poll(now.mono, from.id, &mut self.budget),
             Message::Pull { tree, cursor } => self.handle_pull(now, from.id, tree, cursor),
             Message::Page(page) => self.handle_page(now, from, &page),
             Message::Walk { tree: Tree::Entries, .. }

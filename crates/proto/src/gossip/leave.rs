@@ -92,6 +92,7 @@ impl Gossip {
             me.liveness = Liveness::Left;
         });
         self.detector.stop();
+        self.rumors.stop_polling();
         for (to, farewell) in self.join.leave_hellos(now.mono, &self.roster) {
             self.send_join_message(now, to, self.observed_addresses.address_for(to), farewell);
         }

@@ -228,6 +228,7 @@ impl Gossip {
                 | READS_PARTIAL_LISTS
                 | REPORTS_BLOCKED_LOOP
                 | MERGES_HISTORIES
+                | config.gossip.capabilities()
                 | voters::capabilities(&config)
                 | bulk::capabilities(&config),
             address: identity.address,

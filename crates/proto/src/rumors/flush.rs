@@ -128,7 +128,9 @@ impl Rumors {
             state.stalled = false;
             state.due = Mono::FAR;
             state.striped = payload > STRIPE_THRESHOLD_DATAGRAMS * self.max_payload;
-            state.peers = flush_peers(&self.gossip, roster, rng);
+            let mut peers = flush_peers(&self.gossip, roster, rng);
+            peers.retain(|id| tree == 0 || !self.exchanges_polls(*id, roster));
+            self.flush_queues[tree].peers = peers;
         }
         true
     }
@@ -166,6 +168,7 @@ impl Rumors {
         }
         self.fill_oldest_first(&mut content, tree);
         let may_piggyback_entries = tree == 0
+            && !self.is_polling()
             && self.flush_queues[1].pending.is_none()
             && self.hot.unsent_record_bytes(1) <= STRIPE_THRESHOLD_DATAGRAMS * self.max_payload
             && budget.available(now, Class::Entries) >= (self.max_payload + self.overhead) * peers.len();

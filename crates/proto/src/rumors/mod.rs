@@ -1,4 +1,4 @@
-//! Random gossip of liveness claims and records (`R1`-`R6`).
+//! Random gossip of liveness claims and records (`R1`-`R7`).
 //!
 //! A *rumor* is a recent update that this member is still gossiping. Its first send, the *flush*, happens
 //! soon after it is added. Periodic gossip rounds, the *ticks*, then repeat it for as long as it is *hot*. A
@@ -12,6 +12,7 @@ mod content;
 pub mod demers;
 mod flush;
 mod hot;
+mod polling;
 mod tick;
 mod wants;
 
@@ -73,7 +74,7 @@ pub struct Rumors {
     hot: HotList,
     flush_queues: [FlushQueue; 2],
     wants: Wants,
-    /// Datagrams with records that peers have requested. They are already charged to the bandwidth budget.
+    /// Polls, and responses to the requests of peers. They are already charged to the bandwidth budget.
     replies: VecDeque<DatagramPayload>,
     live_count: usize,
     spread: SpreadParams,
@@ -82,7 +83,8 @@ pub struct Rumors {
     tick_phase: Option<Duration>,
     tick_due: Mono,
     tick_number: u16,
-    tick_peers: Vec<MemberId>,
+    /// The targets of the current gossip round, for each send queue.
+    tick_peers: [Vec<MemberId>; 2],
     /// Whether the sender of the datagram being handled wants to be told which of its rumors this member
     /// already knew.
     sender_wants_feedback: bool,
@@ -146,7 +148,7 @@ impl Rumors {
             tick_phase: None,
             tick_due: Mono::FAR,
             tick_number: 1,
-            tick_peers: Vec::new(),
+            tick_peers: Default::default(),
             sender_wants_feedback: false,
             backlog: None,
             metrics: RumorMetrics::default(),
@@ -193,7 +195,7 @@ impl Rumors {
     fn put_record(&mut self, now: Now, record: Record, id: RumorId, hop: u8, own: bool, rng: &mut Rng) {
         let in_full = match self.gossip.mode {
             Mode::Push => true,
-            Mode::Pull => false,
+            Mode::Pull | Mode::PullOnly => false,
             Mode::PushPull => {
                 hop < self.spread.levels || (hop == self.spread.levels && rng.chance(self.spread.chance))
             }
@@ -210,10 +212,14 @@ impl Rumors {
         self.record_backlog(now.mono, dropped);
         self.metrics.hot_dropped += dropped;
         self.flush_queues[tree].schedule(now.mono, rng);
+        self.schedule_tick(now.mono, rng);
+    }
+
+    fn schedule_tick(&mut self, now: Mono, rng: &mut Rng) {
         let interval = self.gossip.interval;
         let phase = *self.tick_phase.get_or_insert_with(|| rng.up_to(interval));
         if self.tick_due == Mono::FAR {
-            self.tick_due = next_tick(now.mono, phase, interval);
+            self.tick_due = next_tick(now, phase, interval);
         }
     }
 
@@ -399,6 +405,9 @@ impl Rumors {
             self.live_count = roster.live_count();
             self.spread =
                 SpreadParams::new(self.live_count, self.gossip.flush_peers, PUSHED_COPIES_PER_MEMBER);
+            if self.is_polling() {
+                self.schedule_tick(now.mono, rng);
+            }
         }
         if let Some(reply) = self.replies.pop_front() {
             return Some(reply);
@@ -407,7 +416,7 @@ impl Rumors {
             return Some(datagram);
         }
         if now.mono >= self.tick_due {
-            self.start_tick(now.mono, roster, rng);
+            self.start_tick(now.mono, roster, budget, rng);
         }
         let [members, entries] = &mut self.flush_queues;
         if entries.is_due(now.mono) {
@@ -418,7 +427,7 @@ impl Rumors {
                 return Some(datagram);
             }
         }
-        None
+        self.replies.pop_front()
     }
 
     fn poll_wants(&mut self, now: Mono, budget: &mut Budget) -> Option<DatagramPayload> {

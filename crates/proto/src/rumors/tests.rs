@@ -203,7 +203,7 @@ fn claims_are_sent_in_full_in_every_mode_and_before_records() {
         assert_eq!(claims, 4 + 3 * 3, "{mode:?}");
         let expected = match mode {
             Mode::Push => (2 * 13, 0),
-            Mode::Pull => (0, 2 * 13),
+            Mode::Pull | Mode::PullOnly => (0, 2 * 13),
             Mode::PushPull => (2 * 4, 2 * 9),
         };
         assert_eq!((full_records(&all), ids(&all)), expected, "{mode:?}");

@@ -13,6 +13,7 @@ use crate::config::{Interest, Mode};
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::time::Mono;
+use crate::wire::Message;
 
 /// A gossip round skips rumors younger than this, because their first send is still in flight.
 const TICK_RUMOR_AGE_MIN: Duration = Duration::from_millis(50);
@@ -23,14 +24,20 @@ const ROUNDS_MAX: u8 = 64;
 impl Rumors {
     /// Picks the peers and the rumors for a new gossip round. Rumors that the previous round had no bandwidth
     /// for go first.
-    pub(super) fn start_tick(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
+    pub(super) fn start_tick(&mut self, now: Mono, roster: &Roster, budget: &mut Budget, rng: &mut Rng) {
         self.tick_number = self.tick_number.wrapping_add(1);
-        if self.hot.len() == 0 {
+        if self.hot.len() == 0 && !self.is_polling() {
             self.tick_due = Mono::FAR;
             return;
         }
         self.tick_due = next_tick(now, self.tick_phase.unwrap_or_default(), self.gossip.interval);
-        self.tick_peers = roster.pick_gossip_targets(rng, self.gossip.fanout);
+        let peers = roster.pick_gossip_targets(rng, self.gossip.fanout);
+        let (polled, others): (Vec<_>, Vec<_>) =
+            peers.iter().partition(|id| self.exchanges_polls(**id, roster));
+        for peer in polled {
+            self.send_if_affordable(now, peer, vec![Message::RumorPoll], budget);
+        }
+        self.tick_peers = [peers, others];
         let before = Mono(now.0.saturating_sub(TICK_RUMOR_AGE_MIN.as_nanos() as u64));
         for tree in 0..self.flush_queues.len() {
             let mut numbers = self.hot.rumors_for_tick(tree, before);
@@ -75,21 +82,26 @@ impl Rumors {
         let mut content = PayloadBuilder::new(self.max_payload);
         self.fill_tick(&mut content, tree);
         let may_piggyback_entries = tree == 0
+            && !self.is_polling()
             && self.flush_queues[1].pending.is_none()
             && budget.available(now, Class::Entries)
-                >= (self.max_payload + self.overhead) * self.tick_peers.len();
+                >= (self.max_payload + self.overhead) * self.tick_peers[tree].len();
         if may_piggyback_entries {
             self.fill_tick(&mut content, 1);
         }
-        PendingPayload { to: self.tick_peers.clone(), content, class: self.flush_queues[tree].class }
+        PendingPayload { to: self.tick_peers[tree].clone(), content, class: self.flush_queues[tree].class }
     }
 
     fn fill_tick(&mut self, content: &mut PayloadBuilder, tree: usize) {
         let in_full = self.gossip.mode == Mode::Push;
         let demers = matches!(self.gossip.interest, Interest::Demers { .. });
+        let mut rounds = self.spread.rounds;
+        if tree == 1 && self.is_polling() {
+            // Further rounds make up for the contacts of the flush, which polling peers do not get.
+            rounds += self.gossip.flush_peers.div_ceil(self.gossip.fanout) as u8;
+        }
         while let Some(&number) = self.flush_queues[tree].tick.last() {
-            let contacts = self.tick_peers.len() as u8;
-            let rounds = self.spread.rounds;
+            let contacts = self.tick_peers[tree].len() as u8;
             if let Some(rumor) = self.hot.get_mut(number).filter(|rumor| rumor.flushed) {
                 if !add_to_datagram(content, rumor, in_full) {
                     return;

@@ -660,6 +660,8 @@ messages! {
             group: u64,
             births: Births,
         },
+        /// Requests the IDs of the receiver's hot entries (`R7`); answered by IHAVE if it has any. 3 B.
+        89 "rumor_poll" RumorPoll,
         /// Requests the tables of the receiver's coverage whose digests differ from these (`S7`).
         90 "coverage_poll" CoveragePoll { writers: u32, keys: u32 },
         /// A part of the sender's coverage at the time `taken` (`S7`). Answers COVERAGE_POLL, and precedes the pages

@@ -111,7 +111,7 @@ fn persistent(mode: Mode, peers: usize) -> Config {
 
 /// Checks the protocol's rumors, one write at a time, in the [`large_model`]. Until all members know an
 /// update, they may need at most 1.1 times the rounds that the reference values have for the same number of
-/// calls.
+/// calls. `pull-only` is the papers' own algorithm, so it may not be much faster either.
 pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
     let mut rows = Vec::new();
     for (size, n) in effort.sizes().into_iter().enumerate() {
@@ -126,6 +126,8 @@ pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
             ("push", Some(Mode::Push), 3, Callers::Push),
             ("pull", Some(Mode::Pull), 1, Callers::Pull),
             ("pull", Some(Mode::Pull), 3, Callers::Pull),
+            ("pull-only", Some(Mode::PullOnly), 1, Callers::Pull),
+            ("pull-only", Some(Mode::PullOnly), 3, Callers::Pull),
         ];
         for (name, mode, peers, way) in kinds {
             // A million members take long, so only the default is simulated with them.
@@ -140,11 +142,15 @@ pub(super) fn of_the_protocol(effort: &Effort) -> Vec<Row> {
             let spread = |run| large_model::spread(&config, &roster, 0.0, effort.seed << 16 ^ run);
             let spreads: Vec<large_model::Spread> = (0..runs as u64).map(spread).collect();
             let ticks = mean(spreads.iter().map(|spread| spread.all_ms() / tick_ms));
-            rows.push(
+            let mut row =
                 Row::new(format!("hearsay {name} f={peers}"), n, format!("{runs} writes, lean model"))
-                    .at_most("ticks to all", ticks, rounds * 1.1)
-                    .shown("copies", mean(spreads.iter().map(|spread| spread.copies))),
-            );
+                    .at_most("ticks to all", ticks, rounds * 1.1);
+            if mode == Some(Mode::PullOnly) {
+                // The reference values count the last round as a whole one.
+                let begun = mean(spreads.iter().map(|spread| (spread.all_ms() / tick_ms).ceil()));
+                row = row.near("rounds", begun, rounds, 0.1);
+            }
+            rows.push(row.shown("copies", mean(spreads.iter().map(|spread| spread.copies))));
         }
     }
     rows

@@ -14,6 +14,7 @@ mod leaves;
 mod messages;
 mod modes;
 mod one_way;
+mod options;
 mod repairs;
 mod returning;
 mod scenarios;

@@ -6,10 +6,11 @@ use std::time::Duration;
 use hearsay_proto::Config;
 use hearsay_proto::config::{Interest, Loss, Mode};
 use hearsay_proto::rng::Rng;
+use hearsay_proto::wire::Message;
 use hearsay_sim::network::Loss as NetworkLoss;
 use hearsay_sim::world::{MemberEvent, World};
 
-const MODES: [Mode; 3] = [Mode::PushPull, Mode::Push, Mode::Pull];
+const MODES: [Mode; 4] = [Mode::PushPull, Mode::Push, Mode::Pull, Mode::PullOnly];
 
 fn config(mode: Mode, interest: Interest) -> Config {
     let mut config = Config::lan();
@@ -83,7 +84,7 @@ fn each_mode_and_each_loss_of_interest_converges() {
                     // At least 19 small records go to 19 others each. Only the large record is announced by
                     // its id.
                     Mode::Push => assert!(sent.ids < sent.records, "{what}: {sent:?}"),
-                    Mode::Pull => assert!(sent.ids > sent.records, "{what}: {sent:?}"),
+                    Mode::Pull | Mode::PullOnly => assert!(sent.ids > sent.records, "{what}: {sent:?}"),
                     Mode::PushPull => assert!(sent.records > 0 && sent.ids > 0, "{what}: {sent:?}"),
                 }
             }
@@ -97,7 +98,7 @@ fn members_of_different_modes_converge() {
         let mut world = World::new(seed, 27, Config::lan());
         let variants = variants();
         for host in 0..27 {
-            world.configure(host, config(MODES[host % 3], variants[host / 3]));
+            world.configure(host, config(MODES[host % 4], variants[host / 3]));
         }
         assert_eq!(converges("mixed", &mut world, loss).hot, 0);
     }
@@ -143,4 +144,75 @@ fn claims_are_pushed_in_every_mode() {
             last - first
         );
     }
+}
+
+/// Starts a cluster whose first `polling` members have the mode `pull-only`. Anti-entropy is too slow to help.
+fn polling_cluster(members: usize, polling: usize, others: Mode, interval: Duration) -> World {
+    let mut world = World::new(6, members, Config::lan());
+    for host in 0..members {
+        let mut config = config(if host < polling { Mode::PullOnly } else { others }, Interest::Adaptive);
+        (config.gossip.interval, config.anti_entropy.settle_secs) = (interval, 60);
+        world.configure(host, config);
+    }
+    world.start_whole(members);
+    world.run(Duration::from_secs(1));
+    world
+}
+
+#[test]
+fn pull_only_announces_entries_only_when_polled() {
+    let mut world = polling_cluster(20, 20, Mode::PullOnly, Duration::from_millis(200));
+    let addresses: Vec<_> = (0..20).map(|host| world.address(host)).collect();
+    let seen = world.collect_sent(move |(polls, unasked): &mut (Vec<_>, usize), sent| {
+        let from = addresses[sent.from];
+        polls.retain(|(_, at)| sent.at.since(*at) < Duration::from_millis(5));
+        for message in sent.messages {
+            match message {
+                Message::RumorPoll => polls.push(((from, sent.to), sent.at)),
+                Message::IHave { .. } if polls.iter().all(|(pair, _)| *pair != (sent.to, from)) => {
+                    *unasked += 1
+                }
+                _ => {}
+            }
+        }
+    });
+    // The claims about this crash must not carry the entries along.
+    world.crash(19);
+    world.write(0, "small", vec![1]);
+    world.write(1, "large", vec![1; 100_000]);
+    world.run(Duration::from_secs(3));
+    assert_eq!((world.lacking("small"), world.lacking("large"), seen.borrow().1), (0, 0, 0));
+}
+
+#[test]
+fn rumors_pass_between_members_that_poll_and_members_that_do_not() {
+    for others in [Mode::PushPull, Mode::Push, Mode::Pull] {
+        for polling in [1, 6, 11] {
+            let mut world = polling_cluster(12, polling, others, Duration::from_millis(200));
+            world.write(0, "a", vec![1]);
+            world.write(11, "b", vec![1]);
+            world.run(Duration::from_secs(2));
+            assert_eq!((world.lacking("a"), world.lacking("b")), (0, 0), "{polling} beside {others:?}");
+        }
+    }
+}
+
+#[test]
+fn an_awaited_write_does_not_wait_for_a_polling_round() {
+    let mut world = polling_cluster(5, 5, Mode::PullOnly, Duration::from_secs(60));
+    world.write(0, "k", vec![1]);
+    world.run(Duration::from_millis(50));
+    assert_eq!(world.lacking("k"), 4);
+    world.command(0, |g, now| g.spread(now, b"k", None, 4, Duration::from_secs(1)));
+    world.run(Duration::from_millis(50));
+    assert_eq!(world.lacking("k"), 0);
+}
+
+#[test]
+fn the_last_write_of_a_polling_member_spreads_when_it_leaves() {
+    let mut world = polling_cluster(12, 12, Mode::PullOnly, Duration::from_millis(200));
+    world.write(0, "k", vec![1]);
+    world.command(0, |g, now| g.leave(now, Duration::from_secs(5)));
+    world.run(Duration::from_secs(2));
+    assert_eq!(world.lacking("k"), 0);
 }
