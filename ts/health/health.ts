@@ -441,7 +441,6 @@ function describeDiscards({ detail, facts }: Finding): [message: string, remedy:
       facts.youngUpdates,
       'that `update` wrote before this member met an older cluster with the same keys',
     ),
-    ...entries(facts.givenUpUpdates, 'that `update` wrote on processes that a quorum recovery had given up'),
   ]
   const message = `this member has discarded ${causes.join(', and ')}`
   const check = 'Check whether the cluster lacks values that you need.'

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term};
 use hearsay_locks::{Body, Holders, LockMessage};
 use hearsay_proto::entry::{Entry, Version};
-use hearsay_proto::history::{Birth, Births, Recovery};
+use hearsay_proto::history::{Birth, Births};
 use hearsay_proto::member::{
     Accuser, Claim, Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags,
 };
@@ -252,12 +252,8 @@ const MESSAGES: [fn(&mut Maker) -> Message; 57] = [
     },
     |m| {
         let (own, oldest) = (Birth::of_group(m.number()), Birth::of_group(m.number()));
-        let recovery = m.one_in(2).then(|| Recovery {
-            at: Birth::of_group(m.number()),
-            oldest,
-            term: (m.number(), m.number()),
-        });
-        Message::Births { group: m.number(), births: Births { own, oldest, recovery } }
+        let unused = m.one_in(2).then(|| ((m.number(), m.number()), (m.number(), m.number())));
+        Message::Births { group: m.number(), births: Births { own, oldest, unused } }
     },
     |m| Message::CoveragePoll { writers: m.any(), keys: m.any() },
     |m| {

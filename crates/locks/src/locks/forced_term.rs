@@ -32,13 +32,6 @@ impl Locks {
             && self.is_majority(peers.len(), peers.iter().copied(), &self.bootstrap.peers_without_group)
     }
 
-    /// Whether the current term, or one that it continues, was forced in the last `ms` milliseconds. The number of
-    /// a forced term holds a token, and a token holds the wall clock.
-    pub fn was_forced_within(&self, ms: u64) -> bool {
-        let is_recent = |number: u64| (number >> 8) + (ms << 12) > self.token_from_wall_clock();
-        self.term.as_ref().is_some_and(|term| term.number >= TERMS_SKIPPED && is_recent(term.number))
-    }
-
     /// The peers that are not known to have exited.
     pub fn possibly_running(&self) -> impl Iterator<Item = MemberId> + '_ {
         self.peers.iter().filter(|(_, peer)| peer.presence != Presence::Exited).map(|(id, _)| *id)

@@ -327,7 +327,7 @@ impl Gossip {
                 self.forming.handle_quorum_report(from.id, Mono(asked), *report)
             }
             Message::GroupsMerged { confirmed } => self.handle_groups_merged(now, confirmed),
-            Message::Births { group, births } => self.handle_births(now, from.id, group, births),
+            Message::Births { group, births } => self.handle_births(group, births),
             Message::Locks(message) => self.handle_locks(now, from.id, *message),
             // These messages arrive only on streams, where `transfer` and `handle_frame` handle them.
             Message::Part { .. }

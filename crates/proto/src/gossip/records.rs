@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Gossip;
 use crate::budget::Class;
 use crate::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
-use crate::history::is_marked;
+use crate::history::{DiscardReason, is_marked};
 use crate::member::{Claim, HAS_STORAGE, Liveness, Member, MemberId};
 use crate::output::{Change, ChangeKind, Event};
 use crate::record::{EntryHash, Record, RumorId, Tree};
@@ -350,9 +350,8 @@ impl Gossip {
             MergedEntry::Accepted { entry, before } => {
                 self.staleness.handle_accepted(entry.version.stamp);
                 match before.filter(|before| is_discard(before.version, version)) {
-                    Some(before) if !version.is_repeated() => {
-                        let reason = self.store.ranking.discard_reason(now.wall, before.version);
-                        self.discards.record(now.mono, reason, 1);
+                    Some(_) if !version.is_repeated() => {
+                        self.discards.record(now.mono, DiscardReason::YoungHistory, 1)
                     }
                     Some(before) if before.live => {
                         self.discards.record_repeated_delete(now.mono);

@@ -24,7 +24,7 @@ pub struct Discarded {
 
 #[derive(Default)]
 pub struct Discards {
-    by_reason: [Option<Discarded>; 3],
+    by_reason: [Option<Discarded>; 2],
     log_at: Option<Mono>,
     /// The values that repeated deletes have removed since the last `rejoined` event.
     pub removed: u64,

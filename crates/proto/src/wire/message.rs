@@ -654,7 +654,7 @@ messages! {
         82 "round_trip" RoundTrip { millis: u16 },
         /// Reports that the sender's event loop is blocked or has resumed, or acknowledges such a report (`E2`).
         86 "event_loop" EventLoop(status: LoopStatus),
-        /// Reports when the sender's history began, and the oldest history and last recovery that it knows (`S14`).
+        /// Reports when the sender's history began, and the oldest history that it knows (`S14`).
         87 "births" Births {
             /// The sender's group of lock voters; 0 if it has none.
             group: u64,

@@ -21,9 +21,7 @@ const BUFFERED_BATCHES_MAX: usize = 2;
 /// [`Error::Storage`]; [`Error::System`] if no thread can be started.
 pub(crate) fn restore_rows(gossip: &mut Gossip, store: &mut DiskStore, origin: Instant) -> Result<(), Error> {
     gossip.reserve_entries(store.entries()?);
-    for (reason, entries) in &store.discarded_updates {
-        gossip.record_discarded_updates(now_since(origin), *reason, *entries);
-    }
+    gossip.record_discards(now_since(origin), store.discarded_updates, store.deleted_values);
     let hasher = gossip.hasher().clone();
     let (to_insert, hashed) = sync_channel(BUFFERED_BATCHES_MAX);
     // Inserted rows are sent back to the reading thread, because memory is cheapest to free on the thread

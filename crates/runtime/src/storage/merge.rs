@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use hearsay_proto::coverage::Coverage;
 use hearsay_proto::entry::{Entry, Version};
-use hearsay_proto::history::{Births, DiscardReason, Ranking, is_marked};
+use hearsay_proto::history::{Births, Ranking, is_marked};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::persistence::rows::{Own, RowKey, SavedCoverage, SavedPeer, VoterList, Write};
 use hearsay_proto::time::{Second, Wall};
@@ -195,7 +195,7 @@ impl DiskStore {
             })?;
         }
         if !deleted.is_empty() {
-            *self.discarded_updates.entry(DiscardReason::LongAbsence).or_default() += deleted.len() as u64;
+            self.deleted_values += deleted.len() as u64;
             self.save_discarded(&newer, deleted);
         }
         if mine.coverage.is_some() || theirs.coverage.is_some() {
@@ -239,9 +239,7 @@ impl DiskStore {
                 }));
             })?;
         }
-        for entry in &discarded {
-            *self.discarded_updates.entry(ranking.discard_reason(wall, entry.version)).or_default() += 1;
-        }
+        self.discarded_updates += discarded.len() as u64;
         discarded.retain(|entry| !entry.tombstone);
         self.save_discarded(own, discarded);
         Ok(())

@@ -25,10 +25,9 @@ mod rows;
 mod tests;
 mod writer;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use hearsay_proto::gossip::DiscardReason;
 use hearsay_proto::persistence::rows::{Own, Write};
 
 use crate::error::Error;
@@ -104,7 +103,9 @@ pub(crate) struct DiskStore {
     /// The path of the file with the last discarded values, or why it could not be written.
     discard_file: Option<Result<String, String>>,
     /// The number of updates that were discarded when other stores were merged into this one.
-    pub(crate) discarded_updates: BTreeMap<DiscardReason, u64>,
+    pub(crate) discarded_updates: u64,
+    /// The number of values that such a merge removed, because one of the stores had deleted them.
+    pub(crate) deleted_values: u64,
 }
 
 impl DiskStore {
@@ -134,7 +135,8 @@ impl DiskStore {
             needs_directory_sync: false,
             discard_files: DiscardFiles::default(),
             discard_file: None,
-            discarded_updates: BTreeMap::new(),
+            discarded_updates: 0,
+            deleted_values: 0,
         };
         let opened = store.open_file().and_then(|log| log.map_or_else(|| store.create_file(), Ok));
         store.log = Some(opened.map_err(|failure| failure.at(&store.path))?);

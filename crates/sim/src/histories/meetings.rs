@@ -614,12 +614,9 @@ mod tests {
     }
 
     #[test]
-    fn slow_without_the_ranking_each_kind_of_meeting_destroys_data() {
-        // A second history, a long absence and forgotten members.
-        for first_seed in [0, 1, 2] {
-            let run = |seed| run(seed, Some(RepairRule::Ranking), None);
-            let summary = play((first_seed..160).step_by(SCENARIOS.len()), 1, true, run);
-            assert_eq!(summary.failed, 1, "{summary}");
-        }
+    fn slow_without_the_ranking_a_second_history_destroys_data() {
+        let run = |seed| run(seed, Some(RepairRule::Ranking), None);
+        let summary = play((0..160).step_by(SCENARIOS.len()), 1, true, run);
+        assert_eq!(summary.failed, 1, "{summary}");
     }
 }

@@ -7,7 +7,7 @@ use hearsay_locks::{Body, Holders, LockMessage};
 use super::super::*;
 use super::{assert_up_to_date, path};
 use crate::entry::{EntryRef, KEY_BYTES_MAX, Version};
-use crate::history::{Birth, Births, Recovery};
+use crate::history::{Birth, Births};
 use crate::member::{Accuser, Generation, Incarnation, Liveness, Member, MemberId, Profile};
 use crate::record::{RumorId, Tree};
 use crate::time::{Second, Stamp};
@@ -144,7 +144,6 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<ForcedTerm>(),
         part::<LoopStatus>(),
         part::<Births>(),
-        part::<Recovery>(),
         part::<Birth>(),
         part::<CoverageRows>(),
         part::<CoverageRow>(),

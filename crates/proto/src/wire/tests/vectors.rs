@@ -7,7 +7,7 @@ use hearsay_locks::types::{Ballot, LastVote, SyncEntry, Term};
 use hearsay_locks::{Body, Holders, LockMessage};
 
 use super::*;
-use crate::history::{Birth, Births, Recovery};
+use crate::history::{Birth, Births};
 
 fn term_of(id: MemberId) -> Term {
     Term { group: 9, number: 8, coordinator: id, voters: vec![id], base: 7, merged_into: None }
@@ -215,11 +215,7 @@ fn messages() -> Vec<Message> {
             births: Births {
                 own: Birth::of_group(2 << 24),
                 oldest: Birth::of_group(1 << 24),
-                recovery: Some(Recovery {
-                    at: Birth::of_group(3 << 24),
-                    term: (7, 8),
-                    oldest: Birth::of_group(1 << 24),
-                }),
+                unused: Some(((3, 1), (7, 8))),
             },
         },
         Message::CoveragePoll { writers: 1, keys: 2 },

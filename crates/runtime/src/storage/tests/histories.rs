@@ -15,7 +15,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hearsay_proto::entry::{Entry, Version};
-use hearsay_proto::gossip::DiscardReason;
 use hearsay_proto::history::{Birth, Ranking};
 use hearsay_proto::member::{Generation, Incarnation, MemberId};
 use hearsay_proto::persistence::rows::SavedCoverage;
@@ -356,7 +355,7 @@ fn merging_stores_removes_and_saves_only_the_values_that_one_has_had() {
             .unwrap();
         let mut store = open_in(&directories, "test", false, DAY).unwrap();
         assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2], "stale directory {left}");
-        assert_eq!(store.discarded_updates.get(&DiscardReason::LongAbsence), Some(&1));
+        assert_eq!(store.deleted_values, 1);
         assert!(matches!(store.discard_file, Some(Ok(_))));
     }
 }
@@ -400,29 +399,7 @@ fn merging_stores_keeps_the_established_value_and_saves_the_young_update() {
         }
         let is_saved = String::from_utf8_lossy(&backup).contains(r#"{"key":"key1","base64":"BwcH"}"#);
         let is_discarded = *winner == established;
-        let counted = store.discarded_updates.get(&DiscardReason::YoungHistory);
-        assert_eq!((is_saved, counted), (is_discarded, is_discarded.then_some(&1)));
-    }
-}
-
-#[test]
-fn merging_stores_keeps_the_value_of_a_recovered_side() {
-    let at = 100 * 24 * HOUR;
-    let (mut recovered, given_up) = (Ranking::new(DAY, false), Ranking::new(DAY, false));
-    recovered.begin_recovery(Wall(at), (1, 9));
-    let (established, update) = (entry(1, at - HOUR, 1, 10), entry(1, at + 1_000, 2, 3));
-    let update = Arc::new(Entry { version: given_up.mark(update.version, None), ..Entry::clone(&update) });
-    for number in [1, 2] {
-        let directories = MemoryDirectories::default();
-        leave(&directories, number, 1, at, &[], &[Arc::clone(&established)]);
-        leave(&directories, 3 - number, 2, at + 2_000, &[], &[Arc::clone(&update)]);
-        let mut store =
-            DiskStore::open(PathBuf::from("1"), "test", Box::new(directories.disk(number))).unwrap();
-        store.add(&rows::body(&[Write::Births(recovered.births())])).unwrap();
-        drop(store);
-        let mut store = open_in(&directories, "test", false, DAY).unwrap();
-        assert_eq!(state_of(&mut store)[&1], established, "directory {number}");
-        assert_eq!(store.discarded_updates, BTreeMap::from([(DiscardReason::GivenUp, 1)]));
+        assert_eq!((is_saved, store.discarded_updates), (is_discarded, u64::from(is_discarded)));
     }
 }
 
