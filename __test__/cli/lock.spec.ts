@@ -150,6 +150,12 @@ for (const [what, signal, script, expected] of [
     `( (trap '' TERM; echo works; sleep 60; echo survived) & ); sleep 60`,
     /^works\n$/,
   ],
+  [
+    'lets a command drain its own worker',
+    'SIGTERM',
+    `trap wait TERM; (echo works; sleep 2; echo drained) & wait`,
+    /^works\ndrained\n$/,
+  ],
   ['takes its job along', 'SIGKILL', `sleep 1; ${SCRIPT}`, /works\n$/],
 ] as const) {
   serialOnUnix(`after ${signal}, lock ${what}`, async (t) => {

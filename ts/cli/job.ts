@@ -57,12 +57,22 @@ export class Job {
     }
   }
 
+  /** Sends a signal only to the command, which may want to stop or reload its workers itself. */
+  signalCommand(signal: NodeJS.Signals): void {
+    // Record the children while they still have their parent.
+    this.#findProcesses()
+    this.command.kill(signal)
+  }
+
   /** Sends a signal to each process of the job. */
   signal(signal: NodeJS.Signals): void {
     this.#isSignalled = true
     const session = this.#session
     // The terminal has already delivered Ctrl-C, and many programs skip their cleanup on a second SIGINT.
-    if (signal === 'SIGINT' && session === undefined && process.stdin.isTTY) return
+    if (signal === 'SIGINT' && session === undefined) {
+      if (!process.stdin.isTTY) this.signalCommand(signal)
+      return
+    }
     const others = this.#findProcesses().filter(
       ({ pid, group }) => pid !== this.command.pid && group !== session,
     )

@@ -76,10 +76,10 @@ function chooseBindAddress(seeds: readonly string[]): string {
 async function superviseCommand(job: Job, held: Held): Promise<number> {
   let isInterrupted = false
   const forward = (signal: NodeJS.Signals): void => {
-    isInterrupted = true
-    // Many servers reload on SIGHUP, which their workers must survive.
-    if (signal === 'SIGHUP') job.command.kill(signal)
-    else job.signal(signal)
+    // Many servers only reload on SIGHUP.
+    isInterrupted ||= signal !== 'SIGHUP'
+    if (signal === 'SIGINT') job.signal(signal)
+    else job.signalCommand(signal)
   }
   const endCommand = (): void => {
     process.stderr.write(

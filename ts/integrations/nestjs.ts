@@ -25,6 +25,11 @@ export interface HearsayModuleOptions {
    * It lets load balancers remove the instance. `app.close()` without a signal does not wait.
    */
   delayMs?: number | undefined
+  /**
+   * How long locks, responders and replication may take after that delay, in milliseconds. The range and the
+   * default are those of `cluster.shutdown`.
+   */
+  timeoutMs?: number | undefined
 }
 
 /**
@@ -41,7 +46,7 @@ export interface ClusterOptionsFactory
  */
 function shutdownHooks(
   cluster: Cluster,
-  chosenDelayMs: number | undefined,
+  { delayMs: chosenDelayMs, timeoutMs }: HearsayModuleOptions,
   host?: HttpAdapterHost,
   lazy?: LazyCluster,
 ): object {
@@ -64,14 +69,15 @@ function shutdownHooks(
         // request.
         const http: ClosableServer | undefined = host?.httpAdapter?.getHttpServer?.()
         const server = [{ close }, ...(typeof http?.close === 'function' ? [http] : [])]
-        shutdown = shutDown(cluster, { server, delayMs }, CLOSE_TIMEOUT_MS)
+        shutdown = shutDown(cluster, { server, delayMs, timeoutMs }, CLOSE_TIMEOUT_MS)
         // If the application has already called `cluster.shutdown`, the fake server's `close` is never
         // called. Continue when that earlier shutdown finishes.
         shutdown.then(resolve, reject)
       })
     },
-    async onApplicationShutdown(): Promise<void> {
+    async onApplicationShutdown(signal?: string): Promise<void> {
       finishClose()
+      if (signal !== undefined) shutdown ??= shutDown(cluster, { delayMs: 0, timeoutMs })
       await shutdown
       await cluster.leave()
       // After a hot reload, the next application needs a new member.
@@ -111,7 +117,7 @@ export class HearsayModule {
     imports = [],
     inject = [],
     useFactory,
-    delayMs,
+    ...own
   }: ClusterOptionsFactory): DynamicModule {
     let lazy: LazyCluster | undefined
     const start = async (...injected: unknown[]): Promise<Cluster> => {
@@ -121,7 +127,7 @@ export class HearsayModule {
       return source()
     }
     const leave = (cluster: Cluster, host?: HttpAdapterHost): object =>
-      shutdownHooks(cluster, delayMs, host, lazy)
+      shutdownHooks(cluster, own, host, lazy)
     const host = { token: HttpAdapterHost, optional: true }
     return {
       module: HearsayModule,

@@ -191,6 +191,7 @@ async function close(
 function isDevelopment(): boolean {
   if (process.env.KUBERNETES_SERVICE_HOST || isManagedWorker()) return false
   if (process.env.NODE_ENV) return ['development', 'test'].includes(process.env.NODE_ENV)
+  if (/^(dev|watch)\b/.test(process.env.npm_lifecycle_event ?? '')) return true
   // `node --watch` and `node --test` set these variables.
   return Boolean(
     process.env.WATCH_REPORT_DEPENDENCIES || process.env.NODE_TEST_CONTEXT || process.stdout.isTTY,
