@@ -282,7 +282,7 @@ impl Gossip {
         }
         Some(match self.config.deployment_size {
             _ if self.config.locks.is_bootstrap_manual => format!("{text}; {LATE_EXITS}"),
-            0 => format!("{text}; {LATE_EXITS}; locks resume by themselves if you set storage"),
+            0 => format!("{text}; {LATE_EXITS}; to prevent this in future, set storage"),
             size => format!(
                 "{text}; {LATE_EXITS}; locks resume once exactly {size} members (deploymentSize) are live, unless a member that was lost with the quorum is still dead"
             ),
