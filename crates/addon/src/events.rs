@@ -159,7 +159,7 @@ struct Inner {
     drained: usize,
     /// Number of packed events that are not drained yet.
     queued: usize,
-    /// Count and total bytes of the queued reliable messages.
+    /// Count and total bytes of the queued events that [`has_own_limit`] names.
     reliable: (usize, usize),
     /// The newest change of each key that did not fit into the queue.
     coalesced: BTreeMap<Key, Change>,
@@ -372,7 +372,7 @@ impl EventQueue {
         while let Some(length) =
             inner.packed.record_at(inner.drained + end).filter(|length| end + length <= out.len())
         {
-            if inner.packed.kind_at(inner.drained + end) == Some(Kind::Mail as u8) {
+            if inner.packed.kind_at(inner.drained + end).is_some_and(has_own_limit) {
                 reliable = (reliable.0 + 1, reliable.1 + length);
             }
             end += length;
@@ -399,6 +399,12 @@ impl EventQueue {
             },
         }
     }
+}
+
+/// Whether events of this kind leave the queue's room to others. Thousands of waiting calls can finish together when a
+/// member dies, and must not displace the event of that death.
+fn has_own_limit(kind: u8) -> bool {
+    [Kind::Mail as u8, Kind::Confirmed as u8, Kind::QueryEnded as u8].contains(&kind)
 }
 
 impl Inner {
@@ -433,7 +439,7 @@ impl Inner {
         let before = self.packed.0.len();
         self.packed.record(kind as u8, body);
         self.queued += 1;
-        if kind == Kind::Mail {
+        if has_own_limit(kind as u8) {
             self.reliable = (self.reliable.0 + 1, self.reliable.1 + self.packed.0.len() - before);
         }
     }

@@ -1,5 +1,7 @@
 //! A member never takes its own gaps for deletes, and repeats the deletes that it has seen (`S7`).
 
+#![allow(clippy::unwrap_used, reason = "a failed step must fail its test")]
+
 use std::ops::Range;
 use std::time::Duration;
 
