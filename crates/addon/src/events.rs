@@ -285,7 +285,11 @@ impl EventQueue {
             Event::LockRefused { request, why } => self.pack(Kind::LockRefused, |w| {
                 let (code, message) = match why {
                     LockRefusal::Held(Some(name)) => ("ERR_HEARSAY_TIMEOUT", format!("{name} holds it")),
-                    LockRefusal::Held(None) => ("ERR_HEARSAY_TIMEOUT", "another member holds it".to_owned()),
+                    LockRefusal::Held(None) => {
+                        let why = "the request was still queued and no holder is known, as after a start or a \
+                                   failover of the lock coordinator; try again";
+                        ("ERR_HEARSAY_TIMEOUT", why.to_owned())
+                    }
                     LockRefusal::NoQuorum(missing) => ("ERR_HEARSAY_NO_QUORUM", missing),
                     LockRefusal::Full => {
                         ("ERR_HEARSAY_BUSY", "the lock coordinator has too many requests".to_owned())

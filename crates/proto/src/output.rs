@@ -304,7 +304,7 @@ pub enum Event {
 /// Why a lock was not granted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LockRefusal {
-    /// Another member holds the lock. Contains its name, if known.
+    /// The request is queued. Contains the holder's name, if known. A new coordinator queues free locks too.
     Held(Option<Arc<str>>),
     /// No quorum of voters is available. The text names the missing ones.
     NoQuorum(String),

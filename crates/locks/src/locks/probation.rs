@@ -184,6 +184,11 @@ impl Locks {
         self.bootstrap.probation.as_ref().is_some_and(|p| !self.has_live_majority(&p.peers_without_group))
     }
 
+    /// Whether enough members are live to bootstrap a group.
+    pub fn has_bootstrap_majority(&self) -> bool {
+        !self.lacks_majority() && self.has_live_majority(&self.bootstrap.peers_without_group)
+    }
+
     /// Whether [`Locks::set_joined`] needs an accurate count of the seeds at which an unknown process may be
     /// running. The count matters only while this member may bootstrap a group, or its new group must still
     /// confirm its majority.

@@ -246,7 +246,7 @@ impl Gossip {
                 ));
             }
             let dead: Vec<Arc<str>> = self.roster.dead_ids().filter_map(|id| self.name_of(id)).collect();
-            let mut missing = "a majority of the members must answer before the first lock".to_owned();
+            let mut missing = self.describe_bootstrap_wait();
             for (what, names) in [
                 ("dead:", dead.join(", ")),
                 ("not seen yet:", self.with_view(|view| self.forming.unknown_seeds(view)).join(", ")),
@@ -287,6 +287,22 @@ impl Gossip {
                 "{text}; {LATE_EXITS}; locks resume once exactly {size} members (deploymentSize) are live, unless a member that was lost with the quorum is still dead"
             ),
         })
+    }
+
+    /// What the first lock waits for, once this member has met enough seeds.
+    fn describe_bootstrap_wait(&self) -> String {
+        let mut sources = self.join.dead_sources(&self.roster).filter(|id| !self.has_exit_evidence(*id));
+        if !self.locking.locks.has_bootstrap_majority() {
+            "a majority of the members must answer before the first lock".to_owned()
+        } else if let Some(name) = sources.find_map(|id| self.name_of(id)).filter(|_| !self.join.is_ready()) {
+            format!(
+                "this member waits for the state of {name}; if that process has exited, call forceLeave for it"
+            )
+        } else if !self.join.status().is_synced_or_matched {
+            "this member must join and receive the whole state before the first lock".to_owned()
+        } else {
+            "the live members have not yet agreed on the first voters".to_owned()
+        }
     }
 
     fn describe_recent_pause(&self, now: Now) -> Option<String> {

@@ -34,3 +34,34 @@ fn survivor_reports_isolation_only_if_its_peer_may_still_be_running() {
     });
     assert_eq!(leaves, None);
 }
+
+/// After the outage, heartbeats finish the probes before any ping is answered.
+#[test]
+fn no_member_reports_isolation_after_an_outage_of_the_whole_network() {
+    for seconds in 5..=12 {
+        let mut world = World::joined(3);
+        let isolated = |world: &World| {
+            let signals = (0..3).map(|host| world.hosts[host].gossip.health_signals(world.now_of(host)));
+            signals.filter(|signals| signals.silence.is_some()).count()
+        };
+        world.run(secs(10));
+        (0..2).for_each(|host| world.isolate(host));
+        world.run(secs(seconds));
+        assert!(seconds < 8 || isolated(&world) == 3);
+        world.cut.clear();
+        world.run(secs(3));
+        assert_eq!(isolated(&world), 0, "after {seconds} s");
+    }
+}
+
+#[test]
+fn heartbeats_alone_do_not_clear_a_report_of_isolation() {
+    let mut world = World::joined(3);
+    world.run(secs(10));
+    (0..2).for_each(|host| world.isolate(host));
+    world.run(secs(9));
+    world.cut.clear();
+    world.muted = Some(0);
+    world.run(secs(3));
+    assert!(world.hosts[0].gossip.health_signals(world.now_of(0)).silence.is_some());
+}

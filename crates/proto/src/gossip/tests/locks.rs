@@ -87,6 +87,28 @@ fn first_lock_counts_a_seed_that_joined_after_the_member_was_ready() {
     assert!(gets_a_lock(&mut world, 0));
 }
 
+#[test]
+fn a_majority_that_waits_for_the_state_of_a_dead_member_names_that_member() {
+    let mut world = World::new();
+    world.add("source", 0);
+    start(&mut world, 0, 1);
+    world.run(secs(3));
+    world.command(0, |g, now| g.set(now, b"k", vec![0; 50_000].as_slice().into(), None)).unwrap();
+    world.run(secs(5));
+    // No frame of the state arrives before its source vanishes.
+    let frame_delay = std::mem::replace(&mut world.frame_delay, secs(3_600));
+    for name in ["a", "b", "c"] {
+        let host = world.add(name, 0);
+        start(&mut world, host, 4);
+    }
+    world.run(secs(2));
+    (world.hosts[0].up, world.frame_delay) = (false, frame_delay);
+    world.run(secs(20));
+    assert!(!gets_a_lock(&mut world, 1));
+    let why = world.hosts[1].gossip.describe_missing_voters().unwrap();
+    assert!(why.starts_with("this member waits for the state of source;"), "{why}");
+}
+
 /// Of three seeds, the second has left. An unknown process may run at the third, and might hold the lock.
 #[test]
 fn lone_member_gets_no_lock_while_a_seed_has_never_been_seen() {
