@@ -27,7 +27,10 @@ async function check(urls) {
     })
   await until(() => Promise.all(urls.map((url) => get(`${url}/replicas`))), isRepaired)
   let lost = 0
-  for (const [key, value] of acknowledged) if (Number(await get(`${urls[0]}/?key=${key}`)) < value) lost++
+  for (const [key, value] of acknowledged) {
+    const read = async () => Number(await get(`${urls[0]}/?key=${key}`))
+    if ((await until(read, Number.isFinite)) < value) lost++
+  }
   return `${lost} writes lost, each key on 3 of ${urls.length} servers`
 }
 

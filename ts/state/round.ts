@@ -57,6 +57,11 @@ export class Rounds {
     return new Round(this.#host, key, await this.#host.locks.lockStateKey(key, signal))
   }
 
+  /** How long a round can wait for a lost host, in milliseconds. */
+  detectionMs(): number {
+    return Math.ceil(this.#read((native) => native.detectionMs()) ?? 0)
+  }
+
   /** Throws `ERR_HEARSAY_LOCK_LOST` if the caller passed a `lock` option and that lock is no longer held. */
   checkFence(fence: CheckedFence | undefined): void {
     if (fence !== undefined && !this.#host.locks.holds(fence.request)) throw lockNotHeldError(fence)

@@ -36,7 +36,7 @@ export interface UpdateOptions extends WaitOptions, FenceOptions {
    * With `false`, the same atomic write replaces the expiry by `ttlMs`, or removes it if `ttlMs` is not set.
    */
   keepTtl?: boolean | undefined
-  /** Timeout of the whole call in milliseconds, at least 1. Default 30,000. */
+  /** Timeout of the whole call in milliseconds, at least 1. Default 30,000, or more with a slower failure detector. */
   timeoutMs?: number | undefined
 }
 
@@ -119,7 +119,7 @@ export class Updates {
 
   /** See `State.update`. `key` includes the prefix of its namespace. */
   run(key: string, update: Update): Promise<unknown> {
-    const { timeoutMs = DEFAULT_TIMEOUT_MS, signal } = update
+    const { timeoutMs = Math.max(DEFAULT_TIMEOUT_MS, this.#rounds.detectionMs()), signal } = update
     throwIfAborted(signal)
     if (this.#pendingCallCount >= PENDING_CALLS_MAX) {
       this.#limitReached('pending updates', PENDING_CALLS_MAX)

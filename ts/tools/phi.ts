@@ -51,7 +51,7 @@ const exchangeBuffer = new Float64Array(HEARTBEAT_BATCH_SIZE)
  * from one monotonic clock.
  *
  * An interval in which phi reached the threshold is an outage, and stays out of the window. If such intervals
- * recur within 16 heartbeats, the detector gradually adapts to them, except with the model `'pekko'`.
+ * recur within 32 heartbeats, the detector gradually adapts to them, except with the model `'pekko'`.
  *
  * @example
  * ```ts

@@ -7,7 +7,7 @@ use super::model::{Model, Threshold, phi};
 use super::window::{ArrivalWindow, WINDOW_MAX};
 
 /// A heartbeat that is late within this many heartbeats of another late one indicates a slowdown, not an outage.
-const SLOWDOWN_HEARTBEATS: u8 = 16;
+const SLOWDOWN_HEARTBEATS: u8 = 32;
 
 /// Options of a [`PhiAccrualDetector`]. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
