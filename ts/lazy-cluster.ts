@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isRunning } from './addon/natives.js'
 import { Cluster } from './cluster.js'
-import { warnOnce } from './common/check.js'
+import { notPromise, warnOnce } from './common/check.js'
 import { HearsayError } from './common/errors.js'
 import { perProcess } from './common/per-process.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
@@ -194,7 +194,7 @@ function warnIfOptionsIgnored(options: ClusterOptions): void {
  */
 export function lazyCluster<S extends SchemaShape = NoSchema>(options?: ClusterOptions): LazyCluster<S> {
   if (options !== undefined) {
-    warnIfOptionsIgnored(options)
+    warnIfOptionsIgnored(notPromise(options))
     slot.options = options
   }
   const start = (): Promise<Cluster> => {

@@ -6,7 +6,7 @@
 
 import { isRunning, nativeOf } from './addon/natives.js'
 import { Cluster } from './cluster.js'
-import { argument, integer, show, wrongArgument } from './common/check.js'
+import { argument, integer, notPromise, show, wrongArgument } from './common/check.js'
 import { callAddon, codeOf, HearsayError, messageOf, throwIfAborted } from './common/errors.js'
 import type { NoSchema, SchemaShape } from './common/schema.js'
 import { performance, sleep } from './common/timers.js'
@@ -128,8 +128,8 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
       const all: ClusterOptions = {
         name: `m${from + i}`,
         profile: 'local',
-        ...this.#options(from + i),
-        ...options,
+        ...notPromise(this.#options(from + i)),
+        ...notPromise(options),
       }
       return { all, cluster: await this.#startMember(all) }
     })
@@ -171,7 +171,7 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
    */
   async restart(index: number, options?: ClusterOptions): Promise<Cluster<S>> {
     const { address } = this.#memberAt(index).self
-    const all = { ...this.#startedWith[index], ...options }
+    const all = { ...this.#startedWith[index], ...notPromise(options) }
     await this.kill(index)
     const cluster = await this.#startMember({ ...all, bind: bindWithPreviousPort(address, all.bind) }).catch(
       (error) => {
@@ -200,9 +200,16 @@ export class TestCluster<S extends SchemaShape = NoSchema> {
     this.#injectIntoRunning([this.#memberAt(index)], (native) => native.faultIsolate())
   }
 
-  /** Blocks all traffic between members of different groups. Members in no group still reach all others. */
+  /**
+   * Blocks all traffic between members of different groups. Members in no group still reach all others, so a
+   * single group blocks nothing, and causes a process warning.
+   */
   partition(...groups: readonly (readonly number[])[]): void {
     const named = groups.map((group) => group.map((index) => this.#memberAt(index)))
+    if (named.length < 2) {
+      const remedy = 'list both sides, as in partition([0], [1, 2]), or call isolate(0)'
+      process.emitWarning(`partition blocks nothing with fewer than two groups: ${remedy}`, 'HearsayWarning')
+    }
     for (const group of named) {
       const others = named.filter((other) => other !== group).flat()
       const addresses = others.map((other) => other.self.address)

@@ -80,7 +80,6 @@ test('the JSON codec rejects values that JSON would drop or change, and names th
     [/x/, 'RegExp'],
     // The `Iterator` class exists from Node.js 22.
     [[1].values(), 'Iterator' in globalThis ? 'Iterator' : 'Array Iterator'],
-    [Promise.resolve(1), 'Promise'],
     [{ account: new Account() }, 'Account at account'],
   ]
   for (const [value, what] of refused) {

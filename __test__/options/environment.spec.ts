@@ -76,3 +76,10 @@ test('the error for an invalid variable names it', async (t) => {
     })
   }
 })
+
+test('the error for a variable that is not a number shows its text', async (t) => {
+  for (const name of ['HEARSAY_BOOTSTRAP_EXPECT', 'HEARSAY_DEPLOYMENT_SIZE']) {
+    const options = environmentOptions({ HEARSAY_BIND: '127.0.0.1:0', [name]: '"3"' })
+    await t.throwsAsync(Cluster.start(options), { message: /, got '"3"'$/ })
+  }
+})

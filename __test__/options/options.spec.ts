@@ -127,7 +127,7 @@ test(
   refused,
   { constructor: 1 },
   O,
-  /^unknown option constructor; did you mean/,
+  /^unknown option constructor; there are name, /,
 )
 test(
   'rejects the option port and suggests bind',

@@ -3,7 +3,7 @@ import { AbortError } from '../../ts/common/errors.js'
 import { Fallbacks } from '../../ts/common/fallbacks.js'
 import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { Claims } from '../../ts/coordination/claim.js'
-import { Cluster } from '../../ts/index.js'
+import { Cluster, lazyCluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 
@@ -93,4 +93,68 @@ test('a tags option outside of filter is rejected with a hint', async (t) => {
   t.throws(() => cluster.lead('t'.repeat(257), () => {}), {
     message: /^a task's name must have 1\.\.256 bytes/,
   })
+})
+
+test('a promise in place of options or a function is rejected, without showing its result', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  const promise = Promise.resolve({ keys: ['secret'] }) as never
+  // biome-ignore lint/suspicious/noThenProperty: like the query of a database client
+  const query = Object.create({ then() {} })
+  const calls = [
+    () => Cluster.start(promise),
+    ...['keys', 'seeds', 'tags', 'logger', 'limits', 'storage'].map(
+      (name) => () => Cluster.start({ [name]: promise }),
+    ),
+    () => Cluster.start({ keys: [promise] }),
+    () => lazyCluster(promise),
+    () => createTestCluster(1, () => promise),
+    () => tc.add(promise),
+    () => tc.restart(0, promise),
+    () => a.lock('k', promise),
+    () => a.lock('k', query),
+    () => a.lock('k', promise, {}),
+    () => a.lead('k', promise),
+    () => a.respond('k', promise),
+    () => a.request(promise, 'k'),
+    () => a.updateTags(promise),
+    () => a.requestHandler(promise),
+    () => a.registerMetrics({ registerMetric() {}, removeSingleMetric() {} } as never, promise),
+    () => a.state.set('k', 1, promise),
+    () => a.state.update('k', promise),
+  ]
+  for (const call of calls) {
+    const error = await t.throwsAsync(async () => call(), { message: /got a promise.*`await`/ }, String(call))
+    t.notRegex(error.message, /secret/)
+  }
+  for (const value of [promise, { nested: [promise] }])
+    t.throws(() => a.state.set('k', value), {
+      code: 'ERR_HEARSAY_CODEC',
+      message: /; is an `await` missing\?$/,
+    })
+  t.is(await a.lock('k', () => 'free'), 'free')
+})
+
+test('an option outside its group gets a hint at that group, and an unrelated name gets no guess', async (t) => {
+  const hints = {
+    threshold:
+      /did you mean failureDetector\.threshold\? Write it as \{ failureDetector: \{ threshold: \.{3} \} \}$/,
+    fanOut: /did you mean gossip\.fanout\?/,
+    'gossip.fanout': /Write it as \{ gossip: /,
+    heartbeatInterval: /did you mean failureDetector\.heartbeatIntervalMs\?/,
+    key: /did you mean keys\?$/,
+    redisUrl: /there are name, cluster, /,
+  }
+  for (const [name, message] of Object.entries(hints))
+    await t.throwsAsync(Cluster.start({ [name]: 8 }), { code: 'ERR_HEARSAY_OPTION', message })
+})
+
+test('partition() warns of a single group', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const warnings: string[] = []
+  process.on('warning', ({ message }) => warnings.push(message))
+  tc.partition([0])
+  tc.partition([0], [1])
+  await new Promise(setImmediate)
+  t.is(warnings.filter((text) => text.startsWith('partition blocks nothing')).length, 1)
 })

@@ -9,8 +9,14 @@ import { HearsayError, messageOf } from './errors.js'
  */
 export type Check<T> = (value: unknown, path: string) => T
 
+/** Whether `await` would wait for this value. The queries of many database clients are not native promises. */
+export const isThenable = (value: unknown): boolean =>
+  typeof (value as { then?: unknown } | null | undefined)?.then === 'function'
+
 /** Formats a value for an error message, truncated to 120 characters. */
 export function show(value: unknown): string {
+  // The result of a promise can hold secrets, such as the option `keys`.
+  if (isThenable(value)) return 'a promise: is an `await` or a `() =>` missing?'
   const text = inspect(value, {
     depth: 1,
     breakLength: Number.POSITIVE_INFINITY,
@@ -31,6 +37,12 @@ export function wrong(path: string, must: string, value: unknown, shown: string 
 /** Builds the error for an invalid argument: "`name` must be `must`, got `value`". */
 export function wrongArgument(name: string, must: string, value: unknown): HearsayError {
   return new HearsayError('ERR_HEARSAY_ARGUMENT', wrong(name, must, value).message)
+}
+
+/** Returns options that no {@link object} validates. Throws for a promise, which would read as empty options. */
+export function notPromise<T>(options: T): T {
+  if (isThenable(options)) throw wrong('options', 'an object', options)
+  return options
 }
 
 /** Validates an argument of a call, and throws `ERR_HEARSAY_ARGUMENT` if it is invalid. */
@@ -154,25 +166,37 @@ export function closestName(name: string, known: readonly string[]): string {
   )
 }
 
-/**
- * Maximum valid options that the error for an unknown option lists. With more, it suggests only the closest
- * name.
- */
-const LISTED_OPTIONS_MAX = 10
+/** The paths of all options of a shape, such as `gossip` and `gossip.fanout`. Outer options come first. */
+function optionPaths(shape: Shape): string[] {
+  const nested = Object.entries(shape).flatMap(([group, check]) =>
+    optionPaths(check.shape ?? {}).map((path) => `${group}.${path}`),
+  )
+  return [...Object.keys(shape), ...nested]
+}
 
-/** Suggests a replacement for an unknown option. `prefix` is the path before the known names. */
-function suggestOptions(name: string, known: readonly string[], prefix: string): string {
-  const best = closestName(name, known)
-  const [typed, near] = [name.toLowerCase(), best.toLowerCase()]
-  const resembles =
+/** Suggests a similar option, or else lists the valid ones. `prefix` is the path of `shape`. */
+function suggestOptions(name: string, shape: Shape, prefix: string): string {
+  const lastName = (path: string): string => path.slice(path.lastIndexOf('.') + 1).toLowerCase()
+  const typed = lastName(name)
+  const resembles = (near: string): boolean =>
     typed.includes(near) ||
     near.includes(typed) ||
     distance(typed, near) * 2 <= Math.max(typed.length, near.length)
-  if (resembles || known.length > LISTED_OPTIONS_MAX) return `did you mean ${prefix}${best}?`
+  const paths = optionPaths(shape)
+  const closest = closestName(typed, paths.map(lastName).filter(resembles))
+  const best = paths.find((path) => lastName(path) === closest)
+  if (best !== undefined) {
+    const nesting = best.split('.').reduceRight((inner, outer) => `{ ${outer}: ${inner} }`, '...')
+    return `did you mean ${prefix}${best}?${best.includes('.') ? ` Write it as ${nesting}` : ''}`
+  }
+  const known = Object.keys(shape)
   return `there ${known.length === 1 ? 'is' : 'are'} ${known.map((one) => prefix + one).join(', ')}`
 }
 
-type Shape = Readonly<Record<string, Check<unknown>>>
+/** The validator of each option. The validator of a group of options has the group's `shape`. */
+interface Shape {
+  readonly [option: string]: Check<unknown> & { shape?: Shape }
+}
 type Checked<T extends Shape> = { [K in keyof T]?: ReturnType<T[K]> }
 
 /**
@@ -186,9 +210,8 @@ export function object<T extends Shape>(
   meant: Readonly<Record<string, string>> = {},
   ignored: Shape = {},
 ): Check<Checked<T>> {
-  const known = Object.keys(shape)
-  return (value, path) => {
-    if (typeof value !== 'object' || value === null || Array.isArray(value)) {
+  const checkObject: Check<Checked<T>> = (value, path) => {
+    if (typeof value !== 'object' || value === null || Array.isArray(value) || isThenable(value)) {
       throw wrong(path === '' ? 'options' : path, 'an object', value)
     }
     const checked: Record<string, unknown> = {}
@@ -205,7 +228,7 @@ export function object<T extends Shape>(
         const prefix = path === '' ? '' : `${path}.`
         const advice = Object.hasOwn(meant, name)
           ? `did you mean ${prefix}${meant[name]}`
-          : suggestOptions(name, known, prefix)
+          : suggestOptions(name, shape, prefix)
         const text = `unknown option ${fieldPath}; ${advice}`
         throw new HearsayError('ERR_HEARSAY_OPTION', text)
       }
@@ -213,4 +236,5 @@ export function object<T extends Shape>(
     }
     return checked as Checked<T>
   }
+  return Object.assign(checkObject, { shape })
 }

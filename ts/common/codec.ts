@@ -1,5 +1,5 @@
 import { types } from 'node:util'
-import { type Check, show, wrong } from './check.js'
+import { type Check, isThenable, show, wrong } from './check.js'
 import { attempt, HearsayError, isError, messageOf } from './errors.js'
 import { perProcess } from './per-process.js'
 
@@ -117,13 +117,14 @@ function findJsonLoss(value: unknown): { what: string; path: string } | undefine
   }
   if (Object.getPrototypeOf(value) !== Object.prototype) {
     const what = typeNameIfLostInJson(value)
-    if (what !== undefined) return { what, path: '' }
+    if (what !== undefined) return { what: isThenable(value) ? 'Promise' : what, path: '' }
   }
   for (const name in value) {
     const property = (value as Record<string, unknown>)[name]
     // Allow an `undefined` property: JSON omits it, and the decoded object still reads it as `undefined`.
     const found = property === undefined ? undefined : findJsonLoss(property)
     if (found !== undefined && Object.hasOwn(value, name)) {
+      if (isThenable(value)) return { what: 'Promise', path: '' }
       return { what: found.what, path: joinPropertyPath(name, found.path) }
     }
   }
@@ -167,7 +168,8 @@ export function encodeJson(what: string, value: unknown, hint = ''): string {
   }
   if (loss !== undefined) {
     const where = loss.path === '' ? '' : ` at ${loss.path}`
-    cause = new Error(`JSON cannot represent ${loss.what}${where}${text === undefined ? '' : hint}`)
+    const advice = loss.what === 'Promise' ? '; is an `await` missing?' : text === undefined ? '' : hint
+    cause = new Error(`JSON cannot represent ${loss.what}${where}${advice}`)
   }
   throw codecError(what, 'encoded', cause ?? new Error('its toJSON returns nothing'))
 }

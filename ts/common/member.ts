@@ -1,4 +1,4 @@
-import { type Check, fitsUtf8, object, oneOf, wrong } from './check.js'
+import { type Check, fitsUtf8, isThenable, object, oneOf, wrong } from './check.js'
 import { HearsayError } from './errors.js'
 
 /** A member's status. A `suspect` member is not responding, but counts as live until it is declared dead. */
@@ -48,7 +48,7 @@ const TAGS_BYTES_MAX = 512
  * are omitted.
  */
 export const tags: Check<Record<string, string>> = (value, path) => {
-  if (typeof value !== 'object' || value === null || Array.isArray(value))
+  if (typeof value !== 'object' || value === null || Array.isArray(value) || isThenable(value))
     throw wrong(path, 'an object of strings', value)
   let bytes = 0
   const defined = Object.entries(value).filter(([, text]) => text !== undefined)

@@ -1,7 +1,7 @@
 import type { NativeEvent } from '../addon/packed.js'
 import { offAbort, onAbort } from '../common/abort.js'
 import { beginWait, endWait } from '../common/alive.js'
-import { checkKey as checkText, show } from '../common/check.js'
+import { checkKey as checkText, isThenable, show } from '../common/check.js'
 import {
   AbortError,
   attempt,
@@ -260,6 +260,11 @@ export class Locks {
     options?: LockOptions,
   ): Promise<Held | T> {
     if (typeof work !== 'function') {
+      if (isThenable(work)) {
+        const message = 'lock got a promise, whose work runs without the lock'
+        const remedy = 'pass a function, as in lock(key, () => work()), or `await` the options'
+        throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${message}: ${remedy}`)
+      }
       // Reject the Web Locks argument order. The callback would be ignored, and the lock never released.
       if (options !== undefined) {
         const message = `lock takes the function before the options, got ${show(work)} in its place`
@@ -559,9 +564,8 @@ function isLockLostError(error: unknown): error is HearsayError {
 }
 
 function lockRefusedError(key: string, code: string, message: string): HearsayError {
-  const text =
-    code === 'ERR_HEARSAY_NO_QUORUM'
-      ? `no lock '${key}': ${message}`
-      : `the lock '${key}' is not free: ${message}`
+  const text = message.includes(' holds it')
+    ? `the lock '${key}' is not free: ${message}`
+    : `no lock '${key}': ${message}`
   return fromNative(Object.assign(new Error(text), { code }))
 }

@@ -34,6 +34,7 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
   nodes: 'seeds?',
   label: 'cluster?',
   secret: 'keys?',
+  path: 'storage.path?',
 }
 
 /** Unprintable characters: controls, line separators and unpaired surrogates. */
@@ -129,6 +130,7 @@ const HEX = /^[0-9a-fA-F]{64}$/
 function keyBytes(key: unknown): Uint8Array | string {
   if (key === undefined || key === null) return `${key}: is its environment variable or file set?`
   if (types.isUint8Array(key) && key.length === 32) return Uint8Array.from(key)
+  if (types.isPromise(key)) return show(key)
   if (typeof key === 'object' && !types.isUint8Array(key)) return 'an object'
   if (typeof key !== 'string' && !types.isUint8Array(key)) return `a ${typeof key}`
   // Trim the trailing newline and byte order mark that files and secrets often have. A file that was read
@@ -146,7 +148,11 @@ function keyBytes(key: unknown): Uint8Array | string {
 /** Checks the keys of a cluster. The error messages never show a key. */
 export const keys: Check<Uint8Array[]> = (value, path) => {
   if (!Array.isArray(value) || value.length === 0 || value.length > KEYS_MAX) {
-    const got = Array.isArray(value) ? `${value.length} keys` : typeof value
+    const got = Array.isArray(value)
+      ? `${value.length} keys`
+      : types.isPromise(value)
+        ? show(value)
+        : typeof value
     throw wrong(path, `an array of 1..${KEYS_MAX} keys`, value, got)
   }
   return value.map((key: unknown, i) => {
@@ -173,7 +179,7 @@ const logger: Check<Logger> = (value, path) => {
   // would never be called.
   const isOne =
     typeof value === 'function' ? LEVELS.some((level) => level in value) : typeof value === 'object'
-  if (!isOne || value === null) {
+  if (!isOne || value === null || types.isPromise(value)) {
     throw wrong(path, 'an object with the methods debug, info, warn, error', value)
   }
   for (const level of LEVELS) {

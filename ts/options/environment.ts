@@ -12,6 +12,9 @@ export const variable = (name: string, env: NodeJS.ProcessEnv = process.env): st
 const list = (text: string | undefined): string[] =>
   (text ?? '').split(/[\s,]+/).filter((part) => part !== '')
 
+/** Parses a number. Other text stays as it is, so that `Cluster.start` shows it in its error. */
+const numeric = (text: string): number => (Number.isNaN(Number(text)) ? text : Number(text)) as number
+
 /**
  * Reads cluster options from `HEARSAY_SEEDS`, `HEARSAY_KEYS`, `HEARSAY_BIND`, `HEARSAY_ADVERTISE`,
  * `HEARSAY_CLUSTER`, `HEARSAY_NAME`, `HEARSAY_BOOTSTRAP_EXPECT` and `HEARSAY_DEPLOYMENT_SIZE`. Returns
@@ -39,8 +42,8 @@ export function environmentOptions(env: NodeJS.ProcessEnv = process.env): Cluste
     ...(advertise === undefined ? {} : { advertise }),
     ...(cluster === undefined ? {} : { cluster }),
     ...(name === undefined ? {} : { name }),
-    ...(expected === undefined ? {} : { bootstrapExpect: Number(expected) }),
-    ...(size === undefined ? {} : { deploymentSize: Number(size) }),
+    ...(expected === undefined ? {} : { bootstrapExpect: numeric(expected) }),
+    ...(size === undefined ? {} : { deploymentSize: numeric(size) }),
   }
 }
 

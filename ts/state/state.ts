@@ -8,6 +8,7 @@ import {
   callable,
   checkKey,
   integer,
+  isThenable,
   object,
   string,
   warnIfOptionsPassed,
@@ -628,7 +629,7 @@ const updateOptions = object({
 })
 
 function checkNoPromise(value: unknown): void {
-  if (typeof (value as { then?: unknown } | null | undefined)?.then !== 'function') return
+  if (!isThenable(value)) return
   // Avoid an unhandled rejection: the caller gets the error below, and nothing else awaits this promise.
   if (types.isPromise(value)) value.catch(() => {})
   throw new HearsayError(
