@@ -251,3 +251,37 @@ test('calls that wait for the start keep their own async context', async (t) => 
     [undefined, 'second'],
   ])
 })
+
+test('each integration rejects a promise in place of its options', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const options = Promise.resolve({}) as never
+  const classes: (new (cluster: Cluster, options: never) => object)[] = [
+    HearsaySessions,
+    HearsayPubSub,
+    HearsayEmitter,
+    HearsayPersistence,
+    HearsayClient,
+    HearsayServer,
+    HearsayEvents,
+    HearsayStore,
+    HearsayThrottlerStorage,
+  ]
+  const functions = [
+    hearsayStorage,
+    runCoordinator,
+    instrument,
+    eventTarget,
+    resumableStream,
+    fastifyStore,
+    createAdapter,
+  ]
+  const rejected = { code: 'ERR_HEARSAY_OPTION', message: /got a promise/ }
+  for (const Class of classes) t.throws(() => new Class(cluster, options), rejected, Class.name)
+  for (const create of functions) t.throws(() => create(cluster, options), rejected, create.name)
+  t.throws(() => new HearsayDocuments(cluster, hocuspocus, options), rejected)
+  t.throws(() => new RateLimiterHearsay(options), rejected)
+  t.throws(() => hearsayDriver(options), rejected)
+  cache(cluster, 'open')
+  for (const name of ['open', 'new']) t.throws(() => cache(cluster, name, options), rejected)
+})

@@ -6,6 +6,7 @@
 
 import { checkedCluster } from '../any-cluster.js'
 import { attachedCaches } from '../common/attached.js'
+import { notPromise } from '../common/check.js'
 import { ZERO_COPY_CODEC } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 import type { FromJson } from '../common/json.js'
@@ -92,7 +93,7 @@ export function cache(cluster: CacheCluster, name: string, options: Options = {}
   const text = `the cache '${name}' is already open in this process`
   if (!(opened instanceof ClusterCache)) throw new HearsayError('ERR_HEARSAY_ARGUMENT', text)
   const isOtherCopy = Object.getPrototypeOf(opened) !== ClusterCache.prototype
-  const other = findDifferingOption(options ?? {}, opened.options, isOtherCopy)
+  const other = findDifferingOption(notPromise(options) ?? {}, opened.options, isOtherCopy)
   if (other === undefined) return opened
   const remedy = 'open it once with its options, and then by its name alone'
   throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${text}, with a different '${other}': ${remedy}`)

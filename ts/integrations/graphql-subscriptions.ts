@@ -6,7 +6,7 @@
 
 import { PubSubEngine } from 'graphql-subscriptions'
 import type { ClusterSource } from '../any-cluster.js'
-import { show } from '../common/check.js'
+import { notPromise, show } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { isAnything } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
@@ -61,7 +61,7 @@ export class HearsayPubSub<
   /** Creates an engine that works until the member stops. */
   constructor(cluster: ClusterSource, options: PubSubOptions = {}) {
     super()
-    this.#channel = channelOn(cluster, options.name ?? 'graphql-subscriptions')
+    this.#channel = channelOn(cluster, notPromise(options).name ?? 'graphql-subscriptions')
   }
 
   /**

@@ -20,7 +20,7 @@ import type {
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { nameOf } from '../cache/names.js'
 import { Backoff } from '../common/backoff.js'
-import { show } from '../common/check.js'
+import { notPromise, show } from '../common/check.js'
 import { attempt, codeOf, HearsayError } from '../common/errors.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
 import { either, isBuffer, isRecord } from '../common/shapes.js'
@@ -179,7 +179,7 @@ export class HearsayDocuments implements Extension {
    * incompatible copies of Yjs.
    */
   constructor(cluster: ClusterSource, module: HocuspocusModule, options: DocumentsOptions = {}) {
-    const { name = 'hocuspocus', timeoutMs } = options
+    const { name = 'hocuspocus', timeoutMs } = notPromise(options)
     this.#member = new FirstUse(cluster, (started) => started)
     if (typeof module?.MessageReceiver !== 'function') {
       const text = `the second argument must be the module: import * as hocuspocus from '@hocuspocus/server', got ${show(module)}`

@@ -7,6 +7,7 @@
 import { randomUUID } from 'node:crypto'
 import mqemitter, { type Message, type MQEmitter } from 'mqemitter'
 import type { ClusterSource } from '../any-cluster.js'
+import { notPromise } from '../common/check.js'
 import { attempt } from '../common/errors.js'
 import { isBuffer, isRecord, isString, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
@@ -83,7 +84,7 @@ export class HearsayEmitter extends LocalEmitter {
 
   /** Creates an emitter that works until `close`, or until the member stops. */
   constructor(cluster: ClusterSource, options: EmitterOptions = {}) {
-    const { name = 'mqemitter', ...emitterOptions } = options
+    const { name = 'mqemitter', ...emitterOptions } = notPromise(options)
     super(emitterOptions)
     this.#separator = emitterOptions.separator ?? '/'
     this.#channel = channelOn(cluster, name)

@@ -14,6 +14,7 @@ import {
   type WritePacket,
 } from '@nestjs/microservices'
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
+import { notPromise } from '../common/check.js'
 import type { LimitReached } from '../common/reached-limits.js'
 import { isCount, isRecord, isString, optional, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
@@ -183,7 +184,7 @@ export class HearsayServer extends Server implements CustomTransportStrategy {
   /** Creates a server that works until `close`, or until the member stops. */
   constructor(cluster: ClusterSource, options: ServerOptions = {}) {
     super()
-    const { name = 'nestjs', gracePeriod = 10_000, ...rest } = options
+    const { name = 'nestjs', gracePeriod = 10_000, ...rest } = notPromise(options)
     this.#channel = channelOn(cluster, name)
     this.#gracePeriod = gracePeriod
     this.#options = rest
@@ -339,7 +340,7 @@ export class HearsayClient extends ClientProxy {
   /** Creates a client that works until the member stops. */
   constructor(cluster: ClusterSource, options: ClientOptions = {}) {
     super()
-    const { name = 'nestjs', tags = {}, timeoutMs = 30_000, ...rest } = options
+    const { name = 'nestjs', tags = {}, timeoutMs = 30_000, ...rest } = notPromise(options)
     this.#channel = channelOn(cluster, name)
     this.#tags = tags
     this.#options = { ...rest, timeoutMs }

@@ -6,6 +6,7 @@
 import type { DynamicModule, FactoryProvider, ModuleMetadata } from '@nestjs/common'
 import { HttpAdapterHost } from '@nestjs/core'
 import { Cluster } from '../cluster.js'
+import { notPromise } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import type { LazyCluster } from '../lazy-cluster.js'
 import { type ClosableServer, defaultDelayMs, shutDown } from '../operation/shutdown.js'
@@ -109,7 +110,7 @@ export class HearsayModule {
    * `lazyCluster` to share its member.
    */
   static forRoot(options: ClusterOptions | LazyCluster = {}, own: HearsayModuleOptions = {}): DynamicModule {
-    return HearsayModule.forRootAsync({ useFactory: () => options, ...own })
+    return HearsayModule.forRootAsync({ useFactory: () => options, ...notPromise(own) })
   }
 
   /** Like `forRoot`, with options that `useFactory` builds from other providers. */

@@ -7,6 +7,7 @@
 import { isRunning } from '../addon/natives.js'
 import type { ClusterSource } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
+import { notPromise } from '../common/check.js'
 import { codeOf } from '../common/errors.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
@@ -61,6 +62,7 @@ export function runCoordinator<S extends SchemaShape>(
   options: RunCoordinatorOptions = {},
 ): RunCoordinator {
   checkVersion('node-cron')
+  notPromise(options)
   const coordinator = new FirstUse(cluster, (started: Cluster<S>) => createCoordinator(started, options))
   return {
     shouldRun: (key, ttlMs) => coordinator.use(({ shouldRun }) => shouldRun(key, ttlMs)),

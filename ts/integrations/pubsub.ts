@@ -6,6 +6,7 @@
 
 import type { ClusterSource } from '../any-cluster.js'
 import { offAbort, onAbort } from '../common/abort.js'
+import { notPromise } from '../common/check.js'
 import { isAnything } from '../common/shapes.js'
 import { channelOn } from './common/channel.js'
 import { topicOf } from './common/topic.js'
@@ -54,11 +55,8 @@ interface ListenerOptions {
  * const pubSub = createPubSub({ eventTarget: eventTarget(cluster) })
  * ```
  */
-export function eventTarget(
-  cluster: ClusterSource,
-  { name = 'graphql-yoga' }: TargetOptions = {},
-): ClusterEventTarget {
-  const channel = channelOn(cluster, name)
+export function eventTarget(cluster: ClusterSource, options: TargetOptions = {}): ClusterEventTarget {
+  const channel = channelOn(cluster, notPromise(options).name ?? 'graphql-yoga')
   const types = new Map<string, Map<Listener, () => void>>()
   const remove = (type: string, listener: Listener): void => {
     const listeners = types.get(type)

@@ -5,6 +5,7 @@
  */
 
 import type { ClusterSource } from '../any-cluster.js'
+import { notPromise } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import { epochMs } from '../common/timers.js'
 import { type Counting, countingOn, type RateLimitOptions } from './rate-limit/counters.js'
@@ -45,7 +46,7 @@ export class HearsayStore {
   /** Creates a store. After the member stops, this process counts locally. */
   constructor(cluster: ClusterSource, options: RateLimitOptions = {}) {
     checkVersion('express-rate-limit')
-    const { prefix = '', timeoutMs, keysMax = 100_000 } = options
+    const { prefix = '', timeoutMs, keysMax = 100_000 } = notPromise(options)
     this.prefix = prefix
     this.#timeoutMs = timeoutMs
     this.#counters = countingOn(cluster, keysMax)
@@ -150,7 +151,7 @@ export function fastifyStore(
   limiter: FastifyLimiter,
 ) => FastifyStore {
   checkVersion('@fastify/rate-limit')
-  const { prefix = '', timeoutMs, keysMax = 100_000 } = options
+  const { prefix = '', timeoutMs, keysMax = 100_000 } = notPromise(options)
   const counters = countingOn(cluster, keysMax)
 
   return class Store implements FastifyStore {

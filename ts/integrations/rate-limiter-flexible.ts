@@ -10,7 +10,7 @@ import {
   type RateLimiterStoreAbstract,
 } from 'rate-limiter-flexible'
 import type { ClusterSource } from '../any-cluster.js'
-import { wrongArgument } from '../common/check.js'
+import { notPromise, wrongArgument } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import { type Counting, countingOn } from './rate-limit/counters.js'
 import { type Count, type CounterOp, FOREVER_MS } from './rate-limit/counts.js'
@@ -66,7 +66,7 @@ export class RateLimiterHearsay extends Limiter {
    * @throws The errors of rate-limiter-flexible for invalid options.
    */
   constructor(options: LimiterOptions) {
-    const { storeClient, timeoutMs, keysMax = 100_000 } = options
+    const { storeClient, timeoutMs, keysMax = 100_000 } = notPromise(options)
     super(options)
     this.#counters = countingOn(storeClient, keysMax, 'rate-limiter-flexible')
     this.#timeoutMs = timeoutMs

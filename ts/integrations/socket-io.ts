@@ -18,6 +18,7 @@ import {
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { nameOf } from '../cache/names.js'
 import { BoundedMap } from '../common/bounded.js'
+import { notPromise } from '../common/check.js'
 import { codeOf } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
@@ -911,6 +912,7 @@ export function createAdapter(
   options: AdapterOptions = {},
   // biome-ignore lint/suspicious/noExplicitAny: as Socket.IO declares it
 ): (namespace: any) => ClusterWideAdapter {
+  notPromise(options)
   const hubs = new FirstUse(cluster, (started) => hubOf(started, options.name ?? 'socket.io'))
   // Socket.IO calls the factory with `new`, so it cannot be an arrow function.
   return function hearsayAdapter(namespace: SocketNamespace): ClusterWideAdapter {

@@ -15,7 +15,7 @@ import {
   untilSynced,
 } from '../any-cluster.js'
 import type { Cache } from '../cache/types.js'
-import { fitsUtf8 } from '../common/check.js'
+import { fitsUtf8, notPromise } from '../common/check.js'
 import { throwLater } from '../common/errors.js'
 import { performance } from '../common/timers.js'
 import { FirstUse, isNextBuild } from '../first-use.js'
@@ -116,7 +116,7 @@ export interface HearsayDriver {
  * ```
  */
 export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
-  const { cache, cluster } = options
+  const { cache, cluster } = notPromise(options)
   const given = cache ?? cluster
   if (isNextBuild() && (given === undefined || typeof given === 'function'))
     return { name: 'hearsay', ...inMemoryDriver() }

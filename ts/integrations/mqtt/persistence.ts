@@ -10,7 +10,7 @@ import {
   untilSyncEnds,
 } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
-import { type Check, integer, object } from '../../common/check.js'
+import { type Check, integer, notPromise, object } from '../../common/check.js'
 import { countDropped } from '../../common/dropped.js'
 import { attempt, codeOf, HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
@@ -289,7 +289,7 @@ export class HearsayPersistence {
    * @throws `ERR_HEARSAY_OPTION`.
    */
   constructor(source: ClusterSource, options: PersistenceOptions = {}) {
-    const { name = 'mqtt', keepMs = 86_400_000, sessionMs = 30 * 86_400_000 } = options
+    const { name = 'mqtt', keepMs = 86_400_000, sessionMs = 30 * 86_400_000 } = notPromise(options)
     const { queueMax = 10_000, queueBytesMax = 4_000_000, subscriptionsMax = 1_000 } = options
     checkLimits({ sessionMs, queueMax, queueBytesMax, subscriptionsMax }, '')
     this.#member = new FirstUse(source, (cluster) => {

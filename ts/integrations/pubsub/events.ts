@@ -1,4 +1,5 @@
 import type { ClusterSource } from '../../any-cluster.js'
+import { notPromise } from '../../common/check.js'
 import { FirstUse } from '../../first-use.js'
 import { type EventLog, eventLogOf } from './event-log.js'
 
@@ -46,7 +47,7 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
 
   /** Creates an instance that works until the member stops. */
   constructor(cluster: ClusterSource, options: EventsOptions = {}) {
-    const { name = 'events', keepMs = 60_000, keepBytesMax = 64_000_000 } = options
+    const { name = 'events', keepMs = 60_000, keepBytesMax = 64_000_000 } = notPromise(options)
     this.#log = new FirstUse(cluster, (started) => {
       const log = eventLogOf(started, name)
       log.keep(keepMs, keepBytesMax)
@@ -75,8 +76,9 @@ export class HearsayEvents<Events extends object = Record<string, unknown>> {
    */
   subscribe<K extends keyof Events & string>(
     topic: K,
-    { lastEventId, signal }: SubscribeOptions = {},
+    options: SubscribeOptions = {},
   ): AsyncIterableIterator<[id: string, data: Events[K]]> {
+    const { lastEventId, signal } = notPromise(options)
     const subscribe = (log: EventLog): AsyncIterableIterator<unknown> =>
       log.subscribe(topic, lastEventId ?? undefined, signal)
     const { running } = this.#log

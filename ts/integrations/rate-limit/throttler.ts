@@ -1,4 +1,5 @@
 import type { ClusterSource } from '../../any-cluster.js'
+import { notPromise } from '../../common/check.js'
 import { checkVersion } from '../../common/supported.js'
 import { type Counting, countingOn, type RateLimitOptions } from './counters.js'
 
@@ -33,7 +34,7 @@ export class HearsayThrottlerStorage {
   /** Creates a storage. After the member stops, this process counts locally. */
   constructor(cluster: ClusterSource, options: RateLimitOptions = {}) {
     checkVersion('@nestjs/throttler')
-    const { prefix = '', timeoutMs, keysMax = 100_000 } = options
+    const { prefix = '', timeoutMs, keysMax = 100_000 } = notPromise(options)
     this.#prefix = prefix
     this.#timeoutMs = timeoutMs
     this.#counters = countingOn(cluster, keysMax, 'nestjs-throttler')
