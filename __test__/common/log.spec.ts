@@ -1,6 +1,7 @@
 import test from 'ava'
 import { pino } from 'pino'
 import { nativeOf } from '../../ts/addon/natives.js'
+import { Log } from '../../ts/common/log.js'
 import { Cluster, type Logger } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
@@ -180,4 +181,24 @@ test('a winston logger gets the message, the fields and the error in one object'
   const line = JSON.parse(lines[0] ?? '')
   t.like(line, { self: 'worker', task: 'digest', err: { message: failure.message, stack: failure.stack } })
   t.regex(line.message, /lead/)
+})
+
+test('a winston logger with syslog levels gets warnings, with their fields and causes in the message', (t) => {
+  const lines: string[] = []
+  const logger = {
+    transports: [],
+    error: () => t.fail(),
+    warning: (line: object) => lines.push(JSON.stringify(line)),
+  }
+  const log = new Log(logger, { name: 'api', cluster: '' })
+  const error = new Error('fetch failed', { cause: new AggregateError([new Error('ECONNREFUSED')]) })
+  log.write('warn', { topic: 'price\n\u202e', error }, 'a responder failed')
+  t.like(JSON.parse(lines[0] ?? ''), {
+    event: 'a responder failed',
+    message: 'a responder failed topic="price\\n\\u202e" err="fetch failed: ECONNREFUSED"',
+    err: { cause: { errors: [{ message: 'ECONNREFUSED' }] } },
+  })
+  error.cause = error
+  log.write('warn', { error }, 'a responder failed')
+  t.is(lines.length, 2)
 })

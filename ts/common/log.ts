@@ -2,6 +2,7 @@ import { debuglog, format } from 'node:util'
 import { throwLater } from './errors.js'
 import { plain } from './plain.js'
 import { epochMs, setImmediate } from './timers.js'
+import { adaptWinston } from './winston.js'
 
 /** A pino-compatible logger, or a winston logger. Levels without a method are not logged. */
 export interface Logger {
@@ -126,20 +127,6 @@ export class Log {
     this.write('warn', { ...fields, remedy }, message)
     this.alarm(message, remedy)
   }
-}
-
-/**
- * Adapts a winston logger, which would take the fields for the message. It gets one object, so that it does not
- * treat `%` in a message as a placeholder. Errors become plain objects, because it would print them as `{}`.
- */
-function adaptWinston(winston: Logger): Logger {
-  const levels = (LEVELS as readonly LogLevel[]).filter((level) => winston[level] !== undefined)
-  const method = (level: LogLevel) => (fields: { err?: unknown }, message: string) => {
-    const { err } = fields
-    const error = err instanceof Error && { err: { ...err, message: err.message, stack: err.stack } }
-    ;(winston[level] as (line: object) => void)({ ...fields, ...error, message })
-  }
-  return Object.fromEntries(levels.map((level) => [level, method(level)]))
 }
 
 const ignore = (): void => {}
