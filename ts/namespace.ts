@@ -14,7 +14,7 @@ import { MessagingObject, type MessagingTarget } from './messages/messaging.js'
 import type { MessageRouter } from './messages/router.js'
 import { SPACE_TOPICS, type Space } from './messages/topic.js'
 import { exposedBy, setExposed } from './state/exposed.js'
-import { State, type StateHost } from './state/state.js'
+import { hostOf, State, type StateHost } from './state/state.js'
 import { SPACES } from './state/watchers.js'
 
 /** Checks a {@link Quota}. Throws `ERR_HEARSAY_OPTION`. @internal */
@@ -59,7 +59,8 @@ export interface Quota {
 export interface NamespaceOptions {
   /**
    * The encoding of the namespace's values and payloads, which must be the same on all members. Default: the
-   * cluster's codec.
+   * cluster's codec. A call that sets only other options lets a later call choose it, until the namespace's
+   * state or topics are used.
    */
   codec?: Codec | undefined
   /**
@@ -106,13 +107,12 @@ export class Namespace<S extends SchemaShape = NoSchema> extends MessagingObject
   /** @internal Use `cluster.namespace()`. */
   constructor(
     name: string,
-    space: Space,
+    target: () => MessagingTarget,
     state: State<S>,
-    router: MessageRouter,
     cluster: Coordination,
     leaders: Leaders,
   ) {
-    super((): MessagingTarget => ({ router, space }))
+    super(target)
     this.name = name
     this.state = state
     this.#leaders = leaders
@@ -169,13 +169,21 @@ export interface Coordination extends Pick<Claiming, 'claim'>, Pick<Locks, 'lock
 /** @internal The part of {@link StateHost} that the application's state and all namespaces share. */
 export type SharedStateHost = Omit<StateHost, 'space' | 'isBase64'>
 
+interface OpenedNamespace {
+  readonly namespace: Namespace
+  readonly space: Space
+  /** The state as the HTTP API uses it. An operator's request must not fix the codec. */
+  readonly exposedState: State
+  isCodecFixed: boolean
+}
+
 /** @internal Owns `cluster.state` and all namespaces that have been opened on one cluster. */
 export class Namespaces {
   readonly #host: SharedStateHost
   readonly #router: MessageRouter
   readonly #cluster: Coordination
   readonly #limitReached: LimitReached
-  readonly #opened = new Map<string, { codec: Codec; namespace: Namespace }>()
+  readonly #opened = new Map<string, OpenedNamespace>()
   /** The namespaces that were opened with `shortTombstones`. */
   readonly #withShortTombstones = new Set<string>()
   /** The state outside any namespace, which the application sees as `cluster.state`. */
@@ -193,7 +201,7 @@ export class Namespaces {
     this.#limitReached = limitReached
     this.#router = router
     this.#cluster = cluster
-    this.root = this.#createState('', host.codec)
+    this.root = new State({ ...host, space: '', isBase64: false })
     this.leaders = new Leaders(cluster.members, () => this.reserved(LEADERS_NAMESPACE))
   }
 
@@ -208,8 +216,10 @@ export class Namespaces {
     if (shortTombstones === false && this.#withShortTombstones.has(name)) {
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has short tombstones`)
     }
-    const namespace = this.#getOrCreate(name, codec)
-    setExposed(exposedBy(this.root).namespaces, name, namespace.state, expose)
+    const opened = this.#getOrCreate(name, codec)
+    // An application can configure the namespace of an integration that has yet to start and choose its codec.
+    if ((expose ?? quota ?? shortTombstones) === undefined) opened.isCodecFixed = true
+    setExposed(exposedBy(this.root).namespaces, name, opened.exposedState, expose)
     if (shortTombstones === true && !this.#withShortTombstones.has(name)) {
       callAddon(this.#host.native(), (native) => native.shortenTombstones(name))
       this.#withShortTombstones.add(name)
@@ -218,20 +228,34 @@ export class Namespaces {
       const { entriesMax = Number.POSITIVE_INFINITY, bytesMax = Number.POSITIVE_INFINITY } = quota
       callAddon(this.#host.native(), (native) => native.setQuota(name, entriesMax, bytesMax))
     }
-    return namespace
+    return opened.namespace
   }
 
   /** Opens one of hearsay's internal namespaces, whose names start with `hearsay/`. */
   reserved(name: string): Namespace {
-    return this.#getOrCreate(RESERVED_PREFIX + name, 'json')
+    return this.#getOrCreate(RESERVED_PREFIX + name, 'json').namespace
   }
 
-  #getOrCreate(name: string, codec: Codec | undefined): Namespace {
-    const opened = this.#opened.get(name)
-    if (opened !== undefined) {
-      if (codec === undefined || codec === opened.codec) return opened.namespace
-      throw new HearsayError('ERR_HEARSAY_ARGUMENT', `the namespace '${name}' already has a different codec`)
+  #getOrCreate(name: string, codec: Codec | undefined): OpenedNamespace {
+    const opened = this.#opened.get(name) ?? this.#create(name)
+    if (codec === undefined) return opened
+    if (codec !== opened.space.codec) {
+      if (opened.isCodecFixed)
+        throw new HearsayError(
+          'ERR_HEARSAY_ARGUMENT',
+          `the namespace '${name}' already has a different codec`,
+        )
+      opened.space.codec = codec
+      const stored = storageCodec(codec, this.#host.codec)
+      const isBase64 = isJsonCodec(this.#host.codec) && !isJsonCodec(stored)
+      for (const state of [opened.namespace.state, opened.exposedState])
+        Object.assign(hostOf(state), { codec: stored, isBase64 })
     }
+    opened.isCodecFixed = true
+    return opened
+  }
+
+  #create(name: string): OpenedNamespace {
     if (this.#opened.size >= NAMESPACES_MAX && name !== RESERVED_PREFIX + LEADERS_NAMESPACE) {
       this.#limitReached('namespaces', NAMESPACES_MAX)
       const message = `a cluster can have at most ${NAMESPACES_MAX} namespaces, including those of caches and integrations`
@@ -239,29 +263,27 @@ export class Namespaces {
       throw new HearsayError('ERR_HEARSAY_BUSY', `${message}: ${remedy}`)
     }
     const undecodable = (): boolean => countMalformed(namespace)
-    const space = { name, prefix: `${SPACE_TOPICS}${name}\0`, codec: codec ?? this.#host.codec, undecodable }
-    const state = this.#createState(
-      `${SPACES}${name}\0`,
-      storageCodec(space.codec, this.#host.codec),
-      undecodable,
-    )
-    const namespace = new Namespace(name, space, state, this.#router, this.#cluster, this.leaders)
-    this.#opened.set(name, { codec: space.codec, namespace })
-    return namespace
+    const failed = (error: HearsayError): void => {
+      if (!undecodable()) this.#host.failed(error)
+    }
+    const space = { name, prefix: `${SPACE_TOPICS}${name}\0`, codec: this.#host.codec, undecodable }
+    const host = { ...this.#host, space: `${SPACES}${name}\0`, isBase64: false, failed }
+    const use = <T>(part: T): T => {
+      opened.isCodecFixed = true
+      return part
+    }
+    const state = new State({ ...host, native: () => use(host.native()) })
+    const target = { router: this.#router, space }
+    const namespace = new Namespace(name, () => use(target), state, this.#cluster, this.leaders)
+    const opened: OpenedNamespace = { namespace, space, exposedState: new State(host), isCodecFixed: false }
+    this.#opened.set(name, opened)
+    return opened
   }
 
   /** The number of malformed payloads in each namespace that hearsay itself reads. */
   malformed(): Record<string, number> {
     const counts = [...this.#opened].map(([name, { namespace }]) => [name, malformedIn(namespace)])
     return Object.fromEntries(counts.filter(([, count]) => count !== undefined))
-  }
-
-  #createState(space: string, codec: Codec, undecodable?: () => boolean): State {
-    const failed = (error: HearsayError): void => {
-      if (!undecodable?.()) this.#host.failed(error)
-    }
-    const isBase64 = isJsonCodec(this.#host.codec) && !isJsonCodec(codec)
-    return new State({ ...this.#host, space, codec, isBase64, failed })
   }
 }
 
