@@ -223,6 +223,7 @@ export class Components {
 
     const internals = internalsOf(cluster)
     internals.native = host.native
+    internals.phase = () => host.phase
     internals.log = this.log
     internals.telemetry = telemetry
     internals.roundTrips = roundTrips

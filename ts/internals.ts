@@ -29,6 +29,8 @@ export interface ClusterInternals {
   native?: NativeCluster | undefined
   /** Resolves when the member has stopped. */
   stopped?: Promise<void>
+  /** Returns the member's phase, such as `running` or `leaving`. */
+  phase?: () => string
   log?: Log
   telemetry?: Telemetry
   locks?: Locks

@@ -132,6 +132,46 @@ test('topics lists the busiest topics with senders and subscribers, and sums a h
   )
 })
 
+test('a measurement of topics stops with its client, its member or its caller', async (t) => {
+  const { a, b, c, env, http } = await startCluster(t, 3)
+  const untilTaps = (count: number, ...members: Cluster[]) =>
+    until(() => members.every((member) => routerOf(member).taps.size === count))
+  // This measurement must outlast the later ones, which shows that they did not simply expire.
+  const minute = { ask: 'topics', durationMs: 60_000, exposed: [] }
+  let hasExpired = false
+  c.request('m2', INSPECT_TOPIC, minute, { timeoutMs: 100_000 }).then(
+    () => {
+      hasExpired = true
+    },
+    () => {},
+  )
+  const path = '/v1/topics?durationMs=60000'
+
+  const client = new AbortController()
+  const headers = { authorization: `Bearer ${token}` }
+  fetch(env.HEARSAY_HTTP + path, { headers, signal: client.signal }).catch(() => {})
+  await untilTaps(1, a, b)
+  client.abort()
+  await untilTaps(0, a, b)
+
+  http(path).catch(() => {})
+  await untilTaps(1, a, b)
+  await b.leave({ timeoutMs: 100_000 })
+  await untilTaps(2, c)
+  await a.leave({ timeoutMs: 100_000 })
+  await untilTaps(0, a, b)
+  await until(() => routerOf(c).taps.size < 2)
+  t.false(hasExpired)
+})
+
+test('topics fails if no member can count its messages', async (t) => {
+  const { a, env } = await startCluster(t, 1)
+  for (let n = 0; n < 32; n++) routerOf(a).taps.add(() => {})
+  const { code, stdout, stderr } = await hearsay(['topics'], env)
+  t.deepEqual([code, stdout], [1, ''])
+  t.regex(stderr, /no member has counted its messages; m0: /)
+})
+
 test('follow prints the messages of all members as text, and needs full access', async (t) => {
   const { a, b, http, env } = await startCluster(t, 2)
   a.namespace('chat')

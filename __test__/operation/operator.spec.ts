@@ -2,14 +2,18 @@ import { randomBytes } from 'node:crypto'
 import test from 'ava'
 import { HearsayError } from '../../ts/common/errors.js'
 import { malformedIn } from '../../ts/common/malformed.js'
+import { ALL_RESPONSIVE } from '../../ts/common/responsiveness.js'
 import { Cluster } from '../../ts/index.js'
+import { internalsOf, roundTripsOf, routerOf } from '../../ts/internals.js'
 import { OPERATOR_TOPIC } from '../../ts/messages/topic.js'
 import type { OperatedCluster } from '../../ts/operation/operated.js'
 import { keyId } from '../../ts/operation/operator/key-id.js'
 import { queryAllMembers, queryLocks } from '../../ts/operation/operator/query.js'
 import { report } from '../../ts/operation/operator/report.js'
 import { changeKeys, listKeys } from '../../ts/operation/operator/rotation.js'
+import { listensTo } from '../../ts/operation/operator/topics.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -115,4 +119,44 @@ test('the lock listing names dead members, because they may still hold locks', a
   await until(() => a.member('m2')?.liveness === 'dead')
   const { silent } = await queryLocks(a, 60_000)
   t.regex(silent.find(({ name }) => name === 'm2')?.problem ?? '', /may hold locks/)
+})
+
+test('a holder is not listed as blocked if its list is too long, or if it answers with an error', async (t) => {
+  await using tc = await createPatientCluster(2, { limits: { valueBytesMax: 2_000 } })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  await Promise.all(Array.from({ length: 50 }, (_, n) => b.lock(`tenant/${n}`)))
+  const answers = []
+  for await (const answer of queryAllMembers(a, { ask: 'locks' }, 60_000)) answers.push('value' in answer)
+  t.deepEqual(answers, [true, true])
+  // Earlier releases do not shorten their lists.
+  Object.assign(a, {
+    async *query() {
+      yield { from: 'm1', error: new HearsayError('ERR_HEARSAY_RESPONDER', 'the answer cannot be sent') }
+      yield { from: 'm0', value: { held: [], more: 0 } }
+    },
+  })
+  internalsOf(a).responsiveness = ALL_RESPONSIVE
+  roundTripsOf(a).timeoutMs = () => 60_000
+  const { locks, more, blocked, silent } = await queryLocks(a, 60_000)
+  t.deepEqual([locks.length + more, blocked, silent], [50, [], []])
+})
+
+test('a member finds the namespaces that it listens to without scanning its topics', async (t) => {
+  await using a = await Cluster.start()
+  const chat = a.namespace('chat')
+  const removers = [
+    ...['a', 'a', 'b'].map((topic) => chat.subscribe(topic, () => {})),
+    chat.respond('c', () => 1),
+  ]
+  let visits = 0
+  a.subscribe('user/1', () => {})
+  Object.defineProperty(routerOf(a).listenedTopics()[0]?.get('user/1'), 'namespace', {
+    get: () => void visits++,
+  })
+  const listens = () => listensTo(a, [{ namespace: 'chat' }, { namespace: 'other' }])
+  for (const remove of removers.reverse()) {
+    t.deepEqual(listens(), [true, false])
+    remove()
+  }
+  t.deepEqual([listens(), visits], [[false, false], 0])
 })

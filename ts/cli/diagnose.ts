@@ -142,7 +142,7 @@ function formatTopics({ topics, total, durationMs, silent }: TopicsAnswer, colou
     `To see the messages: hearsay follow ${shellArguments(followed.namespace, followed.topic ?? '')}\n`
   const text =
     rows.length === 0
-      ? `No message was sent within ${duration(durationMs)}.\n`
+      ? `No message was sent within ${duration(durationMs)}${silent.length === 0 ? '' : ' by the members that answered'}.\n`
       : `${table(headings, rows, colour)}\n${sum}${hint ?? ''}`
   return text + silentMembers(silent, colour)
 }

@@ -1,5 +1,5 @@
 import { Status } from '../addon/codes.js'
-import { integer, object } from '../common/check.js'
+import { integer, isThenable, object } from '../common/check.js'
 import { encodePayload } from '../common/codec.js'
 import { attempt, callAddon, HearsayError, messageOf } from '../common/errors.js'
 import type { Semaphore } from '../common/semaphore.js'
@@ -11,6 +11,7 @@ import { type BoundHandler, bindHandler, decodeWithLazyLabel, type Handler } fro
 import { QUERY_BUSY } from './replies.js'
 import type { Reply } from './requests.js'
 import type { Topic } from './topic.js'
+import { TopicMap } from './topic-map.js'
 
 /** Options of `respond`. */
 export interface RespondOptions {
@@ -56,14 +57,14 @@ export class Responders {
   readonly #host: RespondersHost
   readonly #tracing: Tracing
   /** The responders by topic name, including the namespace prefix. */
-  readonly #responders = new Map<string, Responder>()
+  readonly #responders = new TopicMap<Responder>()
 
   constructor(host: RespondersHost, tracing: Tracing) {
     this.#host = host
     this.#tracing = tracing
   }
 
-  get topics(): ReadonlyMap<string, Topic> {
+  get topics(): TopicMap {
     return this.#responders
   }
 
@@ -180,8 +181,4 @@ export class Responders {
     for (const { semaphore } of this.#responders.values()) semaphore.end()
     this.#responders.clear()
   }
-}
-
-function isThenable(value: unknown): boolean {
-  return typeof (value as { then?: unknown } | null | undefined)?.then === 'function'
 }

@@ -36,8 +36,8 @@ import {
   OPERATOR_SPACE,
   resolveTopic,
   type Space,
-  type Topic,
 } from './topic.js'
+import type { TopicMap } from './topic-map.js'
 import { MessageTransport } from './transport.js'
 
 /**
@@ -222,7 +222,7 @@ export class MessageRouter {
   }
 
   /** The topics that have subscribers and those that have a responder, by their names on the wire. */
-  listenedTopics(): ReadonlyMap<string, Topic>[] {
+  listenedTopics(): TopicMap[] {
     return [this.#subscriptions.topics, this.#responders.topics]
   }
 

@@ -7,6 +7,7 @@ import { StartupBuffer } from './early.js'
 import type { Incoming } from './envelope.js'
 import { type BoundHandler, bindHandler, decodeWithLazyLabel, type Handler } from './handlers.js'
 import type { Topic } from './topic.js'
+import { TopicMap } from './topic-map.js'
 
 /** What {@link Subscriptions} needs from its cluster. */
 export interface SubscriptionsHost {
@@ -35,7 +36,7 @@ export class Subscriptions {
   readonly #host: SubscriptionsHost
   readonly #tracing: Tracing
   /** The subscriptions by topic name, including the namespace prefix. */
-  readonly #subscriptions = new Map<string, Subscription>()
+  readonly #subscriptions = new TopicMap<Subscription>()
   readonly #startupBuffer: StartupBuffer
 
   constructor(host: SubscriptionsHost, tracing: Tracing) {
@@ -44,7 +45,7 @@ export class Subscriptions {
     this.#startupBuffer = new StartupBuffer(host.failed, host.limitReached)
   }
 
-  get topics(): ReadonlyMap<string, Topic> {
+  get topics(): TopicMap {
     return this.#subscriptions
   }
 

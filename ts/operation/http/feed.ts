@@ -176,8 +176,9 @@ export class EventFeed {
         if ('problem' in answer) silent.push({ name: answer.from, problem: answer.problem })
         this.#sendToClients('report', { at, ...answer }, ({ samples }) => samples)
       }
-      const blocked = Object.fromEntries(await queryNativeThreads(this.#cluster, silent, REPORTED_LOCKS_MAX))
-      this.#sendToClients('reported', { at, blocked }, ({ samples }) => samples)
+      const found = await queryNativeThreads(this.#cluster, silent, REPORTED_LOCKS_MAX)
+      const [blocked, failed] = [Object.fromEntries(found.blocked), Object.fromEntries(found.failed)]
+      this.#sendToClients('reported', { at, blocked, failed }, ({ samples }) => samples)
     } catch {
       // The member has stopped, or too many queries are running. The sampling timer will query again.
     } finally {

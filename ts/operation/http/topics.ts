@@ -7,6 +7,7 @@ import { exposedBy } from '../../state/exposed.js'
 import { BATCH_MESSAGES_MAX, FOLLOW_RENEWAL_MS, type FollowedBatch, followingOf } from '../operator/follow.js'
 import { collectAnswers, type SilentMember } from '../operator/query.js'
 import {
+  abortOnDeparture,
   fullTopicName,
   LISTED_TOPICS_MAX,
   MEASUREMENT_MAX_MS,
@@ -82,18 +83,41 @@ function sumByTopic(answers: ReadonlyMap<string, TopicCounts>): TopicTraffic[] {
   return [...sums.values()]
 }
 
-/** Has all members count their messages for a while, and lists the busiest topics with their subscribers. */
-export async function listBusiestTopics({ cluster, query }: RouteCall): Promise<TopicsAnswer> {
+/** Has all members count their messages. They stop early if the client disconnects or this member departs. */
+async function measure({ cluster, response }: RouteCall, durationMs: number, timeoutMs: number) {
+  const exposed = [...exposedBy(cluster.state).namespaces.keys()]
+  const request = { ask: 'topics', id: randomUUID(), durationMs, exposed } as const
+  const measurement = new AbortController()
+  const { signal } = measurement
+  abortOnDeparture(cluster, cluster.self.name, measurement)
+  response.once('close', () => measurement.abort())
+  if (response.destroyed) measurement.abort()
+  try {
+    return await collectAnswers(cluster, request, durationMs + timeoutMs, { signal })
+  } catch (error) {
+    if (!signal.aborted) throw error
+    collectAnswers(cluster, { ...request, durationMs: 0 }, timeoutMs).catch(() => {})
+    throw new HttpError(
+      503,
+      'the measurement was cancelled, because this member is leaving; query another member',
+    )
+  } finally {
+    measurement.abort()
+  }
+}
+
+/** Lists the busiest topics with their subscribers. */
+export async function listBusiestTopics(call: RouteCall): Promise<TopicsAnswer> {
+  const { cluster, query } = call
   const durationMs = parseIntegerParameter(query, 'durationMs', 1_000, 1, MEASUREMENT_MAX_MS)
   const limit = parseIntegerParameter(query, 'limit', 20, 1, LISTED_TOPICS_MAX)
   const [timeoutMs, sort] = [parseTimeout(query), query.get('sort') ?? 'messages']
   if (sort !== 'messages' && sort !== 'bytes') throw new HttpError(400, 'sort must be "messages" or "bytes"')
-  const exposed = [...exposedBy(cluster.state).namespaces.keys()]
-  const counted = await collectAnswers(
-    cluster,
-    { ask: 'topics', durationMs, exposed },
-    durationMs + timeoutMs,
-  )
+  const counted = await measure(call, durationMs, timeoutMs)
+  if (counted.answers.size === 0) {
+    const [first] = counted.silent
+    throw new HttpError(503, `no member has counted its messages; ${first?.name}: ${first?.problem}`)
+  }
   const total = { messagesPerSecond: 0, bytesPerSecond: 0 }
   for (const counts of counted.answers.values()) addRates(total, counts, counts.durationMs)
   const rate = `${sort}PerSecond` as const
@@ -103,7 +127,9 @@ export async function listBusiestTopics({ cluster, query }: RouteCall): Promise<
   if (topics.length > 0) {
     const names = topics.map(({ namespace, topic }) => ({ namespace, topic }))
     const awaited = new Set(counted.answers.keys())
-    const { answers } = await collectAnswers(cluster, { ask: 'listens', topics: names }, timeoutMs, awaited)
+    const { answers } = await collectAnswers(cluster, { ask: 'listens', topics: names }, timeoutMs, {
+      awaited,
+    })
     for (const [member, listens] of answers)
       for (const [at, { subscribers }] of topics.entries()) if (listens[at]) subscribers.push(member)
     for (const { subscribers } of topics) subscribers.sort()

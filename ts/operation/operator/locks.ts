@@ -8,6 +8,7 @@ import { internalsOf, roundTripsOf } from '../../internals.js'
 import { connectionless } from '../../messages/connectionless.js'
 import { LOCKS_TOPIC } from '../../messages/topic.js'
 import type { OperatedCluster } from '../operated.js'
+import { valueBytesMaxOf } from '../value-limit.js'
 
 /** Maximum held locks, and maximum waiting requests, in one member's answer. */
 export const LISTED_LOCKS_MAX = 1_000
@@ -57,10 +58,16 @@ function fromNativeList(list: NativeList): HeldLocks {
   return { held, more: Math.max(0, more), waiting, moreWaiting: Math.max(0, moreWaiting) }
 }
 
-/** Lists up to `max` of the locks that this member holds, and as many that it waits for. */
+/**
+ * Lists up to `max` of the locks that this member holds, and as many that it waits for. The lists are shortened
+ * to fit in an answer.
+ */
 export function heldLocks(cluster: OperatedCluster, max: number): HeldLocks {
   const json = attempt(() => internalsOf(cluster).native?.listLocks(max))
-  return json === undefined ? { held: [], more: 0 } : fromNativeList(JSON.parse(json) as NativeList)
+  if (json === undefined) return { held: [], more: 0 }
+  const locks = fromNativeList(JSON.parse(json) as NativeList)
+  const fits = Buffer.byteLength(JSON.stringify(locks)) <= valueBytesMaxOf(cluster)
+  return fits || max === 0 ? locks : heldLocks(cluster, Math.floor(max * 0.75))
 }
 
 /** Requests the locks of a member from its native thread. Resolves with undefined if that does not answer. */

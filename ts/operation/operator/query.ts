@@ -72,18 +72,21 @@ export interface SilentMember {
   readonly problem: string
 }
 
-/**
- * Like {@link queryAllMembers}, but does not wait for members whose event loops are blocked. If `awaited` is
- * given, it waits only for these members.
- */
+interface CollectOptions {
+  /** The members to wait for. Default: all. */
+  awaited?: ReadonlySet<string>
+  signal?: AbortSignal
+}
+
+/** Like {@link queryAllMembers}, but does not wait for members whose event loops are blocked. */
 export async function* queryResponsiveMembers<R extends OperatorRequest>(
   cluster: OperatedCluster,
   request: R,
   timeoutMs: number,
-  awaited?: ReadonlySet<string>,
+  { awaited, signal }: CollectOptions = {},
 ): AsyncGenerator<OperatorAnswer<Answers[R['ask']]>, void, undefined> {
   const missing = new Set(awaited ?? cluster.members().map(({ name }) => name))
-  for await (const answer of queryAllMembers(cluster, request, timeoutMs)) {
+  for await (const answer of queryAllMembers(cluster, request, timeoutMs, signal)) {
     missing.delete(answer.from)
     const blocked = responsivenessOf(cluster).reports()
     yield 'problem' in answer && blocked.has(answer.from) ? { ...answer, problem: PROBLEM_BLOCKED } : answer
@@ -97,11 +100,11 @@ export async function collectAnswers<R extends OperatorRequest>(
   cluster: OperatedCluster,
   request: R,
   timeoutMs: number,
-  awaited?: ReadonlySet<string>,
+  options?: CollectOptions,
 ): Promise<{ answers: Map<string, Answers[R['ask']]>; silent: SilentMember[] }> {
   const answers = new Map<string, Answers[R['ask']]>()
   const silent: SilentMember[] = []
-  for await (const answer of queryResponsiveMembers(cluster, request, timeoutMs, awaited)) {
+  for await (const answer of queryResponsiveMembers(cluster, request, timeoutMs, options)) {
     if ('value' in answer) answers.set(answer.from, answer.value)
     else silent.push({ name: answer.from, problem: answer.problem })
   }
@@ -109,20 +112,22 @@ export async function collectAnswers<R extends OperatorRequest>(
 }
 
 /**
- * Requests up to `max` locks from the native threads of members whose event loops have not answered. The result
- * is by member name, and omits those that stay silent.
+ * Requests up to `max` locks from the native threads of members that have not listed them. The results are by
+ * member name. The event loops of `blocked` members have not answered, and those of `failed` members have
+ * answered with an error.
  */
 export async function queryNativeThreads(
   cluster: OperatedCluster,
   silent: readonly SilentMember[],
   max: number,
-): Promise<Map<string, HeldLocks>> {
-  const found = new Map<string, HeldLocks>()
+): Promise<Record<'blocked' | 'failed', Map<string, HeldLocks>>> {
+  const found = { blocked: new Map<string, HeldLocks>(), failed: new Map<string, HeldLocks>() }
   const asked = silent.filter(({ problem }) => ![PROBLEM_TOO_OLD, PROBLEM_MALFORMED_ANSWER].includes(problem))
   await Promise.all(
-    asked.map(async ({ name }) => {
+    asked.map(async ({ name, problem }) => {
       const locks = await requestLocksNatively(cluster, name, max)
-      if (locks !== undefined) found.set(name, locks)
+      const isBlocked = problem === PROBLEM_BLOCKED || problem.startsWith(`no answer from ${name} `)
+      if (locks !== undefined) found[isBlocked ? 'blocked' : 'failed'].set(name, locks)
     }),
   )
   return found
@@ -146,16 +151,16 @@ export interface ClusterLocks {
 export async function queryLocks(cluster: OperatedCluster, timeoutMs: number): Promise<ClusterLocks> {
   const dead = unreplacedDeadMembers(cluster).map((name) => ({ name, problem: PROBLEM_NOT_QUERIED }))
   const { answers, silent } = await collectAnswers(cluster, { ask: 'locks' }, timeoutMs)
-  const blocked = await queryNativeThreads(cluster, silent, LISTED_LOCKS_MAX)
+  const { blocked, failed } = await queryNativeThreads(cluster, silent, LISTED_LOCKS_MAX)
   const all: ClusterLocks = {
     locks: [],
     waiting: [],
     more: 0,
     moreWaiting: 0,
     blocked: [...blocked.keys()].sort(),
-    silent: [...dead, ...silent.filter(({ name }) => !blocked.has(name))],
+    silent: [...dead, ...silent.filter(({ name }) => !blocked.has(name) && !failed.has(name))],
   }
-  for (const [member, { held, more, waiting = [], moreWaiting = 0 }] of [...answers, ...blocked]) {
+  for (const [member, { held, more, waiting = [], moreWaiting = 0 }] of [...answers, ...blocked, ...failed]) {
     for (const lock of held) all.locks.push({ ...lock, holder: member })
     for (const lock of waiting) all.waiting.push({ ...lock, waiter: member })
     all.more += more

@@ -33,7 +33,7 @@ export function answer(
     case 'slow':
       return listSlowCalls(cluster)
     case 'topics':
-      return countSentMessages(cluster, request.durationMs, request.exposed)
+      return countSentMessages(cluster, from, request)
     case 'listens':
       return listensTo(cluster, request.topics)
     case 'follow':

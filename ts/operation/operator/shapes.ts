@@ -16,7 +16,7 @@ import type { FollowedBatch, FollowedMessage, FollowRequest } from './follow.js'
 import { isKeyId } from './key-id.js'
 import type { AwaitedLock, HeldLocks } from './locks.js'
 import type { Report } from './report.js'
-import type { TopicCount, TopicCounts, TopicName } from './topics.js'
+import type { MeasureRequest, TopicCount, TopicCounts, TopicName } from './topics.js'
 
 /** A query that a member sends to all others on behalf of the command line or the live page. */
 export type OperatorRequest =
@@ -29,7 +29,7 @@ export type OperatorRequest =
 /** The operator requests that are sent on `INSPECT_TOPIC`. */
 export type InspectRequest =
   | { ask: 'slow' }
-  | { ask: 'topics'; durationMs: number; exposed: string[] }
+  | MeasureRequest
   | { ask: 'listens'; topics: TopicName[] }
   | FollowRequest
   | FollowedBatch
@@ -115,7 +115,7 @@ const isFollowedMessage = recordOf<FollowedMessage>({
 
 const INSPECT_VALIDATORS: Readonly<Record<InspectRequest['ask'], Shape<object>>> = {
   slow: recordOf({}),
-  topics: recordOf({ durationMs: isCount, exposed: isNameList }),
+  topics: recordOf({ id: optional(isString), durationMs: isCount, exposed: isNameList }),
   listens: recordOf({ topics: listOf(recordOf<TopicName>(TOPIC_NAME)) }),
   follow: recordOf<FollowRequest>({
     id: isString,

@@ -1,10 +1,12 @@
 // One member's part in finding the busiest topics: it counts what it sends, and reports what it listens to.
-import { HearsayError } from '../../common/errors.js'
+import { attempt, HearsayError } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
-import { performance, sleep } from '../../common/timers.js'
-import { routerOf } from '../../internals.js'
+import { perProcess } from '../../common/per-process.js'
+import { clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
+import { internalsOf, routerOf } from '../../internals.js'
 import type { MessageKind, Tap } from '../../messages/taps.js'
 import { OPERATOR_SPACE, SPACE_TOPICS } from '../../messages/topic.js'
+import type { OperatedCluster } from '../operated.js'
 
 /** Maximum measurements and followed topics for which one member watches its messages concurrently. */
 const TAPS_MAX = 32
@@ -14,6 +16,7 @@ const COUNTED_TOPICS_MAX = 4_096
 export const LISTED_TOPICS_MAX = 100
 /** Maximum duration of a measurement. */
 export const MEASUREMENT_MAX_MS = 60_000
+const DEPARTURE_CHECK_INTERVAL_MS = 100
 
 /** A topic, or without `topic`, all topics of a namespace that is not exposed. */
 export interface TopicName {
@@ -59,12 +62,47 @@ function busiest(all: readonly TopicCount[], count: number): TopicCount[] {
   return [...new Set([...top('messages'), ...top('bytes')])]
 }
 
-/** Counts the messages that this member sends. Only the namespaces `exposed` are counted by topic. */
+/** Asks a member to count the messages that it sends. */
+export interface MeasureRequest {
+  readonly ask: 'topics'
+  /** A second request with this ID cancels the measurement. Earlier releases neither send nor read it. */
+  readonly id?: string | undefined
+  readonly durationMs: number
+  /** The namespaces that are counted by topic. */
+  readonly exposed: string[]
+}
+
+/** The running measurements of each member, by ID. {@link addTap} limits their number. */
+const measurements = perProcess('measurements', () => new WeakMap<object, Map<string, AbortController>>())
+
+/**
+ * Aborts a measurement when this member begins to shut down or leave, or the member `caller` is no longer live.
+ * Abort it yourself when it has finished, which stops these checks.
+ */
+export function abortOnDeparture(
+  cluster: OperatedCluster,
+  caller: string,
+  measurement: AbortController,
+): void {
+  const internals = internalsOf(cluster)
+  const { shutdown } = internals
+  const timer = setInterval(() => {
+    const liveness = attempt(() => cluster.member(caller)?.liveness)
+    const isDeparting = internals.phase?.() !== 'running' || internals.shutdown !== shutdown
+    if (isDeparting || liveness === 'dead' || liveness === 'left') measurement.abort()
+  }, DEPARTURE_CHECK_INTERVAL_MS).unref()
+  measurement.signal.addEventListener('abort', () => clearInterval(timer))
+}
+
+/** Counts the messages that this member sends. A cancelled measurement resolves with its counts so far. */
 export async function countSentMessages(
-  cluster: object,
-  durationMs: number,
-  exposed: readonly string[],
+  cluster: OperatedCluster,
+  caller: string,
+  { id = crypto.randomUUID(), durationMs, exposed }: MeasureRequest,
 ): Promise<TopicCounts> {
+  const running = getOrMake(measurements, cluster, () => new Map<string, AbortController>())
+  running.get(id)?.abort()
+  if (durationMs === 0) return { topics: [], messages: 0, bytes: 0, durationMs: 1 }
   const visible = new Set(exposed)
   const total = { messages: 0, bytes: 0 }
   let counts = new Map<string, TopicCount>()
@@ -86,7 +124,13 @@ export async function countSentMessages(
     const isVisible = namespace === undefined || visible.has(namespace)
     count(kind, { namespace, topic: isVisible ? short : undefined }, length)
   })
-  await sleep(Math.min(durationMs, MEASUREMENT_MAX_MS), { ref: false })
+  const measurement = new AbortController()
+  const { signal } = measurement
+  running.set(id, measurement)
+  abortOnDeparture(cluster, caller, measurement)
+  await sleep(Math.min(durationMs, MEASUREMENT_MAX_MS), { ref: false, signal }).catch(() => {})
+  measurement.abort()
+  running.delete(id)
   remove()
   const topics = busiest([...counts.values()], LISTED_TOPICS_MAX)
   return { topics, ...total, durationMs: Math.max(1, performance.now() - startedAt) }
@@ -95,12 +139,9 @@ export async function countSentMessages(
 /** For each of these topics, whether this member has a subscriber or a responder. */
 export function listensTo(cluster: object, topics: readonly TopicName[]): boolean[] {
   const tables = routerOf(cluster).listenedTopics()
-  const namespaces = new Set<string | undefined>()
-  if (topics.some(({ topic }) => topic === undefined))
-    for (const table of tables) for (const { namespace } of table.values()) namespaces.add(namespace)
   return topics.map((name) =>
-    name.topic === undefined
-      ? namespaces.has(name.namespace)
-      : tables.some((table) => table.has(fullTopicName(name))),
+    tables.some((table) =>
+      name.topic === undefined ? table.hasNamespace(name.namespace) : table.has(fullTopicName(name)),
+    ),
   )
 }
