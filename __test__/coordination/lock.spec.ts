@@ -78,7 +78,7 @@ test.serial('locking a key that the member already holds times out with an expla
     )
     t.regex(
       String(await t.throwsAsync(b.lock('key', { timeoutMs: 300 }))),
-      /free: (m0|another member) holds it$/,
+      /free: m0 holds it$|no holder is known/,
     )
   })
 })

@@ -39,7 +39,13 @@ test('hearsay recover previews, and restores locks and updates only when confirm
   await t.throwsAsync(a.recoverQuorum({ confirm: plan, signal: AbortSignal.abort() }), { name: 'AbortError' })
   t.like(await a.recoverQuorum(), { status: 'preview', plan })
 
-  t.like(await recover('--confirm', plan), { code: 0, stderr: '' })
+  // The new coordinator queues requests until the old leases have expired, also those for a free lock.
+  const isGranted = () =>
+    a
+      .lock('free', () => true, { timeoutMs: 500 })
+      .catch(({ message }) => void t.notRegex(message, /holds it|not free/))
+  const [confirmed] = await Promise.all([recover('--confirm', plan), until(isGranted)])
+  t.like(confirmed, { code: 0, stderr: '' })
   t.true((await a.lock('key', wait)).token > token)
   t.is(await order(a), 2)
   t.is(a.member('m2')?.liveness, 'left')
