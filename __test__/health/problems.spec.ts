@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
+import { addProbe } from '../../ts/health/probes.js'
 import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
@@ -281,4 +282,13 @@ test('an overload with unused bandwidth advises more CPU, not more bandwidth', a
   t.regex(message, /cannot keep up.* 40 messages/)
   t.regex(remedy, /CPU/)
   t.notRegex(remedy, /bytesPerSecondMax/)
+})
+
+test('updates-lost describes a risk', async (t) => {
+  await using cluster = await Cluster.start({ logger: {} })
+  addProbe(cluster, () => ({ code: 'updates-lost', detail: '', facts: { agoMs: 0 } }))
+  t.regex(
+    (await problem(cluster, 'updates-lost')).message,
+    /^this member may have missed .* cannot tell whether/,
+  )
 })

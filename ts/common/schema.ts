@@ -19,7 +19,10 @@ export interface SchemaShape {
   state?: object
   /** Maps the topics of `broadcast` and `send` to payload types. */
   topics?: object
-  /** Maps the topics of `request` and `query` to functions from payload to answer. */
+  /**
+   * Maps the topics of `request` and `query` to functions from payload to answer. With a JSON codec,
+   * `undefined` arrives as `null`, so declare an optional payload or answer with `| null`.
+   */
   queries?: object
 }
 
@@ -116,6 +119,11 @@ export type BareQueryOf<S extends SchemaShape> = {
   [T in QueryOf<S>]: undefined extends QueryPayloadOf<S, T> ? T : never
 }[QueryOf<S>]
 
-/** The answer type of a request or query. */
+/**
+ * The answer type of a request or query.
+ *
+ * With a JSON codec, a responder's `undefined` arrives as `null`, although this type says `undefined`. Declare
+ * an optional answer as `T | null`.
+ */
 export type AnswerOf<S extends SchemaShape, T extends string> =
   Under<QueriesOf<S>, T> extends (payload: never) => infer A ? A : unknown

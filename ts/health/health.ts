@@ -363,7 +363,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'updates-lost': ({ facts }) => [
-    `the voters exited while this member was paused or unreachable, and it knows no storage directory to wait for; their last writes and any updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))} may be lost`,
+    `this member may have missed writes and updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))}: the voters exited while it was paused or unreachable, and it cannot tell whether they wrote anything in that time`,
     'Check the data that locks and `update` protect. With `storage` on all members, updates wait for the exited voters instead, once the cluster has run an update.',
   ],
   'update-value-missing': ({ facts }) => [
