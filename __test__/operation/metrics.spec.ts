@@ -258,6 +258,12 @@ const expressions = (): string[] => {
   return panels.flatMap(({ targets }: { targets: { expr: string }[] }) => targets.map(({ expr }) => expr))
 }
 
+test('the dashboard names cluster.state, whose label is empty, in each query by namespace', (t) => {
+  const queries = expressions().filter((expr) => expr.includes('by (space)'))
+  t.true(queries.length > 0)
+  for (const expr of queries) t.regex(expr, /^label_replace\(.*, "space", "cluster\.state", "space", ""\)$/)
+})
+
 test('alert rules and dashboard name only metrics and labels that exist', async (t) => {
   await using tc = await createTestCluster(1)
   tc.clusters[0]?.lead('task', () => {})

@@ -1,6 +1,7 @@
 import ava from 'ava'
 import type { Browser, Page } from 'playwright-core'
 import { cache } from '../../ts/cache/index.js'
+import { addProbe } from '../../ts/health/probes.js'
 import type { Cluster } from '../../ts/index.js'
 import { createTestCluster, type TestCluster } from '../../ts/testing.js'
 import { hasBrowser, launchBrowser } from '../support/browser.js'
@@ -232,5 +233,27 @@ test('without a quorum, that problem comes first, and the last known locks stay 
   t.regex(await page.locator('.locks').innerText(), /export.*m2 \(last seen/s)
   t.regex(await page.locator('#tiles').innerText(), /1 of 3\s+2 did not answer/)
   t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0)
+  await page.close()
+})
+
+test('a phone shows a long topic within its width, code in problems, and aligned sizes with bars', async (t) => {
+  await using own = await createTestCluster(1, { logger: {} })
+  const [self] = own.clusters as [Cluster]
+  const topic = 'x'.repeat(250)
+  self.state.set('large/1', 'x'.repeat(75_000))
+  self.state.set('small/1', 'x'.repeat(25_000))
+  addProbe(self, () => ({ code: 'storage-failing', detail: `check \`${MARKUP}\``, facts: {} }))
+  const publishing = setInterval(() => own.running[0]?.broadcast(topic, 1), 50)
+  t.teardown(() => clearInterval(publishing))
+  const page = await (browser as Browser).newPage({ viewport: { width: 390, height: 900 } })
+  page.setDefaultTimeout(90_000)
+  await page.goto((await self.listen({ port: 0 })).url)
+  await page.locator('.topics button').click()
+  clearInterval(publishing)
+  t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0)
+  t.true((await page.locator('#problems code').allTextContents()).includes(MARKUP))
+  await page.locator('.prefixes').getByTitle('75% of the state').waitFor()
+  const edges = `[...document.querySelectorAll('.bar')].map((bar) => bar.getBoundingClientRect().right)`
+  t.is(new Set(await page.evaluate<number[]>(edges)).size, 1)
   await page.close()
 })
