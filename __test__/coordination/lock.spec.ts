@@ -76,10 +76,11 @@ test.serial('locking a key that the member already holds times out with an expla
       again?.message,
       "the lock 'key' is not free: m0 holds it, which is this member; release it first, because locks are not reentrant",
     )
-    t.regex(
-      String(await t.throwsAsync(b.lock('key', { timeoutMs: 300 }))),
-      /free: m0 holds it$|no holder is known/,
-    )
+    // On a busy machine, the coordinator's answer can miss the timeout.
+    let refusal: string
+    do refusal = String(await t.throwsAsync(b.lock('key', { timeoutMs: 300 })))
+    while (refusal.includes('no holder is known'))
+    t.regex(refusal, /free: m0 holds it$/)
   })
 })
 

@@ -133,7 +133,9 @@ export async function countSentMessages(
   running.delete(id)
   remove()
   const topics = busiest([...counts.values()], LISTED_TOPICS_MAX)
-  return { topics, ...total, durationMs: Math.max(1, performance.now() - startedAt) }
+  // A member that leaves early has sent nothing in the remaining time.
+  const measuredMs = Math.max(1, Math.min(durationMs, MEASUREMENT_MAX_MS), performance.now() - startedAt)
+  return { topics, ...total, durationMs: measuredMs }
 }
 
 /** For each of these topics, whether this member has a subscriber or a responder. */

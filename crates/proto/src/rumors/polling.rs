@@ -33,8 +33,8 @@ impl Rumors {
     /// Responds to RUMOR_POLL with the IDs of the hot entries, as far as the bandwidth allows.
     pub fn handle_poll(&mut self, now: Mono, from: MemberId, budget: &mut Budget) {
         // Listing the rumors takes time, so the bandwidth must bound how often a peer can cause it.
-        let needed = RESPONSE_RESERVE_DATAGRAMS * (self.max_payload + self.overhead) + self.overhead;
-        if !self.is_polling() || budget.available(now, Class::Entries) < needed {
+        let reserve = RESPONSE_RESERVE_DATAGRAMS * (self.max_payload + self.overhead);
+        if !self.is_polling() || !budget.allows(now, Class::Entries, self.overhead, reserve) {
             return;
         }
         // In the papers, what a member learns in one round counts from the next. The rounds of two members are not
