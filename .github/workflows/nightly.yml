@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  PREVIOUS_RELEASE: 32f047633ab8a24825317790e0a9c6ed076245b0
+  PREVIOUS_RELEASE: 696b889f1c35081e4ab35cd0333ca1d4eaec07a9
 
 jobs:
   advisories:
