@@ -1,4 +1,5 @@
 import test, { type ExecutionContext } from 'ava'
+import { deferred } from '../../ts/common/errors.js'
 import { type Host, World } from '../simulation/cache-model.js'
 
 const KEYS = Array.from({ length: 30 }, (_, i) => `k${i}`)
@@ -193,4 +194,53 @@ for (const reports of [true, false]) {
       )
     },
   )
+}
+
+test.serial(
+  'hidden values are dropped if a peer of the previous release may still be reporting',
+  async (t) => {
+    const { world, database, a, b, blocked, within, readAll } = await start(t)
+    blocked.side = 1
+    for (const host of [a, b]) {
+      host.loses(blocked, 'memberDied')
+      blocked.loses(host, 'memberDied')
+    }
+    database.version = 2
+    await within(100, blocked.cache.delete(KEYS))
+    blocked.side = 0
+    blocked.intercept = async (request, answer) =>
+      request.ask === 'missed' ? { is: 'neverLost' } : answer(request)
+    blocked.block(1_200)
+    for (const host of [a, b]) host.findsAgain(blocked)
+    await world.run(1_500)
+    t.deepEqual(await readAll(a), Array(KEYS.length).fill(2))
+  },
+)
+
+for (const reason of ['rejected', 'hidden']) {
+  test.serial(`a new owner still fetches values that were ${reason} during the handover`, async (t) => {
+    const { world, database, join, a, b, blocked, within, readAll } = await start(t)
+    const report = deferred<void>()
+    if (reason === 'hidden') {
+      blocked.intercept = async (request, answer) => {
+        if (request.ask === 'missed') await report.promise
+        return answer(request)
+      }
+      blocked.side = 1
+      for (const host of [a, b]) host.loses(blocked, 'memberDied')
+      blocked.side = 0
+      for (const host of [a, b]) host.findsAgain(blocked)
+      await world.run(1_100)
+    }
+    const joined = join()
+    if (reason === 'rejected')
+      joined.intercept = async (request, answer) =>
+        request.ask === 'take' ? { is: 'again' } : answer(request)
+    await world.run(500)
+    report.resolve()
+    await world.run(5_000)
+    await within(500, Promise.all(KEYS.map((key) => joined.cache.get(`new ${key}`))))
+    database.version = 2
+    t.deepEqual(await readAll(joined), Array(KEYS.length).fill(1))
+  })
 }

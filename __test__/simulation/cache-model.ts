@@ -95,6 +95,10 @@ export class Host {
   reportsBlocks: boolean
   /** Whether its cache messages name episodes, which those of the previous release do not. */
   namesEpisodes = true
+  /** Changes the requests that it receives, or its replies. */
+  intercept:
+    | ((request: CacheRequest, answer: (request: CacheRequest) => Promise<Reply>) => Promise<Reply>)
+    | undefined
   /** The probability that a peer misses the withdrawal of a report, and keeps the report until it expires. */
   withdrawalLoss = 0.3
   /** Members of different sides do not reach each other. */
@@ -131,7 +135,9 @@ export class Host {
     const space = {
       respond: (_topic: string, respond: Respond) => {
         this.#respond = (payload, sender) => {
-          const reply = respond(payload, sender)
+          const answer = async (request: CacheRequest) => readReply(await respond(toBytes(request), sender))
+          const reply =
+            this.intercept?.(readRequest(payload), answer).then(toBytes) ?? respond(payload, sender)
           if (this.namesEpisodes) return reply
           return Promise.resolve(reply).then((bytes) => withoutEpisode(readReply(bytes as Uint8Array)))
         }

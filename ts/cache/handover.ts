@@ -254,6 +254,8 @@ export class HandOver {
    */
   async #transferToNewOwner(name: string): Promise<void> {
     const [run, arrivals] = [this.#peers.instances.get(name), this.#arrivalCount]
+    // The scan skips hidden values.
+    let isComplete = !this.#peers.hidesValues
     let scanned = 0
     let puts: Put[] = []
     try {
@@ -263,11 +265,12 @@ export class HandOver {
           if (put !== undefined) puts.push(put)
         }
         if (++scanned % SCAN_BATCH_SIZE > 0) continue
-        await this.#sendInParts(name, puts)
+        const areAccepted = await this.#sendInParts(name, puts)
         puts = []
         await this.#clock.pause(1)
+        isComplete &&= areAccepted && !this.#peers.hidesValues
       }
-      await this.#sendInParts(name, puts)
+      if (!(await this.#sendInParts(name, puts)) || !isComplete) return
       // A later arrival may be a reset of this peer, which has dropped the values again.
       if (arrivals === this.#arrivalCount && this.#peers.instances.get(name) === run && run !== undefined)
         this.#peers.handedOver.add(name)
@@ -277,14 +280,18 @@ export class HandOver {
     }
   }
 
-  async #sendInParts(name: string, all: readonly Put[]): Promise<void> {
-    if (all.length === 0) return
+  /** Resolves with whether the peer accepted every part. */
+  async #sendInParts(name: string, all: readonly Put[]): Promise<boolean> {
+    if (all.length === 0) return true
+    let areAccepted = true
     for (const { puts } of parts(EMPTY_DROP, all)) {
-      await this.#peers.request(
+      const { is } = await this.#peers.request(
         name,
         { ask: 'take', ...this.#peers.putsFor(name, puts) },
         TRANSFER_TIMEOUT_MS,
       )
+      areAccepted &&= is === 'done'
     }
+    return areAccepted
   }
 }

@@ -57,11 +57,12 @@ export class Owner {
    * Answers a member's request for a value. The request is never forwarded, because two members that each
    * consider the other the key's owner would deadlock.
    */
-  serve({ key, canLoad, token }: CacheRequest & { ask: 'get' }): Reply | Promise<Reply> {
+  serve({ key, canLoad, token, canWait }: CacheRequest & { ask: 'get' }): Reply | Promise<Reply> {
     const load = token === undefined ? undefined : this.#loadsByToken.get(token)
     if (load !== undefined) return this.#awaitLoad(load)
     const earlier = token === undefined ? undefined : this.#loadsByToken.get(token - 1)
-    return earlier?.key === key ? this.#serveAfter(earlier) : this.#serveKey(key, canLoad, false)
+    if (earlier?.key !== key) return this.#serveKey(key, canLoad, false)
+    return canWait ? this.#serveAfter(earlier) : this.#serveKey(key, canLoad, true)
   }
 
   /**
@@ -81,8 +82,9 @@ export class Owner {
     const { loads, isOpen } = this.#memory
     const mayWait = canLoad && !hasWaited && isOpen && loads.findShareable(key) === undefined
     const earlier = mayWait ? loads.findCacheable(key) : undefined
-    if (earlier !== undefined) return entry === undefined ? this.#serveAfter(earlier) : replyWith(entry, now)
-    return this.#serveMiss(key, canLoad, entry, now)
+    if (earlier === undefined) return this.#serveMiss(key, canLoad, entry, now)
+    // Answer immediately, because only the requester's poll says whether it can wait.
+    return entry === undefined ? { is: 'wait', token: earlier.token + 1 } : replyWith(entry, now)
   }
 
   /**

@@ -527,7 +527,7 @@ export class Peers {
     // It may also have started caching, which it announces only to members that it considers live.
     if (!wasLost && this.instances.get(name) === run) this.#addToRing(name)
     this.#wakeIfSynced()
-    return { is: wasLost ? 'done' : 'neverLost' }
+    return wasLost ? { is: 'done' } : { is: 'neverLost', isComplete: !this.#missedSince.has(name) }
   }
 
   /** Records that a member has reported its deletes. Returns whether that report was awaited. */
@@ -535,6 +535,11 @@ export class Peers {
     const wasLate = this.#lateReporters.delete(name)
     if (wasLate && this.#lateReporters.size === 0) this.#host.endHiding(true)
     return this.#reconnectedPeers.delete(name) || wasLate
+  }
+
+  /** Whether values are hidden until a late report of deletes arrives. */
+  get hidesValues(): boolean {
+    return this.#lateReporters.size > 0
   }
 
   #hideUntilReport(name: string): void {
@@ -754,7 +759,9 @@ export class Peers {
       }
       if (reply !== undefined && ++acknowledged === missed.length && this.#missedSince.get(name) === died)
         this.#missedSince.delete(name)
-      if (reply?.is === 'neverLost') this.#acceptReport(name)
+      if (reply?.is !== 'neverLost') continue
+      if (!reply.isComplete) this.#abandonReport(name)
+      this.#acceptReport(name)
     }
     this.#wakeIfSynced()
     if (this.instances.get(name) === run) this.#addToRing(name)

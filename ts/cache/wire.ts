@@ -70,8 +70,11 @@ export interface Puts {
 
 /** A request between two members that have the same cache. */
 export type CacheRequest =
-  /** Requests a value, or permission to load it. With `token`, polls for the result of that running load. */
-  | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined }
+  /**
+   * Requests a value, or permission to load it. With `token`, polls for the result of that running load. Only
+   * polls carry `canWait`, which means that the requester's timeout allows for two loads in turn.
+   */
+  | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined; canWait?: boolean | undefined }
   /** Requests a value only if it is cached. The reply `done` says that all values have been handed over. */
   | { ask: 'peek'; key: string }
   /** Renews the lease of a running load. */
@@ -123,8 +126,11 @@ export type Reply =
   | { is: 'done'; gaveMs?: number | undefined }
   /** Rejects transferred values: the sender is leaving too, so they must go to another member. */
   | { is: 'leaving' }
-  /** Answers `missed`: the sender never considered the requester dead, and so has sent it every delete. */
-  | { is: 'neverLost' }
+  /**
+   * Answers `missed`: the sender awaited no report. `isComplete` means that it has sent the requester every
+   * delete. Otherwise it may only have stopped waiting, with its own report still in transit.
+   */
+  | { is: 'neverLost'; isComplete?: boolean | undefined }
   /** The handshake reply, with the peers that the sender knows. */
   | ({ is: 'known' } & PackedNames & Introduction)
 
@@ -155,6 +161,8 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   isFirst: isFlag,
   isSettled: isFlag,
   isRepeat: isFlag,
+  isComplete: isFlag,
+  canWait: isFlag,
   isLast: isFlag,
   all: isFlag,
   tags: isTexts,
@@ -165,8 +173,18 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   puts: (value) => Array.isArray(value) && value.every(isPut),
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
-/** Fields that only some deletes, handshakes or transferred values have. */
-const OPTIONAL_FIELDS = ['batch', 'after', 'prefixes', 'digests', 'bits', 'episode', 'isRepeat']
+/** Fields that only some messages of a kind have. */
+const OPTIONAL_FIELDS = [
+  'batch',
+  'after',
+  'prefixes',
+  'digests',
+  'bits',
+  'episode',
+  'isRepeat',
+  'isComplete',
+  'canWait',
+]
 
 const VALUE_FIELDS = ['leftMs', 'staleMs', 'tags']
 const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
