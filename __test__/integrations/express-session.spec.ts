@@ -221,6 +221,31 @@ test('in a large cluster, replicas confirm a write whose direct message is not a
   t.is(web.metrics().fallbacks.sessions, 0)
 })
 
+test.serial('every write over a version that has not replicated is sent directly', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [web, peer] = tc.clusters as [Cluster, Cluster]
+  const space = peer.namespace('express-session', { codec: 'json' })
+  const sent: string[] = []
+  space.respond('written', (change) => sent.push((change as { sid: string }).sid))
+  const store = new HearsaySessions(web, PATIENT)
+  await space.request('m0', 'written', { sid: 'id', ttlMs: 600_000, at: Date.now(), data: {} }, PATIENT)
+  for (const version of [2, 3, 4]) await invoke(store, 'set', 'id', { ...inDays(1), version })
+  t.deepEqual(sent, ['id', 'id', 'id'])
+})
+
+test('replicas confirm repeated writes over a direct change that has replicated', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [web, stalled] = tc.clusters as [Cluster, Cluster]
+  const space = stalled.namespace('express-session', { codec: 'json' })
+  space.respond('written', () => new Promise(() => {}))
+  const store = new HearsaySessions(web, PATIENT)
+  const first = { at: Date.now(), data: {} }
+  await space.request('m0', 'written', { sid: 'id', ttlMs: 600_000, ...first }, PATIENT)
+  await space.state.setAndSpread('+id', first, PATIENT)
+  for (const version of [2, 3, 4]) await invoke(store, 'set', 'id', { ...inDays(1), version })
+  t.is(web.metrics().fallbacks.sessions, 0)
+})
+
 test('a logout survives a partition, because its marker outlives the session', async (t) => {
   await using tc = await createTestCluster(2)
   const [a, b] = tc.clusters.map((cluster) => new HearsaySessions(cluster)) as [

@@ -35,6 +35,9 @@ const ACK_TIMEOUT_MS = 500
 const HEAD_START_MS = 50
 /** With more peers, the direct message goes first, because polls for replication are rate-limited. */
 const POLLED_PEERS_MAX = 8
+/** Changes start with a poll only within half of the engine's rate limit (`acks.rs`), so that none queues. */
+const POLL_INTERVAL_MS = 4.5
+const POLL_BURST = 25
 /** How long a change for a skipped server may stay queued on a LAN, for example behind a full socket buffer. */
 const BACKGROUND_TIMEOUT_MS = 5_000
 /**
@@ -172,6 +175,8 @@ export class Sessions {
   /** The other live members, and the encoded list from which they were decoded. */
   #others: { packed: Buffer | undefined; members: Member[] } | undefined
   #backgroundCount = 0
+  /** When a whole `POLL_BURST` is available again, by `performance.now()`. */
+  #pollsRefilledAt = 0
   #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -222,8 +227,10 @@ export class Sessions {
       if (extendedMs >= 0 && extendedMs < remaining / 10 && isSameExceptExpiry(found.data, data)) return
     }
     // A version that has not replicated here may outrank this write in the state, and would then confirm it.
-    const recent = this.#recentWrites.get(sid)
-    const key = recent === undefined || this.#hasReplicated(sid, recent) ? SESSION_PREFIX + sid : undefined
+    // If its writer's clock is ahead, that can outlast its entry in `#recentWrites`.
+    this.#forgetIfStored(sid)
+    const mayBeOutranked = this.#recentWrites.has(sid) || (found?.at ?? 0) > now + 1
+    const key = mayBeOutranked ? undefined : SESSION_PREFIX + sid
     const at = this.#write(sid, text, remaining, found)
     const head = `"sid":${JSON.stringify(sid)},"ttlMs":${remaining},"replaces":${found?.at ?? 0}`
     await this.#notifyAll(new JsonText(`{${head},"at":${at},"data":${text}}`), timeoutMs, key)
@@ -322,6 +329,13 @@ export class Sessions {
     return (this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at ?? 0) >= at
   }
 
+  /** Drops a cached write if the replica has exactly that version. A later one may be this server's own. */
+  #forgetIfStored(sid: string): void {
+    const recent = this.#recentWrites.get(sid)
+    if (recent !== undefined && recent.at === this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at)
+      this.#recentWrites.delete(sid)
+  }
+
   /** Stores the session with this JSON text in place of the version `found`. Returns the new version's `at`. */
   #write(sid: string, text: string, ttlMs: number, found: StoredSession | undefined): number {
     const at = Math.max(epochMs(), (found?.at ?? 0) + 1)
@@ -385,7 +399,7 @@ export class Sessions {
     const headStartMs = Math.min(waitMs, roundTrips.timeoutMs(HEAD_START_MS))
     const isSilent = ({ name, liveness }: Member): boolean =>
       liveness !== 'alive' || this.#view.isOverdue('sessions', name)
-    if (servers.length <= POLLED_PEERS_MAX && !servers.some(isSilent)) {
+    if (key !== undefined && !servers.some(isSilent) && this.#reservePolls(servers.length)) {
       const acks = await this.#pollReplicas(key, headStartMs)
       // The list of missing members is truncated if many have joined meanwhile.
       if (acks !== undefined && acks.missing.length === acks.of - acks.count)
@@ -403,6 +417,16 @@ export class Sessions {
     await Promise.all(servers.map((server) => this.#notify(server, change, replicated.promise, timeoutMs)))
     timer.cancel()
     polling?.abort()
+  }
+
+  /** Takes one poll for each peer from the budget. Returns false if it has too few. */
+  #reservePolls(peers: number): boolean {
+    const now = performance.now()
+    const refilledAt = Math.max(now, this.#pollsRefilledAt) + peers * POLL_INTERVAL_MS
+    const burstMs = POLL_BURST * POLL_INTERVAL_MS
+    // Refused changes count too, so that frequent ones all take the same path and are sent in batches.
+    this.#pollsRefilledAt = Math.min(refilledAt, now + 2 * burstMs)
+    return peers <= POLLED_PEERS_MAX && refilledAt - now <= burstMs
   }
 
   /** Waits until all replicas have a key, for at most `timeoutMs`. Undefined if they cannot be polled. */
