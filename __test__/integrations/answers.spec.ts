@@ -2,7 +2,7 @@ import test from 'ava'
 import { PendingRequests } from '../../ts/integrations/socket-io/answers.js'
 
 test('request() completes when every server has responded or been removed', (t) => {
-  const requests = new PendingRequests(() => false)
+  const requests = new PendingRequests()
   const results: unknown[] = []
   requests.request('1', ['a', 'b', 'c'], 600_000, (error, answers) => results.push([error, answers]))
   requests.addResponses('1', 'a', [1, 2])
@@ -18,7 +18,7 @@ test('request() completes when every server has responded or been removed', (t) 
 })
 
 test('request() reports a timeout together with the responses received so far', async (t) => {
-  const requests = new PendingRequests(() => false)
+  const requests = new PendingRequests()
   const [error, answers] = await new Promise<[Error | null, unknown[]]>((resolve) => {
     requests.request('1', ['a', 'b'], 1, (...end) => resolve(end))
     requests.addResponses('1', 'a', [1], true)
@@ -33,7 +33,7 @@ function broadcast(single: boolean): {
   received: unknown[]
   acknowledgeLocally: (answer: unknown) => void
 } {
-  const open = new PendingRequests(() => false)
+  const open = new PendingRequests()
   const received: unknown[] = []
   const record = (given: unknown): number => received.push(given)
   const handlers = { onResponse: record, onSettled: record, single }

@@ -210,7 +210,7 @@ test('a request stops waiting for a server whose close was missed', async (t) =>
   t.is(await countOf(io), 1)
 })
 
-test('at its timeout, a request leaves out a suspected server, but fails for any other', async (t) => {
+test('at its timeout, fetchSockets leaves out a suspected server, but serverSideEmit fails', async (t) => {
   await using tc = await createPatientCluster(2, { logger: {} })
   const [a, b] = tc.clusters as [Cluster, Cluster]
   const { io } = await server(t, createAdapter(a, { ...PATIENT, requestsTimeout: 100 }))
@@ -223,6 +223,7 @@ test('at its timeout, a request leaves out a suspected server, but fails for any
   const { socketIo = 0 } = a.metrics().fallbacks
   t.deepEqual(await io.fetchSockets(), [])
   t.is(a.metrics().fallbacks.socketIo, socketIo + 1)
+  await t.throwsAsync(io.serverSideEmitWithAck('unanswered'), { message: /timeout reached/ })
   tc.heal()
 })
 

@@ -202,7 +202,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #closedServers = new BoundedMap<string, string>(CLOSED_SERVERS_MAX)
   /** Servers whose broadcasts arrived after their member was gone. Kept only to drop duplicate packets. */
   readonly #goneServers = new BoundedMap<string, RemoteServer>(CLOSED_SERVERS_MAX)
-  readonly #requests = new PendingRequests((uid) => this.#skipSilent(uid))
+  readonly #requests = new PendingRequests()
   readonly #requestsTimeoutMs: number
   readonly #heartbeatTimeoutMs: number
   #serverCheckTimer: NodeJS.Timeout | undefined
@@ -423,7 +423,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     return live
   }
 
-  /** The default timeout expires just before a lost host is declared dead, which must not fail the request. */
+  /** The default timeout expires just before a lost host is declared dead, which must not fail `fetchSockets`. */
   #skipSilent(uid: string): boolean {
     const member = this.#servers.get(uid)?.from
     if (member === undefined || !this.#hub.isKnownSilent(member)) return false
@@ -470,10 +470,13 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const requestId = randomUUID()
     return new Promise((resolve, reject) => {
       const timeoutMs = opts.flags?.timeout || this.#requestsTimeoutMs
-      this.#requests.request(requestId, others, timeoutMs, (error, sockets) => {
-        if (error) reject(error)
-        else resolve(own.concat(sockets))
-      })
+      this.#requests.request(
+        requestId,
+        others,
+        timeoutMs,
+        (error, sockets) => (error ? reject(error) : resolve(own.concat(sockets))),
+        (uid) => this.#skipSilent(uid),
+      )
       this.#startServerChecks()
       this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: toWireOptions(opts), requestId } })
     })

@@ -9,7 +9,7 @@ interface ResponseHandlers {
    */
   onSettled: (responses: number) => void
   /** Called if some servers have not finished by the timeout. */
-  onTimeout?: () => void
+  onTimeout?: (unfinished: string[]) => void
   /** Whether the request is for a single client, so that the first response completes it. */
   single?: boolean
 }
@@ -29,12 +29,6 @@ interface PendingRequest extends ResponseHandlers {
  */
 export class PendingRequests {
   readonly #pending = new Map<string, PendingRequest>()
-  readonly #skipSilent: (server: string) => boolean
-
-  /** At a request's timeout, `skipSilent` decides whether it completes without a server that has not answered. */
-  constructor(skipSilent: (server: string) => boolean) {
-    this.#skipSilent = skipSilent
-  }
 
   get size(): number {
     return this.#pending.size
@@ -68,10 +62,7 @@ export class PendingRequests {
       if (handlers.single) for (const server of [...unfinished.keys()]) this.#markServerFinished(id, server)
     }
     const timeOut = (): void => {
-      if (handlers.onTimeout !== undefined)
-        for (const server of [...unfinished.keys()])
-          if (this.#skipSilent(server)) this.#markServerFinished(id, server)
-      if (this.#pending.delete(id)) handlers.onTimeout?.()
+      if (this.#pending.delete(id)) handlers.onTimeout?.([...unfinished.keys()])
     }
     const timer = after(timeoutMs, () => afterPendingReads(timeOut))
     // For a broadcast this timer only cleans up. Socket.IO's own timer reports the timeout to the caller.
@@ -82,13 +73,14 @@ export class PendingRequests {
 
   /**
    * Collects the responses to a request. Calls `done` once, with an error if some servers have not finished
-   * within `timeoutMs`.
+   * within `timeoutMs`, unless `skip` accepts each of them.
    */
   request(
     id: string,
     servers: readonly string[],
     timeoutMs: number,
     done: (error: Error | null, responses: unknown[]) => void,
+    skip: (server: string) => boolean = () => false,
   ): void {
     const responses: unknown[] = []
     let settled = 0
@@ -97,10 +89,10 @@ export class PendingRequests {
       onSettled: () => {
         if (++settled === servers.length) done(null, responses)
       },
-      onTimeout: () => {
+      onTimeout: (unfinished) => {
         // Same message as in the Redis adapter.
         const text = `timeout reached: only ${settled} responses received out of ${servers.length}`
-        done(new Error(text), responses)
+        done(unfinished.every(skip) ? null : new Error(text), responses)
       },
     })
   }
