@@ -101,7 +101,7 @@ test('one page lists the environment variables that the package reads, and no ot
   used.delete('HEARSAY_VERSION')
   if (code.includes('debuglog(')) used.add('NODE_DEBUG')
   const [page = ''] = read('docs/environment.md').split('## Building and testing')
-  const listed = new Set(page.match(/(?<=`)(HEARSAY_[A-Z_]+(?=`)|[A-Z]\w+(?=`(, `\w+`)* \|))/g))
+  const listed = new Set(page.match(/(?<=`)(HEARSAY_[A-Z_]+(?=`)|(npm_|[A-Z])\w+(?=`(, `\w+`)* \|))/g))
   t.deepEqual([...listed].sort(), [...used].sort())
 })
 
