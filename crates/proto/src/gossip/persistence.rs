@@ -111,7 +111,7 @@ impl Gossip {
             Write::History(table) => self.staleness.restore(now, table, &self.roster),
             Write::Births(births) => self.store.ranking.restore(*births),
             Write::Coverage(saved) => {
-                if self.locking.previous_instance == Some(saved.process) {
+                if self.locking.previous_instance.is_some_and(|id| id.0 == saved.process) {
                     self.store.coverage.merge(now.wall.second(), &saved.rows);
                 }
             }

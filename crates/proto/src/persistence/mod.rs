@@ -196,7 +196,7 @@ impl Persistence {
             self.is_coverage_due = !is_safe;
             self.coverage_at =
                 now.mono + COVERAGE_DELAY_PER_ROW * (rows.writers.len() + rows.keys.len()) as u32;
-            writes.push(Write::Coverage(SavedCoverage { process, rows }));
+            writes.push(Write::Coverage(SavedCoverage { process: process.0, rows }));
         }
     }
 

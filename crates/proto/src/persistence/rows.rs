@@ -70,8 +70,9 @@ impl VoterList {
 /// The values that a directory has had (`S7`).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SavedCoverage {
-    /// The rows count only if this is [`Own::id`]. An older release may have dropped entries since, and kept this row.
-    pub process: MemberId,
+    /// The rows count only if this is [`Own::id`], which is never 0.
+    /// An older release may have dropped entries since, and kept this row.
+    pub process: u64,
     pub rows: CoverageRows,
 }
 
@@ -204,7 +205,7 @@ layout! {
         address: SocketAddr,
         name: Arc<str> as Key,
     };
-    struct SavedCoverage { process: MemberId, rows: CoverageRows };
+    struct SavedCoverage { process: u64, rows: CoverageRows };
     struct VoterList { group: u64, base: u64, list: Vec<SavedVoter> as U8<VOTERS_MAX> };
 }
 

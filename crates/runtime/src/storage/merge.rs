@@ -60,7 +60,7 @@ impl StoreSummary {
             Write::Survivor(member) => self.survivors.push(member.clone()),
             Write::Coverage(saved) => {
                 self.coverage =
-                    self.own.as_ref().filter(|own| own.id == saved.process).map(|_| saved.clone());
+                    self.own.as_ref().filter(|own| own.id.0 == saved.process).map(|_| saved.clone());
             }
             Write::Births(births) => self.births = Some(*births),
             Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_) => {}
@@ -200,7 +200,7 @@ impl DiskStore {
         }
         if mine.coverage.is_some() || theirs.coverage.is_some() {
             let rows = coverage_of(&[&mine, &theirs]).rows(last_seen.second());
-            rows::put(&Write::Coverage(SavedCoverage { process: newer.id, rows }), &mut body);
+            rows::put(&Write::Coverage(SavedCoverage { process: newer.id.0, rows }), &mut body);
         }
         // Write the member rows last, atomically with the remaining entries. They decide which store counts
         // as stale, so they must not change before a retry of this merge.

@@ -332,7 +332,7 @@ mod tests {
             ),
             (
                 Write::Coverage(SavedCoverage {
-                    process: MemberId(9),
+                    process: 9,
                     rows: CoverageRows {
                         began: Second(1),
                         evicted: Second(2),

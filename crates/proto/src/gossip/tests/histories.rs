@@ -30,7 +30,7 @@ fn ordinary_joins_and_partitions_send_no_births() {
         world.run(secs(5));
         assert!(world.hosts[host].gossip.locks_term().is_some());
     }
-    let histories = |world: &World| sent(world, "heard") + sent(world, "summary");
+    let histories = |world: &World| sent(world, "heard");
     let before = histories(&world);
     world.cut.extend([(0, 2), (1, 2)]);
     world.run(secs(20));

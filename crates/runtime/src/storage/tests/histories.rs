@@ -346,8 +346,7 @@ fn merging_stores_removes_and_saves_only_the_values_that_one_has_had() {
         leave(&directories, left, 1, old, &[], &[Arc::clone(&deleted), Arc::clone(&missed)]);
         leave(&directories, 3 - left, 2, 2 * old, &[(1, old)], &[]);
         let writers = vec![CoverageRow { id: 1, until: deleted.version.stamp, used: Second(0) }];
-        let saved =
-            SavedCoverage { process: MemberId(2), rows: CoverageRows { writers, ..Default::default() } };
+        let saved = SavedCoverage { process: 2, rows: CoverageRows { writers, ..Default::default() } };
         let disk = Box::new(directories.disk(3 - left));
         DiskStore::open(PathBuf::from("disk"), "test", disk)
             .unwrap()
