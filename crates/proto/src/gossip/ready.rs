@@ -24,7 +24,12 @@ impl Gossip {
         self.join.set_awaits_dead_source(!self.awaited_members(now).is_empty());
         let is_held = self.with_forming(now, |forming, cx| forming.holds_cold_start(now.mono, &cx.view));
         self.join.set_held(is_held);
-        for id in self.join.take_comparisons(now.mono, has_met, &self.roster, &mut self.rng) {
+        let mut peers = self.join.take_comparisons(now.mono, has_met, &self.roster, &mut self.rng);
+        // Heartbeats bypass the bandwidth limit, which the handshakes of a mass restart may have used up.
+        if peers.len() > 1 && self.budget.available(now.mono, Class::Members) == 0 {
+            peers.truncate(1);
+        }
+        for id in peers {
             self.detector.confirm(now, id);
         }
     }
