@@ -310,6 +310,7 @@ jobs:
       # A million events and ten thousand starts and stops: memory, descriptors and threads stay flat.
       - run: npm run test:system -- soak
       - run: npm run test:package -- matrix
+      - run: npm run test:package -- runtimes
       - run: npm run release:binaries
   toolchains:
     runs-on: ubuntu-24.04

@@ -124,16 +124,11 @@ const SIM = {
 /** Of the addon's crates, only these slow tests take longer than an optimised build of them. */
 const PROTO = ['-p', 'hearsay-proto', '--lib', '--profile', 'checked']
 
-/** @type {Promise<void> | undefined} */
-let shippedBuild
-/** Parts that run concurrently must share one build. */
-const setupOnce = () => (shippedBuild ??= setup())
-
 /** @type {Record<string, Part>} */
 const REST = {
   drift: {
     summary: 'the committed loader and types are those of the build',
-    needs: setupOnce,
+    needs: setup,
     isForeground: true,
     line: [...git, 'diff', '--exit-code', '--', 'native'],
     // Without git there is nothing to compare.
@@ -142,7 +137,7 @@ const REST = {
   },
   system: avaPart(
     'system, package, simulation and edge-case tests, with the shipped addon',
-    setupOnce,
+    setup,
     FULL_FILES,
   ),
   demo: {
@@ -176,12 +171,6 @@ const REST = {
     yields: true,
     isBuild: true,
     line: [...cargo, 'clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings'],
-  },
-  runtimes: {
-    summary: 'the packed library on Node.js, Bun, Deno and PM2, where npm can install them',
-    needs: setupOnce,
-    line: [...tools.ts, '__test__/package/runtimes/main.ts'],
-    ...TALLY,
   },
   // This part is late, because its build waits for the simulator's, which locks the same directory.
   proto: {
