@@ -38,6 +38,11 @@ const POLLED_PEERS_MAX = 8
 /** Changes start with a poll only within half of the engine's rate limit (`acks.rs`), so that none queues. */
 const POLL_INTERVAL_MS = 4.5
 const POLL_BURST = 25
+/**
+ * A change goes directly at least this often, which keeps the message streams open. A server that resumes from a
+ * block would otherwise read its sessions while a skipped change still waits for a connection.
+ */
+const DIRECT_INTERVAL_MS = 10_000
 /** How long a change for a skipped server may stay queued on a LAN, for example behind a full socket buffer. */
 const BACKGROUND_TIMEOUT_MS = 5_000
 /**
@@ -174,6 +179,8 @@ export class Sessions {
   readonly #waits = new Set<{ name: string; timeoutMs: number | undefined; skip(): void }>()
   /** The other live members, and the encoded list from which they were decoded. */
   #others: { packed: Buffer | undefined; members: Member[] } | undefined
+  /** The servers of the last change that went directly to all, and its time by `performance.now()`. */
+  #lastDirect: { servers: Member[]; at: number } | undefined
   #backgroundCount = 0
   /** When a whole `POLL_BURST` is available again, by `performance.now()`. */
   #pollsRefilledAt = 0
@@ -397,15 +404,20 @@ export class Sessions {
     const roundTrips = roundTripsOf(this.#cluster)
     const waitMs = timeoutMs ?? roundTrips.timeoutMs(ACK_TIMEOUT_MS, { trips: 3 })
     const headStartMs = Math.min(waitMs, roundTrips.timeoutMs(HEAD_START_MS))
+    // No call waits for a message to such a server, so it must not queue behind the traffic of a head start.
     const isSilent = ({ name, liveness }: Member): boolean =>
-      liveness !== 'alive' || this.#view.isOverdue('sessions', name)
-    if (key !== undefined && !servers.some(isSilent) && this.#reservePolls(servers.length)) {
+      liveness !== 'alive' ||
+      this.#view.isOverdue('sessions', name) ||
+      maySkip(this.#view.report(name), timeoutMs)
+    const now = performance.now()
+    const hasStreams = this.#lastDirect?.servers === servers && now < this.#lastDirect.at + DIRECT_INTERVAL_MS
+    if (key !== undefined && hasStreams && !servers.some(isSilent) && this.#reservePolls(servers.length)) {
       const acks = await this.#pollReplicas(key, headStartMs)
       // The list of missing members is truncated if many have joined meanwhile.
       if (acks !== undefined && acks.missing.length === acks.of - acks.count)
         servers = servers.filter(({ name }) => acks.missing.includes(name))
       if (servers.length === 0) return
-    }
+    } else this.#lastDirect = { servers, at: now }
     // A blocked event loop answers no message, but its replica can still confirm.
     const replicated = deferred<void>()
     let polling: AbortController | undefined
