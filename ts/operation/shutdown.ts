@@ -30,8 +30,18 @@ export interface ClosableServer
 
 /** The result of `Bun.serve` or `Deno.serve`. */
 export type RuntimeServer =
-  | { readonly pendingRequests: number; stop(closeActiveConnections?: boolean): unknown }
-  | { readonly finished: Promise<void>; shutdown(): Promise<void> }
+  | {
+      /** The number of requests in progress on a server of Bun. */
+      readonly pendingRequests: number
+      /** Closes that server. */
+      stop(closeActiveConnections?: boolean): unknown
+    }
+  | {
+      /** Resolves when a server of Deno has closed. */
+      readonly finished: Promise<void>
+      /** Closes that server. */
+      shutdown(): Promise<void>
+    }
 
 /** Options of `cluster.shutdown`. */
 export interface ShutdownOptions {
