@@ -260,7 +260,8 @@ fn slow_a_full_disk_saves_a_batch_and_its_queued_changes_atomically() {
     let tombstones: Vec<Write> = (0..20).chain([99]).map(|key_hash| entry(key_hash, b"", None)).collect();
     let waiting = [values(100..102), vec![Write::NoEntry { key_hash: 20 }], tombstones.clone()].concat();
     let page = |from: usize| Some(waiting.iter().skip(from).take(10).cloned().collect());
-    let after = [values(21..99), values(100..102), tombstones].concat();
+    let no_coverage = vec![Write::Coverage(Default::default())];
+    let after = [values(21..99), values(100..102), tombstones, no_coverage].concat();
     let mut completed = 0;
     for moment in 0..40 {
         let ((disk, mut store, batch), mut random) = (nearly_full(), TestRng(moment + 1));
