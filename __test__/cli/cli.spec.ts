@@ -72,7 +72,7 @@ test('--help lists every command, and each command has its own help', async (t) 
 })
 
 test('the help texts use the terms of the documentation and mention only existing options', async (t) => {
-  const manual = readFileSync(new URL('../../docs/cli.md', import.meta.url), 'utf8')
+  const manual = readFileSync(new URL('../../docs/reference/cli.md', import.meta.url), 'utf8')
   for (const [, load] of COMMAND_GROUPS) {
     for (const { name, summary, details = '', options = {}, usage = '' } of await load()) {
       const text = [summary, details, ...Object.values(options).map(({ help }) => help)].join('\n')

@@ -290,7 +290,7 @@ test('a member that leaves during process.exit writes its last additions', async
 })
 
 test('the usage quota example of the guide is shared, and each side of a partition can use the remainder', async (t) => {
-  const guide = readFileSync(new URL('../../docs/counters.md', import.meta.url), 'utf8')
+  const guide = readFileSync(new URL('../../docs/guides/counters.md', import.meta.url), 'utf8')
   const listing = /## Usage quotas.*?```js run\s+import [^\n]*(.*?)console\.log/s.exec(guide)?.[1]
   const load = new Function('counters', 'cluster', `return (async () => { ${listing}; return consume })()`)
   type Consume = (tenant: string, limit: number) => boolean

@@ -619,7 +619,7 @@ test('the SDK collects all Prometheus metrics, including histograms and the lead
   await until(() => post.leads)
   const { all, value } = await collect()
   t.is(all.length, a.prometheus().match(/^# TYPE/gm)?.length ?? 0)
-  const manual = readFileSync(new URL('../../docs/tracing.md', import.meta.url), 'utf8')
+  const manual = readFileSync(new URL('../../docs/production/tracing.md', import.meta.url), 'utf8')
   t.deepEqual(
     [...manual.matchAll(/^\| `(hearsay\.\w+)` \|/gm)].map(([, name]) => name).sort(),
     all.flatMap(({ descriptor: { name, unit } }) => (unit === 's' ? [name] : [])).sort(),

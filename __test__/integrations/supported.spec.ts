@@ -39,7 +39,7 @@ test('installedVersion() finds the version of a library that does not export its
 })
 
 test('the manual lists the versions that the run-time check accepts, and each library has tests', (t) => {
-  const page = readFileSync(new URL('../../docs/toolchains.md', import.meta.url), 'utf8')
+  const page = readFileSync(new URL('../../docs/production/toolchains.md', import.meta.url), 'utf8')
   t.deepEqual(
     page.split('\n').filter((line) => line.startsWith('| `hearsay/')),
     Object.entries(HOSTS).map(

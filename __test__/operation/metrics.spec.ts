@@ -72,7 +72,7 @@ test('prometheus() has HELP and TYPE for every family, and counts events', async
 
 test('every documented problem code is a metric, which counts warnings and returns to 0', async (t) => {
   await using a = await Cluster.start({ logger: {} })
-  const section = readFileSync(new URL('health.md', docs), 'utf8')
+  const section = readFileSync(new URL('production/health.md', docs), 'utf8')
     .split(/^## Problems$/m)[1]
     ?.split(/^#/m)[0]
   const codes = [...(section ?? '').matchAll(/^\| `([a-z-]+)`/gm)].map(([, code]) => code)

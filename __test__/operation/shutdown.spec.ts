@@ -362,7 +362,7 @@ test.serial('shutdown() skips its default delay only in local development', asyn
 })
 
 test("the guide's Fastify listing runs the close hooks and finishes its event streams", async (t) => {
-  const guide = readFileSync(new URL('../../docs/shutdown.md', import.meta.url), 'utf8')
+  const guide = readFileSync(new URL('../../docs/production/shutdown.md', import.meta.url), 'utf8')
   const listing = /## Fastify[\s\S]*?```js\n([\s\S]*?)```/.exec(guide)?.[1] ?? ''
   const cluster = await Cluster.start()
   const app = fastify()

@@ -367,7 +367,7 @@ test('only the given options are passed to the addon', (t) => {
 })
 
 test('the addon accepts every numeric option of the manual with its documented default', async (t) => {
-  const manual = readFileSync(new URL('../../docs/options.md', import.meta.url), 'utf8')
+  const manual = readFileSync(new URL('../../docs/reference/options.md', import.meta.url), 'utf8')
   const options: Record<string, object | number> = {}
   for (const [, path = '', value = ''] of manual.matchAll(/^\| `([\w.]+)` \| ([\d,]+)[^|]* \|/gm)) {
     const [group = '', name] = path.split('.')

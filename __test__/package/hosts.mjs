@@ -79,7 +79,7 @@ for (const end of ends) {
     'ts',
     '__test__',
     'docs/integrations',
-    'docs/tracing.md',
+    'docs/production/tracing.md',
     'native',
     'dist',
     'package.json',

@@ -32,7 +32,7 @@ function run(program: string, args: string[], cwd: string, env: NodeJS.ProcessEn
 /** Copies the parts of the repository that the steps of a release read. */
 function copy(name: string): string {
   const into = join(folder, name)
-  const parts = ['scripts', 'crates', 'native', 'examples/deployment', 'docs/getting-started.md']
+  const parts = ['scripts', 'crates', 'native', 'examples/deployment', 'docs/start/getting-started.md']
   const files = ['package.json', 'package-lock.json', 'Cargo.toml', 'Cargo.lock', 'CHANGELOG.md', 'README.md']
   for (const part of [...parts, ...files])
     cpSync(join(root, part), join(into, part), {

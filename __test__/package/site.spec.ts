@@ -49,7 +49,13 @@ function brokenLinks(files: Map<string, string>): string[] {
 
 test('every link, anchor and image of the built site has a target', (t) => {
   t.deepEqual(brokenLinks(site), [])
-  const broken = ['gone.html', 'locks.html#gone', '#gone', '/locks.html', `${REPOSITORY}/blob/main/gone.rs`]
+  const broken = [
+    'gone.html',
+    'guides/locks.html#gone',
+    '#gone',
+    '/locks.html',
+    `${REPOSITORY}/blob/main/gone.rs`,
+  ]
   const page = [...broken, 'locks.html#guarantees'].map((link) => `<a href="${link}">`).join('')
   t.deepEqual(
     brokenLinks(new Map([...site, ['new.html', page]])),

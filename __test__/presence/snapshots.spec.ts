@@ -58,7 +58,7 @@ test('mutating a returned meta does not affect presence', async (t) => {
 
 test('the documented example that watches Socket.IO rooms accepts any room name', async (t) => {
   await using tc = await createTestCluster(1)
-  const page = readFileSync(new URL('../../docs/presence.md', import.meta.url), 'utf8')
+  const page = readFileSync(new URL('../../docs/guides/presence.md', import.meta.url), 'utf8')
   const listing = page.split(/```(?:js)?/).find((part) => part.includes("'create-room'")) ?? ''
   const [io, online] = [new Server(createServer()), presence(tc.clusters[0] as Cluster)]
   const reported: unknown[] = []

@@ -77,7 +77,7 @@ const read = (file: string): string => readFileSync(join(root, file), 'utf8')
 
 test('listings and examples handle signals as the shutdown guide does', (t) => {
   const recipe =
-    /^const stopRequested = .*process\.on\(.*/m.exec(read('docs/shutdown.md'))?.[0] ?? 'no recipe'
+    /^const stopRequested = .*process\.on\(.*/m.exec(read('docs/production/shutdown.md'))?.[0] ?? 'no recipe'
   for (const file of [
     ...pages,
     ...files(join(root, 'examples'), /\.(ts|m?js)$/),
@@ -100,7 +100,7 @@ test('one page lists the environment variables that the package reads, and no ot
   // The bundler replaces this name with a constant.
   used.delete('HEARSAY_VERSION')
   if (code.includes('debuglog(')) used.add('NODE_DEBUG')
-  const [page = ''] = read('docs/environment.md').split('## Building and testing')
+  const [page = ''] = read('docs/reference/environment.md').split('## Building and testing')
   const listed = new Set(page.match(/(?<=`)(HEARSAY_[A-Z_]+(?=`)|(npm_|[A-Z])\w+(?=`(, `\w+`)* \|))/g))
   t.deepEqual([...listed].sort(), [...used].sort())
 })
@@ -111,17 +111,17 @@ test('every guarantee is stated once, and names tests that exist', (t) => {
       .split(/^### /m)
       .slice(1)
       .map((text) => ({ title: text.split('\n')[0], text }))
-  const entries = entriesOf('docs/guarantee-tests.md')
+  const entries = entriesOf('docs/contributors/guarantee-tests.md')
   t.not(entries.length, 0)
   t.deepEqual(
     entries.map(({ title }) => title),
-    entriesOf('docs/guarantees.md').map(({ title }) => title),
+    entriesOf('docs/concepts/guarantees.md').map(({ title }) => title),
   )
   t.is(new Set(entries.map(({ title }) => title)).size, entries.length)
   const has = (file: string, title: string) =>
     readFileSync(join(root, file), 'utf8').replaceAll('\\', '').includes(title)
   const faults = entries.flatMap((entry) => {
-    const tests = [...entry.text.matchAll(/^- \[(.+?)\]\(\.\.\/([^)]+)\)$/gm)]
+    const tests = [...entry.text.matchAll(/^- \[(.+?)\]\(\.\.\/\.\.\/([^)]+)\)$/gm)]
     if (tests.length === 0) return [`${entry.title}: no test`]
     return tests
       .filter(([, title = '', file = '']) => !has(file, title))

@@ -22,7 +22,7 @@ const CALLERS = [
 ]
 
 /**
- * The directories of `ts/` in the order of docs/architecture.md. A file may import only from its own
+ * The directories of `ts/` in the order of docs/contributors/architecture.md. A file may import only from its own
  * directory and earlier ones.
  */
 const LAYERS = [
@@ -90,7 +90,7 @@ test('directories import only from lower layers', (t) => {
       t.true(layerOf(from) <= layerOf(source.name), `${source.name} imports ${from}`)
     }
   }
-  const manual = readFileSync(new URL('../../docs/architecture.md', import.meta.url), 'utf8')
+  const manual = readFileSync(new URL('../../docs/contributors/architecture.md', import.meta.url), 'utf8')
   const listed = [...manual.matchAll(/^\| `ts\/(\w*)\/?` \|/gm)].map(([, layer]) => layer || '.')
   t.deepEqual(listed, LAYERS)
 })

@@ -1,5 +1,5 @@
 // Random histories of requests to a group whose members are mostly full. The checks follow "Load balancing"
-// in docs/rpc.md.
+// in docs/guides/rpc.md.
 import '../support/virtual-time.js'
 import { HearsayError } from '../../ts/common/errors.js'
 import type { Member } from '../../ts/common/member.js'

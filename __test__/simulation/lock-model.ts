@@ -1,5 +1,5 @@
 // Random histories of one member's locks and leaders: the real TypeScript over a model of the addon. The
-// checks follow docs/locks.md.
+// checks follow docs/guides/locks.md.
 import '../support/virtual-time.js'
 import type { NativeEvent } from '../../ts/addon/packed.js'
 import { codeOf } from '../../ts/common/errors.js'

@@ -1,4 +1,4 @@
-// Runs the code example of docs/idempotency.md.
+// Runs the code example of docs/guides/idempotency.md.
 import { createHash, randomUUID } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import test from 'ava'
@@ -10,7 +10,7 @@ import { until } from '../support/until.js'
 type Response = { status: number; body?: unknown }
 type Idempotent = (tenant: string, key: unknown, request: string, work: () => unknown) => Promise<Response>
 
-const page = readFileSync(new URL('../../docs/idempotency.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../docs/guides/idempotency.md', import.meta.url), 'utf8')
 const listing = (/```js\r?\n(.*?)```/s.exec(page)?.[1] ?? '').replace(/^import .*|^export /gm, '')
 const load = new Function('cluster', 'createHash', 'randomUUID', `${listing}; return idempotent`)
 const recipeOn = (cluster: Cluster): Idempotent => load(cluster, createHash, randomUUID)

@@ -1,4 +1,4 @@
-// Runs the shell listings of docs/backup.md on an application with storage and encryption keys. Only the
+// Runs the shell listings of docs/production/backup.md on an application with storage and encryption keys. Only the
 // example's addresses, directory and date are replaced.
 import { execFile, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
@@ -16,7 +16,7 @@ import { freePort } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
 const test = process.platform === 'win32' ? ava.serial.skip : ava.serial
-const guide = readFileSync(new URL('../../docs/backup.md', import.meta.url), 'utf8')
+const guide = readFileSync(new URL('../../docs/production/backup.md', import.meta.url), 'utf8')
 const timeoutMs = 90_000
 const freeAddress = async () => `127.0.0.1:${await freePort()}`
 

@@ -1,4 +1,4 @@
-// Produces the table in docs/quorum.md on real processes. With HEARSAY_UPDATE=1, it writes the table there.
+// Produces the table in docs/production/quorum.md on real processes. With HEARSAY_UPDATE=1, it writes the table there.
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import { EVENTS, SETUPS, titleOf } from './quorum/events.js'
 import type { Cell, Job } from './quorum/sandboxed.js'
 import { obstacle, runInSandbox } from './trials/sandbox.js'
 
-const PAGE = new URL('../../docs/quorum.md', import.meta.url)
+const PAGE = new URL('../../docs/production/quorum.md', import.meta.url)
 const TABLE = /^\| event \|.*(\n\|.*)*/m
 
 function render(cells: Cell[], textOf: (cell: Cell) => string): string {

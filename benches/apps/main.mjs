@@ -5,7 +5,7 @@
 //   --runs 3           the number of rounds, in each of which the systems take turns
 //   --builds old=DIR   further builds of hearsay; each directory has `dist`, `native` and `node_modules`
 //   --json FILE        writes all figures
-//   --docs             writes the tables into docs/peers.md
+//   --docs             writes the tables into docs/performance/peers.md
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -231,7 +231,7 @@ for (const [section, args, tables] of sections) {
   const source = `\`npm run bench:apps${args}\`. ${about}; ${new Date().toISOString().slice(0, 10)}.`
   const report = `\n${[...tables, source].join('\n\n')}\n`
   console.log(report)
-  const page = join(ROOT, 'docs/peers.md')
+  const page = join(ROOT, 'docs/performance/peers.md')
   if (options.docs) writeFileSync(page, between(readFileSync(page, 'utf8'), section, report))
 }
 if (options.json !== undefined)

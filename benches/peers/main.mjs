@@ -6,7 +6,7 @@
 //   --members 8,32,100  sizes of the clusters; --processes 4 over how many processes each is spread; --runs 3 how often
 //   --parts watch       these parts of `messages`: requests, broadcasts, watch
 //   --builds old=DIR    further builds of hearsay for `messages`; each directory has `dist` and `native`
-//   --json FILE         everything measured; --docs writes the tables into docs/peers.md; --built takes the library as it is built
+//   --json FILE         everything measured; --docs writes the tables into docs/performance/peers.md; --built takes the library as it is built
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { loadavg, release, totalmem } from 'node:os'
@@ -218,7 +218,7 @@ const state = [
     .map((name) => `${name} is skipped: ${noNetwork}.`),
 ]
 console.log([...state, ...about.failed.map((what) => `Failed: ${what}.`)].join('\n'))
-const page = join(ROOT, 'docs/peers.md')
+const page = join(ROOT, 'docs/performance/peers.md')
 let docs = options.docs ? readFileSync(page, 'utf8') : ''
 for (const name of wanted) {
   const answered = rows[name]

@@ -1,5 +1,5 @@
 // Counts the packets, bytes, connections, descriptors and memory of each feature by cluster size, and prints the
-// tables of docs/sizing.md. Needs root on Linux, iproute2 and nftables.
+// tables of docs/production/sizing.md. Needs root on Linux, iproute2 and nftables.
 //
 //   npm run bench:sizing -- [--members 5,20,100] [--built]
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -71,7 +71,7 @@ export default defineConfig({
   themeConfig: {
     nav: [
       { text: 'Manual', link: `/${placeOf(CONTENTS)}` },
-      { text: 'API reference', link: '/reference/', activeMatch: '^/reference/' },
+      { text: 'API reference', link: '/reference/', activeMatch: '^/reference/(hearsay|$)' },
     ],
     sidebar: contents(),
     socialLinks: [{ icon: 'github', link: REPOSITORY }],
@@ -84,8 +84,8 @@ export default defineConfig({
         miniSearch: {
           searchOptions: {
             boostDocument: (id, _term, { titles }) => {
-              if (/\/(reference\/|guarantee-tests)/.test(id)) return 0.15
-              if (/\/(protocol\/|architecture|simulator|whole-system-test|decisions)/.test(id)) return 0.4
+              if (/\/(reference\/(hearsay|#|$)|guarantee-tests)/.test(id)) return 0.15
+              if (/\/(protocol|contributors)\//.test(id)) return 0.4
               // Only a page's first section has no titles above it.
               return (titles.length === 0 ? 1.5 : 1) * (/\/(integrations\/|guarantees)/.test(id) ? 0.7 : 1)
             },

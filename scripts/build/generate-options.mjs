@@ -1,6 +1,6 @@
 // Writes what TypeScript and the manual say of options that `crates/proto/src/config/mod.rs` declares. `generate.mjs` calls it.
 import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, posix } from 'node:path'
 import { ROOT } from './tools.mjs'
 
 const SOURCE = 'crates/proto/src/config/mod.rs'
@@ -118,14 +118,14 @@ const grouped = (text) => text.replace(/\d{4,}/g, (digits) => Number(digits).toL
 /** The text of a comment on one line. */
 export const flat = (comment) => comment.replace(/\s*\n\s*\* ?/g, ' ').trim()
 
-/** Turns a page in brackets, such as `(docs/health.md#problems)`, into a link. */
+/** Turns a page in brackets, such as `(docs/production/health.md#problems)`, into a link. */
 export const linked = (text) =>
   text.replace(/\((docs\/)?(\w[\w/-]*)\.md(#[\w-]+)?\)/g, (_, docs, page, place = '') => {
     const name = page.split('/').at(-1).replaceAll('-', ' ').toLowerCase()
-    return `([${name}](${docs === undefined ? '../' : ''}${page}.md${place}))`
+    return `([${name}](${posix.relative('docs/reference', `${docs ?? ''}${page}`)}.md${place}))`
   })
 
-/** The rows of `docs/options.md` by the names of the options, from the comments of `ClusterOptions`. Each comment ends with the default. */
+/** The rows of `docs/reference/options.md` by the names of the options, from the comments of `ClusterOptions`. Each comment ends with the default. */
 function rows() {
   const text = readFileSync(join(ROOT, TYPES), 'utf8')
   const found = new Map()
@@ -146,7 +146,7 @@ function rows() {
   return found
 }
 
-/** The tables of `docs/options.md`: between `<!-- options: name gossip.* -->` and the next comment stand the rows of these options. */
+/** The tables of `docs/reference/options.md`: between `<!-- options: name gossip.* -->` and the next comment stand the rows of these options. */
 export function optionTables(text) {
   const all = rows()
   const written = text.replace(/(<!-- options: (.*) -->\n)[\s\S]*?(?=<!--)/g, (_, head, names) => {
@@ -154,7 +154,7 @@ export function optionTables(text) {
       const paths = [...all.keys()].filter((path) =>
         name.endsWith('*') ? path.startsWith(name.slice(0, -1)) : path === name,
       )
-      if (paths.length === 0) throw new Error(`docs/options.md: there is no option ${name}`)
+      if (paths.length === 0) throw new Error(`docs/reference/options.md: there is no option ${name}`)
       return paths
     })
     const lines = wanted.map((path) => {
@@ -164,6 +164,7 @@ export function optionTables(text) {
     })
     return `${head}\n| option | default | range | meaning |\n|---|---|---|---|\n${lines.join('')}\n`
   })
-  if (all.size > 0) throw new Error(`docs/options.md has no place for ${[...all.keys()].join(', ')}`)
+  if (all.size > 0)
+    throw new Error(`docs/reference/options.md has no place for ${[...all.keys()].join(', ')}`)
   return written
 }

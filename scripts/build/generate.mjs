@@ -152,7 +152,7 @@ const ARGUMENTS = {
   self: 'this member',
   other: 'the other member',
   Member: 'the member',
-  Problem: 'the [problem](health.md#problems)',
+  Problem: 'the [problem](../production/health.md#problems)',
   Error: 'the error',
 }
 
@@ -182,8 +182,8 @@ const files = {
   'ts/addon/codes.ts': codes,
   'ts/options/options.ts': optionTypes,
   'ts/options/check.ts': optionChecks,
-  'docs/options.md': optionTables,
-  'docs/api.md': eventTable,
+  'docs/reference/options.md': optionTables,
+  'docs/reference/api.md': eventTable,
 }
 
 /** Writes the files that are out of date, or only names them. */

@@ -19,12 +19,12 @@ const TEXTS = {
 
 ${BUILD}
 
-\`npm install --allow-git=root git+URL\` with the URL of this repository does the same [in one step](docs/toolchains.md#installing-from-git). You need ${NEEDS}.`,
+\`npm install --allow-git=root git+URL\` with the URL of this repository does the same [in one step](docs/production/toolchains.md#installing-from-git). You need ${NEEDS}.`,
     after: `${shellBlock('npm install hearsay')}
 
 You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,
   },
-  'docs/getting-started.md': {
+  'docs/start/getting-started.md': {
     before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes some minutes. In a clone of its repository, run:
 
 ${BUILD}`,

@@ -1,4 +1,4 @@
-// Reads backup files. Their format is in docs/backup.md.
+// Reads backup files. Their format is in docs/production/backup.md.
 import { createHash } from 'node:crypto'
 import { COUNTERS_NAMESPACE_PREFIX, CounterTotal, counterKeyOf, FLOOR_KEY } from '../common/counter-layout.js'
 import { isString, listOf, optional, recordOf } from '../common/shapes.js'

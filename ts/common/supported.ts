@@ -37,7 +37,7 @@ const LIBRARY_VERSIONS = {
 
 /**
  * The supported versions of each library that hearsay integrates with. The run-time check, the table in
- * docs/toolchains.md and `test:package -- hosts` are all based on this list.
+ * docs/production/toolchains.md and `test:package -- hosts` are all based on this list.
  */
 export const HOSTS: Readonly<Record<keyof typeof LIBRARY_VERSIONS, Host>> = LIBRARY_VERSIONS
 

@@ -39,7 +39,7 @@ const RECHECK_DELAY_MS = 1_000
 /** If the timer of the periodic health check fires this late, the process is assumed to have been paused. */
 const PAUSE_THRESHOLD_MS = 100
 
-/** The stable code of a {@link Problem}. The manual lists their meanings (docs/health.md#problems). */
+/** The stable code of a {@link Problem}. The manual lists their meanings (docs/production/health.md#problems). */
 export type ProblemCode =
   | 'not-running'
   | 'stuck'
@@ -128,7 +128,7 @@ export interface Health {
   /** For a liveness probe: `false` if only a restart helps. Unreachable members do not affect it. */
   live: boolean
   /**
-   * For a readiness probe: whether this member should receive traffic (docs/health.md#readiness). A partition
+   * For a readiness probe: whether this member should receive traffic (docs/production/health.md#readiness). A partition
    * does not affect it.
    */
   ready: boolean

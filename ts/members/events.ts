@@ -86,7 +86,7 @@ export type ClusterEvents = {
    * This member was too slow or unreachable for too long, and has missed events, state changes or broadcasts.
    */
   lagged: [lagged: Lagged]
-  /** A background operation has failed (docs/errors.md#where-errors-arrive). */
+  /** A background operation has failed (docs/reference/errors.md#where-errors-arrive). */
   error: [error: Error]
 }
 

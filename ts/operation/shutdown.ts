@@ -52,7 +52,7 @@ export interface ShutdownOptions {
    * 600,000. Default 5,000.
    *
    * The default is 0 for a member that is alone on loopback in local development, such as in a terminal or a
-   * test (docs/development.md#watch-mode).
+   * test (docs/guides/development.md#watch-mode).
    */
   delayMs?: number | undefined
   /**

@@ -24,7 +24,7 @@ export interface RumorInterest {
 export interface ClusterOptions {
   /**
    * This member's unique name: 1 to 128 bytes of printable UTF-8. Processes on one machine can share a
-   * configured name (docs/networking.md#several-processes-on-one-machine). Default `<host>-<random>`.
+   * configured name (docs/production/networking.md#several-processes-on-one-machine). Default `<host>-<random>`.
    */
   name?: string | undefined
   /**
@@ -39,13 +39,13 @@ export interface ClusterOptions {
   bind?: string | undefined
   /**
    * The address at which other members reach this one: `host:port`, an IP address, an interface name, or a
-   * network such as `10.0.0.0/8` (docs/networking.md#addresses). If it is unset, the bound address is used,
+   * network such as `10.0.0.0/8` (docs/production/networking.md#addresses). If it is unset, the bound address is used,
    * or for a wildcard the address that other members see. Default automatic.
    */
   advertise?: string | undefined
   /**
    * The `host:port` addresses to join through, or a function that returns them, possibly async. List every
-   * member that may start first, because the others wait for a seed (docs/networking.md#seeds). Default `[]`.
+   * member that may start first, because the others wait for a seed (docs/production/networking.md#seeds). Default `[]`.
    */
   seeds?: readonly string[] | (() => readonly string[] | Promise<readonly string[]>) | undefined
   /**
@@ -70,9 +70,9 @@ export interface ClusterOptions {
     | {
         // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * How updates are gossiped (docs/how-it-works.md#push-and-pull). `'push-pull'` sends an update in
-         * full and later its ID, `'push'` always in full, and `'pull'` only its ID. With `'pull-only'`,
-         * members poll random peers in every round. Default `'push-pull'`.
+         * How updates are gossiped (docs/concepts/how-it-works.md#push-and-pull). `'push-pull'` sends an
+         * update in full and later its ID, `'push'` always in full, and `'pull'` only its ID. With
+         * `'pull-only'`, members poll random peers in every round. Default `'push-pull'`.
          */
         mode?: 'push-pull' | 'push' | 'pull' | 'pull-only' | undefined
         /**
@@ -187,11 +187,11 @@ export interface ClusterOptions {
   /**
    * The encoding of values and payloads: `'json'`, `'json-lenient'` (as `JSON.stringify`), `'bytes'`
    * (`Uint8Array`) or `{ encode, decode }`. It must be the same on all members. A namespace can have its own
-   * (docs/namespaces.md). Default `'json'`.
+   * (docs/guides/namespaces.md). Default `'json'`.
    */
   codec?: Codec | undefined
   /**
-   * A pino-compatible or winston logger (docs/observability.md#logs). Each line has this member's name in
+   * A pino-compatible or winston logger (docs/production/observability.md#logs). Each line has this member's name in
    * `self`, and any error in `err`. Without a logger, only serious problems are printed to stderr. Default
    * none.
    */
@@ -203,7 +203,7 @@ export interface ClusterOptions {
   storage?:
     | {
         /**
-         * The directory in which the state survives restarts (docs/storage.md). It is created if missing, and
+         * The directory in which the state survives restarts (docs/production/storage.md). It is created if missing, and
          * only one running member can use it. Default none.
          */
         path: string
@@ -237,8 +237,8 @@ export interface ClusterOptions {
   /**
    * The most members that ever run at the same time, or 0 if that is not fixed. Workers that share a port
    * count once, and members with `locks.voter: false` not at all. While exactly this many are live, locks
-   * resume after a reboot of most voters (docs/quorum.md#state-a-fixed-size). If more ever run, a lock can
-   * have two holders. 0..65535; default 0.
+   * resume after a reboot of most voters (docs/production/quorum.md#state-a-fixed-size). If more ever run, a
+   * lock can have two holders. 0..65535; default 0.
    */
   deploymentSize?: number | undefined
   // </top>
@@ -247,26 +247,26 @@ export interface ClusterOptions {
     | {
         // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
         /**
-         * A process whose event loop is blocked for this long releases its locks (docs/locks.md).
+         * A process whose event loop is blocked for this long releases its locks (docs/guides/locks.md).
          * 1000..86400000; default 30000.
          */
         blockedMaxMs?: number | undefined
         /**
          * Treats a member that has been dead this long as exited, so that locks recover after most voters'
-         * hosts are lost (docs/troubleshooting.md#no-lock-is-granted). During a longer partition, two members
-         * can then hold the same lock. 10000..31536000000; default never.
+         * hosts are lost (docs/production/troubleshooting.md#no-lock-is-granted). During a longer partition,
+         * two members can then hold the same lock. 10000..31536000000; default never.
          */
         presumeDeadAfterMs?: number | undefined
         /**
          * With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
          * only `cluster.bootstrapLocks()` does, which rules out a split brain
-         * (docs/quorum.md#bootstrap-manually). Set the same on all members. Default `'auto'`.
+         * (docs/production/quorum.md#bootstrap-manually). Set the same on all members. Default `'auto'`.
          */
         bootstrap?: 'auto' | 'manual' | undefined
         /**
          * With `false`, this member uses locks but becomes a voter only while no other member can
-         * (docs/quorum.md#members-that-do-not-vote). Use it for scripts and short-lived machines. Default
-         * true.
+         * (docs/production/quorum.md#members-that-do-not-vote). Use it for scripts and short-lived machines.
+         * Default true.
          */
         voter?: boolean | undefined
         // </locks>
@@ -305,7 +305,7 @@ export interface Limits {
   storeBytesMax?: number | undefined
   /**
    * Maximum size of a UDP datagram in bytes. The default fits every network path. Larger datagrams are sent
-   * only where MTU probes succeed (docs/networking.md#mtu). 1200..65000; default 1232.
+   * only where MTU probes succeed (docs/production/networking.md#mtu). 1200..65000; default 1232.
    */
   datagramBytesMax?: number | undefined
   // </limits>

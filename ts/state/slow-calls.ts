@@ -15,7 +15,7 @@ const PERIODS_MAX = 16
 /** Maximum members that a slow call names. */
 const NAMED_MEMBERS_MAX = 10
 
-/** What a call was waiting for. docs/on-call.md explains each reason. */
+/** What a call was waiting for. docs/production/on-call.md explains each reason. */
 export interface Awaited {
   readonly reason:
     | 'answer'

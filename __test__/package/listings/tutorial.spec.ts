@@ -19,7 +19,7 @@ const PORT = /\b[78]00\d\b/g
 const PROMPT = '<prompt>'
 
 const blocks = (language: string): string[] =>
-  listingsIn(language).flatMap(({ page, code }) => (page === 'docs/getting-started.md' ? code : []))
+  listingsIn(language).flatMap(({ page, code }) => (page === 'docs/start/getting-started.md' ? code : []))
 
 function createProject(): string {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-tutorial-'))

@@ -28,13 +28,13 @@ export async function checkReload(executable: string, app: string, workers: numb
   const config = 'ecosystem.config.cjs'
   writeFileSync(
     join(app, config),
-    listing('shutdown.md', config, { 'instances: 4': `instances: ${workers}` }),
+    listing('production/shutdown.md', config, { 'instances: 4': `instances: ${workers}` }),
   )
   const ports = { 'listen(8080': `listen(${port}, '127.0.0.1'`, ':7946': `:${memberPort}` }
   const deploy = (startMs: number): void =>
     writeFileSync(
       join(app, 'server.mjs'),
-      application(startMs) + listing('shutdown.md', '// server.mjs', ports),
+      application(startMs) + listing('production/shutdown.md', '// server.mjs', ports),
     )
   const pm2 = (...words: string[]): Promise<string> =>
     must([process.execPath, executable, ...words], { cwd: app, env: { NODE_ENV: undefined } })

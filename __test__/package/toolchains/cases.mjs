@@ -1,5 +1,5 @@
 // For each tool the packages to install, the files of a small project, and the commands that must succeed there. Settings that a tool needs
-// are also in docs/toolchains.md.
+// are also in docs/production/toolchains.md.
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'

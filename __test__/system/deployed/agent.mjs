@@ -42,7 +42,7 @@ export function started(cluster, functions) {
   running = cluster
 }
 
-/** As `started`, with the graceful shutdown of docs/shutdown.md. */
+/** As `started`, with the graceful shutdown of docs/production/shutdown.md. */
 export function serve(cluster, functions, server) {
   const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
   void stopRequested.then(async () => {

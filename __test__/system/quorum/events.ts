@@ -1,4 +1,4 @@
-// The rows and columns of the table in docs/quorum.md.
+// The rows and columns of the table in docs/production/quorum.md.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Deployment, Setup } from './deployment.js'
 

@@ -23,7 +23,10 @@ test('a batch fails if it has no check of a guarantee that it exercises, or no f
 })
 
 test('the manual states every floor', (t) => {
-  const page = readFileSync(new URL('../../../docs/whole-system-test.md', import.meta.url), 'utf8')
+  const page = readFileSync(
+    new URL('../../../docs/contributors/whole-system-test.md', import.meta.url),
+    'utf8',
+  )
   const stated = [...page.matchAll(/^\| (\d+)% \| (.+) \|$/gm)].flatMap(([, percent, names = '']) =>
     names.split('; ').map((name) => [name, Number(percent)]),
   )

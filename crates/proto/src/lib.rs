@@ -3,7 +3,7 @@
 //! bytes.
 //!
 //! The *host* (`hearsay-runtime` or the simulator) feeds datagrams, frames and timeouts to [`Gossip`], then
-//! polls [`Output`]s until it gets `Wait`. `docs/architecture.md` shows how the modules work together.
+//! polls [`Output`]s until it gets `Wait`. `docs/contributors/architecture.md` shows how the modules work together.
 //! Comments cite rules such as `D6` or `S3`, which are defined in `docs/protocol/`.
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Enforces the layers in `docs/architecture.md`: imports point down, no crate has a module cycle, the
+//! Enforces the layers in `docs/contributors/architecture.md`: imports point down, no crate has a module cycle, the
 //! protocol's components do not import each other, and the protocol has no unsafe code.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]

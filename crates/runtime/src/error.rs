@@ -53,7 +53,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The stable code. `docs/errors.md` lists all of them.
+    /// The stable code. `docs/reference/errors.md` lists all of them.
     pub fn code(&self) -> &'static str {
         match self {
             Error::Bind { .. } => "ERR_HEARSAY_BIND",

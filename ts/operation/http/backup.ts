@@ -1,5 +1,5 @@
 // Backup of the whole state, including namespaces that the HTTP API does not otherwise expose.
-// The file format is in docs/backup.md.
+// The file format is in docs/production/backup.md.
 import { createHash } from 'node:crypto'
 import type { ServerResponse } from 'node:http'
 import { Reader } from '../../addon/reader.js'

@@ -66,7 +66,7 @@ export interface Metrics extends LockMetrics {
   malformed: Record<string, number>
   /**
    * Times that a feature gave up on another member and continued with a weaker result, by feature
-   * (docs/health.md#degraded-features).
+   * (docs/production/health.md#degraded-features).
    */
   fallbacks: Record<string, number>
   /**

@@ -14,7 +14,7 @@ export default {
 import { CACHE_MANAGER, CacheModule } from '@nestjs/cache-manager'
 import { NestFactory } from '@nestjs/core'
 const { cluster } = globalThis
-${listing('cache.md', 'KeyvStore', { 'CacheModule.register': 'const registered = CacheModule.register' })}
+${listing('guides/cache.md', 'KeyvStore', { 'CacheModule.register': 'const registered = CacheModule.register' })}
 export const manager = (await NestFactory.createApplicationContext(registered, { logger: ['error'] })).get(CACHE_MANAGER)
 export { keyv }`,
     'server.mjs': `import { Cluster } from 'hearsay'
@@ -23,7 +23,7 @@ const cluster = await Cluster.start({ seeds: process.env.HEARSAY_SEEDS?.split(',
 // The listing reads and updates user 42 at startup, without handling errors.
 const db = { users: { find: async (id) => (id === '42' ? {} : query('find', id)), update() {} } }
 const changes = {}
-${listing('cache.md', "cache(cluster, 'users'")}
+${listing('guides/cache.md', "cache(cluster, 'users'")}
 globalThis.cluster = cluster
 const { keyv, manager } = await import('./keyv.mjs')
 serve(cluster, {

@@ -9,7 +9,7 @@ import { NodeTracerProvider } from '@opentelemetry/sdk-trace-node'
 import { serve } from './agent.mjs'
 new NodeTracerProvider().register()
 const seeds = process.env.HEARSAY_SEEDS?.split(',')
-${listing('tracing.md', 'instrument(cluster)')}
+${listing('production/tracing.md', 'instrument(cluster)')}
 const traceId = () => trace.getActiveSpan()?.spanContext().traceId
 cluster.respond('trace', traceId)
 serve(cluster, {

@@ -2,7 +2,7 @@ import { connectSocket } from '../clients.mjs'
 import { eventually } from '../fleet.mjs'
 import { listing } from '../listing.mjs'
 
-const showPeople = new Function('socket', `${listing('presence.md', 'people.clear()')}\nreturn people`)
+const showPeople = new Function('socket', `${listing('guides/presence.md', 'people.clear()')}\nreturn people`)
 
 export default {
   checks: 'all servers and browsers end with equal lists, without the people of the killed server',
@@ -12,7 +12,7 @@ const httpServer = await listen()
 ${listing('integrations/socket.io.md', 'createAdapter')}
 let user
 io.on('connection', (socket) => { user = socket.handshake.auth })
-${listing('presence.md', 'presence(cluster)')}
+${listing('guides/presence.md', 'presence(cluster)')}
 serve(cluster, { list: () => online.list('room:42') }, [httpServer, io])`,
   },
   async run(fleet) {

@@ -4,7 +4,7 @@ import { eventually } from '../fleet.mjs'
 import { listing } from '../listing.mjs'
 
 const HOSTS = ['express', 'connect', 'fastify', 'nest-fastify']
-const lines = listing('http.md', 'requireAdmin').split('\n')
+const lines = listing('reference/http.md', 'requireAdmin').split('\n')
 /** The listing has alternatives for several frameworks. @param {string} start */
 const linesWith = (start) => lines.filter((line) => line.startsWith(start)).join('\n')
 

@@ -1,4 +1,4 @@
-// Takes a backup and restores a part of it with the command line, as docs/backup.md describes.
+// Takes a backup and restores a part of it with the command line, as docs/production/backup.md describes.
 import { execFile } from 'node:child_process'
 import { createReadStream } from 'node:fs'
 import { createInterface } from 'node:readline'

@@ -10,7 +10,7 @@ import type { Status, Verdict } from './verdict.js'
 const RATE_LIMITS = 'Rate limits'
 /** A hit waits this long for its key's owner on a LAN, and a new owner for the former one. */
 const [TIMEOUT_MS, FORMER_OWNER_MS] = [250, 100]
-/** Half of the round trips that docs/regions.md adds to that timeout, because members only estimate them. */
+/** Half of the round trips that docs/production/regions.md adds to that timeout, because members only estimate them. */
 const TIMEOUT_TRIPS = 6
 
 interface Hit extends Call {

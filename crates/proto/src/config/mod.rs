@@ -2,7 +2,7 @@
 //! declaration.
 //!
 //! An option's doc comment is written for users: it is copied to the TypeScript type and to
-//! `docs/options.md`.
+//! `docs/reference/options.md`.
 
 mod setting;
 #[cfg(test)]
@@ -97,7 +97,7 @@ options! {
     /// Settings for the replication of records.
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct Gossip {
-        /// How updates are gossiped (docs/how-it-works.md#push-and-pull). `'push-pull'` sends an update in full
+        /// How updates are gossiped (docs/concepts/how-it-works.md#push-and-pull). `'push-pull'` sends an update in full
         /// and later its ID, `'push'` always in full, and `'pull'` only its ID. With `'pull-only'`, members poll
         /// random peers in every round.
         pub mode: Mode = Mode::PushPull => "gossip.mode",
@@ -323,7 +323,7 @@ options! {
         /// Maximum length of the store's change log, which reconstructs the state as of an earlier second.
         pub change_log_max: usize = 262_144,
         /// Maximum size of a UDP datagram in bytes. The default fits every network path. Larger datagrams are
-        /// sent only where MTU probes succeed (docs/networking.md#mtu).
+        /// sent only where MTU probes succeed (docs/production/networking.md#mtu).
         pub datagram_bytes_max: usize = 1_232 => "limits.datagramBytesMax" in 1_200..=65_000,
     }
 }
@@ -332,18 +332,18 @@ options! {
     /// The lock options that users can set. [`LocksConfig`] holds all lock settings, with times in
     /// microseconds.
     pub struct LockTimes {
-        /// A process whose event loop is blocked for this long releases its locks (docs/locks.md).
+        /// A process whose event loop is blocked for this long releases its locks (docs/guides/locks.md).
         pub blocked_max: Duration = ms(30_000) => "locks.blockedMaxMs" in 1_000..=86_400_000,
         /// Treats a member that has been dead this long as exited, so that locks recover after most voters'
-        /// hosts are lost (docs/troubleshooting.md#no-lock-is-granted). During a longer partition, two members can
+        /// hosts are lost (docs/production/troubleshooting.md#no-lock-is-granted). During a longer partition, two members can
         /// then hold the same lock. Default never.
         pub presume_dead_after: Option<Duration> = None => "locks.presumeDeadAfterMs" in 10_000..=31_536_000_000,
         /// With `'auto'`, the first member that needs a lock bootstraps the group of voters. With `'manual'`,
         /// only `cluster.bootstrapLocks()` does, which rules out a split brain
-        /// (docs/quorum.md#bootstrap-manually). Set the same on all members.
+        /// (docs/production/quorum.md#bootstrap-manually). Set the same on all members.
         pub bootstrap: Bootstrap = Bootstrap::Auto => "locks.bootstrap",
         /// With `false`, this member uses locks but becomes a voter only while no other member can
-        /// (docs/quorum.md#members-that-do-not-vote). Use it for scripts and short-lived machines.
+        /// (docs/production/quorum.md#members-that-do-not-vote). Use it for scripts and short-lived machines.
         pub voter: bool = true => "locks.voter",
     }
 }
@@ -411,7 +411,7 @@ options! {
         pub bootstrap_expect: usize = 1 => "bootstrapExpect" in 1..=65_535,
         /// The most members that ever run at the same time, or 0 if that is not fixed. Workers that share a port count
         /// once, and members with `locks.voter: false` not at all. While exactly this many are live, locks resume after a
-        /// reboot of most voters (docs/quorum.md#state-a-fixed-size). If more ever run, a lock can have two holders.
+        /// reboot of most voters (docs/production/quorum.md#state-a-fixed-size). If more ever run, a lock can have two holders.
         pub deployment_size: usize = 0 => "deploymentSize" in 0..=65_535,
         /// Timeouts and limits of the locks.
         pub locks: LocksConfig = LockTimes::lan().within(LocksConfig::lan()),

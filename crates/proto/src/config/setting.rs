@@ -7,7 +7,7 @@ use std::time::Duration;
 /// Declares a configuration struct with a default for each field.
 ///
 /// `=> "name" in range` makes a field an option of `Cluster.start`. `scripts/build/generate.mjs` then
-/// generates its TypeScript type, its validation and its row in `docs/options.md`. A field with a range but
+/// generates its TypeScript type, its validation and its row in `docs/reference/options.md`. A field with a range but
 /// no name is validated, but users cannot set it.
 macro_rules! options {
     ($(#[$meta:meta])* pub struct $name:ident {

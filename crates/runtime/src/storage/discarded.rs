@@ -1,4 +1,4 @@
-//! Saves the values that a member has discarded to a file that `hearsay restore` reads. `docs/backup.md` has
+//! Saves the values that a member has discarded to a file that `hearsay restore` reads. `docs/production/backup.md` has
 //! the format.
 
 use std::collections::BTreeMap;

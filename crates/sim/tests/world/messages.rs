@@ -1,4 +1,4 @@
-//! Random histories of messages, held to the promises of `docs/pubsub.md` and `docs/rpc.md`.
+//! Random histories of messages, held to the promises of `docs/guides/pubsub.md` and `docs/guides/rpc.md`.
 
 use hearsay_sim::histories::messages::{Broken, Options, run, run_many, spread};
 

@@ -177,7 +177,7 @@ fn each_option_has_its_documented_effect() {
     let mut faults = Vec::new();
     for (group, rows) in GROUPS {
         let prefix = format!("| `{group}.");
-        let manual = include_str!("../../../../docs/options.md").lines();
+        let manual = include_str!("../../../../docs/reference/options.md").lines();
         for (name, _) in manual.filter_map(|line| line.strip_prefix(&prefix)?.split_once('`')) {
             assert!(rows.iter().any(|row| row.0.contains(name)), "{group}.{name} has no row");
         }

@@ -1,5 +1,5 @@
 //! Takes the seed census in every combination of the ways to start. The expected results are those of
-//! "Readiness" in `docs/health.md`. `__test__/system/starts` runs the same table on real processes.
+//! "Readiness" in `docs/production/health.md`. `__test__/system/starts` runs the same table on real processes.
 
 use super::network::{World, address};
 use super::secs;

@@ -1,5 +1,5 @@
 //! Broadcasts, messages to one member, requests and queries over the real detector, in virtual time: random
-//! histories, each checked against the promises of `docs/pubsub.md` and `docs/rpc.md`.
+//! histories, each checked against the promises of `docs/guides/pubsub.md` and `docs/guides/rpc.md`.
 
 mod check;
 mod contexts;

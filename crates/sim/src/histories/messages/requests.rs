@@ -1,4 +1,4 @@
-//! Requests in random histories, and what `docs/rpc.md` promises about them.
+//! Requests in random histories, and what `docs/guides/rpc.md` promises about them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -21,7 +21,7 @@ const OVERLOADED_MIN: usize = 3;
 /// s to catch up before it locks.
 const GRACE: Duration = Duration::from_secs(35);
 
-/// The problem codes of `docs/health.md`.
+/// The problem codes of `docs/production/health.md`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Code {
     /// `health().ready` is false.

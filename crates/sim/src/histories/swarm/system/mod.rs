@@ -1,5 +1,5 @@
 //! Swarm runs of the whole system: every member uses the state, updates, locks and messages at once, under
-//! deployments, limits and load. The checks are safety, recovery and no silent failure; `docs/simulator.md`
+//! deployments, limits and load. The checks are safety, recovery and no silent failure; `docs/contributors/simulator.md`
 //! describes them.
 
 mod assumptions;
