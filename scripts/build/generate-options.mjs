@@ -1,9 +1,9 @@
-// Writes what TypeScript and the manual say of options that `crates/proto/src/config/mod.rs` declares. `generate.mjs` calls it.
+// Writes what TypeScript and the manual say of options that `crates/proto/src/shared/config/mod.rs` declares. `generate.mjs` calls it.
 import { readFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import { ROOT } from './tools.mjs'
 
-const SOURCE = 'crates/proto/src/config/mod.rs'
+const SOURCE = 'crates/proto/src/shared/config/mod.rs'
 const TYPES = 'ts/options/options.ts'
 /** TypeScript has types and checks of its own for these types of Rust: [type, check]. */
 const OWN = { Interest: ["'adaptive' | RumorInterest", 'rumor'], Model: ['PhiModel', 'model'] }

@@ -73,7 +73,7 @@ export function readEvent(kind: number, reader: Reader): PlainEvent | undefined 
  * @typedef {{ name: string, doc: string, gauge: boolean }} Value
  */
 function counters() {
-  const protocol = 'crates/proto/src/metrics.rs'
+  const protocol = 'crates/proto/src/shared/metrics.rs'
   const sources = [protocol, 'crates/runtime/src/metrics.rs']
   const [, list = ''] = /const PREFIXES: .* = \[(.*)\]/.exec(read(protocol)) ?? []
   const prefixes = [...list.matchAll(/"(\w+)"/g)].map(([, name = '']) => name)

@@ -172,10 +172,10 @@ function compile() {
         // Some files of `ts` are generated from these.
         'scripts/build/generate.mjs',
         'scripts/build/generate-options.mjs',
-        'crates/proto/src/config/mod.rs',
+        'crates/proto/src/shared/config/mod.rs',
         'crates/addon/src/codes.rs',
         'crates/messages/src/exchange',
-        'crates/proto/src/metrics.rs',
+        'crates/proto/src/shared/metrics.rs',
         'crates/runtime/src/metrics.rs',
         'crates/addon/src/events.rs',
         'tsconfig.json',

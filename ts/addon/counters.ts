@@ -1,4 +1,4 @@
-// Written by scripts/build/generate.mjs from crates/proto/src/metrics.rs and crates/runtime/src/metrics.rs.
+// Written by scripts/build/generate.mjs from crates/proto/src/shared/metrics.rs and crates/runtime/src/metrics.rs.
 
 /** What the addon counts, by part of `cluster.metrics()`. */
 export interface Counters {

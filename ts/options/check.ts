@@ -216,7 +216,7 @@ const cluster = object(
     keys,
     profile: oneOf('local', 'lan', 'wan'),
     gossip: object({
-      // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+      // <gossip> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
       mode: oneOf('push-pull', 'push', 'pull', 'pull-only'),
       intervalMs: integer(10, 60_000),
       fanout: integer(1, 16),
@@ -224,7 +224,7 @@ const cluster = object(
       // </gossip>
     }),
     failureDetector: object({
-      // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+      // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
       model,
       threshold: above(0),
       windowSize: integer(2, 10_000),
@@ -238,13 +238,13 @@ const cluster = object(
       // </failureDetector>
     }),
     antiEntropy: object({
-      // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+      // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
       settleMs: wholeSeconds(1_000, 60_000),
       confirmMs: integer(100, 60_000),
       // </antiEntropy>
     }),
     bandwidth: object({
-      // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+      // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
       bytesPerSecondMax: integer(10_000),
       messageBytesPerSecondMax: integer(10_000),
       // </bandwidth>
@@ -252,7 +252,7 @@ const cluster = object(
     codec,
     logger,
     storage,
-    // <top> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+    // <top> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
     forgetDeadAfterMs: integer(1_000, 31_536_000_000),
     broadcastRetentionMs: integer(1_000, 3_600_000),
     joinTimeoutMs: integer(10, 600_000),
@@ -260,7 +260,7 @@ const cluster = object(
     deploymentSize: integer(0, 65_535),
     // </top>
     locks: object({
-      // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+      // <locks> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
       blockedMaxMs: integer(1_000, 86_400_000),
       presumeDeadAfterMs: integer(10_000, 31_536_000_000),
       bootstrap: oneOf('auto', 'manual'),
@@ -268,7 +268,7 @@ const cluster = object(
       // </locks>
     }),
     limits: object({
-      // <limits> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+      // <limits> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
       membersMax: integer(2, 65_535),
       keyBytesMax: integer(1, 512),
       valueBytesMax: integer(1, 16_777_216),

@@ -68,7 +68,7 @@ export interface ClusterOptions {
   /** How updates are gossiped. */
   gossip?:
     | {
-        // <gossip> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+        // <gossip> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
         /**
          * How updates are gossiped (docs/concepts/how-it-works.md#push-and-pull). `'push-pull'` sends an
          * update in full and later its ID, `'push'` always in full, and `'pull'` only its ID. With
@@ -97,7 +97,7 @@ export interface ClusterOptions {
   /** How failed members are detected. */
   failureDetector?:
     | {
-        // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+        // <failureDetector> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
         /**
          * The assumed distribution of heartbeat intervals: `'normal'` as in the phi accrual paper,
          * `'exponential'` as in Cassandra, or `'pekko'`. With `'exponential'`, phi reaches 8 only after 37 s
@@ -150,7 +150,7 @@ export interface ClusterOptions {
   /** Background repair, in which members compare their replicas and exchange the differences. */
   antiEntropy?:
     | {
-        // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+        // <antiEntropy> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
         /**
          * Minimum age of the entries that members compare, so that writes in flight do not count as
          * differences. 1000..60000, whole seconds; default 3000.
@@ -167,7 +167,7 @@ export interface ClusterOptions {
   /** Limits on this member's outgoing traffic. */
   bandwidth?:
     | {
-        // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+        // <bandwidth> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
         /**
          * Outgoing limit for membership and state, in bytes per second including headers. Set the same on all
          * members, because each forwards the others' writes. Unless you set it, UDP uses at most 4 MB/s of it
@@ -209,7 +209,7 @@ export interface ClusterOptions {
         path: string
       }
     | undefined
-  // <top> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+  // <top> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
   /**
    * How long dead and left members stay in the member list. Until then, dead members are contacted
    * periodically so that partitions heal. 1000..31536000000; default 86400000.
@@ -245,7 +245,7 @@ export interface ClusterOptions {
   /** Distributed locks and leader election. */
   locks?:
     | {
-        // <locks> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+        // <locks> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
         /**
          * A process whose event loop is blocked for this long releases its locks (docs/guides/locks.md).
          * 1000..86400000; default 30000.
@@ -280,7 +280,7 @@ export interface ClusterOptions {
 
 /** The maximum sizes and counts that a member accepts. */
 export interface Limits {
-  // <limits> written by scripts/build/generate.mjs from crates/proto/src/config/mod.rs
+  // <limits> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
   /**
    * Maximum size of the member list, including dead and left members. The longest departed are evicted first.
    * With this many live members, no more can join. 2..65535; default 16384.

@@ -1,5 +1,5 @@
 // Computes phi in TypeScript, because a call into the addon costs more than the computation.
-// crates/proto/src/phi explains the method and cites the literature, and a test compares both
+// crates/proto/src/algorithms/phi explains the method and cites the literature, and a test compares both
 // implementations.
 import type { PhiModel } from '../options/options.js'
 

@@ -7,48 +7,24 @@
 //! Comments cite rules such as `D6` or `S3`, which are defined in `docs/protocol/`.
 #![forbid(unsafe_code)]
 
-mod acks;
-pub mod address;
-mod blocked;
-pub mod budget;
-pub mod bulk;
-pub mod config;
-pub mod coverage;
-mod detector;
-pub mod entry;
-pub mod forming;
+mod algorithms;
 pub mod gossip;
-mod handover;
 mod health;
-pub mod history;
-mod join;
-pub mod join_status;
-pub mod log_record;
-pub mod member;
-pub mod merkle;
-pub mod messenger_interface;
-pub mod metrics;
-mod mtu;
-pub mod output;
-pub mod persistence;
-pub mod phi;
-pub mod record;
-pub mod relay;
-mod replica;
-pub mod ring;
-pub mod roster;
-mod rows_read;
-pub mod rumors;
-pub mod seeds;
-mod staleness;
-pub mod store;
-mod sync;
-mod transfer;
-mod updates;
-pub mod wire;
+mod membership;
+mod replication;
+mod shared;
+mod state;
 
+pub use algorithms::{merkle, phi, ring};
 pub use config::Config;
 pub use gossip::{Gossip, Identity, Seed};
 pub use hearsay_base::{RoundTrip, RoundTrips, rng, time};
 use hearsay_base::{bucket, tables};
+pub use membership::forming;
 pub use output::{CallError, Event, Output};
+pub use replication::{relay, rumors};
+pub use shared::{
+    address, budget, bulk, config, coverage, entry, history, join_status, log_record, member,
+    messenger_interface, metrics, output, record, roster, saved_rows, seeds, wire,
+};
+pub use state::{persistence, store};

@@ -7,54 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules of `crates/proto` that components share, lowest first. Each may import only earlier ones.
-const SHARED: [&str; 24] = [
-    "rows_read",
-    "join_status",
-    "phi",
-    "merkle",
-    "ring",
-    "member",
-    "entry",
-    "history",
-    "record",
-    "mtu",
-    "metrics",
-    "wire",
-    "address",
-    "config",
-    "coverage",
-    "persistence::rows",
-    "log_record",
-    "output",
-    "messenger_interface",
-    "budget",
-    "bulk",
-    "replica",
-    "roster",
-    "seeds",
-];
-/// Modules of `hearsay-base` that `lib.rs` re-exports. Any module may import them.
+/// The directories of `crates/proto/src`, lowest layer first.
+const LAYERS: [&[&str]; 4] = [&["algorithms"], &["shared"], COMPONENTS, &["gossip"]];
+/// The directories of the engine's components, which must not import each other.
+const COMPONENTS: &[&str] = &["membership", "replication", "state", "health"];
+/// The directories that are one module. Each of the others groups several.
+const UNGROUPED: [&str; 2] = ["health", "gossip"];
+/// What `lib.rs` re-exports from `hearsay-base`. Any module may import it.
 const BASE: [&str; 4] = ["bucket", "rng", "tables", "time"];
-/// The engine's components, which must not import each other.
-const COMPONENTS: [&str; 15] = [
-    "blocked",
-    "forming",
-    "health",
-    "updates",
-    "handover",
-    "staleness",
-    "detector",
-    "relay",
-    "rumors",
-    "store",
-    "sync",
-    "join",
-    "transfer",
-    "acks",
-    "persistence",
-];
-const ENGINE: &str = "gossip";
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().and_then(Path::parent).unwrap().to_path_buf()
@@ -101,66 +61,6 @@ fn code(text: &str) -> Vec<&str> {
     lines
 }
 
-/// The modules that `code` refers to as `crate::x`, or as `crate::x::y` if that is a shared module.
-fn uses(code: &[&str]) -> BTreeSet<String> {
-    let text = code.join("\n");
-    text.match_indices("crate::")
-        .flat_map(|(at, _)| {
-            let rest = &text[at + "crate::".len()..];
-            if let Some(inner) = SHARED.iter().find(|m| m.contains("::") && rest.starts_with(**m)) {
-                return vec![(*inner).to_string()];
-            }
-            let word =
-                |s: &str| -> String { s.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect() };
-            match rest.strip_prefix('{') {
-                Some(list) => {
-                    list[..list.find('}').unwrap_or(0)].split(',').map(|s| word(s.trim())).collect()
-                }
-                None => vec![word(rest)],
-            }
-        })
-        .filter(|w| !w.is_empty() && !BASE.contains(&w.as_str()))
-        .collect()
-}
-
-fn module_of(src: &Path, file: &Path) -> String {
-    let path: Vec<_> = file.strip_prefix(src).unwrap().iter().map(|part| part.to_string_lossy()).collect();
-    let whole = path.join("::");
-    let whole = whole.trim_end_matches(".rs");
-    if SHARED.contains(&whole) { whole.to_string() } else { path[0].trim_end_matches(".rs").to_string() }
-}
-
-#[test]
-fn protocol_imports_point_downward_and_components_are_independent() {
-    let src = root().join("crates/proto/src");
-    let files = sources(&src);
-    assert!(files.len() > 20);
-    let mut faults = Vec::new();
-    for file in files.iter().filter(|f| !is_test(&src, f)) {
-        let module = module_of(&src, file);
-        if module == "lib" {
-            continue;
-        }
-        let text = fs::read_to_string(file).unwrap();
-        for used in uses(&code(&text)) {
-            if used == module {
-                continue;
-            }
-            let level = |name: &str| SHARED.iter().position(|m| *m == name);
-            let allowed = match (level(&module), level(&used)) {
-                (Some(own), Some(other)) => other < own,
-                (None, Some(_)) => module == ENGINE || COMPONENTS.contains(&module.as_str()),
-                (None, None) => module == ENGINE && COMPONENTS.contains(&used.as_str()),
-                (Some(_), None) => false,
-            };
-            if !allowed {
-                faults.push(format!("{} uses crate::{used}", file.strip_prefix(&src).unwrap().display()));
-            }
-        }
-    }
-    assert!(faults.is_empty(), "imports that point up or sideways:\n{}", faults.join("\n"));
-}
-
 /// Expands a `use` tree into its paths. For example, `a::{b, c::{d, e}}` has three.
 fn paths(tree: &str, before: &str, found: &mut Vec<String>) {
     let Some((head, (inner, _))) = tree.split_once('{').and_then(|(a, b)| Some((a, b.rsplit_once('}')?)))
@@ -196,39 +96,71 @@ fn named(own: &[String], path: &str, modules: &BTreeMap<Vec<String>, String>) ->
     Some(at)
 }
 
-/// A component is a top-level module of a crate. Its files may import each other and their parent.
-#[test]
-fn components_form_no_import_cycle() {
-    let mut faults = Vec::new();
-    for dir in crates().filter(|dir| dir.join("src").exists()) {
-        let (name, src) = (dir.file_name().unwrap().display(), dir.join("src"));
-        let files = sources(&src);
-        let module = |file: &PathBuf| -> Vec<String> {
-            let path = file.strip_prefix(&src).unwrap().with_extension("");
-            path.iter().map(|part| part.to_string_lossy().to_string()).filter(|part| part != "mod").collect()
-        };
-        let text = |file: &PathBuf| code(&fs::read_to_string(file).unwrap()).join("\n");
-        let is_root = |file: &Path| file == src.join("lib.rs") || file == src.join("main.rs");
-        let files = files.iter().filter(|file| !is_test(&src, file) && !is_root(file));
-        let modules: BTreeMap<Vec<String>, String> = files.map(|file| (module(file), text(file))).collect();
-        let components_used = |own: &Vec<String>| -> BTreeSet<String> {
-            let (text, mut found) = (&modules[own], Vec::new());
-            let begins = |line: &str| ["use ", "pub use "].iter().any(|word| line.starts_with(word));
-            for statement in text.split_inclusive(';').map(str::trim_start).filter(|text| begins(text)) {
-                let tree = statement.trim_end_matches(';').split_once("use ").unwrap().1;
+/// The modules that each module of a crate imports. A module is a top-level entry, or an entry of a directory
+/// that groups modules. Its files may import each other and their parent.
+fn imports(dir: &Path) -> BTreeMap<String, BTreeSet<String>> {
+    let (src, has_groups) = (dir.join("src"), dir.ends_with("proto"));
+    let path_of = |file: &PathBuf| -> Vec<String> {
+        let path = file.strip_prefix(&src).unwrap().with_extension("");
+        path.iter().map(|part| part.to_string_lossy().to_string()).filter(|part| part != "mod").collect()
+    };
+    let module_of = |path: &[String]| {
+        let depth = if has_groups && !UNGROUPED.contains(&path[0].as_str()) { 2 } else { 1 };
+        path[..depth.min(path.len())].join("/")
+    };
+    let text = |file: &PathBuf| code(&fs::read_to_string(file).unwrap()).join("\n");
+    let is_root = |file: &Path| file == src.join("lib.rs") || file == src.join("main.rs");
+    let files = sources(&src).into_iter().filter(|file| !is_test(&src, file) && !is_root(file));
+    let files: BTreeMap<Vec<String>, String> = files.map(|file| (path_of(&file), text(&file))).collect();
+    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (own, text) in &files {
+        let mut found = Vec::new();
+        for statement in text.split(';').map(str::trim_start) {
+            if let Some(tree) = ["use ", "pub use "].iter().find_map(|word| statement.strip_prefix(word)) {
                 paths(tree, "", &mut found);
             }
-            // Include qualified paths that are used without an import.
-            let is_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
-            found.extend(text.split(|c| !is_path(c)).filter(|path| path.contains("::")).map(str::to_owned));
-            let named = found.iter().filter_map(|path| named(own, path, &modules));
-            named.filter_map(|to| to.into_iter().next()).filter(|to| *to != own[0]).collect()
-        };
-        let mut imports: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
-        for own in modules.keys() {
-            imports.entry(&own[0]).or_default().extend(components_used(own));
         }
-        assert!(imports.values().any(|used| !used.is_empty()), "{name}: no import was found");
+        // Include qualified paths that are used without an import.
+        let is_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
+        let qualified = text.split(|c| !is_path(c)).filter(|path| path.contains("::"));
+        found.extend(qualified.map(str::to_owned));
+        let used = imports.entry(module_of(own)).or_default();
+        for path in found.iter().filter(|path| !path.ends_with("::")) {
+            let Some(to) = named(own, path, &files) else { continue };
+            if to.is_empty() {
+                let is_base = path.split("::").any(|part| BASE.contains(&part));
+                assert!(is_base || !has_groups, "{own:?} bypasses the layers with the re-export {path}");
+            } else if module_of(&to) != module_of(own) {
+                used.insert(module_of(&to));
+            }
+        }
+    }
+    assert!(imports.values().any(|used| !used.is_empty()), "{}: no import was found", dir.display());
+    imports
+}
+
+#[test]
+fn protocol_imports_point_downward_and_components_are_independent() {
+    let layer = |module: &str| {
+        let directory = module.split('/').next().unwrap();
+        let layer = LAYERS.iter().position(|layer| layer.contains(&directory));
+        layer.unwrap_or_else(|| panic!("{directory} has no layer"))
+    };
+    let mut faults = Vec::new();
+    for (module, used) in imports(&root().join("crates/proto")) {
+        let own = layer(&module);
+        let is_allowed = |other: usize| other < own || (other == own && LAYERS[own] != COMPONENTS);
+        let forbidden = used.iter().filter(|used| !is_allowed(layer(used)));
+        faults.extend(forbidden.map(|used| format!("{module} uses {used}")));
+    }
+    assert!(faults.is_empty(), "imports that point up or sideways:\n{}", faults.join("\n"));
+}
+
+#[test]
+fn modules_form_no_import_cycle() {
+    let mut faults = Vec::new();
+    for dir in crates().filter(|dir| dir.join("src").exists()) {
+        let (name, imports) = (dir.file_name().unwrap().display(), imports(&dir));
         let reaches = |from: &String, to: &String| {
             let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
             while let Some(at) = next.pop() {
@@ -281,13 +213,8 @@ fn crates_depend_downward_only() {
 fn the_protocol_forbids_unsafe_code_and_its_entry_point_only_re_exports() {
     let entry_point = fs::read_to_string(root().join("crates/proto/src/lib.rs")).unwrap();
     assert!(entry_point.contains("#![forbid(unsafe_code)]"));
-    for line in code(&entry_point) {
-        let ok = line.starts_with("pub mod ")
-            || line.starts_with("pub use ")
-            || line.starts_with("mod ")
-            || line.starts_with("use ")
-            || line == "#[doc(hidden)]"
-            || line.starts_with("#!");
+    for line in code(&entry_point).join(" ").split_terminator([';', ']']).map(str::trim) {
+        let ok = ["pub mod ", "pub use ", "mod ", "use ", "#!"].iter().any(|start| line.starts_with(start));
         assert!(ok, "lib.rs does more than re-export: {line}");
     }
 }

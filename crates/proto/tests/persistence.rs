@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use hearsay_proto::entry::Entry;
 use hearsay_proto::member::{Generation, Incarnation, Liveness, Member, MemberId, Profile, Tags};
-use hearsay_proto::persistence::rows::{Batch, Own, SavedPeer, Write};
 use hearsay_proto::persistence::{BATCH_DELAY, ROWS_MAX};
+use hearsay_proto::saved_rows::{Batch, Own, SavedPeer, Write};
 use hearsay_proto::time::{Mono, Now, Second, Stamp, Wall};
 use hearsay_proto::wire::{Framing, Limits, Message, decode};
 use hearsay_proto::{Config, Gossip, Identity, Output};

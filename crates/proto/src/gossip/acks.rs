@@ -1,19 +1,19 @@
-//! Connects the engine to [`ReplicationAcks`](crate::acks::ReplicationAcks), which tracks the members that
+//! Connects the engine to [`ReplicationAcks`](crate::replication::acks::ReplicationAcks), which tracks the members that
 //! have confirmed receiving a given version of a key.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
-use crate::acks::{AckAction, Target};
-use crate::budget::Class;
-use crate::entry::{Entry, Version};
-use crate::member::MemberId;
-use crate::output::CallError;
-use crate::record::{Record, RumorId};
-use crate::store::Retention;
+use crate::replication::acks::{AckAction, Target};
+use crate::shared::budget::Class;
+use crate::shared::entry::{Entry, Version};
+use crate::shared::member::MemberId;
+use crate::shared::output::CallError;
+use crate::shared::record::{Record, RumorId};
+use crate::shared::wire::{Message, PolledKey};
+use crate::state::store::Retention;
 use crate::time::Now;
-use crate::wire::{Message, PolledKey};
 
 /// An older write has passed or bypassed its collector.
 const EXPEDITED_WRITE_AGE_MAX: Duration = Duration::from_secs(1);

@@ -4,13 +4,13 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::Gossip;
-use crate::address::{AddressChoice, Local, VOTERS};
-use crate::budget::Class;
-use crate::member::MemberId;
-use crate::output::Event;
-use crate::record::Record;
+use crate::shared::address::{AddressChoice, Local, VOTERS};
+use crate::shared::budget::Class;
+use crate::shared::member::MemberId;
+use crate::shared::output::Event;
+use crate::shared::record::Record;
+use crate::shared::wire::Message;
 use crate::time::{Mono, Now};
-use crate::wire::Message;
 
 impl Gossip {
     /// Handles the machine's interface addresses, which the host reports at startup and after each change.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::member::{Generation, MemberId};
+use crate::shared::member::{Generation, MemberId};
 use crate::tables::remove_and_shrink;
 use crate::time::{CLOCK_AHEAD_MAX, Second, Wall};
 

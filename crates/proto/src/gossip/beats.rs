@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::member::MemberId;
+use crate::shared::member::MemberId;
+use crate::shared::wire::Roots;
 use crate::tables::remove_and_shrink;
 use crate::time::{Mono, Second};
-use crate::wire::Roots;
 
 /// Table size at which heartbeats older than [`PENDING_BEAT_TTL`] are pruned.
 const PENDING_BEATS_PRUNE_AT: usize = 256;

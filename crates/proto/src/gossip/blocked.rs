@@ -1,12 +1,12 @@
 //! Connects the reports of blocked event loops to the host and the network.
 
 use super::Gossip;
-use crate::blocked::{BlockReport, OwnBlocks};
-use crate::budget::Class;
-use crate::member::{MemberId, Profile};
-use crate::output::Event;
+use crate::membership::blocked::{BlockReport, OwnBlocks};
+use crate::shared::budget::Class;
+use crate::shared::member::{MemberId, Profile};
+use crate::shared::output::Event;
+use crate::shared::wire::LoopStatus;
 use crate::time::{Mono, Now};
-use crate::wire::LoopStatus;
 
 impl Gossip {
     /// Reports to all peers that the application's event loop has been blocked since `since`.

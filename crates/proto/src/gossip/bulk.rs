@@ -7,18 +7,18 @@ use hearsay_base::{RoundTrip, RoundTrips};
 
 use super::Gossip;
 use super::records::{Source, find_for_repair};
-use crate::bulk::{BulkStreams, StreamState};
-use crate::config::Config;
-use crate::entry::EntryRef;
-use crate::member::{COLLECTS_BATCHES, MemberId, REPAIRS_BY_STREAM, TAKES_BATCHES};
-use crate::output::StreamId;
-use crate::record::{Record, Tree};
-use crate::relay::{BatchTask, COLLECTOR_BYTES_PER_SECOND_MIN, Relay};
-use crate::roster::Roster;
-use crate::sync::RepairSource;
+use crate::replication::relay::{BatchTask, COLLECTOR_BYTES_PER_SECOND_MIN, Relay};
+use crate::replication::sync::RepairSource;
+use crate::replication::transfer::Transfer;
+use crate::shared::bulk::{BulkStreams, StreamState};
+use crate::shared::config::Config;
+use crate::shared::entry::EntryRef;
+use crate::shared::member::{COLLECTS_BATCHES, MemberId, REPAIRS_BY_STREAM, TAKES_BATCHES};
+use crate::shared::output::StreamId;
+use crate::shared::record::{Record, Tree};
+use crate::shared::roster::Roster;
+use crate::shared::wire::{Message, Span, append_to_batch, decode_batch};
 use crate::time::{Mono, Now};
-use crate::transfer::Transfer;
-use crate::wire::{Message, Span, append_to_batch, decode_batch};
 
 struct Streams<'a> {
     now: Mono,

@@ -2,12 +2,12 @@
 //! STORE_FULL to the writers of rejected entries.
 
 use super::Gossip;
-use crate::budget::Class;
 use crate::health::StoreLevel;
-use crate::member::MemberId;
-use crate::store::{HeapUse, Intake, Usage, UsageScan};
+use crate::shared::budget::Class;
+use crate::shared::member::MemberId;
+use crate::shared::wire::Message;
+use crate::state::store::{HeapUse, Intake, Usage, UsageScan};
 use crate::time::Now;
-use crate::wire::Message;
 
 impl Gossip {
     /// Sets whether memory is exhausted. While it is, the store rejects replicated entries that would make it

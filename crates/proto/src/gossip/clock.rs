@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::Gossip;
 use super::notice_limiter::Notice;
-use crate::budget::Class;
-use crate::join::JoinAction;
-use crate::member::{Generation, MemberId};
-use crate::output::Event;
-use crate::roster::GENERATION_AHEAD_MAX;
+use crate::membership::join::JoinAction;
+use crate::shared::budget::Class;
+use crate::shared::member::{Generation, MemberId};
+use crate::shared::output::Event;
+use crate::shared::roster::GENERATION_AHEAD_MAX;
+use crate::shared::wire::Message;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Stamp};
-use crate::wire::Message;
 
 impl Gossip {
     /// Resets this member's generation (its start time) if that lies far in the future and there are no live

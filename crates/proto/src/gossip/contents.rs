@@ -2,8 +2,8 @@
 
 use std::net::SocketAddr;
 
-use crate::join::HOP_REFUSED;
-use crate::wire::{Cluster, HOP_COLD, Message};
+use crate::membership::join::HOP_REFUSED;
+use crate::shared::wire::{Cluster, HOP_COLD, Message};
 
 /// A summary of a datagram's messages.
 #[derive(Default)]

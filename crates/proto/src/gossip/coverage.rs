@@ -5,15 +5,15 @@ use std::sync::Arc;
 use super::Gossip;
 use super::notice_limiter::Notice;
 use super::records::Source;
-use crate::budget::Class;
-use crate::config::RepairRule;
-use crate::coverage::{digest, messages};
-use crate::entry::Entry;
-use crate::join::Matched;
-use crate::member::{MERGES_HISTORIES, MemberId};
-use crate::store::MergedEntry;
+use crate::membership::join::Matched;
+use crate::shared::budget::Class;
+use crate::shared::config::RepairRule;
+use crate::shared::coverage::{digest, messages};
+use crate::shared::entry::Entry;
+use crate::shared::member::{MERGES_HISTORIES, MemberId};
+use crate::shared::wire::{CoverageRows, Message};
+use crate::state::store::MergedEntry;
 use crate::time::{Now, Second};
-use crate::wire::{CoverageRows, Message};
 
 /// An entry that arrives this long after its write was missed rather than in flight.
 const IN_FLIGHT_SECS_MAX: u32 = 20;

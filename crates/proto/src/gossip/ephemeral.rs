@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
-use crate::entry::{Entry, Key};
-use crate::member::MemberId;
-use crate::output::{CallError, Written};
+use crate::shared::entry::{Entry, Key};
+use crate::shared::member::MemberId;
+use crate::shared::output::{CallError, Written};
 use crate::time::{Mono, Now};
 
 /// Delay before retrying to write an ephemeral value that did not fit in the store.

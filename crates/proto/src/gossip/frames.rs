@@ -4,10 +4,10 @@ use super::Gossip;
 use super::bulk::is_session_message;
 use super::inbound::Sender;
 use super::records::Source;
-use crate::output::StreamId;
+use crate::replication::transfer::Delivered;
+use crate::shared::output::StreamId;
+use crate::shared::wire::{self, Framing, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_UNREADY, Message};
 use crate::time::Now;
-use crate::transfer::Delivered;
-use crate::wire::{self, Framing, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_UNREADY, Message};
 
 impl Gossip {
     /// Handles a frame from a stream. The host must have decrypted and authenticated it.

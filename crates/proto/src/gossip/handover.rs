@@ -1,22 +1,22 @@
-//! Connects [`Handover`](crate::handover::Handover) to the store and the send queue. A leaving member uses it
+//! Connects [`Handover`](crate::replication::handover::Handover) to the store and the send queue. A leaving member uses it
 //! to make sure that a remaining member has its writes (`J5`).
 
 use std::time::Duration;
 
 use super::Gossip;
 use super::retention::writer_of;
-use crate::budget::Class;
-use crate::config::RepairRule;
-use crate::entry::{Entry, Version};
-use crate::handover::HandoverEntries;
-use crate::member::{CAPABILITIES, MemberId};
-use crate::output::Event;
-use crate::record::{Record, RumorId};
-use crate::replica::Known;
-use crate::roster::Roster;
-use crate::store::{Retention, Store};
+use crate::replication::handover::HandoverEntries;
+use crate::shared::budget::Class;
+use crate::shared::config::RepairRule;
+use crate::shared::entry::{Entry, Version};
+use crate::shared::member::{CAPABILITIES, MemberId};
+use crate::shared::output::Event;
+use crate::shared::record::{Record, RumorId};
+use crate::shared::replica::Known;
+use crate::shared::roster::Roster;
+use crate::shared::wire::{HOP_COLD, Message};
+use crate::state::store::{Retention, Store};
 use crate::time::{Now, Second};
-use crate::wire::{HOP_COLD, Message};
 
 /// The store, together with the member table that resolves the writers of its entries.
 struct Entries<'a>(&'a Store, &'a Roster);

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use hearsay_locks::Body;
 
 use super::Gossip;
-use crate::member::{HAS_NOISE, MemberId};
-use crate::wire::{HEADER_BOUND, Message};
+use crate::shared::member::{HAS_NOISE, MemberId};
+use crate::shared::wire::{HEADER_BOUND, Message};
 
 /// Returns a copy of a plaintext datagram, marked so that the host authenticates it for the process `to`
 /// only.

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
-use crate::budget::Class;
-use crate::forming::{Forming, Sign};
 use crate::health::{ClockOff, Lost, live_peers};
-use crate::member::{Member, MemberId};
-use crate::output::{Event, StreamId};
-use crate::store::{Filling, Quota, Usage};
+use crate::membership::forming::{Forming, Sign};
+use crate::shared::budget::Class;
+use crate::shared::member::{Member, MemberId};
+use crate::shared::output::{Event, StreamId};
+use crate::shared::wire::{self, Cluster, Framing, Header, Message};
+use crate::state::store::{Filling, Quota, Usage};
 use crate::time::Now;
-use crate::wire::{self, Cluster, Framing, Header, Message};
 
 /// The current health signals. A field is empty, `None` or zero if it has nothing to report.
 #[derive(Clone, PartialEq, Debug, Default)]

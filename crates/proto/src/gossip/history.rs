@@ -3,13 +3,13 @@
 
 use super::Gossip;
 use super::notice_limiter::Notice;
-use crate::budget::Class;
-use crate::entry::Version;
 use crate::health::Discarded;
-use crate::history::{Birth, Births, DiscardReason, is_marked};
-use crate::member::{MERGES_HISTORIES, MemberId};
+use crate::shared::budget::Class;
+use crate::shared::entry::Version;
+use crate::shared::history::{Birth, Births, DiscardReason, is_marked};
+use crate::shared::member::{MERGES_HISTORIES, MemberId};
+use crate::shared::wire::Message;
 use crate::time::Now;
-use crate::wire::Message;
 
 impl Gossip {
     /// The entries that this member has discarded in the merges of the last hour.

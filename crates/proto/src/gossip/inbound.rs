@@ -8,19 +8,19 @@ use super::bulk::shed_entries;
 use super::contents::DatagramSummary;
 use super::notice_limiter::Notice;
 use super::records::{MerkleTrees, Source, find_record, with_dead_as_suspect};
-use crate::budget::Class;
-use crate::detector::AckMatch;
-use crate::forming::Sign;
-use crate::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
-use crate::member::{Claim, Liveness, Member, MemberId};
-use crate::record::{Record, RumorId, Tree};
-use crate::replica::Known;
-use crate::sync::{self, Comparison, LocalRoots};
-use crate::time::{Mono, Now, Second};
-use crate::wire::{
+use crate::membership::detector::AckMatch;
+use crate::membership::forming::Sign;
+use crate::membership::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
+use crate::replication::sync::{self, Comparison, LocalRoots};
+use crate::shared::budget::Class;
+use crate::shared::member::{Claim, Liveness, Member, MemberId};
+use crate::shared::record::{Record, RumorId, Tree};
+use crate::shared::replica::Known;
+use crate::shared::wire::{
     self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HEADER_PARTIAL,
     HEADER_UNREADY, HOP_COLD, Message, Page, Roots,
 };
+use crate::time::{Mono, Now, Second};
 
 /// Delay between admitting a joining member and first contacting it.
 const FIRST_CONTACT_DELAY: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use super::Gossip;
-use crate::member::{Liveness, MemberId};
-use crate::output::{CallError, Event};
-use crate::record::Record;
+use crate::shared::member::{Liveness, MemberId};
+use crate::shared::output::{CallError, Event};
+use crate::shared::record::Record;
 use crate::time::{Mono, Now};
 
 /// If the leave timer fires more than this late, the process is assumed to have been paused, and the leave

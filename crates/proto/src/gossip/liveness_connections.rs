@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::Gossip;
-use crate::budget::Class;
-use crate::member::{Accuser, Claim, Liveness, MemberId};
-use crate::output::{Output, SeedCheck};
+use crate::shared::budget::Class;
+use crate::shared::member::{Accuser, Claim, Liveness, MemberId};
+use crate::shared::output::{Output, SeedCheck};
+use crate::shared::wire::{self, HEADER_BYTES, Header, Message};
 use crate::time::Now;
-use crate::wire::{self, HEADER_BYTES, Header, Message};
 
 /// The member at the other end of a liveness connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

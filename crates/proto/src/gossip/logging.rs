@@ -1,12 +1,12 @@
 //! Builds and emits [`logging`] records from the evidence of the failure detector and the store.
 
 use super::Gossip;
-use crate::detector::VerdictInfo;
-use crate::entry::Entry;
 use crate::health::logging::{self, Rejection};
-use crate::member::MemberId;
-use crate::output::Event;
-use crate::store::RefusedEntry;
+use crate::membership::detector::VerdictInfo;
+use crate::shared::entry::Entry;
+use crate::shared::member::MemberId;
+use crate::shared::output::Event;
+use crate::state::store::RefusedEntry;
 use crate::time::Now;
 
 impl Gossip {

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Gossip, check_tags};
-use crate::budget::Class;
-use crate::member::{Liveness, Member, MemberId, Tags, has_tags};
-use crate::messenger_interface::{FromEngine, Peer, ToEngine, View};
-use crate::output::CallError;
+use crate::shared::budget::Class;
+use crate::shared::member::{Liveness, Member, MemberId, Tags, has_tags};
+use crate::shared::messenger_interface::{FromEngine, Peer, ToEngine, View};
+use crate::shared::output::CallError;
+use crate::shared::wire::{Message, message_bytes};
 use crate::time::{Now, Wall};
-use crate::wire::{Message, message_bytes};
 
 /// The topic on which the `keys install` command distributes encryption keys; also defined in
 /// `ts/messages/topic.ts`. Its direct messages are sent only over streams, because datagrams lack forward

@@ -50,45 +50,47 @@ use std::sync::Arc;
 
 use hearsay_locks::Locks;
 
-use crate::acks::ReplicationAcks;
-use crate::address::{OBSERVED_MAX, ObservedAddresses, OwnAddress};
-use crate::blocked::BlockedLoops;
-pub use crate::blocked::{BlockReport, OwnBlocks};
-use crate::budget::Budget;
-use crate::config::Config;
-pub use crate::config::Seed;
-use crate::detector::Detector;
-use crate::entry::{Key, Version};
-use crate::forming::Forming;
-pub use crate::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus, Sign};
-use crate::handover::Handover;
 pub use crate::health::{ClockOff, Discarded};
 use crate::health::{Discards, Health};
-pub use crate::history::DiscardReason;
-use crate::join::Join;
-use crate::member::{
+use crate::membership::blocked::BlockedLoops;
+pub use crate::membership::blocked::{BlockReport, OwnBlocks};
+use crate::membership::detector::Detector;
+use crate::membership::forming::Forming;
+pub use crate::membership::forming::{RecoveryCall, RecoveryPlan, RecoveryStatus, Sign};
+use crate::membership::join::Join;
+use crate::replication::acks::ReplicationAcks;
+use crate::replication::handover::Handover;
+use crate::replication::relay::Relay;
+use crate::replication::rumors::Rumors;
+use crate::replication::staleness::Staleness;
+use crate::replication::sync::Sync;
+use crate::replication::sync::members::MemberIndex;
+use crate::replication::transfer::Transfer;
+use crate::rng::Rng;
+use crate::shared::address::{OBSERVED_MAX, ObservedAddresses, OwnAddress};
+use crate::shared::budget::Budget;
+use crate::shared::config::Config;
+pub use crate::shared::config::Seed;
+use crate::shared::entry::{Key, Version};
+pub use crate::shared::history::DiscardReason;
+use crate::shared::member::{
     EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, Incarnation, Liveness, MERGES_HISTORIES, Member,
     MemberId, Profile, READS_PARTIAL_LISTS, REPORTS_BLOCKED_LOOP, RESERVES_STAMPS, SHORTENS_TOMBSTONES,
     TAGS_BYTES_MAX, Tags, tags_bytes,
 };
-use crate::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
-use crate::mtu::MtuDiscovery;
-use crate::output::{CallError, Event, Output, StreamId};
-use crate::persistence::Persistence;
-use crate::record::RecordHasher;
-use crate::relay::Relay;
-use crate::rng::Rng;
-use crate::roster::{GENERATION_AHEAD_MAX, Roster};
-use crate::rumors::Rumors;
-use crate::staleness::Staleness;
-use crate::store::Store;
-use crate::sync::Sync;
-use crate::sync::members::MemberIndex;
+use crate::shared::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
+use crate::shared::mtu::MtuDiscovery;
+use crate::shared::output::{CallError, Event, Output, StreamId};
+use crate::shared::record::RecordHasher;
+use crate::shared::roster::{GENERATION_AHEAD_MAX, Roster};
+use crate::shared::wire;
+use crate::state::persistence::Persistence;
+use crate::state::store::Store;
+use crate::state::updates::Updates;
+pub use crate::state::updates::{
+    UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten,
+};
 use crate::time::{Mono, Now};
-use crate::transfer::Transfer;
-use crate::updates::Updates;
-pub use crate::updates::{UpdateObstacle, UpdateRule, UpdateStatus, UpdateTtl, UpdateWrite, UpdateWritten};
-use crate::wire;
 
 use arriving_peers::ArrivingPeers;
 use beats::PendingBeats;
@@ -446,7 +448,7 @@ impl Gossip {
             ("observed addresses", self.observed_addresses.len(), OBSERVED_MAX),
             self.beats.size(),
             ("outbox", self.outbox.len, outbound::OUTBOX_MAX),
-            ("waits for confirmation", self.acks.len(), crate::acks::WAITERS_MAX),
+            ("waits for confirmation", self.acks.len(), crate::replication::acks::WAITERS_MAX),
         ];
         let per_peer = self
             .staleness

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use super::Gossip;
-use crate::budget::{Class, DATAGRAM_OVERHEAD};
-use crate::member::MemberId;
-use crate::record::RumorId;
+use crate::shared::budget::{Class, DATAGRAM_OVERHEAD};
+use crate::shared::member::MemberId;
+use crate::shared::record::RumorId;
+use crate::shared::wire::{CLAIMS_MAX, HEADER_BYTES, HOP_COLD, Message};
 use crate::time::Now;
-use crate::wire::{CLAIMS_MAX, HEADER_BYTES, HOP_COLD, Message};
 
 /// The encoded size of an MTU probe without its padding bytes: a PING and an empty PADDING message.
 const PROBE_BYTES: usize = 7 + 3;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::health::CLOCK_SEND_INTERVAL;
-use crate::member::MemberId;
+use crate::shared::member::MemberId;
 use crate::tables::Recent;
 use crate::time::Mono;
 

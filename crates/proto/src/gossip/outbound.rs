@@ -9,16 +9,16 @@ use std::sync::Arc;
 use hearsay_locks::Body;
 
 use super::{Gossip, handshakes};
-use crate::budget::{Class, DATAGRAM_OVERHEAD};
-use crate::member::{Claim, MemberId};
-use crate::output::{Output, StreamId};
-use crate::record::{RumorId, Tree};
-use crate::relay::RelayContext;
-use crate::time::{Mono, Now};
-use crate::wire::{
+use crate::replication::relay::RelayContext;
+use crate::shared::budget::{Class, DATAGRAM_OVERHEAD};
+use crate::shared::member::{Claim, MemberId};
+use crate::shared::output::{Output, StreamId};
+use crate::shared::record::{RumorId, Tree};
+use crate::shared::wire::{
     self, CLAIMS_MAX, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_RELAYS,
     HEADER_UNREADY, Header, Message,
 };
+use crate::time::{Mono, Now};
 
 /// Maximum number of queued messages. Further messages are dropped and counted as overload.
 pub(super) const OUTBOX_MAX: usize = 16_384;

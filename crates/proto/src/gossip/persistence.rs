@@ -2,14 +2,14 @@
 
 use super::Gossip;
 use super::outbound::ReadyOutput;
-use crate::config::RepairRule;
-use crate::history::Birth;
-use crate::member::HAS_STORAGE;
-use crate::output::Output;
-use crate::persistence;
-use crate::persistence::rows::{Batch, VoterList, Write};
-use crate::record::{EntryHash, RecordHasher};
-use crate::store::PREFETCHED_ENTRIES;
+use crate::shared::config::RepairRule;
+use crate::shared::history::Birth;
+use crate::shared::member::HAS_STORAGE;
+use crate::shared::output::Output;
+use crate::shared::record::{EntryHash, RecordHasher};
+use crate::shared::saved_rows::{Batch, VoterList, Write};
+use crate::state::persistence;
+use crate::state::store::PREFETCHED_ENTRIES;
 use crate::time::{Now, Stamp};
 
 /// A member that has restored at least this many entries from disk skips the full state download when it

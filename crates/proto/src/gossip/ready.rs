@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
-use crate::budget::Class;
-use crate::config::RepairRule;
-use crate::forming::Forming;
-use crate::member::MemberId;
+use crate::membership::forming::Forming;
+use crate::shared::budget::Class;
+use crate::shared::config::RepairRule;
+use crate::shared::member::MemberId;
+use crate::shared::wire::{AWAITS_MAX, Message};
 use crate::time::{Mono, Now, Second};
-use crate::wire::{AWAITS_MAX, Message};
 
 impl Gossip {
     pub(super) fn ready_deadline(&self) -> Mono {

@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
-use crate::budget::Class;
-use crate::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
-use crate::history::{DiscardReason, is_marked};
-use crate::member::{Claim, HAS_STORAGE, Liveness, Member, MemberId};
-use crate::output::{Change, ChangeKind, Event};
-use crate::record::{EntryHash, Record, RumorId, Tree};
-use crate::replica::{Replica, Replicas};
-use crate::roster::{Merged, Roster};
-use crate::store::{MergedEntry, PREFETCHED_ENTRIES, RefusedEntry, Retention, Store, is_discard};
-use crate::sync::members::MemberIndex;
-use crate::sync::{Arrived, Divergence, Found, MergeOutcome};
+use crate::replication::sync::members::MemberIndex;
+use crate::replication::sync::{Arrived, Divergence, Found, MergeOutcome};
+use crate::shared::budget::Class;
+use crate::shared::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
+use crate::shared::history::{DiscardReason, is_marked};
+use crate::shared::member::{Claim, HAS_STORAGE, Liveness, Member, MemberId};
+use crate::shared::output::{Change, ChangeKind, Event};
+use crate::shared::record::{EntryHash, Record, RumorId, Tree};
+use crate::shared::replica::{Replica, Replicas};
+use crate::shared::roster::{Merged, Roster};
+use crate::shared::wire::{Compared, HOP_COLD, Message, Span};
+use crate::state::store::{MergedEntry, PREFETCHED_ENTRIES, RefusedEntry, Retention, Store, is_discard};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
-use crate::wire::{Compared, HOP_COLD, Message, Span};
 
 /// How a record arrived, which determines how it is forwarded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

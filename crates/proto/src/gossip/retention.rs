@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use super::Gossip;
-use crate::entry::Version;
-use crate::history::is_marked;
-use crate::member::MemberId;
 use crate::rng::Rng;
-use crate::roster::{Roster, ring_position};
-use crate::store::Retention;
+use crate::shared::entry::Version;
+use crate::shared::history::is_marked;
+use crate::shared::member::MemberId;
+use crate::shared::roster::{Roster, ring_position};
+use crate::state::store::Retention;
 use crate::time::Now;
 
 /// Generates a random member ID. The ID is never 0, and avoids the bit patterns that mark a short

@@ -1,7 +1,7 @@
 //! Commands for point-in-time snapshots of the store, and for checking that a restore fits.
 
 use super::Gossip;
-use crate::store::SnapshotPage;
+use crate::state::store::SnapshotPage;
 use crate::time::Now;
 
 impl Gossip {

@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Gossip;
-use crate::entry::Entry;
 use crate::health::Moment;
-use crate::history::DiscardReason;
-use crate::join::{JoinAction, Matched};
-use crate::member::{Generation, MemberId};
-use crate::output::{ChangeKind, Event};
-use crate::staleness::{HistorySummary, Reconciliation};
+use crate::membership::join::{JoinAction, Matched};
+use crate::replication::staleness::{HistorySummary, Reconciliation};
+use crate::shared::entry::Entry;
+use crate::shared::history::DiscardReason;
+use crate::shared::member::{Generation, MemberId};
+use crate::shared::output::{ChangeKind, Event};
+use crate::shared::wire::Message;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
-use crate::wire::Message;
 
 impl Gossip {
     /// Records that this member and `peer` had the same entries in their snapshots of the second `settled`.

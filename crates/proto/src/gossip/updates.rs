@@ -7,20 +7,20 @@ use std::time::Duration;
 use hearsay_locks::types::LockKey;
 
 use super::Gossip;
-use crate::budget::Class;
-use crate::detector::Detector;
-use crate::entry::{Entry, Version};
-use crate::history::Ranking;
-use crate::member::MemberId;
-use crate::output::{CallError, Event};
-use crate::roster::Roster;
-use crate::store::Store;
-use crate::time::{HybridClock, Mono, Now};
-use crate::updates::{
+use crate::membership::detector::Detector;
+use crate::shared::budget::Class;
+use crate::shared::entry::{Entry, Version};
+use crate::shared::history::Ranking;
+use crate::shared::member::MemberId;
+use crate::shared::output::{CallError, Event};
+use crate::shared::roster::Roster;
+use crate::shared::wire::Message;
+use crate::state::store::Store;
+use crate::state::updates::{
     PeerProbes, UpdateAction, UpdateContext, UpdateRule, UpdateStatus, UpdateStore, UpdateView, UpdateWrite,
     UpdateWritten, Updates, WritePlan,
 };
-use crate::wire::Message;
+use crate::time::{HybridClock, Mono, Now};
 
 impl UpdateStore for Store {
     fn get(&self, now: Now, key: &[u8]) -> Option<Arc<Entry>> {

@@ -10,15 +10,15 @@ use hearsay_locks::{Body, Domains, LockMessage, Placement, Voting};
 
 use super::Gossip;
 use super::retention::generate_member_id;
-use crate::config::Config;
 use crate::health::scan_interval;
-use crate::member::{
+use crate::rng::Rng;
+use crate::shared::config::Config;
+use crate::shared::member::{
     CAN_RETIRE, DECLINES_TO_VOTE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, OFFERS_TO_VOTE, Profile,
 };
-use crate::rng::Rng;
+use crate::shared::wire::{HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_UNREADY, Header};
+use crate::state::updates::UpdateRule;
 use crate::time::{Mono, Now};
-use crate::updates::UpdateRule;
-use crate::wire::{HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_UNREADY, Header};
 
 /// Bit offset within a member ID of the hash that identifies the member's machine. The hash sits in the
 /// middle, because the lower 32 bits set the ring position and the top bits order the IDs, so both must stay

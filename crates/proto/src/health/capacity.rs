@@ -7,9 +7,9 @@ use std::time::Duration;
 use hearsay_base::Backoff;
 
 use super::heal::Heal;
-use crate::config::Config;
-use crate::member::MemberId;
-use crate::roster::Roster;
+use crate::shared::config::Config;
+use crate::shared::member::MemberId;
+use crate::shared::roster::Roster;
 use crate::tables::Recent;
 use crate::time::{Mono, Now, Second};
 

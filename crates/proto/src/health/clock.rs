@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::member::{Member, MemberId};
-use crate::roster::{GENERATION_AHEAD_MAX, Roster};
+use crate::shared::member::{Member, MemberId};
+use crate::shared::roster::{GENERATION_AHEAD_MAX, Roster};
 use crate::tables::{Recent, make_room};
 use crate::time::{Mono, Now, millis};
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::history::DiscardReason;
-use crate::log_record::{Fact, LogLevel, LogRecord};
+use crate::shared::history::DiscardReason;
+use crate::shared::log_record::{Fact, LogLevel, LogRecord};
 use crate::time::Mono;
 
 /// How long `health()` reports a discard.

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::member::MemberId;
-use crate::metrics::SyncMetrics;
-use crate::output::Healed;
-use crate::roster::Roster;
+use crate::shared::member::MemberId;
+use crate::shared::metrics::SyncMetrics;
+use crate::shared::output::Healed;
+use crate::shared::roster::Roster;
 use crate::tables::Recent;
 use crate::time::{Mono, Now, Second};
 

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::entry::NAMESPACED;
-use crate::log_record::{Fact, LogLevel, LogRecord};
-use crate::member::{Accuser, MemberId};
-use crate::roster::Roster;
+use crate::shared::entry::NAMESPACED;
+use crate::shared::log_record::{Fact, LogLevel, LogRecord};
+use crate::shared::member::{Accuser, MemberId};
+use crate::shared::roster::Roster;
 use crate::time::Mono;
 
 /// Entries that the store rejects for the same reason are logged at most this often, with a count.

@@ -21,8 +21,8 @@ pub use discards::{Discarded, Discards};
 pub use heal::Moment;
 pub use reports::Lost;
 
-use crate::config::Config;
-use crate::roster::Roster;
+use crate::shared::config::Config;
+use crate::shared::roster::Roster;
 use crate::time::Mono;
 
 /// Up to this many members, a health check may read the whole member table each time.

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::member::{Liveness, MemberId, Profile};
-use crate::roster::Roster;
+use crate::shared::member::{Liveness, MemberId, Profile};
+use crate::shared::roster::Roster;
 use crate::time::Now;
 
 /// A new process can count as the replacement of a dead member if it started at most this many milliseconds
@@ -96,7 +96,7 @@ pub(super) fn replaced_members(now: Now, roster: &Roster) -> BTreeSet<MemberId> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::{Generation, Tags};
+    use crate::shared::member::{Generation, Tags};
 
     const MINUTE: u64 = 60_000;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::replaced::replaced_members;
 use super::{live_peers, scan_interval};
-use crate::member::{Liveness, MemberId};
-use crate::roster::Roster;
+use crate::shared::member::{Liveness, MemberId};
+use crate::shared::roster::Roster;
 use crate::tables::Recent;
 use crate::time::{Mono, Now};
 
@@ -201,8 +201,8 @@ fn find_lost(now: Now, roster: &Roster) -> Vec<(MemberId, Mono)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::{Generation, Incarnation, Member, Profile, Tags};
-    use crate::record::RecordHasher;
+    use crate::shared::member::{Generation, Incarnation, Member, Profile, Tags};
+    use crate::shared::record::RecordHasher;
 
     fn member(id: u16) -> Member {
         let (name, address) = (Arc::from(format!("m{id}")), SocketAddr::from(([127, 0, 0, 1], id)));

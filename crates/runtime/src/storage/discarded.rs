@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use hearsay_proto::entry::{Entry, Key, NAMESPACED};
 use hearsay_proto::log_record::{Fact, to_json};
-use hearsay_proto::persistence::rows::Own;
+use hearsay_proto::saved_rows::Own;
 use hearsay_proto::time::Wall;
 use ring::digest::{Context, SHA256};
 

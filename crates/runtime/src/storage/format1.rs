@@ -16,7 +16,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use hearsay_locks::types::{LastVote, SavedVote, VOTERS_MAX};
 use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId, NAME_BYTES_MAX};
-use hearsay_proto::persistence::rows::{SavedPeer, VoterList, Write};
+use hearsay_proto::saved_rows::{SavedPeer, VoterList, Write};
 use hearsay_proto::wire::{Field, SavedVoter, name_is_valid};
 
 use super::rows::vote_with_terms;

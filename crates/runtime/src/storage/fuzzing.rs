@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use hearsay_proto::persistence::rows::Write;
+use hearsay_proto::saved_rows::Write;
 
 use super::disk::Disk;
 use super::files::Files as _;

@@ -14,7 +14,7 @@ use hearsay_proto::coverage::Coverage;
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::history::{Births, Ranking, is_marked};
 use hearsay_proto::member::MemberId;
-use hearsay_proto::persistence::rows::{Own, RowKey, SavedCoverage, SavedPeer, VoterList, Write};
+use hearsay_proto::saved_rows::{Own, RowKey, SavedCoverage, SavedPeer, VoterList, Write};
 use hearsay_proto::time::{Second, Wall};
 use hearsay_proto::wire::SavedVoter;
 

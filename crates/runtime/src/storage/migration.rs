@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use hearsay_proto::persistence::rows::Write;
+use hearsay_proto::saved_rows::Write;
 
 use super::files::Files;
 use super::log::{FIRST_BATCH_AT, FORMAT, PREVIOUS_FORMAT, read_label};

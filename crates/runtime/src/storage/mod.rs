@@ -28,7 +28,7 @@ mod writer;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use hearsay_proto::persistence::rows::{Own, Write};
+use hearsay_proto::saved_rows::{Own, Write};
 
 use crate::error::Error;
 use discarded::DiscardFiles;

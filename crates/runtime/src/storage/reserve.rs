@@ -10,7 +10,7 @@
 
 use std::collections::HashSet;
 
-use hearsay_proto::persistence::rows::Write;
+use hearsay_proto::saved_rows::Write;
 
 use super::log::{FIRST_BATCH_AT, Log};
 use super::rows;

@@ -14,7 +14,7 @@ use hearsay_locks::types::{LastVote, SavedVote, VotedTerms};
 use hearsay_proto::entry::{Entry, KEY_BYTES_MAX};
 use hearsay_proto::history::Births;
 use hearsay_proto::member::{MemberId, NAME_BYTES_MAX};
-use hearsay_proto::persistence::rows::{Own, Saved, SavedCoverage, SavedPeer, VoterList, Write};
+use hearsay_proto::saved_rows::{Own, Saved, SavedCoverage, SavedPeer, VoterList, Write};
 use hearsay_proto::wire::{Decode, Field, Form, Limits, Reader, Rest, SavedVoter, Sink, name_is_valid};
 
 const OWN: u8 = 1;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
-use hearsay_proto::persistence::rows::{Batch, Write};
+use hearsay_proto::saved_rows::{Batch, Write};
 use tokio::sync::oneshot;
 
 use super::{DiskStore, Failure};

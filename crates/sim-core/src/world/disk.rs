@@ -8,8 +8,8 @@ use std::time::Duration;
 use hearsay_proto::Gossip;
 use hearsay_proto::entry::Entry;
 use hearsay_proto::member::{Generation, MemberId};
-use hearsay_proto::persistence::rows::{Batch, Own, RowKey, Write};
 use hearsay_proto::rng::Rng;
+use hearsay_proto::saved_rows::{Batch, Own, RowKey, Write};
 use hearsay_proto::time::{Now, Second};
 
 use super::World;

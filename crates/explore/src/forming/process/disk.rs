@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use hearsay_locks::types::VoteRow;
 use hearsay_proto::member::{Incarnation, Member, Profile};
-use hearsay_proto::persistence::rows::{Own, RowKey, SavedPeer, Write};
+use hearsay_proto::saved_rows::{Own, RowKey, SavedPeer, Write};
 use hearsay_proto::time::Stamp;
 
 use super::Process;

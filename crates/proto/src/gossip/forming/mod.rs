@@ -8,16 +8,16 @@ use std::net::{IpAddr, SocketAddr};
 use hearsay_base::RoundTrip;
 
 use super::Gossip;
-use crate::address::{ObservedAddresses, OwnAddress};
-use crate::budget::Class;
-use crate::detector::Detector;
-use crate::forming::{Action, Context, Forming, Observations, View, Witnesses};
-use crate::join::Join;
-use crate::member::MemberId;
-use crate::output::{Event, Output, SeedCheck};
-use crate::roster::Roster;
+use crate::membership::detector::Detector;
+use crate::membership::forming::{Action, Context, Forming, Observations, View, Witnesses};
+use crate::membership::join::Join;
+use crate::shared::address::{ObservedAddresses, OwnAddress};
+use crate::shared::budget::Class;
+use crate::shared::member::MemberId;
+use crate::shared::output::{Event, Output, SeedCheck};
+use crate::shared::roster::Roster;
+use crate::shared::wire::{self, Framing, HEADER_OBJECTS, Message};
 use crate::time::{Mono, Now};
-use crate::wire::{self, Framing, HEADER_OBJECTS, Message};
 pub use queries::BootstrapProblem;
 
 struct Observed<'a> {

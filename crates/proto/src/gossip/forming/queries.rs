@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::forming::{Census, Forming};
 use crate::gossip::Gossip;
-use crate::member::MemberId;
+use crate::membership::forming::{Census, Forming};
+use crate::shared::member::MemberId;
 use crate::time::Now;
 
 /// Why a member that needs a lock has no group of voters.

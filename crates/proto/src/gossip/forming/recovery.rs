@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use hearsay_locks::types::Time;
 
-use crate::budget::Class;
-use crate::forming::{RecoveryCall, RecoveryStatus};
 use crate::gossip::Gossip;
-use crate::member::MemberId;
-use crate::output::CallError;
+use crate::membership::forming::{RecoveryCall, RecoveryStatus};
+use crate::shared::budget::Class;
+use crate::shared::member::MemberId;
+use crate::shared::output::CallError;
+use crate::shared::wire::{self, ForcedTerm, LOST_PROCESSES_MAX, Message};
 use crate::time::Now;
-use crate::wire::{self, ForcedTerm, LOST_PROCESSES_MAX, Message};
 
 impl Gossip {
     /// Permits this member to bootstrap one group of voters within `time`, although `locks.bootstrap` is

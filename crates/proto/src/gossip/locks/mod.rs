@@ -13,13 +13,13 @@ use hearsay_locks::types::{
 use hearsay_locks::{Body, LockMessage, Locks, LocksState};
 
 use super::Gossip;
-use crate::budget::Class;
-use crate::forming::{Context, Forming, LockClock};
-use crate::member::{EXTENDS_AGREEMENTS, MemberId};
-use crate::output::{CallError, Event, LockRefusal};
-use crate::persistence::rows::Write;
+use crate::membership::forming::{Context, Forming, LockClock};
+use crate::shared::budget::Class;
+use crate::shared::member::{EXTENDS_AGREEMENTS, MemberId};
+use crate::shared::output::{CallError, Event, LockRefusal};
+use crate::shared::saved_rows::Write;
+use crate::shared::wire::{self, Message};
 use crate::time::{Mono, Now};
-use crate::wire::{self, Message};
 use split_brain::SplitBrain;
 
 /// The initial value of the clock that the locks use, in microseconds. It starts at one hour, so that times

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use crate::budget::Class;
 use crate::gossip::Gossip;
-use crate::member::MemberId;
+use crate::shared::budget::Class;
+use crate::shared::member::MemberId;
+use crate::shared::wire::Message;
 use crate::time::{Mono, Now};
-use crate::wire::Message;
 
 /// How long health reports mention that two groups of voters have merged.
 const SPLIT_BRAIN_REPORT_TTL: Duration = Duration::from_secs(600);

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::network::{World, address};
 use crate::Config;
-use crate::entry::{Entry, Version};
-use crate::messenger_interface::ToEngine;
-use crate::output::{CallError, Event};
+use crate::shared::entry::{Entry, Version};
+use crate::shared::messenger_interface::ToEngine;
+use crate::shared::output::{CallError, Event};
+use crate::shared::wire::{HOP_COLD, Message, PolledKey};
 use crate::time::Stamp;
-use crate::wire::{HOP_COLD, Message, PolledKey};
 
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -24,7 +24,7 @@ fn members(count: usize, seed: u64) -> World {
     let mut net = World::new();
     net.rng = crate::rng::Rng::from_number(seed);
     for n in 0..count {
-        net.add_with(Config::lan(), &format!("m{n}"), crate::member::Tags::new(), 0);
+        net.add_with(Config::lan(), &format!("m{n}"), crate::shared::member::Tags::new(), 0);
     }
     let all: Vec<_> = net.hosts.iter().map(|h| h.gossip.me().unwrap()).collect();
     for n in 0..count {
@@ -132,7 +132,7 @@ fn spread_counts_the_replacement_of_a_dead_member() {
     net.run(secs(1));
     assert_eq!(net.confirmed(0, two), None);
     assert_eq!(net.command(0, |g, _| g.request_target("m2")).err(), Some(CallError::Gone("is dead")));
-    let new = net.add_with(Config::lan(), "m3", crate::member::Tags::new(), 0);
+    let new = net.add_with(Config::lan(), "m3", crate::shared::member::Tags::new(), 0);
     net.join(new, 0);
     net.run(secs(2));
     assert_eq!(net.confirmed(0, two), Some((2, 2)));
@@ -144,7 +144,7 @@ fn spread_to_all_follows_the_live_members() {
     net.isolate(2);
     net.command(0, |g, now| g.set(now, b"k", b"1"[..].into(), None).unwrap());
     let all = net.command(0, |g, now| g.spread(now, b"k", None, u32::MAX as usize, secs(60)).unwrap());
-    let new = net.add_with(Config::lan(), "m3", crate::member::Tags::new(), 0);
+    let new = net.add_with(Config::lan(), "m3", crate::shared::member::Tags::new(), 0);
     net.isolate(2);
     net.join(new, 0);
     net.run(secs(2));
@@ -277,7 +277,7 @@ fn only_calls_that_wait_for_datagrams_are_reported_to_the_host() {
     let mut net = World::new();
     for name in ["a", "b", "c"] {
         let n = net.add(name, 0);
-        net.command(n, |g, _| g.add_capabilities(crate::member::HAS_LOCKS));
+        net.command(n, |g, _| g.add_capabilities(crate::shared::member::HAS_LOCKS));
         if n > 0 {
             net.join(n, 0);
         }

@@ -1,8 +1,8 @@
 //! Tests that batches (`T15`-`T18`) follow the same rules as entries in datagrams.
 
 use super::*;
-use crate::roster::ring_position;
-use crate::wire::Span;
+use crate::shared::roster::ring_position;
+use crate::shared::wire::Span;
 
 const HOUR_MS: u64 = 3_600_000;
 

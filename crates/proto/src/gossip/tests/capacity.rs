@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::network::{World, config};
 use crate::gossip::Gossip;
-use crate::member::Tags;
+use crate::shared::member::Tags;
 
 fn secs(n: u64) -> Duration {
     Duration::from_secs(n)
@@ -92,7 +92,7 @@ fn writer_of_a_rejected_short_entry_is_notified() {
     let mut world = World::joined(2);
     world.command(1, |g, _| g.set_memory_exhausted(true));
     world.command(0, |g, _| g.shorten_tombstones(b"sessions"));
-    let key = [crate::entry::NAMESPACED, b"sessions\0id"].concat();
+    let key = [crate::shared::entry::NAMESPACED, b"sessions\0id"].concat();
     world.command(0, |g, now| g.set(now, &key, b"1"[..].into(), Some(60_000))).unwrap();
     world.run(secs(2));
     assert_eq!(full_peer_count(&world, 0), 1);

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::network::{Host, World, config};
 use super::secs;
-use crate::forming::Sign;
 use crate::gossip::BootstrapProblem;
-use crate::member::{Accuser, Claim, HAS_LOCKS, Incarnation, Liveness, MemberId};
-use crate::output::{Event, Output, StreamId};
+use crate::membership::forming::Sign;
+use crate::shared::member::{Accuser, Claim, HAS_LOCKS, Incarnation, Liveness, MemberId};
+use crate::shared::output::{Event, Output, StreamId};
 use crate::{Config, Gossip, Seed};
 
 fn expecting(bootstrap_expect: usize) -> Config {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::network::{World, address, config};
 use crate::Config;
-use crate::config::Limits;
 use crate::gossip::HealthSignals;
-use crate::member::Tags;
-use crate::output::StreamId;
+use crate::shared::config::Limits;
+use crate::shared::member::Tags;
+use crate::shared::output::StreamId;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -110,7 +110,7 @@ fn a_full_lock_coordinator_is_reported_by_the_rejected_member() {
     let mut world = World::new();
     for name in ["a", "b", "c"] {
         let host = world.add(name, 0);
-        world.command(host, |g, _| g.add_capabilities(crate::member::HAS_LOCKS));
+        world.command(host, |g, _| g.add_capabilities(crate::shared::member::HAS_LOCKS));
         world.join(host, 0);
     }
     world.run(secs(8));
@@ -125,7 +125,7 @@ fn a_full_lock_coordinator_is_reported_by_the_rejected_member() {
         caller,
         term.coordinator,
         address(coordinator),
-        &[crate::wire::Message::Locks(Box::new(full))],
+        &[crate::shared::wire::Message::Locks(Box::new(full))],
     );
     let mut reached = || Vec::from_iter(world.hosts[caller].gossip.take_reached_limits());
     assert_eq!([reached(), reached()], [vec![("requests at the lock coordinator", 1 << 20)], vec![]]);

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::network::{World, address};
 use super::secs;
-use crate::entry::{Entry, Version};
-use crate::history::{Birth, Ranking};
-use crate::member::HAS_LOCKS;
-use crate::output::Event;
+use crate::shared::entry::{Entry, Version};
+use crate::shared::history::{Birth, Ranking};
+use crate::shared::member::HAS_LOCKS;
+use crate::shared::output::Event;
+use crate::shared::wire::{self, HOP_COLD, Message, PolledKey};
 use crate::time::{Stamp, Wall};
-use crate::wire::{self, HOP_COLD, Message, PolledKey};
 
 fn sent(world: &World, name: &str) -> u64 {
     let kind = (0..256).find(|kind| wire::kind_name(*kind) == Some(name)).unwrap();

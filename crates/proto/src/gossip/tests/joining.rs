@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::network::{World, address, config};
-use crate::member::{Liveness, Tags};
-use crate::output::Event;
+use crate::shared::member::{Liveness, Tags};
+use crate::shared::output::Event;
 use crate::{Config, Seed};
 
 fn secs(n: u64) -> Duration {

@@ -1,9 +1,9 @@
 //! Tests that frequent work does not read the record of every member.
 
 use super::*;
-use crate::member::{HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, Profile};
-use crate::rows_read;
-use crate::sync::members::MemberIndex;
+use crate::replication::sync::members::MemberIndex;
+use crate::shared::member::{HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, Profile};
+use crate::shared::rows_read;
 
 const MEMBERS: usize = 1_000;
 

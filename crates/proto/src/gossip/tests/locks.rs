@@ -7,9 +7,9 @@ use super::network::{World, address, config};
 
 use crate::Seed;
 use crate::gossip::{RecoveryCall, RecoveryStatus};
-use crate::member::{FOLLOWS_RECOVERY, HAS_LOCKS, Tags};
-use crate::output::Event;
 use crate::rng::Rng;
+use crate::shared::member::{FOLLOWS_RECOVERY, HAS_LOCKS, Tags};
+use crate::shared::output::Event;
 
 fn secs(n: u64) -> Duration {
     Duration::from_secs(n)

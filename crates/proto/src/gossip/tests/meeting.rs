@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::network::World;
-use crate::member::{Liveness, MemberId};
 use crate::rng::Rng;
+use crate::shared::member::{Liveness, MemberId};
 
 fn secs(n: u64) -> Duration {
     Duration::from_secs(n)

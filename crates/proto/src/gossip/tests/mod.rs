@@ -27,14 +27,14 @@ use std::time::Duration;
 use network::{World, address};
 
 use super::*;
-use crate::budget::Class;
-use crate::entry::{Entry, ephemeral_ttl_ms};
-use crate::member::{Accuser, Claim, MemberId};
-use crate::output::{Change, ChangeKind, Healed};
-use crate::record::Record;
-use crate::store::MergedEntry;
+use crate::shared::budget::Class;
+use crate::shared::entry::{Entry, ephemeral_ttl_ms};
+use crate::shared::member::{Accuser, Claim, MemberId};
+use crate::shared::output::{Change, ChangeKind, Healed};
+use crate::shared::record::Record;
+use crate::shared::wire::{Beat, Framing, HOP_COLD, Header, Message};
+use crate::state::store::MergedEntry;
 use crate::time::{Stamp, Wall};
-use crate::wire::{Beat, Framing, HOP_COLD, Header, Message};
 
 fn secs(s: u64) -> Duration {
     Duration::from_secs(s)
@@ -267,8 +267,8 @@ fn leave_while_alone_or_joining_finishes_immediately_and_stops_the_join() {
     }
     world.command(1, |g, now| g.leave(now, secs(2)));
     world.command(1, |g, now| {
-        g.run_join_action(now, crate::join::JoinAction::StartDetector);
-        g.run_join_action(now, crate::join::JoinAction::Renew { generation: Generation::MAX });
+        g.run_join_action(now, crate::membership::join::JoinAction::StartDetector);
+        g.run_join_action(now, crate::membership::join::JoinAction::Renew { generation: Generation::MAX });
     });
     assert_eq!(world.hosts[1].gossip.detector.partners().count(), 0);
     assert_eq!(world.hosts[1].gossip.me().unwrap().liveness, Liveness::Left);

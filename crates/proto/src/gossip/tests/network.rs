@@ -7,12 +7,12 @@ use std::time::Duration;
 use hearsay_base::testing::{Network, Step};
 
 use crate::gossip::{Gossip, Identity};
-use crate::member::Tags;
-use crate::output::{Event, Output, SeedCheck, StreamId};
-use crate::persistence::rows::{RowKey, Write};
 use crate::rng::Rng;
+use crate::shared::member::Tags;
+use crate::shared::output::{Event, Output, SeedCheck, StreamId};
+use crate::shared::saved_rows::{RowKey, Write};
+use crate::shared::wire::HEADER_BYTES;
 use crate::time::{Mono, Now, Wall};
-use crate::wire::HEADER_BYTES;
 use crate::{Config, Seed};
 
 const START_MS: u64 = 1_700_000_000_000;
@@ -180,7 +180,7 @@ impl World {
     /// Calls `f` on a host's engine, then handles all of the engine's outputs.
     pub fn command<R>(&mut self, host: usize, f: impl FnOnce(&mut Gossip, Now) -> R) -> R {
         let now = self.now_of(host);
-        let work = || crate::merkle::HASHES.get() + crate::store::READS.get();
+        let work = || crate::algorithms::merkle::HASHES.get() + crate::state::store::READS.get();
         let repaired = |world: &World| {
             let metrics = world.hosts[host].gossip.sync.metrics();
             metrics.bytes_sent + metrics.bytes_received

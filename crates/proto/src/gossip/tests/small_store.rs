@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::network::{World, config};
-use crate::member::Tags;
-use crate::persistence::rows::Write;
+use crate::shared::member::Tags;
+use crate::shared::saved_rows::Write;
 
 const KEYS: usize = 20;
 

@@ -4,10 +4,10 @@
 use super::network::{World, address};
 use super::secs;
 use crate::Seed;
-use crate::forming::SeedState;
-use crate::forming::Sign;
-use crate::member::{HAS_LOCKS, MemberId};
+use crate::membership::forming::SeedState;
+use crate::membership::forming::Sign;
 use crate::rng::Rng;
+use crate::shared::member::{HAS_LOCKS, MemberId};
 
 const SEEDS: [usize; 3] = [0, 1, 2];
 const SURVIVOR: usize = 3;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::network::{Host, World};
-use crate::merkle::HASHES;
-use crate::output::{Event, Output};
+use crate::algorithms::merkle::HASHES;
+use crate::shared::output::{Event, Output};
 use crate::time::Now;
 
 fn write(world: &mut World, key: &str) {

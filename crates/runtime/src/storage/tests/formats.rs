@@ -2,7 +2,7 @@
 
 use hearsay_locks::types::{Ballot, LastVote, SavedVote, Term, VotedTerms};
 use hearsay_proto::member::MemberId;
-use hearsay_proto::persistence::rows::VoterList;
+use hearsay_proto::saved_rows::VoterList;
 use hearsay_proto::wire::SavedVoter;
 
 use super::crashes::{TestRng, kill};

@@ -17,7 +17,7 @@ use std::time::Duration;
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::history::{Birth, Ranking};
 use hearsay_proto::member::{Generation, Incarnation, MemberId};
-use hearsay_proto::persistence::rows::SavedCoverage;
+use hearsay_proto::saved_rows::SavedCoverage;
 use hearsay_proto::time::{Second, Stamp, Wall};
 use hearsay_proto::wire::{CoverageRow, CoverageRows};
 

@@ -13,7 +13,7 @@ use hearsay_proto::Event;
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::log_record::{Fact, LogRecord};
 use hearsay_proto::member::{Generation, Incarnation, Liveness, MemberId};
-use hearsay_proto::persistence::rows::{Own, SavedPeer, Write};
+use hearsay_proto::saved_rows::{Own, SavedPeer, Write};
 use hearsay_proto::time::{Second, Stamp, Wall};
 
 use super::disk::Disk;

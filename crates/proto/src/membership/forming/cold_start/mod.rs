@@ -1,0 +1,385 @@
+//! Blocks atomic updates after the whole cluster restarts from disk, until the members that may have run last
+//! are back (`U12`). Their storage directories may hold the only copy of the latest confirmed updates.
+//!
+//! Once a cluster has run an atomic update, each member saves the lock voters that have storage. The voters also
+//! save the *survivors*: the other members with storage, which may outlive all voters and form a new group.
+//!
+//! A process that starts with a saved list *waits* until it has merged the directory of each voter in the newest
+//! list, and those voters have heard from their survivors. It also stops waiting if a member that is not waiting
+//! (a *voucher*) can supply the state.
+//!
+//! A running member waits in the same way if it may have been declared dead, and the voters that continued
+//! without it are gone before it has caught up (`U13`).
+
+mod absence;
+mod losses;
+mod saved;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod wait;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hearsay_locks::types::Term;
+
+use self::absence::Absence;
+use self::losses::Losses;
+use self::saved::{FORMER_IDS_KEPT, Saved};
+use self::wait::Wait;
+use crate::shared::member::{HAS_STORAGE, Incarnation, MemberId};
+use crate::shared::roster::Roster;
+use crate::shared::saved_rows::{VoterList, Write};
+use crate::shared::wire::{GIVEN_UP_MAX, SURVIVORS_MAX, SavedVoter, SavedVoters, Survivors};
+use crate::time::{Mono, Now, Second};
+
+/// A waiting member reports its saved voter list at this interval. A voter that has saved a dead survivor checks
+/// as often whether that process is now known to have exited.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How many members a voter asks at a time for the directories of its survivors, whose names may have changed.
+const SURVIVOR_FANOUT: usize = 32;
+
+/// What [`ColdStart::handle_timeout`] needs from the other components.
+pub struct ColdStartView<'a> {
+    pub roster: &'a Roster,
+    pub term: Option<&'a Term>,
+    /// Whether this member has copied its peers' state.
+    pub is_synced: bool,
+    pub presume_dead_after: Option<Duration>,
+    pub has_exited: &'a dyn Fn(MemberId) -> bool,
+}
+
+/// The peers that a member must contact to get the updates that it may lack. Some may no longer be live.
+pub struct Contacts {
+    /// Peers to compare entries with.
+    pub unmerged: Vec<MemberId>,
+    /// Peers to request a report from, besides a few random ones. `None` if no report is needed.
+    pub asked: Option<Vec<MemberId>>,
+}
+
+/// Tracks which storage directories may hold confirmed atomic updates that this member lacks.
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone))]
+pub struct ColdStart {
+    saved: Saved,
+    wait: Option<Wait>,
+    /// Set while this member may have missed updates, but is not waiting. The saved voters then stay unchanged.
+    absence: Option<Absence>,
+    /// Tracks absences from voters that have no directory to wait for.
+    pub losses: Losses,
+    /// Since when voters that could continue without this member have been suspect or dead.
+    cut_off_since: Option<Mono>,
+    /// The newest incarnation of this member that a peer has suspected, and when this member first heard of that.
+    suspected: Option<(Incarnation, Mono)>,
+    /// Whether an operator has given up all missing members, including those that this member has yet to hear of.
+    gives_up_all: bool,
+    /// The [`inputs`] from which `saved` was last computed.
+    derived_from: Option<Inputs>,
+    check_at: Mono,
+    /// The position on the ring from which to ask for survivors next.
+    next_asked: usize,
+}
+
+/// The group and number of the election term, and the change counter of the member table.
+type Inputs = (Option<(u64, u64)>, u64);
+
+fn inputs(term: Option<&Term>, roster: &Roster) -> Inputs {
+    (term.map(|term| (term.group, term.number)), roster.changes())
+}
+
+impl ColdStart {
+    /// Restores a stored row. Rows can come in any order.
+    pub fn restore(&mut self, now: Mono, row: &Write) {
+        self.saved.restore(row);
+        if self.saved.voters.is_some() {
+            self.wait.get_or_insert_with(|| Wait::new(now));
+        }
+    }
+
+    /// Whether [`ColdStart::save`] has rows to write.
+    pub fn has_unsaved(&self, roster: &Roster) -> bool {
+        self.saved.has_unsaved(roster)
+    }
+
+    /// Appends the rows that have changed to `writes`.
+    pub fn save(&mut self, roster: &Roster, writes: &mut Vec<Write>) {
+        self.saved.save(roster, writes);
+    }
+
+    /// Whether the cluster uses atomic updates, and this member has all the confirmed ones.
+    pub fn is_current(&self) -> bool {
+        self.saved.voters.is_some() && self.wait.is_none() && self.absence.is_none()
+    }
+
+    /// Whether the directory of another member can hold updates that this member lacks.
+    pub fn has_peer_directories(&self, roster: &Roster) -> bool {
+        self.saved.listed().any(|voter| voter.id != roster.my_id())
+    }
+
+    /// Records that the voters of `term` may have confirmed updates without this member, up to now.
+    pub fn record_absence(&mut self, now: Now, term: &Term) {
+        match (&mut self.wait, &mut self.absence) {
+            (Some(wait), _) => wait.forget_sources_if_running(),
+            (None, Some(absence)) => absence.extend(now),
+            (None, None) => {
+                self.absence = Some(Absence::new(now, term));
+                self.check_at = self.check_at.min(now.mono + CHECK_INTERVAL);
+            }
+        }
+    }
+
+    /// Records whether voters that could continue without this member are unreachable. Returns for how long they
+    /// had been until now.
+    pub fn track_cut_off(&mut self, now: Mono, is_cut_off: bool) -> Option<Duration> {
+        let before = self.cut_off_since;
+        self.cut_off_since = is_cut_off.then(|| before.unwrap_or(now));
+        before.map(|since| now.since(since))
+    }
+
+    /// Records a peer's suspicion of this member. Returns for how long that suspicion has been known.
+    pub fn track_suspicion(&mut self, now: Mono, incarnation: Incarnation) -> Duration {
+        self.suspected.take_if(|(known, _)| *known < incarnation);
+        now.since(self.suspected.get_or_insert((incarnation, now)).1)
+    }
+
+    /// Whether this member may have missed updates that no live member has.
+    fn has_lost_sources(&self, roster: &Roster) -> bool {
+        self.absence.as_ref().is_some_and(|absence| !absence.is_covered(roster))
+    }
+
+    /// Starts to wait for the directories of the saved voters, if those may have the only copy of an update.
+    fn await_lost_sources(&mut self, now: Mono, roster: &Roster) {
+        if let Some(absence) = self.absence.take_if(|absence| !absence.is_covered(roster)) {
+            self.wait = Some(Wait::after_absence(now, absence.given_up));
+        }
+    }
+
+    /// The sorted names of the members that must return before atomic updates may run.
+    pub fn missing(&self, roster: &Roster) -> Vec<Arc<str>> {
+        let names: BTreeSet<Arc<str>> = self.missing_members(roster).map(|member| member.name).collect();
+        names.into_iter().collect()
+    }
+
+    fn missing_members<'a>(&'a self, roster: &'a Roster) -> impl Iterator<Item = SavedVoter> + 'a {
+        self.wait.iter().flat_map(move |wait| wait.missing(&self.saved, roster))
+    }
+
+    /// Whether a directory is missing, or this member is still merging those that have returned.
+    pub fn blocks_updates(&self, roster: &Roster) -> bool {
+        self.has_lost_sources(roster)
+            || self.wait.as_ref().is_some_and(|wait| wait.blocks_updates(&self.saved, roster))
+    }
+
+    /// For how long a directory has been missing; `None` if none is.
+    pub fn blocked_for(&self, now: Mono, roster: &Roster) -> Option<Duration> {
+        let wait = self.wait.as_ref().filter(|_| self.missing_members(roster).next().is_some())?;
+        Some(if wait.is_complete { Duration::ZERO } else { now.since(wait.since) })
+    }
+
+    /// Builds the report of what this member has saved, as one or two messages. If `is_request` is set, the
+    /// receiver responds with its own report.
+    pub fn report(&self, is_request: bool, roster: &Roster) -> (SavedVoters, Option<Survivors>) {
+        let VoterList { group, base, list: voters } = self.saved.voters.clone().unwrap_or_default();
+        let newest_given_up = self.wait.iter().flat_map(|wait| wait.given_up.iter().rev().copied());
+        let (given_up, mut others): (Vec<MemberId>, Vec<MemberId>) =
+            newest_given_up.partition(|id| self.saved.is_listed(*id));
+        others.truncate(GIVEN_UP_MAX);
+        let members = self.wait.iter().flat_map(|wait| wait.survivors(&self.saved, roster));
+        let members: Vec<SavedVoter> = members.take(SURVIVORS_MAX).collect();
+        let reported_ids = || self.saved.reported_ids(roster);
+        let former_ids = if members.is_empty() { reported_ids() } else { Vec::new() };
+        let survivors = (!members.is_empty() || !others.is_empty()).then(|| Survivors {
+            base,
+            members,
+            given_up: others,
+            former_ids: reported_ids(),
+        });
+        let is_current = self.is_current();
+        (SavedVoters { is_request, is_current, group, base, voters, given_up, former_ids }, survivors)
+    }
+
+    /// Handles a peer's report of its saved voter list, and of the IDs that have used its storage directory.
+    pub fn handle_report(&mut self, now: Now, from: MemberId, report: &SavedVoters, roster: &Roster) {
+        self.await_lost_sources(now.mono, roster);
+        if self.is_current() || self.absence.is_some() || report.base == 0 && self.saved.voters.is_none() {
+            return;
+        }
+        self.saved.adopt(VoterList { group: report.group, base: report.base, list: report.voters.clone() });
+        let wait = self.wait.get_or_insert_with(|| Wait::new(now.mono));
+        wait.give_up(&report.given_up);
+        wait.record_directory(now, from, &report.former_ids, &[], &self.saved, roster);
+        if report.is_current {
+            wait.record_voucher(now, from, roster);
+        }
+    }
+
+    /// Handles the second message of a report.
+    pub fn handle_survivors(&mut self, now: Now, from: MemberId, report: &Survivors, roster: &Roster) {
+        // If the first message was lost, the sender may have a newer voter list.
+        let has_list = self.saved.voters.as_ref().is_some_and(|voters| voters.base >= report.base);
+        let Some(wait) = self.wait.as_mut().filter(|_| has_list) else { return };
+        report.members.iter().for_each(|member| self.saved.prefer_former_id(member.id));
+        wait.give_up(&report.given_up);
+        wait.record_directory(now, from, &report.former_ids, &report.members, &self.saved, roster);
+    }
+
+    /// Records that this member's entries match those of `peer` in the snapshot of second `settled`.
+    pub fn record_match(&mut self, peer: MemberId, settled: Second) {
+        self.losses.record_match(peer, settled);
+        if let Some(wait) = &mut self.wait {
+            wait.record_match(peer, settled);
+        }
+        if let Some(absence) = &mut self.absence {
+            absence.record_match(peer, settled);
+        }
+    }
+
+    /// Records that an operator has removed the member `id`, which also gives up its directory.
+    pub fn record_removal(&mut self, id: MemberId) {
+        self.losses.accept(|voter| *voter == id);
+        if !self.saved.is_listed(id) {
+            return;
+        }
+        if let Some(absence) = self.absence.as_mut().filter(|absence| !absence.given_up.contains(&id)) {
+            absence.given_up.push(id);
+        }
+        if let Some(wait) = self.wait.as_mut().filter(|wait| wait.is_running) {
+            wait.give_up(&[id]);
+        }
+    }
+
+    /// Records that all live members have taken part in an atomic update, which shows that none of them is
+    /// waiting for voters. Returns whether this is the first atomic update that this member has seen.
+    pub fn record_update(&mut self, term: &Term, roster: &Roster) -> bool {
+        let is_first = self.saved.voters.is_none();
+        if is_first {
+            self.saved.update_voters(term, roster);
+        }
+        is_first
+    }
+
+    /// Records that this member takes part in an atomic update, which the dead members miss.
+    pub fn record_participation(&mut self, roster: &Roster) {
+        if self.is_current() && self.saved.record_missed_update(roster) {
+            self.derived_from = None;
+        }
+    }
+
+    /// Stops waiting for the member called `name`. Returns false if it is not blocking atomic updates.
+    pub fn give_up(&mut self, now: Mono, name: &str, roster: &Roster) -> bool {
+        self.check_at = now;
+        self.give_up_where(roster, |member| &*member.name == name)
+    }
+
+    /// Stops waiting for all members that are missing.
+    pub fn give_up_all(&mut self, now: Mono, roster: &Roster) {
+        self.losses.accept(|_| true);
+        self.check_at = now;
+        self.await_lost_sources(now, roster);
+        self.gives_up_all = self.give_up_where(roster, |_| true);
+    }
+
+    fn give_up_where(&mut self, roster: &Roster, is_lost: impl Fn(&SavedVoter) -> bool) -> bool {
+        let ids: Vec<MemberId> =
+            self.missing_members(roster).filter(is_lost).map(|member| member.id).collect();
+        if let Some(wait) = &mut self.wait {
+            wait.give_up(&ids);
+        }
+        !ids.is_empty()
+    }
+
+    /// When [`ColdStart::handle_timeout`] is due.
+    pub fn deadline(&self, term: Option<&Term>, is_synced: bool, roster: &Roster) -> Mono {
+        match &self.wait {
+            // Run immediately, so that the wait finishes before the peer that supplied the current state can
+            // leave. Without such a peer, this sets `is_synced_alone`.
+            Some(wait) if is_synced && !wait.is_synced_alone => Mono(0),
+            None if self.saved.voters.is_none() => Mono::FAR,
+            None if self.derived_from != Some(inputs(term, roster)) => Mono(0),
+            _ => self.check_at,
+        }
+    }
+
+    /// Stops waiting if possible, and from then on keeps the saved members up to date. Returns `None` if this
+    /// member has all confirmed updates.
+    pub fn handle_timeout(&mut self, now: Mono, view: &ColdStartView<'_>) -> Option<Contacts> {
+        let ColdStartView { roster, term, is_synced, presume_dead_after, has_exited } = *view;
+        // Without a quorum no update runs anyway, and the voters may only be partitioned.
+        if term.is_some_and(|term| term.is_quorum(&BTreeSet::new(), |id| roster.is_live(id))) {
+            self.await_lost_sources(now, roster);
+        }
+        let waited = self.blocked_for(now, roster);
+        if self.gives_up_all || waited.zip(presume_dead_after).is_some_and(|(waited, after)| waited >= after)
+        {
+            self.give_up_all(now, roster);
+        }
+        if let Some(after) =
+            presume_dead_after.filter(|_| self.wait.as_ref().is_some_and(|wait| wait.is_running))
+        {
+            // The wait began only when the locks resumed, which may have taken that time already.
+            self.give_up_where(roster, |voter| {
+                roster.gone_since(voter.id).is_some_and(|since| since + after <= now)
+            });
+        }
+        self.check_at = now + CHECK_INTERVAL;
+        self.absence.take_if(|absence| absence.is_over(now, roster));
+        if let Some(absence) = &self.absence {
+            self.derived_from = Some(inputs(term, roster));
+            // Compare with one voter at a time, because half of a large cluster may be returning.
+            let voters = absence.unmerged(roster);
+            self.next_asked += 1;
+            let voter = self.next_asked.checked_rem(voters.len()).and_then(|index| voters.get(index));
+            return Some(Contacts { unmerged: voter.copied().into_iter().collect(), asked: None });
+        }
+        if let Some(wait) = &mut self.wait {
+            // A member without storage may never have heard of the saved voters, and then cannot vouch. If it is a
+            // live voter of the saved group, the cluster has not restarted.
+            let continues = |term: &Term| {
+                self.saved.voters.as_ref().is_some_and(|voters| voters.group == term.group)
+                    && term.voters.iter().any(|id| roster.is_live(*id) && !has_storage(*id, roster))
+            };
+            let has_updates = wait.check(now, is_synced, &self.saved, roster) || term.is_some_and(continues);
+            if !is_synced || !has_updates {
+                return self.contacts(roster);
+            }
+        }
+        let voters = self.saved.voters.as_mut()?;
+        if let Some(wait) = self.wait.take() {
+            voters.list.retain(|voter| !wait.given_up.contains(&voter.id));
+            self.saved.trim_former_ids(FORMER_IDS_KEPT);
+        }
+        self.derived_from = Some(inputs(term, roster));
+        term.into_iter().for_each(|term| self.saved.update_voters(term, roster));
+        self.saved.update_survivors(has_exited, roster);
+        if self.saved.survivors.keys().all(|id| roster.is_live(*id)) {
+            self.check_at = Mono::FAR;
+        }
+        None
+    }
+
+    fn contacts(&mut self, roster: &Roster) -> Option<Contacts> {
+        let wait = self.wait.as_ref()?;
+        let voters = wait.missing(&self.saved, roster).filter(|member| self.saved.is_listed(member.id));
+        let named = voters.filter_map(|voter| roster.by_name(&voter.name));
+        let mut asked: Vec<MemberId> = named.map(|member| member.id()).collect();
+        // In a large cluster, only voters poll each other, and the other members wait for a voucher.
+        if self.saved.is_voter(roster) || roster.live_count() <= SURVIVOR_FANOUT {
+            asked.extend(wait.waiting_voters());
+        }
+        if !wait.is_complete
+            && self.saved.is_voter(roster)
+            && wait.survivors(&self.saved, roster).next().is_some()
+        {
+            let first = self.next_asked.checked_rem(roster.live_count()).unwrap_or(0);
+            self.next_asked = first + SURVIVOR_FANOUT;
+            asked.extend((first..self.next_asked).filter_map(|index| roster.live_at(index)));
+        }
+        Some(Contacts { unmerged: wait.unmerged(&self.saved, roster), asked: Some(asked) })
+    }
+}
+
+pub fn has_storage(id: MemberId, roster: &Roster) -> bool {
+    roster.profile(id).is_some_and(|profile| profile.revision & HAS_STORAGE != 0)
+}

@@ -1,0 +1,268 @@
+//! The wait of a member that may lack updates: which directories are missing, and whose entries it has yet to merge.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::saved::{Names, Saved};
+use crate::shared::member::MemberId;
+use crate::shared::roster::Roster;
+use crate::shared::wire::SavedVoter;
+use crate::time::{Mono, Now, Second};
+
+/// Once all directories are back, updates wait at most this long for this member to merge them. After that,
+/// updates run for as long as the members with those directories are live.
+pub(super) const MERGE_HOLD: Duration = Duration::from_secs(10);
+/// Once all directories have been back for this long, a member stops waiting even if its entries do not match
+/// theirs. The entries of a member whose store is full never match.
+pub(super) const ENTRY_MATCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum survivors that a member learns of from peers, and maximum members that peers make it give up. Further
+/// reports have no effect, so the wait continues.
+const REPORTED_MEMBERS_MAX: usize = 16_384;
+
+/// A live member that may have newer entries than this member. It either uses the storage directory of a saved
+/// voter, or is not waiting.
+#[cfg_attr(feature = "explore", derive(Clone))]
+struct Source {
+    id: MemberId,
+    /// When the member first reported its saved voter list, by the local wall clock. The entries that it
+    /// restored from disk are no newer than this.
+    reported: Second,
+    /// Whether this member's entries have matched that member's, in a snapshot taken at `reported` or later.
+    is_merged: bool,
+    /// The first of the survivors that the member is still waiting for.
+    awaits: Vec<SavedVoter>,
+}
+
+impl Source {
+    fn new(now: Now, id: MemberId) -> Source {
+        Source { id, reported: now.wall.second(), is_merged: false, awaits: Vec::new() }
+    }
+}
+
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone))]
+pub(super) struct Wait {
+    /// For each saved voter, the member that now uses that voter's storage directory.
+    successors: BTreeMap<MemberId, Source>,
+    /// A peer that is not waiting, and therefore has all confirmed atomic updates.
+    voucher: Option<Source>,
+    /// The survivors that returned survivors have named.
+    linked: Names,
+    /// The survivors whose directories have reported no newer voter list than this member's.
+    returned: BTreeSet<MemberId>,
+    /// Members that this member has stopped waiting for, because of an operator's command or a timeout, oldest
+    /// first.
+    pub given_up: Vec<MemberId>,
+    /// Whether this member finished copying its peers' state while there was no `voucher`. If so, it may have
+    /// copied only outdated state.
+    pub is_synced_alone: bool,
+    /// Whether no directory was missing at the last check.
+    pub is_complete: bool,
+    /// When `is_complete` last changed, or the wait began.
+    pub since: Mono,
+    /// Whether [`MERGE_HOLD`] had passed at the last check.
+    is_merge_slow: bool,
+    /// Whether this process missed the updates while it was running, and not during a restart (`U13`).
+    pub is_running: bool,
+}
+
+impl Wait {
+    pub fn new(now: Mono) -> Wait {
+        Wait { since: now, ..Wait::default() }
+    }
+
+    /// The wait of a running member. It has its state already, so only a match with a peer completes that.
+    pub fn after_absence(now: Mono, given_up: Vec<MemberId>) -> Wait {
+        Wait { given_up, is_synced_alone: true, is_running: true, ..Wait::new(now) }
+    }
+
+    /// Makes a running member merge all entries again, because it may have missed further updates.
+    pub fn forget_sources_if_running(&mut self) {
+        if self.is_running {
+            (self.successors, self.voucher) = (BTreeMap::new(), None);
+        }
+    }
+
+    /// Whether survivors may have formed a new group. They cannot while this process is a listed voter.
+    fn awaits_survivors(&self, saved: &Saved, roster: &Roster) -> bool {
+        !(self.is_running && saved.is_listed(roster.my_id()))
+    }
+
+    fn voucher(&self, roster: &Roster) -> Option<&Source> {
+        self.voucher.as_ref().filter(|voucher| voucher.is_merged || roster.is_live(voucher.id))
+    }
+
+    /// The saved voters whose entries this member must get from a peer.
+    fn awaited_voters<'a>(
+        &'a self,
+        saved: &'a Saved,
+        roster: &'a Roster,
+    ) -> impl Iterator<Item = &'a SavedVoter> {
+        saved
+            .listed()
+            .filter(move |voter| !saved.is_mine(voter.id, roster) && !self.given_up.contains(&voter.id))
+    }
+
+    /// The survivors that this member knows of, and that it does not know to have returned.
+    pub fn survivors<'a>(
+        &'a self,
+        saved: &'a Saved,
+        roster: &'a Roster,
+    ) -> impl Iterator<Item = SavedVoter> + 'a {
+        let is_open = move |id: MemberId| {
+            self.awaits_survivors(saved, roster)
+                && !(self.returned.contains(&id)
+                    || self.given_up.contains(&id)
+                    || saved.is_listed(id)
+                    || saved.is_mine(id, roster))
+        };
+        let linked = self.linked.iter().filter(move |(id, _)| !saved.survivors.contains_key(id));
+        let open = saved.survivors.iter().chain(linked).filter(move |(id, _)| is_open(**id));
+        open.map(|(id, name)| SavedVoter { id: *id, name: Arc::clone(name) })
+    }
+
+    /// The directories that may have newer updates than any that has returned. Can contain duplicates.
+    fn absent<'a>(&'a self, saved: &'a Saved, roster: &'a Roster) -> impl Iterator<Item = SavedVoter> + 'a {
+        let of_voters =
+            self.awaited_voters(saved, roster).flat_map(move |voter| match self.successors.get(&voter.id) {
+                Some(source) if roster.is_live(source.id) || source.is_merged && source.awaits.is_empty() => {
+                    source.awaits.as_slice()
+                }
+                _ => std::slice::from_ref(voter),
+            });
+        let own = saved.is_voter(roster).then(|| self.survivors(saved, roster));
+        of_voters.cloned().chain(own.into_iter().flatten())
+    }
+
+    /// The directories that must return before updates may run. Can contain duplicates.
+    pub fn missing<'a>(
+        &'a self,
+        saved: &'a Saved,
+        roster: &'a Roster,
+    ) -> impl Iterator<Item = SavedVoter> + 'a {
+        self.voucher(roster).is_none().then(|| self.absent(saved, roster)).into_iter().flatten()
+    }
+
+    fn sources<'a>(&'a self, saved: &'a Saved, roster: &'a Roster) -> impl Iterator<Item = &'a Source> {
+        self.awaited_voters(saved, roster).filter_map(move |voter| self.successors.get(&voter.id))
+    }
+
+    /// The members with a voter's directory that are still waiting for survivors.
+    pub fn waiting_voters(&self) -> impl Iterator<Item = MemberId> + '_ {
+        self.successors.values().filter(|source| !source.awaits.is_empty()).map(|source| source.id)
+    }
+
+    /// The peers that this member must still compare entries with.
+    pub fn unmerged(&self, saved: &Saved, roster: &Roster) -> Vec<MemberId> {
+        let voucher = self.voucher(roster);
+        if voucher.is_some() && !self.is_synced_alone {
+            return Vec::new();
+        }
+        self.sources(saved, roster)
+            .chain(voucher)
+            .filter(|source| !source.is_merged)
+            .map(|source| source.id)
+            .collect()
+    }
+
+    /// Whether this member has all confirmed updates as soon as it is synced.
+    fn has_merged(&self, saved: &Saved, roster: &Roster) -> bool {
+        let has_directories = || {
+            self.absent(saved, roster).next().is_none()
+                && self.sources(saved, roster).all(|source| source.is_merged)
+        };
+        match self.voucher(roster) {
+            Some(voucher) => {
+                voucher.is_merged
+                    || !self.is_synced_alone
+                    || saved.listed().next().is_some() && has_directories()
+            }
+            None => has_directories(),
+        }
+    }
+
+    /// Whether updates must wait. They also wait for the merge, because they would otherwise stop again when
+    /// one of the returned members leaves.
+    pub fn blocks_updates(&self, saved: &Saved, roster: &Roster) -> bool {
+        // A member that restarts beside running members does not hold up their updates.
+        let kept_running = |voucher: &Source| {
+            let started = roster.profile(voucher.id).map_or(0, |profile| profile.generation.0);
+            saved.previous.as_ref().is_none_or(|previous| started < previous.seen.0)
+        };
+        let may_run = || {
+            self.is_merge_slow
+                || self.is_running
+                || self.voucher(roster).is_some_and(kept_running)
+                || self.has_merged(saved, roster)
+        };
+        self.missing(saved, roster).next().is_some() || !may_run()
+    }
+
+    /// Records that `from` has the directory of the processes `ids`, and names these survivors. Its voter list
+    /// must be no newer than the saved one.
+    pub fn record_directory(
+        &mut self,
+        now: Now,
+        from: MemberId,
+        ids: &[MemberId],
+        survivors: &[SavedVoter],
+        saved: &Saved,
+        roster: &Roster,
+    ) {
+        self.successors.retain(|id, _| saved.is_listed(*id));
+        let awaits_survivors = self.awaits_survivors(saved, roster);
+        let mut is_from_voter = false;
+        for id in ids.iter().filter(|id| saved.is_listed(**id)) {
+            let source = self.successors.entry(*id).or_insert_with(|| Source::new(now, from));
+            if source.id != from {
+                // Entries that were merged through an earlier process need not be merged again.
+                *source = Source { is_merged: source.is_merged, ..Source::new(now, from) };
+            }
+            source.awaits = if awaits_survivors { survivors.to_vec() } else { Vec::new() };
+            is_from_voter = true;
+        }
+        if !saved.is_voter(roster) || self.linked.len() >= REPORTED_MEMBERS_MAX {
+            return;
+        }
+        for id in ids {
+            let is_survivor = saved.survivors.contains_key(id) || self.linked.contains_key(id);
+            // A voter waits for its survivors itself.
+            if is_survivor && self.returned.insert(*id) && !is_from_voter {
+                self.linked.extend(survivors.iter().map(|member| (member.id, Arc::clone(&member.name))));
+            }
+        }
+    }
+
+    pub fn record_voucher(&mut self, now: Now, from: MemberId, roster: &Roster) {
+        if self.voucher(roster).is_none() {
+            self.voucher = Some(Source::new(now, from));
+        }
+    }
+
+    pub fn record_match(&mut self, peer: MemberId, settled: Second) {
+        for source in self.successors.values_mut().chain(&mut self.voucher) {
+            source.is_merged |= source.id == peer && settled >= source.reported;
+        }
+    }
+
+    pub fn give_up(&mut self, ids: &[MemberId]) {
+        for id in ids {
+            if !self.given_up.contains(id) && self.given_up.len() < REPORTED_MEMBERS_MAX {
+                self.given_up.push(*id);
+            }
+        }
+    }
+
+    /// Advances the timers. Returns whether this member can now assume that it has all confirmed updates, once
+    /// it is synced.
+    pub fn check(&mut self, now: Mono, is_synced: bool, saved: &Saved, roster: &Roster) -> bool {
+        self.is_synced_alone |= is_synced && self.voucher(roster).is_none();
+        let is_complete = self.missing(saved, roster).next().is_none();
+        if self.is_complete != is_complete {
+            (self.is_complete, self.since) = (is_complete, now);
+        }
+        self.is_merge_slow = is_complete && self.since + MERGE_HOLD <= now;
+        self.has_merged(saved, roster) || is_complete && self.since + ENTRY_MATCH_TIMEOUT <= now
+    }
+}

@@ -1,0 +1,179 @@
+//! Forms a cluster: decides when a member may found one, bootstrap a group of voters or claim, which processes
+//! have exited, and whom to wait for after a restart. `docs/protocol/forming.md` states the order of evidence.
+//!
+//! [`Forming`] reads a [`View`] of the members and seeds, drives the locks, and returns [`Action`]s.
+
+mod balancers;
+mod bootstrap;
+mod calls;
+mod census;
+mod cold_start;
+mod exits;
+mod far_seeds;
+mod first_lock;
+mod founding;
+mod memory;
+mod objections;
+mod ports;
+mod recovery;
+mod silent_seeds;
+mod survivor;
+mod view;
+
+use std::collections::BTreeMap;
+
+use hearsay_locks::types::Time;
+use hearsay_locks::{Body, LockMessage, Locks};
+
+use crate::shared::config::Config;
+use crate::shared::member::MemberId;
+use crate::shared::saved_rows::Write;
+use crate::time::{Mono, Now, Second};
+use bootstrap::{BootstrapPolicy, DiskWait};
+pub use census::{Census, SeedState};
+pub use cold_start::ColdStart;
+pub use exits::{ExitDetector, Witnesses};
+use far_seeds::FarSeeds;
+use founding::Founding;
+use memory::Memory;
+use objections::Objections;
+pub use objections::Sign;
+use ports::SeedChecks;
+use recovery::Recovery;
+pub use recovery::{RecoveryCall, RecoveryPlan, RecoveryStatus};
+use silent_seeds::SilentSeeds;
+pub use view::{Action, Context, LockClock, Observations, View};
+
+/// The state machine that forms a cluster.
+#[cfg_attr(feature = "explore", derive(Clone))]
+pub struct Forming {
+    founding: Founding,
+    memory: Memory,
+    objections: Objections,
+    bootstrap: BootstrapPolicy,
+    disk_wait: DiskWait,
+    ports: SeedChecks,
+    /// When this member last called its seeds; `None` while it has none to call.
+    called_at: Option<Mono>,
+    /// When a lone member next tries its seeds from new ports.
+    next_flows_at: Mono,
+    silent_seeds: SilentSeeds,
+    far_seeds: FarSeeds,
+    exits: ExitDetector,
+    /// With `deploymentSize`, when the last datagram of each voter arrived.
+    voters_heard_at: BTreeMap<MemberId, Time>,
+    /// The storage directories that may hold updates that this member lacks.
+    pub cold_start: ColdStart,
+    recovery: Recovery,
+}
+
+impl Forming {
+    pub fn new(config: &Config, now: Now) -> Forming {
+        Forming {
+            founding: Founding::default(),
+            memory: Memory::default(),
+            objections: Objections::new(config),
+            bootstrap: BootstrapPolicy::default(),
+            disk_wait: DiskWait::new(now),
+            ports: SeedChecks::default(),
+            called_at: None,
+            next_flows_at: Mono(0),
+            silent_seeds: SilentSeeds::default(),
+            far_seeds: FarSeeds::default(),
+            exits: ExitDetector::new(config),
+            voters_heard_at: BTreeMap::new(),
+            cold_start: ColdStart::default(),
+            recovery: Recovery::default(),
+        }
+    }
+
+    /// Restores a row of the storage directory. Rows can come in any order.
+    pub fn restore(&mut self, now: Mono, row: &Write) {
+        // A new cluster can have voters seconds before it has an ID.
+        let has_voted = matches!(row, Write::Vote { saved, .. } if saved.vote.group != 0);
+        if has_voted || matches!(row, Write::Clusters(ids) if !ids.is_empty()) {
+            self.objections.remembers_cluster = true;
+            self.objections.is_restarting = true;
+        }
+        self.cold_start.restore(now, row);
+    }
+
+    /// The other process instances that this member knows.
+    pub fn exits(&self) -> &ExitDetector {
+        &self.exits
+    }
+
+    /// When [`Forming::handle_timeout`] is due. This includes the timers of the locks.
+    pub fn deadline(&self, view: &View<'_>, locks: &Locks) -> Mono {
+        let cold_start = self.cold_start_deadline(view, locks);
+        self.founds_at(view)
+            .min(self.locks_deadline(view, locks))
+            .min(self.next_call_at(view, locks))
+            .min(self.silent_seeds.deadline())
+            .min(self.objections.deadline())
+            .min(cold_start)
+    }
+
+    /// Runs the timers that are due, including those of the locks.
+    pub fn handle_timeout(&mut self, cx: &mut Context<'_>) {
+        let now = cx.now.mono;
+        self.objections.expire_signs(now);
+        if self.founds_at(&cx.view) <= now {
+            // The other timers must see this member as synced.
+            return cx.actions.push(Action::Found);
+        }
+        if self.locks_deadline(&cx.view, cx.locks) <= now {
+            self.run_lock_timers(cx);
+        }
+        if self.next_call_at(&cx.view, cx.locks) <= now {
+            self.call_seeds(cx);
+        }
+        self.silent_seeds.ping(cx);
+        if self.cold_start_deadline(&cx.view, cx.locks) <= now {
+            self.run_cold_start_timer(cx);
+        }
+    }
+
+    fn locks_deadline(&self, view: &View<'_>, locks: &Locks) -> Mono {
+        let due = view.clock.deadline(locks.deadline().min(self.exits.deadline(locks)));
+        due.min(self.far_seeds.deadline()).min(self.far_seeds.lookup_deadline())
+    }
+
+    fn run_lock_timers(&mut self, cx: &mut Context<'_>) {
+        self.update_locks(cx);
+        self.with_exits(cx, |exits, cx| exits.handle_timeout(cx));
+        let checks = self.exits.take_port_checks(cx.at(), cx.locks);
+        cx.actions.extend(checks.into_iter().map(Action::CheckPorts));
+        cx.locks.handle_timeout(cx.at());
+        self.search_open_seeds(cx);
+        self.ping_far_seeds(cx);
+        self.look_up_far_seeds(cx);
+    }
+
+    /// Passes a peer's message to the locks.
+    pub fn handle_lock_message(&mut self, cx: &mut Context<'_>, from: MemberId, message: LockMessage) {
+        if let Body::Caller { id } = message.body {
+            return self.bootstrap.record_caller(cx.at(), id, |id| cx.view.is_known(id));
+        }
+        self.update_locks(cx);
+        if cx.locks.is_bootstrap_query(from, &message) {
+            // A member that has joined through another seed would contact these only after many seconds (`J4`).
+            cx.actions.extend(self.ports.addresses().map(Action::Search));
+            if cx.locks.term().is_none() && !self.has_seen_majority() {
+                // Seeds that turn out to be stopped do not count, which may give this member its majority.
+                cx.locks.request_seed_check(cx.at());
+            }
+        }
+        let had_term = cx.locks.term().is_some();
+        cx.locks.handle(cx.at(), from, message);
+        if !had_term && cx.locks.term().is_some() {
+            self.resume_calls(cx);
+        }
+    }
+
+    /// Records that this member's entries match those of `peer` in the snapshot of second `settled`.
+    pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second) {
+        self.disk_wait.record_match(now, peer, settled);
+        self.cold_start.record_match(peer, settled);
+    }
+}

@@ -1,0 +1,11 @@
+//! How records reach other members.
+//!
+//! Each module is a component of the engine. It may import `shared` and `algorithms`, but no other component.
+
+pub(crate) mod acks;
+pub(crate) mod handover;
+pub mod relay;
+pub mod rumors;
+pub(crate) mod staleness;
+pub(crate) mod sync;
+pub(crate) mod transfer;

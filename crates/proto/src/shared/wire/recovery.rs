@@ -1,0 +1,75 @@
+//! The contents of the messages of a quorum recovery (`L24`).
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use hearsay_base::codec::*;
+use hearsay_base::layout;
+use hearsay_locks::types::Term;
+
+use super::forms::name_is_valid;
+use crate::shared::member::MemberId;
+
+/// Maximum number of lost processes in one QUORUM_REPORT.
+pub const LOST_PROCESSES_MAX: usize = 32;
+
+/// What one member knows about the quorum.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct QuorumReport {
+    /// The member's vote does not count towards a quorum.
+    pub is_blocked: bool,
+    /// The member could bootstrap a group without an operator.
+    pub can_bootstrap: bool,
+    /// The member has the whole state, and has missed no update.
+    pub is_synced: bool,
+    /// A seed has no live member.
+    pub lacks_seeds: bool,
+    /// The message had no room for all lost processes.
+    pub is_truncated: bool,
+    /// Checksum of the members that it reaches, including itself.
+    pub view: u64,
+    /// The lowest safe fencing token for a forced term.
+    pub token_floor: u64,
+    pub term: Option<Term>,
+    /// The missing voters first. A message carries as many as fit in its datagram.
+    pub lost: Vec<LostProcess>,
+}
+
+/// A missing voter, or an unreachable process that may still be running.
+#[derive(Clone, PartialEq, Debug)]
+pub struct LostProcess {
+    pub is_voter: bool,
+    /// There is evidence of its exit (`L14`).
+    pub has_exited: bool,
+    pub id: MemberId,
+    /// `None` if the process was lost before the reporting member joined.
+    pub record: Option<ProcessRecord>,
+}
+
+/// The last name and address of a process. Another process may have taken either since.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ProcessRecord {
+    pub name: Arc<str>,
+    pub address: SocketAddr,
+}
+
+/// A term that an operator has forced.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ForcedTerm {
+    pub term: Term,
+    /// The checksum that all members reported before the term was forced.
+    pub view: u64,
+}
+
+layout! {
+    struct QuorumReport {
+        (is_blocked, can_bootstrap, is_synced, lacks_seeds, is_truncated),
+        view: u64,
+        token_floor: u64,
+        term: Option<Term> as Maybe,
+        lost: Vec<LostProcess> as U8<LOST_PROCESSES_MAX>,
+    };
+    struct LostProcess { (is_voter, has_exited), id: MemberId, record: Option<ProcessRecord> as Maybe };
+    struct ProcessRecord { name: Arc<str> as U8, address: SocketAddr } if name_is_valid(name) => Name;
+    struct ForcedTerm { term: Term, view: u64 };
+}
