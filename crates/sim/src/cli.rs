@@ -137,8 +137,6 @@ pub enum Command {
     Load,
     /// Payload by message kind, over --hours
     Traffic,
-    /// What each rule of the failure detector is worth, by switching it off
-    Ablation,
     /// What a shorter `patienceMs` costs, over --crashes and --hours
     Patience,
     /// SWIM with Lifeguard in the same network

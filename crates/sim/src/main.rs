@@ -10,8 +10,8 @@ use clap::Parser;
 use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
+use hearsay_sim::acceptance::patience;
 use hearsay_sim::acceptance::{self, Scale, measure};
-use hearsay_sim::acceptance::{ablation, patience};
 use hearsay_sim::histories::locks::{Kind, RunOptions};
 use hearsay_sim::histories::messages::{self, Broken, spread};
 use hearsay_sim::histories::swarm::{self, Case, system};
@@ -251,10 +251,6 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
             args.show(&acceptance::load::table_of(&sizes, &rates, 60.0, seed, args.threads))
         }
         Command::Traffic => args.show_seeds(|settings| measure::traffic(settings, hours)),
-        Command::Ablation => {
-            let scale = if small { ablation::Scale::small(seed) } else { ablation::Scale::whole(seed) };
-            args.show(&ablation::rows(&scale))
-        }
         Command::Patience => args.show(&patience::rows(members, crashes, hours, seed)),
         Command::Baseline { scenario: BaselineScenario::Crash, no_tcp } => {
             args.show(&[baseline::crash(seed, members, args.loss, args.wan, !no_tcp, crashes, hours)])

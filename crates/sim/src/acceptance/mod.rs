@@ -1,6 +1,5 @@
 //! The acceptance table: measured figures beside required ones.
 
-pub mod ablation;
 mod bulk;
 mod detector;
 mod heal;

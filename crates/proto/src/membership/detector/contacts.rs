@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::{Detector, DetectorAction};
 use crate::rng::Rng;
-use crate::shared::config::DetectorRule;
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::time::{Mono, Now};
@@ -212,8 +211,7 @@ impl Detector {
     /// Looks for further failed members, by scheduling one-off heartbeats to random members within the next
     /// 500 ms. Those that are already scheduled count towards `count` (`D11`).
     pub(super) fn schedule_random_contacts(&mut self, now: Mono, count: usize, rng: &mut Rng) {
-        let sweep = if self.config.lacks(DetectorRule::Sweep) { 0 } else { count };
-        for _ in self.contacts.random_contact_count()..sweep {
+        for _ in self.contacts.random_contact_count()..count {
             self.contacts.schedule(now + rng.up_to(RANDOM_CONTACT_DELAY_MAX), None);
         }
     }
@@ -248,7 +246,7 @@ impl Detector {
     /// Whether this member has received nothing for so long that its incoming traffic may be blocked. The
     /// threshold is 2 x (heartbeat interval + probe duration) (`D15`).
     pub(super) fn is_deaf(&self, now: Mono) -> bool {
-        now - self.last_received_at > self.isolation_threshold() && !self.config.lacks(DetectorRule::DeafFlag)
+        now - self.last_received_at > self.isolation_threshold()
     }
 
     pub(super) fn start_contacts(&mut self, now: Mono, rng: &mut Rng) {

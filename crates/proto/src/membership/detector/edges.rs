@@ -10,7 +10,6 @@ use super::{Detector, DetectorAction, OBSERVED_MAX, TooManyObserved};
 use crate::algorithms::phi::{ArrivalWindow, Threshold};
 use crate::rng::Rng;
 use crate::shared::config;
-use crate::shared::config::DetectorRule;
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::time::{Mono, Now};
@@ -360,9 +359,8 @@ impl Detector {
     pub fn send_first_beat(&mut self, now: Mono, id: MemberId) {
         let first_ack_deadline = now + self.probe_time(id);
         let deaf = self.is_deaf(now);
-        let skip_deadline = self.config.lacks(DetectorRule::FirstBeat);
         let Some(edge) = self.edges.get_mut(id) else { return };
-        edge.first_ack_deadline = (!skip_deadline).then_some(first_ack_deadline);
+        edge.first_ack_deadline = Some(first_ack_deadline);
         let seq = edge.next_seq(now);
         edge.restart = true;
         self.actions.push_back(DetectorAction::Beat { to: id, seq, once: false, deaf });
@@ -392,8 +390,7 @@ impl Detector {
             }
         } else {
             let first = self.edges.size_at_last_choice == 0;
-            let reshuffle = live_count >= self.edges.size_at_last_choice.saturating_mul(2)
-                && (first || !self.config.lacks(DetectorRule::NewChoice));
+            let reshuffle = live_count >= self.edges.size_at_last_choice.saturating_mul(2);
             if reshuffle {
                 self.edges.size_at_last_choice = live_count;
             }

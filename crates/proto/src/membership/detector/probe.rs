@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::contacts::{CONTACTS_AFTER_PARTITION, RequestKind};
 use super::{Detector, DetectorAction, VerdictInfo};
 use crate::rng::Rng;
-use crate::shared::config::DetectorRule;
 use crate::shared::member::{Claim, Incarnation, MemberId};
 use crate::shared::roster::Roster;
 use crate::shared::wire::Message;
@@ -309,8 +308,7 @@ impl Detector {
             self.end_probe(now, id);
             return;
         };
-        let no_receipts =
-            !probe.relays.is_empty() && probe.receipts == 0 && !self.config.lacks(DetectorRule::Receipts);
+        let no_receipts = !probe.relays.is_empty() && probe.receipts == 0;
         let tolerated_until = probe.tolerated_until.filter(|until| probe.began < *until);
         if probe.short_time.is_some() {
             // No receipt is needed, because all relays may be newcomers that have exited too.

@@ -7,7 +7,6 @@ use super::contacts::{CONTACTS_AFTER_DEATH, RequestKind};
 use super::probe::ISOLATION_TIMEOUT;
 use super::{DeathReportOutcome, Detector, DetectorAction, SuspicionOutcome, VerdictInfo};
 use crate::rng::Rng;
-use crate::shared::config::DetectorRule;
 use crate::shared::member::{ACCUSERS_MAX, Accuser, Claim, Incarnation, Liveness, MemberId};
 use crate::shared::roster::Roster;
 use crate::shared::wire::Message;
@@ -325,7 +324,6 @@ impl Detector {
         self.suspicions.running.get(&id).is_some_and(|s| !s.reminded)
             && self.needs_accusers(id)
             && !self.is_refusing_newcomer(id)
-            && !self.config.lacks(DetectorRule::Reminder)
     }
 
     /// Gossips a suspicion again because it has too few accusers, and lets a few members probe the suspect
@@ -346,7 +344,7 @@ impl Detector {
     /// count as possible probers, because in a partition they are on the other side.
     fn should_verify(&self, roster: &Roster, rng: &mut Rng) -> bool {
         let eligible = roster.live_count().saturating_sub(self.suspicions.running.len()).max(1);
-        rng.chance(VERIFIERS_PER_SUSPICION / eligible as f64) && !self.config.lacks(DetectorRule::Checkers)
+        rng.chance(VERIFIERS_PER_SUSPICION / eligible as f64)
     }
 
     /// Records that this member has found both ports of the suspect `id` closed (`D19`).
@@ -419,9 +417,6 @@ impl Detector {
         let accusers = vec![Accuser::new(roster.my_id(), phi)];
         let claim = Claim { accusers, ..s.claim(id) };
         self.suspicions.running.set_due(id, due);
-        if self.config.lacks(DetectorRule::FinalCheck) {
-            return;
-        }
         self.send(id, Message::Claims(vec![claim]));
         if unanswered && let Some(other) = roster.pick_alive(rng, 1, &[id]).pop() {
             let seq = self.requests.push(now, other, RequestKind::Ping);
@@ -434,9 +429,7 @@ impl Detector {
         // Locks rely on a proven exit being certain, so an exit counts as proven only if no liveness
         // connection to the member is still open.
         let has_exit_evidence = self.has_exited(id) && !self.connections.is_open(id);
-        let skip_isolation_check = self.is_refusing_newcomer(id)
-            || self.config.lacks(DetectorRule::IsolationGuard)
-            || self.config.lacks(DetectorRule::FinalCheck);
+        let skip_isolation_check = self.is_refusing_newcomer(id);
         let Some(s) = self.suspicions.running.get_mut(&id) else { return };
         let pinging_since = s.pinging_since.unwrap_or(now);
         if s.answers == self.answers && !self.suspicions.one_accuser_suffices && !skip_isolation_check {

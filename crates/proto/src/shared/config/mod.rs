@@ -133,34 +133,6 @@ impl Gossip {
     }
 }
 
-/// A failure detector rule that the simulator can disable to measure its effect.
-#[doc(hidden)]
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum DetectorRule {
-    /// `D1`: a member picks new heartbeat partners when the number of live members has doubled.
-    NewChoice,
-    /// `D2`: the first heartbeat to a new partner must be acknowledged.
-    FirstBeat,
-    /// `D6`: a failed probe raises no suspicion unless a member that was asked to relay a ping confirmed the
-    /// request.
-    Receipts,
-    /// `D8`: members that do not monitor a suspect also probe it.
-    Checkers,
-    /// `D9`: a suspicion that only one member has raised is gossiped again.
-    Reminder,
-    /// `D10`: a member that gets no responses may itself be isolated, so it declares no member dead.
-    IsolationGuard,
-    /// `D10`: a suspect gets a final check before it is declared dead.
-    FinalCheck,
-    /// `D11`: after a member is declared dead, other members are contacted to check whether they have failed
-    /// too.
-    Sweep,
-    /// `D11`: a death is gossiped as a rumor.
-    DeathRumor,
-    /// `D15`: a heartbeat reports whether its sender has stopped receiving datagrams.
-    DeafFlag,
-}
-
 options! {
     /// Settings of the failure detector (rules `D1`-`D16`).
     #[derive(Clone, Copy, PartialEq, Debug)]
@@ -216,16 +188,6 @@ options! {
         /// of a second (docs/protocol/failure-detection.md#killed-processes). Both ends must enable them.
         /// Disable them behind a service mesh sidecar.
         pub lines: bool = true => "failureDetector.lines",
-        /// The rule that an experiment disables.
-        #[doc(hidden)]
-        pub without: Option<DetectorRule> = None,
-    }
-}
-
-impl Detector {
-    /// Whether an experiment has disabled this rule. Only the simulator enables the `experiments` feature.
-    pub(crate) fn lacks(&self, rule: DetectorRule) -> bool {
-        cfg!(feature = "experiments") && self.without == Some(rule)
     }
 }
 
