@@ -28,6 +28,6 @@ mod token_history;
 pub mod types;
 
 pub use eligibility::{Placement, Voting};
-pub use locks::{Joined, LockWait, Locks, LocksState, VoterState};
+pub use locks::{Joined, LockWait, Locks, LocksState, Vacancy, VoterState};
 pub use message::{Body, Holders, LockMessage};
 pub use placement::Domains;

@@ -64,6 +64,23 @@ pub const NEWER_TERM_TIMEOUT: Time = 2 * SECOND;
 /// Maximum entries in each of the lists of merged groups and of groups that this member has left.
 pub const REMEMBERED_GROUPS_MAX: usize = 8;
 
+/// The evidence that no process runs at the seed addresses without a known member, weakest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub enum Vacancy {
+    #[default]
+    Unknown,
+    /// Each of them was found closed at this time or later.
+    At(Time),
+    /// Every seed address has a known member.
+    NoAddresses,
+}
+
+impl Vacancy {
+    fn is_after(self, time: Time) -> bool {
+        self > Vacancy::At(time)
+    }
+}
+
 /// How far this member has got in joining the cluster, and what it knows about the processes at its seed
 /// addresses.
 #[derive(Clone, Default, Debug)]
@@ -89,9 +106,7 @@ pub struct Joined {
     pub missing_voters_heard_at: Time,
     /// Members that have appeared at seed addresses that had no live member when `sees_all` was computed.
     pub joining_members: Vec<MemberId>,
-    /// A time at which no process was running at any seed address that still has no known member. 0 if that
-    /// was never confirmed; [`Time::MAX`] if there are no such addresses.
-    pub vacant_at: Time,
+    pub vacancy: Vacancy,
 }
 
 /// This member's agreement to let another member bootstrap the group.
@@ -490,7 +505,7 @@ impl Locks {
         if let Some(recovery) = &mut coordinator.recovery
             && recovery
                 .bootstrapped_at
-                .take_if(|bootstrapped_at| joined.vacant_at > *bootstrapped_at)
+                .take_if(|bootstrapped_at| joined.vacancy.is_after(*bootstrapped_at))
                 .is_some()
         {
             let missing =
@@ -524,7 +539,7 @@ impl Locks {
         // find each other before they find the rest. A lone member may be the only seed of members that have
         // not contacted it yet.
         let joined = &self.bootstrap.joined;
-        let is_vacant = joined.joining_members.is_empty() && joined.vacant_at > joined.at;
+        let is_vacant = joined.joining_members.is_empty() && joined.vacancy.is_after(joined.at);
         let knows_rest = self.peers.live_count() > 0 && (joined.sees_all || is_vacant)
             || self.now >= joined.at + SEED_TIMEOUT;
         let delegate = self.bootstrap_delegate();

@@ -34,7 +34,7 @@ use crate::message::{Body, LockMessage};
 use crate::peer_table::PeerTable;
 use crate::types::*;
 use bootstrap::Bootstrap;
-pub use bootstrap::Joined;
+pub use bootstrap::{Joined, Vacancy};
 use campaign::{Campaign, Proposal};
 use client::Client;
 use leave::Handover;

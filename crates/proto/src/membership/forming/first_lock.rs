@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use hearsay_locks::types::{LockRule, MS, Time};
-use hearsay_locks::{Joined, Locks};
+use hearsay_locks::types::{LockRule, MS};
+use hearsay_locks::{Joined, Locks, Vacancy};
 
 use super::bootstrap::ESTABLISHED_AGE;
 use super::exits::is_port_refusal_trusted;
@@ -201,31 +201,31 @@ impl Forming {
             let has_unresolved = !seeds.are_resolved() && self.unknown_seeds(&view).iter().any(is_name);
             self.ports.set_unresolved(has_unresolved);
         }
-        let (mut joining_members, vacant_at) = if cx.locks.needs_seed_check() {
+        let (mut joining_members, vacancy) = if cx.locks.needs_seed_check() {
             self.ports
                 .summarize_results(|seed| seeds.live_at(seed, roster), |seed| trusts_refusal(&view, seed))
         } else {
-            (Vec::new(), 0)
+            (Vec::new(), Vacancy::Unknown)
         };
         joining_members.retain(|id| roster.profile(*id).is_some_and(|p| p.revision & HAS_LOCKS != 0));
         // A lone member delays its readiness, because its seeds might still start. Locks need not wait for that if
         // all seeds were found closed after the join.
         let is_alone = roster.live_count() == 1
             && seeds.are_resolved()
-            && (1..Time::MAX).contains(&vacant_at)
-            && vacant_at > self.bootstrap.joined_at();
+            && matches!(vacancy, Vacancy::At(at) if at > self.bootstrap.joined_at());
         let may_bootstrap = self.may_bootstrap(cx);
         // Unlike this member's readiness, `ready` does not wait for unresponsive seeds, because the locks wait for
         // those themselves before they bootstrap.
+        let has_state = view.join.is_synced_or_matched && !view.join.is_held;
         Joined {
-            ready: (view.join.is_synced_or_matched && !view.join.is_held || is_alone) && may_bootstrap,
+            ready: may_bootstrap && (has_state || is_alone),
             objects: !may_bootstrap && !view.config.locks.lacks(LockRule::OwnCensus),
             at: self.bootstrap.joined_at(),
             awaits_calls: self.awaits_calls(cx),
             sees_all: self.ports.sees_all(),
             are_all_back: self.are_all_back(&view, cx.locks),
             missing_voters_heard_at: self.missing_voters_heard_at(&view, cx.locks),
-            vacant_at,
+            vacancy,
             joining_members,
         }
     }

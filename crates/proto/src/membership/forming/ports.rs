@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use hearsay_locks::Vacancy;
 use hearsay_locks::types::{MS, Time};
 
 use crate::shared::member::MemberId;
@@ -106,27 +107,28 @@ impl SeedChecks {
         unseen.map(|(_, refused_at)| *refused_at).min().unwrap_or(Time::MAX)
     }
 
-    /// Returns the members that have appeared at the checked seeds, and the time since which all other seeds
-    /// were found without a process. That time is 0 if it is unknown, and [`Time::MAX`] if there is no other
-    /// seed.
+    /// Returns the members that have appeared at the checked seeds, and whether all other seeds were found
+    /// without a process.
     pub fn summarize_results(
         &self,
         member_at: impl Fn(SocketAddr) -> Option<MemberId>,
         trusts_refusal: impl Fn(SocketAddr) -> bool,
-    ) -> (Vec<MemberId>, Time) {
+    ) -> (Vec<MemberId>, Vacancy) {
         let mut members = Vec::new();
         if self.addresses.len() > ADDRESSES_MAX {
-            return (members, 0);
+            return (members, Vacancy::Unknown);
         }
-        let mut vacant_at = if self.has_unresolved { 0 } else { Time::MAX };
+        let mut vacancy = if self.has_unresolved { Vacancy::Unknown } else { Vacancy::NoAddresses };
         for (&at, &refused_at) in &self.addresses {
             match member_at(at) {
                 Some(id) => members.push(id),
-                None if trusts_refusal(at) => vacant_at = vacant_at.min(refused_at),
-                None => vacant_at = 0,
+                None if refused_at > 0 && trusts_refusal(at) => {
+                    vacancy = vacancy.min(Vacancy::At(refused_at))
+                }
+                None => vacancy = Vacancy::Unknown,
             }
         }
-        (members, vacant_at)
+        (members, vacancy)
     }
 
     /// Returns the port checks that are due. They are more frequent while a lock waits for them.
