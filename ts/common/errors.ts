@@ -45,7 +45,7 @@ const CODES = [
  * | `ERR_HEARSAY_OPTION` | An option is invalid or unknown. The message starts with its path. |
  * | `ERR_HEARSAY_ARGUMENT` | An argument is invalid. |
  * | `ERR_HEARSAY_ADDON` | The native addon cannot be loaded, or has a different version. |
- * | `ERR_HEARSAY_VERSION` | An integration does not support the installed version of its library, or a member is too old for `recoverQuorum`. |
+ * | `ERR_HEARSAY_VERSION` | An integration does not support the installed version of its library. |
  * | `ERR_HEARSAY_BIND` | The address is in use, not local, or not permitted. |
  * | `ERR_HEARSAY_RESOLVE` | A name in `bind` or `advertise` does not resolve. |
  * | `ERR_HEARSAY_NAME` | Reserved. An invalid `name` throws `ERR_HEARSAY_OPTION`. |

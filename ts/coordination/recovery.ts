@@ -130,11 +130,6 @@ export async function recoverQuorum(
     if (mayStop() && performance.now() >= deadline) throw timeoutError(step, timeoutMs)
     step = await advance(first.since)
   }
-  if (step.status === 'unsupported') {
-    const text = `these members run a release of hearsay without quorum recovery: ${listAwaited(step)}`
-    const remedy = 'Nothing was changed. Upgrade or stop them, or call forceLeave for each stopped member'
-    throw new HearsayError('ERR_HEARSAY_VERSION', `${text}. ${remedy}`)
-  }
   if (step.status === 'preview' && confirm !== undefined) {
     const text = `the plan ${confirm} does not match what this member would give up now`
     throw new HearsayError('ERR_HEARSAY_ARGUMENT', `${text}. Nothing was changed. Check a new preview`)

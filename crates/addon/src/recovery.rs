@@ -21,7 +21,7 @@ pub struct NativeLostProcess {
 pub struct NativeRecovery {
     /// Pass this value to the next step of the same call.
     pub since: f64,
-    #[napi(ts_type = "'polling' | 'unsupported' | 'not-needed' | 'preview' | 'announcing' | 'recovered'")]
+    #[napi(ts_type = "'polling' | 'not-needed' | 'preview' | 'announcing' | 'recovered'")]
     pub status: String,
     /// The members that hold up the recovery or, in a preview, whose reports are truncated.
     pub awaited: Vec<String>,
@@ -58,7 +58,6 @@ impl NativeCluster {
             let directories = gossip.awaited_voters(now).map_or(Vec::new(), |(names, _)| names);
             let (status, awaited, plan) = match gossip.recover_quorum(now, call).map_err(js_error)? {
                 RecoveryStatus::Polling(ids) => ("polling", ids, None),
-                RecoveryStatus::Unsupported(ids) => ("unsupported", ids, None),
                 RecoveryStatus::NotNeeded => ("not-needed", Vec::new(), None),
                 RecoveryStatus::Unconfirmed(plan) => ("preview", plan.truncated.clone(), Some(plan)),
                 RecoveryStatus::Announcing(ids) => ("announcing", ids, None),

@@ -4,7 +4,7 @@ use napi_derive::napi;
 
 use crate::convert::{JsError, js_error};
 
-/// Converts the stores under `path` to the previous release's format, and returns their files. Blocks.
+/// Converts the stores under `path` to format 1, and returns their files. Blocks.
 #[napi]
 #[cfg_attr(test, allow(dead_code, reason = "a test build registers no exports"))]
 pub fn downgrade_storage(path: String) -> Result<Vec<String>, JsError> {

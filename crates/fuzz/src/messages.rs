@@ -307,7 +307,7 @@ fn step(maker: &mut Maker, sender: MemberId) -> (u8, Vec<u8>) {
         6 => (BACK, Head::Topics(topics(maker))),
         7 => {
             let words = (0..maker.below(4)).map(|_| (maker.any(), maker.rng.u32())).collect();
-            (BACK, Head::Interest { scope: maker.pick([Scope::Unknown, Scope::Block, Scope::All]), words })
+            (BACK, Head::Interest { scope: maker.pick([Scope::Block, Scope::All]), words })
         }
         8 => (FRAME, Head::Lost { sender, until: a, lost: b }),
         9 => (FRAME, Head::Mark { base: a, until: b }),

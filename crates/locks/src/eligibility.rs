@@ -15,9 +15,7 @@ const UNSYNCED_REPORT_TTL: Time = 5 * SECOND;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[cfg_attr(feature = "explore", derive(Hash))]
 pub enum Voting {
-    /// A member of the previous release. It votes, but does not bootstrap a group for a peer.
     #[default]
-    Unstated,
     Offers,
     Declines,
 }

@@ -25,12 +25,6 @@ fn shortened(context: &[u8]) -> &[u8] {
     end.and_then(|end| context.get(..=end)).unwrap_or_default()
 }
 
-/// Chooses between two consecutive trace contexts in a chunk (`O3`). The previous release follows a long
-/// context with a shortened copy. Returns `first` if `second` is that copy, and otherwise `second`.
-pub fn choose_full_context<'a>(first: &'a [u8], second: &'a [u8]) -> &'a [u8] {
-    if first.len() > SHORT_CONTEXT_BYTES_MAX && shortened(first) == second { first } else { second }
-}
-
 /// Whether a context should be sent: it is neither empty nor too long.
 pub fn is_sendable(context: &[u8]) -> bool {
     (1..=CONTEXT_BYTES_MAX).contains(&context.len())
@@ -142,14 +136,6 @@ mod tests {
         let chunk = close(&mut log).unwrap();
         let whole = [(0, long), (1, b"traceparent:1\n".to_vec()), (2, one_line), (3, vec![])];
         assert_eq!(deliver(&chunk, 0), whole);
-    }
-
-    #[test]
-    fn the_shortened_copy_that_the_previous_release_sends_is_skipped() {
-        let (mut log, long) = (LocalLog::default(), with_baggage(8_192));
-        log.add("m", CONTEXT_TOPIC, &long, b"");
-        log.add("m", "a", &[0], shortened(&long));
-        assert_eq!(deliver(&close(&mut log).unwrap(), 0), [(0, long)]);
     }
 
     #[test]

@@ -78,8 +78,6 @@ messages! {
     /// Tells a sender how to interpret the topic filter that a relay reports in an INTEREST frame.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum Scope {
-        /// Carries no topics, and is ignored. Only older releases send it.
-        0 Unknown,
         /// The filter holds the topics of the relay and of the members that it relays to.
         1 Block,
         /// The relay's members have too many topics for the filter, so the relay needs every chunk.
@@ -105,8 +103,7 @@ messages! {
         /// The messages in `base..until` of the sender's log were filtered out for the receiver.
         6 Mark { base: u64, until: u64 },
         /// Acknowledges the subscription with the sequence number `turn`, after the sender has replayed its
-        /// messages of that topic. Older releases also open each stream with `turn` set to `u32::MAX` and the
-        /// topic `0x796e_616d`, which match no subscription.
+        /// messages of that topic.
         7 Answered { topic: u32, turn: u32 },
         /// A message to one member.
         8 Direct {

@@ -8,7 +8,7 @@ use hearsay_proto::output::CallError;
 use hearsay_proto::wire::TOPIC_BYTES_MAX;
 
 use crate::chunk::{ChunkMessage, topic_hash};
-use crate::context::{CONTEXT_TOPIC, choose_full_context, truncate_oversized};
+use crate::context::{CONTEXT_TOPIC, truncate_oversized};
 use crate::host::Sink;
 
 /// The reserved topic on which queries are broadcast. User topics cannot have this form.
@@ -100,7 +100,7 @@ impl Subscriptions {
         for message in messages {
             let context = std::mem::take(&mut next_context);
             if message.topic == CONTEXT_TOPIC {
-                next_context = choose_full_context(context, truncate_oversized(message.payload));
+                next_context = truncate_oversized(message.payload);
                 continue;
             }
             if message.number < since || !self.topics.contains(message.topic) {

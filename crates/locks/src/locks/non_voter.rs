@@ -4,7 +4,6 @@
 use hearsay_base::MemberId;
 
 use super::Locks;
-use crate::eligibility::Voting;
 use crate::types::*;
 
 /// How long a member tries to bootstrap after a peer's request. The peer repeats it while it waits.
@@ -23,7 +22,7 @@ impl Locks {
         if !self.eligibility.declines(self.id) {
             return None;
         }
-        let is_willing = |id: &MemberId| self.eligibility.placement(*id).voting == Voting::Offers;
+        let is_willing = |id: &MemberId| !self.eligibility.declines(*id);
         let mut willing: Vec<_> = self.live_peers().into_iter().filter(is_willing).collect();
         willing.sort_by_key(|id| self.eligibility.is_unsynced(self.now, *id));
         let turn = (self.bootstrap.rounds / REQUESTS_PER_DELEGATE) as usize;

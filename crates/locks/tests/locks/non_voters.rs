@@ -51,11 +51,6 @@ fn declining_members_vote_only_until_another_member_can() {
 }
 
 #[test]
-fn a_declining_member_bootstraps_itself_beside_the_previous_release() {
-    assert_eq!(voters(&after_first_lock([Voting::Declines, Voting::Unstated, Voting::Declines])), [1, 2]);
-}
-
-#[test]
 fn the_last_voter_hands_over_to_a_declining_member() {
     let mut net = after_first_lock([Voting::Declines, Voting::Offers, Voting::Declines]);
     net.members[1].leave(net.now);

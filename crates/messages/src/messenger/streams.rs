@@ -5,7 +5,7 @@ use hearsay_proto::member::MemberId;
 
 use super::Messenger;
 use crate::chunk::Malformed;
-use crate::frames::{Head, Scope};
+use crate::frames::Head;
 use crate::host::MessengerAction;
 use crate::link::{Link, StreamAction};
 use crate::queue::QUEUE_LIMIT_NAME;
@@ -106,13 +106,11 @@ impl Messenger {
             return Ok(());
         };
         if let Head::Interest { scope, words } = head {
-            if scope != Scope::Unknown {
-                link.peer_topics.apply(scope, &words);
-                // Members that the peer relays to may subscribe to messages that were filtered out, so report
-                // these now.
-                link.send_skipped();
-                self.wake(from);
-            }
+            link.peer_topics.apply(scope, &words);
+            // Members that the peer relays to may subscribe to messages that were filtered out, so report
+            // these now.
+            link.send_skipped();
+            self.wake(from);
             return Ok(());
         }
         link.used_at = now;

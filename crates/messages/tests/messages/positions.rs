@@ -25,7 +25,6 @@ fn an_empty_log_is_not_requested() {
     assert_eq!([0, 1].map(requests_after_report), [0, 1]);
 }
 
-/// Members of the previous release would request it.
 #[test]
 fn an_empty_log_is_not_reported() {
     let is_reported = |next: u64, after: Duration| {

@@ -75,8 +75,7 @@ use crate::shared::entry::{Key, Version};
 pub use crate::shared::history::DiscardReason;
 use crate::shared::member::{
     EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, Incarnation, Liveness, MERGES_HISTORIES, Member,
-    MemberId, Profile, READS_PARTIAL_LISTS, REPORTS_BLOCKED_LOOP, RESERVES_STAMPS, SHORTENS_TOMBSTONES,
-    TAGS_BYTES_MAX, Tags, tags_bytes,
+    MemberId, Profile, REPORTS_BLOCKED_LOOP, TAGS_BYTES_MAX, Tags, tags_bytes,
 };
 use crate::shared::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::shared::mtu::MtuDiscovery;
@@ -223,11 +222,8 @@ impl Gossip {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
             id: voters::generate_member_id_with_host(&config, &mut rng),
-            revision: RESERVES_STAMPS
-                | EXTENDS_AGREEMENTS
+            revision: EXTENDS_AGREEMENTS
                 | FOLLOWS_RECOVERY
-                | SHORTENS_TOMBSTONES
-                | READS_PARTIAL_LISTS
                 | REPORTS_BLOCKED_LOOP
                 | MERGES_HISTORIES
                 | config.gossip.capabilities()

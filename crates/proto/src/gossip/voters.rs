@@ -14,7 +14,7 @@ use crate::health::scan_interval;
 use crate::rng::Rng;
 use crate::shared::config::Config;
 use crate::shared::member::{
-    CAN_RETIRE, DECLINES_TO_VOTE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, OFFERS_TO_VOTE, Profile,
+    DECLINES_TO_VOTE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, OFFERS_TO_VOTE, Profile,
 };
 use crate::shared::wire::{HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_UNREADY, Header};
 use crate::state::updates::UpdateRule;
@@ -42,7 +42,7 @@ pub(super) fn generate_member_id_with_host(config: &Config, rng: &mut Rng) -> Me
 /// The capability bits that peers use when they choose lock voters.
 pub(super) fn capabilities(config: &Config) -> u64 {
     let voting = if config.locks.declines_to_vote { DECLINES_TO_VOTE } else { OFFERS_TO_VOTE };
-    CAN_RETIRE | voting | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
+    voting | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
 }
 
 /// Identifies the machine on which a member runs.
@@ -73,11 +73,7 @@ fn zone_of(profile: &Profile) -> Option<&str> {
 }
 
 fn voting_of(profile: &Profile) -> Voting {
-    match profile.revision & (OFFERS_TO_VOTE | DECLINES_TO_VOTE) {
-        OFFERS_TO_VOTE => Voting::Offers,
-        DECLINES_TO_VOTE => Voting::Declines,
-        _ => Voting::Unstated,
-    }
+    if profile.revision & DECLINES_TO_VOTE == 0 { Voting::Offers } else { Voting::Declines }
 }
 
 fn hash_of(value: impl Hash) -> u64 {

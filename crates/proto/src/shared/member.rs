@@ -88,13 +88,11 @@ pub struct Profile {
     pub tags: Tags,
 }
 
-// Capability bits 32, 33, 34, 36 and 56 are reserved. Every member sets bits 46, 47, 51, 54, 55 and 58, so
-// nothing here checks them. The previous release still checks the last three.
+// Capability bits 32, 33, 34, 36, 46, 47, 51, 54, 55, 56 and 58 are reserved. Only members of commit `696b889f`
+// check bits 37, 45, 52 and 62.
 
 /// Capability bit: the member supports locks (`hearsay_locks`).
 pub const HAS_LOCKS: u64 = 1 << 35;
-/// Capability bit: the member responds to RESERVE, which reserves a timestamp for an atomic update (`U6`).
-pub const RESERVES_STAMPS: u64 = 1 << 46;
 /// Capability bit: the member keeps liveness connections, which reveal a killed process immediately (`D16`).
 pub const HAS_LIVENESS_CONNECTIONS: u64 = 1 << 40;
 /// Capability bit: the member has advertised an address other than its socket's, so a proxy or NAT forwards
@@ -103,24 +101,14 @@ pub const IS_FORWARDED: u64 = 1 << 41;
 /// Capability bit: the member has encryption keys, uses the Noise handshake (`H1`), and accepts datagrams
 /// that are bound to its ID (`H6`).
 pub const HAS_NOISE: u64 = 1 << 42;
-/// Capability bit: the member accepts messages that carry a tracing context, and errors that carry a name and
-/// code (`O2`, `O6`).
-pub const READS_TRACE_CONTEXT: u64 = 1 << 47;
-/// Capability bit: the member accepts a trace context of more than 1 KiB (`O2`).
-pub const READS_LONG_TRACE_CONTEXT: u64 = 1 << 58;
 /// Capability bit: the member merges and forwards batches of entries (`T15`).
 pub const TAKES_BATCHES: u64 = 1 << 49;
 /// Capability bit: the member combines the small batches of other writers (`T19`).
 pub const COLLECTS_BATCHES: u64 = 1 << 60;
 /// Capability bit: the member runs anti-entropy sessions over streams (`S9`).
 pub const REPAIRS_BY_STREAM: u64 = 1 << 50;
-/// Capability bit: the member removes the tombstones of short-lived keys early (`S10`).
-pub const SHORTENS_TOMBSTONES: u64 = 1 << 51;
 /// Capability bit: the member's ID includes a hash that identifies its machine (`L12`).
 pub const ID_HAS_HOST_HASH: u64 = 1 << 53;
-/// Capability bit: the member can give up its role as a lock voter without losing the locks that it holds
-/// (`L12`).
-pub const CAN_RETIRE: u64 = 1 << 54;
 /// Capability bit: the member votes only while no other member can (`L12`).
 pub const DECLINES_TO_VOTE: u64 = 1 << 57;
 /// Capability bit: the member bootstraps a group of voters for a peer that declines to vote (`L12`).
@@ -130,8 +118,6 @@ pub const OFFERS_TO_VOTE: u64 = 1 << 45;
 pub const HAS_STORAGE: u64 = 1 << 59;
 /// Capability bit: the member takes part in a quorum recovery (`L24`).
 pub const FOLLOWS_RECOVERY: u64 = 1 << 62;
-/// Capability bit: the member responds to the anti-entropy message PARTIAL_LIST (`S13`).
-pub const READS_PARTIAL_LISTS: u64 = 1 << 55;
 /// Capability bit: the member can decode the lock messages EXTEND, CALLER and CAUGHT_UP (`L12`, `L17`).
 pub const EXTENDS_AGREEMENTS: u64 = 1 << 52;
 /// Capability bit: the member exchanges reports of blocked event loops (`E2`).

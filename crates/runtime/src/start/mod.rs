@@ -8,10 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use hearsay_proto::gossip::{Gossip, Identity};
-use hearsay_proto::member::{
-    HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_NOISE, IS_FORWARDED, READS_LONG_TRACE_CONTEXT,
-    READS_TRACE_CONTEXT,
-};
+use hearsay_proto::member::{HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_NOISE, IS_FORWARDED};
 use tokio::net::TcpListener;
 
 use self::restore::restore_rows;
@@ -167,13 +164,8 @@ async fn start_on_runtime(
     let forwarded = if interfaces::is_own(address, local) { 0 } else { IS_FORWARDED };
     let noise = if keys.is_empty() { 0 } else { HAS_NOISE };
     gossip.add_capabilities(
-        HAS_LOCKS
-            | noise
-            | READS_TRACE_CONTEXT
-            | forwarded
-            | if has_liveness_connections { HAS_LIVENESS_CONNECTIONS } else { 0 },
+        HAS_LOCKS | noise | forwarded | if has_liveness_connections { HAS_LIVENESS_CONNECTIONS } else { 0 },
     );
-    gossip.add_capabilities(READS_LONG_TRACE_CONTEXT);
     getrandom::fill(&mut seed).map_err(|error| Error::System(std::io::Error::other(error)))?;
     let Sockets { udp, tcp, receive_buffer_bytes, send_buffer_bytes, .. } = sockets;
     let udp = test_parts.udp.unwrap_or(udp);

@@ -105,7 +105,7 @@ pub(super) fn open_in(
     Ok(store)
 }
 
-/// Converts all stores under a storage path to the format of the previous release, and returns their files. Can
+/// Converts all stores under a storage path to format 1, and returns their files. Can
 /// be repeated after an error or a crash. Blocks.
 ///
 /// # Errors

@@ -15,7 +15,7 @@ use hearsay_locks::{Body, LockMessage, Locks, LocksState};
 use super::Gossip;
 use crate::membership::forming::{Context, Forming, LockClock};
 use crate::shared::budget::Class;
-use crate::shared::member::{EXTENDS_AGREEMENTS, MemberId};
+use crate::shared::member::MemberId;
 use crate::shared::output::{CallError, Event, LockRefusal};
 use crate::shared::saved_rows::Write;
 use crate::shared::wire::{self, Message};
@@ -464,12 +464,6 @@ impl Gossip {
         self.detect_pause(now);
         if let Some((to, message)) = self.locking.locks.poll_message() {
             if self.forming.exits().is_contested(to) {
-                return true;
-            }
-            // An older release drops the whole datagram if it does not know the kind of a lock message.
-            if matches!(message.body, Body::Extend { .. } | Body::Caller { .. } | Body::CaughtUp)
-                && self.roster.profile(to).is_none_or(|peer| peer.revision & EXTENDS_AGREEMENTS == 0)
-            {
                 return true;
             }
             if matches!(

@@ -6,9 +6,8 @@ use std::time::Duration;
 use super::network::{World, address, config};
 
 use crate::Seed;
-use crate::gossip::{RecoveryCall, RecoveryStatus};
 use crate::rng::Rng;
-use crate::shared::member::{FOLLOWS_RECOVERY, HAS_LOCKS, Tags};
+use crate::shared::member::{HAS_LOCKS, Tags};
 use crate::shared::output::Event;
 
 fn secs(n: u64) -> Duration {
@@ -286,16 +285,4 @@ fn slow_a_lock_is_usable_after_a_short_partition_only_with_the_writes_made_meanw
         let (gossip, now) = (&world.hosts[0].gossip, world.now_of(0));
         assert!(!gossip.may_lock(now) || gossip.get(now, b"k").is_some(), "seed {seed}");
     }
-}
-
-#[test]
-fn a_recovery_is_refused_beside_a_member_of_an_older_release() {
-    let mut world = World::new();
-    let (new, old) = (world.add("new", 0), world.add("old", 0));
-    world.command(old, |g, now| g.update_profile(now, |profile| profile.revision &= !FOLLOWS_RECOVERY));
-    [new, old].into_iter().for_each(|host| start(&mut world, host, 5));
-    world.run(secs(8));
-    let call = RecoveryCall { since: world.mono, confirmed: None };
-    let status = world.command(new, |g, now| g.recover_quorum(now, call));
-    assert_eq!(status, Ok(RecoveryStatus::Unsupported(vec![world.hosts[old].gossip.roster.my_id()])));
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use hearsay_base::Backoff;
 
 use crate::rng::Rng;
-use crate::shared::member::{MemberId, REPORTS_BLOCKED_LOOP};
+use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::shared::wire::{LoopStatus, Message};
 use crate::time::{Mono, millis};
@@ -226,7 +226,7 @@ impl BlockedLoops {
     fn fill_queue(&mut self, now: Mono, roster: &Roster, rng: &mut Rng) {
         if now >= self.repeat_at {
             self.repeat_at = now + REPEAT_INTERVAL;
-            let peers = roster.live_profiles().filter(|peer| peer.revision & REPORTS_BLOCKED_LOOP != 0);
+            let peers = roster.live_profiles();
             self.queue = peers.map(|peer| peer.id).filter(|&peer| peer != roster.my_id()).collect();
             // Members that are blocked together must not all begin with the same peers.
             let first = rng.below(self.queue.len().max(1));

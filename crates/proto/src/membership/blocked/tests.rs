@@ -14,12 +14,12 @@ fn id(index: usize) -> MemberId {
     MemberId(index as u64 + 1)
 }
 
-fn member(index: usize, revision: u64) -> Member {
+fn member(index: usize) -> Member {
     let profile = Profile {
         name: Arc::from(format!("m{index}")),
         generation: Generation(1),
         id: id(index),
-        revision,
+        revision: 0,
         address: ([127, 0, 0, 1], 1_000 + index as u16).into(),
         tags: Tags::new(),
     };
@@ -51,13 +51,13 @@ impl Cluster {
             loss: 0.0,
             sent: 0,
         };
-        (0..count).for_each(|_| cluster.join(REPORTS_BLOCKED_LOOP));
+        (0..count).for_each(|_| cluster.join());
         cluster
     }
 
-    fn join(&mut self, revision: u64) {
+    fn join(&mut self) {
         let now = crate::time::Now { mono: self.now, wall: crate::time::Wall(1_700_000_000_000) };
-        self.roster.merge(now, &member(self.members.len(), revision));
+        self.roster.merge(now, &member(self.members.len()));
         self.members.push(BlockedLoops::new());
         self.deadlines.push(Mono::FAR);
     }
@@ -177,17 +177,15 @@ fn a_report_expires_if_its_withdrawal_never_arrives() {
 }
 
 #[test]
-fn a_repeat_reaches_joiners_but_not_members_of_the_previous_release() {
+fn a_repeat_reaches_joiners() {
     let mut cluster = Cluster::new(2);
     cluster.members[0].add_features(5);
     cluster.block(0);
     cluster.run(ms(100));
-    cluster.join(REPORTS_BLOCKED_LOOP);
-    cluster.join(0);
+    cluster.join();
     cluster.run(REPEAT_INTERVAL);
     let report = cluster.report(2, 0).unwrap();
     assert_eq!((report.episode, report.blocked_ms, report.features), (1, 2_400, 5));
-    assert_eq!(cluster.report(3, 0), None);
 }
 
 #[test]

@@ -389,7 +389,6 @@ impl Detector {
                 }
             }
         } else {
-            let first = self.edges.size_at_last_choice == 0;
             let reshuffle = live_count >= self.edges.size_at_last_choice.saturating_mul(2);
             if reshuffle {
                 self.edges.size_at_last_choice = live_count;

@@ -66,9 +66,7 @@ impl HistorySummary {
     pub(super) fn message(&self, me: MemberId) -> Message {
         let HistorySummary { live_count, began, up, .. } = *self;
         let rows = self.table.iter().map(|(id, t)| (*id, *t));
-        // Repeat `began` in the last row. Without it, some earlier releases fall back to older rules for
-        // deciding a conflict.
-        let table = [(me, began), (me, up)].into_iter().chain(rows).chain([(me, began)]);
+        let table = [(me, began), (me, up)].into_iter().chain(rows);
         Message::History { live_count, table: table.collect() }
     }
 }

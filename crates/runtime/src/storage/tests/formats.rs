@@ -121,10 +121,7 @@ fn files_of_the_previous_release_migrate_whole_and_convert_back() {
 
         convert(&disk, PREVIOUS_FORMAT).unwrap();
         let after = stored();
-        assert!(
-            after.iter().all(|row| before.contains(row)),
-            "the previous release wrote each of these rows"
-        );
+        assert!(after.iter().all(|row| before.contains(row)), "commit 391822dd wrote each of these rows");
         let is_part_of_terms = |row: &Write| matches!(row, Write::Member(peer) if peer.name.len() == 35);
         assert!(before.iter().all(|row| after.contains(row) || is_part_of_terms(row)), "{name}");
         assert_eq!(migrated(), rows, "{name}");

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hearsay_proto::gossip::{RecoveryCall, RecoveryStatus};
-use hearsay_proto::member::{FOLLOWS_RECOVERY, Tags};
+use hearsay_proto::member::Tags;
 use hearsay_proto::{Config, Event};
 
 use super::restarts::Deployment;
@@ -294,23 +294,6 @@ fn a_plan_without_lost_processes_is_void_on_another_side_or_with_another_seed() 
     assert_eq!(plan_id(&mut users, 0), plan);
     users.world.join(0, 4);
     assert!(matches!(confirm(&mut users, 0, plan), RecoveryStatus::Unconfirmed(_)));
-}
-
-#[test]
-fn members_of_an_older_release_block_a_recovery_only_while_they_run() {
-    let mut users = Users::new(1, 5, 0, Config::lan());
-    for host in 0..5 {
-        users.world.start(host, &[0, 1, 2, 3, 4]);
-        if host < 4 {
-            users.world.command(host, |gossip, _| gossip.remove_capabilities(FOLLOWS_RECOVERY));
-        }
-    }
-    users.run_for(SECOND * 8);
-    assert!(updates(&mut users, &[0], SECOND * 20));
-    users.run_for(SECOND * 5);
-    assert!(matches!(status(&mut users, 4, None), RecoveryStatus::Unsupported(old) if old.len() == 4));
-    lose(&mut users, &[0, 1, 2, 3], 4);
-    assert_recovers(&mut users, &[4], 15);
 }
 
 #[test]

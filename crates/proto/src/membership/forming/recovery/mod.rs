@@ -54,8 +54,6 @@ pub enum RecoveryStatus {
     /// These members have not reported yet, or reach other members than the initiator does. Empty while
     /// the lost processes have time to answer.
     Polling(Vec<MemberId>),
-    /// These live members run a release without quorum recovery.
-    Unsupported(Vec<MemberId>),
     /// The reachable members have a quorum, or can bootstrap one.
     NotNeeded,
     /// The operator has not confirmed this plan.
@@ -134,11 +132,6 @@ impl Recovery {
     /// Whether no peer has answered the call, although they have had time to.
     pub fn is_unanswered(&self, now: Mono, call: RecoveryCall) -> bool {
         now >= call.since + REPORT_TTL && self.reports.values().all(|(asked, _)| *asked < call.since)
-    }
-
-    /// Whether the call has already forced a term.
-    pub fn has_forced(&self, call: RecoveryCall) -> bool {
-        self.forced_by(call).is_some()
     }
 
     fn forced_by(&self, call: RecoveryCall) -> Option<&Forced> {

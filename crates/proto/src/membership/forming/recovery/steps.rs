@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{REQUESTS_PER_STEP_MAX, RecoveryAction, RecoveryCall, RecoveryStatus, checksum};
 use crate::membership::forming::{Action, Context, Forming, View};
-use crate::shared::member::{Claim, FOLLOWS_RECOVERY, HAS_LOCKS, Liveness, MemberId};
+use crate::shared::member::{Claim, HAS_LOCKS, Liveness, MemberId};
 use crate::shared::wire::{ForcedTerm, LostProcess, Message, ProcessRecord, QuorumReport};
 use crate::time::Mono;
 
@@ -31,14 +31,7 @@ impl Forming {
         let (now, view) = (cx.now, cx.view);
         let roster = view.roster;
         let mut peers = live_lock_peers(&view);
-        let is_old = |id: &MemberId| roster.profile(*id).is_some_and(|p| p.revision & FOLLOWS_RECOVERY == 0);
-        let old: Vec<MemberId> = peers.iter().copied().filter(is_old).collect();
         let is_isolated = !peers.iter().any(|id| roster.is_alive(*id) && view.observed.is_heard(now, *id));
-        if self.recovery.has_forced(call) {
-            peers.retain(|id| !is_old(id));
-        } else if !old.is_empty() && !is_isolated {
-            return RecoveryStatus::Unsupported(old);
-        }
         // The only survivor takes a minute to declare its peers dead.
         if is_isolated && self.recovery.is_unanswered(now.mono, call) {
             peers.clear();
@@ -59,13 +52,7 @@ impl Forming {
         match action {
             Some(RecoveryAction::Poll { to, forced }) => {
                 for to in to {
-                    // An older release cannot answer a poll, but can show that it still runs.
-                    let message = if old.contains(&to) {
-                        Message::Ping { seq: cx.rng.u32(), origin: None }
-                    } else {
-                        poll(forced.clone())
-                    };
-                    cx.actions.push(Action::Send { to, message });
+                    cx.actions.push(Action::Send { to, message: poll(forced.clone()) });
                 }
             }
             Some(RecoveryAction::Force { plan, known, base, candidates }) => {
