@@ -40,7 +40,7 @@ struct Cluster {
 
 impl Cluster {
     fn new(count: usize) -> Cluster {
-        let roster = Roster::new(RecordHasher::new("test"), member(9_999, 0), 7, 16_384, ms(86_400_000));
+        let roster = Roster::new(RecordHasher::new("test"), member(9_999), 7, 16_384, ms(86_400_000));
         let mut cluster = Cluster {
             now: Mono(0) + ms(10_000),
             members: Vec::new(),
