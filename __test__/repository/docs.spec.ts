@@ -4,6 +4,9 @@ import { fileURLToPath } from 'node:url'
 import test from 'ava'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
+const { contents, PAGES, placeOf, SITE } = await import(
+  new URL('../../docs/.vitepress/pages.mjs', import.meta.url).href
+)
 const SKIPPED = new Set(['node_modules', 'target', 'dist', 'api', 'npm'])
 
 function files(folder: string, wanted: RegExp): string[] {
@@ -26,18 +29,34 @@ const anchor = (heading: string): string =>
     .trim()
     .replace(/\s/g, '-')
 
+/** Whether a file exists, and has the heading with this anchor if it is a page. */
+function hasTarget(file: string, heading?: string): boolean {
+  if (!existsSync(file)) return false
+  if (heading === undefined || !file.endsWith('.md')) return true
+  const headings = [...readFileSync(file, 'utf8').matchAll(/^#+ (.*)$/gm)]
+  return headings.some(([, text = '']) => anchor(text) === heading)
+}
+
 /** Links of a page that lead nowhere. */
 function deadLinks(page: string): string[] {
   const links = [...readFileSync(page, 'utf8').matchAll(/\]\(([^)\s]+)\)/g)].map(([, link = '']) => link)
   return links.filter((link) => {
     if (/^[a-z]+:/.test(link)) return false
     const [path = '', heading] = link.split('#')
-    const target = path === '' ? page : join(dirname(page), path)
-    if (!existsSync(target)) return true
-    if (heading === undefined || !target.endsWith('.md')) return false
-    const headings = [...readFileSync(target, 'utf8').matchAll(/^#+ (.*)$/gm)]
-    return !headings.some(([, text = '']) => anchor(text) === heading)
+    return !hasTarget(path === '' ? page : join(dirname(page), path), heading)
   })
+}
+
+/** The missing pages and anchors that a text names, by their path in the repository or their URL on the site. */
+function deadReferences(text: string): string[] {
+  const paths = text.matchAll(/\bdocs\/([\w./-]+)\.md\b(?:#([\w-]+))?/g)
+  const urls = text.matchAll(new RegExp(`${SITE}(?!reference/hearsay)([\\w./-]+)\\.html(?:#([\\w-]+))?`, 'g'))
+  return [...paths, ...urls]
+    .filter(
+      ([, page = '', heading]) =>
+        !hasTarget(join(root, `docs/${page.replace(/index$/, 'README')}.md`), heading),
+    )
+    .map(([reference]) => reference)
 }
 
 test('every link between pages has a target', (t) => {
@@ -46,6 +65,41 @@ test('every link between pages has a target', (t) => {
     pages.flatMap((page) => deadLinks(page).map((link) => `${relative(root, page)}: ${link}`)),
     [],
   )
+})
+
+test('every page and anchor in errors, health texts, alerts, the dashboard and examples exists', (t) => {
+  const dead = ['docs/health.md', 'docs/production/health.md#gone', `${SITE}guides/locks.html#gone`]
+  const live = ['docs/production/health.md#problems', `${SITE}guides/locks.html#options`]
+  t.deepEqual(deadReferences([...dead, ...live].join('. ')), dead)
+  const others = ['docs/prometheus', 'docs/grafana', 'examples', 'benches'].flatMap((directory) =>
+    files(join(root, directory), /\.([cm]?[jt]sx?|json|ya?ml|html)$|^Dockerfile$/),
+  )
+  const faults = [...sources, ...files(join(root, 'ts'), /\.(html|js)$/), ...others].flatMap((file) =>
+    deadReferences(readFileSync(file, 'utf8')).map((reference) => `${relative(root, file)}: ${reference}`),
+  )
+  t.deepEqual(faults, [])
+})
+
+test('every source path that a page names from the root exists', (t) => {
+  const faults = pages.flatMap((page) =>
+    (readFileSync(page, 'utf8').match(/(?<=`)(crates|ts|__test__|benches|scripts)\/[\w./-]+(?=`)/g) ?? [])
+      .filter((path) => ![root, dirname(page)].some((directory) => existsSync(join(directory, path))))
+      .map((path) => `${relative(root, page)}: ${path}`),
+  )
+  t.deepEqual(faults, [])
+})
+
+test('each section of the sidebar lists exactly the pages of the directory with its name', (t) => {
+  const sections: { text: string; items: { link: string }[] }[] = contents()
+  const listed = sections.flatMap(({ text, items }) =>
+    items.map(({ link }) => `${text.toLowerCase()}: ${link}`),
+  )
+  const inDirectories = (PAGES as string[])
+    .filter((page) => !['README.md', 'docs/README.md'].includes(page))
+    .map((page) => `${page.split('/')[1]}: /${placeOf(page)}`)
+  // The repository's README and the generated API reference have no file in `docs/`.
+  t.deepEqual(listed.sort(), [...inDirectories, 'start: /index.md', 'reference: /reference/index.md'].sort())
+  t.is(new Set(sections.map(({ text }) => text)).size, sections.length)
 })
 
 test('every rule and page that a comment names exists', (t) => {

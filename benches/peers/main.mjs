@@ -245,7 +245,7 @@ for (const name of wanted) {
   const picture = bars.length === 0 ? undefined : plot(chart, bars)
   if (picture !== undefined) {
     writeFileSync(join(ROOT, `docs/images/peers-${name}.svg`), picture)
-    written.unshift(`![${chart}](images/peers-${name}.svg)`)
+    written.unshift(`![${chart}](../images/peers-${name}.svg)`)
   }
   docs = between(docs, name, `\n${written.join('\n\n')}\n`)
 }

@@ -85,18 +85,17 @@ const linksIn = (page, markdown, pattern) =>
  * @returns {Item[]}
  */
 export function contents() {
-  const withChildren = (item) => {
+  const withSiblings = (item) => {
     const [, directory] = /^\/(.+)\/index\.md$/.exec(item.link) ?? []
     const page = `docs/${directory}/README.md`
-    if (!PAGES.includes(page)) return item
-    const listed = linksIn(page, read(page), /^\| \[([^\]]+)\]\(([\w.-]+\.md)\)/gm)
-    const items = listed.filter(({ link }, i) => listed.findIndex((other) => other.link === link) === i)
-    return { ...item, collapsed: true, items }
+    if (!PAGES.includes(page)) return [item]
+    return [item, ...linksIn(page, read(page), /^\| \[([^\]]+)\]\(([\w.-]+\.md)\)/gm)]
   }
   const [, ...sections] = read(CONTENTS).split(/^## /m)
-  return sections.map((section) => ({
-    text: section.split('\n')[0],
-    collapsed: false,
-    items: linksIn(CONTENTS, section, /^- \[([^\]]+)\]\(([^)]+)\)/gm).map(withChildren),
-  }))
+  return sections.map((section) => {
+    const listed = linksIn(CONTENTS, section, /^- \[([^\]]+)\]\(([^)]+)\)/gm)
+    const items = listed.flatMap(withSiblings)
+    // A section with its own index is long, so it starts collapsed.
+    return { text: section.split('\n')[0], collapsed: items.length > listed.length, items }
+  })
 }
