@@ -1,4 +1,4 @@
-// One process of `npm run bench:messaging`. Arguments: kind, name, where to connect, and its part: `requests`, `broadcasts` or `watch`. The
+// One process of `compare.mjs`. Arguments: kind, name, where to connect, and its part: `requests`, `broadcasts` or `watch`. The
 // first process sends. Each payload carries its send time and sequence number, which reveal latency, losses and order.
 import { answer } from '../../__test__/support/calls.mjs'
 import { codec, payloads } from './payloads.mjs'

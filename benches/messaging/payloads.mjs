@@ -1,4 +1,4 @@
-// The payloads of `npm run bench:messaging`. Every system sends JSON objects, as hearsay does by default, and pays for encoding and
+// The payloads of `compare.mjs`. Every system sends JSON objects, as hearsay does by default, and pays for encoding and
 // decoding them. Only the `bytes` column of hearsay sends raw bytes.
 
 export const codec = process.env.BENCH_CODEC ?? 'json'

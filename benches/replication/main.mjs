@@ -55,4 +55,4 @@ const callRows = ['set', 'get'].map((call) => ({
 console.log(`\nOne member without peers\n\n${table(callRows, ['hearsay', FLOOR])}`)
 console.log(`
 Repair after a partition: npm run bench:cluster -- --only scattered
-A value watched in ten processes: npm run bench:messaging -- --parts watch`)
+A value watched in ten processes: npm run bench:peers -- --only messages --parts watch`)
