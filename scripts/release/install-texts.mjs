@@ -15,7 +15,7 @@ const BUILD = shellBlock(
 /** For each file the texts for the time before and after the first release. */
 const TEXTS = {
   'README.md': {
-    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes some minutes. In a clone of this repository, run:
+    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes some minutes. Run these commands in a clone of this repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
 
 ${BUILD}
 
@@ -25,7 +25,7 @@ ${BUILD}
 You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,
   },
   'docs/start/getting-started.md': {
-    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes some minutes. In a clone of its repository, run:
+    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes some minutes. Run these commands in a clone of its repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
 
 ${BUILD}`,
     after: shellBlock('npm install hearsay'),
