@@ -208,7 +208,8 @@ if (wanted.includes('tools')) {
 about.load.push(loadavg()[0])
 
 const state = [
-  `${about.machine}, Node.js ${about.node}; ${about.date}. Load average: ${about.load.map((load) => load.toFixed(1)).join(' at the start, ')} at the end.`,
+  `${about.machine}, Node.js ${about.node}.`,
+  `${about.date}. Load average: ${about.load.map((load) => load.toFixed(1)).join(' at the start, ')} at the end.`,
   `Versions: ${Object.entries(about.versions)
     .map(([name, version]) => `${name} ${version}`)
     .join(', ')}.`,
@@ -220,6 +221,9 @@ const state = [
 console.log([...state, ...about.failed.map((what) => `Failed: ${what}.`)].join('\n'))
 const page = join(ROOT, 'docs/performance/peers.md')
 let docs = options.docs ? readFileSync(page, 'utf8') : ''
+// A table names its machine and versions unless the page's own text already does.
+const prose = docs.replace(/<!-- (\w+) -->.*?<!-- \/\1 -->/gs, '')
+const conditions = state.slice(0, 3).filter((fact) => !prose.includes(fact))
 for (const name of wanted) {
   const answered = rows[name]
   if (answered === undefined) continue
@@ -239,7 +243,7 @@ for (const name of wanted) {
   const title = questions[name]?.title ?? titles[name]
   console.log(`\n${title}\n\n${shown}`)
   if (!options.docs) continue
-  const written = [shown, `\`${about.command}\`. ${state.slice(0, 2).join(' ')}`]
+  const written = [shown, `\`${about.command}\`. ${conditions.join(' ')}`]
   const bars = answered.filter(({ figure }) => figure !== undefined && figure === questions[name]?.plotted)
   const chart = questions[name]?.chart ?? title
   const picture = bars.length === 0 ? undefined : plot(chart, bars)

@@ -31,7 +31,7 @@ async function idle(fleet, { idleMs }) {
   }
 }
 
-/** Lets some member send something again and again. Returns the times until 50, 99 and 100 % of the others had it, as medians over all that reached all. */
+/** Lets some member send something again and again. Returns the times until 50 and 100 % of the others had it, as medians over all that reached all. */
 async function update(fleet, { updates }) {
   const runs = []
   for (let i = 0; i < updates; i++) {
@@ -46,7 +46,7 @@ async function update(fleet, { updates }) {
   const whole = runs.filter((times) => times.length === fleet.members - 1)
   const at = (share) => median(whole.map((times) => quantile(times, share)))
   const updateLost = ((updates - whole.length) / updates) * 100
-  return { update50: at(0.5), update99: at(0.99), update100: at(1), updateLost }
+  return { update50: at(0.5), update100: at(1), updateLost }
 }
 
 /** Lets all members write in turn, `perSecond` updates together. */
@@ -149,7 +149,6 @@ export const questions = {
     alone: true,
     figures: {
       update50: { title: 'latency to 50% of members', unit: 'ms' },
-      update99: { title: 'latency to 99% of members', unit: 'ms' },
       update100: { title: 'latency to all members', unit: 'ms' },
       updateLost: { title: 'updates not fully delivered within 5 s', unit: '%' },
     },
