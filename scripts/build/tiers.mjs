@@ -1,6 +1,7 @@
 // Which crates and files each tier of the tests includes.
 
-const SIMULATORS = ['hearsay-sim', 'hearsay-fuzz', 'hearsay-explore']
+/** The protocol's slow unit tests need optimisation. Its others run in the same build, which saves compiling them all twice. */
+const OPTIMISED = ['hearsay-proto', 'hearsay-sim', 'hearsay-fuzz', 'hearsay-explore']
 
 /**
  * The crates of the quick tier. Cargo picks the features of dependencies by this selection, so the addon and the Rust tests share their
@@ -8,11 +9,11 @@ const SIMULATORS = ['hearsay-sim', 'hearsay-fuzz', 'hearsay-explore']
  */
 export const QUICK_CRATES = [
   '--workspace',
-  ...[...SIMULATORS, 'hearsay-bench'].flatMap((name) => ['--exclude', name]),
+  ...[...OPTIMISED, 'hearsay-bench'].flatMap((name) => ['--exclude', name]),
 ]
 
 /** The crates whose tests need an optimised build. */
-export const SIM_CRATES = SIMULATORS.flatMap((name) => ['-p', name])
+export const SIM_CRATES = OPTIMISED.flatMap((name) => ['-p', name])
 
 /** The directories whose tests need the shipped addon. */
 const SHIPPED = ['system', 'package']

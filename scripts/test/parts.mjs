@@ -104,14 +104,14 @@ const QUICK = {
     line: [...tools.typecheck, '--build', 'tsconfig.test.json', 'scripts/test'],
   },
   ava: avaPart('every feature, with real sockets and the unoptimised addon', setupDev, QUICK_FILES),
-  cargo: cargoPart("tests of the addon's crates, unoptimised, except slow_*", QUICK_CRATES, async () =>
+  cargo: cargoPart('Rust tests that need no optimisation, except slow_*', QUICK_CRATES, async () =>
     (await slowIn(QUICK_CRATES)).flatMap((name) => ['--skip', name]),
   ),
 }
 
 /** @type {Part} */
 const SIM = {
-  ...cargoPart('the simulator, the model checker and the fuzz targets', [
+  ...cargoPart('the protocol crate, the simulator, the model checker and the fuzz targets', [
     ...SIM_CRATES,
     '--profile',
     'checked',
@@ -120,9 +120,6 @@ const SIM = {
   // Much of a build uses one core. The other parts fill the rest.
   hasOwnLane: true,
 }
-
-/** Of the addon's crates, only these slow tests take longer than an optimised build of them. */
-const PROTO = ['-p', 'hearsay-proto', '--lib', '--profile', 'checked']
 
 /** @type {Record<string, Part>} */
 const REST = {
@@ -172,18 +169,8 @@ const REST = {
     isBuild: true,
     line: [...cargo, 'clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings'],
   },
-  // This part is late, because its build waits for the simulator's, which locks the same directory.
-  proto: {
-    ...cargoPart("slow_* of the protocol's unit tests, optimised", PROTO, () => slowIn(PROTO)),
-    yields: true,
-  },
-  slow: cargoPart(
-    "the other slow_* of the addon's crates, in the quick tier's build",
-    QUICK_CRATES,
-    async () => {
-      const optimised = await slowIn(PROTO)
-      return (await slowIn(QUICK_CRATES)).filter((name) => !optimised.includes(name))
-    },
+  slow: cargoPart("slow_* of the quick tier's crates, in its build", QUICK_CRATES, () =>
+    slowIn(QUICK_CRATES),
   ),
   sim: SIM,
 }

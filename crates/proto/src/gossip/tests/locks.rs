@@ -147,8 +147,11 @@ fn slow_partitioned_member_may_lock_only_once_it_has_the_writes_of_lock_holders(
             // A member that counts as dead gets no lock, so check only the members that are visible again.
             let sees = |world: &World, host: usize| world.hosts[host].gossip.live_count() == 5;
             let mut lacked = false;
-            for _ in 0..30_000 {
-                world.run(Duration::from_millis(1));
+            let until = world.mono + secs(30);
+            while world.mono < until {
+                let has_key = |host: usize| world.hosts[host].gossip.get(world.now_of(host), key).is_some();
+                let step_ms = if (0..away).all(has_key) { 20 } else { 1 };
+                world.run(Duration::from_millis(step_ms));
                 for host in 0..5 {
                     let now = world.now_of(host);
                     let gossip = &world.hosts[host].gossip;

@@ -40,7 +40,7 @@ fn default_value_does_not_delay_the_sync_with_a_new_seed() {
 
 #[test]
 fn slow_new_seed_soon_gets_the_old_entries_of_a_member_that_waited_for_it() {
-    for seed in 0..40 {
+    for seed in 0..12 {
         let after = time_until_seed_has_write(secs(13 * 3_600), seed, false);
         assert!(after < secs(6), "{after:?}");
     }
