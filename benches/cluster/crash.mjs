@@ -16,17 +16,16 @@ export const summary = (times) => ({
 })
 
 /**
- * Repeatedly kills half of the members together, and restarts them.
+ * Kills and restarts one member after the other, and then half of all members at once.
  *
- * @param {{ members: number, repetitions: number, say: (text: string) => void }} plan
+ * @param {{ members: number, crashes: number, halves: number, say: (text: string) => void }} plan
  */
-export async function measure({ members, repetitions, say }) {
+export async function measure({ members, crashes, halves, say }) {
   const fleet = await ClusterFleet.start({ members })
-  // The first member is never killed, because the others need it as a seed when they restart.
-  const victims = Array.from({ length: members >> 1 }, (_, i) => members - 1 - i)
-  try {
-    const runs = await repeat(repetitions, async () => {
+  const run = async (times, choose) => {
+    const runs = await repeat(times, async (i) => {
       await sleep(SETTLE_MS)
+      const victims = choose(i)
       const killed = fleet.processes.filter(({ first }) => victims.includes(first))
       const one = await fleet.crash(killed, TIMEOUT_MS)
       if (one.lastMs === Number.POSITIVE_INFINITY)
@@ -37,12 +36,16 @@ export async function measure({ members, repetitions, say }) {
       return one
     })
     return {
-      members,
-      repetitions,
       firstMs: summary(runs.map((one) => one.firstMs)),
       lastMs: summary(runs.map((one) => one.lastMs)),
       falseDeaths: runs.reduce((sum, one) => sum + one.wrong, 0),
     }
+  }
+  try {
+    // The first member is never killed, because the others need it as a seed when they restart.
+    const one = await run(crashes, (i) => [1 + ((i * 7) % (members - 1))])
+    const half = await run(halves, () => Array.from({ length: members >> 1 }, (_, i) => members - 1 - i))
+    return { members, crashes, halves, one, half }
   } finally {
     await fleet.stop()
   }

@@ -5,6 +5,7 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const UPDATE_BYTES = 100
+const TOPIC = 'updates'
 /** A string that starts with `text` and has this many bytes as JSON, the default codec. */
 const padded = (bytes, text = '') => text.padEnd(bytes - 2, ' ')
 const now = () => Number(process.hrtime.bigint()) / 1e6
@@ -117,18 +118,18 @@ const common = {
    */
   async load({ prefix, rate, seconds, write = true }) {
     const [from, total] = [now(), Math.round(rate * seconds)]
-    let written = 0
+    let [written, backlogged] = [0, 0]
     // If writing takes twice as long as planned, the rate is missed anyway.
     while (written < total && now() < from + seconds * 2_000) {
       const due = Math.min(total, Math.floor(((now() - from) * rate) / 1_000) + 1)
       for (; written < due; written++) {
         const key = `${prefix}${String(written).padStart(6, '0')}`
         const value = padded(UPDATE_BYTES - key.length)
-        if (write) members[written % members.length].state.set(key, value)
+        if (write && members[written % members.length].state.set(key, value).backlogged) backlogged++
       }
       await sleep(Math.max(1, from + (written * 1_000) / rate - now()))
     }
-    return { written, at: now() }
+    return { written, backlogged, at: now() }
   },
 
   async held({ count, timeoutMs }) {
@@ -147,6 +148,17 @@ const common = {
 
 /** The calls that only `npm run bench:cluster` needs. */
 const own = {
+  listen() {
+    for (const member of members) member.subscribe(TOPIC, (payload) => note(arrivals, payload.trim()))
+  },
+
+  /** As `update`, by a broadcast to those that listen. */
+  broadcast({ member, key }) {
+    const at = now()
+    members[member].broadcast(TOPIC, padded(UPDATE_BYTES, key))
+    return { at }
+  },
+
   /** What the members of this process have sent so far, and the resources that the process has used. */
   spent() {
     const { user, system } = process.cpuUsage()
@@ -165,6 +177,7 @@ const own = {
       syncRecords: sum(({ antiEntropy }) => antiEntropy.recordsSent),
       ids: sum(({ rumors }) => rumors.idsSent),
       hot: sum(({ rumors }) => rumors.hot),
+      kernelDrops: sum(({ dropped }) => dropped.kernel ?? 0),
     }
   },
 

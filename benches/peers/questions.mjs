@@ -31,12 +31,12 @@ async function idle(fleet, { idleMs }) {
   }
 }
 
-/** Lets some member send something again and again. Returns the times until 50 and 100 % of the others had it, as medians over all that reached all. */
-async function update(fleet, { updates }) {
+/** Lets some member send something again and again. Returns the times until 50, 99 and 100 % of the others had it, as medians over all that reached all. */
+export async function spread(fleet, count, call) {
   const runs = []
-  for (let i = 0; i < updates; i++) {
+  for (let i = 0; i < count; i++) {
     const key = `u${String(i).padStart(11, '0')}`
-    const at = await fleet.update(key)
+    const at = await fleet.update(key, call)
     const arrivals = await fleet.all('arrivals', { key, timeoutMs: UPDATE_MS })
     // The first time is that of the writer itself.
     const times = sorted(arrivals.flatMap((part) => part.times)).slice(1)
@@ -45,8 +45,12 @@ async function update(fleet, { updates }) {
   }
   const whole = runs.filter((times) => times.length === fleet.members - 1)
   const at = (share) => median(whole.map((times) => quantile(times, share)))
-  const updateLost = ((updates - whole.length) / updates) * 100
-  return { update50: at(0.5), update100: at(1), updateLost }
+  return { t50Ms: at(0.5), t99Ms: at(0.99), t100Ms: at(1), lost: runs.length - whole.length }
+}
+
+async function update(fleet, { updates }) {
+  const { t50Ms, t100Ms, lost } = await spread(fleet, updates)
+  return { update50: t50Ms, update100: t100Ms, updateLost: (lost / updates) * 100 }
 }
 
 /** Lets all members write in turn, `perSecond` updates together. */
