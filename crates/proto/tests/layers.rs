@@ -115,8 +115,9 @@ fn imports(dir: &Path) -> BTreeMap<String, BTreeSet<String>> {
     let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (own, text) in &files {
         let mut found = Vec::new();
-        for statement in text.split(';').map(str::trim_start) {
-            if let Some(tree) = ["use ", "pub use "].iter().find_map(|word| statement.strip_prefix(word)) {
+        for (at, keyword) in text.match_indices("use ") {
+            let tree = text[at + keyword.len()..].split(';').next().unwrap();
+            if ["crate::", "self::", "super::"].iter().any(|root| tree.starts_with(root)) {
                 paths(tree, "", &mut found);
             }
         }

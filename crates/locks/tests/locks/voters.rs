@@ -188,7 +188,7 @@ fn a_member_declines_to_vote_until_it_is_synced() {
     assert_eq!(voters(&net), 2);
 }
 
-/// A member of an older release agrees to any invitation, but its datagrams say that it is not synced.
+/// A member agrees to any invitation, but its datagrams say that it is not synced.
 #[test]
 fn coordinator_skips_an_unsynced_member_even_if_it_agrees() {
     let mut net = lone_coordinator();

@@ -47,7 +47,7 @@ impl Retention {
 
     /// How long this entry's tombstone is kept. Only entries in a namespace that have a TTL or are tombstones
     /// can have a short retention (`S10`). On other entries [`RETENTION_MARKER`] is ignored, because the ID
-    /// of a member on an older release can contain it by chance.
+    /// in an entry that an earlier release stored can contain it by chance.
     pub(super) fn of_entry(key: &[u8], tombstone: bool, version: Version, ttl_ms: Option<u64>) -> Retention {
         let stated = Retention::of(version);
         let fits_ttl = |ttl| stated.ms() > ttl && !is_ephemeral_ttl(ttl_ms);

@@ -85,7 +85,7 @@ fn convert(disk: &Disk, format: u32) -> Result<(), Error> {
 const CONVERSIONS: [(u32, u32); 2] = [(PREVIOUS_FORMAT, FORMAT), (FORMAT, PREVIOUS_FORMAT)];
 
 #[test]
-fn files_of_the_previous_release_migrate_whole_and_convert_back() {
+fn files_of_format_1_migrate_whole_and_convert_back() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../__test__/state/fixtures/format-1");
     for name in ["a", "b", "c"] {
         let disk = Disk::default();
