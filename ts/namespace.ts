@@ -298,8 +298,7 @@ function checkNamespaceName(name: unknown): asserts name is string {
  * Returns the codec that stores a namespace's values in the shared state.
  *
  * A value is encoded with the namespace's codec `own`, and the resulting bytes are encoded again with the
- * cluster's codec (as base64 for JSON). Releases without namespaces need this, because they decode every
- * value with the cluster's codec.
+ * cluster's codec (as base64 for JSON). Stored directories and backups have this format.
  */
 function storageCodec(own: Codec, cluster: Codec): Codec {
   if (own === cluster || cluster === 'bytes' || (isJsonCodec(own) && isJsonCodec(cluster))) return own

@@ -63,6 +63,7 @@ const known = (name: string, names: string[]): Known => ({
   run: `run of ${name}`,
   isSettled: true,
   others: names.length,
+  episode: 0,
 })
 
 test('a new member caches nothing until all peers know each other', async (t) => {

@@ -28,7 +28,18 @@ async function start(t: ExecutionContext) {
   const readAll = (host: Host) => within(500, Promise.all(KEYS.map((key) => host.cache.get(key))))
   await world.run(2_000)
   for (const host of world.hosts) await readAll(host)
-  return { world, database, join, a, b, blocked, within, readAll }
+  /** Changes the database, and has `blocked` delete these keys during a partition. */
+  const deleteApart = async (keys: string[]): Promise<void> => {
+    blocked.side = 1
+    for (const host of [a, b]) {
+      host.loses(blocked, 'memberDied')
+      blocked.loses(host, 'memberDied')
+    }
+    database.version = 2
+    await within(100, blocked.cache.delete(keys))
+    blocked.side = 0
+  }
+  return { world, database, join, a, b, blocked, within, readAll, deleteApart }
 }
 
 test.serial(
@@ -126,16 +137,17 @@ for (const [what, leaves] of [
   ['handed over by a live member', false],
   ['handed over by a leaving member', true],
 ] as const) {
-  test.serial(`a late value that was ${what} of the previous release does not undo a delete`, async (t) => {
+  test.serial(`a late value that was ${what} without an episode does not undo a delete`, async (t) => {
     const { world, database, join, a, blocked, within, readAll } = await start(t)
-    const older = join()
-    older.namesEpisodes = false
+    const sender = join()
+    blocked.intercept = (request, answer) =>
+      answer(request.ask === 'take' ? { ...request, episode: undefined } : request)
     await world.run(2_000)
     blocked.block(4_000)
-    older.delayTo = (other) => (other === blocked ? 6_000 : 0)
-    void (leaves ? older.leave() : older.cache.handOver(2_000))
+    sender.delayTo = (other) => (other === blocked ? 6_000 : 0)
+    void (leaves ? sender.leave() : sender.cache.handOver(2_000))
     await world.run(50)
-    older.delayTo = () => 0
+    sender.delayTo = () => 0
     await world.run(3_300)
     database.version = 2
     t.is(await within(4_000, a.cache.delete(KEYS)), undefined)
@@ -171,15 +183,8 @@ for (const reports of [true, false]) {
   test.serial(
     `no old value is served if a reconnected member reports its deletes ${reports ? 'late' : 'never'}`,
     async (t) => {
-      const { world, database, a, b, blocked, within, readAll } = await start(t)
-      blocked.side = 1
-      for (const host of [a, b]) {
-        host.loses(blocked, 'memberDied')
-        blocked.loses(host, 'memberDied')
-      }
-      database.version = 2
-      await within(100, blocked.cache.delete(KEYS.slice(0, 10)))
-      blocked.side = 0
+      const { world, a, b, blocked, within, readAll, deleteApart } = await start(t)
+      await deleteApart(KEYS.slice(0, 10))
       blocked.block(1_700)
       for (const host of [a, b]) {
         host.findsAgain(blocked)
@@ -199,15 +204,8 @@ for (const reports of [true, false]) {
 test.serial(
   'hidden values are dropped if a peer of the previous release may still be reporting',
   async (t) => {
-    const { world, database, a, b, blocked, within, readAll } = await start(t)
-    blocked.side = 1
-    for (const host of [a, b]) {
-      host.loses(blocked, 'memberDied')
-      blocked.loses(host, 'memberDied')
-    }
-    database.version = 2
-    await within(100, blocked.cache.delete(KEYS))
-    blocked.side = 0
+    const { world, a, b, blocked, readAll, deleteApart } = await start(t)
+    await deleteApart(KEYS)
     blocked.intercept = async (request, answer) =>
       request.ask === 'missed' ? { is: 'neverLost' } : answer(request)
     blocked.block(1_200)

@@ -836,23 +836,26 @@ test.serial(
   },
 )
 
-test.serial(
-  'a deleted prefix is logged for returning members, and is a clear for the previous release',
-  (t) => {
-    const log = new DropLog()
-    log.record({ keys: [], prefixes: ['a:'], tags: [], all: false }, 1, { run: 'r', number: 1 })
-    const isOld = (key: string) => log.mayBeOld({ key, tags: [], leftMs: 1, staleMs: 0 }, 2)
-    t.deepEqual([isOld('a:1'), isOld('b:1')], [true, false])
-    for (const all of [false, true]) {
-      const bytes = toBytes({
-        ask: 'missed',
-        drop: { ...log.since(0), all },
-        isLast: true,
-        run: 'r',
-        number: 2,
-      })
-      t.true(JSON.parse(Buffer.from(bytes).toString('utf8', 4)).drop.all)
-      t.like(readRequest(bytes), { drop: { all, prefixes: all ? undefined : ['a:'] } })
-    }
-  },
-)
+test.serial('a deleted prefix is logged for returning members, and is never read as a clear', (t) => {
+  const log = new DropLog()
+  log.record({ keys: [], prefixes: ['a:'], tags: [], all: false }, 1, { run: 'r', number: 1 })
+  const isOld = (key: string) => log.mayBeOld({ key, tags: [], leftMs: 1, staleMs: 0 }, 2)
+  t.deepEqual([isOld('a:1'), isOld('b:1')], [true, false])
+  for (const all of [false, true]) {
+    const bytes = toBytes({
+      ask: 'missed',
+      drop: { ...log.since(0), all },
+      isLast: true,
+      episode: 0,
+      run: 'r',
+      number: 2,
+    })
+    // Release 696b889f always sets `all` beside prefixes.
+    const flagged = Buffer.from(
+      Buffer.from(bytes).toString('latin1').replace('"all":false', '"all": true'),
+      'latin1',
+    )
+    t.deepEqual(readRequest(flagged), readRequest(bytes))
+    t.like(readRequest(bytes), { drop: { all, prefixes: all ? undefined : ['a:'] } })
+  }
+})

@@ -1,7 +1,6 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Server } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
@@ -171,32 +170,18 @@ test('a pending request settles when its member stops', async (t) => {
   t.deepEqual(await answers, [])
 })
 
-test('servers send heartbeats only while a server of the previous release is in the cluster', async (t) => {
-  await using tc = await createPatientCluster(3)
-  const [a, b, older] = tc.clusters as [Cluster, Cluster, Cluster]
-  const options = { ...PATIENT, heartbeatInterval: 5 }
-  const servers = [await server(t, createAdapter(a, options)), await server(t, createAdapter(b, options))]
-  for (const { io } of servers) await until(async () => (await countOf(io)) === 2)
-  const sent = (): number => a.metrics().messages.sent + b.metrics().messages.sent
-  const sentInTwentyIntervals = async (): Promise<number> => {
-    const before = sent()
-    for (let i = 0; i < 20; i++) await sleep(options.heartbeatInterval)
-    return sent() - before
-  }
-  // Each server has announced itself once.
-  await until(() => sent() >= 2)
-  t.is(await sentInTwentyIntervals(), 0)
-
-  const space = older.namespace('socket.io', { codec: values })
-  const senders: string[] = []
-  space.subscribe('alive', (_, { from }) => senders.push(from))
-  await space.request(a.self.name, 'servers', [['/', 'older server', 'rooms']])
-  await until(() => senders.length >= 3)
-  t.deepEqual(new Set(senders), new Set([a.self.name]))
-
-  await older.leave()
-  for (const { io } of servers) await until(async () => (await countOf(io)) === 2)
-  t.is(await sentInTwentyIntervals(), 0)
+test('servers announce that they are quiet, so that release 696b889f expects no heartbeats', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  await server(t, createAdapter(a, PATIENT))
+  const space = b.namespace('socket.io', { codec: values })
+  const servers = (await space.request(a.self.name, 'servers', [
+    ['/', 'other', 'rooms', true],
+  ])) as unknown[][]
+  t.deepEqual(
+    servers.map(([, , , isQuiet]) => isQuiet),
+    [true],
+  )
 })
 
 test('a request stops waiting for a server whose close was missed', async (t) => {
@@ -225,47 +210,6 @@ test('at its timeout, fetchSockets leaves out a suspected server, but serverSide
   t.is(a.metrics().fallbacks.socketIo, socketIo + 1)
   await t.throwsAsync(io.serverSideEmitWithAck('unanswered'), { message: /timeout reached/ })
   tc.heal()
-})
-
-/** Starts a server, and a member whose messages the test writes. */
-async function serverWithPeer(t: ExecutionContext, [a, peer]: readonly Cluster[]) {
-  if (a === undefined || peer === undefined) throw new Error('two members are required')
-  await server(t, createAdapter(a, { ...PATIENT, heartbeatInterval: 5 }))
-  const space = peer.namespace('socket.io', { codec: values })
-  const sendsHeartbeats = async (): Promise<boolean> => {
-    const before = a.metrics().messages.sent
-    for (let i = 0; i < 20; i++) await sleep(5)
-    return a.metrics().messages.sent - before > 5
-  }
-  return {
-    space,
-    sendsHeartbeats,
-    announce: (announcement: unknown[]) => space.request(a.self.name, 'servers', [announcement]),
-  }
-}
-
-test('a late heartbeat of a server that has been upgraded does not restart the heartbeats', async (t) => {
-  await using tc = await createPatientCluster(2)
-  const { space, sendsHeartbeats, announce } = await serverWithPeer(t, tc.clusters)
-  const upgraded = ['/', 'upgraded server', 'rooms', true]
-  await space.broadcast('alive', true).reached()
-  await until(sendsHeartbeats)
-  await announce(upgraded)
-  t.false(await sendsHeartbeats())
-
-  space.respond('servers', () => [upgraded])
-  await space.broadcast('alive', true).reached()
-  await announce(['/', 'older server', 'rooms'])
-  t.false(await sendsHeartbeats())
-})
-
-test('a late announcement of a server that has been rolled back does not stop the heartbeats', async (t) => {
-  await using tc = await createPatientCluster(2)
-  const { space, sendsHeartbeats, announce } = await serverWithPeer(t, tc.clusters)
-  await announce(['/', 'newer server', 'rooms', true])
-  space.respond('servers', () => [['/', 'older server', 'rooms']])
-  await space.broadcast('alive', true).reached()
-  await t.notThrowsAsync(until(sendsHeartbeats))
 })
 
 test('requests do not wait for a crashed server that only its late broadcast names', async (t) => {

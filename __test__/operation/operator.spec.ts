@@ -108,7 +108,7 @@ test('queryAllMembers reports the problem of each member without repeating its n
   t.deepEqual(answers, [
     { from: 'a', problem: 'left or died before it answered' },
     { from: 'b', problem: 'no answer from b within 5 ms' },
-    { from: 'c', problem: 'does not answer operators: its version is older' },
+    { from: 'c', problem: 'does not answer operators: it may be starting or stopping' },
   ])
 })
 

@@ -69,9 +69,6 @@ export class World extends Scheduler {
 
 type Respond = (payload: unknown, sender: { from: string }) => unknown
 
-const withoutEpisode = (message: CacheRequest | Reply): Uint8Array =>
-  toBytes({ ...message, episode: undefined } as CacheRequest | Reply)
-
 /** One member. */
 export class Host {
   readonly name: string
@@ -91,10 +88,8 @@ export class Host {
   /** Whether only its event loop stands still. Its process then still receives messages. */
   #isBlocked = false
   readonly blocks = new ModelView(this)
-  /** Whether it reports its blocked event loop. Every fourth member does not, as in the previous release. */
+  /** Whether it reports its blocked event loop. Every fourth member does not, as if its reports were lost. */
   reportsBlocks: boolean
-  /** Whether its cache messages name episodes, which those of the previous release do not. */
-  namesEpisodes = true
   /** Changes the requests that it receives, or its replies. */
   intercept:
     | ((request: CacheRequest, answer: (request: CacheRequest) => Promise<Reply>) => Promise<Reply>)
@@ -136,10 +131,7 @@ export class Host {
       respond: (_topic: string, respond: Respond) => {
         this.#respond = (payload, sender) => {
           const answer = async (request: CacheRequest) => readReply(await respond(toBytes(request), sender))
-          const reply =
-            this.intercept?.(readRequest(payload), answer).then(toBytes) ?? respond(payload, sender)
-          if (this.namesEpisodes) return reply
-          return Promise.resolve(reply).then((bytes) => withoutEpisode(readReply(bytes as Uint8Array)))
+          return this.intercept?.(readRequest(payload), answer).then(toBytes) ?? respond(payload, sender)
         }
         return () => {
           this.#respond = undefined
@@ -154,7 +146,7 @@ export class Host {
       send: (name: string, _topic: string, _payload: Uint8Array, { timeoutMs }: { timeoutMs: number }) =>
         this.#send(name, timeoutMs),
       request: (name: string, _topic: string, bytes: Uint8Array, { timeoutMs }: { timeoutMs: number }) =>
-        this.#request(name, this.namesEpisodes ? bytes : withoutEpisode(readRequest(bytes)), timeoutMs),
+        this.#request(name, bytes, timeoutMs),
     }
     const [given, spaces] = [cluster as unknown as CacheCluster, space as unknown as Namespace]
     this.cache = new ClusterCache('cache', given, spaces, this.clock, { ...options, load })

@@ -13,7 +13,7 @@ const RESET_SEND_TIMEOUT_MS = 5_000
 const PAUSE_THRESHOLD_MS = 2_500
 
 /**
- * Detects a blocked event loop that is not reported, as in members of the previous release. Such a member stays
+ * Detects a blocked event loop that is not reported, as when many members are blocked (`E5`). Such a member stays
  * alive but never answers, so a cache invalidation would wait for it forever.
  *
  * Invalidations can safely skip a blocked member: it serves no values while blocked, and clears its cache

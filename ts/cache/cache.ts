@@ -366,9 +366,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       case 'drop': {
         const { drop, isFirst, run, batch } = request
         const puts =
-          this.#peers.recordStamp(from, request) && !this.#peers.areOutdated(from, request)
-            ? request.puts
-            : []
+          this.#peers.recordStamp(from, request) && !this.#peers.areOutdated(request) ? request.puts : []
         if (isFirst) {
           const by = batch === undefined ? undefined : { run, number: batch }
           const gaveMs = Math.floor(Math.min(this.#memory.drop(drop, puts, now, by), Number.MAX_SAFE_INTEGER))
@@ -386,7 +384,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       case 'list':
         return this.#lists.next(request.token, request.prefix)
       case 'take':
-        if (this.#peers.areOutdated(from, request)) return { is: 'again' }
+        if (this.#peers.areOutdated(request)) return { is: 'again' }
         // Store the transferred values even if this member is leaving, so that it can forward them. Only a
         // sender that is leaving itself would send them elsewhere.
         this.#owner.take(request.puts)

@@ -312,18 +312,12 @@ export class Peers {
 
   /** Addresses values to a peer. */
   putsFor(name: string, puts: readonly Put[]): Puts {
-    const run = this.instances.get(name)
-    return {
-      puts,
-      episode: run === undefined || puts.length === 0 ? undefined : this.#skipped.lastResetOf(run),
-    }
+    return { puts, episode: this.#skipped.lastResetOf(name) }
   }
 
   /** Whether values were sent before this member's last reset, so that it may have missed their deletes. */
-  areOutdated(from: string, { episode }: Puts): boolean {
-    if (episode !== undefined) return episode < this.#episode
-    // The previous release names no episode. Deletes can skip this member once such a sender has left.
-    return this.#episode > 0 && !this.instances.has(from)
+  areOutdated({ episode = 0 }: Puts): boolean {
+    return episode < this.#episode
   }
 
   /** Whether a peer is skipped, because it reports a blocked event loop. */

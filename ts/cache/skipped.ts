@@ -16,10 +16,7 @@ const TRACKED_RESETS_MAX = 4_096
  * reset before they serve again.
  *
  * A report can outlive its block. Each handshake therefore names the block (`episode`) of the sender's last
- * reset, and reports up to that one no longer count.
- *
- * No report counts while a peer runs the previous release. Its values name no episode, so a member that has
- * reset could not tell whether it has missed their deletes.
+ * reset, and reports up to that one no longer count. None counts for a peer whose last reset is unknown.
  */
 export class SkippedMembers {
   readonly #view: Responsiveness
@@ -63,28 +60,28 @@ export class SkippedMembers {
 
   /** Whether a member reports a block, and will be skipped if the block lasts long enough. */
   willSkip(name: string): boolean {
-    return !this.#hasEnded && this.#view.report(name) !== undefined && !this.#hasOlderPeer()
+    return !this.#hasEnded && this.#view.report(name) !== undefined && !this.#lacksReset(name)
   }
 
-  #hasOlderPeer(): boolean {
-    for (const run of this.#peers.values()) if (!this.#lastResets.has(run)) return true
-    return false
+  #lacksReset(name: string): boolean {
+    const run = this.#peers.get(name)
+    return run !== undefined && !this.#lastResets.has(run)
   }
 
-  /** The episode of a process's last reset; undefined if it has named none, as in the previous release. */
-  lastResetOf(run: string): number | undefined {
-    return this.#lastResets.get(run)
+  /** The episode of a peer's last reset; 0 if none is known. */
+  lastResetOf(name: string): number {
+    return this.#lastResets.get(this.#peers.get(name) ?? '') ?? 0
   }
 
-  recordReset(run: string, episode: number | undefined): void {
-    if (episode !== undefined && episode > (this.#lastResets.get(run) ?? -1)) {
+  recordReset(run: string, episode: number): void {
+    if (episode > (this.#lastResets.get(run) ?? -1)) {
       if (this.#lastResets.size >= TRACKED_RESETS_MAX) this.#protectPeersFromEviction()
       this.#lastResets.set(run, episode)
     }
     this.review()
   }
 
-  /** A peer without an entry would count as a member of the previous release. */
+  /** A peer without an entry could not be skipped, and might reject this member's values. */
   #protectPeersFromEviction(): void {
     for (const run of this.#peers.values()) {
       const episode = this.#lastResets.get(run)
@@ -130,7 +127,8 @@ export class SkippedMembers {
     if (this.#clock.now() < this.#ignoresReportsUntil) return
     const before = this.#skipped
     this.#skipped = new Map()
-    for (const [name, report] of reports.size > 0 && this.#hasOlderPeer() ? [] : reports) {
+    for (const [name, report] of reports) {
+      if (this.#lacksReset(name)) continue
       const { id, episode, forMs } = report
       if (forMs < RESET_THRESHOLD_MS || episode <= (this.#lastResets.get(id) ?? 0)) continue
       this.#skipped.set(name, report)

@@ -54,8 +54,8 @@ export interface Introduction {
   isSettled: boolean
   /** How many peers the sender had while it was caching. */
   others: number
-  /** The sender's last reported block that it has reset after. The previous release sends none. */
-  episode?: number | undefined
+  /** The sender's last reported block that it has reset after. */
+  episode: number
 }
 
 /** Values for another member to store. */
@@ -195,10 +195,10 @@ const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> =
   failed: ['key', 'token', 'message'],
   tooLong: ['key', 'token'],
   drop: ['drop', 'isFirst', 'puts', 'run', 'number'],
-  missed: ['drop', 'isLast', 'run', 'number'],
+  missed: ['drop', 'isLast', 'episode', 'run', 'number'],
   list: ['token', 'prefix'],
   take: ['puts'],
-  hello: ['run', 'isSettled', 'others'],
+  hello: ['run', 'isSettled', 'others', 'episode'],
   here: ['run'],
 }
 const REPLY_FIELDS: Readonly<Record<Reply['is'], readonly string[]>> = {
@@ -212,7 +212,7 @@ const REPLY_FIELDS: Readonly<Record<Reply['is'], readonly string[]>> = {
   done: [],
   leaving: [],
   neverLost: [],
-  known: ['names', 'run', 'isSettled', 'others'],
+  known: ['names', 'run', 'isSettled', 'others', 'episode'],
 }
 
 function hasValidFields(value: unknown, fields: readonly string[]): boolean {
@@ -263,12 +263,9 @@ export function toBytes(
   return bytes
 }
 
-/**
- * The previous release ignores `prefixes`, so they are sent with `all`, which makes it clear its cache. A real
- * clear is sent without prefixes.
- */
+/** A clear is sent without prefixes, because receivers ignore `all` beside them. */
 function toWireDrop({ prefixes = [], ...drop }: Drop): Drop {
-  return drop.all || prefixes.length === 0 ? drop : { ...drop, prefixes, all: true }
+  return drop.all || prefixes.length === 0 ? drop : { ...drop, prefixes }
 }
 
 function encodeGetRequest({ key, canLoad }: { key: string; canLoad: boolean }): Uint8Array {
@@ -291,7 +288,7 @@ function encodeUntaggedValue(text: string, { leftMs, staleMs }: Value): Uint8Arr
 /** Decodes a request. Throws if it is malformed. */
 export function readRequest(data: unknown): CacheRequest {
   const request = decodeMessage(data, 'ask', REQUEST_FIELDS) as unknown as CacheRequest
-  // Reverses `toWireDrop`.
+  // Release 696b889f sets `all` on every delete of prefixes.
   if ((request.ask === 'drop' || request.ask === 'missed') && request.drop.prefixes?.length)
     request.drop.all = false
   return request

@@ -4,11 +4,10 @@ import type { ClusterLocks } from '../operation/operator/query.js'
 import type { Command } from './command.js'
 import { type Cell, listNames, silentMembers, table } from './text.js'
 
-/** The answer to `GET /v1/locks`. Earlier releases report no waiters and no blocked members. */
-type LocksAnswer = Pick<ClusterLocks, 'locks' | 'more' | 'silent'> &
-  Partial<ClusterLocks> & { voters: Voter[] }
+/** The answer to `GET /v1/locks`. */
+type LocksAnswer = ClusterLocks & { voters: Voter[] }
 
-function formatVoters({ voters, blocked = [] }: LocksAnswer, colour: boolean): string {
+function formatVoters({ voters, blocked }: LocksAnswer, colour: boolean): string {
   const mark = (name: string | null): string => (name !== null && blocked.includes(name) ? ' (blocked)' : '')
   const rows = voters.map(({ id, name, address, zone, host, coordinator, status }) =>
     [
@@ -23,10 +22,7 @@ function formatVoters({ voters, blocked = [] }: LocksAnswer, colour: boolean): s
   return table(['VOTER', 'ROLE', 'STATUS', 'ADDRESS', 'HOST', 'ZONE'], rows, colour)
 }
 
-function formatLocks(
-  { locks, waiting = [], more, moreWaiting, blocked = [] }: LocksAnswer,
-  colour: boolean,
-): string {
+function formatLocks({ locks, waiting, more, moreWaiting, blocked }: LocksAnswer, colour: boolean): string {
   const member = (name: string): Cell =>
     blocked.includes(name) ? [`${plain(name)} (blocked)`, 'bad'] : plain(name)
   const rows = locks.map(({ key, namespace, leads, holder, token, heldMs }) => [

@@ -7,14 +7,14 @@ import type {
   StoreSpace,
 } from '../operation/http/backup-format.js'
 import { CommandFailed } from './args.js'
-import { addUpCounters, isCounterEntry, type RestoreUnit, readBackup, readHeader } from './backup-file.js'
+import { addUpCounters, type RestoreUnit, readBackup, readHeader } from './backup-file.js'
 import type { Command, Context } from './command.js'
 import { type InputFile, withInputFile } from './data-file.js'
 import { warn } from './input.js'
 import { formatKeyCount } from './progress.js'
 import { RestoreReport } from './restore-report.js'
 import { SELECTION_OPTIONS, Selection } from './restore-selection.js'
-import { sendInBatches, upload } from './upload.js'
+import { sendInBatches } from './upload.js'
 
 const PATH = 'v1/restore'
 const OVERWRITE_REMEDY = 'Pass --overwrite to replace the keys that are also in the backup.'
@@ -42,15 +42,16 @@ class Restore {
     this.#showHeader(backup)
     if (args.texts('prefix').includes(''))
       this.#warn('--prefix is empty, as from an unset variable, so it selects every key')
-    const target: Partial<RestoreAnswer> = await this.#request([], { dryRun: true })
-    const { stored = 0, cluster, free } = target
-    if (backup.cluster !== undefined && cluster !== undefined && backup.cluster !== cluster)
+    const target = await this.#request([], { dryRun: true })
+    const { stored, cluster, free } = target
+    if (free === undefined)
+      throw new CommandFailed('the member runs an unsupported release: upgrade it first')
+    if (backup.cluster !== undefined && backup.cluster !== cluster)
       this.#warn(
         `the backup is of the cluster '${backup.cluster}', but this member's cluster is '${cluster}'`,
       )
-    if (stored > 0 && (this.#selection.isEverything || free === undefined))
+    if (stored > 0 && this.#selection.isEverything)
       this.#requireOverwrite(`the cluster already has ${formatKeyCount(stored)}`)
-    if (free === undefined) return this.#restoreOnOlderMember(stored > 0)
 
     const planned = await this.#plan(free)
     if (!this.#selection.isEverything && planned.totals.changed > 0)
@@ -59,7 +60,7 @@ class Restore {
       )
     if (planned.lines === 0) this.#warn('the file has no keys')
     const isDryRun = args.flag('dry-run')
-    if (isDryRun) this.#warn(...(target.warnings ?? []))
+    if (isDryRun) this.#warn(...target.warnings)
     const report = isDryRun ? planned : await this.#write(planned)
     this.#warn(...report.skipWarnings())
     const written = isDryRun ? 0 : report.lines - report.totals.expired - report.totals.skipped
@@ -150,18 +151,6 @@ class Restore {
       `the restore was written and keeps replicating, but is not confirmed: ${plain(unconfirmed.join('; '))}. ` +
         'Keep this member running, and see hearsay health.',
     )
-  }
-
-  /** A member of the previous release writes entries as they are, which would corrupt existing counters. */
-  async #restoreOnOlderMember(skipsCounters: boolean): Promise<void> {
-    const [source, selection] = [this.#source, this.#selection]
-    const skips = skipsCounters ? '; counters are skipped, and logged-out sessions stay logged out' : ''
-    warn(`this member runs an older release, so free space, replication and disks are not checked${skips}`)
-    await upload(this.#context, PATH, 'restored', async function* () {
-      for await (const line of readBackup(source()))
-        if (selection.includes(line.entry) && !(skipsCounters && isCounterEntry(line.entry))) yield line
-      selection.checkAllMatched()
-    })
   }
 }
 

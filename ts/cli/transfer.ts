@@ -111,7 +111,7 @@ const importKeys: Command = {
   async run(context) {
     const path = statePath(context.args, 'import')
     await withInputFile(context.words[0] ?? '', (source) =>
-      upload(context, path, 'imported', async function* () {
+      upload(context, path, async function* () {
         for await (const record of readRecords(source())) yield parseImportRecord(record)
       }),
     )

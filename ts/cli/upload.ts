@@ -100,14 +100,10 @@ export function sendInBatches<T extends UploadEntry>(
   })
 }
 
-/**
- * Validates and then writes all entries that `read` returns, and prints the result. `verb` is a past tense
- * such as `imported`.
- */
+/** Validates and then imports all entries that `read` returns, and prints the result. */
 export async function upload(
   context: Context,
   path: string,
-  verb: string,
   read: () => AsyncIterable<UploadEntry>,
 ): Promise<void> {
   const { client, args, json, output } = context
@@ -137,7 +133,7 @@ export async function upload(
       `the file is valid and has ${formatKeyCount(keys)}; nothing was written\n`,
     )
   }
-  const { written, expired } = await pass({ verb, total: valid.written })
+  const { written, expired } = await pass({ verb: 'imported', total: valid.written })
   const skipped = expired === 0 ? '' : `; skipped ${formatKeyCount(expired)} that had expired`
-  output({ keys, written, expired }, `${verb} ${formatKeyCount(written)}${skipped}\n`)
+  output({ keys, written, expired }, `imported ${formatKeyCount(written)}${skipped}\n`)
 }

@@ -102,11 +102,7 @@ export interface AdapterOptions {
    * `socket.io`.
    */
   name?: string | undefined
-  /**
-   * Interval between heartbeats, in milliseconds. Default 5,000.
-   *
-   * A server sends them only while a server of a release before commit `32f04763` is in the cluster.
-   */
+  /** Has no effect, because servers send no periodic heartbeats. */
   heartbeatInterval?: number | undefined
   /**
    * Time after which an unresponsive server counts as gone, in milliseconds. Default 10,000.
@@ -223,8 +219,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   #lastPacketNumber = 0
 
   constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, options: AdapterOptions) {
-    const { heartbeatInterval = 5_000, heartbeatTimeout = 10_000, requestsTimeout = 5_000 } = options
-    const { recoveryBytesMax = 16_000_000 } = options
+    const { heartbeatTimeout = 10_000, requestsTimeout = 5_000, recoveryBytesMax = 16_000_000 } = options
     super(namespace)
     this.#hubs = hubs
     this.#joined = hubs.running
@@ -235,7 +230,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#recovery = new Recovery(this.uid, recovery.maxDisconnectionDuration, recoveryBytesMax)
     }
     this.#topic = nameOf(namespace.name, TOPIC_BYTES_MAX)
-    this.#cleanups = [hubs.listen((hub) => this.#attach(hub, heartbeatInterval), false)]
+    this.#cleanups = [hubs.listen((hub) => this.#attach(hub), false)]
     queueMicrotask(() => {
       if (!this.#isInitialised && this.#closing === undefined)
         this.#cleanups.push(closeAdapterWithServer(namespace.server, this))
@@ -251,7 +246,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   /** Connects this adapter to the other servers. Returns a function that disconnects it. */
-  #attach(hub: Hub, heartbeatMs: number): () => void {
+  #attach(hub: Hub): () => void {
     const receive = (message: AdapterMessage, { from }: { from: string }): void =>
       this.#receive(message, from)
     const rooms = new RoomTopics(hub.space, hub.inbound, this.#topic, receive)
@@ -275,7 +270,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     } else this.on('create-room', enter).on('delete-room', leave)
     for (const room of this.rooms.keys()) enter(room)
     this.startJoinGrace()
-    hub.add(this, heartbeatMs)
+    hub.add(this)
     // Announce this server here instead of in `init`, because Socket.IO before 4.8.2 does not call `init`.
     if (!this.isClosed) this.#announce(hub)
     return () => {
@@ -343,7 +338,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#stopRetrying?.()
     const isAttached = this.#hubs.running !== undefined
     const handedOver = isAttached && this.#handOverSessions()
-    // Servers of the previous release do not answer a closed server, so announce the close last.
+    // The caller may stop the member next, which would cut off the answers to pending requests.
     if (isAttached) await this.#drainRequests()
     this.isClosed = true
     const hub = this.#hubs.running
@@ -788,7 +783,6 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const server = this.#recordServerSeen(uid, from)
     if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
       server.takes = message.takes
-      this.#hub.heartbeats.record(from, message.isQuiet === true)
       if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.announce(from, [this])
       return
     }

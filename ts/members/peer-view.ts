@@ -51,7 +51,7 @@ const bitOf = (feature: WaitingFeature): number => 1 << WAITING_FEATURES.indexOf
 
 /**
  * Knows which members do not respond. Members with a blocked event loop report that themselves. Probes find
- * the rest: paused processes, failed links, and members of releases that send no reports.
+ * the rest: paused processes and failed links.
  */
 export class PeerView implements Responsiveness {
   readonly probes: Probes

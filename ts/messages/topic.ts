@@ -7,10 +7,7 @@ import { HearsayError } from '../common/errors.js'
  * JSON, whatever the cluster's codec.
  */
 export const OPERATOR_TOPIC = '\0hearsay/operator'
-/**
- * Like `OPERATOR_TOPIC`, for requests about topics and slow calls. Earlier releases would log each of these as
- * a failure if they arrived on `OPERATOR_TOPIC`.
- */
+/** Like `OPERATOR_TOPIC`, for requests about topics and slow calls. */
 export const INSPECT_TOPIC = '\0hearsay/inspect'
 /** The topic on which the native thread of a member lists its locks (`crates/addon/src/lock_list.rs`). */
 export const LOCKS_TOPIC = '\0hearsay/locks'

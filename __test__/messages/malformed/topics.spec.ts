@@ -17,14 +17,7 @@ const SEED = Number(process.env.SEED ?? 1)
 const MUTATIONS = Number(process.env.MUTATIONS ?? 60)
 const USE_TIMEOUT_MS = 90_000
 /** Topics whose payload is ignored or defined by the application, so that every shape is valid. */
-const OPAQUE = [
-  /^(socket\.io|plain) alive$/,
-  /^graphql-/,
-  /^cache\/pages anew$/,
-  /^presence who$/,
-  /^next-use-cache clock$/,
-  /^rate-limit (here|gone)$/,
-]
+const OPAQUE = [/^graphql-/, /^cache\/pages anew$/, /^presence who$/, /^next-use-cache clock$/]
 
 const traffic = new Traffic()
 const errors: unknown[] = []
@@ -171,7 +164,8 @@ test.serial('mutations of valid answers cause only typed errors', async (t) => {
       return attempt(() => raw.respond(listened.topic, answer, undefined, rawSpace(listened)))
     })
   // Rate limiters query only members that have announced themselves.
-  await other.namespace('rate-limit', { codec: 'json' }).broadcast('here').reached()
+  const announcement = { key: '', windowMs: 0, max: 0, isOpening: true }
+  await other.namespace('rate-limit', { codec: 'json' }).request('a', 'count', announcement)
   for (let i = 0; i < MUTATIONS / 10; i++) await exercise(servers[0] as Everything)
   for (const end of ends) end?.()
   t.deepEqual([...errors, ...traffic.untyped], [])

@@ -52,7 +52,7 @@ interface Revalidation {
   readonly by: string
   readonly tag: string
   readonly durations?: Durations
-  /** When the tag was revalidated, in milliseconds since the Unix epoch. Older releases omit it. */
+  /** When the tag was revalidated, in milliseconds since the Unix epoch. Old stored records lack it. */
   readonly at?: number
 }
 

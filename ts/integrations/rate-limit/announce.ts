@@ -9,12 +9,10 @@ import type { CountRequest } from './counts.js'
 
 /** The topic of the operations on a count, and of announcements. */
 export const COUNT_TOPIC = 'count'
-/** The topic on which the previous release sends and expects announcements. */
-export const JOINED_TOPIC = 'here'
-/** The answer to an announcement. */
+/** The answer to an announcement. Release 696b889f checks its text. */
 export const ANNOUNCEMENT_ACK = 'noted'
 
-/** A server of the previous release takes this for a read, and so reveals that it needs `JOINED_TOPIC`. */
+/** It has the fields of a read, because receivers validate it like any other request. */
 const ANNOUNCEMENT: CountRequest = {
   act: 'read',
   key: '',
@@ -51,8 +49,7 @@ async function announce(cluster: AnyCluster, space: Namespace, member: string): 
   for (;;) {
     try {
       const timeoutMs = roundTripsOf(cluster).timeoutMs(TIMEOUT_MS, { member })
-      const answer = await space.request(member, COUNT_TOPIC, ANNOUNCEMENT, connectionless({ timeoutMs }))
-      if (answer !== ANNOUNCEMENT_ACK) await space.send(member, JOINED_TOPIC, true, { timeoutMs })
+      await space.request(member, COUNT_TOPIC, ANNOUNCEMENT, connectionless({ timeoutMs }))
       return
     } catch (error) {
       if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return

@@ -17,7 +17,7 @@ import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
-import { ANNOUNCEMENT_ACK, announceLimiter, COUNT_TOPIC, JOINED_TOPIC } from './announce.js'
+import { ANNOUNCEMENT_ACK, announceLimiter, COUNT_TOPIC } from './announce.js'
 import { type Count, type CountRequest, Counts, type Hit } from './counts.js'
 
 /** Options of the rate limit stores. */
@@ -143,10 +143,9 @@ export class Counters {
         : this.#applyAsOwner(request)
     })
     this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch) => this.#acceptTransfer(batch))
-    this.#inbound.subscribe(JOINED_TOPIC, isAnything, (_payload, { from }) => this.#handleAnnouncement(from))
-    this.#inbound.subscribe(LEAVING_TOPIC, isAnything, (id, { from }) => {
-      // A partition can delay the notice until a new process has the name. The previous release sends no ID.
-      if (!isString(id) || id === attempt(() => cluster.member(from)?.id)) this.#leaving.add(from)
+    this.#inbound.subscribe(LEAVING_TOPIC, isString, (id, { from }) => {
+      // A partition can delay the notice until a new process has the name.
+      if (id === attempt(() => cluster.member(from)?.id)) this.#leaving.add(from)
     })
     this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix) => this.#deletePrefix(prefix))
     this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {

@@ -12,7 +12,6 @@ import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
-import { LegacyHeartbeats } from './legacy-heartbeats.js'
 import type { DisconnectedSession, ResumeRequest } from './recovery.js'
 import { EventLoopPacer } from './turns.js'
 import {
@@ -33,9 +32,6 @@ const ANNOUNCE_TOPIC = 'servers'
 const ANNOUNCE_RETRY_DELAY_MS = 1_000
 /** Maximum number of servers in one announcement. */
 const SERVERS_PER_MESSAGE = 1_000
-
-const areQuiet = (announcements: readonly Announcement[]): boolean =>
-  announcements.every(([, , , isQuiet]) => isQuiet)
 
 /**
  * The methods that the hub calls on each adapter. An adapter serves one Socket.IO namespace on one server.
@@ -76,7 +72,6 @@ export class Hub {
   readonly inbound: Inbound
   readonly roundTrips: RoundTrips
   readonly limitReached: LimitReached
-  readonly heartbeats: LegacyHeartbeats
   readonly #view: Responsiveness
   /**
    * Admits one reconnecting client per turn of the event loop, so that a mass reconnect does not block it.
@@ -98,11 +93,6 @@ export class Hub {
     this.inbound = new Inbound(this.space)
     this.roundTrips = roundTripsOf(cluster)
     this.limitReached = limitReporterOf(cluster)
-    this.heartbeats = new LegacyHeartbeats(this.space, {
-      isLive: (member) => this.isLive(member),
-      idOf: (member) => this.idOf(member),
-      verify: (member) => this.announce(member, this.#allAdapters()),
-    })
     this.#view = responsivenessOf(cluster)
   }
 
@@ -111,11 +101,10 @@ export class Hub {
     fallbacksOf(this.#cluster).record('socketIo', member)
   }
 
-  add(adapter: HubAdapter, heartbeatMs: number): void {
+  add(adapter: HubAdapter): void {
     const [namespace] = adapter.announcement
     getOrMake(this.#adapters, namespace, () => new Set()).add(adapter)
     this.#unsubscribe ??= this.#listen()
-    this.heartbeats.limitInterval(heartbeatMs)
   }
 
   remove(adapter: HubAdapter): void {
@@ -150,9 +139,7 @@ export class Hub {
 
   /** For how many milliseconds a member has been blocked, paused or unreachable; 0 if it responds. */
   unresponsiveMs(member: string): number {
-    return (
-      this.heartbeats.ageMs(member) ?? Math.max(this.#view.unresponsiveMs(member), this.#suspectMs(member))
-    )
+    return Math.max(this.#view.unresponsiveMs(member), this.#suspectMs(member))
   }
 
   /** Whether a member is suspected, or reports a blocked event loop. */
@@ -260,10 +247,7 @@ export class Hub {
 
   /** Sends announcements to a member, and records and returns those in its response. */
   async #exchangeAnnouncements(member: string, own: Announcement[]): Promise<Announcement[]> {
-    const id = this.idOf(member)
     const servers = await this.inbound.request(member, ANNOUNCE_TOPIC, own, isAnnouncements, connectionless())
-    if (servers.length > 0 && this.idOf(member) === id)
-      this.heartbeats.recordResponse(member, areQuiet(servers))
     this.#addServers(servers, member)
     return servers
   }
@@ -289,13 +273,11 @@ export class Hub {
   #listen(): () => void {
     const cluster = this.#cluster
     const onGone = ({ id, name }: Member): void => {
-      this.heartbeats.forget(name)
       this.#suspectedAt.delete(name)
       for (const adapter of this.#allAdapters()) adapter.removeServers((instanceId) => instanceId === id)
     }
     // A restarted member has a new ID, so remove the servers of its previous instance.
     const onJoined = ({ name, id }: Member): void => {
-      this.heartbeats.forget(name)
       for (const adapter of this.#allAdapters()) {
         adapter.removeServers((instanceId, from) => from === name && instanceId !== id)
         adapter.startJoinGrace()
@@ -306,9 +288,7 @@ export class Hub {
     cluster.on('memberSuspected', onSuspected)
     const cleanups = [
       followPeers(cluster, { up: onJoined, down: onGone }),
-      this.heartbeats.listen(this.inbound),
       this.inbound.respond(ANNOUNCE_TOPIC, isAnnouncements, (announcements, { from }) => {
-        if (announcements.length > 0) this.heartbeats.record(from, areQuiet(announcements))
         this.#addServers(announcements, from)
         return this.#localAnnouncements(announcements)
       }),

@@ -22,7 +22,7 @@ import type { DisconnectedSession, ResumeRequest, SessionHandover } from './reco
  */
 export type RoomInterest = 'rooms' | 'all'
 
-/** Announces an adapter to other members. The previous release omits `isQuiet`, and needs heartbeats. */
+/** Announces an adapter to other members. Without `isQuiet`, release 696b889f would expect heartbeats. */
 export type Announcement = [
   namespace: string,
   uid: string,

@@ -6,7 +6,6 @@ import type { StateHost } from '../../state/state.js'
 import type { OperatedCluster } from '../operated.js'
 import { FLUSH_TIMEOUT_MS } from '../operator/flush.js'
 import { queryAllMembers } from '../operator/query.js'
-import { UNSUPPORTED_REQUEST } from '../operator/shapes.js'
 import type { RestoreAnswer } from './backup-format.js'
 
 /** A restore uses only a small part of the member's capacity for `spread`, in keys and in acknowledgements. */
@@ -45,17 +44,14 @@ export async function confirmReplicated(
 export async function confirmFlushed(
   cluster: OperatedCluster,
 ): Promise<Pick<RestoreAnswer, 'warnings' | 'unconfirmed'>> {
-  const [warnings, unconfirmed, older]: [string[], string[], string[]] = [[], [], []]
+  const [warnings, unconfirmed]: [string[], string[]] = [[], []]
   let isOnDisk = false
   for await (const answer of queryAllMembers(cluster, { ask: 'flush' }, 2 * FLUSH_TIMEOUT_MS)) {
     if ('value' in answer) isOnDisk ||= answer.value.onDisk
-    else if (answer.problem.includes(UNSUPPORTED_REQUEST)) older.push(answer.from)
     // A member that has left or died meanwhile needs no copy.
     else if (cluster.members().some(({ name }) => name === answer.from))
       unconfirmed.push(`${answer.from} ${answer.problem}`)
   }
-  if (older.length > 0)
-    warnings.push(`members of an older release cannot confirm that the data is on disk: ${older.join(', ')}`)
   if (!isOnDisk && isAlone(cluster))
     warnings.push(
       `the only copy is in the memory of ${cluster.self.name}: keep that member running until other members are ready`,

@@ -22,7 +22,7 @@ export interface AwaitedLock extends Pick<HeldLock, 'key' | 'namespace' | 'leads
 
 /**
  * The locks that a member holds and those that it waits for, oldest first. `more` and `moreWaiting` count
- * what did not fit the lists. Earlier releases do not list waiting requests.
+ * what did not fit the lists. A member that is stopping omits the waiting requests.
  */
 export interface HeldLocks {
   readonly held: HeldLock[]

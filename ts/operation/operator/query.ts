@@ -14,8 +14,8 @@ export type OperatorAnswer<T> = { readonly from: string } & (
   | { readonly problem: string }
 )
 
-/** Reported for a member that was not queried, because its release cannot answer operator requests. */
-const PROBLEM_TOO_OLD = 'does not answer operators: its version is older'
+/** Reported for a member that was not queried, because it had no responder for operator requests. */
+const PROBLEM_NO_RESPONDER = 'does not answer operators: it may be starting or stopping'
 const PROBLEM_NOT_QUERIED = 'counts as dead and was not queried; if it is only unreachable, it may hold locks'
 const PROBLEM_BLOCKED = 'does not answer: its event loop is blocked'
 const PROBLEM_MALFORMED_ANSWER = 'sent an answer that this version does not understand'
@@ -49,7 +49,7 @@ export async function* queryAllMembers<R extends OperatorRequest>(
     const { message } = error
     yield { from, problem: message.startsWith(`${from} `) ? message.slice(from.length + 1) : message }
   }
-  for (const from of missing) yield { from, problem: PROBLEM_TOO_OLD }
+  for (const from of missing) yield { from, problem: PROBLEM_NO_RESPONDER }
 }
 
 /** A lock with the name of the member that holds it. */
@@ -122,7 +122,9 @@ export async function queryNativeThreads(
   max: number,
 ): Promise<Record<'blocked' | 'failed', Map<string, HeldLocks>>> {
   const found = { blocked: new Map<string, HeldLocks>(), failed: new Map<string, HeldLocks>() }
-  const asked = silent.filter(({ problem }) => ![PROBLEM_TOO_OLD, PROBLEM_MALFORMED_ANSWER].includes(problem))
+  const asked = silent.filter(
+    ({ problem }) => ![PROBLEM_NO_RESPONDER, PROBLEM_MALFORMED_ANSWER].includes(problem),
+  )
   await Promise.all(
     asked.map(async ({ name, problem }) => {
       const locks = await requestLocksNatively(cluster, name, max)

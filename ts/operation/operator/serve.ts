@@ -9,7 +9,7 @@ import { receiveBatch, serveFollower } from './follow.js'
 import { installProof, keyId } from './key-id.js'
 import { heldLocks, LISTED_LOCKS_MAX } from './locks.js'
 import { report } from './report.js'
-import { type Answers, isRequest, UNSUPPORTED_REQUEST } from './shapes.js'
+import { type Answers, isRequest } from './shapes.js'
 import { countSentMessages, listensTo } from './topics.js'
 
 /**
@@ -23,7 +23,7 @@ export function answer(
 ): Answers[keyof Answers] | Promise<Answers[keyof Answers]> {
   if (!isRequest(request)) {
     countMalformed(cluster)
-    throw new HearsayError('ERR_HEARSAY_ARGUMENT', UNSUPPORTED_REQUEST)
+    throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'this version does not support the request')
   }
   switch (request.ask) {
     case 'report':

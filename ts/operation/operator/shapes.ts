@@ -34,9 +34,6 @@ export type InspectRequest =
   | FollowRequest
   | FollowedBatch
 
-/** The error message for an unknown request. It identifies older releases, so it must not change. */
-export const UNSUPPORTED_REQUEST = 'this version does not support the request'
-
 /** The fingerprints of one member's encryption keys. The member encrypts with the first key. */
 export interface KeysAnswer {
   keys: string[]

@@ -65,7 +65,7 @@ function busiest(all: readonly TopicCount[], count: number): TopicCount[] {
 /** Asks a member to count the messages that it sends. */
 export interface MeasureRequest {
   readonly ask: 'topics'
-  /** A second request with this ID cancels the measurement. Earlier releases neither send nor read it. */
+  /** A second request with this ID cancels the measurement. Release 696b889f neither sends nor reads it. */
   readonly id?: string | undefined
   readonly durationMs: number
   /** The namespaces that are counted by topic. */
