@@ -148,6 +148,18 @@ export class Components {
       synced: (timeoutMs, signal) => this.waiters.until({ ...SYNCED, timeoutMs, signal }),
     })
 
+    this.peerView = new PeerView({
+      roundTrips,
+      now: () => performance.now(),
+      later: (ms, act) => void after(ms, () => attempt(act)).unref(),
+      // Only the second callback is certain to follow a poll for input.
+      readInput: () => new Promise((resolve) => setImmediate(() => setImmediate(resolve))),
+      check: () => (host.phase === 'stopped' ? -1 : host.native.checkEventLoop()),
+      read: () => host.callOr(undefined, (addon) => addon.blockedLoops()),
+      addFeatures: (bits) => host.callOr(undefined, (addon) => addon.addFeatures(bits)),
+      probe: (member) => this.claiming.routes.probe(member),
+      probeDirectly: (member) => this.claiming.routes.probeDirectly(member),
+    })
     this.router = new MessageRouter({
       native,
       name,
@@ -157,7 +169,7 @@ export class Components {
       failed,
       limitReached,
       roundTrips,
-      blocked: () => this.peerView.reports(),
+      view: this.peerView,
       undecodable: () => countMalformed(cluster),
       responderFailed: (topic, error) => this.#recordFailure('responder', { topic }, error),
     })
@@ -187,18 +199,6 @@ export class Components {
     )
 
     this.rings = new Rings(cluster, failed)
-    this.peerView = new PeerView({
-      roundTrips,
-      now: () => performance.now(),
-      later: (ms, act) => void after(ms, () => attempt(act)).unref(),
-      // Only the second callback is certain to follow a poll for input.
-      readInput: () => new Promise((resolve) => setImmediate(() => setImmediate(resolve))),
-      check: () => (host.phase === 'stopped' ? -1 : host.native.checkEventLoop()),
-      read: () => host.callOr(undefined, (addon) => addon.blockedLoops()),
-      addFeatures: (bits) => host.callOr(undefined, (addon) => addon.addFeatures(bits)),
-      probe: (member) => this.claiming.routes.probe(member),
-      probeDirectly: (member) => this.claiming.routes.probeDirectly(member),
-    })
     this.claiming = new Claiming({
       name,
       view: this.peerView,

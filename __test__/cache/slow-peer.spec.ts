@@ -113,3 +113,22 @@ test.serial(
     t.deepEqual({ loads, reads }, { loads: 2, reads: 60 })
   },
 )
+
+test.serial('misses avoid an owner after a timeout, and return to it with its first answer', async (t) => {
+  const world = new World(1)
+  const [reader, owner] = [1, 2].map(() => world.join({}, async () => 1)) as [Host, Host]
+  const loadsOf = async (prefix: string, hosts: Host[], ms: number): Promise<number> => {
+    const loads = (): number => reader.cache.metrics().loads + owner.cache.metrics().loads
+    const before = loads()
+    for (let i = 0; i < 20; i++) for (const host of hosts) host.later(0, () => host.cache.get(prefix + i))
+    await world.run(ms)
+    return loads() - before
+  }
+  await world.run(70_000)
+  owner.pause(1_700)
+  t.is(await loadsOf('timed out', [reader], 1_550), 20)
+  t.is(await loadsOf('avoided', [reader], 50), 20)
+  await world.run(250)
+  t.is(await loadsOf('shared', [reader, owner], 500), 20)
+  for (const host of world.hosts) host.cache.close()
+})

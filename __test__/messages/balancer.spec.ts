@@ -7,6 +7,7 @@ import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { Semaphore } from '../../ts/common/semaphore.js'
 import { sleep } from '../../ts/common/timers.js'
 import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
+import { viewWithoutReports } from '../support/peer-view.js'
 import { seeded } from '../support/seeded.js'
 import { Loop } from '../support/virtual-time.js'
 
@@ -45,7 +46,7 @@ function world(seed: number, count: number, options: { slots: number; deaths: nu
     name: 'm0',
     limitReached: () => {},
     roundTrips: NO_DELAY,
-    blocked: () => blocked,
+    view: Object.assign(viewWithoutReports(), { reports: () => blocked }),
     members: () => members.map((one) => ({ ...one })),
     load: (name) => slots.get(name)?.load ?? 0,
     random,
@@ -108,7 +109,7 @@ inVirtualTime(
       name: 'm0',
       limitReached: () => {},
       roundTrips: NO_DELAY,
-      blocked: () => new Map(),
+      view: viewWithoutReports(),
       members: () => members,
       load: (name) => slots.get(name)?.load ?? 0,
       random: seeded(7),
@@ -197,7 +198,7 @@ inVirtualTime('a member whose requests time out is avoided until it answers agai
     name: 'a',
     limitReached: () => {},
     roundTrips: NO_DELAY,
-    blocked: () => new Map(),
+    view: viewWithoutReports(),
     members: () => members,
     load: () => 0,
     random: seeded(1),
@@ -241,3 +242,36 @@ inVirtualTime('a blocked member gets requests only if all members are blocked', 
   blocked.set('m0', true)
   t.is((await answering()).size, 2)
 })
+
+for (const [title, answersProbes, expected] of [
+  ['a member that answers no probe gets no further requests', false, 0],
+  ['a member whose handler hangs gets one request at a time', true, 1],
+] as const) {
+  inVirtualTime(`after a timeout, ${title}`, async (t) => {
+    const balancer = new LoadBalancer({
+      name: 'a',
+      limitReached: () => {},
+      roundTrips: NO_DELAY,
+      view: viewWithoutReports(async () => answersProbes || sleep(5_000).then(() => false)),
+      members: () => [member('a'), member('b')],
+      load: () => 0,
+      random: seeded(1),
+    })
+    const ask: SendRequest = async (name, timeoutMs) => {
+      if (name === 'a') return name
+      await sleep(timeoutMs)
+      throw new HearsayError('ERR_HEARSAY_TIMEOUT', 'no answer', { mayHaveRun: true })
+    }
+    const failuresOfBurst = async (): Promise<number> => {
+      const calls = Array.from({ length: 40 }, () =>
+        balancer.request({ tags: {} }, 't', { timeoutMs: 20 }, ask),
+      )
+      return (await Promise.allSettled(calls)).filter(({ status }) => status === 'rejected').length
+    }
+    t.true((await failuresOfBurst()) > 1)
+    for (let burst = 0; burst < 5; burst++) {
+      await sleep(2_000)
+      t.is(await failuresOfBurst(), expected)
+    }
+  })
+}

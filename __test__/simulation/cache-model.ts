@@ -8,6 +8,7 @@ import type { Fallbacks } from '../../ts/common/fallbacks.js'
 import type { Timer } from '../../ts/common/timers.js'
 import { internalsOf } from '../../ts/internals.js'
 import type { Namespace } from '../../ts/namespace.js'
+import { viewWithoutReports } from '../support/peer-view.js'
 import { Scheduler } from '../support/scheduler.js'
 import { ModelView } from './cache-reports.js'
 import { Regions } from './regions.js'
@@ -125,7 +126,7 @@ export class Host {
     }
     Object.defineProperty(cluster, 'size', { get: () => this.view.size })
     internalsOf(cluster).roundTrips = this.world.regions.measuredBy(this.name, () => this.view.keys())
-    if (this.reportsBlocks) internalsOf(cluster).responsiveness = this.blocks.api
+    internalsOf(cluster).responsiveness = this.reportsBlocks ? this.blocks.api : viewWithoutReports()
     this.fallbacks = internalsOf(cluster).fallbacks
     const space = {
       respond: (_topic: string, respond: Respond) => {

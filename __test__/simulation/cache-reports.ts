@@ -4,6 +4,7 @@ import {
   type OwnBlock,
   type Responsiveness,
 } from '../../ts/common/responsiveness.js'
+import { viewWithoutReports } from '../support/peer-view.js'
 
 /** How long a report counts without a repeat. */
 const REPORT_TTL_MS = 5_000
@@ -23,11 +24,14 @@ export class ModelView {
   readonly #withdrawn = new Map<string, number>()
   readonly #changeListeners = new Set<() => void>()
   readonly #resumeListeners = new Set<(block: OwnBlock) => void>()
+  readonly #timeouts = viewWithoutReports()
   #episode = 0
   #unnoticedBlock: OwnBlock | undefined
 
   readonly api: Responsiveness = {
     ...ALL_RESPONSIVE,
+    markOverdue: (...args) => this.#timeouts.markOverdue(...args),
+    isOverdue: (...args) => this.#timeouts.isOverdue(...args),
     report: (name) => this.api.reports().get(name),
     reports: () => {
       this.api.ownEpisode()

@@ -7,6 +7,7 @@ import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { Semaphore } from '../../ts/common/semaphore.js'
 import { sleep } from '../../ts/common/timers.js'
 import { LoadBalancer, type SendRequest } from '../../ts/messages/balancer.js'
+import { viewWithoutReports } from '../support/peer-view.js'
 import { Loop } from '../support/virtual-time.js'
 
 /** What was wrong in a history, and how many requests were refused in it. */
@@ -38,7 +39,7 @@ export async function history(seed: number, { changes = false }): Promise<Verdic
   const groups = new LoadBalancer({
     name: 'caller',
     limitReached: () => {},
-    blocked: () => new Map(),
+    view: viewWithoutReports(),
     roundTrips: NO_DELAY,
     members: () => [...workers.keys()].map((name) => ({ name, liveness: 'alive', tags: {} }) as Member),
     load: (name) => workers.get(name)?.places.load ?? 0,

@@ -1,13 +1,13 @@
-import { packedMembers } from '../addon/natives.js'
 import { untilReady } from '../any-cluster.js'
 import { Backoff } from '../common/backoff.js'
 import { BoundedMap } from '../common/bounded.js'
 import { codeOf, HearsayError } from '../common/errors.js'
 import type { Member } from '../common/member.js'
+import type { Responsiveness } from '../common/responsiveness.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { HashRing } from '../coordination/ring.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../internals.js'
-import { followPeers } from '../members/peer-feed.js'
+import { type PeerFeed, peerFeedOf } from '../members/peer-feed.js'
 import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
@@ -149,8 +149,7 @@ export class Peers {
   /** The members that have started caching. The ring omits some of them until the handshakes are complete. */
   readonly #owners = new Set<string>()
   readonly #ring = new HashRing()
-  /** Members whose last request failed. They are skipped as owners until they answer again. */
-  readonly #unresponsive = new Set<string>()
+  readonly #view: Responsiveness
   readonly #skipped: SkippedMembers
   readonly #blocked: BlockProbe
   readonly #deadPeers = new BoundedMap<string, { run: string; at: number }>(DEAD_PEERS_MAX)
@@ -183,12 +182,9 @@ export class Peers {
   #mustRestartHandshakes = false
   /** Members whose handshake is in progress or due. */
   readonly #pendingHandshakes = new Set<string>()
-  /** The live members seen so far, with or without this cache: name to process instance id. */
-  readonly #seenMembers: Map<string, string>
-  /** The names in `#seenMembers`; undefined after they have changed. */
+  readonly #feed: PeerFeed
+  /** The names of all live members, with or without this cache; undefined after they have changed. */
   #cachedRoster: Roster | undefined
-  /** The encoded member list at the last `catchUp`, to detect changes cheaply. Member events reset it. */
-  #lastMemberList: Buffer | undefined
   readonly #stopFollowing: () => void
   #hasEnded = false
   #lastSequence = 0
@@ -203,15 +199,17 @@ export class Peers {
     this.#host = host
     this.me = cluster.self.name
     this.roundTrips = roundTripsOf(cluster)
-    const view = responsivenessOf(cluster)
-    this.#episode = view.ownEpisode()
+    this.#view = responsivenessOf(cluster)
+    this.#episode = this.#view.ownEpisode()
     // A member that was skipped in the handshakes starts one itself, unless its report was outdated.
-    this.#skipped = new SkippedMembers(view, clock, this.instances, (name) => this.#startHandshake(name))
+    this.#skipped = new SkippedMembers(this.#view, clock, this.instances, (name) =>
+      this.#startHandshake(name),
+    )
     this.#blocked = new BlockProbe(space, this.roundTrips, (name, timeoutMs) =>
       this.request(name, PING, timeoutMs),
     )
-    this.#seenMembers = new Map(cluster.members().map(({ name, id }) => [name, id]))
-    this.#stopFollowing = followPeers(cluster, {
+    this.#feed = peerFeedOf(cluster)
+    this.#stopFollowing = this.#feed.follow({
       up: (member) => this.#handleUp(member),
       down: (member, mayReturn) => this.#handleDown(member, mayReturn),
     })
@@ -223,19 +221,11 @@ export class Peers {
    * Returns the promise `settled`, which then includes those handshakes.
    */
   catchUp(): Promise<void> {
-    if (this.#hasEnded) return this.settled
-    // Skip an unchanged member list. This runs for every delete, and comparing bytes is cheaper than
-    // decoding.
-    const listed = packedMembers(this.#cluster)
-    if (listed !== undefined && this.#lastMemberList?.equals(listed)) return this.settled
-    for (const member of this.#cluster.members())
-      if (this.#seenMembers.get(member.name) !== member.id) this.#handleUp(member)
-    this.#lastMemberList = listed
+    if (!this.#hasEnded) this.#feed.catchUp()
     return this.settled
   }
 
   #handleUp({ name, id }: Member): void {
-    this.#seenMembers.set(name, id)
     this.#handleListChange(name)
     const before = this.instances.get(name)
     if (before !== undefined && before !== id) this.removePeer(name, before)
@@ -246,7 +236,6 @@ export class Peers {
   }
 
   #handleDown({ name, id }: Member, mayReturn: boolean): void {
-    this.#seenMembers.delete(name)
     this.#handleListChange(name)
     const at = this.#missedSince.get(name)?.at ?? this.#unansweredSince.get(name) ?? this.#clock.now()
     if (mayReturn && this.instances.get(name) === id) this.#deadPeers.set(name, { run: id, at })
@@ -254,7 +243,6 @@ export class Peers {
   }
 
   #handleListChange(name: string): void {
-    this.#lastMemberList = undefined
     this.#cachedRoster = undefined
     this.#blocked.forget(name)
   }
@@ -354,11 +342,14 @@ export class Peers {
   /** The owner of a key on the hash ring, skipping unresponsive members; undefined if none is left. */
   ownerOf(key: string): string | undefined {
     if (this.#ring.size === 0) return undefined
-    const avoided = this.#unresponsive.size + this.#skipped.size
-    if (avoided === 0) return this.#ring.owner(key)
-    return this.#ring
-      .owners(key, 1 + avoided)
-      .find((name) => !this.#unresponsive.has(name) && !this.#reportsBlock(name))
+    let owner = this.#ring.owner(key)
+    for (let rank = 1; owner !== undefined && this.#isAvoided(owner); rank++)
+      owner = this.#ring.owners(key, rank + 1)[rank]
+    return owner
+  }
+
+  #isAvoided(name: string): boolean {
+    return this.#view.isOverdue('cache', name) || this.#reportsBlock(name)
   }
 
   /** As `isSkipped`, for choices that need not be safe. It never restarts the handshakes. */
@@ -387,9 +378,7 @@ export class Peers {
   /** The member that owned the key before this one joined the ring. */
   formerOwner(key: string): string | undefined {
     const next = this.nextOwner(key)
-    return next !== undefined && this.#formerOwners.has(next) && !this.#unresponsive.has(next)
-      ? next
-      : undefined
+    return next !== undefined && this.#formerOwners.has(next) && !this.#isAvoided(next) ? next : undefined
   }
 
   forgetFormerOwner(name: string): void {
@@ -406,9 +395,8 @@ export class Peers {
     if (code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY') this.recordFallback(name)
     if (code !== 'ERR_HEARSAY_TIMEOUT' && code !== 'ERR_HEARSAY_UNKNOWN_MEMBER') return
     const run = this.instances.get(name)
-    if (run === undefined || this.#unresponsive.has(name)) return
-    this.#unresponsive.add(name)
-    void this.#tryNotify(name, run, PING).then(() => this.#unresponsive.delete(name))
+    // Members that disagree on an owner repeat its loads, so return to it with its first answer.
+    if (run !== undefined) this.#view.markOverdue('cache', name, () => this.#tryNotify(name, run, PING))
   }
 
   /**
@@ -447,7 +435,6 @@ export class Peers {
   removePeer(name: string, run: string | undefined = this.instances.get(name)): void {
     if (this.instances.get(name) !== run) return
     this.instances.delete(name)
-    this.#unresponsive.delete(name)
     this.#reconnectedPeers.delete(name)
     this.#formerOwners.delete(name)
     this.handedOver.delete(name)
@@ -484,7 +471,7 @@ export class Peers {
   }
 
   get #roster(): Roster {
-    this.#cachedRoster ??= new Roster(this.#seenMembers.keys())
+    this.#cachedRoster ??= new Roster(new Set([this.me, ...this.#feed.names()]))
     return this.#cachedRoster
   }
 
@@ -556,7 +543,6 @@ export class Peers {
     this.handedOver.delete(name)
     // A peer's message can arrive before the event of its return, which must still send the missed deletes.
     if (this.#deadPeers.get(name)?.run !== run) this.#deadPeers.delete(name)
-    this.#unresponsive.delete(name)
     this.#blocked.forget(name)
   }
 

@@ -4,6 +4,9 @@ export const WAITING_FEATURES = ['sessions', 'rateLimit'] as const
 /** A feature that waits for other members. */
 export type WaitingFeature = (typeof WAITING_FEATURES)[number]
 
+/** A feature that avoids a member after a timeout. Their timeouts differ, so one does not count for another. */
+export type AvoidingFeature = WaitingFeature | 'cache' | 'balancer'
+
 /** What a peer's native thread has reported about its own event loop. */
 export interface BlockReport {
   /** The peer's process instance, as in `Member.id`. */
@@ -49,10 +52,12 @@ export interface Responsiveness {
   probe(name: string): void
   /** For how many milliseconds a member has been blocked or has answered no probe; 0 if it responds. */
   unresponsiveMs(name: string): number
-  /** Records that a feature's request to a member has timed out. */
-  markOverdue(feature: WaitingFeature, name: string): void
-  /** True for a second after `markOverdue`, and then until the member has answered a direct probe. */
-  isOverdue(feature: WaitingFeature, name: string): boolean
+  /**
+   * Records that a feature's request to a member has timed out. The member is overdue for a second, and then until
+   * it answers a direct probe. `untilAnswered` replaces both conditions, and must not reject.
+   */
+  markOverdue(feature: AvoidingFeature, name: string, untilAnswered?: () => Promise<unknown>): void
+  isOverdue(feature: AvoidingFeature, name: string): boolean
 }
 
 /**

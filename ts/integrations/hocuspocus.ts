@@ -30,7 +30,7 @@ import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
 import { fallbacksOf, roundTripsOf } from '../internals.js'
 import type { Lagged } from '../members/events.js'
-import { followPeers } from '../members/peer-feed.js'
+import { peerFeedOf } from '../members/peer-feed.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { broadcastParts, isPart, isTooLarge, Reassembler, sendParts } from './common/parts.js'
@@ -203,7 +203,9 @@ export class HearsayDocuments implements Extension {
     const onLagged = ({ source }: Lagged): void => {
       if (source !== 'watch') this.#syncAllDocuments()
     }
-    const stopFollowing = followPeers(cluster, { up: (_, isBack) => isBack && this.#syncAllDocuments() })
+    const stopFollowing = peerFeedOf(cluster).follow({
+      up: (_, isBack) => isBack && this.#syncAllDocuments(),
+    })
     cluster.on('lagged', onLagged)
     return () => {
       stopFollowing()

@@ -1,3 +1,4 @@
+import { packedMembers } from '../addon/natives.js'
 import { attempt } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import type { Member } from '../common/member.js'
@@ -23,11 +24,15 @@ interface FeedCluster {
 }
 
 /** Turns a cluster's member events, which can be lost, into changes that add up to its member list. */
-class PeerFeed {
+export class PeerFeed {
   readonly #cluster: FeedCluster
   readonly #followers = new Set<PeerFollower>()
   /** The live peers as the followers know them, by name. */
   #known = new Map<string, Member>()
+  /** The result of `current`, and the encoded list from which it was decoded. */
+  #listed: { packed: Buffer | undefined; peers: readonly Member[] } | undefined
+  /** The list of the last `catchUp`, unless a peer has gone since. */
+  #caughtUpWith: readonly Member[] | undefined
   readonly #listeners: [FeedEvent, (event: Member | Lagged) => void][] = [
     ['memberJoined', (member) => this.#up(member as Member, false)],
     ['memberRevived', (member) => this.#up(member as Member, true)],
@@ -40,6 +45,7 @@ class PeerFeed {
     this.#cluster = cluster
   }
 
+  /** Reports future changes of the live peers. Returns a function that stops that. */
   follow(follower: PeerFollower): () => void {
     if (this.#followers.size === 0) {
       this.#known = this.#livePeers() ?? new Map()
@@ -52,13 +58,39 @@ class PeerFeed {
     }
   }
 
+  /** The names of the live peers, as the followers know them. */
+  names(): Iterable<string> {
+    return this.#known.keys()
+  }
+
+  /** The live peers, ahead of queued events. The array is reused until they change. Throws once stopped. */
+  current(): readonly Member[] {
+    // Comparing the bytes of the list is cheaper than decoding it for every write.
+    const packed = packedMembers(this.#cluster)
+    if (packed === undefined || !this.#listed?.packed?.equals(packed)) {
+      const me = this.#cluster.self.name
+      this.#listed = { packed, peers: this.#cluster.members().filter(({ name }) => name !== me) }
+    }
+    return this.#listed.peers
+  }
+
+  /** Whether a process instance is live. Its messages can arrive after it has exited or was replaced. */
+  isLive(name: string, id: string): boolean {
+    const member = attempt(() => this.#cluster.member(name))
+    return member?.id === id && member.liveness !== 'dead' && member.liveness !== 'left'
+  }
+
+  /** Reports the peers that have joined or returned, but whose events are still queued. Throws once stopped. */
+  catchUp(): void {
+    const peers = this.current()
+    if (peers === this.#caughtUpWith) return
+    for (const peer of peers) if (this.#known.get(peer.name)?.id !== peer.id) this.#up(peer, true)
+    this.#caughtUpWith = peers
+  }
+
   /** Undefined once this member has stopped. */
   #livePeers(): Map<string, Member> | undefined {
-    return attempt(() => {
-      const live = new Map(this.#cluster.members().map((member) => [member.name, member]))
-      live.delete(this.#cluster.self.name)
-      return live
-    })
+    return attempt(() => new Map(this.current().map((peer) => [peer.name, peer])))
   }
 
   #up(member: Member, isBack: boolean): void {
@@ -69,6 +101,7 @@ class PeerFeed {
   }
 
   #down(member: Member, mayReturn: boolean): void {
+    this.#caughtUpWith = undefined
     if (this.#known.get(member.name)?.id === member.id) this.#known.delete(member.name)
     for (const follower of this.#followers) follower.down?.(member, mayReturn)
   }
@@ -88,7 +121,6 @@ class PeerFeed {
 
 const feeds = new WeakMap<FeedCluster, PeerFeed>()
 
-/** Reports future changes of a cluster's live peers. Returns a function that stops that. */
-export function followPeers(cluster: FeedCluster, follower: PeerFollower): () => void {
-  return getOrMake(feeds, cluster, () => new PeerFeed(cluster)).follow(follower)
-}
+/** Returns the feed that all features of a cluster share. */
+export const peerFeedOf = (cluster: FeedCluster): PeerFeed =>
+  getOrMake(feeds, cluster, () => new PeerFeed(cluster))

@@ -1,5 +1,6 @@
 import { type Deferred, deferred } from '../common/errors.js'
 import {
+  type AvoidingFeature,
   type BlockReport,
   type OwnBlock,
   type Responsiveness,
@@ -40,13 +41,6 @@ interface ReceivedReport extends BlockReport {
   readonly since: number
 }
 
-/** The features that no longer wait for a member. */
-interface Overdue {
-  readonly features: Set<WaitingFeature>
-  /** Whether a feature has skipped the member since the last probe began. */
-  isInUse: boolean
-}
-
 const bitOf = (feature: WaitingFeature): number => 1 << WAITING_FEATURES.indexOf(feature)
 
 /**
@@ -58,7 +52,8 @@ export class PeerView implements Responsiveness {
   readonly #host: PeerViewHost
   readonly #changeListeners = new Set<() => void>()
   readonly #resumeListeners = new Set<(block: OwnBlock) => void>()
-  readonly #overdue = new Map<string, Overdue>()
+  /** By feature and member: whether the feature has skipped the member since the last probe began. */
+  readonly #overdue = new Map<string, { isInUse: boolean }>()
   #reports: ReadonlyMap<string, ReceivedReport> = new Map()
   #version = 0
   /** The version that the listeners of `onChange` have seen. */
@@ -131,29 +126,27 @@ export class PeerView implements Responsiveness {
     return Math.max(now - (this.#reports.get(name)?.since ?? now), this.probes.unansweredMs(name))
   }
 
-  markOverdue(feature: WaitingFeature, name: string): void {
-    const known = this.#overdue.get(name)
-    if (known !== undefined) known.features.add(feature)
-    else void this.#probeOverdue(name, { features: new Set([feature]), isInUse: true })
+  markOverdue(feature: AvoidingFeature, name: string, untilAnswered?: () => Promise<unknown>): void {
+    const [key, overdue] = [`${feature} ${name}`, { isInUse: true }]
+    if (this.#overdue.has(key)) return
+    this.#overdue.set(key, overdue)
+    void (untilAnswered?.() ?? this.#probeOverdue(name, overdue)).then(() => this.#overdue.delete(key))
   }
 
-  isOverdue(feature: WaitingFeature, name: string): boolean {
-    const overdue = this.#overdue.get(name)
-    if (!overdue?.features.has(feature)) return false
-    overdue.isInUse = true
-    return true
+  isOverdue(feature: AvoidingFeature, name: string): boolean {
+    const overdue = this.#overdue.size === 0 ? undefined : this.#overdue.get(`${feature} ${name}`)
+    if (overdue !== undefined) overdue.isInUse = true
+    return overdue !== undefined
   }
 
   /** Stops when no feature needs the result, because a pending probe keeps the process alive. */
-  async #probeOverdue(name: string, overdue: Overdue): Promise<void> {
-    this.#overdue.set(name, overdue)
+  async #probeOverdue(name: string, overdue: { isInUse: boolean }): Promise<void> {
     const minimum = new Promise<void>((resolve) => this.#host.later(OVERDUE_MIN_MS, resolve))
     while (overdue.isInUse) {
       overdue.isInUse = false
       if (await this.#host.probeDirectly(name)) break
     }
     await minimum
-    this.#overdue.delete(name)
   }
 
   #refresh(): void {

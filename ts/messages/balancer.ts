@@ -1,12 +1,12 @@
 import type { MemberEvent } from '../addon/packed.js'
 import { DEFAULT_TIMEOUT_MS } from '../addon/pending.js'
 import { linkedAbortController, offAbort, onAbort } from '../common/abort.js'
-import { Backoff } from '../common/backoff.js'
 import { boolean, object, oneOf } from '../common/check.js'
 import { AbortError, attempt, fromNative, HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import { DRAINING_TAG, hasTags, type Member, tags } from '../common/member.js'
 import type { LimitReached } from '../common/reached-limits.js'
+import type { Responsiveness } from '../common/responsiveness.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { after, performance } from '../common/timers.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
@@ -38,12 +38,6 @@ export interface AnyOptions extends WaitOptions {
 const LIMIT_RAISE_INTERVAL_MS = 20
 /** Range of the random time for which a member gets no requests after it had no responder or was gone. */
 const ABSENT_BACKOFF_MS = [200, 400] as const
-/**
- * First and longest time for which a member is avoided after a request to it timed out, perhaps because its
- * event loop is blocked. It is still used if no other member is available. After the backoff one request
- * probes the member, and each failure doubles the backoff.
- */
-const TIMEOUT_BACKOFF_MS = [1_000, 30_000] as const
 /**
  * A queued request is not sent in this last fraction of its timeout, because the answer would probably be too
  * late.
@@ -88,8 +82,7 @@ export interface BalancerHost {
   members(): Member[]
   /** The estimated number of requests at a member. */
   load(member: string): number
-  /** The members that report a blocked event loop, by name. */
-  blocked(): ReadonlyMap<string, unknown>
+  view: Pick<Responsiveness, 'reports' | 'markOverdue' | 'isOverdue'>
   /** A random number from 0 to 1. */
   random(): number
   roundTrips: RoundTrips
@@ -108,12 +101,8 @@ interface Candidate {
   limit: number
   /** The next increase of `limit`. */
   growth: number
-  /**
-   * How long the member is avoided after a timeout, or 0 while it answers. `backoffUntil` is when that ends.
-   */
-  backoffMs: number
-  backoffUntil: number
-  readonly backoff: Backoff
+  /** Whether a request has timed out since the last answer. */
+  hasTimedOut: boolean
 }
 
 /** A request that is waiting to be assigned a member. */
@@ -203,13 +192,15 @@ export class LoadBalancer {
         try {
           const remainingMs = Math.max(1, Math.ceil(deadline - performance.now()))
           const answer = await this.#sendToMember(member.name, remainingMs, signal, idempotent, send)
-          member.backoffMs = 0
-          member.backoff.reset()
+          member.hasTimedOut = false
           return answer
         } catch (thrown) {
           if (thrown instanceof AbortError) throw thrown
           const error = fromNative(thrown)
-          if (error.code === 'ERR_HEARSAY_TIMEOUT') backOff(member)
+          if (error.code === 'ERR_HEARSAY_TIMEOUT') {
+            member.hasTimedOut = true
+            this.#host.view.markOverdue('balancer', member.name)
+          }
           if (!RETRYABLE_ERRORS.has(error.code) || (error.mayHaveRun && !idempotent)) throw error
           if (error.code === 'ERR_HEARSAY_TIMEOUT' && performance.now() >= deadline) throw error
           rejection = error
@@ -298,9 +289,7 @@ export class LoadBalancer {
           inFlight: 0,
           limit: Number.POSITIVE_INFINITY,
           growth: 1,
-          backoffMs: 0,
-          backoffUntil: 0,
-          backoff: new Backoff(...TIMEOUT_BACKOFF_MS),
+          hasTimedOut: false,
         }
         candidate.near = memberZone === zone
         candidate.isDraining = DRAINING_TAG in tags
@@ -313,23 +302,23 @@ export class LoadBalancer {
   /** Picks the less loaded of two random members with free capacity. */
   #pickMember(group: MemberGroup, near: boolean): Candidate | undefined {
     const now = performance.now()
-    const [all, blocked] = [this.#candidates(group, now), this.#host.blocked()]
+    const [all, blocked] = [this.#candidates(group, now), this.#host.view.reports()]
     // Queueing for a busy member is better than waiting for a blocked one, whose requests cannot be recalled.
     const running = blocked.size === 0 ? all : all.filter(({ name }) => !blocked.has(name))
     let free = (running.length > 0 ? running : all).filter(
       ({ availableAt, inFlight, limit }) => availableAt <= now && inFlight < limit,
     )
-    const responsive = free.filter(({ backoffMs, backoffUntil }) => backoffMs === 0 || backoffUntil <= now)
+    // A member can answer probes while its handler hangs, so one request at a time tests it after a timeout.
+    const responsive = free.filter(
+      ({ name, hasTimedOut, inFlight }) =>
+        !hasTimedOut || (!this.#host.view.isOverdue('balancer', name) && inFlight === 0),
+    )
     if (responsive.length > 0) free = responsive
     const staying = free.filter(({ isDraining }) => !isDraining)
     if (staying.length > 0) free = staying
     const sameZone = near ? free.filter((candidate) => candidate.near) : []
     if (sameZone.length > 0) free = sameZone
-    const picked = this.#pickLessBusyOfTwo(free)
-    // This request tests a member that timed out earlier. Extend the backoff, so that no others follow it
-    // yet.
-    if (picked !== undefined && picked.backoffMs > 0) picked.backoffUntil = now + picked.backoffMs
-    return picked
+    return this.#pickLessBusyOfTwo(free)
   }
 
   #pickLessBusyOfTwo(free: readonly Candidate[]): Candidate | undefined {
@@ -437,13 +426,6 @@ export class LoadBalancer {
     }
     this.#groups.clear()
   }
-}
-
-function backOff(member: Candidate): void {
-  const now = performance.now()
-  // Requests that time out together count as one failure.
-  if (member.backoffMs === 0 || member.backoffUntil <= now) member.backoffMs = member.backoff.next()
-  member.backoffUntil = now + member.backoffMs
 }
 
 /** Binary search: the index at which the waiter with this sequence number is, or belongs. */

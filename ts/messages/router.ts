@@ -47,7 +47,7 @@ import { MessageTransport } from './transport.js'
 export interface RouterHost extends Encoding, PublisherHost, RespondersHost, SubscriptionsHost {
   telemetry: Telemetry
   roundTrips: RoundTrips
-  blocked: BalancerHost['blocked']
+  view: BalancerHost['view']
 }
 
 /**
@@ -95,7 +95,7 @@ export class MessageRouter {
       load: (member) => this.#requests.load(member),
       roundTrips: host.roundTrips,
       limitReached: host.limitReached,
-      blocked: host.blocked,
+      view: host.view,
       random: Math.random,
     })
   }

@@ -7,7 +7,7 @@ import { BULK_TRIPS } from '../common/round-trips.js'
 import { isAnything } from '../common/shapes.js'
 import { epochMs, type Timer } from '../common/timers.js'
 import { fallbacksOf, roundTripsOf } from '../internals.js'
-import { followPeers } from '../members/peer-feed.js'
+import { type PeerFeed, peerFeedOf } from '../members/peer-feed.js'
 import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
@@ -87,6 +87,7 @@ const personKey = (room: string, id: string): string => `${room.length} ${room}$
 export class ClusterPresence<M> implements Presence<M> {
   readonly ready: Promise<void>
   readonly #cluster: PresenceCluster
+  readonly #peers: PeerFeed
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #clock: Clock
@@ -132,7 +133,8 @@ export class ClusterPresence<M> implements Presence<M> {
     this.#rooms = new Rooms(graceMs)
     this.#inbound.respond('who', isAnything, (fetchId, { from }) => this.#nextListPage(from, fetchId))
     this.#inbound.subscribe('said', isAnything, (bytes, { from }) => this.#receive(from, bytes))
-    followPeers(cluster, {
+    this.#peers = peerFeedOf(cluster)
+    this.#peers.follow({
       up: ({ name, id }, isBack) => {
         this.#dropStaleEntries(name)
         if (isBack) this.#refetchList(name, id)
@@ -296,16 +298,10 @@ export class ClusterPresence<M> implements Presence<M> {
    * that an earlier process with the same member name sent.
    */
   #acceptInstance(name: string, run: string): boolean {
-    if (this.#liveInstance(name) !== run) return false
+    if (!this.#peers.isLive(name, run)) return false
     this.#dropStaleEntries(name)
     this.#instances.set(name, run)
     return true
-  }
-
-  /** The process instance id of a live member; undefined if it is dead, has left or is unknown. */
-  #liveInstance(name: string): string | undefined {
-    const member = attempt(() => this.#cluster.member(name))
-    return member?.liveness === 'dead' || member?.liveness === 'left' ? undefined : member?.id
   }
 
   #handleGone(name: string, run: string): void {
@@ -321,7 +317,7 @@ export class ClusterPresence<M> implements Presence<M> {
    */
   #dropStaleEntries(name: string): void {
     const run = this.#instances.get(name)
-    if (run === undefined || run === this.#liveInstance(name)) return
+    if (run === undefined || this.#peers.isLive(name, run)) return
     this.#instances.delete(name)
     this.#rooms.drop(this.#clock.now(), name)
     this.#scheduleFlush()
@@ -354,8 +350,7 @@ export class ClusterPresence<M> implements Presence<M> {
   /** Downloads the presence lists of all members again, after broadcasts or membership events were lost. */
   #refetchAllLists(): void {
     this.#resyncTimer = undefined
-    for (const [name, run] of this.#instances)
-      if (this.#liveInstance(name) !== run) this.#handleGone(name, run)
+    for (const [name, run] of this.#instances) if (!this.#peers.isLive(name, run)) this.#handleGone(name, run)
     for (const { name, id } of attempt(() => this.#cluster.members()) ?? []) this.#refetchList(name, id)
   }
 
@@ -404,7 +399,7 @@ export class ClusterPresence<M> implements Presence<M> {
         if (codeOf(error) === 'ERR_HEARSAY_STOPPED') break
         // The member timed out or is busy.
         await this.#clock.pause(backoff.next())
-        if (this.#liveInstance(name) !== fetch.run && this.#fetches.get(name) === fetch)
+        if (!this.#peers.isLive(name, fetch.run) && this.#fetches.get(name) === fetch)
           this.#fetches.delete(name)
       }
     }

@@ -1,4 +1,4 @@
-import { isRunning, packedMembers, shortenTombstones, writeIgnoringQuotas } from '../../addon/natives.js'
+import { isRunning, shortenTombstones, writeIgnoringQuotas } from '../../addon/natives.js'
 import type { Acknowledged } from '../../addon/pending.js'
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
@@ -10,6 +10,7 @@ import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import { isAnything, isString, listOf } from '../../common/shapes.js'
 import { after, epochMs, performance, type Timer } from '../../common/timers.js'
 import { fallbacksOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
+import { peerFeedOf } from '../../members/peer-feed.js'
 import { Inbound } from '../../messages/inbound.js'
 import { optionalResponder } from '../../messages/optional-responder.js'
 import type { Namespace } from '../../namespace.js'
@@ -153,7 +154,6 @@ export class Sessions {
    */
   ttlMs = 0
   readonly #cluster: AnyCluster
-  readonly #selfName: string
   readonly #space: Namespace
   readonly #inbound: Inbound
   readonly #view: Responsiveness
@@ -177,10 +177,8 @@ export class Sessions {
   })
   /** The changes that wait for a server's acknowledgement. */
   readonly #waits = new Set<{ name: string; timeoutMs: number | undefined; skip(): void }>()
-  /** The other live members, and the encoded list from which they were decoded. */
-  #others: { packed: Buffer | undefined; members: Member[] } | undefined
   /** The servers of the last change that went directly to all, and its time by `performance.now()`. */
-  #lastDirect: { servers: Member[]; at: number } | undefined
+  #lastDirect: { servers: readonly Member[]; at: number } | undefined
   #backgroundCount = 0
   /** When a whole `POLL_BURST` is available again, by `performance.now()`. */
   #pollsRefilledAt = 0
@@ -188,7 +186,6 @@ export class Sessions {
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
-    this.#selfName = cluster.self.name
     this.#space = cluster.namespace(name, { codec: 'json' })
     shortenTombstones(cluster, name)
     this.#inbound = new Inbound(this.#space)
@@ -399,7 +396,7 @@ export class Sessions {
    * message. Servers that do not answer get it later through the shared state.
    */
   async #notifyAll(change: OutgoingChange, timeoutMs?: number, key?: string): Promise<void> {
-    let servers = this.#otherMembers()
+    let servers = peerFeedOf(this.#cluster).current()
     if (servers.length === 0) return
     const roundTrips = roundTripsOf(this.#cluster)
     const waitMs = timeoutMs ?? roundTrips.timeoutMs(ACK_TIMEOUT_MS, { trips: 3 })
@@ -450,17 +447,6 @@ export class Sessions {
     if (key === undefined) return undefined
     const { durability, space } = hostOf(this.#space.state)
     return durability.acknowledgements(space + key, timeoutMs, signal).catch(() => undefined)
-  }
-
-  #otherMembers(): Member[] {
-    // Comparing the bytes of the list is cheaper than decoding it for every write.
-    const packed = packedMembers(this.#cluster)
-    if (packed === undefined || !this.#others?.packed?.equals(packed))
-      this.#others = {
-        packed,
-        members: this.#cluster.members().filter(({ name }) => name !== this.#selfName),
-      }
-    return this.#others.members
   }
 
   async #notify(

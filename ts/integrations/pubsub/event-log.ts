@@ -21,7 +21,7 @@ import {
 import { Stream, type StreamOptions } from '../../common/stream.js'
 import { after, epochMs, performance, sleep, type Timer } from '../../common/timers.js'
 import { fallbacksOf, limitReporterOf, roundTripsOf } from '../../internals.js'
-import { followPeers } from '../../members/peer-feed.js'
+import { peerFeedOf } from '../../members/peer-feed.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Sent } from '../../messages/publisher.js'
 import type { Namespace } from '../../namespace.js'
@@ -199,7 +199,7 @@ export class EventLog {
     })
     // A member that was unknown or unreachable may have events that this server could not fetch, so fetch past
     // events again.
-    followPeers(cluster, { up: () => this.#invalidateHistory(this.#topics.keys()) })
+    peerFeedOf(cluster).follow({ up: () => this.#invalidateHistory(this.#topics.keys()) })
     void this.#abortOnStop()
   }
 

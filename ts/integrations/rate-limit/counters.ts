@@ -14,6 +14,7 @@ import type { ClusterRing } from '../../coordination/ring.js'
 import { FirstUse } from '../../first-use.js'
 import { addProbe } from '../../health/probes.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
+import { peerFeedOf } from '../../members/peer-feed.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
@@ -145,7 +146,7 @@ export class Counters {
     this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch) => this.#acceptTransfer(batch))
     this.#inbound.subscribe(LEAVING_TOPIC, isString, (id, { from }) => {
       // A partition can delay the notice until a new process has the name.
-      if (id === attempt(() => cluster.member(from)?.id)) this.#leaving.add(from)
+      if (peerFeedOf(cluster).isLive(from, id)) this.#leaving.add(from)
     })
     this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix) => this.#deletePrefix(prefix))
     this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {

@@ -7,7 +7,7 @@ import type { Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { performance, queueMicrotask, sleep } from '../../common/timers.js'
 import { fallbacksOf, internalsOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
-import { followPeers } from '../../members/peer-feed.js'
+import { peerFeedOf } from '../../members/peer-feed.js'
 import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
@@ -287,7 +287,7 @@ export class Hub {
     const onSuspected = ({ name }: Member): void => void this.#suspectedAt.set(name, performance.now())
     cluster.on('memberSuspected', onSuspected)
     const cleanups = [
-      followPeers(cluster, { up: onJoined, down: onGone }),
+      peerFeedOf(cluster).follow({ up: onJoined, down: onGone }),
       this.inbound.respond(ANNOUNCE_TOPIC, isAnnouncements, (announcements, { from }) => {
         this.#addServers(announcements, from)
         return this.#localAnnouncements(announcements)
