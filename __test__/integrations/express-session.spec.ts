@@ -233,18 +233,23 @@ test.serial('every write over a version that has not replicated is sent directly
   t.deepEqual(sent, ['id', 'id', 'id'])
 })
 
-test('replicas confirm repeated writes over a direct change that has replicated', async (t) => {
-  await using tc = await createPatientCluster(2)
-  const [web, stalled] = tc.clusters as [Cluster, Cluster]
-  const space = stalled.namespace('express-session', { codec: 'json' })
-  space.respond('written', () => new Promise(() => {}))
-  const store = new HearsaySessions(web, PATIENT)
-  const first = { at: Date.now(), data: {} }
-  await space.request('m0', 'written', { sid: 'id', ttlMs: 600_000, ...first }, PATIENT)
-  await space.state.setAndSpread('+id', first, PATIENT)
-  for (const version of [2, 3, 4]) await invoke(store, 'set', 'id', { ...inDays(1), version })
-  t.is(web.metrics().fallbacks.sessions, 0)
-})
+for (const [fate, laterMs] of [
+  ['has replicated', 0],
+  ['another server has replaced', 1],
+] as const) {
+  test(`replicas confirm repeated writes over a direct change that ${fate}`, async (t) => {
+    await using tc = await createPatientCluster(2)
+    const [web, stalled] = tc.clusters as [Cluster, Cluster]
+    const space = stalled.namespace('express-session', { codec: 'json' })
+    space.respond('written', () => new Promise(() => {}))
+    const store = new HearsaySessions(web, PATIENT)
+    const first = { at: Date.now() - 10, data: {} }
+    await space.request('m0', 'written', { sid: 'id', ttlMs: 600_000, ...first }, PATIENT)
+    await space.state.setAndSpread('+id', { ...first, at: first.at + laterMs }, PATIENT)
+    for (const version of [2, 3, 4]) await invoke(store, 'set', 'id', { ...inDays(1), version })
+    t.is(web.metrics().fallbacks.sessions, 0)
+  })
+}
 
 test('a logout survives a partition, because its marker outlives the session', async (t) => {
   await using tc = await createTestCluster(2)

@@ -34,11 +34,11 @@ const UNKNOWN_IDS_PER_SWEEP = 500
 const ACK_TIMEOUT_MS = 500
 /** How long a change waits on a LAN for one kind of acknowledgement, before it also requests the other kind. */
 const HEAD_START_MS = 50
-/** With more peers, the direct message goes first, because polls for replication are rate-limited. */
-const POLLED_PEERS_MAX = 8
-/** Changes start with a poll only within half of the engine's rate limit (`acks.rs`), so that none queues. */
-const POLL_INTERVAL_MS = 4.5
-const POLL_BURST = 25
+/**
+ * With more peers, the direct message goes first. Polls for replication are rate-limited (`acks.rs`), so frequent
+ * changes share them, and wait up to 2.2 ms for each peer.
+ */
+const POLLED_PEERS_MAX = 4
 /**
  * A change goes directly at least this often, which keeps the message streams open. A server that resumes from a
  * block would otherwise read its sessions while a skipped change still waits for a connection.
@@ -102,6 +102,8 @@ interface RecentWrite {
   expiresAt: number
   /** When to compare the change with the replica next. */
   checkAt: number
+  /** Whether this server has written the session since. */
+  isOverwritten?: boolean
 }
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
@@ -180,8 +182,6 @@ export class Sessions {
   /** The servers of the last change that went directly to all, and its time by `performance.now()`. */
   #lastDirect: { servers: readonly Member[]; at: number } | undefined
   #backgroundCount = 0
-  /** When a whole `POLL_BURST` is available again, by `performance.now()`. */
-  #pollsRefilledAt = 0
   #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -333,17 +333,20 @@ export class Sessions {
     return (this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at ?? 0) >= at
   }
 
-  /** Drops a cached write if the replica has exactly that version. A later one may be this server's own. */
+  /** Drops a cached write if the replica has that version, or a later one that cannot be this server's own. */
   #forgetIfStored(sid: string): void {
     const recent = this.#recentWrites.get(sid)
-    if (recent !== undefined && recent.at === this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at)
-      this.#recentWrites.delete(sid)
+    if (recent === undefined) return
+    const at = this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at ?? 0
+    if (at === recent.at || (at > recent.at && !recent.isOverwritten)) this.#recentWrites.delete(sid)
   }
 
   /** Stores the session with this JSON text in place of the version `found`. Returns the new version's `at`. */
   #write(sid: string, text: string, ttlMs: number, found: StoredSession | undefined): number {
     const at = Math.max(epochMs(), (found?.at ?? 0) + 1)
     this.#space.state.set(SESSION_PREFIX + sid, new JsonText(`{"at":${at},"data":${text}}`), { ttlMs })
+    const recent = this.#recentWrites.get(sid)
+    if (recent !== undefined) recent.isOverwritten = true
     return at
   }
 
@@ -408,7 +411,7 @@ export class Sessions {
       maySkip(this.#view.report(name), timeoutMs)
     const now = performance.now()
     const hasStreams = this.#lastDirect?.servers === servers && now < this.#lastDirect.at + DIRECT_INTERVAL_MS
-    if (key !== undefined && hasStreams && !servers.some(isSilent) && this.#reservePolls(servers.length)) {
+    if (key !== undefined && hasStreams && servers.length <= POLLED_PEERS_MAX && !servers.some(isSilent)) {
       const acks = await this.#pollReplicas(key, headStartMs)
       // The list of missing members is truncated if many have joined meanwhile.
       if (acks !== undefined && acks.missing.length === acks.of - acks.count)
@@ -426,16 +429,6 @@ export class Sessions {
     await Promise.all(servers.map((server) => this.#notify(server, change, replicated.promise, timeoutMs)))
     timer.cancel()
     polling?.abort()
-  }
-
-  /** Takes one poll for each peer from the budget. Returns false if it has too few. */
-  #reservePolls(peers: number): boolean {
-    const now = performance.now()
-    const refilledAt = Math.max(now, this.#pollsRefilledAt) + peers * POLL_INTERVAL_MS
-    const burstMs = POLL_BURST * POLL_INTERVAL_MS
-    // Refused changes count too, so that frequent ones all take the same path and are sent in batches.
-    this.#pollsRefilledAt = Math.min(refilledAt, now + 2 * burstMs)
-    return peers <= POLLED_PEERS_MAX && refilledAt - now <= burstMs
   }
 
   /** Waits until all replicas have a key, for at most `timeoutMs`. Undefined if they cannot be polled. */
