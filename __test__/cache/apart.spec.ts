@@ -53,7 +53,7 @@ function handshakes(
     opened: note('open'),
     arrived: note('arrived'),
   })
-  void peers.settled.finally(() => clearInterval(alive))
+  void peers.handshakes.settled.finally(() => clearInterval(alive))
   return { peers, steps }
 }
 
@@ -71,7 +71,7 @@ test('a new member caches nothing until all peers know each other', async (t) =>
     if (name === 'alone') return known(name, times < 3 ? [] : ['a', 'b'])
     return known(name, [name === 'a' ? 'b' : 'a'])
   })
-  await peers.settled
+  await peers.handshakes.settled
   const all = ['hello a', 'hello b', 'hello alone']
   t.deepEqual(steps.slice(0, 6), [...all, 'hello alone', 'hello alone', 'open'])
   // The new member owns keys from here on.
@@ -84,12 +84,12 @@ test('a new member waits at most 3 s for its peers to discover each other', asyn
   clock.pause = async (ms) => {
     waitedMs += ms
   }
-  await handshakes(['a', 'b'], (name) => known(name, []), undefined, clock).peers.settled
+  await handshakes(['a', 'b'], (name) => known(name, []), undefined, clock).peers.handshakes.settled
   t.is(waitedMs, 3_000)
 })
 
 function ownersOf(peers: Peers): Set<string | undefined> {
-  return new Set(Array.from({ length: 500 }, (_, i) => peers.ownerOf(`k${i}`)))
+  return new Set(Array.from({ length: 500 }, (_, i) => peers.ownership.ownerOf(`k${i}`)))
 }
 
 test('a member that is paused during its handshakes repeats them', async (t) => {
@@ -103,9 +103,9 @@ test('a member that is paused during its handshakes repeats them', async (t) => 
   })
   while (!steps.includes('hello hanging')) await new Promise(setImmediate)
   // `a` may have declared this member dead since it replied.
-  peers.restartHandshakes()
+  peers.handshakes.restartHandshakes()
   goOn()
-  await peers.settled
+  await peers.handshakes.settled
   const first = ['hello a', 'hello hanging']
   t.deepEqual(steps.slice(0, 6), [...first, 'close', ...first, 'open'])
 })
@@ -117,13 +117,13 @@ test('a member caches nothing while a peer still lists a member that it consider
     return known(name, [name === 'a' ? 'back' : 'a'])
   }
   const { peers, steps } = handshakes(['a', 'back'], answer, (name) => name === 'back' && asked < 2)
-  await peers.settled
+  await peers.handshakes.settled
   t.deepEqual(steps.slice(0, 4), ['hello a', 'hello a', 'hello back', 'open'])
 })
 
 test('a member stops waiting for a dead member once its peers no longer list it', async (t) => {
   const answer = (name: string, times: number): Known => known(name, times < 2 ? ['dead'] : [])
   const { peers, steps } = handshakes(['a', 'dead'], answer, (name) => name === 'dead')
-  await peers.settled
+  await peers.handshakes.settled
   t.deepEqual(steps.slice(0, 3), ['hello a', 'hello a', 'open'])
 })

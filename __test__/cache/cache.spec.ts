@@ -475,11 +475,13 @@ test.serial('a delete waits if the handshakes restart', async (t) => {
   const peers = {
     me: 'a',
     instances: new Map(),
-    ownerOf: () => 'a',
-    isSettled: false,
-    get settled() {
-      awaited = handshakes
-      return handshakes
+    ownership: { ownerOf: () => 'a' },
+    handshakes: {
+      isSettled: false,
+      get settled() {
+        awaited = handshakes
+        return handshakes
+      },
     },
     stamp,
     catchUp: (): Promise<void> => handshakes,
@@ -491,7 +493,7 @@ test.serial('a delete waits if the handshakes restart', async (t) => {
   handshakes = startHandshakes()
   first()
   await until(() => awaited === handshakes)
-  peers.isSettled = true
+  peers.handshakes.isSettled = true
   settle()
   await t.notThrowsAsync(done)
 })

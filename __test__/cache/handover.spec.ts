@@ -103,13 +103,15 @@ test.serial('the handover skips values that are deleted while they are queued', 
     isSynced: true,
     instances: new Map(),
     roundTrips: NO_DELAY,
-    meetAll: () => {},
-    nextOwner: () => 'next',
+    handshakes: { meetAll: () => {} },
+    ownership: { nextOwner: () => 'next' },
     putsFor: (_name: string, puts: Put[]) => ({ puts }),
-    request: async (_name: string, { puts }: { puts: Put[] }) => {
-      sent.push(...puts.map(({ key }) => key))
-      memory.drop({ keys: deleted, tags: [], all: false }, [], clock.now())
-      return { is: 'done' }
+    requests: {
+      request: async (_name: string, { puts }: { puts: Put[] }) => {
+        sent.push(...puts.map(({ key }) => key))
+        memory.drop({ keys: deleted, tags: [], all: false }, [], clock.now())
+        return { is: 'done' }
+      },
     },
   }
   await new HandOver(clock, memory, peers as unknown as Peers, () => {}).leave(60_000)

@@ -93,7 +93,7 @@ test.serial('members that started alone must greet each other as soon as they me
   const { sees } = Host.prototype
   const { catchUp } = Peers.prototype
   Peers.prototype.catchUp = function (this: Peers) {
-    return this.settled
+    return this.handshakes.settled
   }
   // The cache hears of the other member two seconds after its own member sees it.
   Host.prototype.sees = function (this: Host, other: Host): void {

@@ -27,7 +27,8 @@ import { HandOver } from './handover.js'
 import { Lists } from './lists.js'
 import { Memory } from './memory.js'
 import { Owner } from './owner.js'
-import { Peers, TOPIC } from './peers.js'
+import { Peers } from './peers.js'
+import { TOPIC } from './requests.js'
 import { RESET_THRESHOLD_MS } from './skipped.js'
 import type { Cache, CacheCluster, CacheOptions, CacheWait, GetOptions, Load, SetOptions } from './types.js'
 import {
@@ -115,7 +116,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
         )
         return reply instanceof Promise ? reply.then(toBytes) : toBytes(reply)
       }),
-      inbound.subscribe(RESET_TOPIC, isAnything, () => this.#peers.restartHandshakes()),
+      inbound.subscribe(RESET_TOPIC, isAnything, () => this.#peers.handshakes.restartHandshakes()),
       attach(cluster, this),
     )
     this.#peers = new Peers(cluster, space, clock, {
@@ -149,7 +150,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       this.#view.onResume(({ episode, forMs }) => {
         if (forMs < RESET_THRESHOLD_MS) return
         this.#lastPauseCheckAt = clock.now()
-        this.#peers.restartHandshakes(episode)
+        this.#peers.handshakes.restartHandshakes(episode)
       }),
     )
   }
@@ -195,7 +196,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   async #waitForSync(): Promise<void> {
     const peers = this.#peers
     await this.#clock.within(peers.untilSynced(), peers.roundTrips.timeoutMs(SYNC_TIMEOUT_MS, { trips: 2 }))
-    if (!peers.isSynced) peers.recordFallback(peers.membersAwaitingHandshake[0])
+    if (!peers.isSynced) peers.recordFallback(peers.handshakes.membersAwaitingHandshake[0])
   }
 
   get #timeoutMs(): number {
@@ -256,7 +257,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
     const { prefix = '' } = listOptions(options ?? {}, 'entries')
     if (this.#isClosed) return
     this.#checkForPause(this.#clock.now())
-    await this.#clock.within(this.#peers.settled, this.#timeoutMs)
+    await this.#clock.within(this.#peers.handshakes.settled, this.#timeoutMs)
     // Skip duplicate keys: a key's former owner may still hold a value that it has sent to the new owner.
     const listed = new Set<string>()
     for (const name of [this.#peers.me, ...this.#peers.instances.keys()]) {
@@ -266,7 +267,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
         try {
           reply = await (name === this.#peers.me
             ? this.#lists.next(token, prefix)
-            : this.#peers.request(name, request, this.#timeoutMs))
+            : this.#peers.requests.request(name, request, this.#timeoutMs))
         } catch (error) {
           // A member that is gone or about to reset has no values.
           if (this.#peers.isSkipped(name)) break
@@ -343,12 +344,14 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
   #answerRequest(from: string, request: CacheRequest): Reply | Promise<Reply> {
     const now = this.#clock.now()
     this.#checkForPause(now)
-    if (request.ask !== 'hello') this.#peers.markResponsive(from)
+    if (request.ask !== 'hello') this.#peers.handshakes.markResponsive(from)
     switch (request.ask) {
       case 'get':
-        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.serve(request)
+        return this.#peers.handshakes.awaitsHandshake(from) ? { is: 'again' } : this.#owner.serve(request)
       case 'peek':
-        return this.#peers.awaitsHandshake(from) ? { is: 'again' } : this.#owner.peek(from, request.key)
+        return this.#peers.handshakes.awaitsHandshake(from)
+          ? { is: 'again' }
+          : this.#owner.peek(from, request.key)
       case 'loading':
         this.#owner.renewLoad(request.token)
         break
@@ -378,8 +381,8 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
       case 'missed':
         this.#peers.recordStamp(from, request)
         this.#memory.drop(request.drop, [], now)
-        this.#memory.healsUntil = now + this.#peers.healingMs
-        if (request.isLast) return this.#peers.handleDeletesReported(from, request)
+        this.#memory.healsUntil = now + this.#peers.repair.healingMs
+        if (request.isLast) return this.#peers.repair.handleDeletesReported(from, request)
         break
       case 'list':
         return this.#lists.next(request.token, request.prefix)
@@ -392,7 +395,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
         if (!this.#memory.isOpen) return { is: 'again' }
         break
       case 'hello':
-        return this.#peers.handleHello(from, request)
+        return this.#peers.handshakes.handleHello(from, request)
       case 'here':
         this.#peers.arrived(from, request.run)
         break
@@ -409,7 +412,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
     }
     const wasPaused = now - this.#lastPauseCheckAt > RESET_THRESHOLD_MS
     this.#lastPauseCheckAt = now
-    if (wasPaused) this.#peers.restartHandshakes()
+    if (wasPaused) this.#peers.handshakes.restartHandshakes()
   }
 }
 

@@ -84,7 +84,9 @@ export class Deletes {
       timeoutMs,
     )
     if (done === true) return batch
-    const names = [...new Set([...batch.silent, ...this.#peers.membersAwaitingHandshake])].sort().join(', ')
+    const names = [...new Set([...batch.silent, ...this.#peers.handshakes.membersAwaitingHandshake])]
+      .sort()
+      .join(', ')
     const missing = names === '' ? 'members that are not yet known' : names
     const text = `${missing} may still serve the old value after ${timeoutMs} ms; the invalidation is retried until it is acknowledged`
     throw new HearsayError('ERR_HEARSAY_TIMEOUT', text)
@@ -118,11 +120,11 @@ export class Deletes {
       // deletes to the batch until it is sent.
       let handshakes: Promise<void>
       do {
-        handshakes = this.#peers.settled
+        handshakes = this.#peers.handshakes.settled
         await handshakes
       } while (handshakes !== this.#peers.catchUp())
       this.#queuedBatch = undefined
-      if (!this.#peers.isSettled) throw stoppedError()
+      if (!this.#peers.handshakes.isSettled) throw stoppedError()
       const rounds = this.#sendToAllMembers(batch)
       this.#previousBatch = rounds.catch(() => {})
       await rounds
@@ -147,7 +149,7 @@ export class Deletes {
     }
     const putsOf = new Map<string, Put[]>()
     for (const put of batch.puts.values()) {
-      const owner = this.#peers.ownerOf(put.key) ?? this.#peers.me
+      const owner = this.#peers.ownership.ownerOf(put.key) ?? this.#peers.me
       const puts = putsOf.get(owner)
       if (puts === undefined) putsOf.set(owner, [put])
       else puts.push(put)
@@ -204,13 +206,13 @@ export class Deletes {
     let sharedAgoMs: number | undefined = Number.POSITIVE_INFINITY
     for (const part of parts(drop, puts)) {
       const request = { ...round, ...part, ...this.#peers.putsFor(name, part.puts), ...this.#peers.stamp() }
-      let reply = await this.#peers.notify(name, run, request).catch((error) => {
+      let reply = await this.#peers.requests.notify(name, run, request).catch((error) => {
         if (codeOf(error) !== 'ERR_HEARSAY_VALUE') throw error
         return null
       })
       // The new values exceed the cluster's payload limit. Send the deletes without them.
       if (reply === null) for (const { key } of part.puts) batch.lost.add(key)
-      if (reply === null) reply = await this.#peers.notify(name, run, { ...request, puts: [] })
+      if (reply === null) reply = await this.#peers.requests.notify(name, run, { ...request, puts: [] })
       if (reply === undefined) {
         sharedAgoMs = undefined
         break

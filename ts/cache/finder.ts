@@ -118,7 +118,7 @@ export class MissHandler {
       let token: number | undefined
       let before: string | undefined
       for (let failures = 0; failures < OWNER_FAILURES_MAX; ) {
-        const owner = this.#peers.ownerOf(key)
+        const owner = this.#peers.ownership.ownerOf(key)
         if (owner === undefined) break
         if (this.#clock.now() > end) {
           const text = `no member loaded '${key}' within ${this.#times.loadMs} ms`
@@ -132,11 +132,11 @@ export class MissHandler {
         try {
           reply = await (isOwn
             ? this.#owner.serve(request)
-            : this.#peers.request(owner, request, this.#ownerTimeoutMs))
+            : this.#peers.requests.request(owner, request, this.#ownerTimeoutMs))
         } catch (error) {
           failures++
           token = undefined
-          this.#peers.handleRequestFailure(owner, error)
+          this.#peers.requests.handleRequestFailure(owner, error)
           continue
         }
         switch (reply.is) {
@@ -189,10 +189,12 @@ export class MissHandler {
     const isOwn = owner === this.#peers.me
     const notifyOwner = async (request: CacheRequest): Promise<void> => {
       try {
-        await this.#peers.request(owner, request, this.#ownerTimeoutMs)
+        await this.#peers.requests.request(owner, request, this.#ownerTimeoutMs)
       } catch (error) {
         if (codeOf(error) !== 'ERR_HEARSAY_VALUE') return
-        await this.#peers.request(owner, { ask: 'tooLong', key, token }, this.#ownerTimeoutMs).catch(() => {})
+        await this.#peers.requests
+          .request(owner, { ask: 'tooLong', key, token }, this.#ownerTimeoutMs)
+          .catch(() => {})
       }
     }
     const stopHeartbeat = this.#clock.every(HEARTBEAT_INTERVAL_MS, () => {

@@ -102,7 +102,7 @@ export class HandOver {
     const openingMs = this.#peers.roundTrips.timeoutMs(OPENING_PEERS_TIMEOUT_MS)
     const settleUntil = began + Math.min(openingMs, timeoutMs / 2)
     // A member may have just opened the cache, with its handshake still in transit.
-    this.#peers.meetAll()
+    this.#peers.handshakes.meetAll()
     for (
       let passes = 0;
       passes < TRANSFER_PASSES_MAX && this.#memory.own.size > 0 && this.#clock.now() < end;
@@ -110,8 +110,10 @@ export class HandOver {
       const isOpening = this.#hasOpeningPeer()
       // Complete the handshakes with new peers first. A peer that received this member's handshake only after
       // this member had left would clear its cache.
-      const isSettling = this.#clock.now() < settleUntil && (isOpening || this.#peers.hasPendingHandshakes)
-      const isNeeded = isOpening && this.#peers.nextOwner('', this.#unavailableMembers()) === undefined
+      const isSettling =
+        this.#clock.now() < settleUntil && (isOpening || this.#peers.handshakes.hasPendingHandshakes)
+      const isNeeded =
+        isOpening && this.#peers.ownership.nextOwner('', this.#unavailableMembers()) === undefined
       const mustWait = !this.#peers.isSynced || isSettling || isNeeded
       if (!mustWait && (await this.#transferRemaining(end))) passes++
       else await this.#clock.pause(POLL_INTERVAL_MS)
@@ -130,7 +132,7 @@ export class HandOver {
   /** Whether some member has opened the cache but does not accept values yet. */
   #hasOpeningPeer(): boolean {
     const isOpening = (name: string): boolean =>
-      this.#handshakingMembers.has(name) || !this.#peers.isOnRing(name)
+      this.#handshakingMembers.has(name) || !this.#peers.ownership.isOnRing(name)
     return [...this.#peers.instances.keys()].some(
       (name) => isOpening(name) && !this.#excludedMembers.has(name),
     )
@@ -171,7 +173,7 @@ export class HandOver {
     for (const wasRead of [true, false]) {
       for (const [key, entry] of this.#memory.own.entries()) {
         if (entry.wasRead !== wasRead || this.#transferred.has(entry)) continue
-        const owner = this.#peers.nextOwner(key, unavailable)
+        const owner = this.#peers.ownership.nextOwner(key, unavailable)
         if (owner === undefined) return []
         getOrMake(byOwner, owner, none).push(key)
       }
@@ -218,7 +220,7 @@ export class HandOver {
   async #offerValues(owner: string, puts: readonly Put[], timeoutMs: number): Promise<boolean> {
     const arrivals = this.#arrivalCount
     try {
-      const { is } = await this.#peers.request(
+      const { is } = await this.#peers.requests.request(
         owner,
         { ask: 'take', ...this.#peers.putsFor(owner, puts) },
         timeoutMs,
@@ -255,12 +257,12 @@ export class HandOver {
   async #transferToNewOwner(name: string): Promise<void> {
     const [run, arrivals] = [this.#peers.instances.get(name), this.#arrivalCount]
     // The scan skips hidden values.
-    let isComplete = !this.#peers.hidesValues
+    let isComplete = !this.#peers.repair.hidesValues
     let scanned = 0
     let puts: Put[] = []
     try {
       for (const [key, entry] of this.#memory.own.entries()) {
-        if (this.#peers.ownerOf(key) === name) {
+        if (this.#peers.ownership.ownerOf(key) === name) {
           const put = this.#toTransferable(key, entry, this.#clock.now())
           if (put !== undefined) puts.push(put)
         }
@@ -268,12 +270,12 @@ export class HandOver {
         const areAccepted = await this.#sendInParts(name, puts)
         puts = []
         await this.#clock.pause(1)
-        isComplete &&= areAccepted && !this.#peers.hidesValues
+        isComplete &&= areAccepted && !this.#peers.repair.hidesValues
       }
       if (!(await this.#sendInParts(name, puts)) || !isComplete) return
       // A later arrival may be a reset of this peer, which has dropped the values again.
       if (arrivals === this.#arrivalCount && this.#peers.instances.get(name) === run && run !== undefined)
-        this.#peers.handedOver.add(name)
+        this.#peers.ownership.handedOver.add(name)
     } catch {
       // The peer is gone or unresponsive, or this member has stopped. The values stay here, where the new
       // owner can fetch them.
@@ -285,7 +287,7 @@ export class HandOver {
     if (all.length === 0) return true
     let areAccepted = true
     for (const { puts } of parts(EMPTY_DROP, all)) {
-      const { is } = await this.#peers.request(
+      const { is } = await this.#peers.requests.request(
         name,
         { ask: 'take', ...this.#peers.putsFor(name, puts) },
         TRANSFER_TIMEOUT_MS,

@@ -120,7 +120,7 @@ export class Owner {
     const now = this.#clock.now()
     const entry = this.#servableEntry(key, now)
     if (entry === undefined || now >= entry.freshUntil)
-      return { is: this.#peers.handedOver.has(from) ? 'done' : 'again' }
+      return { is: this.#peers.ownership.handedOver.has(from) ? 'done' : 'again' }
     return replyWith(entry, now)
   }
 
@@ -238,16 +238,18 @@ export class Owner {
     const now = this.#clock.now()
     const { drops } = this.#memory
     if (now > this.#queryFormerOwnersUntil || drops.isRecent(key, [], now)) return undefined
-    const former = this.#peers.formerOwner(key)
+    const former = this.#peers.ownership.formerOwner(key)
     if (former === undefined) return undefined
     // Register the fetch as a load, so that concurrent requests wait for it.
     const load = this.#grantLoad(key)
     const timeoutMs = this.#peers.roundTrips.timeoutMs(FORMER_OWNER_TIMEOUT_MS, { member: former })
-    const reply = await this.#peers.request(former, { ask: 'peek', key }, timeoutMs).catch((error) => {
-      if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#peers.recordFallback(former)
-      return undefined
-    })
-    if (reply?.is === 'done') this.#peers.forgetFormerOwner(former)
+    const reply = await this.#peers.requests
+      .request(former, { ask: 'peek', key }, timeoutMs)
+      .catch((error) => {
+        if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#peers.recordFallback(former)
+        return undefined
+      })
+    if (reply?.is === 'done') this.#peers.ownership.formerOwners.delete(former)
     const isUsable =
       reply?.is === 'value' && !load.isDropped && !drops.isRecent(key, reply.tags, this.#clock.now())
     this.recordLoadOutcome(load.token, isUsable ? reply : { is: 'again' })
