@@ -1,9 +1,9 @@
 import { EventEmitter } from 'node:events'
 import test from 'ava'
-import { Clock } from '../../ts/cache/clock.js'
 import { Peers } from '../../ts/cache/peers.js'
 import type { CacheCluster } from '../../ts/cache/types.js'
 import { type Reply, readRequest, toBytes } from '../../ts/cache/wire.js'
+import { Clock } from '../../ts/common/clock.js'
 import type { Namespace } from '../../ts/namespace.js'
 
 type Known = Reply & { is: 'known' }

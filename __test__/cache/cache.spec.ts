@@ -3,7 +3,6 @@ import test from 'ava'
 import { createCache } from 'cache-manager'
 import { Keyv } from 'keyv'
 import { Keyv as Keyv6 } from 'keyv6'
-import { Clock } from '../../ts/cache/clock.js'
 import { Deletes } from '../../ts/cache/deletes.js'
 import { DropLog } from '../../ts/cache/drops.js'
 import {
@@ -20,6 +19,7 @@ import { Owner } from '../../ts/cache/owner.js'
 import type { Peers } from '../../ts/cache/peers.js'
 import { parts, readRequest, type Stamp, toBytes } from '../../ts/cache/wire.js'
 import { attach } from '../../ts/common/attached.js'
+import { Clock } from '../../ts/common/clock.js'
 import { monotonicEpochMs } from '../../ts/common/timers.js'
 import { type Cluster, HashRing } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -798,7 +798,7 @@ test.serial('cache-manager works with KeyvStore', async (t) => {
 
 test('a pending cache call keeps the process alive, but background timers do not', async (t) => {
   const { code, stdout } = await child(`
-    const { Clock } = await import('./ts/cache/clock.ts')
+    const { Clock } = await import('./ts/common/clock.ts')
     const clock = new Clock()
     clock.every(60_000, () => {})
     console.log('waited', await clock.within(new Promise(() => {}), 100))`)

@@ -1,9 +1,9 @@
 import test from 'ava'
-import { Clock } from '../../ts/cache/clock.js'
 import { HandOver } from '../../ts/cache/handover.js'
 import { Memory } from '../../ts/cache/memory.js'
 import type { Peers } from '../../ts/cache/peers.js'
 import type { Put } from '../../ts/cache/wire.js'
+import { Clock } from '../../ts/common/clock.js'
 import { NO_DELAY } from '../../ts/common/round-trips.js'
 import { type Host, World } from '../simulation/cache-model.js'
 

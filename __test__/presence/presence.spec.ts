@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import test from 'ava'
-import { Clock } from '../../ts/cache/clock.js'
+import { Clock } from '../../ts/common/clock.js'
 import { type Changes, type Presence, presence } from '../../ts/presence/index.js'
 import { ClusterPresence } from '../../ts/presence/presence.js'
 import { Rooms, ServerPresence } from '../../ts/presence/rooms.js'

@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events'
-import { Clock } from '../../ts/cache/clock.js'
+import { Clock } from '../../ts/common/clock.js'
 import { HearsayError, type HearsayErrorCode } from '../../ts/common/errors.js'
 import type { Timer } from '../../ts/common/timers.js'
 import type { Namespace } from '../../ts/namespace.js'

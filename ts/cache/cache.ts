@@ -1,6 +1,7 @@
 import { attach } from '../common/attached.js'
 import type { CacheMetrics } from '../common/cache-metrics.js'
 import { show } from '../common/check.js'
+import type { Clock } from '../common/clock.js'
 import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
 import { brandAcrossCopies } from '../common/per-process.js'
 import type { Responsiveness } from '../common/responsiveness.js'
@@ -20,7 +21,6 @@ import {
   tagList,
   waitOptions,
 } from './check.js'
-import type { Clock } from './clock.js'
 import { type Batch, Deletes } from './deletes.js'
 import { encodeValue, MissHandler } from './finder.js'
 import { HandOver } from './handover.js'

@@ -1,5 +1,5 @@
+import type { Clock } from '../common/clock.js'
 import { codeOf, HearsayError, stoppedError } from '../common/errors.js'
-import type { Clock } from './clock.js'
 import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { Prefixes } from './prefixes.js'

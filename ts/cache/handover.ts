@@ -1,6 +1,6 @@
+import type { Clock } from '../common/clock.js'
 import { codeOf } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
-import type { Clock } from './clock.js'
 import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { type Entry, entryToValue } from './store.js'

@@ -1,7 +1,7 @@
 import { untilReady } from '../any-cluster.js'
 import { Backoff } from '../common/backoff.js'
+import type { Clock } from '../common/clock.js'
 import { codeOf } from '../common/errors.js'
-import type { Clock } from './clock.js'
 import type { Ownership } from './ownership.js'
 import type { PeersHost, PeerTable } from './peer-table.js'
 import type { Repair } from './repair.js'

@@ -1,8 +1,8 @@
 import { EventEmitter } from 'node:events'
 import { show } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
+import { isHash, nameOf } from '../common/hashed-names.js'
 import { epochMs, queueMicrotask } from '../common/timers.js'
-import { isHash, nameOf } from './names.js'
 import type { Cache } from './types.js'
 
 /** TTL for values that are stored without one: a year, which in practice means until eviction. */

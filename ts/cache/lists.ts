@@ -1,6 +1,6 @@
 import { BoundedMap } from '../common/bounded.js'
+import type { Clock } from '../common/clock.js'
 import type { LimitReached } from '../common/reached-limits.js'
-import type { Clock } from './clock.js'
 import { type Entry, entryToValue, type Store } from './store.js'
 import { isTooLong, type Put, type Reply } from './wire.js'
 

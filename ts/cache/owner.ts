@@ -1,5 +1,5 @@
+import type { Clock } from '../common/clock.js'
 import { codeOf, type Deferred, deferred } from '../common/errors.js'
-import type { Clock } from './clock.js'
 import { GrantedLoad, type Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { type Entry, entryToValue } from './store.js'

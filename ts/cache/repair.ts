@@ -1,5 +1,5 @@
 import { BoundedMap } from '../common/bounded.js'
-import type { Clock } from './clock.js'
+import type { Clock } from '../common/clock.js'
 import type { Ownership } from './ownership.js'
 import type { PeersHost, PeerTable } from './peer-table.js'
 import type { PeerRequests } from './requests.js'

@@ -1,9 +1,9 @@
+import type { Clock } from '../common/clock.js'
 import { codeOf, HearsayError } from '../common/errors.js'
 import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
 import { BlockProbe } from './block-probe.js'
-import type { Clock } from './clock.js'
 import type { PeerTable } from './peer-table.js'
 import { type CacheRequest, type Reply, readReply, toBytes } from './wire.js'
 

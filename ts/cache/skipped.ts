@@ -1,7 +1,7 @@
 import { BoundedMap } from '../common/bounded.js'
+import type { Clock } from '../common/clock.js'
 import { getOrMake } from '../common/maps.js'
 import type { BlockReport, Responsiveness } from '../common/responsiveness.js'
-import type { Clock } from './clock.js'
 
 /**
  * After a pause or a blocked event loop of this length, a member clears its cache and repeats its handshakes,

@@ -18,10 +18,10 @@ import type {
   onStoreDocumentPayload,
 } from '@hocuspocus/server'
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
-import { nameOf } from '../cache/names.js'
 import { Backoff } from '../common/backoff.js'
 import { notPromise, show } from '../common/check.js'
 import { attempt, codeOf, HearsayError } from '../common/errors.js'
+import { nameOf } from '../common/hashed-names.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
 import { either, isBuffer, isRecord } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'

@@ -16,10 +16,10 @@ import {
   type Session,
 } from 'socket.io-adapter'
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
-import { nameOf } from '../cache/names.js'
 import { BoundedMap } from '../common/bounded.js'
 import { notPromise } from '../common/check.js'
 import { codeOf } from '../common/errors.js'
+import { nameOf } from '../common/hashed-names.js'
 import { getOrMake } from '../common/maps.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
 import { either, isList, oneOf } from '../common/shapes.js'

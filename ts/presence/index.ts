@@ -5,8 +5,8 @@
  */
 
 import { checkedCluster } from '../any-cluster.js'
-import { Clock } from '../cache/clock.js'
 import { integer, object } from '../common/check.js'
+import { Clock } from '../common/clock.js'
 import { ZERO_COPY_CODEC } from '../common/codec.js'
 import { HearsayError } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'

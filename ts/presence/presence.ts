@@ -1,7 +1,7 @@
 import { untilReady } from '../any-cluster.js'
-import type { Clock } from '../cache/clock.js'
 import { Backoff } from '../common/backoff.js'
 import { argument, callable } from '../common/check.js'
+import type { Clock } from '../common/clock.js'
 import { attempt, codeOf, throwLater } from '../common/errors.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
 import { isAnything } from '../common/shapes.js'

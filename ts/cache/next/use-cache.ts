@@ -1,6 +1,7 @@
 import { spreadToAll, untilSynced } from '../../any-cluster.js'
 import type { Cluster } from '../../cluster.js'
 import { attempt, codeOf } from '../../common/errors.js'
+import { nameOf } from '../../common/hashed-names.js'
 import { isAnything, isNumber, optional, recordOf } from '../../common/shapes.js'
 import { monotonicEpochMs, setImmediate } from '../../common/timers.js'
 import { isNextBuild } from '../../first-use.js'
@@ -8,7 +9,6 @@ import { fallbacksOf, roundTripsOf } from '../../internals.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { leaveAtExit } from '../../operation/leave-now.js'
-import { nameOf } from '../names.js'
 import type { Cache, CacheCluster } from '../types.js'
 
 const SECOND_MS = 1_000

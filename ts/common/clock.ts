@@ -1,10 +1,7 @@
-import { beginWait, endWait } from '../common/alive.js'
-import { after, performance, type Timer } from '../common/timers.js'
+import { beginWait, endWait } from './alive.js'
+import { after, performance, type Timer } from './timers.js'
 
-/**
- * The cache's source of time, which tests replace with virtual time. Its timers do not keep the process
- * alive.
- */
+/** A source of time, which tests replace with virtual time. Its timers do not keep the process alive. */
 export class Clock {
   /** Monotonic time in milliseconds. */
   now(): number {
