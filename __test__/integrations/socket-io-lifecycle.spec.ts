@@ -208,6 +208,11 @@ test('at its timeout, fetchSockets leaves out a suspected server, but serverSide
   const { socketIo = 0 } = a.metrics().fallbacks
   t.deepEqual(await io.fetchSockets(), [])
   t.is(a.metrics().fallbacks.socketIo, socketIo + 1)
+  // The member list shows a death before its event arrives.
+  const { member } = a
+  Object.assign(a, { member: (name: string) => ({ ...member.call(a, name), liveness: 'dead' }) })
+  t.deepEqual(await io.fetchSockets(), [])
+  Object.assign(a, { member })
   await t.throwsAsync(io.serverSideEmitWithAck('unanswered'), { message: /timeout reached/ })
   tc.heal()
 })

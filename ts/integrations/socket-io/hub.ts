@@ -142,12 +142,10 @@ export class Hub {
     return Math.max(this.#view.unresponsiveMs(member), this.#suspectMs(member))
   }
 
-  /** Whether a member is suspected, or reports a blocked event loop. */
+  /** Whether a member is suspected, reports a blocked event loop, or is gone and its event is still queued. */
   isKnownSilent(member: string): boolean {
-    return (
-      this.#view.report(member) !== undefined ||
-      attempt(() => this.#cluster.member(member))?.liveness === 'suspect'
-    )
+    const liveness = attempt(() => this.#cluster.member(member))?.liveness ?? 'alive'
+    return liveness !== 'alive' || this.#view.report(member) !== undefined
   }
 
   /** Reveals a paused process without any traffic, if the failure detector waits longer than the adapter. */
