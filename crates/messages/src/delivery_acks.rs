@@ -12,7 +12,7 @@ use hearsay_proto::member::MemberId;
 /// Maximum number of calls that may wait for all of so many members. It holds 5,000 calls a second until a lost
 /// host is declared dead. Each call lists the members, so a large cluster allows fewer.
 pub fn waiting_calls_max(members: usize) -> usize {
-    ((1 << 20) / members.max(1)).clamp(1_024, 32_768)
+    ((1 << 20) / members.max(1)).clamp(1_024, 65_536)
 }
 
 /// Maximum members polled per 20 ms tick, which covers 1,000 members in half a second.

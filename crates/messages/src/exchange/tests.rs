@@ -765,8 +765,8 @@ fn queries_in_flight_are_limited() {
     let mut a = exchange();
     let silent = BTreeMap::from([(MemberId(9), Arc::from("silent"))]);
     let mut query = || a.query(Mono(0), silent.clone(), "q", (b"?", &[]), &Tags::new(), SECOND).err();
-    assert!((0..32_768).all(|_| query().is_none()));
-    assert_eq!(query(), Some(CallError::TooMany { what: "queries", max: 32_768 }));
+    assert!((0..65_536).all(|_| query().is_none()));
+    assert_eq!(query(), Some(CallError::TooMany { what: "queries", max: 65_536 }));
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::time::{Mono, Now};
 
 /// Maximum number of calls that wait concurrently for a write to replicate. Further calls are rejected.
 /// It holds 5,000 calls a second until a lost host is declared dead.
-pub const WAITERS_MAX: usize = 32_768;
+pub const WAITERS_MAX: usize = 65_536;
 /// As the number of wanted acknowledgements: all live peers, including those that join during the wait.
 const ALL_PEERS: usize = u32::MAX as usize;
 /// Maximum number of acknowledgements that all waiting calls together may need. Further calls are rejected.

@@ -161,12 +161,12 @@ fn slow_spread_holds_all_calls_until_a_lost_host_is_dead() {
     let spread = |g: &mut crate::Gossip, now| g.spread(now, b"k", None, u32::MAX as usize, secs(18));
     net.command(0, |g, now| {
         g.set(now, b"k", b"1"[..].into(), None).unwrap();
-        assert!((0..32_768).all(|_| spread(g, now).is_ok()));
-        assert!(matches!(spread(g, now), Err(CallError::TooMany { max: 32_768, .. })));
+        assert!((0..65_536).all(|_| spread(g, now).is_ok()));
+        assert!(matches!(spread(g, now), Err(CallError::TooMany { max: 65_536, .. })));
     });
     net.run(secs(12));
     let is_success = |event: &&Event| matches!(event, Event::Confirmed { count: 2, of: 2, .. });
-    assert_eq!(net.hosts[0].events.iter().filter(is_success).count(), 32_768);
+    assert_eq!(net.hosts[0].events.iter().filter(is_success).count(), 65_536);
 }
 
 #[test]
