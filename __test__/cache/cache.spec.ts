@@ -16,10 +16,11 @@ import {
 import { Lists } from '../../ts/cache/lists.js'
 import { Memory } from '../../ts/cache/memory.js'
 import { Owner } from '../../ts/cache/owner.js'
-import type { Peers } from '../../ts/cache/peers.js'
+import { Peers } from '../../ts/cache/peers.js'
 import { parts, readRequest, type Stamp, toBytes } from '../../ts/cache/wire.js'
 import { attach } from '../../ts/common/attached.js'
 import { Clock } from '../../ts/common/clock.js'
+import { HearsayError } from '../../ts/common/errors.js'
 import { monotonicEpochMs } from '../../ts/common/timers.js'
 import { type Cluster, HashRing } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -860,4 +861,22 @@ test.serial('a deleted prefix is logged for returning members, and is never read
     t.deepEqual(readRequest(flagged), readRequest(bytes))
     t.like(readRequest(bytes), { drop: { all, prefixes: all ? undefined : ['a:'] } })
   }
+})
+
+test.serial('a timeout moves the keys of only one cache, until the owner announces itself', async (t) => {
+  const members = await createPatientCluster(2)
+  t.teardown(() => members.stopAll())
+  const [cluster, { self: owner }] = members.clusters as [Cluster, Cluster]
+  const peersOf = (name: string) => {
+    const peers = new Peers(cluster, cluster.namespace(name), new Clock(), { arrived() {} } as never)
+    peers.end()
+    peers.arrived(owner.name, owner.id)
+    return peers
+  }
+  const [one, other] = [peersOf('one'), peersOf('other')]
+  one.requests.handleRequestFailure(owner.name, new HearsayError('ERR_HEARSAY_TIMEOUT', 'late'))
+  t.is(one.ownership.ownerOf('k'), undefined)
+  t.is(other.ownership.ownerOf('k'), owner.name)
+  one.arrived(owner.name, owner.id)
+  t.is(one.ownership.ownerOf('k'), owner.name)
 })

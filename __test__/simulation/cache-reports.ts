@@ -31,6 +31,7 @@ export class ModelView {
   readonly api: Responsiveness = {
     ...ALL_RESPONSIVE,
     markOverdue: (...args) => this.#timeouts.markOverdue(...args),
+    clearOverdue: (...args) => this.#timeouts.clearOverdue(...args),
     isOverdue: (...args) => this.#timeouts.isOverdue(...args),
     report: (name) => this.api.reports().get(name),
     reports: () => {

@@ -28,7 +28,7 @@ export class Ownership {
   }
 
   #isAvoided(name: string): boolean {
-    return this.#peers.view.isOverdue('cache', name) || this.#reportsBlock(name)
+    return this.#peers.view.isOverdue(this.#peers.feature, name) || this.#reportsBlock(name)
   }
 
   /** As `isSkipped`, for choices that need not be safe. It never restarts the handshakes. */

@@ -1,4 +1,4 @@
-import type { Responsiveness } from '../common/responsiveness.js'
+import type { AvoidingFeature, Responsiveness } from '../common/responsiveness.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import type { Roster } from './roster.js'
 import type { SkippedMembers } from './skipped.js'
@@ -10,6 +10,7 @@ export interface PeerTable {
   readonly instances: ReadonlyMap<string, string>
   readonly roundTrips: RoundTrips
   readonly view: Responsiveness
+  readonly feature: AvoidingFeature
   readonly skipped: SkippedMembers
   readonly roster: Roster
   readonly hasEnded: boolean

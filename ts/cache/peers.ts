@@ -1,7 +1,7 @@
 import { BoundedMap } from '../common/bounded.js'
 import type { Clock } from '../common/clock.js'
 import type { Member } from '../common/member.js'
-import type { Responsiveness } from '../common/responsiveness.js'
+import type { AvoidingFeature, Responsiveness } from '../common/responsiveness.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../internals.js'
 import { type PeerFeed, peerFeedOf } from '../members/peer-feed.js'
@@ -30,6 +30,8 @@ export class Peers implements PeerTable {
   episode: number
   hasEnded = false
   readonly view: Responsiveness
+  /** This cache's name in `view`. Another cache's timeout must not move an owner that is loading. */
+  readonly feature: AvoidingFeature
   readonly skipped: SkippedMembers
   readonly ownership: Ownership
   readonly requests: PeerRequests
@@ -53,6 +55,7 @@ export class Peers implements PeerTable {
     this.me = cluster.self.name
     this.roundTrips = roundTripsOf(cluster)
     this.view = responsivenessOf(cluster)
+    this.feature = `cache ${space.name}`
     this.episode = this.view.ownEpisode()
     this.ownership = new Ownership(this)
     this.requests = new PeerRequests(this, clock, space)
@@ -163,6 +166,7 @@ export class Peers implements PeerTable {
   removePeer(name: string, run: string | undefined = this.instances.get(name)): void {
     if (this.instances.get(name) !== run) return
     this.instances.delete(name)
+    this.view.clearOverdue(this.feature, name)
     this.repair.cancel(name)
     this.requests.unansweredSince.delete(name)
     this.ownership.remove(name)
@@ -189,6 +193,7 @@ export class Peers implements PeerTable {
 
   addPeer(name: string, run: string): void {
     this.instances.set(name, run)
+    this.view.clearOverdue(this.feature, name)
     this.ownership.handedOver.delete(name)
     this.repair.forgetPredecessor(name, run)
     this.requests.blocked.forget(name)

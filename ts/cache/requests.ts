@@ -69,7 +69,8 @@ export class PeerRequests {
     if (code !== 'ERR_HEARSAY_TIMEOUT' && code !== 'ERR_HEARSAY_UNKNOWN_MEMBER') return
     const run = this.#peers.instances.get(name)
     // Members that disagree on an owner repeat its loads, so return to it with its first answer.
-    if (run !== undefined) this.#peers.view.markOverdue('cache', name, () => this.tryNotify(name, run, PING))
+    if (run !== undefined)
+      this.#peers.view.markOverdue(this.#peers.feature, name, () => this.tryNotify(name, run, PING))
   }
 
   /**

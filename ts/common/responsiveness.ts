@@ -5,7 +5,7 @@ export const WAITING_FEATURES = ['sessions', 'rateLimit'] as const
 export type WaitingFeature = (typeof WAITING_FEATURES)[number]
 
 /** A feature that avoids a member after a timeout. Their timeouts differ, so one does not count for another. */
-export type AvoidingFeature = WaitingFeature | 'cache' | 'balancer'
+export type AvoidingFeature = WaitingFeature | `cache ${string}` | 'balancer'
 
 /** What a peer's native thread has reported about its own event loop. */
 export interface BlockReport {
@@ -57,6 +57,7 @@ export interface Responsiveness {
    * it answers a direct probe. `untilAnswered` replaces both conditions, and must not reject.
    */
   markOverdue(feature: AvoidingFeature, name: string, untilAnswered?: () => Promise<unknown>): void
+  clearOverdue(feature: AvoidingFeature, name: string): void
   isOverdue(feature: AvoidingFeature, name: string): boolean
 }
 
@@ -80,5 +81,6 @@ export const ALL_RESPONSIVE: Responsiveness = {
   probe: () => {},
   unresponsiveMs: () => 0,
   markOverdue: () => {},
+  clearOverdue: () => {},
   isOverdue: () => false,
 }

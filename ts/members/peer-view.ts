@@ -130,7 +130,13 @@ export class PeerView implements Responsiveness {
     const [key, overdue] = [`${feature} ${name}`, { isInUse: true }]
     if (this.#overdue.has(key)) return
     this.#overdue.set(key, overdue)
-    void (untilAnswered?.() ?? this.#probeOverdue(name, overdue)).then(() => this.#overdue.delete(key))
+    void (untilAnswered?.() ?? this.#probeOverdue(name, overdue)).then(() => {
+      if (this.#overdue.get(key) === overdue) this.#overdue.delete(key)
+    })
+  }
+
+  clearOverdue(feature: AvoidingFeature, name: string): void {
+    this.#overdue.delete(`${feature} ${name}`)
   }
 
   isOverdue(feature: AvoidingFeature, name: string): boolean {
