@@ -12,9 +12,10 @@ const why = obstacle()
 if (why !== undefined) console.log(`the whole-system test is skipped: ${why}`)
 const sandboxed = why === undefined ? test : test.skip
 
+const plans = Array.from({ length: 300 }, (_, seed) => drawPlan(seed))
+
 test('a seed determines its plan, and the plans of 300 seeds have every kind of fault', (t) => {
   t.deepEqual(drawPlan(7), drawPlan(7))
-  const plans = Array.from({ length: 300 }, (_, seed) => drawPlan(seed))
   const kinds = plans
     .flatMap(({ episodes }) => episodes)
     .flatMap(({ condition, event, interrupt }) => [condition?.kind, event?.kind, interrupt && 'interrupt'])
@@ -40,7 +41,6 @@ test('the plans of 300 seeds have every trait, and stay within what the manual a
     lockless: ({ locks }) => !locks,
     web: ({ web }) => web,
   }
-  const plans = Array.from({ length: 300 }, (_, seed) => drawPlan(seed))
   for (const [trait, isIn] of Object.entries(has))
     t.true(
       plans.some(({ topology }) => isIn(topology)),
@@ -86,6 +86,7 @@ const ENOUGH: Record<string, number> = {
   broadcast: 100,
   request: 100,
   Cache: 100,
+  'Cache: one load': 5,
   ring: 10,
   spread: 100,
 }
@@ -98,10 +99,13 @@ sandboxed(
     t.timeout(1_800_000)
     const root = mkdtempSync(join(tmpdir(), 'hearsay-whole-'))
     t.teardown(() => rmSync(root, { recursive: true }))
-    const programs = { current: await install(root) }
+    // These processes exit before optimised code or parallel garbage collection pays off.
+    const programs = { current: await install(root), nodeArguments: ['--no-opt', '--single-threaded-gc'] }
     // Three members, and faults that outlast a lease.
     const [seed, kinds] = [327_198, ['rolling', 'crash', 'all', 'pause', 'partition']]
     const plan = drawPlan(seed, { kinds, traits: ['web'], episodes: kinds.length })
+    // At full pace, the fastest loops make many times the checks of `ENOUGH`.
+    plan.topology.pauseMinMs = 500
     const command = `npm run test:system -- whole --seed ${seed} --traits web --faults ${kinds} --episodes ${kinds.length}`
     let total: Tallies = {}
     const lacking = () =>

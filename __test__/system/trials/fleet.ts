@@ -89,6 +89,7 @@ export class Fleet {
       const line = [
         ...this.#machines.launcher(slot),
         process.execPath,
+        ...(this.#programs.nodeArguments ?? []),
         program,
         JSON.stringify(this.topology),
       ]

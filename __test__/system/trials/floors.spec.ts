@@ -22,6 +22,12 @@ test('a batch fails if it has no check of a guarantee that it exercises, or no f
   t.deepEqual(belowFloors([plain], { ...whole, new: { checked: 1 } }), ['"new" has no floor'])
 })
 
+test('every drawn plan with a web server and faults exercises sessions after a restart', (t) => {
+  const plans = Array.from({ length: 200 }, (_, seed) => drawPlan(seed))
+  for (const plan of plans.filter(({ topology, episodes }) => topology.web && episodes.length > 0))
+    t.true(exercisedBy(plan).includes('Sessions, after a restart'), `seed ${plan.seed}`)
+})
+
 test('the manual states every floor', (t) => {
   const page = readFileSync(
     new URL('../../../docs/contributors/whole-system-test.md', import.meta.url),

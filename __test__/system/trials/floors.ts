@@ -1,7 +1,7 @@
 // The least share of each guarantee's checks that a batch of runs must make on time. A checker that postpones
 // or cancels nearly everything finds nothing, so its batch fails.
 import type { Status, Tallies } from './checks/verdict.js'
-import type { Plan } from './plan.js'
+import { isPlainRestart, type Plan } from './plan.js'
 
 const withLocks = ({ topology }: Plan) => topology.locks
 const withWeb = ({ topology }: Plan) => topology.web
@@ -10,8 +10,8 @@ const withCondition = (kind: string) => (plan: Plan) =>
   plan.episodes.some(({ condition }) => condition?.kind === kind)
 const TARGETED = ['crash', 'host', 'lost', 'rolling', 'partition', 'pause', 'block']
 const withTarget = ({ episodes }: Plan) => episodes.some(({ event }) => TARGETED.includes(event?.kind ?? ''))
-const withPlainRestart = ({ episodes }: Plan) =>
-  episodes.some(({ condition, event, interrupt }) => !condition && !interrupt && event?.kind === 'rolling')
+const withPlainRestart = ({ topology, episodes }: Plan) =>
+  isPlainRestart(topology, Object.values(episodes[0] ?? {}))
 
 /** For each tally: its floor in percent, and what a plan needs to exercise it. */
 export const FLOORS: Record<string, [percent: number, ...needs: ((plan: Plan) => boolean)[]]> = {
@@ -30,7 +30,9 @@ export const FLOORS: Record<string, [percent: number, ...needs: ((plan: Plan) =>
   'lock: fencing token': [70, withLocks],
   'Fenced write': [70, withLocks],
   'Atomic update': [70, withLocks],
+  'Cache: one load': [70],
   spread: [60],
+  'Sessions, after a restart': [50, withWeb, withPlainRestart],
   'Visibility of an update': [50, withLocks],
   Counters: [50],
   'Restore and import': [50, withCondition('backup')],
@@ -47,10 +49,11 @@ export const FLOORS: Record<string, [percent: number, ...needs: ((plan: Plan) =>
   Cache: [20],
   'lock: lease renewal, beside a fault': [20, withLocks, withTarget],
   'lead: stable leader, beside a fault': [20, withLocks, withTarget],
-  'Sessions, after a restart': [5, withWeb, withPlainRestart],
   health: [10],
   'Sessions, beside a fault': [10, withWeb, withTarget],
-  'Cache: one load': [5],
+  // These shares only reflect the drawn faults. Both guarantees have their floor in a phase of their own.
+  'Cache: one load, among faults': [0],
+  'Sessions, after a restart among faults': [0],
 }
 
 const STATUSES: Status[] = ['checked', 'postponed', 'starved', 'cancelled']

@@ -162,7 +162,7 @@ export class Nemesis {
       const { run, process } = fleet.at(slot)
       const hasJoined = async () => {
         if (run.readyAt === undefined) return false
-        const { members, view } = await process.call('status')
+        const { members, view } = await process.call('status', [])
         return (
           members.length === fleet.topology.hosts.length &&
           view?.present?.split(',').length === members.length

@@ -1,7 +1,7 @@
 // Draws the topology and the faults of one run from its seed. Each run uses only a few kinds of fault (swarm
 // testing).
 import { Dice } from './dice.js'
-import { recoveryMs } from './features.js'
+import { recoveryMs, replicatedMs } from './features.js'
 import {
   addTraits,
   drawPlain,
@@ -82,6 +82,17 @@ export const EPISODES = 4
 const VOTERS_MAX = 5
 
 export const isAmong = (kinds: readonly string[], kind: string): boolean => kinds.includes(kind)
+
+/** Whether these faults of an episode are a single restart during which a seed always runs. */
+export function isPlainRestart(topology: Topology, faults: { kind: string; slots: number[] }[]): boolean {
+  const [fault, ...others] = faults
+  if (fault === undefined || others.length > 0) return false
+  if (fault.kind === 'rolling') return topology.seeds > 1
+  return (
+    fault.kind === 'crash' &&
+    slotsOf(topology).some((slot) => isSeed(topology, slot) && !fault.slots.includes(slot))
+  )
+}
 
 /** The slots of one host, or of one zone. */
 function drawDomain(topology: Topology, dice: Dice): number[] {
@@ -316,7 +327,13 @@ export function drawPlan(seed: number, options: PlanOptions = {}): Plan {
       episode.interrupt = drawInterrupt(episode.event, topology, dice)
     return episode
   })
-  return { seed, topology, episodes: [...suited, ...swarm] }
+  const episodes = [...suited, ...swarm]
+  // Before any other fault, nothing excuses a restarted server that lacks a login or logout from its downtime.
+  if (topology.web && !options.kinds && total > 0 && isAllowed('crash'))
+    episodes.unshift({
+      event: { kind: 'crash', slots: drawPod(topology, dice), ms: 4 * replicatedMs(topology) },
+    })
+  return { seed, topology, episodes }
 }
 
 const fields = (of: object): string =>

@@ -8,8 +8,8 @@ import { skewMs } from './topology.js'
 /** A feature is seen to work only at the application's next call. */
 const NEXT_CALL_MS = 3_000
 
-/** What is wrong on the members right now. `since` is when the faults were over. */
-async function defects(fleet: Fleet, since: number): Promise<string[]> {
+/** What is wrong on the members right now. `since` is when the faults were over. `keys` limits the comparison. */
+async function defects(fleet: Fleet, since: number, keys?: string[]): Promise<string[]> {
   const members = fleet.all
   const names = members
     .map(({ name }) => name)
@@ -20,7 +20,7 @@ async function defects(fleet: Fleet, since: number): Promise<string[]> {
     .sort()
     .join()
   const features = featuresOf(fleet.topology)
-  const all = await Promise.all(members.map(({ process }) => process.call('status')))
+  const all = await Promise.all(members.map(({ process }) => process.call('status', keys)))
   const found = new Set<string>()
   for (const [n, { members: seen, ring, hasDeadVoter, worked, view }] of all.entries()) {
     const { id } = (members[n] as Member).run
@@ -41,6 +41,8 @@ async function defects(fleet: Fleet, since: number): Promise<string[]> {
   return [...found]
 }
 
+const areReady = (found: string[]): boolean => !found.some((defect) => defect.endsWith('is not ready'))
+
 /**
  * Returns the defects that lasted for the whole recovery time, or none as soon as each has been absent once.
  * Keys that are being written differ at any moment, but no key differs at every moment.
@@ -49,12 +51,14 @@ export async function awaitRecovery(fleet: Fleet, meter: DelayMeter): Promise<st
   const since = now()
   let lasting: string[] | undefined
   await meter.until(recoveryMs(fleet.topology) + NEXT_CALL_MS, async () => {
-    const found = await defects(fleet, since)
-    const isReady = !found.some((defect) => defect.endsWith('is not ready'))
+    // Until all members are ready, their views say nothing. Afterwards, only keys that have always differed matter.
+    const keys =
+      lasting && areReady(lasting)
+        ? lasting.flatMap((defect) => /^'(.+)' differs$/.exec(defect)?.[1] ?? [])
+        : undefined
+    const found = await defects(fleet, since, keys)
     const current = new Set(found)
-    // Until all members are ready, their views say nothing.
-    if (!isReady || lasting === undefined || lasting.some((defect) => defect.endsWith('is not ready')))
-      lasting = found
+    if (lasting === undefined || !areReady(lasting) || !areReady(found)) lasting = found
     else lasting = lasting.filter((defect) => current.has(defect))
     return lasting.length === 0
   })
@@ -66,7 +70,7 @@ export function awaitEqualRoots(fleet: Fleet, meter: DelayMeter): Promise<boolea
   // Each member drops short tombstones by its own clock. With skew, members have each root at different times.
   const roots = fleet.all.map(() => new Set<string>())
   return meter.until(recoveryMs(fleet.topology), async () => {
-    const all = await Promise.all(fleet.all.map(({ process }) => process.call('status')))
+    const all = await Promise.all(fleet.all.map(({ process }) => process.call('status', [])))
     if (skewMs(fleet.topology) === 0) for (const seen of roots) seen.clear()
     for (const [n, { root }] of all.entries()) roots[n]?.add(root)
     return all.some(({ root }) => roots.every((seen) => seen.has(root)))

@@ -2,9 +2,9 @@
 // process, interface or mount behind.
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { mkdirSync, readFileSync, statSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { fileURLToPath, pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
 import type { Tallies, Violation } from './checks/verdict.js'
 import type { Plan } from './plan.js'
@@ -13,7 +13,9 @@ const path = (relative: string): string => fileURLToPath(new URL(relative, impor
 const ROOT = path('../../..')
 const UNSHARE = ['--map-root-user', '--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc']
 // The system's directories come first, because npm adds a program `nft` to the path that is not nftables.
-const env = { ...process.env, PATH: `/usr/sbin:/sbin:${process.env.PATH}` }
+const PATH = `/usr/sbin:/sbin:${process.env.PATH}`
+// With extra certificates, Node.js takes twice the CPU time to start.
+const env = { ...process.env, PATH, NODE_EXTRA_CA_CERTS: undefined }
 /** The packages that the application and the library's integrations load. */
 const PEERS = ['express-session', 'express-rate-limit', 'socket.io', 'socket.io-adapter', 'socket.io-client']
 
@@ -22,6 +24,7 @@ export interface Programs {
   current: string
   /** The application with the previous release, for the older members of a plan. */
   previous?: string | undefined
+  nodeArguments?: string[]
 }
 
 export interface Job {
@@ -75,27 +78,29 @@ export function obstacle(): string | undefined {
 }
 
 /**
- * Installs the application in `directory`, with the packed library in `tarball` or else with this
- * repository's build. Returns its program.
+ * Installs the application in `directory`, with the library in `from`: a tarball or a built directory.
+ * Returns its program.
  */
 export async function install(
   directory: string,
-  tarball?: string,
+  from = ROOT,
   source = path('./app/member.ts'),
 ): Promise<string> {
   const library = join(directory, 'node_modules', 'hearsay')
-  mkdirSync(tarball === undefined ? join(library, '..') : library, { recursive: true })
-  if (tarball === undefined) symlinkSync(ROOT, library)
-  else execFileSync('tar', ['-xzf', tarball, '-C', library, '--strip-components=1'])
+  const isDirectory = statSync(from).isDirectory()
+  mkdirSync(isDirectory ? join(library, '..') : library, { recursive: true })
+  if (isDirectory) symlinkSync(from, library)
+  else execFileSync('tar', ['-xzf', from, '-C', library, '--strip-components=1'])
   for (const name of PEERS) symlinkSync(join(ROOT, 'node_modules', name), join(library, '..', name))
-  // Members start often, and a bundle starts faster than the TypeScript loader.
-  const outfile = join(directory, 'member.mjs')
+  // Members start often, and a CommonJS bundle starts fastest.
+  const outfile = join(directory, 'member.cjs')
   await build({
     entryPoints: [source],
     outfile,
     bundle: true,
     platform: 'node',
-    format: 'esm',
+    format: 'cjs',
+    define: { 'import.meta.url': JSON.stringify(pathToFileURL(outfile)) },
     external: ['hearsay', ...PEERS],
   })
   return outfile

@@ -31,6 +31,8 @@ export interface Topology {
   megabytes: number
   /** Calls on the shared state, per member and second. */
   rate: number
+  /** The shortest average pause of the application's loops. Drawn topologies have none. */
+  pauseMinMs?: number
 }
 
 /** The probability of each trait, in a run that can have it. */

@@ -3,6 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { check } from './checks/check.js'
 import { type Facts, factsOf } from './checks/facts.js'
+import { contactMs } from './checks/timeline.js'
 import { Verdict } from './checks/verdict.js'
 import { DelayMeter } from './delays.js'
 import { leaseMs, recoveryMs } from './features.js'
@@ -69,6 +70,7 @@ export async function trial(
     if (!hasRecovered(await awaitRecovery(fleet, meter))) return
     await fleet.at(0).process.call('populate')
     if (!hasRecovered(await awaitRecovery(fleet, meter))) return
+    await fleet.at(0).process.call('saveCompiledCode')
     calm.start = now()
     await sleep(episodes.length === 0 ? FAULTLESS_MS : CALM_MS)
     calm.end = now()
@@ -88,7 +90,11 @@ export async function trial(
     }
 
     await Promise.all(fleet.all.map(({ process }) => process.call('rest')))
-    await meter.until(leaseMs(topology) + QUIET_MS, async () => false)
+    // A load is checked once the last member has returned to the core, and the others have noticed that.
+    await meter.until(Math.max(leaseMs(topology) + QUIET_MS, 2 * contactMs(topology)), async () => false)
+    // Members of 696b889f repeat a running load after any `deleteTag`.
+    const invalidate = fleet.all.some(({ run }) => run.isOlder) ? 'delete' : 'deleteTag'
+    await Promise.all(fleet.all.map(({ process }) => process.call('stampede', invalidate)))
     if (!(await awaitEqualRoots(fleet, meter)))
       verdict.fail('Convergence', now(), 'the Merkle roots differ although no member writes', 'recovery')
     await Promise.all(fleet.all.map(({ process }) => process.call('finish')))

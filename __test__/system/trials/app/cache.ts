@@ -2,6 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { cache } from '../../../../ts/cache/index.js'
 import { type Call, now } from '../history.js'
+import { roundTripMs } from '../topology.js'
 import { draw, type Workload } from './workload.js'
 
 /**
@@ -10,9 +11,16 @@ import { draw, type Workload } from './workload.js'
  */
 const [HOT_KEYS, KEYS] = [4, 40]
 const TAGS = 8
+/** In a stampede, each member reads each key once in each round. */
+const [STAMPEDE_KEYS, STAMPEDE_ROUNDS] = [10, 3]
+
+export interface CacheCalls {
+  /** Reads new keys that load slowly, and meanwhile invalidates unrelated values with this method. */
+  stampede(invalidate: 'delete' | 'deleteTag'): Promise<void>
+}
 
 /** Starts the loops. */
-export function startCache(work: Workload, open: typeof cache): void {
+export function startCache(work: Workload, open: typeof cache): CacheCalls {
   const { cluster, journal } = work
   const traits = (key: string) => {
     const n = Number(key)
@@ -48,10 +56,27 @@ export function startCache(work: Workload, open: typeof cache): void {
   work.every(1_500, () => forget({ op: 'cache delete', key: 'unused' }, () => values.delete('unused')))
 
   // All members read the same new keys, which none deletes.
+  const slowMs = 1_000 + 5 * roundTripMs(work.topology)
   const reports = open<string>(cluster, 'reports', {
-    load: async (key) => (await journal.record({ op: 'cache miss', key }, () => sleep(200))).id,
+    async load(key, loading) {
+      const quiet = key.startsWith('slow/')
+      const { id } = await journal.record({ op: 'cache miss', key, quiet }, () => sleep(quiet ? slowMs : 200))
+      loading.tags.push('reports')
+      return id
+    },
   })
-  work.every(1_000, () =>
-    journal.record({ op: 'cache read' }, () => reports.get(String(Math.floor(now() / 2_000)))),
-  )
+  const read = (key: string) => journal.record({ op: 'cache read', key }, () => reports.get(key))
+  work.every(1_000, () => read(String(Math.floor(now() / 2_000))))
+
+  return {
+    async stampede(invalidate) {
+      const reads: Promise<Call>[] = []
+      for (let round = 0; round < STAMPEDE_ROUNDS; round++) {
+        for (let n = 0; n < STAMPEDE_KEYS; n++) reads.push(read(`slow/${n}`))
+        await sleep(100)
+        await journal.record({ op: 'cache unrelated' }, () => reports[invalidate]('unrelated'))
+      }
+      await Promise.all(reads)
+    },
+  }
 }

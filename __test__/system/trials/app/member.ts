@@ -4,25 +4,26 @@ import { Resolver } from 'node:dns/promises'
 import type * as Cache from '../../../../ts/cache/index.js'
 import type * as Counters from '../../../../ts/counters/index.js'
 import type * as Hearsay from '../../../../ts/index.js'
+import { answer } from '../../../support/calls.mjs'
 import type { Feature } from '../features.js'
 import type { Topology } from '../topology.js'
 import { type BackupCalls, backupCalls } from './backup.js'
-import { startCache } from './cache.js'
+import { type CacheCalls, startCache } from './cache.js'
 import { startClaims, startLocks } from './coordination.js'
 import { Journal } from './journal.js'
 import { type LoadCalls, startLoad } from './load.js'
 import { startMessages } from './messages.js'
+import { loadPackage, saveCompiledCode } from './packages.js'
 import { startRing } from './ring.js'
 import { type StateCalls, startState, type View } from './state.js'
 import { loadWeb, startWeb } from './web.js'
 import { Workload } from './workload.js'
 
-const { answer } = (await import('../../../support/calls.mjs' as string)) as { answer(calls: object): void }
-const { Cluster } = (await import('hearsay' as string)) as typeof Hearsay
-const { cache } = (await import('hearsay/cache' as string)) as typeof Cache
-const { counters } = (await import('hearsay/counters' as string)) as typeof Counters
+const { Cluster } = loadPackage('hearsay') as typeof Hearsay
+const { cache } = loadPackage('hearsay/cache') as typeof Cache
+const { counters } = loadPackage('hearsay/counters') as typeof Counters
 const topology = JSON.parse(process.argv[2] as string) as Topology
-const web = topology.web ? await loadWeb() : undefined
+const web = topology.web ? loadWeb() : undefined
 
 /** Where a seed function finds the seeds. */
 export interface Lookup {
@@ -43,8 +44,9 @@ export interface Status {
 }
 
 /** The calls of a process. Those of the state exist once it is ready. */
-export interface MemberCalls extends LoadCalls, StateCalls, BackupCalls {
+export interface MemberCalls extends LoadCalls, StateCalls, BackupCalls, CacheCalls {
   loaded(): void
+  saveCompiledCode(): void
   start(
     run: string,
     file: string,
@@ -52,7 +54,8 @@ export interface MemberCalls extends LoadCalls, StateCalls, BackupCalls {
     lookup: Lookup | undefined,
   ): Promise<{ id: string; name: string }>
   ready(): Promise<void>
-  status(): Status
+  /** With `keys`, the view omits the other keys' values. */
+  status(keys?: string[]): Status
   size(): number
   voters(): (string | null)[]
   rotateKeys(keys: string[]): Promise<unknown>
@@ -90,6 +93,7 @@ async function startMember(journal: Journal, options: Hearsay.ClusterOptions): P
 
 const calls: Partial<MemberCalls> = {
   loaded() {},
+  saveCompiledCode,
   async start(run, file, options, lookup) {
     const journal = new Journal(file, run)
     // `start` would otherwise wait for the state, and hide a `ready` that comes too early. But the option
@@ -121,7 +125,7 @@ const calls: Partial<MemberCalls> = {
     startClaims(work)
     const ring = startRing(work)
     let observeWeb: ((quiet: boolean) => Promise<unknown>) | undefined
-    startCache(work, cache)
+    Object.assign(calls, startCache(work, cache))
     const forceLeave = async (names: readonly string[]) => {
       for (const name of names)
         await journal.record({ op: 'forceLeave', key: name }, () => cluster.forceLeave(name))
@@ -133,7 +137,7 @@ const calls: Partial<MemberCalls> = {
         Object.assign(calls, startState(work, counters))
         if (web !== undefined) observeWeb = await startWeb(work, web)
       },
-      status: () => ({
+      status: (keys) => ({
         members: cluster
           .members()
           .map(({ name }) => name)
@@ -142,7 +146,7 @@ const calls: Partial<MemberCalls> = {
         hasDeadVoter: cluster.voters().some(({ status }) => status === 'dead'),
         worked: journal.worked,
         root: String(cluster.root()),
-        view: calls.view?.(),
+        view: calls.view?.(keys),
       }),
       size: () => cluster.size,
       voters: () => cluster.voters().map(({ name }) => name),

@@ -25,7 +25,7 @@ export interface StateCalls {
   populate(): Promise<void>
   /** Records all keys. `quiet` marks the last time, when no member writes. */
   snapshot(quiet?: boolean): void
-  view(): View
+  view(keys?: string[]): View
 }
 
 /** A value is the ID of the call that wrote it, with padding. */
@@ -106,8 +106,8 @@ export function startState(work: Workload, open: typeof counters): StateCalls {
       }
     },
     snapshot,
-    view: () => ({
-      ...values(),
+    view: (keys) => ({
+      ...(keys ? Object.fromEntries(keys.map((key) => [key, idOf(state.get(key)) ?? ''])) : values()),
       documents: String(state.keys({ prefix: 'document/' }).length),
       filler: String(state.keys({ prefix: 'filler/' }).length),
       present: state.keys({ prefix: 'present/' }).sort().join(),

@@ -9,6 +9,7 @@ import type * as Adapter from '../../../../ts/integrations/socket-io.js'
 import type * as Presence from '../../../../ts/presence/index.js'
 import { SESSION_MS } from '../features.js'
 import { type Call, now } from '../history.js'
+import { loadPackage } from './packages.js'
 import { draw, type Workload } from './workload.js'
 
 const ROOM = 'lobby'
@@ -16,16 +17,16 @@ const ROOM = 'lobby'
 const CLIENT_MS = 8_000
 
 /** Loads the packages. A run without a web server saves that time at each start of a process. */
-export const loadWeb = async () => ({
-  ...((await import('hearsay/express-session' as string)) as typeof Sessions),
-  ...((await import('hearsay/rate-limit' as string)) as typeof RateLimit),
-  ...((await import('hearsay/socket.io' as string)) as typeof Adapter),
-  ...((await import('hearsay/presence' as string)) as typeof Presence),
-  Server: (await import('socket.io')).Server,
-  connect: (await import('socket.io-client')).io,
+export const loadWeb = () => ({
+  ...(loadPackage('hearsay/express-session') as typeof Sessions),
+  ...(loadPackage('hearsay/rate-limit') as typeof RateLimit),
+  ...(loadPackage('hearsay/socket.io') as typeof Adapter),
+  ...(loadPackage('hearsay/presence') as typeof Presence),
+  Server: (loadPackage('socket.io') as typeof import('socket.io')).Server,
+  connect: (loadPackage('socket.io-client') as typeof import('socket.io-client')).io,
 })
 
-type Web = Awaited<ReturnType<typeof loadWeb>>
+type Web = ReturnType<typeof loadWeb>
 /** Records what the server shows. `quiet` marks the last time, when no member writes. */
 type Observe = (quiet?: boolean) => Promise<unknown>
 

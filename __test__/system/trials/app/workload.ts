@@ -39,7 +39,8 @@ export class Workload {
 
   /** Calls `act` again and again, with a pause of about `ms` after each call. */
   loop(ms: number, act: () => unknown): void {
-    const pauseMs = ms * Math.max(1, this.topology.hosts.length / FULL_PACE_MEMBERS)
+    const { hosts, pauseMinMs = 0 } = this.topology
+    const pauseMs = Math.max(pauseMinMs, ms * Math.max(1, hosts.length / FULL_PACE_MEMBERS))
     const repeat = async () => {
       while (!this.stopped.aborted) {
         const pending = Promise.resolve(act())

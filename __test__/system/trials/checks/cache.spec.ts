@@ -1,7 +1,7 @@
 import test from 'ava'
 import type { Call } from '../history.js'
 import { checkCache } from './cache.js'
-import { fault, found, call as made, type Sketch } from './fixture.js'
+import { fault, found, judge, call as made, type Sketch } from './fixture.js'
 
 /** A call of `a` that takes 5 ms. Only `b` reads. */
 const call = (op: string, at: number, more: Partial<Call> = {}) =>
@@ -59,4 +59,15 @@ test('each violation in the cache is noticed', (t) => {
     [/loaded 2 times/, [call('miss', 5_000), call('miss', 5_002)]],
   ]
   for (const [text, history] of broken) t.regex(found(checkCache, history), text)
+})
+
+test('a single load counts towards the floor only if members missed its key meanwhile', (t) => {
+  const miss = call('miss', 5_000, { quiet: true, end: 6_000 })
+  const unrelated = call('unrelated', 5_100)
+  const reads = (at: number) => [call('read', 5_200), call('read', at, { run: 'b' })]
+  const tally = (...calls: Call[]) => judge(checkCache, calls).tallies['Cache: one load']
+  t.deepEqual(tally(miss, unrelated, ...reads(5_300)), { checked: 1 })
+  t.deepEqual(tally(miss, unrelated, ...reads(6_300)), { starved: 1 })
+  t.deepEqual(tally(miss, ...reads(5_300)), { starved: 1 })
+  t.regex(found(checkCache, [miss, call('miss', 5_200, { quiet: true })]), /loaded 2 times/)
 })

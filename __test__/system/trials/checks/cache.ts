@@ -5,7 +5,8 @@
 // - `cache get` has `key`, `value`, and the member's ID as `from`.
 // - `cache delete` has `key`, and `cache deleteTag` has `tag`. These two, `cache clear` and `cache set` list
 //   in `sees` the members that the caller saw both before and after the call.
-// - `cache miss` is a load of a `key` that is never deleted.
+// - `cache miss` is a load of a `key` that is never deleted, and `cache read` a `get` of it. The load is `quiet`
+//   in the stampede at the end of a run, where `cache unrelated` invalidates other values.
 import { runningMs } from '../delays.js'
 import { type Call, callsOf, groupBy, overlap, type Span, successesOf } from '../history.js'
 import { roundTripMs } from '../topology.js'
@@ -43,6 +44,15 @@ const covers = (call: Call, made: Call): boolean =>
  */
 const binds = ({ sees = [] }: Call, get: Call, split: Split, members: number): boolean =>
   sees.includes(get.from as string) && (get.end < split.mixesAt || sees.length >= members)
+
+/** Whether several members missed the key during this load, after an unrelated invalidation during it. */
+function isStampede(load: Call, { history }: Facts): boolean {
+  const unrelated = successesOf(history, 'cache unrelated').filter(({ start }) => start > load.start)
+  const misses = callsOf(history, 'cache read').filter(
+    ({ key, start }) => key === load.key && start < load.end && unrelated.some(({ end }) => end <= start),
+  )
+  return new Set(misses.map(({ run }) => run)).size > 1
+}
 
 export function checkCache(facts: Facts, verdict: Verdict): void {
   const { history, timeline, core, replicas } = facts
@@ -84,10 +94,13 @@ export function checkCache(facts: Facts, verdict: Verdict): void {
   }
 
   for (const [key, loads] of groupBy(callsOf(history, 'cache miss'), ({ key }) => key)) {
-    const span = { start: (loads[0] as Call).start, end: (loads.at(-1) as Call).end }
+    const first = loads[0] as Call
+    const span = { start: first.start, end: (loads.at(-1) as Call).end }
     // Any member can take part in a load, and a starting member can cause another.
     const status = replicas.wholeStatus({ ...span, start: span.start - timeline.contactMs }, span)
-    if (verdict.admits('Cache: one load', status) && loads.length > 1)
+    if (!first.quiet) verdict.admits('Cache: one load, among faults', status)
+    else verdict.admits('Cache: one load', isStampede(first, facts) ? status : 'starved')
+    if (status === 'checked' && loads.length > 1)
       verdict.fail(CACHE, span.end, `'${key}' was loaded ${loads.length} times`)
   }
 }

@@ -3,6 +3,7 @@
 // server's IDs as `items`, and is `quiet` at the end, when the state has converged.
 import { SESSION_MS } from '../features.js'
 import { type Call, callsOf, groupBy, NEVER, type Run, successesOf } from '../history.js'
+import { isPlainRestart } from '../plan.js'
 import { skewMs } from '../topology.js'
 import type { Facts } from './facts.js'
 import { BESIDE_FAULT } from './leases.js'
@@ -24,6 +25,17 @@ function statusOf(change: Call, reader: Run, timedOut: Call[], { timeline, core,
     return 'postponed'
   const isStarved = skipping.some((late) => timeline.isBusy(late, TIMEOUT_MS / 2))
   return isStarved ? 'starved' : core.waitedFor(change, reader)
+}
+
+/** The tally for the changes from before this server's start. */
+function restartTally({ start }: Run, { history, timeline }: Facts): string {
+  const [first] = history.episodes
+  const faults = first && first.start <= start && start <= first.end ? timeline.during(first) : []
+  const isPlain = isPlainRestart(
+    history.topology,
+    faults.filter(({ kind }) => kind !== 'starved'),
+  )
+  return `${SESSIONS}, after a restart${isPlain ? '' : ' among faults'}`
 }
 
 /** Once a login or logout has completed, every server in the core sees it, and the others do after the recovery. */
@@ -56,7 +68,7 @@ export function checkSessions(facts: Facts, verdict: Verdict): void {
       // A new server is checked on time if it must have the change when it first lists the sessions.
       const copied =
         due[0] === later[0] ? 'checked' : due[0] || losses.survives(change) ? 'postponed' : 'cancelled'
-      if (reader.start > change.end) verdict.admits(`${SESSIONS}, after a restart`, copied)
+      if (reader.start > change.end) verdict.admits(restartTally(reader, facts), copied)
       else if (change.run !== reader.id) {
         verdict.admits(SESSIONS, status)
         if (!core.isWhole(change)) verdict.admits(SESSIONS + BESIDE_FAULT, status)

@@ -15,7 +15,7 @@ import {
   type Span,
 } from '../history.js'
 import { isAmong } from '../plan.js'
-import { roundTripMs } from '../topology.js'
+import { roundTripMs, type Topology } from '../topology.js'
 
 /** Within this time and these round trips, members have noticed that a process has started, exited or resumed. */
 export const [CONTACT_MS, CONTACT_TRIPS] = [3_000, 5]
@@ -23,6 +23,8 @@ export const [CONTACT_MS, CONTACT_TRIPS] = [3_000, 5]
 const [SLOW_MS, SATURATED_MS] = [400, 800]
 /** A server that waits this long in each sample may not catch up with its requests. */
 const LAGGING_MS = 500
+
+export const contactMs = (topology: Topology): number => CONTACT_MS + CONTACT_TRIPS * roundTripMs(topology)
 
 export const touches = (spans: Span[], span: Span): boolean => spans.some((each) => overlap(each, span))
 
@@ -41,7 +43,7 @@ export class Timeline {
   constructor(history: History) {
     const { faults, runs, delays, topology } = history
     this.history = history
-    this.contactMs = CONTACT_MS + CONTACT_TRIPS * roundTripMs(topology)
+    this.contactMs = contactMs(topology)
     // A DNS outage disturbs only the members that start during it.
     const unresolved = runs.flatMap(({ slot, start }) =>
       faults

@@ -2,7 +2,7 @@ import test from 'ava'
 import type { Call, Injected } from '../history.js'
 import { checkChat } from './chat.js'
 import { checkErrors } from './errors.js'
-import { call, fault, found, killed, members, run, type Sketch, topologyWith } from './fixture.js'
+import { call, fault, found, judge, killed, members, run, type Sketch, topologyWith } from './fixture.js'
 import { checkRateLimits } from './rate-limits.js'
 import { checkSessions } from './sessions.js'
 
@@ -77,6 +77,14 @@ test('each violation of sessions is noticed', (t) => {
     ],
   ]
   for (const [text, history] of broken) t.regex(found(checkSessions, history), text)
+})
+
+test('only a restart without other faults counts towards the floor of restarted servers', (t) => {
+  const plain = replaced(5_000, login(), sessions(6_000, ['v0'], 'b2'))
+  t.deepEqual(judge(checkSessions, plain).tallies, { 'Sessions, after a restart': { checked: 1 } })
+  t.deepEqual(judge(checkSessions, { ...plain, faults: [...partition, ...(plain.faults ?? [])] }).tallies, {
+    'Sessions, after a restart among faults': { postponed: 1 },
+  })
 })
 
 test('a logout may not return, even if a slow request saves the session', (t) => {
