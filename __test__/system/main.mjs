@@ -6,6 +6,7 @@ await dispatch('test:system', import.meta.url, {
   scenes: ['./trials/scenes/main.ts', 'races of locks, claims and messages that random faults rarely cause'],
   deployed: ['./deployed/main.mjs', "the manual's listings, through a crash and a rolling update"],
   upgrade: ['./upgrade/main.mjs', 'a rolling upgrade from the older package in a directory'],
+  restarts: ['./quorum/main.ts', 'restarts and failures that go worse than with an earlier package (Linux)'],
   starts: ['./starts/main.ts', 'every pair of the ways to start and restart members (Linux)'],
   netns: ['./netns/main.mjs', 'processes in network namespaces (Linux, root)'],
   kubernetes: ['./kubernetes/main.ts', 'both example manifests on a real control plane (Linux, root)'],

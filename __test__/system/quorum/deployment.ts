@@ -1,39 +1,72 @@
 // Hosts that can lose power and boot again. Each keeps its addresses and its disk, and all are seeds.
-import { writeFileSync } from 'node:fs'
+// They must run in a sandbox, which removes their namespaces and files.
+import { execFile } from 'node:child_process'
+import { existsSync, writeFileSync } from 'node:fs'
+import { promisify } from 'node:util'
+import type { ClusterOptions } from '../../../ts/index.js'
 import { ask, MemberProcess } from '../../support/member-process.mjs'
-import { Lab, PORT } from '../netns/lab.mjs'
 import type { View } from './member.js'
 
 export interface Setup {
   hosts: number
   storage: boolean
-  statesSize?: boolean | undefined
 }
 
 export type Worker = MemberProcess & { host: number }
 
+const PORT = 7946
 const WITH_BOOT_ID = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"'
 const ipOf = (host: number): string => `10.9.0.${host}`
 
+const { wallClock } = (await import('../trials/wall-clock.mjs' as string)) as {
+  wallClock(directory: string): { env: object } | undefined
+}
+
 let deployments = 0
+let clock: ReturnType<typeof wallClock>
+
+/**
+ * Runs commands of `ip` in a network namespace, or else in the sandbox's. It must not block, because this
+ * process times the other deployments meanwhile.
+ */
+async function ip(commands: string[], namespace?: string): Promise<void> {
+  const done = promisify(execFile)('ip', [...(namespace ? ['-n', namespace] : []), '-batch', '-'])
+  done.child.stdin?.end(`${commands.join('\n')}\n`)
+  await done
+}
+
+/** The environment of a process whose wall clock is this far ahead. */
+function clockEnv(hours: number): NodeJS.ProcessEnv {
+  if (hours === 0) return {}
+  clock ??= wallClock('/run')
+  if (clock === undefined) throw new Error('cannot compile wall-clock.c with cc')
+  const file = `/run/clock${hours}`
+  if (!existsSync(file)) writeFileSync(file, Int32Array.of(0, hours * 3_600))
+  return { ...clock.env, TRIAL_CLOCK: file }
+}
 
 export class Deployment {
   readonly setup: Setup
   readonly hosts: number[]
   /** The running processes, oldest first. */
   workers: Worker[] = []
-  readonly #lab = new Lab()
-  readonly #files = `/run/deployment-${++deployments}`
+  /** A running process that is frozen or has a wrong clock. */
+  faulty: { worker: Worker; isFrozen: boolean } | undefined
+  /** The time that the calendar has skipped. Change it only while no process runs. */
+  skippedHours = 0
+  readonly #options: ClusterOptions
+  /** The name of the bridge, and the prefix of namespaces, interfaces and files. */
+  readonly #name = `lan${++deployments}`
   readonly #program: string
   /** The network namespace of each host that has power. Each boot gets a new one, without any connections. */
   readonly #machines = new Map<number, string>()
   #boots = 0
 
-  constructor(setup: Setup, program: string) {
+  constructor(setup: Setup, options: ClusterOptions, program: string) {
+    this.#options = options
     this.setup = setup
     this.hosts = Array.from({ length: setup.hosts }, (_, index) => index + 1)
     this.#program = program
-    this.#lab.connect({}, ['lan'])
   }
 
   /** Boots these hosts if they are off, and starts their processes together: two on a single host, or else one each. */
@@ -42,8 +75,9 @@ export class Deployment {
   }
 
   /** Starts one process for each entry of `hosts`. */
-  async start(hosts: number[]): Promise<void> {
-    const started = hosts.map((host) => this.#spawn(host))
+  async start(hosts: number[], clockErrorHours = 0): Promise<void> {
+    await this.#boot([...new Set(hosts)].filter((host) => !this.#machines.has(host)))
+    const started = hosts.map((host) => this.#spawn(host, clockEnv(this.skippedHours + clockErrorHours)))
     this.workers.push(...started)
     // A busy machine loads the processes at different times, so their members start only afterwards.
     await ask(started, 'loaded')
@@ -53,11 +87,39 @@ export class Deployment {
           name: worker.name,
           bind: `0.0.0.0:${PORT}`,
           seeds: this.hosts.map((host) => `${ipOf(host)}:${PORT}`),
-          deploymentSize: this.setup.statesSize ? this.hosts.length : undefined,
-          storage: this.setup.storage ? { path: `${this.#files}-disk-${worker.host}` } : undefined,
+          ...this.#options,
+          storage: this.setup.storage ? { path: `/run/${this.#name}-disk-${worker.host}` } : undefined,
         }),
       ),
     )
+  }
+
+  async startWithWrongClock(host: number, hours: number): Promise<void> {
+    await this.start([host], hours)
+    this.faulty = { worker: this.on(host), isFrozen: false }
+  }
+
+  freeze(worker: Worker): void {
+    worker.child.kill('SIGSTOP')
+    this.faulty = { worker, isFrozen: true }
+  }
+
+  /** Resumes the frozen process, or restarts the process with the right clock. */
+  async repair(): Promise<void> {
+    if (this.faulty === undefined) return
+    const { worker, isFrozen } = this.faulty
+    this.faulty = undefined
+    if (isFrozen) worker.child.kill('SIGCONT')
+    else {
+      await this.kill([worker])
+      await this.start([worker.host])
+    }
+  }
+
+  on(host: number): Worker {
+    const found = this.workers.find((worker) => worker.host === host)
+    if (found === undefined) throw new Error(`no process runs on host ${host}`)
+    return found
   }
 
   async coordinator(): Promise<Worker> {
@@ -79,25 +141,41 @@ export class Deployment {
 
   /** No packet reports the exit of these hosts' processes. */
   async powerOff(hosts: number[]): Promise<void> {
-    for (const host of hosts) {
-      this.#lab.ip('hub', `link set ${this.#machines.get(host)}-lan down`)
-      this.#machines.delete(host)
-    }
+    await ip(hosts.map((host) => `link set ${this.#machines.get(host)} down`))
+    for (const host of hosts) this.#machines.delete(host)
     await this.kill(this.workers.filter((worker) => hosts.includes(worker.host)))
   }
 
-  #spawn(host: number): Worker {
-    const machine = this.#machines.get(host) ?? this.#boot(host)
-    const launcher = [...this.#lab.launcher(machine), 'sh', '-c', WITH_BOOT_ID, `${this.#files}-${machine}`]
-    const member = new MemberProcess(`host-${host}`, [...launcher, process.execPath, this.#program])
-    return Object.assign(member, { host })
+  #spawn(host: number, env: NodeJS.ProcessEnv): Worker {
+    const machine = this.#machines.get(host) as string
+    const launcher = ['ip', 'netns', 'exec', machine, 'sh', '-c', WITH_BOOT_ID, `/run/${machine}`]
+    const member = new MemberProcess(`host-${host}`, [...launcher, process.execPath, this.#program], env)
+    const worker = Object.assign(member, { host })
+    worker.child.once('exit', (code, signal) => {
+      if (this.workers.includes(worker))
+        console.error(`${worker.name} exited unexpectedly: ${signal ?? code}`)
+    })
+    return worker
   }
 
-  #boot(host: number): string {
-    const machine = `boot${++this.#boots}`
-    writeFileSync(`${this.#files}-${machine}`, `${machine}\n`)
-    this.#lab.attach(machine, { lan: [`${ipOf(host)}/24`] }, `02:00:00:00:00:0${host}`)
-    this.#machines.set(host, machine)
-    return machine
+  async #boot(hosts: number[]): Promise<void> {
+    if (hosts.length === 0) return
+    const commands = this.#boots === 0 ? [`link add ${this.#name} up type bridge`] : []
+    for (const host of hosts) {
+      const machine = `${this.#name}-${++this.#boots}`
+      this.#machines.set(host, machine)
+      writeFileSync(`/run/${machine}`, `${machine}\n`)
+      commands.push(
+        `netns add ${machine}`,
+        `link add ${machine} type veth peer name lan address 02:00:00:00:00:0${host} netns ${machine}`,
+        `link set ${machine} master ${this.#name} up`,
+      )
+    }
+    await ip(commands)
+    for (const host of hosts)
+      await ip(
+        ['link set lo up', `addr add ${ipOf(host)}/24 dev lan`, 'link set lan up'],
+        this.#machines.get(host),
+      )
   }
 }

@@ -1,16 +1,20 @@
 // The rows and columns of the table in docs/production/quorum.md.
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { ClusterOptions } from '../../../ts/index.js'
 import type { Deployment, Setup } from './deployment.js'
 
 export interface Event {
   /** The first cell of the row. */
   title: string
-  /** Whether the event leaves a deployment of one host without any host. */
-  needsSecondHost?: boolean
-  /** Whether all members set `deploymentSize`. Only the first event of a sequence decides that. */
-  statesSize?: boolean
   /** `settle` waits until locks and updates work on all running processes. */
   cause(deployment: Deployment, settle: () => Promise<void>): Promise<void>
+}
+
+/** Events that happen to one deployment in turn, because starting processes takes most of the CPU time. */
+export interface Sequence {
+  events: Event[]
+  setups: Setup[]
+  options?: (setup: Setup) => ClusterOptions
 }
 
 /** Longer than the time for which a voter is certain that it has not been replaced (L13). */
@@ -19,6 +23,9 @@ const REBOOT_MS = 20_000
 export const SETUPS: Setup[] = [1, 2, 3].flatMap((hosts) =>
   [false, true].map((storage) => ({ hosts, storage })),
 )
+
+const ONE_HOST = SETUPS.filter(({ hosts }) => hosts === 1)
+const SEVERAL_HOSTS = SETUPS.filter(({ hosts }) => hosts > 1)
 
 export const titleOf = ({ hosts, storage }: Setup): string =>
   `${hosts} ${hosts === 1 ? 'host' : 'hosts'}${storage ? ', `storage`' : ''}`
@@ -62,19 +69,15 @@ const reboot: Event = {
 const rebootOfFixedSize: Event = {
   ...reboot,
   title: 'The same with `deploymentSize`',
-  needsSecondHost: true,
-  statesSize: true,
 }
 
 const hostLoss: Event = {
   title: "The coordinator's host is lost",
-  needsSecondHost: true,
   cause: async (deployment) => deployment.powerOff([(await deployment.coordinator()).host]),
 }
 
 const restartAfterLoss: Event = {
   title: 'The same, and later a full stop and start',
-  needsSecondHost: true,
   cause: stopAndStart,
 }
 
@@ -105,7 +108,6 @@ const powerFailure: Event = {
 
 const partialReturn: Event = {
   title: 'All hosts lose power, and one stays off',
-  needsSecondHost: true,
   async cause(deployment) {
     const lost = await deployment.coordinator()
     await deployment.powerOff(deployment.hosts)
@@ -127,10 +129,18 @@ export const EVENTS: Event[] = [
   partialReturn,
 ]
 
-/** The events of a sequence happen to one deployment, because starting processes takes most of the CPU time. */
-export const SEQUENCES: Event[][] = [
-  [rollingRestart, fullStop, scaleDown, restartAfterScaleDown],
+export const ON_SEVERAL_HOSTS: Sequence[] = [
   [crash, hostLoss, restartAfterLoss],
   [reboot, powerFailure, partialReturn],
-  [rebootOfFixedSize],
+  [rollingRestart, fullStop, scaleDown, restartAfterScaleDown],
+].map((events) => ({ events, setups: SEVERAL_HOSTS }))
+
+/** The longest sequences come first, because they start in this order. */
+export const SEQUENCES: Sequence[] = [
+  ...ON_SEVERAL_HOSTS,
+  {
+    events: [rollingRestart, crash, reboot, fullStop, powerFailure, scaleDown, restartAfterScaleDown],
+    setups: ONE_HOST,
+  },
+  { events: [rebootOfFixedSize], setups: SEVERAL_HOSTS, options: ({ hosts }) => ({ deploymentSize: hosts }) },
 ]

@@ -1,9 +1,14 @@
-// One process of a deployment.
-import { Cluster, type ClusterOptions } from '../../../ts/index.js'
+// One process of a deployment. It uses the installed package `hearsay`, which may be an earlier release.
+import type * as Hearsay from '../../../ts/index.js'
 import { answer } from '../../support/calls.mjs'
+import { loadPackage, saveCompiledCode } from '../trials/app/packages.js'
+
+const { Cluster } = loadPackage('hearsay') as typeof Hearsay
 
 export interface View {
   isSynced: boolean
+  /** The keys that `write` has set, sorted. */
+  keys: string[]
   isCoordinator: boolean
   members: number
   /** The status of each voter. */
@@ -11,43 +16,50 @@ export interface View {
   problems: { code: string; message: string; member?: string | undefined }[]
 }
 
-export interface Proof {
-  token: number
-  /** The marks that updates have added since the state was last lost. */
-  marks: string[]
-}
-
 const PATIENCE_MS = 60_000
+const PREFIX = 'plain/'
 
-let cluster: Cluster
+let cluster: Hearsay.Cluster
 let isSynced = false
 
+/** Returns the message of an error after which the call may be repeated. */
+function messageOf(error: Hearsay.HearsayError): string {
+  if (/^ERR_HEARSAY_(TIMEOUT|NO_QUORUM|LOCK_LOST)$/.test(error.code)) return error.message
+  throw error
+}
+
 answer({
-  async start(options: ClusterOptions): Promise<void> {
+  async start(options: Hearsay.ClusterOptions): Promise<void> {
     cluster = await Cluster.start({ ...options, logger: {} })
     cluster.ready({ timeoutMs: 3_600_000 }).then(
       () => (isSynced = true),
       () => {},
     )
   },
+  ready: async (timeoutMs: number): Promise<void> => void (await cluster.ready({ timeoutMs })),
   view: (): View => ({
     isSynced,
+    keys: cluster.state
+      .keys({ prefix: PREFIX })
+      .map((key) => key.slice(PREFIX.length))
+      .sort(),
     isCoordinator: cluster.voters().some(({ id, coordinator }) => coordinator && id === cluster.self.id),
     members: cluster.size,
     voters: cluster.voters().map(({ status }) => status),
     problems: cluster.health().problems.map(({ code, message, member }) => ({ code, message, member })),
   }),
-  /** Takes a lock and runs an update, or returns the error. Safe to repeat, because a mark is added once. */
-  async work(mark: string, timeoutMs: number): Promise<Proof | string> {
-    try {
-      const token = await cluster.lock('job', (lock) => lock.token, { timeoutMs })
-      const add = (marks: string[] = []): string[] => [...new Set([...marks, mark])]
-      return { token, marks: await cluster.state.update('marks', add, { timeoutMs }) }
-    } catch (error) {
-      const { code = '', message } = error as { code?: string; message: string }
-      if (/^ERR_HEARSAY_(TIMEOUT|NO_QUORUM|LOCK_LOST)$/.test(code)) return message
-      throw error
-    }
+  /** Returns the fencing token, or the error. */
+  lock: (timeoutMs: number): Promise<number | string> =>
+    cluster.lock('job', (lock) => lock.token, { timeoutMs }).catch(messageOf),
+  /** Returns the marks of all updates, or the error. Safe to repeat, because a mark is added once. */
+  update(timeoutMs: number, mark: string): Promise<string[] | string> {
+    const add = (marks: string[] = []): string[] => [...new Set([...marks, mark])]
+    return cluster.state.update('marks', add, { timeoutMs }).catch(messageOf)
+  },
+  write(sets: string[], deletes: string[]): void {
+    for (const key of sets) cluster.state.set(PREFIX + key, true)
+    for (const key of deletes) cluster.state.delete(PREFIX + key)
+    saveCompiledCode()
   },
   flush: (): Promise<void> => cluster.state.flush(),
   leave: async (): Promise<void> => void (await cluster.leave()),

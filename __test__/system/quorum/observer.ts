@@ -1,25 +1,38 @@
 // Finds out whether locks and updates resume by themselves. If not, it follows the remedy that `health()` names.
 import { ask } from '../../support/member-process.mjs'
 import { check, until } from '../../support/until.mjs'
+import type { Outcome } from './cells.js'
 import type { Deployment, Worker } from './deployment.js'
-import type { Proof, View } from './member.js'
-
-export interface Outcome {
-  /** The commands that an operator had to run. */
-  remedies: string[]
-  /** Whether the earlier updates are gone. */
-  isStateLost: boolean
-}
+import type { View } from './member.js'
 
 const ATTEMPT_MS = 2_000
 /** A problem that lasts this long needs an operator: the longest wait that clears by itself is about half of it. */
 const OPERATOR_AFTER_MS = 30_000
 const PATIENCE_MS = 150_000
 
+const countMissing = (expected: string[], found: string[]): number =>
+  expected.filter((item) => !found.includes(item)).length
+
+/** The problem that an operator would act on. */
+function problemFor(
+  problems: View['problems'],
+  { faulty }: Deployment,
+): View['problems'][number] | undefined {
+  const codes = [
+    'no-lock-quorum',
+    'updates-waiting',
+    'awaiting-members',
+    ...(faulty ? ['seed-silent', 'clock-off'] : []),
+  ]
+  return codes.map((wanted) => problems.find(({ code }) => code === wanted)).find(Boolean)
+}
+
 export class Observer {
   readonly #deployment: Deployment
   #token = 0
   #marks: string[] = []
+  #keys: string[] = []
+  #deleted: string[] = []
   #rounds = 0
 
   constructor(deployment: Deployment) {
@@ -27,66 +40,95 @@ export class Observer {
   }
 
   /**
-   * Waits until every process has taken a lock, run an update and become a voter. Throws if a fencing token
-   * decreases, only some updates are lost, or the cluster splits.
+   * Waits until every sound process is ready, and has taken a lock and run an update. Then repairs a faulty
+   * process, and waits until all vote. Throws if a fencing token decreases, or the cluster splits.
    */
   async observe(): Promise<Outcome> {
-    const { workers, setup } = this.#deployment
+    const deployment = this.#deployment
+    const sound = deployment.workers.filter((worker) => worker !== deployment.faulty?.worker)
+    const first = sound[0] as Worker
     const round = ++this.#rounds
-    const earlier = this.#marks
-    const remedies: string[] = []
-    const results = await Promise.all(
-      workers.map((worker, index) =>
-        this.#work(worker, `${round}.${index}`, index === 0 ? remedies : undefined),
-      ),
-    )
-    const tokens = results.map(({ token }) => token)
+    const remedies = new Set<string>()
+    const seconds = { ready: 0, lock: 0, update: 0 }
+    const began = performance.now()
+    const onAll = async <T>(call: keyof typeof seconds, act: (worker: Worker, n: number) => Promise<T>) => {
+      const results = await Promise.all(sound.map(act))
+      seconds[call] = (performance.now() - began) / 1_000
+      return results
+    }
+    const repeatOnAll = <T>(call: 'lock' | 'update') =>
+      onAll(call, (worker, n) =>
+        this.#repeat<T>(worker, call, `${round}.${n}`, n === 0 ? remedies : undefined),
+      )
+    const work = async () =>
+      [await repeatOnAll<number>('lock'), await repeatOnAll<string[]>('update')] as const
+    const [[tokens, values]] = await Promise.all([
+      work(),
+      onAll('ready', (worker) => worker.call('ready', 2 * PATIENCE_MS)),
+    ])
     check(Math.min(...tokens) > this.#token, `the tokens ${tokens} follow ${this.#token}`)
     this.#token = Math.max(...tokens)
 
-    await this.#untilAllVote()
-    this.#marks = (await this.#work(workers[0] as Worker, `${round}.0`)).marks
-    const confirmed = results.flatMap(({ marks }) => marks)
-    check(
-      confirmed.every((mark) => this.#marks.includes(mark)),
-      `the updates ${confirmed} were confirmed, but the value is ${this.#marks}`,
-    )
-    const kept = earlier.filter((mark) => this.#marks.includes(mark))
-    check([0, earlier.length].includes(kept.length), `of the updates ${earlier}, only ${kept} are left`)
-    if (setup.storage) await ask(workers, 'flush')
-    return { remedies, isStateLost: kept.length < earlier.length }
+    // The next round deletes one of the new keys, so that a stale host has a value that must not return.
+    const [written, deleted] = [[`kept-${round}`, `brief-${round}`], `brief-${round - 1}`]
+    await first.call('write', written, [deleted])
+    await deployment.repair()
+    const keys = await this.#untilWhole()
+    const marks = await this.#repeat<string[]>(first, 'update', `${round}.0`)
+    if (deployment.setup.storage) await ask(deployment.workers, 'flush')
+
+    const earlierKeys = this.#keys.filter((key) => key !== deleted)
+    const deletes = [...this.#deleted, deleted]
+    const lost = {
+      updates: countMissing([...new Set([...this.#marks, ...values.flat()])], marks),
+      writes: countMissing([...earlierKeys, ...written], keys),
+      deletes: deletes.length - countMissing(deletes, keys),
+    }
+    const fresh = [...sound.map((_, n) => `${round}.${n}`), ...written]
+    const isStateLost = round > 1 && `${[...marks, ...keys].sort()}` === `${fresh.sort()}`
+    this.#marks = marks
+    this.#keys = keys
+    this.#deleted = deletes.filter((key) => !keys.includes(key))
+    return { remedies: [...remedies], lost, isStateLost, seconds }
   }
 
-  /** Repeats a lock and an update until both succeed. With `remedies`, it acts as the operator and records its commands. */
-  async #work(worker: Worker, mark: string, remedies?: string[]): Promise<Proof> {
-    let result: Proof | string = ''
+  /** Repeats a call until it succeeds. With `remedies`, it acts as the operator and records its commands. */
+  async #repeat<T>(
+    worker: Worker,
+    call: 'lock' | 'update',
+    mark: string,
+    remedies?: Set<string>,
+  ): Promise<T> {
+    let result: T | string = ''
     let reported = { code: '', since: 0 }
-    await until(`a lock and an update on ${worker.name}`, PATIENCE_MS, async () => {
-      result = await worker.call<Proof | string>('work', mark, ATTEMPT_MS)
+    await until(`the ${call} on ${worker.name}`, PATIENCE_MS, async () => {
+      result = await worker.call<T | string>(call, ATTEMPT_MS, mark)
       if (typeof result !== 'string') return true
       const { problems } = await worker.call<View>('view')
-      const problem = ['no-lock-quorum', 'updates-waiting']
-        .map((wanted) => problems.find(({ code }) => code === wanted))
-        .find(Boolean)
-      const code = problem?.code ?? ''
+      const problem = problemFor(problems, this.#deployment)
+      // All problems beside a faulty process have the same remedy.
+      const code = problem && this.#deployment.faulty ? 'faulty' : (problem?.code ?? '')
       if (code !== reported.code) reported = { code, since: performance.now() }
       if (
         problem !== undefined &&
         remedies !== undefined &&
         performance.now() - reported.since > OPERATOR_AFTER_MS
       ) {
-        remedies.push(await followRemedy(worker, problem))
+        remedies.add(await followRemedy(this.#deployment, worker, problem))
         reported.code = ''
       }
       return `${result}; problems: ${JSON.stringify(problems)}`
     })
-    return result as Proof | string as Proof
+    return result as T
   }
 
-  async #untilAllVote(): Promise<void> {
+  /** Waits until all processes vote and have the same keys. Returns the keys. */
+  async #untilWhole(): Promise<string[]> {
     const { workers } = this.#deployment
-    const isWhole = ({ isSynced, members, voters }: View): boolean =>
+    let agreed: string[] = []
+    const isWhole = ({ isSynced, keys, members, voters }: View): boolean =>
       isSynced &&
+      `${keys}` === `${agreed}` &&
       members === workers.length &&
       voters.length === workers.length &&
       voters.every((status) => status === 'alive')
@@ -95,14 +137,25 @@ export class Observer {
       const problems = views.flatMap((view) => view.problems)
       const split = problems.find(({ code }) => code === 'lock-groups-merged' || code === 'exit-refuted')
       check(split === undefined, `${split?.message}`)
+      agreed = (views[0] as View).keys
       return views.every(isWhole) || JSON.stringify(views)
     }
-    await until('one cluster in which all processes vote', PATIENCE_MS, probe, 500)
+    await until('one cluster with one state, in which all processes vote', PATIENCE_MS, probe, 500)
+    return agreed
   }
 }
 
-/** Returns the name of the command. */
-async function followRemedy(worker: Worker, problem: View['problems'][number]): Promise<string> {
+/** Returns the name of the remedy. */
+async function followRemedy(
+  deployment: Deployment,
+  worker: Worker,
+  problem: View['problems'][number],
+): Promise<string> {
+  // The commands are safe only for processes that have stopped.
+  if (deployment.faulty !== undefined) {
+    await deployment.repair()
+    return 'repair'
+  }
   if (problem.code === 'updates-waiting') {
     await worker.call('forceLeave', problem.member)
     return 'force-leave'

@@ -1,61 +1,58 @@
-// Runs all sequences of events on all setups concurrently, inside a sandbox. Its argument is a `Job` as JSON.
+// Runs the sequences of events on their setups concurrently, inside a sandbox. Its argument is a `Job` as JSON.
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { check } from '../../support/until.mjs'
-import { Deployment, type Setup } from './deployment.js'
-import { type Event, SEQUENCES, SETUPS, titleOf } from './events.js'
-import { Observer, type Outcome } from './observer.js'
+import { type Cell, describe } from './cells.js'
+import { Deployment } from './deployment.js'
+import { type Event, titleOf } from './events.js'
+import { Observer } from './observer.js'
+import { type Job, select } from './table.js'
 
-export interface Job {
-  /** The bundle of member.ts. */
-  program: string
-  /** Where to write the `Cell`s, as JSON. */
-  output: string
-}
+const { programs, selection, output } = JSON.parse(process.argv[2] as string) as Job
 
-export interface Cell {
-  row: string
-  column: string
-  /** The cell's text in the manual, or else an error. */
-  text: string
-  seconds: number
-}
-
-const { program, output } = JSON.parse(process.argv[2] as string) as Job
-const cells: Cell[] = []
-
-function describe({ remedies, isStateLost }: Outcome): string {
-  const action = [...new Set(remedies)].map((command) => `**\`${command}\`**`).join(', ') || 'resumes'
-  return isStateLost ? `${action}, state lost` : action
-}
-
-async function run(setup: Setup, events: Event[]): Promise<void> {
-  const deployment = new Deployment({ ...setup, statesSize: events[0]?.statesSize }, program)
+async function play(deployment: Deployment, started: Promise<void>, events: Event[]): Promise<Cell[]> {
   const observer = new Observer(deployment)
   const settle = async (): Promise<void> => {
     const text = describe(await observer.observe())
     check(text === 'resumes', `before the event or between its steps: ${text}`)
   }
-  for (const [index, event] of events.entries()) {
-    if (event.needsSecondHost && setup.hosts === 1) break
-    const cell: Cell = { row: event.title, column: titleOf(setup), text: '', seconds: 0 }
+  const cells: Cell[] = []
+  for (const event of events) {
+    const previous = cells.at(-1)
+    const cell: Cell = {
+      row: event.title,
+      column: titleOf(deployment.setup),
+      outcome: 'an earlier event failed',
+    }
     cells.push(cell)
+    if (typeof previous?.outcome === 'string') continue
     try {
-      if (index === 0) await deployment.startHosts(deployment.hosts).then(settle)
+      if (previous === undefined) await started.then(settle)
       await event.cause(deployment, settle)
-      const began = performance.now()
-      cell.text = describe(await observer.observe())
-      cell.seconds = Math.round((performance.now() - began) / 1000)
+      cell.outcome = await observer.observe()
     } catch (error) {
-      cell.text = String(error)
-      break
+      cell.outcome = String(error)
     }
   }
   await deployment.kill(deployment.workers)
+  return cells
 }
 
 // The namespaces and disks are kept here, and vanish with the sandbox.
 execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', '/run'])
-await Promise.all(SETUPS.flatMap((setup) => SEQUENCES.map((events) => run(setup, events))))
+
+const tables = programs.map((program) => ({ program, plays: [] as Promise<Cell[]>[] }))
+for (const { events, setups, options } of select(selection))
+  for (const setup of setups) {
+    // The packages run side by side, under the same load. Starting all setups together would distort the waits.
+    const starts = tables.map(({ program, plays }) => {
+      const deployment = new Deployment(setup, options?.(setup) ?? {}, program)
+      const started = deployment.startHosts(deployment.hosts)
+      plays.push(play(deployment, started, events))
+      return started
+    })
+    await Promise.allSettled(starts)
+  }
+const cells = await Promise.all(tables.map(async ({ plays }) => (await Promise.all(plays)).flat()))
 writeFileSync(output, JSON.stringify(cells))
 process.exit(0)
