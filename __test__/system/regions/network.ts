@@ -1,10 +1,9 @@
-// Regions with real delay, jitter and packet loss between them. Each region is a network namespace. VDE's
-// wirefilter delays the packets in user space, because not every kernel has netem.
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
+// Regions with real delay, jitter and packet loss between them. Each region is a network namespace.
+import { type ChildProcess, spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { until } from '../../support/until.js'
+import { delayLinks } from '../netns/delayed-links.js'
 import { Lab, obstacle as namespaceObstacle } from '../netns/lab.mjs'
 import { prioritize } from './priority.js'
 
@@ -34,15 +33,21 @@ export class RegionNetwork {
   readonly #directory = mkdtempSync(join(tmpdir(), 'hearsay-regions-'))
   readonly #programs: ChildProcess[] = []
 
-  async connect(links: Links): Promise<void> {
+  async connect({ delaysMs, jitterMs, lossPercent }: Links): Promise<void> {
     const lab = this.#lab
-    const regions = [...links.delaysMs.keys()]
+    const regions = [...delaysMs.keys()]
     process.once('exit', this.close)
     lab.connect(Object.fromEntries(regions.map((i) => [`r${i}`, { wan: [`${addressOf(i)}/24`] }])))
-    // VDE passes packets through Unix sockets, whose default queue would drop bursts.
-    lab.run('hub', ['sysctl', '-qw', 'net.unix.max_dgram_qlen=10000'])
+    // A packet between two regions crosses two links.
+    const links = delaysMs.map((delayMs, i) => ({
+      ports: [`r${i}-wan`],
+      delayMs,
+      jitterMs,
+      lossPercent: lossPercent / 2,
+    }))
+    this.#programs.push(...(await delayLinks(lab, 'wan', links, this.#directory)))
+    for (const { pid } of this.#programs) prioritize(pid)
     for (const i of regions) {
-      await this.#delayLink(i, links)
       // Static ARP entries, because a real router does not resolve addresses across the delay.
       lab.run(`r${i}`, ['ip', 'link', 'set', 'wan', 'address', macOf(i)])
       for (const j of regions.filter((other) => other !== i))
@@ -62,31 +67,5 @@ export class RegionNetwork {
     for (const program of this.#programs) program.kill('SIGKILL')
     this.#lab.drop()
     rmSync(this.#directory, { recursive: true, force: true })
-  }
-
-  /** Reroutes a region's link to the switch through two tap devices, with wirefilter between them. */
-  async #delayLink(i: number, { delaysMs, jitterMs, lossPercent }: Links): Promise<void> {
-    for (const command of [
-      `tuntap add near${i} mode tap`,
-      `tuntap add far${i} mode tap`,
-      `link add edge${i} up type bridge`,
-      `link set r${i}-wan master edge${i}`,
-      `link set near${i} master edge${i} txqueuelen 10000 up`,
-      `link set far${i} master wan txqueuelen 10000 up`,
-    ])
-      this.#lab.ip('hub', command)
-    const socket = join(this.#directory, `wire${i}`)
-    this.#start('vde_switch', '--hub', '--tap', `near${i}`, '--sock', socket)
-    await until(() => existsSync(join(socket, 'ctl')))
-    const faults = ['-d', `${delaysMs[i]}+${jitterMs}`, '-l', `${lossPercent / 2}`]
-    this.#start('wirefilter', '-v', `${socket}:tap://far${i}`, ...faults)
-  }
-
-  #start(...line: string[]): void {
-    const [program = '', ...args] = [...this.#lab.launcher('hub'), ...line]
-    // Both programs exit when their standard input closes.
-    const child = spawn(program, args, { stdio: ['pipe', 'ignore', 'ignore'] })
-    prioritize(child.pid)
-    this.#programs.push(child)
   }
 }

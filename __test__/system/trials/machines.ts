@@ -3,7 +3,7 @@
 import { randomUUID } from 'node:crypto'
 import { mkdirSync, readdirSync, renameSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { delayHosts } from './distance.js'
+import { delayLinks } from '../netns/delayed-links.js'
 import { DNS_ADDRESS, DnsServer } from './dns.js'
 import { podOf, podsOf, slotsOf, type Topology } from './topology.js'
 
@@ -74,9 +74,10 @@ export class Machines {
     if (topology.delaysMs.length > 0) {
       const hosts = topology.delaysMs.map((delayMs, host) => ({
         delayMs,
+        jitterMs: 2,
         ports: pods.filter((pod) => topology.hosts[pod] === host).map((pod) => `${machine(pod)}-lan`),
       }))
-      this.linkPids = await delayHosts(this.#lab, hosts)
+      this.linkPids = (await delayLinks(this.#lab, 'lan', hosts, '/run')).map(({ pid }) => pid as number)
       for (const pod of pods) this.#lab.run(machine(pod), ['ip', 'link', 'set', 'lan', 'address', macOf(pod)])
       this.#fillArpTables()
     }
