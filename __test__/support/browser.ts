@@ -29,6 +29,8 @@ export async function launchBrowser(): Promise<Browser> {
   const quiet = ['gpu', 'quic', 'background-networking', 'component-update', 'sync']
   return chromium.launch({
     executablePath,
+    // ava stops a file that has timed out with SIGTERM. Playwright's handler would keep the process alive, and ava would wait forever.
+    handleSIGTERM: false,
     args: [
       ...quiet.map((part) => `--disable-${part}`),
       '--no-first-run',

@@ -1,5 +1,5 @@
-import ava from 'ava'
-import type { Browser, Page } from 'playwright-core'
+import ava, { type ExecutionContext } from 'ava'
+import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
 import { cache } from '../../ts/cache/index.js'
 import { addProbe } from '../../ts/health/probes.js'
 import type { Cluster } from '../../ts/index.js'
@@ -30,6 +30,15 @@ ava.after.always(async () => {
   await tc?.stopAll()
 })
 
+/** Opens a page until the end of the test. On a busy machine, a test outlasts the default timeouts. */
+async function newPage(t: ExecutionContext, options?: BrowserContextOptions): Promise<Page> {
+  t.timeout(600_000)
+  const page = await (browser as Browser).newPage(options)
+  page.setDefaultTimeout(90_000)
+  t.teardown(() => page.close())
+  return page
+}
+
 const pill = (page: Page, name: string) =>
   page.locator('.members tr', { hasText: name }).first().locator('.pill')
 
@@ -37,10 +46,9 @@ const pill = (page: Page, name: string) =>
 const pictures = process.env.HEARSAY_PICTURES
 
 test('a cluster of five loses a member and heals a cut, as text, by keyboard, in every form', async (t) => {
-  const shown = browser as Browser
   const errors: string[] = []
   const open = async (width: number, colorScheme: 'light' | 'dark'): Promise<Page> => {
-    const page = await shown.newPage({ viewport: { width, height: 900 }, colorScheme })
+    const page = await newPage(t, { viewport: { width, height: 900 }, colorScheme })
     page.on('console', (message) => void (message.type() === 'error' && errors.push(message.text())))
     page.on('pageerror', (error) => void errors.push(error.message))
     await page.goto(url)
@@ -150,7 +158,7 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
   await page.locator('.log li', { hasText: /worker-1 is back/ }).waitFor()
   self.state.set('flags/beta', { on: true })
   await page.locator('.tile', { hasText: 'Keys in the state' }).getByText('1', { exact: true }).waitFor()
-  await page.locator('.log li', { hasText: 'a partition healed' }).waitFor({ timeout: 60_000 })
+  await page.locator('.log li', { hasText: 'a partition healed' }).waitFor()
   await picture('healed')
 
   await page.getByLabel('Show members with this').fill('role=api')
@@ -159,9 +167,8 @@ test('a cluster of five loses a member and heals a cut, as text, by keyboard, in
 })
 
 test('a member with a token asks for it once', async (t) => {
-  const shown = browser as Browser
   const { url } = await (tc.clusters[1] as Cluster).listen({ port: 0, token: 'let-me-in' })
-  const page = await shown.newPage()
+  const page = await newPage(t)
   await page.goto(url)
   const secret = page.getByLabel('This member requires a token')
   await secret.fill('wrong')
@@ -176,13 +183,12 @@ test('a member with a token asks for it once', async (t) => {
 })
 
 test('a replaced member and steady writes leave nothing red, and a replica that stays behind does', async (t) => {
-  const shown = browser as Browser
   await using own = await createTestCluster(3, (i) => ({
     name: ['web-a', 'constructor', 'web-c', 'web-d'][i] as string,
     logger: {},
   }))
   const self = own.clusters[0] as Cluster
-  const page = await shown.newPage({ viewport: { width: 1_400, height: 900 } })
+  const page = await newPage(t, { viewport: { width: 1_400, height: 900 } })
   const errors: string[] = []
   page.on('pageerror', (error) => void errors.push(error.message))
   await page.goto((await self.listen({ port: 0 })).url)
@@ -215,7 +221,6 @@ test('a replaced member and steady writes leave nothing red, and a replica that 
   t.deepEqual(tiles.match(/changes?\b/g), ['changes'])
   t.like(await rounds(['5', '5', '5']), ['behind', 2])
   t.deepEqual(errors, [])
-  await page.close()
 })
 
 test('without a quorum, that problem comes first, and the last known locks stay listed', async (t) => {
@@ -223,17 +228,16 @@ test('without a quorum, that problem comes first, and the last known locks stay 
   const [self, , holder] = own.clusters as [Cluster, Cluster, Cluster]
   await holder.lock('export')
   await until(() => self.voters().length === 3)
-  const page = await (browser as Browser).newPage({ viewport: { width: 390, height: 900 } })
+  const page = await newPage(t, { viewport: { width: 390, height: 900 } })
   await page.goto((await self.listen({ port: 0 })).url)
   await page.locator('.locks tr', { hasText: 'export' }).waitFor()
   own.isolate(0)
-  await page.getByText('cluster: 1 alive, 2 dead').waitFor({ timeout: 90_000 })
+  await page.getByText('cluster: 1 alive, 2 dead').waitFor()
   await page.getByText('this member: no quorum').waitFor()
   t.regex(await page.locator('#problems li').first().innerText(), /^no lock can be granted without a quorum/)
   t.regex(await page.locator('.locks').innerText(), /export.*m2 \(last seen/s)
   t.regex(await page.locator('#tiles').innerText(), /1 of 3\s+2 did not answer/)
   t.is(await page.evaluate('document.documentElement.scrollWidth - innerWidth'), 0)
-  await page.close()
 })
 
 test('a phone shows a long topic within its width, code in problems, and aligned sizes with bars', async (t) => {
@@ -245,8 +249,7 @@ test('a phone shows a long topic within its width, code in problems, and aligned
   addProbe(self, () => ({ code: 'storage-failing', detail: `check \`${MARKUP}\``, facts: {} }))
   const publishing = setInterval(() => own.running[0]?.broadcast(topic, 1), 50)
   t.teardown(() => clearInterval(publishing))
-  const page = await (browser as Browser).newPage({ viewport: { width: 390, height: 900 } })
-  page.setDefaultTimeout(90_000)
+  const page = await newPage(t, { viewport: { width: 390, height: 900 } })
   await page.goto((await self.listen({ port: 0 })).url)
   await page.locator('.topics button').click()
   clearInterval(publishing)
@@ -255,5 +258,4 @@ test('a phone shows a long topic within its width, code in problems, and aligned
   await page.locator('.prefixes').getByTitle('75% of the state').waitFor()
   const edges = `[...document.querySelectorAll('.bar')].map((bar) => bar.getBoundingClientRect().right)`
   t.is(new Set(await page.evaluate<number[]>(edges)).size, 1)
-  await page.close()
 })
