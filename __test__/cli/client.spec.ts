@@ -4,12 +4,17 @@ import type { AddressInfo, Socket } from 'node:net'
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { Client } from '../../ts/cli/client.js'
+import { until } from '../support/until.js'
 
 test('the client does not reuse idle connections, which a busy member may close', async (t) => {
+  let [probes, reused] = [0, 0]
   const used = new WeakSet<Socket>()
-  const server = createServer(({ socket }, response) => {
-    if (used.has(socket)) socket.destroy()
-    else response.end('true')
+  const server = createServer(async ({ socket, url }, response) => {
+    // The first request takes so long that the client sends health probes, whose connections count too.
+    if (url === '/healthz') probes++
+    else await until(() => probes >= 2)
+    if (used.has(socket)) reused++
+    response.end('true')
     used.add(socket)
   })
   t.teardown(() => void server.close().closeAllConnections())
@@ -21,4 +26,5 @@ test('the client does not reuse idle connections, which a busy member may close'
     // The connection returns to the pool on the next event loop iteration.
     await setImmediate()
   }
+  t.is(reused, 0)
 })

@@ -115,7 +115,9 @@ export class Client {
     const signal = options.signal ?? this.#signal()
     const answered = new AbortController()
     const watch = watchSilence(REQUEST_SILENCE_LIMIT, silent, (heard) => {
-      fetch(new URL('healthz', this.#base), { signal: answered.signal }).then(heard, () => {})
+      // Leave no idle connection that the next request would reuse.
+      const probe = { signal: answered.signal, headers: { connection: 'close' } }
+      fetch(new URL('healthz', this.#base), probe).then(heard, () => {})
     })
     try {
       response = await fetch(url, {
