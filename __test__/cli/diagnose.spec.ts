@@ -204,35 +204,38 @@ test('follow prints the messages of all members as text, and needs full access',
   await until(() => routerOf(b).taps.size === 0)
 })
 
-test('a follower that does not read causes no backpressure, and learns how many messages it missed', async (t) => {
-  const { a, b, port } = await startCluster(t, 2)
-  const headers = { authorization: `Bearer ${token}` }
-  const following = request({ host: '127.0.0.1', port, path: '/v1/follow/news', method: 'POST', headers })
-  t.teardown(() => following.destroy())
-  const response = await new Promise<NodeJS.ReadableStream>((resolve) =>
-    following.on('response', resolve).end(),
-  )
-  await until(() => routerOf(b).taps.size === 1)
-  let count = 0
-  const publish = (): boolean => {
-    const isBacklogged = Array.from({ length: 300 }, () => b.broadcast('news', 'x'.repeat(100)).backlogged)
-    count += isBacklogged.length
-    return isBacklogged.includes(true)
-  }
-  t.false(publish())
-  await until(() => a.metrics().talk.requestsReceived > 0)
-  t.false(publish())
-  let text = ''
-  response.setEncoding('utf8').on('data', (data) => {
-    text += data
-  })
-  const shown = (): number => text.match(/^event: message$/gm)?.length ?? 0
-  const skipped = (): number =>
-    [...text.matchAll(/"count":(\d+)}/g)].reduce((n, [, more]) => n + Number(more), 0)
-  await until(() => shown() + skipped() === count)
-  t.true(shown() > 0 && skipped() >= 200)
-  t.is(a.metrics().talk.broadcastsDelivered, 0)
-})
+test.serial(
+  'a follower that does not read causes no backpressure, and learns how many messages it missed',
+  async (t) => {
+    const { a, b, port } = await startCluster(t, 2)
+    const headers = { authorization: `Bearer ${token}` }
+    const following = request({ host: '127.0.0.1', port, path: '/v1/follow/news', method: 'POST', headers })
+    t.teardown(() => following.destroy())
+    const response = await new Promise<NodeJS.ReadableStream>((resolve) =>
+      following.on('response', resolve).end(),
+    )
+    await until(() => routerOf(b).taps.size === 1)
+    let count = 0
+    const publish = (): boolean => {
+      const isBacklogged = Array.from({ length: 300 }, () => b.broadcast('news', 'x'.repeat(100)).backlogged)
+      count += isBacklogged.length
+      return isBacklogged.includes(true)
+    }
+    t.false(publish())
+    await until(() => a.metrics().talk.requestsReceived > 0)
+    t.false(publish())
+    let text = ''
+    response.setEncoding('utf8').on('data', (data) => {
+      text += data
+    })
+    const shown = (): number => text.match(/^event: message$/gm)?.length ?? 0
+    const skipped = (): number =>
+      [...text.matchAll(/"count":(\d+)}/g)].reduce((n, [, more]) => n + Number(more), 0)
+    await until(() => shown() + skipped() === count)
+    t.true(shown() > 0 && skipped() >= 200)
+    t.is(a.metrics().talk.broadcastsDelivered, 0)
+  },
+)
 
 test.serial(
   'slow names the member that update and spread waited for, and their metrics count failures',

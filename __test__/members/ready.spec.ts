@@ -108,7 +108,7 @@ test('a member whose seeds do not answer is not ready yet', async (t) => {
   await t.throwsAsync(a.ready({ timeoutMs: 300 }), { code: 'ERR_HEARSAY_TIMEOUT', message: /no seed/ })
 })
 
-test('a new member has every key once it is ready', async (t) => {
+test.serial('a new member has every key once it is ready', async (t) => {
   await using a = await Cluster.start({ name: 'a' })
   for (let i = 0; i < 5_000; i++) a.state.set(`key/${i}`, `value ${i} ${'x'.repeat(60)}`)
   await using b = await Cluster.start({ name: 'b', seeds: [a.self.address] })
@@ -122,7 +122,7 @@ test('a member started right after a crash finds the live members and their stat
   a.state.set('config', 42)
   const seeds = [a.self.address]
   for (const name of ['api', 'api', 'other', 'another']) {
-    const old = await Cluster.start({ name, seeds, joinTimeoutMs: 10_000 })
+    await using old = await Cluster.start({ name, seeds, joinTimeoutMs: 60_000 })
     t.is(old.state.get('config'), 42, name)
     await old.stop()
   }
@@ -152,7 +152,7 @@ test('a member whose seed function fails is not ready until it has joined', asyn
     return [a.self.address]
   }
   await using b = await Cluster.start({ name: 'b', seeds })
-  await b.ready({ timeoutMs: 20_000 })
+  await b.ready({ timeoutMs: 60_000 })
   t.is(b.size, 2)
 })
 

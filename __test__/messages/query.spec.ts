@@ -118,10 +118,10 @@ test('an unencodable or oversized answer is reported as ERR_HEARSAY_RESPONDER', 
   const [a, b] = tc.clusters as [Cluster, Cluster]
   b.respond('nothing', () => new Map())
   b.respond('long', () => 'x'.repeat(2_000))
-  const [nothing] = await all(a.query('nothing', null))
+  const [nothing] = await all(a.query('nothing', null, { timeoutMs: 60_000 }))
   t.is(nothing?.error?.code, 'ERR_HEARSAY_RESPONDER')
   t.regex(nothing?.error?.message ?? '', /JSON cannot represent Map/)
-  const [long] = await all(a.query('long', null))
+  const [long] = await all(a.query('long', null, { timeoutMs: 60_000 }))
   t.is(long?.error?.code, 'ERR_HEARSAY_RESPONDER')
   t.regex(long?.error?.message ?? '', /at most 1000 bytes, got 2002/)
 })

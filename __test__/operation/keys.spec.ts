@@ -281,33 +281,36 @@ test('a received key is not installed if rotateKeys() has since removed the key 
   t.true((await changeKeys(a, { change: 'install', key: next })).complete, 'a current key can install')
 })
 
-test('changeKeys() rotates the whole cluster with any codec, and names members that missed a step', async (t) => {
-  await using tc = await createPatientCluster(3, { keys: [OLD], codec: 'bytes' })
-  const [a, , c] = tc.clusters as [Cluster, Cluster, Cluster]
-  const [old, fresh] = [keyId(OLD), keyId(NEW)]
-  t.deepEqual(await listKeys(a), {
-    complete: true,
-    of: 3,
-    keys: [{ id: old, members: 3, sealing: 3 }],
-    missing: [],
-  })
-  t.true((await changeKeys(a, { change: 'install', key: NEW })).complete)
-  t.like(await changeKeys(a, { change: 'use', id: fresh }), {
-    complete: true,
-    keys: [
-      { id: fresh, members: 3, sealing: 3 },
-      { id: old, members: 3, sealing: 0 },
-    ],
-  })
-  // Revert one member, as if it had restarted with its old configuration.
-  await c.rotateKeys([OLD, NEW])
-  const early = (await t.throwsAsync(changeKeys(a, { change: 'remove', id: old }))) as HearsayError
-  t.is(early.code, 'ERR_HEARSAY_KEYS')
-  t.regex(early.message, /1 of 3 members encrypt with it/)
-  const forced = await changeKeys(a, { change: 'remove', id: old, force: true })
-  t.false(forced.complete)
-  t.is(forced.missing[0]?.name, 'm2')
-})
+test.serial(
+  'changeKeys() rotates the whole cluster with any codec, and names members that missed a step',
+  async (t) => {
+    await using tc = await createPatientCluster(3, { keys: [OLD], codec: 'bytes' })
+    const [a, , c] = tc.clusters as [Cluster, Cluster, Cluster]
+    const [old, fresh] = [keyId(OLD), keyId(NEW)]
+    t.deepEqual(await listKeys(a), {
+      complete: true,
+      of: 3,
+      keys: [{ id: old, members: 3, sealing: 3 }],
+      missing: [],
+    })
+    t.true((await changeKeys(a, { change: 'install', key: NEW })).complete)
+    t.like(await changeKeys(a, { change: 'use', id: fresh }), {
+      complete: true,
+      keys: [
+        { id: fresh, members: 3, sealing: 3 },
+        { id: old, members: 3, sealing: 0 },
+      ],
+    })
+    // Revert one member, as if it had restarted with its old configuration.
+    await c.rotateKeys([OLD, NEW])
+    const early = (await t.throwsAsync(changeKeys(a, { change: 'remove', id: old }))) as HearsayError
+    t.is(early.code, 'ERR_HEARSAY_KEYS')
+    t.regex(early.message, /1 of 3 members encrypt with it/)
+    const forced = await changeKeys(a, { change: 'remove', id: old, force: true })
+    t.false(forced.complete)
+    t.is(forced.missing[0]?.name, 'm2')
+  },
+)
 
 test('invalid key changes are rejected with their cause', async (t) => {
   await using open = await Cluster.start()
