@@ -309,6 +309,8 @@ jobs:
       - run: npm run setup
       # A million events and ten thousand starts and stops: memory, descriptors and threads stay flat.
       - run: npm run test:system -- soak
+      - run: HEARSAY_SIM_SEEDS=40 npx ava __test__/simulation/claim-histories.spec.ts
+        if: ${{ !cancelled() }}
       - run: npm run test:package -- matrix
       - run: npm run test:package -- runtimes
       - run: npm run release:binaries

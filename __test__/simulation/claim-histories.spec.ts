@@ -3,7 +3,7 @@ import { seeds } from '../support/seeded.js'
 import { type Faults, history, KEYS, Member, meeting, World } from './claim-model.js'
 import { NETWORKS, Regions } from './regions.js'
 
-const { first: FROM, count: SEEDS } = seeds(40)
+const { first: FROM, count: SEEDS } = seeds(12)
 
 const HISTORIES: [string, Faults][] = [
   ['members join, leave, crash and start again', { joins: true }],

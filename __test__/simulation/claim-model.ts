@@ -15,10 +15,12 @@ import { Regions } from './regions.js'
 
 /** Longest time for which a member waits to meet its seeds (C0). */
 const MEET_MAX_MS = 5_250
+/** Shared, because the timer of every request rejects, even after the answer, and stack traces are costly. */
+const GONE = new Error('gone')
 
 function hash(text: string): number {
   let sum = 2166136261
-  for (const char of text) sum = Math.imul(sum ^ char.charCodeAt(0), 16777619)
+  for (let i = 0; i < text.length; i++) sum = Math.imul(sum ^ text.charCodeAt(i), 16777619)
   sum = Math.imul(sum ^ (sum >>> 15), 0x2c1b3c6d)
   return (sum ^ (sum >>> 13)) >>> 0
 }
@@ -93,8 +95,10 @@ export class Member implements ClaimsHost {
       {
         owners: (key, count) =>
           names()
-            .sort((a, b) => hash(key + a) - hash(key + b))
-            .slice(0, count),
+            .map((name) => ({ name, place: hash(key + name) }))
+            .sort((a, b) => a.place - b.place)
+            .slice(0, count)
+            .map(({ name }) => name),
         byAge: names,
         sinceJoinMs: () => world.time - this.#joinedAt,
       },
@@ -220,7 +224,7 @@ export class Member implements ClaimsHost {
       if (to === undefined) return reject(new Error('unknown'))
       const waits = this.waits.get(to) ?? new Set()
       this.waits.set(to, waits)
-      const gone = (): void => reject(new Error('gone'))
+      const gone = (): void => reject(GONE)
       waits.add(gone)
       this.soon(timeoutMs, gone)
       const answer = (verdict: Verdict): void => {
