@@ -83,7 +83,7 @@ test('every @example in a hover text type-checks against the built package', (t)
   }
   writeFileSync(join(app, 'tsconfig.json'), JSON.stringify({ compilerOptions }))
 
-  const tsc = join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc')
+  const tsc = join(ROOT, 'node_modules', 'typescript7', 'bin', 'tsc')
   const { stdout } = spawnSync(process.execPath, [tsc, '--pretty', 'false'], { cwd: app, encoding: 'utf8' })
   const errors = stdout.trim().split(/\r?\n(?=\S)/)
   t.deepEqual(

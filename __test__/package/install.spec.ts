@@ -26,10 +26,13 @@ const root = fileURLToPath(new URL('../..', import.meta.url))
 const folder = mkdtempSync(join(tmpdir(), 'hearsay-install-'))
 /** A repository with the files of this one, also those that are not committed. */
 const repository = join(folder, 'repository')
-const QUIET = ['--no-audit', '--no-fund', '--prefer-offline']
+/** From a full cache, npm would parse the version lists of all optional peers. */
+const QUIET = ['--no-audit', '--no-fund', '--offline', '--cache', join(folder, 'cache')]
 const FROM_GIT = ['--allow-git=root', `git+${pathToFileURL(repository)}`]
 /** The binary is the one that was built here. */
 const BUILT = { HEARSAY_BUILT: root }
+const LEND = `import { lendPackages } from ${JSON.stringify(new URL('../../scripts/release/rehearse/clone.mjs', import.meta.url))}
+  lendPackages(process.cwd())`
 
 function run(program: string, args: string[], cwd: string, env: NodeJS.ProcessEnv = {}): Promise<Ended> {
   const [file = program, ...first] = program === 'npm' ? tools.npm : [program]
@@ -94,6 +97,12 @@ test.before(async () => {
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
     }
   }
+  // npm would install the packages of all tests into its clone, which takes two CPU minutes. A script links those that are here instead.
+  const { devDependencies: _, ...manifest } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+  manifest.scripts.preprepare = 'node lend.mjs'
+  writeFileSync(join(repository, 'package.json'), JSON.stringify(manifest))
+  writeFileSync(join(repository, 'package-lock.json'), '{"lockfileVersion":3,"packages":{}}')
+  writeFileSync(join(repository, 'lend.mjs'), LEND)
   await git('init', '--quiet', '--initial-branch=main')
   await git('add', '--all')
   await git('commit', '--quiet', '--message=All')
@@ -118,7 +127,7 @@ test.serial('npm pack in a clone builds what it packs, and the packed library wo
   t.is(packed.code, 0, packed.stderr)
   const name = readdirSync(repository).find((file) => file.endsWith('.tgz')) ?? ''
   const app = application('from-packed')
-  const ended = await run('npm', ['install', ...QUIET, '--offline', join(repository, name)], app)
+  const ended = await run('npm', ['install', ...QUIET, join(repository, name)], app)
   t.is(ended.code, 0, ended.stderr)
   t.deepEqual(await example(app), SAYS)
 })
@@ -152,15 +161,6 @@ test.serial('npm says what went wrong, also when a script calls it below `npm te
 const unix = process.platform === 'win32' ? test.skip : test.serial
 unix('an installation that cannot build says why, and fails', async (t) => {
   t.timeout(1_800_000)
-  // With one package this ends sooner.
-  const manifest = JSON.parse(readFileSync(join(repository, 'package.json'), 'utf8'))
-  const { esbuild } = manifest.devDependencies
-  writeFileSync(
-    join(repository, 'package.json'),
-    JSON.stringify({ ...manifest, devDependencies: { esbuild } }),
-  )
-  await git('rm', '--quiet', '--cached', 'package-lock.json')
-  await git('commit', '--quiet', '--all', '--message=One package')
   const programs = join(folder, 'programs')
   mkdirSync(programs)
   writeFileSync(join(programs, 'cargo'), '#!/bin/sh\nexit 1\n', { mode: 0o755 })

@@ -1,42 +1,28 @@
-import { execFile } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import test from 'ava'
+import { typeErrors } from './type-errors.js'
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 
-/** What the compiler says of a program that imports these entries, without `skipLibCheck`. */
-function complaints(entries: readonly string[]): Promise<string[]> {
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-types-'))
-  mkdirSync(join(folder, 'node_modules'))
-  symlinkSync(ROOT, join(folder, 'node_modules', 'hearsay'), 'junction')
-  const lines = entries.map((entry, i) => `import * as entry${i} from '${entry}'\nentry${i}\n`)
-  writeFileSync(join(folder, 'program.mts'), lines.join(''))
-  const flags = '--noEmit --strict --target es2022 --module nodenext --types node --experimentalDecorators'
-  const line = [...flags.split(' '), '--typeRoots', join(ROOT, 'node_modules', '@types'), 'program.mts']
-  return new Promise((resolve) => {
-    execFile(
-      process.execPath,
-      [join(ROOT, 'node_modules', 'typescript', 'bin', 'tsc'), ...line],
-      { cwd: folder, maxBuffer: 100_000_000 },
-      (_error, output) => {
-        rmSync(folder, { recursive: true, force: true })
-        // Other packages may have errors of their own.
-        const ours = output.split('\n').filter((text) => !text.includes('node_modules'))
-        resolve(ours.filter((text) => text.includes('error TS')))
-      },
-    )
-  })
-}
-
-test('the declarations of all entries compile without skipLibCheck', async (t) => {
+test('the declarations of all entries compile without skipLibCheck', (t) => {
   t.timeout(600_000)
   const { exports } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
   const entries = Object.keys(exports).filter((name) => name !== './package.json')
   t.true(entries.length > 10)
-  const given = entries.map((name) => `hearsay${name.slice(1)}`)
-  t.deepEqual(await complaints(given), [])
-  t.is((await complaints(['hearsay/missing'])).length, 1, 'the compiler has run')
+  const project = mkdtempSync(join(tmpdir(), 'hearsay-types-'))
+  t.teardown(() => rmSync(project, { recursive: true, force: true }))
+  mkdirSync(join(project, 'node_modules'))
+  symlinkSync(ROOT, join(project, 'node_modules', 'hearsay'), 'junction')
+  const lines = entries.map((name, i) => `export * as entry${i} from 'hearsay${name.slice(1)}'\n`)
+  writeFileSync(join(project, 'program.mts'), lines.join(''))
+  // This error shows that declarations are checked.
+  writeFileSync(join(project, 'control.d.mts'), "export * from 'hearsay/missing'")
+  const args = '--target es2022 --module nodenext --experimentalDecorators program.mts control.d.mts'
+  t.deepEqual(
+    typeErrors(project, args.split(' ')).map((error) => error.replace(/^(control).*(TS\d+).*/, '$1 $2')),
+    ['control TS2307'],
+  )
 })

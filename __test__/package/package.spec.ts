@@ -8,6 +8,7 @@ import { promisify } from 'node:util'
 import test from 'ava'
 import { build } from 'esbuild'
 import { publint } from 'publint'
+import { typeErrors } from './type-errors.js'
 
 interface Packed {
   app: string
@@ -229,16 +230,10 @@ const modules = {
 }
 
 for (const [module, files] of Object.entries(modules)) {
-  test(`its declarations compile in a user's project: module ${module}`, async (t) => {
+  test.serial(`its declarations compile in a user's project: module ${module}`, (t) => {
     t.timeout(600_000)
     for (const [name, text] of Object.entries(consumers)) writeFileSync(join(packed.app, name), text)
-    const tsc = join(root, 'node_modules/typescript/bin/tsc')
-    const types = ['--types', 'node', '--typeRoots', join(root, 'node_modules/@types')]
-    const line = ['--noEmit', '--strict', '--exactOptionalPropertyTypes', '--target', 'es2023', ...types]
-    const lib = ['--lib', 'es2023,esnext.disposable', '--module', module, '--skipLibCheck', 'false']
-    const ended = await exec(process.execPath, [tsc, ...line, ...lib, ...files], { cwd: packed.app }).catch(
-      (failed) => failed,
-    )
-    t.is(ended.stdout, '')
+    const flags = `--exactOptionalPropertyTypes --target es2023 --lib es2023,esnext.disposable --module ${module}`
+    t.deepEqual(typeErrors(packed.app, [...flags.split(' '), ...files]), [])
   })
 }

@@ -1,10 +1,10 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { appendFileSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
+import { fileURLToPath, pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
 
@@ -101,8 +101,11 @@ test('nothing is packed for a release while its texts are of an unpublished vers
 
 test('a release that broke off goes on where it was, whatever npm warns of', async (t) => {
   t.timeout(1_800_000)
-  // @ts-expect-error: a script without types
-  const { packageOf, TARGETS } = await import('../../scripts/release/binaries/targets.mjs')
+  // Each package costs five starts of npm, and two platforms are enough to fail in the middle.
+  const clone = copy('publish')
+  const targets = join(clone, 'scripts/release/binaries/targets.mjs')
+  appendFileSync(targets, 'TARGETS.length = 2\n')
+  const { packageOf, TARGETS } = await import(pathToFileURL(targets).href)
   // @ts-expect-error: a script without types
   const { pack } = await import('../../scripts/release/stage.mjs')
   const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
@@ -131,10 +134,10 @@ test('a release that broke off goes on where it was, whatever npm warns of', asy
     })
     request.on('end', () => {
       if (published.has(name)) return say(403, { error: 'cannot publish over a published version' })
-      if (published.size === 4 && refusals-- > 0) return say(403, { error: 'not now' })
+      if (published.size === 1 && refusals-- > 0) return say(403, { error: 'not now' })
       published.set(name, JSON.parse(body))
-      // The fifth one arrives, but its answer does not.
-      published.size === 5 ? say(403, { error: 'lost' }) : say(201, { ok: true })
+      // The second one arrives, but its answer does not.
+      published.size === 2 ? say(403, { error: 'lost' }) : say(201, { ok: true })
     })
   }).listen(0, '127.0.0.1')
   await new Promise((resolve) => registry.once('listening', resolve))
@@ -153,21 +156,21 @@ test('a release that broke off goes on where it was, whatever npm warns of', asy
   const publish = (...more: string[]): Promise<Ended> =>
     run(
       process.execPath,
-      [join(root, 'scripts/release/main.mjs'), 'publish', '--into', join(folder, 'tarballs'), ...more],
-      root,
+      ['scripts/release/main.mjs', 'publish', '--into', join(folder, 'tarballs'), ...more],
+      clone,
       env,
     )
 
   const broken = await publish()
   t.is(broken.code, 1)
   t.regex(broken.stderr, /was not published; run again: what is there is left alone\n$/)
-  t.is(published.size, 4)
+  t.is(published.size, 1)
   const trial = await publish('--dry-run')
   t.is(trial.code, 0, trial.stderr)
-  t.is(published.size, 4)
+  t.is(published.size, 1)
   const whole = await publish()
   t.is(whole.code, 0, whole.stderr)
-  t.is(whole.stdout.match(/ is published already$/gm)?.length, 4)
+  t.is(whole.stdout.match(/ is published already$/gm)?.length, 1)
   t.deepEqual([...published.keys()].sort(), [...names].sort())
   t.is([...published.keys()].at(-1), 'hearsay')
 })

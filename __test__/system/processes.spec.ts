@@ -4,13 +4,14 @@ import { createSocket } from 'node:dgram'
 import { mkdtemp, readdir, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
 import anyTest, { type ExecutionContext, type TestFn } from 'ava'
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
+import { bundle } from '../support/bundle.js'
 import { freePort } from '../support/ports.mjs'
 import type { Asked, Told } from './member.process.js'
 
+const main = await bundle(new URL('member.process.ts', import.meta.url))
 const test = anyTest as TestFn<{ ends: (() => unknown)[] }>
 
 test.beforeEach((t) => {
@@ -20,9 +21,6 @@ test.beforeEach((t) => {
 test.afterEach.always(async (t) => {
   for (const end of t.context.ends.reverse()) await end()
 })
-
-const main = new URL('member.process.ts', import.meta.url)
-const loader = ['--disable-warning=DEP0205', '--import=@oxc-node/core/register']
 
 interface Process {
   told: Promise<Told>
@@ -64,7 +62,7 @@ function processOf(t: Context, child: ChildProcess | ClusterWorker): Process {
 /** As PM2's fork mode starts them: the same script, arguments and environment each time. */
 function start(t: Context, options: ClusterOptions): Process {
   const env = { ...process.env, MEMBER_OPTIONS: JSON.stringify(options) }
-  return processOf(t, fork(main, { env, execArgv: loader }))
+  return processOf(t, fork(main, { env, execArgv: [] }))
 }
 
 const members = (count: number): { members: number } => ({ members: count })
@@ -92,7 +90,7 @@ test('workers of node:cluster with one name, each on a free port, get names of t
   const seed = await Cluster.start({ name: 'seed', profile: 'local' })
   t.context.ends.push(() => seed.stop())
   const options = { name: 'web', seeds: [seed.self.address], profile: 'local', joinTimeoutMs: 60_000 }
-  cluster.setupPrimary({ exec: fileURLToPath(main), execArgv: loader })
+  cluster.setupPrimary({ exec: main, execArgv: [] })
   const env = { MEMBER_OPTIONS: JSON.stringify(options) }
   const first = processOf(t, cluster.fork(env))
   t.is((await first.told).name, 'web')
@@ -110,7 +108,7 @@ test('worker threads share a port, and a store folder each with its own', async 
   t.context.ends.push(() => rm(folder, { recursive: true, force: true }))
   const port = await freePort()
   const options = { name: 'thread', bind: `127.0.0.1:${port}`, profile: 'local', storage: { path: folder } }
-  const threads = [1, 2, 3].map(() => new Worker(main, { workerData: options, execArgv: loader }))
+  const threads = [1, 2, 3].map(() => new Worker(main, { workerData: options, execArgv: [] }))
   for (const thread of threads) t.context.ends.push(() => thread.terminate())
   for (const told of await Promise.all(threads.map(heard))) t.is(told.error, undefined)
   const answers = threads.map(heard)
