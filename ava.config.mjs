@@ -13,7 +13,13 @@ export default {
   extensions: { ts: 'module' },
   nodeArguments: ['--import=@oxc-node/core/register'],
   require: ['./scripts/test/worker-setup.cjs'],
-  environmentVariables: { npm_config_loglevel: 'notice' },
+  environmentVariables: {
+    npm_config_loglevel: 'notice',
+    // With extra certificates, Node.js parses all certificates when it starts, which triples the cost of a start. A test that downloads
+    // something restores the variable for that child.
+    NODE_EXTRA_CA_CERTS: '',
+    HEARSAY_TEST_CA_CERTS: process.env.NODE_EXTRA_CA_CERTS ?? '',
+  },
   workerThreads: false,
   timeout: '2m',
   // Most tests wait for timers and sockets, so several files share a core. Without this, ava runs two files at a time in CI.

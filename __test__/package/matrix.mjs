@@ -25,10 +25,8 @@ for (const major of wanted) {
   for (const { ok, node: version, name, ms, output } of await runExamples(app, [node]))
     say(ok, `${version} ${name} ${ms} ms${ok ? '' : `\n${output}`}`)
   if (values.ava) {
-    const { code, output } = await run([node, ...tools.ava.slice(1), '--tap'], { collect: true })
-    const count = (pattern) => Number(pattern.exec(output)?.[1] ?? 0)
-    const counts = `${count(/^# pass (\d+)/m)} passed ${count(/^# fail (\d+)/m)} failed`
-    say(code === 0, `Node ${major} ava: ${counts}`)
+    const { code } = await run([node, ...tools.ava.slice(1)], { toStderr: true })
+    say(code === 0, `Node ${major} ava`)
   }
 }
 end()

@@ -18,9 +18,16 @@ test('the example of the README runs from the packed file, as it says', async (t
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
   const npm = (args: string[], cwd: string) => must([...tools.npm, ...args], { cwd })
   const { stdout: packed } = await run(process.execPath, [join(root, 'scripts/release/pack.mjs'), folder])
-  await npm(['init', '-y'], folder)
+  writeFileSync(join(folder, 'package.json'), '{}')
   await npm(
-    ['install', '--offline', '--no-audit', '--no-fund', `./${packed.trim().split('\n').at(-1)}`],
+    [
+      'install',
+      '--offline',
+      '--cache=cache',
+      '--no-audit',
+      '--no-fund',
+      `./${packed.trim().split('\n').at(-1)}`,
+    ],
     folder,
   )
   const installed = JSON.parse(readFileSync(join(folder, 'node_modules/hearsay/package.json'), 'utf8'))
@@ -54,7 +61,7 @@ test('`npm run demo` and `npm test` prepare a new clone themselves', async (t) =
       cwd: clone,
       env: { ...process.env, PATH: clone },
     }).catch((failed) => failed)
-    t.regex(ended.stderr, /the native addon is compiled here, which needs Rust/, line)
+    t.regex(ended.stdout + ended.stderr, /the native addon is compiled here, which needs Rust/, line)
   }
 })
 

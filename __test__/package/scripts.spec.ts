@@ -1,5 +1,14 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  appendFileSync,
+  cpSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
@@ -53,6 +62,116 @@ test('each Rust test program gets its own time', async (t) => {
     { name: 'tests\\heap.rs (heap)', seconds: 0.5 },
   ])
 })
+
+test('a failed or crashed Rust test is reported with its name and reason', async (t) => {
+  const { cargoResults } = await import(pathToFileURL(join(scripts, 'test/cargo-output.mjs')).href)
+  const panic =
+    "thread 'store::adds' (7) panicked at src/store.rs:3:5:\nassertion failed\n  left: 1\n right: 2"
+  const overflow = "thread 'recurses' (8) has overflowed its stack"
+  const output = `     Running unittests src/lib.rs (target/debug/deps/a-1)
+---- store::adds stdout ----
+${'noise\n'.repeat(100)}${panic}
+
+failures:
+    store::adds
+
+test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; finished in 0.01s
+error: test failed, to rerun pass \`-p a --lib\`
+     Running tests/deep.rs (target/debug/deps/deep-1)
+${overflow}
+error: test failed, to rerun pass \`-p a --test deep\`
+
+Caused by:
+  process didn't exit successfully: \`target/debug/deps/deep-1\` (signal: 6, SIGABRT)
+`
+  t.like(cargoResults(output), {
+    passed: 3,
+    failed: 2,
+    skipped: 2,
+    reports: [
+      `store::adds\n${panic}`,
+      `cargo test -p a --test deep\nthe process exited with signal: 6, SIGABRT\n${overflow}`,
+    ],
+  })
+})
+
+/** Runs the part `ava` of `npm test` in a new directory that has only these test files, and no addon. */
+async function runTier(
+  t: ExecutionContext,
+  files: Record<string, string>,
+  config = '',
+): Promise<Ended & { log: string }> {
+  const clone = mkdtempSync(join(tmpdir(), 'hearsay-tier-'))
+  t.teardown(() => rmSync(clone, { recursive: true, force: true }))
+  for (const part of ['scripts', 'package.json', 'ava.config.mjs'])
+    cpSync(join(scripts, '..', part), join(clone, part), { recursive: true })
+  for (const directory of ['ts', '__test__', 'node_modules']) mkdirSync(join(clone, directory))
+  for (const name of ['ava', 'esbuild'])
+    symlinkSync(join(scripts, '../node_modules', name), join(clone, 'node_modules', name), 'junction')
+  appendFileSync(join(clone, 'scripts/test/parts.mjs'), 'delete QUICK.ava.needs\n')
+  appendFileSync(join(clone, 'scripts/test/ava-compiled.config.mjs'), config)
+  for (const [name, text] of Object.entries(files))
+    writeFileSync(join(clone, `__test__/${name}.spec.ts`), `import test from 'ava'\n${text}`)
+  const ended = await node(join(clone, 'scripts/test.mjs'), ['--only', 'ava'])
+  return { ...ended, log: readFileSync(join(clone, '.cache/test-logs/ava.log'), 'utf8') }
+}
+
+/** Code for ava's main process. It runs `action` once a test with the title `started PID` has passed. */
+const onceStarted = (action: string): string => `
+  const { write } = process.stdout
+  process.stdout.write = (text, ...rest) => {
+    const pid = Number(/started (\\d+)/.exec(text)?.[1])
+    if (pid > 0) setImmediate(() => ${action})
+    return write.call(process.stdout, text, ...rest)
+  }`
+
+const FOREVER = 'await new Promise(() => setTimeout(() => {}, 600_000))'
+const STUCK = `test('started ' + process.pid, (t) => t.pass()); test('hangs', async () => { ${FOREVER} })`
+
+test('the summary has the name and reason of each failure, and the log has the output', async (t) => {
+  const files = {
+    plain: `test('differs', (t) => t.is('left', 'right'))
+      test('passes', (t) => { console.log('chatter'); t.pass() })
+      test.skip('skipped', () => {})
+      test('slow', async (t) => { t.timeout(1); await new Promise((done) => setTimeout(done, 50)) })`,
+    uncaught: `test('waits', async () => { setTimeout(() => { throw new Error('from a timer') }); ${FOREVER} })`,
+    killed: STUCK,
+    unloadable: "throw new Error('while loading')",
+    hook: "test.before(() => { throw new Error('no fixture') }); test('needs it', (t) => t.pass())",
+  }
+  const { code, stdout, stderr, log } = await runTier(t, files, onceStarted("process.kill(pid, 'SIGKILL')"))
+  t.is(code, 1)
+  t.regex(stdout, /^FAIL __test__\/plain.spec.ts › differs\n.*\n.*'left'\n.*'right'\n.*plain\.spec\.ts:2\b/m)
+  t.regex(stdout, /› slow\n +Test timeout exceeded/)
+  t.regex(stdout, /› waits\n +uncaught exception: from a timer/)
+  t.regex(stdout, /› hangs\n +the process exited with (SIGKILL|1)/)
+  t.regex(stdout, /unloadable.spec.ts\n +uncaught exception: while loading/)
+  t.regex(stdout, /› before hook(\n .*)+no fixture/)
+  t.regex(stdout, /› needs it\n +did not run/)
+  t.regex(stdout, /\n2 passed, 7 failed, 1 skipped\n$/)
+  t.regex(stderr, /^\[\d+:\d\d\] FAIL ava +2 passed/m)
+  t.is(/ s CPU$/m.test(stdout), process.platform === 'linux')
+  t.notRegex(stdout + stderr, /chatter|passes/)
+  t.regex(log, /chatter/)
+})
+
+/** Expires the timer of this length early. A short timeout could expire before the test has started. */
+const expireTimer = (minutes: number): string => `
+  import { createHook } from 'node:async_hooks'
+  let timer
+  createHook({ init(_id, _type, _trigger, created) {
+    if (Math.round(created._idleTimeout / 60_000) === ${minutes}) timer = created
+  } }).enable()
+  ${onceStarted('timer._onTimeout()')}`
+
+for (const [name, minutes] of Object.entries({ "ava's timeout": 2, 'the watchdog': 3 })) {
+  test(`the summary names a test that hangs until ${name} stops it`, async (t) => {
+    const { code, stdout } = await runTier(t, { stuck: STUCK }, expireTimer(minutes))
+    t.is(code, 1)
+    t.regex(stdout, /^FAIL __test__\/stuck.spec.ts › hangs\n +timed out before the test finished$/m)
+    t.regex(stdout, /\n1 passed, 1 failed, 0 skipped\n$/)
+  })
+}
 
 test('installed from a git URL without Rust, it says what is missing and what to do', async (t) => {
   const clone = mkdtempSync(join(tmpdir(), 'hearsay-clone-'))

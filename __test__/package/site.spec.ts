@@ -22,7 +22,9 @@ ava.before(async (t) => {
   if (process.platform !== 'linux') return
   t.timeout(1_200_000)
   // Not `npm run docs`, whose set-up may reinstall the packages that other tests are using.
-  await promisify(execFile)(process.execPath, [fileURLToPath(new URL('build.mjs', generator))])
+  await promisify(execFile)(process.execPath, [fileURLToPath(new URL('build.mjs', generator))], {
+    env: { ...process.env, NODE_EXTRA_CA_CERTS: process.env.HEARSAY_TEST_CA_CERTS },
+  })
   for (const path of readdirSync(dist, { recursive: true, encoding: 'utf8' }))
     if (/\.\w+$/.test(path))
       site.set(path, /\.(html|md|txt)$/.test(path) ? readFileSync(join(dist, path), 'utf8') : '')
@@ -36,7 +38,7 @@ function brokenLinks(files: Map<string, string>): string[] {
     if (file !== undefined) return !existsSync(join(root, file))
     if (url.origin !== new URL(SITE).origin) return false
     const path = address.slice(SITE.length).replace(/(^|\/)$/, '$1index.html')
-    const text = files.get(path)
+    const text = files.get(path) ?? site.get(path)
     if (!address.startsWith(SITE) || text === undefined) return true
     return Boolean(anchor) && path.endsWith('.html') && !text.includes(` id="${anchor}"`)
   }
@@ -53,12 +55,12 @@ test('every link, anchor and image of the built site has a target', (t) => {
     'gone.html',
     'guides/locks.html#gone',
     '#gone',
-    '/locks.html',
+    '/guides/locks.html',
     `${REPOSITORY}/blob/main/gone.rs`,
   ]
-  const page = [...broken, 'locks.html#guarantees'].map((link) => `<a href="${link}">`).join('')
+  const page = [...broken, 'guides/locks.html#guarantees'].map((link) => `<a href="${link}">`).join('')
   t.deepEqual(
-    brokenLinks(new Map([...site, ['new.html', page]])),
+    brokenLinks(new Map([['new.html', page]])),
     broken.map((link) => `new.html: ${link}`),
   )
 })
@@ -102,11 +104,11 @@ inBrowser('the guarantees and the reference tables fit the width of a phone', as
     route.fulfill({ path: join(dist, route.request().url().slice(SITE.length)) }),
   )
   for (const [name, selector] of Object.entries({
-    guarantees: '.vp-doc ul',
-    'guarantee-tests': '.vp-doc ul',
-    options: 'table',
-    errors: 'table',
-    health: '#problems ~ table.has-prose',
+    'concepts/guarantees': '.vp-doc ul',
+    'contributors/guarantee-tests': '.vp-doc ul',
+    'reference/options': 'table',
+    'reference/errors': 'table',
+    'production/health': '#problems ~ table.has-prose',
   })) {
     await page.goto(`${SITE}${name}.html`, { timeout: 0 })
     const overflows = await page

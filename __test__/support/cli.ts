@@ -1,10 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import { bundle } from './bundle.js'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
 /** The script of the command line. */
-export const main: string = await bundle(new URL('../../ts/cli/main.ts', import.meta.url))
+export const main: string = `${root}dist/cli.cjs`
+const PRELOAD = `--require=${root}scripts/test/unoptimised-wasm.cjs`
 
 /** How a command ended. */
 export interface Told {
@@ -28,7 +28,7 @@ export function start(
   input: string | Uint8Array = '',
 ): Running {
   const { HEARSAY_HTTP: _, HEARSAY_TOKEN: __, HEARSAY_READ_TOKEN: ___, ...rest } = process.env
-  const child = spawn(process.execPath, [main, ...args], { cwd: root, env: { ...rest, ...env } })
+  const child = spawn(process.execPath, [PRELOAD, main, ...args], { cwd: root, env: { ...rest, ...env } })
   const told: Told = { code: null, stdout: '', stderr: '' }
   const waiting = new Set<() => void>()
   child.stdin.on('error', () => {})

@@ -37,6 +37,17 @@ function markWideTables({ tokens }) {
   }
 }
 
+/** Highlights each listing once. VitePress renders a page again for each search index, and the reference repeats many signatures. */
+function cacheHighlighting({ options }) {
+  const { highlight } = options
+  const cache = new Map()
+  options.highlight = (...listing) => {
+    const key = JSON.stringify(listing)
+    if (!cache.has(key)) cache.set(key, highlight(...listing))
+    return cache.get(key)
+  }
+}
+
 /** Renders the pages as GitHub does where VitePress would give their text another meaning. */
 function configure(md) {
   md.core.ruler.push('wide_tables', markWideTables)
@@ -57,7 +68,12 @@ export default defineConfig({
   sitemap: { hostname: SITE },
   metaChunk: true,
   head: [['link', { rel: 'icon', href: 'data:,' }]],
-  markdown: { anchor: { slugify }, attrs: { disable: true }, config: configure },
+  markdown: {
+    anchor: { slugify },
+    attrs: { disable: true },
+    preConfig: cacheHighlighting,
+    config: configure,
+  },
   // The search index is one large chunk, which loads on demand.
   vite: { build: { assetsInlineLimit: 0, chunkSizeWarningLimit: 2_000 } },
   transformPageData(page) {

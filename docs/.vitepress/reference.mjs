@@ -21,7 +21,7 @@ async function generate() {
     tsconfig: join(ROOT, 'tsconfig.json'),
     plugin: [fileURLToPath(import.meta.resolve('typedoc-plugin-markdown'))],
     name: 'API reference',
-    // `npm test` checks the types and the comments.
+    // `npm test` checks the types.
     skipErrorChecking: true,
     out: join(ROOT, OUT),
     entryFileName: 'index',
@@ -32,6 +32,8 @@ async function generate() {
   })
   const project = await app.convert()
   if (project === undefined) throw new Error('typedoc could not read the sources')
+  app.validate(project)
+  if (app.logger.hasWarnings()) throw new Error('typedoc found a missing comment, export or link target')
   for (const module of project.children) module.name = importPath(module.name)
   project.groups[0].children.sort((a, b) => a.name.localeCompare(b.name))
   await app.generateOutputs(project)

@@ -73,7 +73,6 @@ export async function compileTests() {
     bundle: true,
     packages: 'external',
     treeShaking: false,
-    keepNames: true,
     format: 'esm',
     platform: 'node',
     target: 'node20.19',

@@ -3,6 +3,7 @@
 export interface RunOptions {
   captures?: boolean
   collect?: boolean
+  onOutput?: (text: string) => void
   yields?: boolean
   quiet?: boolean
   silent?: boolean
@@ -12,7 +13,7 @@ export interface RunOptions {
 }
 
 export const ROOT: string
-export const tools: Record<'npm' | 'ts' | 'cargo' | 'ava' | 'biome' | 'typecheck' | 'typedoc', string[]>
+export const tools: Record<'npm' | 'ts' | 'cargo' | 'ava' | 'biome' | 'typecheck', string[]>
 export function run(
   line: string[],
   options?: RunOptions,

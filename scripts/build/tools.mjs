@@ -51,7 +51,6 @@ export const tools = {
   typecheck: [process.execPath, join(ROOT, 'node_modules/typescript7/bin/tsc')],
   ava: [process.execPath, join(ROOT, 'node_modules/ava/entrypoints/cli.mjs')],
   biome: [process.execPath, join(ROOT, 'node_modules/@biomejs/biome/bin/biome')],
-  typedoc: [process.execPath, join(ROOT, 'node_modules/typedoc/bin/typedoc')],
   ts: [process.execPath, '--import=@oxc-node/core/register'],
   cargo: ['cargo'],
 }
@@ -60,10 +59,10 @@ export const tools = {
  * Runs a command in the repository, or in `cwd`; `env` adds to the environment. With `asks` it can ask the person at the terminal. With `collect` its output is shown on stderr and also
  * given back, with `quiet` only given back, with `silent` a missing program is not reported either; with `toStderr` everything it
  * prints goes to stderr, so that stdout stays the caller's. With `captures` its stdout is only given back, and its stderr is shown.
- * With `yields` it has the lowest priority. `collect` does not show what `hides` matches.
+ * With `yields` it has the lowest priority. `onOutput` receives the output that is given back, as it arrives.
  *
  * @param {string[]} line
- * @param {{ asks?: boolean, captures?: boolean, collect?: boolean, hides?: RegExp, quiet?: boolean, silent?: boolean, toStderr?: boolean, yields?: boolean, cwd?: string, env?: NodeJS.ProcessEnv }} [options]
+ * @param {{ asks?: boolean, captures?: boolean, collect?: boolean, onOutput?: (text: string) => void, quiet?: boolean, silent?: boolean, toStderr?: boolean, yields?: boolean, cwd?: string, env?: NodeJS.ProcessEnv }} [options]
  * @returns {Promise<{ code: number, output: string, stdout: string }>} `output` is what it wrote to both
  */
 export function run(
@@ -72,7 +71,7 @@ export function run(
     asks = false,
     captures = false,
     collect = false,
-    hides,
+    onOutput,
     quiet = false,
     silent = false,
     toStderr = false,
@@ -103,7 +102,8 @@ export function run(
       stream?.on('data', (text) => {
         output += text
         if (stream === child.stdout) stdout += text
-        if (collect) process.stderr.write(hides === undefined ? text : text.replace(hides, ''))
+        if (collect) process.stderr.write(text)
+        onOutput?.(text)
       })
     }
     child.on('error', (error) => {

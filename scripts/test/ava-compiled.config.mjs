@@ -3,7 +3,14 @@
 import config from '../../ava.config.mjs'
 import { compileTests } from '../build/compile-tests.mjs'
 import { compiledPath } from '../build/tiers.mjs'
+import { recordingConfig } from './ava-results.mjs'
 
 await compileTests()
 
-export default { ...config, files: config.files.map(compiledPath), extensions: ['js'], nodeArguments: [] }
+export default {
+  ...config,
+  ...recordingConfig(),
+  files: config.files.map(compiledPath),
+  extensions: ['js'],
+  nodeArguments: [],
+}

@@ -25,3 +25,45 @@ export function programTimes(output) {
     seconds: Number(seconds[i]?.[1] ?? 0),
   }))
 }
+
+/**
+ * A report for each failed test and each crashed test program: its name on the first line, and then the reason.
+ *
+ * @param {string} output both streams
+ * @returns {{ tests: string[], crashes: string[] }}
+ */
+function failures(output) {
+  const sections = output.matchAll(
+    /^---- ([^\n]*) stdout ----\r?\n(.*?)(?=^---- [^\n]* stdout ----|^failures:)/gms,
+  )
+  // A test may print many lines before it panics.
+  const tests = [...sections].map(([, name, text = '']) => {
+    const reason = text.slice(Math.max(0, text.search(/^thread .* panicked at /m)))
+    return `${name}\n${reason.replace(/^note: run with `RUST_BACKTRACE.*/m, '').trim()}`
+  })
+  const crashes = output.split(/^ +Running /m).flatMap((text) => {
+    const [, status] = /process didn't exit successfully: `.*` \((.*)\)/.exec(text) ?? []
+    const [, target] = /^error: test failed, to rerun pass `(.*)`/m.exec(text) ?? []
+    if (status === undefined || target === undefined) return []
+    const clues = text.match(
+      /(thread '|fatal runtime error|memory allocation of |^test .*(FAILED|has been running)).*/gm,
+    )
+    return [`cargo test ${target}`, `the process exited with ${status}`, ...(clues ?? [])].join('\n')
+  })
+  return { tests, crashes }
+}
+
+/** @type {(output: string) => import('./report.mjs').Results} */
+export function cargoResults(output) {
+  const lines = [...output.matchAll(/^test result: .*?(\d+) passed; (\d+) failed; (\d+) ignored;/gm)]
+  /** @type {(group: number) => number} */
+  const sum = (group) => lines.reduce((total, counts) => total + Number(counts[group]), 0)
+  const { tests, crashes } = failures(output)
+  return {
+    passed: sum(1),
+    failed: sum(2) + crashes.length,
+    skipped: sum(3),
+    reports: [...tests, ...crashes],
+    files: programTimes(output),
+  }
+}

@@ -10,7 +10,8 @@ import {
   SIM_FILES,
 } from '../build/tiers.mjs'
 import { run, tools } from '../build/tools.mjs'
-import { slowTests } from './cargo-output.mjs'
+import { avaResults } from './ava-results.mjs'
+import { cargoResults, slowTests } from './cargo-output.mjs'
 
 const { cargo } = tools
 const git = ['git', '-c', 'safe.directory=*']
@@ -22,14 +23,12 @@ const git = ['git', '-c', 'safe.directory=*']
  * @property {() => Promise<string[] | undefined>} [select] returns further arguments, or undefined if the part cannot run here
  * @property {() => Promise<NodeJS.ProcessEnv | void>} [needs] its set-up, which may return environment variables
  * @property {string[]} [compile] a command that compiles it in advance, at the lowest priority
- * @property {boolean} [isForeground] runs beside the other parts, and prints its output as it arrives
- * @property {boolean} [hasOwnLane] runs beside the other parts, and prints its output at its end
+ * @property {boolean} [isForeground] runs beside the other parts, because it mostly waits
+ * @property {boolean} [hasOwnLane] runs beside all other parts
  * @property {boolean} [yields] runs at the lowest priority, which suits a part that has no timeouts
  * @property {boolean} [isBuild] is listed among the builds, because it mostly compiles
- * @property {RegExp} [passed] with `failed`, finds the numbers of tests in the output; without them the part counts as one test
- * @property {RegExp} [failed]
- * @property {RegExp} [skipped]
- * @property {RegExp} [failure] finds the report of each failed test, which the summary repeats
+ * @property {(output: string, records: string) => Partial<import('./report.mjs').Results>} [results] reads the results so far; without
+ *   it, the part counts as one test
  * @property {string} [hint] what to do if it fails, where its own output does not say so
  * @property {string} [component] the cargo subcommand, if a minimal Rust installation lacks it; rustup then adds it
  */
@@ -39,11 +38,8 @@ const avaPart = (summary, needs, files) => ({
   summary,
   needs,
   isForeground: true,
-  line: [...tools.ava, '--tap', '--config=scripts/test/ava-compiled.config.mjs', ...files.map(compiledPath)],
-  passed: /^# pass (\d+)/gm,
-  failed: /^# fail (\d+)/gm,
-  skipped: /^# skip (\d+)/gm,
-  failure: /^not ok .*(?:\r?\n {2}.*){0,14}/gm,
+  line: [...tools.ava, '--config=scripts/test/ava-compiled.config.mjs', ...files.map(compiledPath)],
+  results: (_output, records) => avaResults(records),
 })
 
 /** @type {(selection: string[]) => string[]} */
@@ -73,18 +69,18 @@ function cargoPart(summary, selection, filter) {
     line: test,
     select: async () => (filter === undefined ? [] : ['--', '--exact', ...(await filter())]),
     compile: [...test, '--no-run'],
-    passed: /^test result: .*?(\d+) passed;/gm,
-    failed: /^test result: .*? (\d+) failed;/gm,
-    skipped: /^test result: .*? (\d+) ignored;/gm,
-    failure: /^---- .* stdout ----(?:\r?\n.*){0,4}/gm,
+    results: cargoResults,
   }
 }
 
-/** Finds the counts in the last line of a script that uses `tally`. */
+/** Reads the last line of a script that uses `tally`. */
 const TALLY = {
-  passed: /^(\d+) passed, /gm,
-  failed: /^\d+ passed, (\d+) failed/gm,
-  skipped: /^\d+ passed, .* (\d+) skipped/gm,
+  /** @type {NonNullable<Part['results']>} */
+  results(output) {
+    const [, passed = 0, failed = 0, skipped = 0] =
+      /^(\d+) passed, (\d+) failed(?:, (\d+) skipped)?/m.exec(output) ?? []
+    return { passed: Number(passed), failed: Number(failed), skipped: Number(skipped) }
+  },
 }
 
 /** @type {(line: string[]) => Promise<boolean>} */
@@ -147,12 +143,6 @@ const REST = {
     yields: true,
     line: [process.execPath, 'scripts/build/lint-workflows.mjs'],
     ...TALLY,
-  },
-  docs: {
-    summary: 'every public name is documented',
-    needs: install,
-    yields: true,
-    line: [...tools.typedoc, '--emit', 'none'],
   },
   targets: {
     summary: 'lint of the Rust code for macOS and Windows',

@@ -9,20 +9,25 @@
  */
 
 /**
- * @typedef {object} Row the result of a part
- * @property {string} name
+ * @typedef {object} Results
  * @property {number} passed
  * @property {number} failed
  * @property {number} skipped
- * @property {number} seconds elapsed, without the set-up
- * @property {string[]} reports of the failed tests
- * @property {Time[]} builds
+ * @property {string[]} reports for each failure, a line with its name, and then the reason
  * @property {Time[]} files
  */
 
-/** The number of failed tests whose reports the summary repeats. */
-const REPORTS_MAX = 10
-const SLOWEST_MAX = 15
+/**
+ * The result of a part. `seconds` leaves out its set-up, and `cpuSeconds` includes it.
+ *
+ * @typedef {Results & Time & { builds: Time[] }} Row
+ */
+
+/** Has the full output of each part, relative to the repository. */
+export const LOGS = '.cache/test-logs'
+
+const REASON_LINES_MAX = 40
+const SLOWEST_MAX = 5
 
 /** @type {(seconds: number) => string} */
 const duration = (seconds) => `${seconds.toFixed(1).padStart(8)} s`
@@ -40,17 +45,37 @@ function printSlowest(title, times) {
   console.log()
 }
 
+/** @type {(row: Row) => string} */
+export function formatRow({ name, passed, failed, skipped, seconds, cpuSeconds }) {
+  const counts = `${String(passed).padStart(5)} passed ${String(failed).padStart(4)} failed ${String(skipped).padStart(4)} skipped`
+  const cpu = cpuSeconds ? `${duration(cpuSeconds)} CPU` : ''
+  return `${failed === 0 ? 'ok  ' : 'FAIL'} ${name.padEnd(10)} ${counts} ${duration(seconds)}${cpu}`
+}
+
 /**
- * Prints the failures, the slowest builds and files, a line for each part, and the totals.
+ * Prints each failure. Consecutive failures with one reason, such as the tests of a crashed file, share it.
+ *
+ * @param {string[]} reports
+ */
+function printFailures(reports) {
+  const failures = reports.map((text) => text.split(/\r?\n/).filter((line) => line.trim() !== ''))
+  for (const [i, [name, ...reason]] of failures.entries()) {
+    console.log(`FAIL ${name}`)
+    if (reason.join() === failures[i + 1]?.slice(1).join()) continue
+    const excess = reason.length - REASON_LINES_MAX
+    if (excess > 0) reason.splice(REASON_LINES_MAX / 2, excess, `… ${excess} more lines in the log`)
+    console.log(reason.map((line) => `    ${line.replace(/^(.{300}).+/, '$1…')}\n`).join(''))
+  }
+}
+
+/**
+ * Prints the slowest builds and files, the failures, a line for each part, and the totals.
  *
  * @param {Row[]} rows
  * @returns {boolean} whether nothing has failed
  */
 export function report(rows) {
-  // The original reports are thousands of lines further up, and a CI page may show only the end.
-  const failures = rows.flatMap(({ reports }) => reports).slice(0, REPORTS_MAX)
-  for (const text of failures) process.stderr.write(`\n${text.replace(/^(.{300}).+/gm, '$1…')}\n`)
-  process.stderr.write('\n')
+  console.log()
   printSlowest(
     'slowest builds',
     rows.flatMap(({ builds }) => builds),
@@ -59,15 +84,12 @@ export function report(rows) {
     'slowest files',
     rows.flatMap(({ files }) => files),
   )
-  const total = { passed: 0, failed: 0, skipped: 0 }
-  for (const { name, passed, failed, skipped, seconds } of rows) {
-    total.passed += passed
-    total.failed += failed
-    total.skipped += skipped
-    const counts = `${String(passed).padStart(5)} passed ${String(failed).padStart(4)} failed ${String(skipped).padStart(4)} skipped`
-    console.log(`${failed === 0 ? 'ok  ' : 'FAIL'} ${name.padEnd(12)} ${counts} ${duration(seconds)}`)
-  }
-  for (const text of failures) console.log(text.split(/\r?\n/)[0])
-  console.log(`${total.passed} passed, ${total.failed} failed, ${total.skipped} skipped`)
-  return total.failed === 0
+  printFailures(rows.flatMap(({ reports }) => reports))
+  for (const row of rows) console.log(formatRow(row))
+  /** @type {(field: 'passed' | 'failed' | 'skipped' | 'cpuSeconds') => number} */
+  const total = (field) => rows.reduce((sum, row) => sum + (row[field] ?? 0), 0)
+  if (total('cpuSeconds') > 0) console.log(`CPU time with builds: ${Math.round(total('cpuSeconds'))} s`)
+  console.log(`full output: ${LOGS}`)
+  console.log(`${total('passed')} passed, ${total('failed')} failed, ${total('skipped')} skipped`)
+  return total('failed') === 0
 }

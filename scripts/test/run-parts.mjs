@@ -1,29 +1,26 @@
 // @ts-check
 // Runs parts of a tier, counts their tests, and measures their builds and files.
-import { readFileSync, writeFileSync } from 'node:fs'
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { takeBuildTimes } from '../build/setup.mjs'
-import { run, temporary, tools } from '../build/tools.mjs'
-import { programTimes } from './cargo-output.mjs'
+import { ROOT, run, temporary, tools } from '../build/tools.mjs'
+import { childCpuMeter } from './cpu-time.cjs'
 import { succeeds } from './parts.mjs'
+import { showBuilding, showFinished, showRunning } from './progress.mjs'
+import { LOGS } from './report.mjs'
 
 /** @import { Part } from './parts.mjs' */
 /** @import { Row, Time } from './report.mjs' */
 
-/** Has a file for each part, to which its test processes append their times. */
-const TIMES = temporary('times')
+/** Has a file for each part, to which ava and its test processes append their results. */
+const RECORDS = temporary('records')
 
-/** ava prints such a line for each hook that passes. */
-const PASSED_HOOK = /^# .* hook for .*\n/gm
+const CARGO_PROGRESS = /^ +(Compiling|Checking|Downloading|Downloaded) .*\n/gm
+
+const withCpuTime = childCpuMeter()
 
 /** @type {(began: number) => number} */
 const secondsSince = (began) => (performance.now() - began) / 1_000
-
-/** @type {(text: string, pattern?: RegExp) => number} */
-const sum = (text, pattern) =>
-  pattern === undefined
-    ? 0
-    : [...text.matchAll(pattern)].reduce((total, [, count]) => total + Number(count), 0)
 
 /** @type {(name: string, fields: Partial<Row>) => Row} */
 export const row = (name, fields) => ({
@@ -40,7 +37,7 @@ export const row = (name, fields) => ({
  * @returns {Promise<Row>}
  */
 async function runPart(name, part, env) {
-  const { line, compile, component, hint, isForeground = false, yields = false } = part
+  const { line, compile, component, hint, yields = false } = part
   if (component !== undefined && !(await succeeds([...tools.cargo, component, '--version'])))
     await run(['rustup', 'component', 'add', name], { toStderr: true })
   /** @type {Time[]} */
@@ -54,57 +51,55 @@ async function runPart(name, part, env) {
   const selected = part.select === undefined ? [] : await part.select()
   if (selected === undefined) return row(name, { skipped: 1 })
 
-  const times = join(TIMES, name)
-  writeFileSync(times, '')
-  const heading = `\n--- ${name}\n`
-  if (isForeground) process.stderr.write(heading)
-  const options = {
+  const [log, records] = [join(ROOT, LOGS, `${name}.log`), join(RECORDS, name)]
+  mkdirSync(join(ROOT, LOGS), { recursive: true })
+  for (const file of [log, records]) writeFileSync(file, '')
+  const results = () => part.results?.(readFileSync(log, 'utf8'), readFileSync(records, 'utf8'))
+  showRunning(name, () => results() ?? {})
+  const { code, output } = await run([...line, ...selected], {
     quiet: true,
-    collect: isForeground,
-    hides: PASSED_HOOK,
+    onOutput: (text) => appendFileSync(log, text),
     yields,
-    env: { ...env, HEARSAY_TEST_TIMES: times },
-  }
-  const { code, output } = await run([...line, ...selected], options)
-  if (!isForeground) process.stderr.write(`${heading}${output}---\n`)
-  if (code !== 0 && hint !== undefined) process.stderr.write(`${hint}\n`)
+    env: { ...env, HEARSAY_TEST_RECORDS: records },
+  })
 
   const seconds = secondsSince(began)
-  const passed = part.passed === undefined ? Number(code === 0) : sum(output, part.passed)
-  const [failed, skipped] = [sum(output, part.failed), sum(output, part.skipped)]
-  const avaFiles = readFileSync(times, 'utf8').match(/.+/g) ?? []
-  return row(name, {
-    passed,
-    failed: Math.max(failed, Number(code !== 0 || passed + failed + skipped === 0)),
-    skipped,
+  const result = row(name, {
+    ...(results() ?? { passed: Number(code === 0) }),
     seconds,
-    reports: (part.failure && output.match(part.failure)) ?? [],
     builds: part.isBuild ? [{ name, seconds }] : builds,
-    files: [...avaFiles.map((text) => JSON.parse(text)), ...programTimes(output)],
   })
+  if (code !== 0 || result.passed + result.skipped === 0) result.failed ||= 1
+  if (result.failed > 0 && result.reports.length === 0) {
+    const reason = code === 0 ? 'ran no tests' : `exited with ${code}`
+    result.reports.push([name, hint ?? reason, output.replace(CARGO_PROGRESS, '')].join('\n'))
+  }
+  return result
 }
 
-/**
- * Runs the set-up of each part, and then the part.
- *
- * @param {[string, Part][]} parts
- * @returns {Promise<Row[]>}
- */
+/** @type {(name: string, part: Part) => Promise<Row>} */
+async function setUpAndRun(name, part) {
+  showBuilding(name)
+  let env
+  try {
+    env = (await part.needs?.()) ?? {}
+  } catch (error) {
+    // Without its set-up, the part would test an old addon or none.
+    const reports = [`set-up of ${name}\n${error instanceof Error ? error.message : error}`]
+    return row(name, { failed: 1, reports })
+  }
+  const builds = takeBuildTimes()
+  const result = await runPart(name, part, env)
+  return { ...result, builds: [...builds, ...result.builds] }
+}
+
+/** @type {(parts: [string, Part][]) => Promise<Row[]>} */
 async function runInOrder(parts) {
   const rows = []
   for (const [name, part] of parts) {
-    let env
-    try {
-      env = (await part.needs?.()) ?? {}
-    } catch (error) {
-      // Without its set-up, the part would test an old addon or none.
-      process.stderr.write(`set-up of ${name}: ${error instanceof Error ? error.message : error}\n`)
-      rows.push(row(name, { failed: 1 }))
-      continue
-    }
-    const builds = takeBuildTimes()
-    const result = await runPart(name, part, env)
-    rows.push({ ...result, builds: [...builds, ...result.builds] })
+    const result = await withCpuTime(() => setUpAndRun(name, part))
+    showFinished(result)
+    rows.push(result)
   }
   return rows
 }

@@ -61,10 +61,11 @@ export class Traffic {
     const frames = [
       ...String(new Error().stack)
         .replaceAll('\\', '/')
-        .matchAll(/\/ts\/([\w/-]+\.ts):(\d+:\d+)/g),
+        .matchAll(/\/ts\/([\w/-]+)\.[jt]s:(\d+:\d+)/g),
     ]
-    const [, file, position = ''] = frames.find(([, name]) => !name?.startsWith('messages/')) ?? []
-    if (file === undefined) return handler as never
+    const [, module, position = ''] = frames.find(([, name]) => !name?.startsWith('messages/')) ?? []
+    if (module === undefined) return handler as never
+    const file = `${module}.ts`
     this.callers.set(file, (this.callers.get(file) ?? new Set<string>()).add(position))
     const id = `${kind} ${space?.prefix ?? ''}${topic}`
     const listened = this.listened.get(id) ?? { kind, topic, space, payloads: [], answers: [] }
