@@ -1,5 +1,7 @@
 import { EventEmitter } from 'node:events'
 import test from 'ava'
+import { Memory } from '../../ts/cache/memory.js'
+import { Owner } from '../../ts/cache/owner.js'
 import { Peers } from '../../ts/cache/peers.js'
 import type { CacheCluster } from '../../ts/cache/types.js'
 import { type Reply, readRequest, toBytes } from '../../ts/cache/wire.js'
@@ -16,7 +18,7 @@ function handshakes(
   answer: (name: string, times: number) => Known | Promise<Known>,
   isDead: (name: string) => boolean = () => false,
   clock = new Clock(),
-): { peers: Peers; steps: string[] } {
+) {
   // The timers of a cache do not keep the process alive.
   const alive = setInterval(() => {}, 1_000)
   const steps: string[] = []
@@ -54,7 +56,7 @@ function handshakes(
     arrived: note('arrived'),
   })
   void peers.handshakes.settled.finally(() => clearInterval(alive))
-  return { peers, steps }
+  return { peers, steps, members }
 }
 
 const known = (name: string, names: string[]): Known => ({
@@ -126,4 +128,89 @@ test('a member stops waiting for a dead member once its peers no longer list it'
   const { peers, steps } = handshakes(['a', 'dead'], answer, (name) => name === 'dead')
   await peers.handshakes.settled
   t.deepEqual(steps.slice(0, 3), ['hello a', 'hello a', 'open'])
+})
+
+test('peers own no keys until they know each other, even if one started caching after its reply', async (t) => {
+  let ownersMeanwhile: unknown[] = []
+  const { peers } = handshakes(['starting', 'alone'], (name, times) => {
+    if (name === 'starting') return { ...known(name, ['me']), isSettled: false }
+    if (times === 1) peers.arrived('starting', 'run of starting')
+    else ownersMeanwhile = [...ownersOf(peers)]
+    return known(name, times === 1 ? [] : ['starting'])
+  })
+  await peers.handshakes.settled
+  t.deepEqual(ownersMeanwhile, [undefined])
+  t.deepEqual([...ownersOf(peers)].sort(), ['alone', 'me', 'starting'])
+})
+
+/**
+ * Starts a member whose two peers are not caching yet. `meet` delivers the handshake of a member that has been
+ * caching in a separate group with `others` peers, and returns the reply.
+ */
+async function groupOfThree() {
+  let hasMet = false
+  const { peers, steps } = handshakes(
+    ['a', 'b', 'apart'],
+    (name) => ({ ...known(name, ['a', 'b']), isSettled: false }),
+    (name) => name === 'apart' && !hasMet,
+  )
+  await peers.handshakes.settled
+  steps.length = 0
+  const meet = (others: number): Reply => {
+    hasMet = true
+    const { digests } = peers.roster
+    return peers.handshakes.handleHello('apart', { ...known('apart', []), ask: 'hello', digests, others })
+  }
+  return { peers, steps, meet }
+}
+
+test('a member that meets a larger group repeats its handshakes, and then clears all caches', async (t) => {
+  const { peers, steps, meet } = await groupOfThree()
+  meet(3)
+  await peers.handshakes.settled
+  t.deepEqual(steps.slice(0, 6), ['close', 'hello a', 'hello b', 'hello apart', 'clear', 'open'])
+})
+
+test('the size of a group includes the peers that are not caching yet', async (t) => {
+  const { steps, meet } = await groupOfThree()
+  t.like(meet(1), { others: 2 })
+  t.deepEqual(steps, ['forget'])
+})
+
+test('a member that repeats its handshakes still reports that it was caching', async (t) => {
+  const { peers, meet } = await groupOfThree()
+  peers.handshakes.restartHandshakes()
+  // Otherwise the other group would keep the values that this member deleted before they met.
+  t.like(meet(1), { isSettled: true, others: 2 })
+  await peers.handshakes.settled
+})
+
+test('repeated handshakes include a peer that is not listed as a member yet', async (t) => {
+  const clock = new Clock()
+  const { peers, steps, members } = handshakes([], (name) => known(name, []), undefined, clock)
+  await peers.handshakes.settled
+  peers.addPeer('early', 'run of early')
+  clock.pause = async () => void members.push({ name: 'early', id: 'run of early', liveness: 'alive' })
+  peers.handshakes.restartHandshakes()
+  await peers.handshakes.settled
+  t.deepEqual(steps.slice(0, 4), ['open', 'close', 'hello early', 'open'])
+})
+
+test('an owner that may have missed deletes shares no running load and no value of a former owner', async (t) => {
+  const { peers } = handshakes(['former'], (name) => known(name, []))
+  await peers.handshakes.settled
+  peers.requests.request = async () => ({ is: 'value', text: '1', leftMs: 600_000, staleMs: 0, tags: [] })
+  const memory = new Memory(1_000_000, 0)
+  const owner = new Owner(new Clock(), memory, peers)
+  const serve = async (key: string) => (await owner.serve({ ask: 'get', key, canLoad: true })).is
+  memory.open()
+  owner.startOwning(600_000)
+  t.is(await serve('before'), 'value')
+  const during = serve('during')
+  memory.close()
+  t.is(await during, 'load')
+  t.is(await serve('after'), 'load')
+  const second = serve('after')
+  t.is(owner.waits, 0)
+  t.is(await second, 'load')
 })

@@ -133,6 +133,74 @@ test.serial('a member that reports no blocks is probed and then skipped', async 
   t.deepEqual(await readAll(blocked), Array(KEYS.length).fill(2))
 })
 
+test.serial('a delete keeps waiting for a slow member that answers the probe', async (t) => {
+  const { a, blocked: slow, within } = await start(t)
+  const backlog = deferred<void>()
+  // The handshake after its reset would also show that it runs.
+  a.intercept = async () => ({ is: 'done' })
+  slow.intercept = async (request, answer) => {
+    if (request.ask === 'drop') await backlog.promise
+    return answer(request)
+  }
+  const deleted = a.cache.delete(KEYS)
+  t.is(await within(7_000, deleted), 'pending')
+  backlog.resolve()
+  t.is(await within(500, deleted), undefined)
+})
+
+for (const sign of ['sends a request', 'reconnects']) {
+  test.serial(`a member that was mistaken for blocked receives deletes once it ${sign}`, async (t) => {
+    const { a, blocked: away, within, readAll } = await start(t)
+    // Only the reset command gets through, as when a partition starts just after it.
+    a.intercept = async () => ({ is: 'done' })
+    away.intercept = () => new Promise(() => {})
+    t.is(await within(6_000, a.cache.delete('missed')), undefined)
+    const deleted = new Set<string>()
+    a.intercept = undefined
+    away.intercept = (request, answer) => {
+      if (request.ask === 'drop') for (const key of request.drop.keys) deleted.add(key)
+      return answer(request)
+    }
+    if (sign === 'reconnects') {
+      away.side = 1
+      a.loses(away, 'memberDied')
+      away.side = 0
+      a.findsAgain(away)
+    } else await readAll(away)
+    t.is(await within(500, a.cache.delete('later')), undefined)
+    t.deepEqual([...deleted], ['later'])
+  })
+}
+
+test.serial('a delete stops waiting for a peer that crashed before it was listed as a member', async (t) => {
+  const { world, join, a, within } = await start(t)
+  a.sees = () => {}
+  const unlisted = join()
+  await world.run(500)
+  unlisted.crash()
+  const deleted = a.cache.delete(KEYS)
+  t.is(await within(500, deleted), 'pending')
+  t.is(await within(3_000, deleted), undefined)
+})
+
+test.serial('a delete removes a copy from an owner that crashed before it answered', async (t) => {
+  const { world, database, a, b, blocked: owner, within } = await start(t)
+  let ownedKey = ''
+  owner.intercept = (request, answer) => {
+    if (request.ask === 'get') ownedKey = request.key
+    return answer(request)
+  }
+  await within(500, Promise.all(KEYS.map((key) => b.cache.get(`new ${key}`))))
+  owner.intercept = (request, answer) => (request.ask === 'drop' ? new Promise(() => {}) : answer(request))
+  database.version = 2
+  const deleted = a.cache.delete(ownedKey)
+  await world.run(200)
+  t.is(await within(200, b.cache.get(ownedKey)), 1)
+  owner.crash()
+  t.is(await within(1_000, deleted), undefined)
+  t.is(await within(500, b.cache.get(ownedKey)), 2)
+})
+
 for (const [what, leaves] of [
   ['handed over by a live member', false],
   ['handed over by a leaving member', true],

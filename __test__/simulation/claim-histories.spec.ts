@@ -147,19 +147,66 @@ test.serial('claims must wait until the members have met', async (t) => {
   t.true([...trues.values()].some((members) => members.length > 1))
 })
 
-test('a member that leaves in the middle of a decision leaves the key to somebody else', async (t) => {
-  // In these histories others hear of its attempts late, when its name belongs to another process.
-  for (const seed of [389, 1_465]) {
-    const world = await history(seed, { joins: true, pauses: true })
-    for (const key of KEYS) {
-      if (!world.lost.has(key)) t.is(world.trues.get(key)?.length, 1, `seed ${seed}: '${key}'`)
-    }
+/** Starts three members, and returns them in their order on the ring for the key `job`. */
+async function votersOfJob() {
+  const world = settled(1, 3)
+  await world.run(5_000)
+  const names = world.members[0]?.owners('job', 3) ?? []
+  const [owner, voter, claimant] = names.map((name) => world.members[Number(name.slice(1))]) as [
+    Member,
+    Member,
+    Member,
+  ]
+  const attempt = { key: 'job', id: `${claimant.name} call/1`, ttlMs: 3_600_000 }
+  return { world, owner, voter, claimant, attempt }
+}
+
+test('a grant that is handed over late does not revive a withdrawn attempt', async (t) => {
+  const { world, owner, voter, attempt } = await votersOfJob()
+  await voter.claims.answer({ ask: 'forget', ...attempt })
+  await voter.claims.answer({ ask: 'grant', ...attempt })
+  world.at(0, () => world.claim(owner, 'job'))
+  await world.run()
+  t.deepEqual(world.trues.get('job'), [owner.name])
+})
+
+test('an owner does not grant an attempt that is released while the voters commit', async (t) => {
+  const { owner, attempt } = await votersOfJob()
+  owner.request = async (_name, { ask }) => {
+    if (ask === 'grant') await owner.claims.answer({ ask: 'release', ...attempt })
+    return 'yes'
   }
+  t.is(await owner.claims.answer({ ask: 'claim', ...attempt, members: 1, withinMs: 1_000 }), 'later')
+})
+
+test('an owner that leaves during its own claim withdraws it from voters that are off its ring', async (t) => {
+  const { world, owner, voter } = await votersOfJob()
+  const received: string[] = []
+  owner.request = (name, { ask }) => {
+    if (name === voter.name) received.push(ask)
+    return ask === 'grant' ? new Promise(() => {}) : Promise.resolve('yes')
+  }
+  world.at(0, () => world.claim(owner, 'job'))
+  await world.run(100)
+  owner.forget(voter)
+  world.end(owner.order, false)
+  t.deepEqual(received, ['agree', 'grant', 'forget'])
 })
 
 test('the unused grant of a member that has left expires on members that never knew it', async (t) => {
-  const world = await history(25, { joins: true }, new Regions(25))
-  t.is(world.trues.get('job 0')?.length, 1)
+  const { world, voter, claimant, attempt } = await votersOfJob()
+  world.end(claimant.order, false)
+  await world.run(500)
+  const joined = world.start()
+  await world.run(500)
+  t.is(await voter.claims.answer({ ask: 'grant', ...attempt }), 'yes')
+  world.end(voter.order, false)
+  await world.run(500)
+  const competing = { ask: 'agree', key: 'job', id: `${joined.name} call/1` } as const
+  t.is(await joined.claims.answer({ ...competing, owners: joined.owners('job', 3) }), 'later')
+  world.at(0, () => world.claim(joined, 'job'))
+  await world.run()
+  t.deepEqual(world.trues.get('job'), [joined.name])
 })
 
 test('a key is not granted again if all who decided crash at the moment in which its claimant hears of it', async (t) => {
