@@ -8,6 +8,7 @@ import { type Cluster, HearsayError } from '../../ts/index.js'
 import type { RateLimitOptions } from '../../ts/integrations/rate-limit/counters.js'
 import { Counts, type Hit } from '../../ts/integrations/rate-limit/counts.js'
 import { fastifyStore, HearsayStore } from '../../ts/integrations/rate-limit.js'
+import { responsivenessOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
@@ -16,14 +17,44 @@ import { until } from '../support/until.js'
 const KEYS = Array.from({ length: 40 }, (_, n) => `client ${n}`)
 
 /** A long timeout, because busy machines respond slowly. */
-const PATIENT = { timeoutMs: 20_000 }
+const PATIENT = { timeoutMs: 60_000 }
 
-function stores(clusters: readonly Cluster[], options?: RateLimitOptions): Store[] {
-  return clusters.map((cluster) => {
-    const store = new HearsayStore(cluster, { ...PATIENT, ...options })
-    store.init({ windowMs: 600_000, limit: 100 })
-    return store
-  })
+const READ = { act: 'read', windowMs: 0, max: 0, over: 'nothing' }
+
+const spaceOf = (cluster: Cluster) => cluster.namespace('rate-limit', { codec: 'json' })
+
+/**
+ * Waits until no peer holds a report of an earlier block of these members. It would say that they run no limiter,
+ * so the peer would own their keys too.
+ */
+const untilLimitersKnown = (clusters: readonly Cluster[]): Promise<unknown> =>
+  Promise.all(
+    clusters.map((cluster) =>
+      until(
+        () => responsivenessOf(cluster).ownEpisode() === 0 || nativeOf(cluster).blockedLoops().isResumeKnown,
+      ),
+    ),
+  )
+
+async function stores(clusters: readonly Cluster[], options?: RateLimitOptions): Promise<Store[]> {
+  const created = clusters.map((cluster) => new HearsayStore(cluster, { ...PATIENT, ...options }))
+  for (const store of created) store.init({ windowMs: 600_000, limit: 100 })
+  await untilLimitersKnown(clusters)
+  return created
+}
+
+/** Extends the fixed timeouts of handovers. Returns a set that collects the keys that have been handed over. */
+function watchHandovers(clusters: readonly Cluster[]): Set<string> {
+  const keys = new Set<string>()
+  for (const space of clusters.map(spaceOf)) {
+    const request = space.request.bind(space)
+    space.request = (async (member: string, topic: string, payload: [string][], options?: object) => {
+      const answer = await request(member, topic, payload, { ...options, ...PATIENT })
+      if (topic === 'take') for (const [key] of payload) keys.add(key)
+      return answer
+    }) as typeof request
+  }
+  return keys
 }
 
 const hits = async (store: Store, key: string): Promise<number> => (await store.increment(key)).totalHits
@@ -31,8 +62,9 @@ const hits = async (store: Store, key: string): Promise<number> => (await store.
 staggerTests()
 
 test('servers share their counts, and continue from them when an owner dies', async (t) => {
-  await using tc = await createTestCluster(3)
-  const [a, b, c] = stores(tc.clusters) as [Store, Store, Store]
+  await using tc = await createPatientCluster(3)
+  watchHandovers(tc.clusters)
+  const [a, b, c] = (await stores(tc.clusters)) as [Store, Store, Store]
   for (const key of KEYS) {
     t.is(await hits(a, key), 1)
     t.is(await hits(b, key), 2)
@@ -62,15 +94,18 @@ test('servers share their counts, and continue from them when an owner dies', as
 test('a burst of hits after an outage adds the locally counted hits once', async (t) => {
   await using tc = await createPatientCluster(2)
   const [caller, owner] = tc.clusters as [Cluster, Cluster]
-  const [a, b] = stores(tc.clusters) as [Store, Store]
-  const [impatient] = stores([caller], { timeoutMs: 20 }) as [Store]
+  const [a, b] = (await stores(tc.clusters)) as [Store, Store]
+  const [impatient] = (await stores([caller], { timeoutMs: 20 })) as [Store]
   const ring = caller.ring()
   const [key = '', lost = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
   t.is(await hits(b, key), 1)
 
   tc.partition([0], [1])
-  // After one timeout, the caller skips the owner.
-  await hits(impatient, lost)
+  // After one timeout, the caller skips the owner. No hit times out while the owner reports a block.
+  await until(async () => {
+    await hits(impatient, lost)
+    return responsivenessOf(caller).isOverdue('rateLimit', owner.self.name)
+  })
   for (let n = 1; n <= 5; n++) t.is(await hits(a, key), n)
   await hits(b, probe)
   tc.heal()
@@ -80,9 +115,61 @@ test('a burst of hits after an outage adds the locally counted hits once', async
   t.is((await b.get?.(key))?.totalHits, 1 + 5 + 10)
 })
 
+for (const late of ['announcement', 'query of the owner', 'response'] as const)
+  test(`locally counted hits survive a late ${late}`, async (t) => {
+    await using tc = await createPatientCluster(2)
+    const [caller, owner] = tc.clusters as [Cluster, Cluster]
+    const handedOver = watchHandovers(tc.clusters)
+    const [a, b] = (await stores(tc.clusters)) as [Store, Store]
+    const ring = caller.ring()
+    const key = KEYS.find((one) => ring.owner(one) === owner.self.name) as string
+    for (const count of [1, 2, 3]) t.is(await hits(b, key), count)
+
+    const response = late === 'response' && a.get?.(key)
+    const view = responsivenessOf(caller)
+    view.markOverdue('rateLimit', owner.self.name, () => new Promise(() => {}))
+    for (const count of [1, 2]) t.is(await hits(a, key), count)
+    const send = (flags: object) =>
+      spaceOf(owner).request(caller.self.name, 'count', { ...READ, key, ...flags })
+    if (late === 'announcement')
+      await Promise.all([send({ isOpening: true }), until(() => handedOver.has(key))])
+    else await (response || send({ isPassedOn: true }))
+    view.clearOverdue('rateLimit', owner.self.name)
+    t.deepEqual([await hits(a, key), await hits(a, key)], [6, 7])
+  })
+
+test('an announcement overrides an earlier report that its sender runs no limiter', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [former, owner] = tc.clusters as [Cluster, Cluster]
+  const [a] = (await stores([former])) as [Store]
+  const ring = former.ring()
+  const key = KEYS.find((one) => ring.owner(one) === owner.self.name) as string
+  responsivenessOf(former).report = () => ({ id: owner.self.id, episode: 1, forMs: 900, uses: () => false })
+  t.is(await hits(a, key), 1)
+  const [b] = (await stores([owner])) as [Store]
+  await spaceOf(owner).request(former.self.name, 'count', { ...READ, key, isOpening: true }, PATIENT)
+  for (const count of [2, 4]) t.deepEqual([await hits(a, key), await hits(b, key)], [count, count + 1])
+})
+
+test('a handover includes locally counted hits if the client is blocked or the server leaves', (t) => {
+  const handOver = (points: number, isLeaving: boolean) => {
+    const counts = new Counts()
+    counts.max = 1
+    counts.apply(
+      { act: 'add', key: 'k', windowMs: 600_000, max: 0, over: 'nothing', limit: 5, points },
+      'a',
+      true,
+    )
+    return [counts.handOver('k', isLeaving).hits, counts.find('k')?.alone]
+  }
+  t.deepEqual(handOver(5, false), [0, 5])
+  t.deepEqual(handOver(6, false), [6, 0])
+  t.deepEqual(handOver(5, true), [5, 0])
+})
+
 /** Makes the next request of a member's limiter time out. Returns a function that delivers it late. */
 function holdNextRequest(cluster: Cluster): () => Promise<unknown> {
-  const space = cluster.namespace('rate-limit', { codec: 'json' })
+  const space = spaceOf(cluster)
   const { request } = space
   let held: Parameters<typeof request>
   space.request = async (...args) => {
@@ -97,7 +184,7 @@ for (const isLateFirst of [true, false])
   test(`hits that time out count once if they arrive ${isLateFirst ? 'before' : 'after'} later hits`, async (t) => {
     await using tc = await createPatientCluster(2)
     const [caller, owner] = tc.clusters as [Cluster, Cluster]
-    const [a, b] = stores(tc.clusters) as [Store, Store]
+    const [a, b] = (await stores(tc.clusters)) as [Store, Store]
     const ring = caller.ring()
     const [key = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
     await hits(b, probe)
@@ -116,39 +203,42 @@ for (const isLateFirst of [true, false])
     t.is((await b.get?.(key))?.totalHits, 5)
   })
 
-test('a hit counts once if its silent owner is declared dead, and then gets the request', async (t) => {
-  await using tc = await createTestCluster(2)
-  const [caller, owner] = tc.clusters as [Cluster, Cluster]
-  const [a, b] = stores(tc.clusters) as [Store, Store]
-  const ring = caller.ring()
-  const [key = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
-  await hits(b, probe)
-  await hits(a, probe)
+test.serial(
+  'a hit counts once if its silent owner is declared dead, and then gets the request',
+  async (t) => {
+    await using tc = await createTestCluster(2)
+    const [caller, owner] = tc.clusters as [Cluster, Cluster]
+    const [a, b] = (await stores(tc.clusters)) as [Store, Store]
+    const ring = caller.ring()
+    const [key = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
+    await hits(b, probe)
+    await hits(a, probe)
 
-  const space = caller.namespace('rate-limit', { codec: 'json' })
-  const { request } = space
-  let held: Parameters<typeof request>
-  const deliver = () => space.request(...held)
-  space.request = async (...args) => {
-    held = args
-    space.request = request
-    tc.partition([0], [1])
-    await until(() => caller.size === 1)
-    throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'declared dead', { mayHaveRun: true })
-  }
-  t.is(await hits(a, key), 1)
-  tc.heal()
-  const latest = await hits(b, probe)
-  await until(async () => caller.size === 2 && (await a.get?.(probe))?.totalHits === latest)
-  await a.get?.(key)
-  await deliver()
-  t.is((await b.get?.(key))?.totalHits, 1)
-})
+    const space = spaceOf(caller)
+    const { request } = space
+    let held: Parameters<typeof request>
+    const deliver = () => space.request(...held)
+    space.request = async (...args) => {
+      held = args
+      space.request = request
+      tc.partition([0], [1])
+      await until(() => caller.size === 1)
+      throw new HearsayError('ERR_HEARSAY_UNKNOWN_MEMBER', 'declared dead', { mayHaveRun: true })
+    }
+    t.is(await hits(a, key), 1)
+    tc.heal()
+    const latest = await hits(b, probe)
+    await until(async () => caller.size === 2 && (await a.get?.(probe))?.totalHits === latest)
+    await a.get?.(key)
+    await deliver()
+    t.is((await b.get?.(key))?.totalHits, 1)
+  },
+)
 
 test('a hit goes to the next owner if its owner is killed during the request', async (t) => {
   await using tc = await createPatientCluster(3)
   const [caller, next, owner] = tc.clusters as [Cluster, Cluster, Cluster]
-  const [a, b] = stores(tc.clusters) as [Store, Store]
+  const [a, b] = (await stores(tc.clusters)) as [Store, Store]
   const ring = caller.ring()
   const key = KEYS.find(
     (one) => `${ring.owners(one, 2)}` === `${owner.self.name},${next.self.name}`,
@@ -156,7 +246,7 @@ test('a hit goes to the next owner if its owner is killed during the request', a
   await until(() => tc.clusters.every((cluster) => nativeOf(cluster).connectedPeerCount() === 2))
   for (const count of [1, 2, 3]) t.is(await hits(b, key), count)
 
-  const space = caller.namespace('rate-limit', { codec: 'json' })
+  const space = spaceOf(caller)
   const { request } = space
   space.request = async () => {
     space.request = request
@@ -192,22 +282,21 @@ test('lost requests neither lift a block nor make a count negative', (t) => {
 test('a late leave notice does not take the keys from the next process with that name', async (t) => {
   await using tc = await createPatientCluster(3)
   const [caller, owner, former] = tc.clusters as [Cluster, Cluster, Cluster]
-  const [a, b] = stores(tc.clusters) as [Store, Store]
-  const space = (cluster: Cluster) => cluster.namespace('rate-limit', { codec: 'json' })
+  const [a, b] = (await stores(tc.clusters)) as [Store, Store]
   const notices: unknown[] = []
-  space(caller).subscribe('gone', (notice) => notices.push(notice))
-  await former.leave()
+  spaceOf(caller).subscribe('gone', (notice) => notices.push(notice))
+  await former.leave(PATIENT)
   await until(() => notices.length === 1 && caller.size === 2 && owner.size === 2)
-  space(owner).broadcast('gone', notices[0])
+  spaceOf(owner).broadcast('gone', notices[0])
   await until(() => notices.length === 2)
   const key = KEYS.find((one) => caller.ring().owner(one) === owner.self.name) as string
   t.deepEqual([await hits(b, key), await hits(a, key), await hits(b, key)], [1, 2, 3])
 })
 
-test('creating limiters does not connect the members', async (t) => {
+test.serial('creating limiters does not connect the members', async (t) => {
   await using tc = await createPatientCluster(10)
   const metrics = () => tc.clusters.map((cluster) => cluster.metrics())
-  stores(tc.clusters)
+  await stores(tc.clusters)
   await until(() => metrics().every((m) => m.talk.requestsReceived >= 9 || m.messages.streamsOpen >= 9))
   // An announcement to a member that stalls for a second is retried over a stream.
   const streams = metrics().reduce((sum, { messages }) => sum + messages.streamsOpen, 0)
@@ -216,14 +305,13 @@ test('creating limiters does not connect the members', async (t) => {
 
 test('a member owns no keys until it creates a limiter', async (t) => {
   await using tc = await createPatientCluster(3)
-  const [a, b] = stores(tc.clusters.slice(0, 2), { prefix: 'login ' }) as [Store, Store]
+  const handedOver = watchHandovers(tc.clusters)
+  const [a, b] = (await stores(tc.clusters.slice(0, 2), { prefix: 'login ' })) as [Store, Store]
   for (const key of KEYS) t.deepEqual([await hits(a, key), await hits(b, key)], [1, 2])
-  const requests = (): number[] => tc.clusters.map((cluster) => cluster.metrics().talk.requestsReceived)
-  const before = requests()
-  const [c] = stores(tc.clusters.slice(2), { prefix: 'login ' }) as [Store]
-  // All three get a request: the others its announcement, and the new owner their counts.
-  await until(() => requests().every((count, i) => count > (before[i] ?? 0)))
-  await tc.clusters[2]?.broadcast('are you there', 1).reached()
+  const [c] = (await stores(tc.clusters.slice(2), { prefix: 'login ' })) as [Store]
+  const ring = (tc.clusters[2] as Cluster).ring()
+  const moved = KEYS.map((key) => `login ${key}`).filter((key) => ring.owner(key) === 'm2')
+  await until(() => moved.every((key) => handedOver.has(key)))
   // The new owner fetches each count from the former owner only once, so a reset is not undone.
   for (const key of KEYS) {
     t.deepEqual(await Promise.all([hits(c, key), hits(c, key)]), [3, 4])
@@ -233,17 +321,20 @@ test('a member owns no keys until it creates a limiter', async (t) => {
   }
 })
 
-test('servers share a count even if many members without a limiter precede them on the ring', async (t) => {
-  await using tc = await createPatientCluster(18)
-  const [a, b] = stores(tc.clusters.slice(0, 2)) as [Store, Store]
-  const ring = (tc.clusters[0] as Cluster).ring()
-  let key = ''
-  for (let n = 0; ring.owners(key, 18)[16] !== 'm1' || ring.owners(key, 18)[17] !== 'm0'; n++)
-    key = `key ${n}`
-  // Each server counts its first hit locally, while it discovers which members have no limiter.
-  t.deepEqual([await hits(a, key), await hits(b, key)], [1, 1])
-  t.deepEqual([await hits(a, key), await hits(b, key), await hits(a, key)], [3, 4, 5])
-})
+test.serial(
+  'servers share a count even if many members without a limiter precede them on the ring',
+  async (t) => {
+    await using tc = await createPatientCluster(18)
+    const [a, b] = (await stores(tc.clusters.slice(0, 2))) as [Store, Store]
+    const ring = (tc.clusters[0] as Cluster).ring()
+    let key = ''
+    for (let n = 0; ring.owners(key, 18)[16] !== 'm1' || ring.owners(key, 18)[17] !== 'm0'; n++)
+      key = `key ${n}`
+    // Each server counts its first hit locally, while it discovers which members have no limiter.
+    t.deepEqual([await hits(a, key), await hits(b, key)], [1, 1])
+    t.deepEqual([await hits(a, key), await hits(b, key), await hits(a, key)], [3, 4, 5])
+  },
+)
 
 test('a full table evicts the oldest window, windows expire, and long keys stay distinct', async (t) => {
   await using tc = await createTestCluster(1)
@@ -265,8 +356,8 @@ test('a full table evicts the oldest window, windows expire, and long keys stay 
 
 test('resetAll() clears one limiter on all servers, and no TTL exceeds the window', async (t) => {
   await using tc = await createPatientCluster(3)
-  const [a, b] = stores(tc.clusters, { prefix: 'a ' }) as [Store, Store]
-  const [other] = stores(tc.clusters, { prefix: 'b ' }) as [Store]
+  const [a, b] = (await stores(tc.clusters, { prefix: 'a ' })) as [Store, Store]
+  const [other] = (await stores(tc.clusters, { prefix: 'b ' })) as [Store]
   const keys = [...KEYS, 'x'.repeat(100)]
   for (const key of keys)
     t.deepEqual([await hits(a, key), await hits(b, key), await hits(other, key)], [1, 2, 1])
@@ -300,6 +391,7 @@ async function app(t: ExecutionContext, cluster: Cluster): Promise<FastifyInstan
 test.serial('Fastify servers share their counts, with a separate limit for each route', async (t) => {
   await using tc = await createPatientCluster(2)
   const servers = await Promise.all(tc.clusters.map((cluster) => app(t, cluster)))
+  await untilLimitersKnown(tc.clusters)
   const request = async (url: string): Promise<unknown[][]> => {
     const found: unknown[][] = []
     for (const server of [...servers, ...servers]) {

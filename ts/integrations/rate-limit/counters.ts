@@ -92,6 +92,8 @@ export class Counters {
   readonly #counts = new Counts()
   /** Members that run no limiter. */
   readonly #withoutLimiter = new Set<string>()
+  /** Members that have announced a limiter. The report of a block during their start may still deny it. */
+  readonly #announced = new Set<string>()
   /** Members that are handing over their counts. They take over no key, but still forward hits. */
   readonly #leaving = new Set<string>()
   /**
@@ -133,10 +135,11 @@ export class Counters {
         this.#handleAnnouncement(from)
         return ANNOUNCEMENT_ACK
       }
+      const isFromNewOwner = request.isPassedOn && request.act === 'read' && request.windowMs === 0
+      if (isFromNewOwner) return this.#counts.handOver(request.key, this.#isLeaving)
       // While this member is leaving, forward each request to the key's next owner. The request carries
       // the count, so it need not wait for the handover.
-      const isFromNewOwner = request.isPassedOn && request.act === 'read' && request.windowMs === 0
-      return this.#isLeaving && !isFromNewOwner
+      return this.#isLeaving
         ? this.#requestCount(
             { ...request, isPassedOn: true },
             this.#roundTrips.timeoutMs(TRANSFER_TIMEOUT_MS),
@@ -168,11 +171,13 @@ export class Counters {
   #handleAnnouncement(from: string): void {
     this.#announcementCount++
     this.#forget(from)
+    this.#announced.add(from)
     void this.#transferCounts()
   }
 
   #forget(name: string): void {
     this.#withoutLimiter.delete(name)
+    this.#announced.delete(name)
     this.#leaving.delete(name)
   }
 
@@ -231,7 +236,8 @@ export class Counters {
 
   /** Whether a member is known to run no limiter. A blocked member cannot answer, but says so in its report. */
   #lacksLimiter(name: string): boolean {
-    return this.#withoutLimiter.has(name) || this.#view.report(name)?.uses('rateLimit') === false
+    if (this.#withoutLimiter.has(name)) return true
+    return this.#view.report(name)?.uses('rateLimit') === false && !this.#announced.has(name)
   }
 
   #mayOwn(name: string): boolean {
@@ -277,7 +283,7 @@ export class Counters {
           // That second exchange needs its own allowance for lost packets.
           timeoutMs: timeoutMs ?? this.#roundTrips.timeoutMs(OWNER_TIMEOUT_MS, { trips: 5 }),
         })
-        if (this.#mayCache(key, owner)) this.#counts.store(key, count, owner, hit)
+        if (this.#mayCache(hit, owner)) this.#counts.store(key, count, owner, hit)
         return count
       } catch (error) {
         const { mayHaveRun } = error as HearsayError
@@ -306,7 +312,9 @@ export class Counters {
    * Whether a response may replace the local count. If the key has moved to this server during the request, the
    * local count can have further hits, and must stay marked as this server's to be handed over later.
    */
-  #mayCache(key: string, from: string): boolean {
+  #mayCache({ key, act }: Hit, from: string): boolean {
+    // The response lacks the hits that were counted locally during the request.
+    if (act !== 'reset' && act !== 'set' && this.#counts.find(key)?.alone) return false
     const owner = this.#nextOwner(key)
     return owner === from || (owner !== this.#selfName && !this.#isLeaving)
   }
@@ -424,11 +432,11 @@ export class Counters {
       if (left % SCAN_BATCH_SIZE === 0) await new Promise(setImmediate)
       const count = this.#counts.find(key)
       if (count === undefined) continue
-      const { hits, leftMs, by, limiter, limit } = count
+      const { by, limiter, limit } = count
       if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
       const owner = needsTransfer.get(by) ? this.#nextOwner(key) : undefined
       if (owner === undefined || owner === this.#selfName) continue
-      this.#counts.markReported(key)
+      const { hits, leftMs } = this.#counts.handOver(key, this.#isLeaving)
       getOrMake(byOwner, owner, () => []).push([key, hits, leftMs, limiter, limit])
     }
     return byOwner

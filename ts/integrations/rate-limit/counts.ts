@@ -170,10 +170,17 @@ export class Counts {
     if (this.#entries.get(key)?.sent !== 0) this.markSent(key, -hits)
   }
 
-  /** Records that a handover includes the unreported hits, so that no request adds them again. */
-  markReported(key: string): void {
-    const entry = this.#entries.get(key)
-    if (entry) entry.alone = 0
+  /**
+   * Returns the count to hand over to an owner, which keeps the higher of this and its own count. Unreported hits
+   * would vanish in that comparison, so they stay here for the next request. They are included only if this server
+   * is leaving, or if the client is over its limit and must stay blocked.
+   */
+  handOver(key: string, isLeaving: boolean): Count {
+    const now = performance.now()
+    const entry = this.#unexpiredEntry(key, now)
+    if (entry === undefined) return { hits: 0, leftMs: 0 }
+    if (isLeaving || entry.hits > entry.limit) entry.alone = 0
+    return { hits: hitsForOwner(entry) - entry.alone, leftMs: entry.endsAt - now }
   }
 
   delete(key: string): void {
