@@ -92,45 +92,48 @@ test('the metrics of namespaces have a bounded number of series, which add up to
   )
 })
 
-test('topics lists the busiest topics with senders and subscribers, and sums a hidden namespace', async (t) => {
-  const { a, b, c, get, print } = await startCluster(t, 3)
-  c.subscribe(`prices${ESCAPE}`, () => {})
-  a.respond('quote', () => 1)
-  a.namespace('chat').subscribe('secret', () => {})
-  // Each member measures by itself, so send only while all of them count.
-  let rounds = 0
-  repeat(t, () => {
-    if ([a, b, c].some((member) => routerOf(member).taps.size === 0)) return undefined
-    rounds++
-    for (let n = 0; n < 25; n++) b.broadcast(`prices${ESCAPE}`, n)
-    for (let n = 0; n < 5; n++) c.namespace('chat').broadcast(`secret ${n}`, 'x'.repeat(1_000))
-    return b.request('m0', 'quote', 1)
-  })
-  // A blocked event loop can leave a member's second without messages, or stretch it enough to change the order.
-  const measure = async <T>(call: () => Promise<T>): Promise<T> => {
-    for (;;) {
-      const [roundsBefore, delay] = [rounds, monitorEventLoopDelay()]
-      delay.enable()
-      const result = await call().finally(() => delay.disable())
-      if (rounds > roundsBefore && delay.max < 3e9) return result
+test.serial(
+  'topics lists the busiest topics with senders and subscribers, and sums a hidden namespace',
+  async (t) => {
+    const { a, b, c, get, print } = await startCluster(t, 3)
+    c.subscribe(`prices${ESCAPE}`, () => {})
+    a.respond('quote', () => 1)
+    a.namespace('chat').subscribe('secret', () => {})
+    // Each member measures by itself, so send only while all of them count.
+    let rounds = 0
+    repeat(t, () => {
+      if ([a, b, c].some((member) => routerOf(member).taps.size === 0)) return undefined
+      rounds++
+      for (let n = 0; n < 25; n++) b.broadcast(`prices${ESCAPE}`, n)
+      for (let n = 0; n < 5; n++) c.namespace('chat').broadcast(`secret ${n}`, 'x'.repeat(1_000))
+      return b.request('m0', 'quote', 1)
+    })
+    // A blocked event loop can leave a member's second without messages, or stretch it enough to change the order.
+    const measure = async <T>(call: () => Promise<T>): Promise<T> => {
+      for (;;) {
+        const [roundsBefore, delay] = [rounds, monitorEventLoopDelay()]
+        delay.enable()
+        const result = await call().finally(() => delay.disable())
+        if (rounds > roundsBefore && delay.max < 3e9) return result
+      }
     }
-  }
-  const { topics } = await measure(() => get<TopicsAnswer>('/v1/topics?timeoutMs=60000'))
-  t.like(topics, [
-    { topic: `prices${ESCAPE}`, kinds: ['broadcast'], senders: ['m1'], subscribers: ['m2'] },
-    { namespace: 'chat', topic: undefined, senders: ['m2'], subscribers: ['m0'] },
-    { topic: 'quote', kinds: ['request'], subscribers: ['m0'] },
-    undefined,
-  ])
-  t.is(Math.round((topics[0]?.messagesPerSecond ?? 0) / (topics[2]?.messagesPerSecond ?? 0)), 25)
-  const text = await measure(() => print('topics', '--sort', 'bytes'))
-  t.regex(text, /\n\(hidden\) +chat .*\nprices\\u001b\[2J +- +broadcast .* m1 +m2\n/)
-  t.notRegex(text, /secret/)
-  t.deepEqual(
-    [a, b, c].map((member) => routerOf(member).taps.notify),
-    [undefined, undefined, undefined],
-  )
-})
+    const { topics } = await measure(() => get<TopicsAnswer>('/v1/topics?timeoutMs=60000'))
+    t.like(topics, [
+      { topic: `prices${ESCAPE}`, kinds: ['broadcast'], senders: ['m1'], subscribers: ['m2'] },
+      { namespace: 'chat', topic: undefined, senders: ['m2'], subscribers: ['m0'] },
+      { topic: 'quote', kinds: ['request'], subscribers: ['m0'] },
+      undefined,
+    ])
+    t.is(Math.round((topics[0]?.messagesPerSecond ?? 0) / (topics[2]?.messagesPerSecond ?? 0)), 25)
+    const text = await measure(() => print('topics', '--sort', 'bytes'))
+    t.regex(text, /\n\(hidden\) +chat .*\nprices\\u001b\[2J +- +broadcast .* m1 +m2\n/)
+    t.notRegex(text, /secret/)
+    t.deepEqual(
+      [a, b, c].map((member) => routerOf(member).taps.notify),
+      [undefined, undefined, undefined],
+    )
+  },
+)
 
 test('a measurement of topics stops with its client, its member or its caller', async (t) => {
   const { a, b, c, env, http } = await startCluster(t, 3)
@@ -293,7 +296,8 @@ test.serial(
 
 test('the update of an isolated member names the missing voters before they count as dead', async (t) => {
   const { tc, a, c } = await startCluster(t, 3)
-  await a.state.update('n', () => 1)
+  // The first lock chooses the voters. An update would too, but fails if a stall outlasts its lease.
+  await a.lock('first')
   await until(() => c.voters().length === 3)
   tc.isolate(2)
   await until(() => [c.phi('m0'), c.phi('m1')].every((phi) => (phi ?? 0) > 8))
@@ -321,7 +325,8 @@ test.serial(
   },
 )
 
-test('health counts the broadcasts that a member has lost', async (t) => {
+// Runs alone, because 80 MiB in one turn block the event loop that all members of this file share.
+test.serial('health counts the broadcasts that a member has lost', async (t) => {
   const { tc, a, b } = await startCluster(t, 2, { codec: 'bytes' })
   const seen = { heard: 0, lost: 0 }
   a.on('lagged', ({ dropped }) => {
