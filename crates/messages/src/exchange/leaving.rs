@@ -72,9 +72,12 @@ impl LeaveTracker {
         }
     }
 
-    /// Extends the wait for a member that announced that it will still answer.
+    /// Extends the wait for a member that announced that it will still answer. Only its leave starts a wait,
+    /// because the end of one fails all calls, and a member that is still listed gets new ones.
     pub fn extend_wait(&mut self, now: Mono, id: MemberId) {
-        self.wait(id, now + LEAVE_NOTICE_TTL);
+        if self.others.contains_key(&id) {
+            self.wait(id, now + LEAVE_NOTICE_TTL);
+        }
     }
 
     /// Stops waiting for a departed member, because no call depends on it any more, or it is alive again.

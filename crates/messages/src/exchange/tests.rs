@@ -804,6 +804,21 @@ fn leaving_member_answers_only_the_queries_it_has_accepted() {
 }
 
 #[test]
+fn a_leave_notice_fails_no_call_while_its_sender_is_still_listed() {
+    let mut net = Net::new(2, 0.0, 4);
+    let query = net.query(0, &[1], &Tags::new(), SECOND * 60);
+    net.run(SECOND / 5);
+    net.members[1].leave(net.now, SECOND * 4);
+    net.run(SECOND / 2);
+    net.cut = Some(1);
+    net.run(SECOND * 3);
+    assert_eq!(net.ended(0, query), None);
+    net.members[0].handle_engine(net.now, FromEngine::Gone { id: id(1), left: true });
+    net.run(SECOND * 2);
+    assert_eq!(net.ended(0, query), Some((0, 1)));
+}
+
+#[test]
 fn query_waits_for_a_leaving_member_only_while_it_sends_leaving() {
     for crashes in [true, false] {
         let mut net = Net::new(2, 0.0, 4);
