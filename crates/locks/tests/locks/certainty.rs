@@ -200,3 +200,45 @@ fn voter_that_agreed_to_a_merge_does_not_revive_its_old_group() {
     [1, 2].into_iter().for_each(|id| third.handle_peer(net.now, MemberId(id), Presence::Exited));
     assert_eq!(lock(third, net.now), None);
 }
+
+#[test]
+fn voter_takes_the_holder_list_of_a_coordinator_that_exited_before_its_first_renewal() {
+    let mut member = voter(&term(7, &[1, 2, 9]));
+    let next = Term { number: 3, ..term(7, &[1, 2, 9]) };
+    let from_peer = |member: &mut Locks, now, body| {
+        member.handle(now, MemberId(2), LockMessage { group: 7, term: 3, body });
+    };
+    from_peer(&mut member, START, Body::Term(next.clone()));
+    from_peer(&mut member, START, Body::Handover(next, Holders::These(Vec::new())));
+    member.handle_peer(START, MemberId(1), Presence::Exited);
+    member.lock(START, 5, 60 * SECOND).unwrap();
+    // Without the list, the member would wait for a session lease after its election.
+    for now in (START..START + 2 * SECOND).step_by(TICK as usize) {
+        member.handle_timeout(now);
+        while let Some((to, message)) = member.poll_message() {
+            let reply = match message.body {
+                _ if to != MemberId(2) => continue,
+                Body::Prepare { ballot, .. } => {
+                    Body::Promise { ballot, accepted: None, holders: None, forgot: false }
+                }
+                Body::Accept { ballot, .. } => Body::Accepted { ballot },
+                _ => continue,
+            };
+            from_peer(&mut member, now, reply);
+        }
+    }
+    assert!(member.is_granting());
+}
+
+#[test]
+fn voter_without_a_quorum_asks_a_member_of_a_younger_group_for_its_term() {
+    let mut member = voter(&term(7, &[1, 2, 9]));
+    (1..=2).for_each(|id| member.handle_peer(START, MemberId(id), Presence::Dead));
+    let (now, ask) = (START + 30 * SECOND, Body::Ask { urgent: false, bootstrap_at: None });
+    member.handle_timeout(now);
+    while member.poll_message().is_some() {}
+    deliver(&mut member, now, &term(8, &[3]), ask.clone());
+    assert!(
+        std::iter::from_fn(|| member.poll_message()).any(|(to, sent)| to == MemberId(3) && sent.body == ask)
+    );
+}

@@ -482,3 +482,19 @@ impl RemoteLogs {
         self.out_of_order_bytes > OUT_OF_ORDER_BYTES_MAX
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn announced_messages_behind_a_buffered_chunk_stay_missing_when_its_gap_is_skipped() {
+        let name = ChunkName { sender: MemberId(1), first: 2, count: 1 };
+        let chunk = Chunk { name, sealed: Vec::new(), created_at: Mono(0), topics: Vec::new() };
+        let mut log = RemoteLog::default();
+        log.begin(0);
+        log.early.insert(2, (2, Arc::new(chunk)));
+        log.record_advertised_end(7);
+        assert_eq!((log.skip_gap(), log.missing_count()), (2, 4));
+    }
+}

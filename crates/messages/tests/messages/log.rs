@@ -620,6 +620,32 @@ fn delivery_wait_completes_as_soon_as_all_members_have_the_message() {
     assert_eq!(net.confirmed, [5]);
 }
 
+#[test]
+fn a_broadcast_that_a_full_queue_dropped_is_confirmed_only_if_a_new_stream_repeats_it() {
+    for reconnects in [false, true] {
+        let mut net = Net::new(2);
+        let settings = Settings { queue_bytes_max: 10_000, ..Settings::new(&Config::lan()) };
+        *net.messenger(1) =
+            Messenger::new(settings, MemberId(1), Arc::from("m1"), net.now, Rng::from_number(1));
+        net.update_views();
+        net.subscribe(2, "a");
+        net.broadcast(1, "a", "first");
+        net.run(SHORT);
+        net.stalled.insert((1, 2));
+        (0..20).for_each(|_| net.broadcast(1, "a", &"x".repeat(1_000)));
+        if reconnects {
+            net.break_streams(2);
+        }
+        net.stalled.clear();
+        net.run(SHORT * 4);
+        let now = net.now;
+        net.messenger(1).wait_for_delivery(now, 1, LONG).unwrap();
+        net.run(SHORT);
+        assert_eq!(net.received(2).len() as u64 + net.lagged, 21);
+        assert_eq!((net.lagged == 0, net.confirmed), (reconnects, vec![1 + u64::from(reconnects)]));
+    }
+}
+
 /// Member 5 is partitioned while member 1 broadcasts and crashes. It returns either before the others notice
 /// the crash, or long after their announcements.
 #[test]
