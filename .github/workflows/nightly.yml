@@ -43,7 +43,7 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/rust
       - run: cargo run --release --locked -p hearsay-sim -- acceptance detector --members ${{ matrix.members }}
-      - if: matrix.members <= 1000
+      - if: ${{ !cancelled() && matrix.members <= 1000 }}
         run: cargo run --release --locked -p hearsay-sim -- acceptance heal join ring --members ${{ matrix.members }}
   netns:
     runs-on: ubuntu-24.04
@@ -57,8 +57,10 @@ jobs:
       # A skipped run would be a green one.
       - run: sudo "$(command -v node)" __test__/system/netns/main.mjs --probe
       - run: sudo "$(command -v node)" __test__/system/netns/main.mjs --built --long
-      - run: sudo apt-get update && sudo apt-get install -y vde-switch vde-wirefilter
-      - run: sudo env "PATH=$PATH" npx ava __test__/system/regions/regions.spec.ts
+      - if: ${{ !cancelled() }}
+        run: sudo apt-get update && sudo apt-get install -y vde-switch vde-wirefilter
+      - if: ${{ !cancelled() }}
+        run: sudo env "PATH=$PATH" npx ava __test__/system/regions/regions.spec.ts
   starts:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -161,7 +163,38 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/rust
       - run: cargo run --release --locked -p hearsay-sim -- ${{ matrix.command }}
-  swarm:
+  histories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 330
+    strategy:
+      fail-fast: false
+      matrix:
+        simulation:
+          - swarm --seeds 1000
+          - swarm --system --seeds 3000
+          - starts --seeds 1000
+          - leaves --seeds 1000
+          - messages --seeds 10000
+          - atomic --seeds 3000
+          - meetings --seeds 3000
+          - merges --seeds 3000
+          - locks --seeds 10000
+          - locks --only deployments --seeds 10000
+          - locks --only foundings --seeds 10000
+          - locks --only terms --seeds 10000
+          - locks --only exits --seeds 3000
+          - locks --only seeds --seeds 3000
+          - deletes --histories 10000
+          - deletes --rough --histories 5000
+          - deletes --ttls --histories 2000
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/rust
+      # Fresh seeds each night. A failure prints its seed.
+      - run: cargo run --release --locked -p hearsay-sim -- ${{ matrix.simulation }} --seed "${{ github.run_number }}0000"
+  sweeps:
     runs-on: ubuntu-24.04
     timeout-minutes: 330
     steps:
@@ -169,45 +202,36 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/rust
-      # Fresh seeds each night; a failure prints its seed, its command and its shrunk schedule.
-      - run: cargo run --release --locked -p hearsay-sim -- swarm --seed "${{ github.run_number }}000" --seeds 1000
-      - run: cargo run --release --locked -p hearsay-sim -- swarm --system --seed "${{ github.run_number }}0000" --seeds 3000
-      - run: cargo run --release --locked -p hearsay-sim -- starts --seed "${{ github.run_number }}000" --seeds 1000
-      - run: cargo run --release --locked -p hearsay-sim -- leaves --seed "${{ github.run_number }}000" --seeds 1000
-      - run: cargo run --release --locked -p hearsay-sim -- messages --seed "${{ github.run_number }}0000" --seeds 10000
-      - run: cargo run --release --locked -p hearsay-sim -- locks --seed "${{ github.run_number }}0000" --seeds 10000
-      - run: cargo run --release --locked -p hearsay-sim -- locks --only deployments --seed "${{ github.run_number }}0000" --seeds 10000
-      - run: cargo run --release --locked -p hearsay-sim -- locks --only foundings --seed "${{ github.run_number }}0000" --seeds 10000
-      - run: cargo run --release --locked -p hearsay-sim -- locks --only terms --seed "${{ github.run_number }}0000" --seeds 10000
-      - run: cargo run --release --locked -p hearsay-sim -- locks --only exits --seed "${{ github.run_number }}0000" --seeds 3000
-      - name: Each rule that is broken on purpose is noticed
+      - run: HEARSAY_SIM_SWEEP=1 cargo test --profile checked --locked --no-fail-fast -p hearsay-sim
+      - if: ${{ !cancelled() }}
+        run: cargo run --release --locked -p hearsay-sim -- restart --members 100 --seeds 5
+      # Rules that random faults rarely need have scripts in `cargo test` instead.
+      - name: Fresh seeds notice each rule that is switched off
+        if: ${{ !cancelled() }}
         env:
           SEED: ${{ github.run_number }}0000
         run: |
+          missed=0
           without() {
-            kind=$1
+            read -ra kind <<< "$1"
             shift
             for rule in "$@"; do
-              cargo run --release --locked -p hearsay-sim -- "$kind" --without "$rule" --seed "$SEED" --seeds 10000
+              if ! target/release/hearsay-sim "${kind[@]}" --without "$rule" --seed "$SEED" --seeds 10000; then
+                echo "::error::${kind[*]} does not notice the absence of $rule"
+                missed=1
+              fi
             done
           }
           without swarm lists whole lifetimes
           without starts present vouched
           without leaves handover
+          without meetings ranking
           without messages retention numbers repair bound farewell refusals
-          without locks lease collect holder-list count-from-question old-messages stretch majority tokens agreed-change keeper-ends-first
-          without locks fresh-revival look-first save-first only-told keep-own list-self new-tokens newcomers probation
-          cargo run --release --locked -p hearsay-sim -- locks --only terms --without first-lease --seed "$SEED" --seeds 10000
-      # Histories of deletes, splits and absences beyond the life of tombstones; and without the rule, where values must come back.
-      - run: cargo run --release --locked -p hearsay-sim -- deletes --seed "${{ github.run_number }}0000" --histories 10000
-      - run: cargo run --release --locked -p hearsay-sim -- deletes --rough --seed "${{ github.run_number }}0000" --histories 5000
-      - run: cargo run --release --locked -p hearsay-sim -- deletes --histories 300 --without-s7
-      - run: cargo run --release --locked -p hearsay-sim -- merges --seed "${{ github.run_number }}0000" --seeds 3000
-      - run: cargo run --release --locked -p hearsay-sim -- deletes --ttls --seed "${{ github.run_number }}0000" --histories 2000
-      - run: cargo run --release --locked -p hearsay-sim -- deletes --ttls --histories 100 --without inheritance
-      - run: cargo run --release --locked -p hearsay-sim -- acceptance sync --small
-      # All members restart from their disks, without seeds; one comes back and asks for what changed only.
-      - run: cargo run --release --locked -p hearsay-sim -- restart --members 100 --seeds 5
+          without atomic held-write fence all-live quorum held-confirm read reserve write-back resume
+          without locks collect tokens only-told keep-own new-tokens
+          without 'locks --only foundings' probation
+          without 'locks --only terms' first-lease
+          exit "$missed"
   explore:
     runs-on: ubuntu-24.04
     timeout-minutes: 330
@@ -218,6 +242,10 @@ jobs:
           - --members 4
           - --members 5
           - --faults 3
+          - --members 1 --joins 2 --copy 5
+          - --members 1 --joins 2 --copy 5 --kinds partition,restart --storage --recovery
+          - --members 2 --joins 1 --kinds partition,restart --storage --recovery
+          - --members 4 --seeds 3 --kinds restart
           - --members 2 --joins 1 --faults 3 --kinds partition,kill
           - --faults 3 --kinds partition,restart --storage --recovery
           - --members 3 --joins 1 --kinds partition,restart --storage --recovery
@@ -311,9 +339,12 @@ jobs:
       - run: npm run test:system -- soak
       - run: HEARSAY_SIM_SEEDS=40 npx ava __test__/simulation/claim-histories.spec.ts
         if: ${{ !cancelled() }}
-      - run: npm run test:package -- matrix
-      - run: npm run test:package -- runtimes
-      - run: npm run release:binaries
+      - if: ${{ !cancelled() }}
+        run: npm run test:package -- matrix
+      - if: ${{ !cancelled() }}
+        run: npm run test:package -- runtimes
+      - if: ${{ !cancelled() }}
+        run: npm run release:binaries
   toolchains:
     runs-on: ubuntu-24.04
     timeout-minutes: 120

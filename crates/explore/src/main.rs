@@ -133,7 +133,7 @@ fn parse_forming(
 }
 
 /// Returns whether the outcome is the expected one.
-fn search_forming((bounds, steps): (forming::Bounds, Vec<forming::Step>)) -> bool {
+fn search_forming((mut bounds, steps): (forming::Bounds, Vec<forming::Step>)) -> bool {
     let outcome = if steps.is_empty() { bounds.search() } else { bounds.replay(&steps) };
     let forming::Outcome { runs, documented_splits, documented_outages, violations } = outcome;
     for found in &violations {
@@ -143,12 +143,16 @@ fn search_forming((bounds, steps): (forming::Bounds, Vec<forming::Step>)) -> boo
         "{runs} runs: {} with a violation, {documented_splits} with a documented split, {documented_outages} with a documented outage",
         violations.len()
     );
-    violations.is_empty() == bounds.deployment.without.is_none()
+    if bounds.deployment.without.take().is_some() {
+        // A violation shows the missing rule only if the same search passes with that rule.
+        return !violations.is_empty() && search_forming((bounds, steps));
+    }
+    violations.is_empty()
 }
 
 /// Returns whether the outcome is the expected one.
 fn search_locks((bounds, threads): (Bounds, usize)) -> bool {
-    let expects_violation = bounds.without.is_some();
+    let with_rule = bounds.without.map(|_| Bounds { without: None, ..bounds.clone() });
     let outcome = bounds.search(threads);
     match &outcome.violation {
         Some(found) => println!(
@@ -159,7 +163,10 @@ fn search_locks((bounds, threads): (Bounds, usize)) -> bool {
         ),
         None => println!("{} states, no violation", outcome.states),
     }
-    outcome.violation.is_some() == expects_violation
+    match with_rule {
+        Some(bounds) => outcome.violation.is_some() && search_locks((bounds, threads)),
+        None => outcome.violation.is_none(),
+    }
 }
 
 fn main() -> ExitCode {

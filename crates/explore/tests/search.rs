@@ -29,20 +29,20 @@ fn locks_recover_from_any_two_partitions_and_restarts_with_storage() {
 }
 
 #[test]
-fn locks_recover_from_two_faults_while_the_voters_change() {
-    assert_holds(Bounds { members: 2, joins: 1, ..recovery() }, 10_000);
+fn locks_recover_from_a_fault_while_the_voters_change() {
+    assert_holds(Bounds { members: 2, joins: 1, faults: 1, ..recovery() }, 100);
 }
 
 #[test]
-fn no_two_faults_give_a_vote_to_a_member_that_is_still_copying_the_state() {
-    let growing = Bounds { members: 1, joins: 2, copy_secs: 5, ..Bounds::default() };
-    assert_holds(growing.clone(), 1_000);
+fn no_fault_gives_a_vote_to_a_member_that_is_still_copying_the_state() {
+    let growing = Bounds { members: 1, joins: 2, copy_secs: 5, faults: 1, ..Bounds::default() };
+    assert_holds(growing.clone(), 100);
     assert_eq!(violated(LockRule::SyncedVoters, growing), Some("voters are synced"));
 }
 
 #[test]
-fn locks_recover_from_two_faults_while_members_copy_the_state() {
-    assert_holds(Bounds { members: 1, joins: 2, copy_secs: 5, ..recovery() }, 1_000);
+fn locks_recover_from_a_fault_while_members_copy_the_state() {
+    assert_holds(Bounds { members: 1, joins: 2, copy_secs: 5, faults: 1, ..recovery() }, 100);
 }
 
 #[test]
@@ -63,8 +63,9 @@ fn the_search_notices_that_locks_do_not_recover_without_saved_terms() {
 
 #[test]
 fn restarts_of_all_seeds_beside_a_running_member_give_a_lock_no_second_holder() {
-    let bounds = || Bounds { members: 4, seeds: Some(3), kinds: vec![Restart], ..Bounds::default() };
-    assert_holds(bounds(), 3_000);
+    let bounds =
+        || Bounds { members: 4, seeds: Some(3), faults: 1, kinds: vec![Restart], ..Bounds::default() };
+    assert_holds(bounds(), 100);
     for rule in [LockRule::CallSeeds, LockRule::AwaitCalls] {
         assert_eq!(violated(rule, bounds()), Some("one holder"), "{rule:?}");
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use hearsay_proto::RoundTrip;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::time::Mono;
 use serde::{Deserialize, Serialize};
@@ -219,6 +220,12 @@ impl Network {
         let mut rng = Rng::from_number(seed ^ 0x7265_6769);
         let half = rng.up_to(REGION_DELAY_MAX / 2);
         self.set_regions(&[half, half, rng.up_to(half)], |_| rng.below(3));
+    }
+
+    /// Shortens all round trips to the range in which the guarantees promise availability.
+    pub fn limit_to_supported_distance(&mut self) {
+        let most = (RoundTrip::SUPPORTED.duration() / 2).saturating_sub(self.delay) / 2;
+        self.hub_delays.iter_mut().for_each(|delay| *delay = most.min(*delay));
     }
 
     fn distance(&self, from: usize, to: usize) -> Duration {

@@ -304,10 +304,10 @@ mod tests {
     fn the_nightly_workflow_uses_valid_commands() {
         let workflow = include_str!("../../../.github/workflows/nightly.yml");
         let commands = workflow.lines().filter_map(|line| Some(line.split_once("-p hearsay-sim -- ")?.1));
+        let matrix = workflow.split_once("simulation:").unwrap().1.lines().skip(1);
+        let matrix = matrix.map_while(|line| line.trim().strip_prefix("- "));
         let mut parsed = 0;
-        for command in commands.filter(|command| !command.contains("matrix.") && !command.contains("$kind")) {
-            let command =
-                command.replace("${{ github.run_number }}", "1").replace("$SEED", "1").replace('"', "");
+        for command in commands.filter(|command| !command.contains("matrix.")).chain(matrix) {
             let words = std::iter::once("hearsay-sim").chain(command.split_whitespace());
             assert!(Cli::try_parse_from(words).is_ok(), "{command}");
             parsed += 1;

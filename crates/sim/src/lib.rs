@@ -11,3 +11,8 @@ pub use hearsay_sim_core::{
     Host, Loss, MemberEvent, Network, Stall, World, fault, network, simulate, stats, world,
 };
 use hearsay_sim_core::{observe, queue};
+
+/// The size of a test's sample: `usual`, or `sweep` if `HEARSAY_SIM_SWEEP` is set, as in the nightly workflow.
+pub fn sample<T>(usual: T, sweep: T) -> T {
+    if std::env::var_os("HEARSAY_SIM_SWEEP").is_some() { sweep } else { usual }
+}

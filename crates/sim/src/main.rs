@@ -15,7 +15,7 @@ use hearsay_sim::acceptance::{self, Scale, measure};
 use hearsay_sim::histories::locks::{Kind, RunOptions};
 use hearsay_sim::histories::messages::{self, Broken, spread};
 use hearsay_sim::histories::swarm::{self, Case, system};
-use hearsay_sim::histories::{Figures, Summary, play};
+use hearsay_sim::histories::{Figures, Rule, Summary, play_without};
 use hearsay_sim::histories::{deletes, merges};
 use hearsay_sim::papers::{self, Effort};
 use hearsay_sim::papers::{baseline, phi};
@@ -40,6 +40,14 @@ impl Options {
     fn sum_up(&self, summary: &Summary, is_broken: bool) -> bool {
         self.print(summary, || summary.to_string());
         (summary.failed > 0) == is_broken
+    }
+
+    fn play<R: Rule>(
+        &self,
+        without: Option<R>,
+        history: impl Fn(u64, Option<R>) -> (Figures, Option<String>) + Sync,
+    ) -> bool {
+        self.sum_up(&play_without(self.seeds(), self.threads, without, history), without.is_some())
     }
 
     /// Prints a table. True if all figures are as required.
@@ -78,25 +86,19 @@ fn atomic(args: &Options) -> Result<bool, String> {
 
 fn leaves(args: &Options) -> Result<bool, String> {
     let without = args.without(&[("handover", RepairRule::Handover)])?;
-    let run = |seed| hearsay_sim::histories::leaves::run(seed, without, args.trace);
-    Ok(args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some()))
+    let run = |seed, without| hearsay_sim::histories::leaves::run(seed, without, args.trace);
+    Ok(args.play(without, run))
 }
 
 fn meetings(args: &Options) -> Result<bool, String> {
     let without = args.without(&[("ranking", RepairRule::Ranking)])?;
-    let run = |seed| hearsay_sim::histories::meetings::run(seed, without, args.trace);
-    Ok(args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some()))
+    let run = |seed, without| hearsay_sim::histories::meetings::run(seed, without, args.trace);
+    Ok(args.play(without, run))
 }
 
 fn messages(args: &Options, contexts: bool) -> Result<bool, String> {
     let broken = args.without(&Broken::ALL)?;
-    let options = messages::Options {
-        broken,
-        trace: args.trace,
-        members: args.members,
-        contexts,
-        is_one_region: false,
-    };
+    let options = messages::Options { broken, trace: args.trace, members: args.members, contexts };
     let summary = messages::run_many(args.seeds(), args.threads, options);
     Ok(args.sum_up(&summary, broken.is_some()))
 }
@@ -107,8 +109,8 @@ fn starts(args: &Options) -> Result<bool, String> {
         ("vouched", RepairRule::Vouched),
         ("skipped", RepairRule::Skipped),
     ])?;
-    let run = |seed| hearsay_sim::histories::starts::run(seed, without, args.trace);
-    Ok(args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some()))
+    let run = |seed, without| hearsay_sim::histories::starts::run(seed, without, args.trace);
+    Ok(args.play(without, run))
 }
 
 fn swarm(
@@ -129,16 +131,28 @@ fn swarm(
     }
     let rules =
         [("lists", RepairRule::Lists), ("whole", RepairRule::Whole), ("lifetimes", RepairRule::Lifetimes)];
-    let without = if is_system { None } else { args.without(&rules)? };
-    let system_without = if is_system { args.without(&system::RULES)? } else { None };
-    let is_broken = without.is_some() || system_without.is_some();
-    let draw = |seed| {
-        if is_system { system::draw(seed, system_without) } else { Case { without, ..swarm::draw(seed) } }
-    };
+    Ok(if is_system {
+        swarm_seeds(args, args.without(&system::RULES)?, shrink, bound, system::draw)
+    } else {
+        swarm_seeds(args, args.without(&rules)?, shrink, bound, |seed, without| Case {
+            without,
+            ..swarm::draw(seed)
+        })
+    })
+}
+
+fn swarm_seeds<R: Rule>(
+    args: &Options,
+    without: Option<R>,
+    shrink: usize,
+    bound: Duration,
+    draw: fn(u64, Option<R>) -> Case,
+) -> bool {
+    let (is_broken, traced) = (without.is_some(), args.trace);
     let most = args.members.unwrap_or(usize::MAX);
-    let seeds = args.seeds().filter(|seed| draw(*seed).members <= most);
-    let summary = play(seeds, args.threads, is_broken, |seed| {
-        let case = draw(seed);
+    let seeds = args.seeds().filter(|seed| draw(*seed, without).members <= most);
+    let summary = play_without(seeds, args.threads, without, |seed, without| {
+        let case = draw(seed, without);
         let failure = match case.run_within(bound, traced) {
             Ok(figures) => return (figures, None),
             Err(failure) => failure,
@@ -152,7 +166,7 @@ fn swarm(
         }
         (Figures::default(), Some(failure))
     });
-    Ok(args.sum_up(&summary, is_broken))
+    args.sum_up(&summary, is_broken)
 }
 
 /// Measures so many updates, unless the options say otherwise.
@@ -216,8 +230,8 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         Command::Merges { only } => {
             let without = args.without(&merges::RULES)?;
             let situation = |seed| only.unwrap_or(merges::Situation::of_seed(seed));
-            let run = |seed| merges::run(seed, situation(seed), without, args.trace.is_some());
-            args.sum_up(&play(args.seeds(), args.threads, without.is_some(), run), without.is_some())
+            let run = |seed, without| merges::run(seed, situation(seed), without, args.trace.is_some());
+            args.play(without, run)
         }
         Command::Leaves => leaves(args)?,
         Command::Deletes { histories, without_s7, rough, ttls } => {

@@ -92,7 +92,8 @@ mod tests {
 
     #[test]
     fn members_send_the_same_whatever_their_number() {
-        let rows = table_of(&[10, 100, 500], &[0.0, 1.0, 10.0], 10.0, 1, 2);
+        let rows =
+            table_of(&[10, 100, crate::sample(200, 500)], &[0.0, 1.0, 10.0], crate::sample(3.0, 10.0), 1, 2);
         assert!(rows.len() == 9 && rows.iter().all(|row| row.pass), "{}", crate::table::table(&rows));
     }
 }

@@ -277,7 +277,8 @@ pub fn stalls(
     seed: u64,
 ) -> Stalled {
     const MEMBERS: usize = 128;
-    let round = Duration::from_secs(120);
+    // A single round only has to outlast the verdicts, and needs no rest before the next one.
+    let round = if rounds == 1 { time + Duration::from_secs(20) } else { Duration::from_secs(120) };
     let mut world = settled_cluster(MEMBERS, 0, seed, config, false);
     let mut rng = Rng::from_number(seed ^ 0x7374_616c);
     let mut result = Stalled::default();

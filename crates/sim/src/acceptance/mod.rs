@@ -28,7 +28,7 @@ pub struct Scale {
     pub blows: usize,
     /// Member-hours for figures about false deaths and suspicions.
     pub member_hours: f64,
-    /// Rounds of stalls, of 4.3 member-hours each.
+    /// Rounds of stalls, of up to 4.3 member-hours each.
     pub stall_rounds: usize,
     /// Partitions simulated for each row.
     pub splits: usize,
@@ -134,12 +134,14 @@ mod tests {
 
     #[test]
     fn the_detector_holds_what_small_samples_show() {
-        holds("detector", Scale::new(true, 1), "", 90);
+        let (scale, figures) = crate::sample((ten(), 45), (Scale::new(true, 1), 90));
+        holds("detector", scale, "", figures);
     }
 
     #[test]
     fn rumors_hold_what_small_samples_show() {
-        holds("rumors", Scale::new(true, 1), "", 25);
+        let (scale, figures) = crate::sample((ten(), 10), (Scale::new(true, 1), 25));
+        holds("rumors", scale, "", figures);
     }
 
     #[test]

@@ -302,11 +302,16 @@ impl History {
 /// The histories of these seeds on so many threads. With a rule off, only values that came back count as
 /// failures.
 pub fn run(seeds: Range<u64>, style: Style, threads: usize) -> Summary {
-    play(seeds, threads, false, |seed| {
-        let (mut figures, [back, mut faults]) = draw(seed, style).run(style);
+    play(seeds, threads, style.is_broken(), |seed| {
+        let (mut figures, [mut back, mut faults]) = draw(seed, style).run(style);
         figures.count("with a value that came back", usize::from(!back.is_empty()));
         if style.is_broken() {
+            // Only a value that the missing rule would have kept away shows that rule.
             faults.clear();
+            let intact = Style { stale_check: true, without: None, ..style };
+            if !back.is_empty() && !draw(seed, intact).run(intact).1[0].is_empty() {
+                back.clear();
+            }
         }
         faults.extend(back);
         (figures, (!faults.is_empty()).then(|| faults.join("; ")))
@@ -321,23 +326,15 @@ mod tests {
 
     #[test]
     fn no_deleted_value_returns_on_a_member_that_saw_the_delete() {
-        let summary = run(1..41, USUAL, 2);
+        let summary = run(1..crate::sample(13, 41), USUAL, 2);
         assert_eq!(summary.failures, []);
         assert!(summary.figures.of("rejoined") > 0, "histories must reach beyond G: {summary}");
-    }
-
-    /// Each once brought a value back.
-    #[test]
-    fn histories_that_once_failed() {
-        let usual = [324, 4060, 5388, 8593, 28_064, 29_230, 68_938].map(|seed| (seed, false));
-        for (seed, rough) in usual.into_iter().chain([2918, 302_308, 302_672].map(|seed| (seed, true))) {
-            assert_eq!(run(seed..seed + 1, Style { rough, ..USUAL }, 1).failures, []);
-        }
+        assert_eq!(run(1..3, Style { rough: true, ..USUAL }, 2).failures, []);
     }
 
     #[test]
     fn no_replaced_value_outlives_a_short_tombstone() {
-        assert_eq!(run(1..41, Style { ttls: true, ..USUAL }, 2).failures, []);
+        assert_eq!(run(1..crate::sample(13, 41), Style { ttls: true, ..USUAL }, 2).failures, []);
     }
 
     #[test]

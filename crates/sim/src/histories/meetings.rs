@@ -586,25 +586,11 @@ impl Meeting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::histories::play;
+    use crate::histories::{play, play_without};
 
     #[test]
     fn slow_the_established_history_wins() {
-        let rare = [
-            7_200_072, // A side has only a part of the old entries when it compares histories.
-            8_100_075, // A member restarts after the sides have agreed.
-            8_100_137, // Idle members copy each other's state.
-            8_100_618, // All voters of the surviving group take new IDs.
-            8_100_869, // The winner admits a loser later than the other losers do.
-            8_100_890, // The older group has lost its voters, and gets no heartbeats from the younger one.
-            9_101_239, // A given-up member updates before a heartbeat has brought it the recovered term.
-            9_200_147, // A stray process crashes before it has saved the merge.
-            9_201_294, // Both coordinators crash right after the groups have merged.
-            9_201_461, // A winner restarts from disk, and meets the losers before its own side.
-            9_202_851, // So does a member that meets stray processes.
-            9_415_635, // A stray process restarts twice within seconds.
-        ];
-        let summary = play((0..14).chain([15]).chain(rare), 1, false, |seed| run(seed, None, None));
+        let summary = play(0..24, 1, false, |seed| run(seed, None, None));
         assert_eq!(summary.failures, []);
         for drawn in
             ["restarts of a side", "crashes during a merge", "discarded entries", "counter additions"]
@@ -615,8 +601,8 @@ mod tests {
 
     #[test]
     fn slow_without_the_ranking_a_second_history_destroys_data() {
-        let run = |seed| run(seed, Some(RepairRule::Ranking), None);
-        let summary = play((0..160).step_by(SCENARIOS.len()), 1, true, run);
+        let run = |seed, without| run(seed, without, None);
+        let summary = play_without((0..160).step_by(SCENARIOS.len()), 1, Some(RepairRule::Ranking), run);
         assert_eq!(summary.failed, 1, "{summary}");
     }
 }

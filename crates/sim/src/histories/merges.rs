@@ -249,7 +249,7 @@ pub fn run(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::histories::play;
+    use crate::histories::{play, play_without};
 
     #[test]
     fn each_side_keeps_its_writes_and_its_deletes() {
@@ -264,8 +264,9 @@ mod tests {
             (RepairRule::RepeatedDeletes, Situation::TwoSides, "undone deletes"),
             (RepairRule::CompleteCopy, Situation::PartialStray, "lost writes"),
         ] {
-            let summary = play(0..40, 1, true, |seed| run(seed, situation, Some(rule), false));
-            assert!(summary.figures.of(damage) > 0, "without {rule:?}: {summary}");
+            let summary =
+                play_without(0..40, 1, Some(rule), |seed, without| run(seed, situation, without, false));
+            assert!(summary.failed > 0 && summary.figures.of(damage) > 0, "without {rule:?}: {summary}");
         }
     }
 }

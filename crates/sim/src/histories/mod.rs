@@ -4,11 +4,13 @@ pub mod atomic;
 pub mod deletes;
 mod groups;
 pub mod leaves;
+mod limits;
 pub mod locks;
 pub mod meetings;
 pub mod merges;
 pub mod messages;
 mod operator;
+mod rules;
 pub mod starts;
 pub mod swarm;
 
@@ -21,6 +23,8 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::stats::Quantiles;
+
+pub use rules::{Rule, play_without};
 
 /// Most failures that are kept, those of the lowest seeds.
 const FAILURES_MAX: usize = 20;

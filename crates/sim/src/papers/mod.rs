@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn rumors_are_no_slower_than_the_tables() {
-        assert_all_pass(&spread::of_the_protocol(&Effort { runs: 5, ..Effort::small(1) }), 10);
+        let effort = Effort { runs: 5, members_max: crate::sample(100, 1_000), seed: 1 };
+        assert_all_pass(&spread::of_the_protocol(&effort), 10);
     }
 
     #[test]

@@ -40,7 +40,9 @@ fn kept(world: &World, bytes_per_second: u64) {
 
 #[test]
 fn member_records_with_all_tags_used_stay_within_the_budget() {
-    for (members, bytes_per_second, rate) in [(60, SMALL, 20), (30, 60_000, 5)] {
+    for (members, bytes_per_second, rate) in
+        [(60, SMALL, 20), (30, 60_000, 5)].into_iter().skip(hearsay_sim::sample(1, 0))
+    {
         let mut world =
             World::new(9, members, Config { bytes_per_second_max: bytes_per_second, ..Config::lan() });
         for host in 0..members {
@@ -77,9 +79,23 @@ fn member_records_with_all_tags_used_stay_within_the_budget() {
 }
 
 #[test]
+fn members_that_restart_together_stay_within_a_small_budget() {
+    // All 55 members of this case restart in the same instant, from their disks. Their handshakes use up
+    // the rate and the burst of the first seed, which must still compare its entries with them.
+    let case = hearsay_sim::histories::swarm::draw(32_002_766);
+    let mut world = case.play(None);
+    world.run(Duration::from_secs(5));
+    kept(&world, case.bytes_per_second);
+    let busiest = busiest(&world);
+    println!("busiest second {busiest} of {}", case.bytes_per_second);
+    assert!(busiest > case.bytes_per_second * 6 / 5, "the case no longer exhausts the budget");
+}
+
+#[test]
 fn a_burst_beyond_the_hot_list_is_counted_told_and_arrives_by_repair() {
     const WRITES: usize = 6_000;
     let mut world = World::new(4, 10, small());
+    world.checker.audit_every_steps(5_000);
     world.start_whole(10);
     world.run(Duration::from_secs(5));
     let mut backlogged = 0;
@@ -104,6 +120,7 @@ fn writes_beyond_what_the_budget_carries_are_told_so_and_others_never() {
     const MEMBERS: usize = 10;
     let config = Config { bytes_per_second_max: 60_000, ..Config::lan() };
     let mut world = World::new(5, MEMBERS, config);
+    world.checker.audit_every_steps(10_000);
     world.start_whole(MEMBERS);
     world.run(Duration::from_secs(5));
     // An update costs each member some 250 bytes. So 60 a second need a quarter of the limit, and 1,500 six

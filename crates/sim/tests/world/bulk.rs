@@ -12,6 +12,7 @@ use hearsay_proto::Config;
 use hearsay_proto::config::Mode;
 use hearsay_proto::record::Tree;
 use hearsay_proto::wire::Message;
+use hearsay_sim::sample;
 use hearsay_sim::world::World;
 
 const MS: Duration = Duration::from_millis(1);
@@ -346,9 +347,9 @@ fn a_crash_in_a_busy_cluster_loses_no_write_that_is_older_than_the_datagram_inte
 
 #[test]
 fn writers_send_their_batches_again_if_the_collector_fails_before_forwarding_them() {
-    for fail in [World::crash, World::vanish, World::pause] {
+    for (turn, fail) in [World::crash, World::vanish, World::pause].into_iter().enumerate() {
         // Each delay catches the batches of different writers at the collector.
-        for delay_ms in [10, 20, 30] {
+        for delay_ms in [10, 20, 30].into_iter().cycle().skip(turn).take(sample(1, 3)) {
             let mut world = busy_cluster();
             let hosts = by_position(&world);
             hosts[1..].iter().for_each(|&host| world.write(host, &format!("last/{host}"), [7; 100]));

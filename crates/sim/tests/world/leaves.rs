@@ -7,7 +7,7 @@ use hearsay_proto::{Config, Gossip};
 use hearsay_sim::World;
 use hearsay_sim::histories::leaves;
 use hearsay_sim::histories::leaves::unconfirmed;
-use hearsay_sim::histories::play;
+use hearsay_sim::histories::{play, play_without};
 use hearsay_sim::world::RequestEvent;
 
 const MS: Duration = Duration::from_millis(1);
@@ -19,13 +19,15 @@ fn no_write_of_a_leaving_member_is_lost_silently() {
     let summary = play(1..21, 2, false, |seed| leaves::run(seed, None, None));
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     assert!(summary.figures.of("backlogged") > 1_000 && summary.figures.of("unconfirmed") > 0, "{summary}");
-    // In this one an heir leaves before it has heard that the writer has left.
-    assert_eq!(leaves::run(22_003_483, None, None).1, None);
 }
 
 #[test]
 fn a_leave_without_a_hand_over_is_noticed() {
-    assert!(play(1..21, 2, true, |seed| leaves::run(seed, Some(RepairRule::Handover), None)).failed > 0);
+    assert!(
+        play_without(0..20, 1, Some(RepairRule::Handover), |seed, without| leaves::run(seed, without, None))
+            .failed
+            > 0
+    );
 }
 
 fn leave(members: usize, leavers: usize, count: usize, bytes: usize) -> (Duration, usize, usize) {

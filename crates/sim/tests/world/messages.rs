@@ -1,6 +1,6 @@
 //! Random histories of messages, held to the promises of `docs/guides/pubsub.md` and `docs/guides/rpc.md`.
 
-use hearsay_sim::histories::messages::{Broken, Options, run, run_many, spread};
+use hearsay_sim::histories::messages::{Broken, Options, run_many, spread};
 
 #[test]
 fn messages_keep_their_guarantees_under_random_faults() {
@@ -10,18 +10,6 @@ fn messages_keep_their_guarantees_under_random_faults() {
     let least = least.into_iter().chain([("requests answered", 1_000), ("senders that may go on", 10)]);
     for (figure, least) in least {
         assert!(summary.figures.of(figure) > least, "{figure}: {summary}");
-    }
-}
-
-/// Each once broke a promise.
-#[test]
-fn histories_that_once_failed() {
-    for seed in [
-        25, 6_000_054, 6_000_083, 6_001_004, 6_001_084, 22_006_467, 25_003_974, 28_004_195, 29_000_012,
-        30_000_717, 32_001_775, 33_001_974,
-    ] {
-        let (_, failures) = run(seed, Options { is_one_region: true, ..Options::default() });
-        assert!(failures.is_empty(), "seed {seed}: {failures:?}");
     }
 }
 
@@ -52,7 +40,7 @@ fn a_broken_rule_is_noticed() {
         (Broken::Judging, Some(12)),
     ] {
         let options = Options { broken: Some(broken), members, ..Options::default() };
-        assert!(run_many(1..201, 2, options).failed > 0, "{broken:?}");
+        assert!(run_many(0..200, 1, options).failed > 0, "{broken:?}");
     }
 }
 

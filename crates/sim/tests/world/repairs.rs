@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
+use hearsay_proto::record::{Hashes, RecordHasher};
 use hearsay_sim::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,6 +37,28 @@ fn a_newer_small_value_replaces_an_older_large_one_whoever_begins_the_session() 
             assert_eq!(value.map(|entry| entry.value.len()), Some(10), "host {host}");
         }
     }
+}
+
+#[test]
+fn large_values_that_share_their_ids_are_repaired() {
+    let mut world = World::new(7, 2, Config { hashes: Hashes::Short, ..Config::lan() });
+    world.start_whole(2);
+    world.network.partition(|host| host as u32);
+    let hasher = RecordHasher::new(&world.config.label).with_hashes(Hashes::Short);
+    let mut ids = [Vec::new(), Vec::new()];
+    for n in 0.. {
+        let (host, key) = (n % 2, format!("key/{n}"));
+        world.write(host, &key, [7; 2_000]);
+        let entry = world.gossip(host).unwrap().get(world.clock(host), key.as_bytes()).unwrap();
+        let id = hasher.entry_rumor(&entry);
+        if ids[1 - host].contains(&id) {
+            break;
+        }
+        ids[host].push(id);
+    }
+    world.run(SECOND * 30);
+    world.network.heal();
+    assert!(world.run_until(SECOND * 120, SECOND, is_whole).is_some());
 }
 
 #[test]

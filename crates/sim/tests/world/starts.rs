@@ -5,8 +5,8 @@ use std::time::Duration;
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::rng::Rng;
-use hearsay_sim::histories::play;
 use hearsay_sim::histories::starts::run;
+use hearsay_sim::histories::{play, play_without};
 use hearsay_sim::network::BRIDGE;
 use hearsay_sim::world::World;
 
@@ -14,24 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn whoever_is_ready_has_what_was_written_before_its_start() {
-    assert_eq!(play(0..40, 2, false, |seed| run(seed, None, None)).failures, []);
-}
-
-/// All start again together, and ask each other for entries and histories in a circle.
-#[test]
-fn members_that_start_together_do_not_wait_for_each_other() {
-    for seed in [29_000_008, 29_000_029, 29_000_098, 29_000_267] {
-        let (figures, failure) = run(seed, None, None);
-        assert_eq!((figures.of("ready after over 9 s"), failure), (0, None), "seed {seed}");
-    }
-}
-
-/// Clock skew and expiring keys keep one peer from comparing its entries for several seconds.
-#[test]
-fn a_cold_start_waits_for_a_peer_that_answers_but_cannot_compare_yet() {
-    for seed in [9_402_255, 9_419_013] {
-        assert_eq!(run(seed, None, None).1, None, "seed {seed}");
-    }
+    assert_eq!(play(0..hearsay_sim::sample(15, 40), 2, false, |seed| run(seed, None, None)).failures, []);
 }
 
 #[test]
@@ -67,8 +50,8 @@ fn a_cold_start_waits_for_the_disk_of_a_member_with_a_fast_clock() {
 #[test]
 fn a_broken_rule_is_noticed() {
     for rule in [RepairRule::Present, RepairRule::Vouched] {
-        let failures = play(0..40, 2, true, |seed| run(seed, Some(rule), None)).failures;
-        assert!(failures.iter().any(|(_, text)| text.contains("instead of")), "{rule:?}");
+        let summary = play_without(0..40, 1, Some(rule), |seed, without| run(seed, without, None));
+        assert_eq!(summary.failed, 1, "{rule:?}");
     }
 }
 

@@ -193,16 +193,6 @@ fn slow_a_crash_loop_delays_no_call_of_a_sole_survivor_or_a_larger_cluster() {
 }
 
 #[test]
-fn slow_a_crash_loop_delays_no_call_if_no_peer_chooses_to_connect_to_a_process() {
-    let (lifetime, pause) = (MS * 20, MS * 20);
-    let waits = longest_waits(
-        343,
-        CrashLoop { survivors: 10, lifetime, pause, awaits_join: true, has_fixed_name: true },
-    );
-    assert!(waits.values().all(|wait| *wait <= DELAY_MAX), "{waits:?}");
-}
-
-#[test]
 fn a_restarted_seed_forms_no_second_group_while_its_join_is_delayed() {
     for seeds in [&[2][..], &[2, 0]] {
         let mut users = Users::new(1, 3, 2, Config::lan());

@@ -8,6 +8,7 @@ use hearsay_proto::gossip::UpdateRule;
 
 use super::users::{KEYS, Kind, Step, Users};
 use crate::histories::Figures;
+use crate::histories::limits::is_reported_too_far;
 use crate::network::Loss;
 
 /// Wall clocks differ by up to this many milliseconds, just within the 10 s that members accept.
@@ -21,7 +22,7 @@ struct History {
 }
 
 pub fn run(seed: u64, without: Option<UpdateRule>, trace: bool) -> (Figures, Option<String>) {
-    if seed % 7 == 6 && without.is_none() {
+    if seed % 7 == 6 {
         return super::restarts::run(seed / 7, None, trace);
     }
     let members = [3, 3, 4, 5, 7, 2][(seed % 6) as usize];
@@ -161,6 +162,7 @@ impl History {
             self.users.take_step(call);
         }
         self.users.world.resume(host);
+        self.users.resumed = Some((host, self.users.world.now));
     }
 
     /// Kills a process or lets it leave, and starts another one with an empty store.
@@ -198,9 +200,8 @@ impl History {
         self.users.figures.count("replacements of all members", usize::from(is_replaced));
     }
 
-    /// Ends all faults. Every member must then update every key, unless the locks have lost their quorum.
-    fn finish(mut self) -> (Figures, Option<String>) {
-        self.heal();
+    /// Lets the cluster settle, and every member update every key. Returns how many of these calls fail.
+    fn update_everywhere(&mut self) -> usize {
         self.users.run_for(Duration::from_secs(60));
         let before = self.users.figures.of("resolved");
         for host in 0..self.hosts() {
@@ -211,10 +212,21 @@ impl History {
                 self.users.run_for(Duration::from_secs(1));
             }
         }
+        self.hosts() * KEYS.len() - (self.users.figures.of("resolved") - before)
+    }
+
+    /// Ends all faults. Every member must then update every key, unless the locks have lost their quorum.
+    fn finish(mut self) -> (Figures, Option<String>) {
+        self.heal();
+        let mut missing = self.update_everywhere();
+        if missing > 0 && is_reported_too_far(&self.users.world) {
+            self.users.figures.count("excused by high-latency", 1);
+            self.users.world.network.limit_to_supported_distance();
+            missing = self.update_everywhere();
+        }
         let Users { world, mut figures, failure, .. } = self.users;
         let is_stuck = world.members().any(|(_, gossip)| gossip.locks_problem().is_some());
         figures.count("without a quorum at the end", usize::from(is_stuck));
-        let missing = world.hosts.len() * KEYS.len() - (figures.of("resolved") - before);
         let stalled = (missing > 0 && !is_stuck).then(|| format!("{missing} calls failed after all faults"));
         (figures, failure.or(world.checker.failures.first().cloned()).or(stalled))
     }

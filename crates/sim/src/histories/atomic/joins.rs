@@ -196,7 +196,7 @@ fn join_under_faults(seed: u64, config: Config) -> Option<String> {
 
 #[test]
 fn updates_are_linearizable_while_members_join_under_random_faults() {
-    for seed in 0..24 {
+    for seed in 0..crate::sample(8, 24) {
         assert_eq!(join_under_faults(seed, Config::lan()), None, "seed {seed}");
     }
     let config = without(Some(LockRule::SyncedVoters), Some(RepairRule::Interrupted));

@@ -13,6 +13,8 @@ mod joins;
 mod recovery_tests;
 mod restarts;
 #[cfg(test)]
+mod rule_tests;
+#[cfg(test)]
 mod stall_tests;
 #[cfg(test)]
 mod tests;
@@ -22,7 +24,7 @@ use std::ops::Range;
 
 use hearsay_proto::gossip::UpdateRule;
 
-use crate::histories::{Summary, play};
+use crate::histories::{Summary, play_without};
 
 /// The rules that can be switched off, by their names on the command line.
 pub const RULES: [(&str, UpdateRule); 10] = [
@@ -40,5 +42,5 @@ pub const RULES: [(&str, UpdateRule); 10] = [
 
 /// Runs the histories of these seeds on `threads` threads. With `without`, it stops at the first violation.
 pub fn run_many(seeds: Range<u64>, threads: usize, without: Option<UpdateRule>, trace: bool) -> Summary {
-    play(seeds, threads, without.is_some(), |seed| history::run(seed, without, trace))
+    play_without(seeds, threads, without, |seed, without| history::run(seed, without, trace))
 }

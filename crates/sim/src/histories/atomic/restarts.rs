@@ -260,10 +260,9 @@ mod tests {
 
     #[test]
     fn no_order_of_restarts_undoes_an_update() {
-        let failures =
-            |without| (0..15).filter_map(|seed| Some((seed, run(seed, without, false).1?))).collect();
-        let none: Vec<(u64, String)> = failures(None);
-        assert_eq!(none, []);
-        assert!(failures(Some(LockRule::SavedVoters)).iter().any(|(_, why)| why.contains("stale read")));
+        let history = |seed, without| run(seed, without, false);
+        let failures = |without| crate::histories::play_without(0..15, 1, without, history).failures;
+        assert_eq!(failures(None), []);
+        assert_ne!(failures(Some(LockRule::SavedVoters)), []);
     }
 }

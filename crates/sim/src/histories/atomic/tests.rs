@@ -4,8 +4,9 @@ use hearsay_proto::Config;
 use hearsay_proto::gossip::UpdateRule;
 
 use super::check::Register;
+use super::run_many;
 use super::users::{KEYS, Kind, Step, Users};
-use super::{RULES, run_many};
+use crate::histories::Rule;
 
 pub(super) fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -35,16 +36,6 @@ fn updates_are_linearizable_under_random_faults() {
     let seen =
         ["resolved", "rejected", "in doubt", "kills", "leaves", "pauses", "replacements of all members"];
     assert!(seen.iter().all(|name| summary.figures.of(name) > 0), "{summary}");
-}
-
-#[test]
-fn the_checker_notices_each_rule_of_updates_that_is_switched_off() {
-    // Only a few histories in a thousand need `CaughtUp`, so it has a test of its own.
-    for (name, rule) in RULES.into_iter().filter(|(_, rule)| *rule != UpdateRule::CaughtUp) {
-        let summary = run_many(0..300, 1, Some(rule), false);
-        let is_unsafe = |(_, why): &(u64, String)| !why.contains("after all faults");
-        assert!(summary.failures.iter().any(is_unsafe), "{name}: {summary}");
-    }
 }
 
 #[test]
@@ -85,7 +76,7 @@ fn a_member_that_joins_during_a_round_reads_its_write() {
         (users.figures.of("resolved"), users.failure)
     };
     assert_eq!(outcome(None), (3, None));
-    assert!(outcome(Some(UpdateRule::Read)).1.is_some());
+    assert!(outcome(Some(UpdateRule::Read)).1.is_some_and(|why| UpdateRule::Read.prevents(&why)));
 }
 
 #[test]
@@ -129,7 +120,7 @@ fn a_partitioned_writer_whose_clock_is_8_s_ahead_undoes_nothing() {
         (users.figures.of("resolved"), users.failure)
     };
     assert_eq!(outcome(None), (7, None));
-    assert!(outcome(Some(UpdateRule::Reserve)).1.is_some());
+    assert!(outcome(Some(UpdateRule::Reserve)).1.is_some_and(|why| UpdateRule::Reserve.prevents(&why)));
 }
 
 #[test]

@@ -91,6 +91,8 @@ pub struct Users {
     pub full: BTreeSet<usize>,
     /// When a call last resolved, by host and key.
     pub resolved_at: BTreeMap<(usize, usize), Mono>,
+    /// The host that last resumed from a pause, and when. It reads all its queued datagrams at that instant.
+    pub resumed: Option<(usize, Mono)>,
     pub figures: Figures,
     pub failure: Option<String>,
     pub without: Option<UpdateRule>,
@@ -115,6 +117,7 @@ impl Users {
             groups: Groups::default(),
             full: BTreeSet::new(),
             resolved_at: BTreeMap::new(),
+            resumed: None,
             figures: Figures::default(),
             failure: None,
             without: None,
@@ -438,7 +441,7 @@ impl Users {
         let version = own.find(|(_, state)| **state == call.result).map(|((_, version), _)| *version);
         self.confirmed[call.key] = self.confirmed[call.key].max(version);
         // A caller that was paused resolves late, and its member may have met others since.
-        let is_prompt = call.at == self.world.now;
+        let is_prompt = call.at == self.world.now && self.resumed != Some((call.host, call.at));
         for (host, other) in self.world.members().filter(|_| is_prompt) {
             let known =
                 writer.member(&self.world.running_name(host)).filter(|member| member.id() == other.id());

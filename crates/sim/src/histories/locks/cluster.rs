@@ -39,7 +39,8 @@ pub struct Cluster {
     releases: BTreeSet<(Mono, usize, u64, u64)>,
     /// Number of grants in `check` for which a release is planned already.
     seen: usize,
-    groups: Groups,
+    pub(super) groups: Groups,
+    pub(super) figures: Figures,
     /// Hosts that have been cut off from the members of an older group since they started, and can know of
     /// these only through others.
     pub cut_off: BTreeSet<usize>,
@@ -110,6 +111,7 @@ impl Cluster {
             releases: BTreeSet::new(),
             seen: 0,
             groups: Groups::default(),
+            figures: Figures::default(),
             cut_off: BTreeSet::new(),
             in_sight: BTreeSet::new(),
             leaving: BTreeSet::new(),
@@ -372,7 +374,7 @@ impl Cluster {
         self.has_failed();
         let check = self.check.take();
         let is_stuck = again.is_none() && check.failure.is_none();
-        let mut figures = Figures::default();
+        let mut figures = self.figures;
         figures.count("locks", check.granted.len());
         figures.count("stuck, as most voters were lost without a proof", usize::from(is_stuck));
         let is_revived = check.terms().any(|term| term.number >= 1 << 20);

@@ -4,22 +4,25 @@
 
 use std::time::Duration;
 
+use hearsay_proto::Config;
 use hearsay_proto::rng::Rng;
-use hearsay_proto::{Config, RoundTrip};
 
 use super::cluster::{Cluster, between};
 use super::history::{RunOptions, small_tables};
 use crate::histories::Figures;
+use crate::histories::limits::is_reported_too_far;
 
 /// Time in which groups that were founded apart become one, and their holders get new tokens.
 const MEET: Duration = Duration::from_secs(45);
 /// First of the keys that are used only once, so they are free.
 const FRESH: u128 = 1_000;
+/// Marks the failures of availability, as opposed to those of safety.
+const UNAVAILABLE: &str = "although nothing fails";
 
 /// Notes what went wrong, unless something did before.
 fn fail(c: &Cluster, text: String) {
     let now = c.world.now;
-    c.check.borrow_mut().failure.get_or_insert(format!("{now:?}: although nothing fails, {text}"));
+    c.check.borrow_mut().failure.get_or_insert(format!("{now:?}: {UNAVAILABLE}, {text}"));
 }
 
 /// Longest time for a free lock: the coordinator may have to call its member and to tell the voters of it,
@@ -29,17 +32,6 @@ fn soon(c: &Cluster) -> Duration {
     Duration::from_millis(700)
         + 12 * (c.world.network.delay + c.world.network.distance_max())
         + 6 * c.disk_latency()
-}
-
-/// Whether a holder may lose its lock without a fault, which the guarantee allows only beyond the supported
-/// distance. Even there, the coordinator's own locks must outlast a new term if they can: its first lease has
-/// to cover the vote, with two batches on disk, and then one renewal (`L7`).
-fn is_too_far_to_keep_locks(c: &Cluster) -> bool {
-    let round_trip = 2 * c.world.network.distance_max();
-    let locks = &c.world.config.locks;
-    let own_locks_last = Duration::from_micros(locks.lease - locks.margin / 2);
-    RoundTrip::new(round_trip) > RoundTrip::SUPPORTED
-        && 2 * round_trip + 6 * c.disk_latency() > own_locks_last
 }
 
 fn any(c: &mut Cluster) -> usize {
@@ -128,7 +120,7 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) {
         c.run_for(between(rng, 0, 3_000));
     }
     c.run_for(Duration::from_secs(8));
-    if let Some((at, host, _)) = c.lost.get(lost).filter(|_| !is_too_far_to_keep_locks(c)) {
+    if let Some((at, host, _)) = c.lost.get(lost) {
         fail(c, format!("host {host} lost a lock at {at:?}, as {left:?} left"));
     }
     for (host, request) in held {
@@ -144,7 +136,8 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) {
     c.run_for(Duration::from_secs(3));
 }
 
-/// Ends all faults of the network, waits until everybody has met, and checks what is promised.
+/// Ends all faults of the network, waits until everybody has met, and checks what is promised. If locks
+/// are late or lost while `health()` reports the distance, they must work once that distance is supported.
 pub fn check(c: &mut Cluster, rng: &mut Rng, rounds: usize) {
     c.hold_for = None;
     c.world.network.loss = crate::Loss::Independent(0.0);
@@ -153,6 +146,7 @@ pub fn check(c: &mut Cluster, rng: &mut Rng, rounds: usize) {
         c.check.borrow().held.values().flatten().map(|h| (h.host, h.request)).collect();
     held.into_iter().for_each(|(host, request)| c.release(host, request));
     c.run_for(MEET);
+    let is_too_far = is_reported_too_far(&c.world);
     let mut fresh = FRESH;
     // The first lock after a long time may need an election.
     let host = any(c);
@@ -162,7 +156,7 @@ pub fn check(c: &mut Cluster, rng: &mut Rng, rounds: usize) {
     }
     for _ in 0..rounds {
         if c.has_failed() {
-            return;
+            break;
         }
         c.run_for(between(rng, 0, 12_000));
         match rng.below(5) {
@@ -170,6 +164,13 @@ pub fn check(c: &mut Cluster, rng: &mut Rng, rounds: usize) {
             1 => hurry(c, &mut fresh),
             _ => burst(c, &mut fresh),
         }
+    }
+    let is_excused =
+        is_too_far && c.check.borrow_mut().failure.take_if(|why| why.contains(UNAVAILABLE)).is_some();
+    if is_excused {
+        c.figures.count("excused by high-latency", 1);
+        c.world.network.limit_to_supported_distance();
+        check(c, rng, rounds);
     }
 }
 
@@ -210,6 +211,9 @@ fn meet(c: &mut Cluster, rng: &mut Rng) {
     }
     let now = c.world.now;
     c.check.borrow_mut().check_met(now);
+    // Only the members that list a seed find it after its restart.
+    c.list_seeds(vec![0, 1]);
+    c.has_disjoint_seeds = false;
     for (host, _, request) in wants {
         request.into_iter().for_each(|request| c.release(host, request));
     }

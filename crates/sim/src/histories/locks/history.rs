@@ -13,6 +13,7 @@ use super::cluster::{Cluster, between};
 use super::fault_free;
 use crate::Loss;
 use crate::histories::Figures;
+use crate::histories::limits::{reports_incomplete_state, reports_no_locks};
 use crate::network::BRIDGE;
 
 const KEYS: usize = 3;
@@ -484,9 +485,19 @@ pub(super) fn finish(c: &mut Cluster) -> Option<Duration> {
             !decide(&voters, rival.coordinator) && voters.iter().any(|id| rival.dead.contains(id))
         })
     });
-    // Before the first lock, most members must live.
-    let is_first = known.is_empty() || c.check.borrow().granted.is_empty();
-    let few = is_first && c.living().len() * 2 <= c.hosts();
+    // Before a group's first lock, most members must live, and none may wait for a dead member's state (`J1`).
+    let is_first = !known.iter().any(|term| c.groups.granting.contains(&term.group));
+    let living = c.living();
+    let awaits_state = |host: &usize| reports_incomplete_state(&c.world, *host);
+    let needs_hosts =
+        living.len() * 2 <= c.hosts() || living.len() < c.hosts() && living.iter().any(awaits_state);
+    // Only the voters of a new group know that it still lacks its majority (`L23`).
+    let coordinator_of = |host: usize| ids.get(&c.world.gossip(host)?.locks_term()?.coordinator);
+    let reports = |host: &usize| awaits_state(host) || reports_no_locks(&c.world, *host);
+    let is_reported =
+        waits.iter().all(|(host, _)| reports(host) || coordinator_of(*host).is_some_and(reports));
+    let few = is_first && needs_hosts && is_reported;
+    c.figures.count("excused by a reported wait for the first lock", usize::from(few));
     if !few && !awaits_lost && (known.is_empty() || known.iter().any(can)) {
         let seen = c.states();
         let failure = format!("no lock for {waits:?} within 90 s; terms {known:?}; {seen}");

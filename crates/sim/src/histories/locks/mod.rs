@@ -20,16 +20,19 @@ pub use cluster::Cluster;
 pub(super) use history::hold_for;
 pub use history::{Kind, RunOptions, run};
 
-use crate::histories::{Summary, play};
+use crate::histories::{Summary, play_without};
 
 /// Runs the histories of these seeds on `threads` threads.
 pub fn run_many(seeds: Range<u64>, threads: usize, options: &RunOptions) -> Summary {
-    play(seeds, threads, options.without.is_some(), |seed| match options.kind {
-        Kind::Random => run(seed, options),
-        Kind::Deployments => deployment::run(seed, options.trace),
-        Kind::Foundings => founding::run(seed, options),
-        Kind::Exits => exits::run(seed, options),
-        Kind::Seeds => seeds::run(seed, options),
-        Kind::Terms => terms::run(seed, options),
+    play_without(seeds, threads, options.without, |seed, without| {
+        let options = &RunOptions { without, ..*options };
+        match options.kind {
+            Kind::Random => run(seed, options),
+            Kind::Deployments => deployment::run(seed, options.trace),
+            Kind::Foundings => founding::run(seed, options),
+            Kind::Exits => exits::run(seed, options),
+            Kind::Seeds => seeds::run(seed, options),
+            Kind::Terms => terms::run(seed, options),
+        }
     })
 }

@@ -179,7 +179,7 @@ impl Check {
         };
         let (to, before) = (sent.to, sent.taken_by.replace(by));
         if let Some(before) = before {
-            self.fail(format!("message {number} arrived at {before:?} and {by:?}"));
+            self.fail(format!("message {number} arrived twice, at {before:?} and {by:?}"));
         }
         if to != by.0 {
             self.fail(format!("message {number} is for host {to} and came to {by:?}"));

@@ -51,8 +51,6 @@ pub struct Options {
     /// Three of four broadcasts carry their number as trace context. A lost context counts in `lagged`, so
     /// that check is less exact.
     pub contexts: bool,
-    /// Keeps all members in one region. By default every fourth history spans regions.
-    pub is_one_region: bool,
 }
 
 pub(super) fn ms(ms: usize) -> Duration {
@@ -456,7 +454,7 @@ pub fn run(seed: u64, options: Options) -> (Figures, Vec<String>) {
     // Some senders are faster than their slowest receivers.
     world.queue_bytes = (!is_fault_free && rng.chance(0.2)).then_some(QUEUE_BYTES);
     world.network.draw_quality(&mut rng, &[0.0, 0.01, 0.2]);
-    if seed % 4 == 1 && !options.is_one_region {
+    if seed % 4 == 1 {
         world.network.draw_regions(seed);
     }
     if is_fault_free {

@@ -15,13 +15,13 @@ pub use history::{Options, run};
 pub(super) use talk::Talk;
 pub use topics::spread;
 
-use crate::histories::{Summary, play};
+use crate::histories::{Summary, play_without};
 pub use crate::world::Broken;
 
 /// Runs the histories of these seeds on `threads` threads.
 pub fn run_many(seeds: Range<u64>, threads: usize, options: Options) -> Summary {
-    play(seeds, threads, options.broken.is_some(), |seed| {
-        let (figures, failures) = run(seed, options);
+    play_without(seeds, threads, options.broken, |seed, broken| {
+        let (figures, failures) = run(seed, Options { broken, ..options });
         (figures, failures.into_iter().next())
     })
 }

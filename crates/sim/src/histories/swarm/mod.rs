@@ -128,7 +128,7 @@ impl Case {
 
     /// The world of this case after its faults were cleared, with no process of a member that left. Prints
     /// what the host `traced` does.
-    fn play(&self, traced: Option<usize>) -> World {
+    pub fn play(&self, traced: Option<usize>) -> World {
         let mut world = self.start(|world| traced.into_iter().for_each(|host| world.watch(host)));
         let mut schedule = self.schedule.clone();
         for timed in &self.schedule {

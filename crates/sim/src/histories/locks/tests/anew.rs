@@ -10,6 +10,7 @@ use hearsay_proto::time::Mono;
 
 use crate::histories::locks::history::begin_anew;
 use crate::histories::locks::{Checker, Cluster};
+use crate::histories::play_without;
 use crate::network::BRIDGE;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -70,24 +71,24 @@ fn a_member_that_is_asked_to_found_a_group_looks_for_one_at_its_other_seeds() {
     }
 }
 
-/// How many of these clusters have two holders of a key, although their members saw each other.
-fn wrong_clusters(seeds: u64, without: Option<LockRule>) -> usize {
-    let is_wrong = |seed: &u64| {
+/// Counts the clusters that have two holders of a key, although their members saw each other.
+fn wrong_clusters(seeds: u64, without: Option<LockRule>) -> u64 {
+    let history = |seed: u64, without| {
         let mut config = Config::lan();
         config.locks.without = without;
-        let mut c = Cluster::new(*seed, 3, config, false);
+        let mut c = Cluster::new(seed, 3, config, false);
         c.check.borrow_mut().same_seeds = true;
         c.world.network.delay = Duration::from_millis([1, 10, 40][(seed % 3) as usize]);
         (0..3).for_each(|host| c.start(host));
         begin_anew(&mut c);
-        c.has_failed()
+        c.end(None)
     };
-    (0..seeds).filter(is_wrong).count()
+    play_without(0..seeds, 1, without, history).failed
 }
 
 #[test]
 fn members_that_start_anew_found_no_group_once_they_see_the_third() {
-    assert_eq!(wrong_clusters(240, None), 0);
+    assert_eq!(wrong_clusters(crate::sample(60, 240), None), 0);
     assert!(wrong_clusters(240, Some(LockRule::Newcomers)) > 0);
 }
 

@@ -8,7 +8,7 @@ use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 use hearsay_proto::gossip::BootstrapProblem;
 
-use crate::histories::locks::{Cluster, Kind, RunOptions, run_many};
+use crate::histories::locks::{Cluster, Kind};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -49,17 +49,69 @@ fn merges_reported(c: &Cluster) -> usize {
 
 #[test]
 fn seeds_that_restart_together_bootstrap_no_second_group() {
-    let run = |seeds, without| run_many(seeds, 1, &RunOptions { kind: Kind::Seeds, without, trace: false });
-    let summary = run(0..40, None);
-    assert_eq!(summary.failures, [], "{summary}");
-    // Any new message shifts the random draws, so each search continues from the seed that last needed its rule.
-    for (rule, first) in [(LockRule::CallSeeds, 8), (LockRule::AwaitCalls, 149)] {
-        let needs_rule = |seed: &u64| {
-            run(*seed..seed + 1, Some(rule)).failures.iter().any(|(_, why)| why.contains("beside group"))
-        };
-        let seed = (first..2_000).find(needs_rule).unwrap_or_else(|| panic!("no history needs {rule:?}"));
-        assert_eq!(run(seed..seed + 1, None).failures, []);
+    assert_eq!(super::failures(Kind::Seeds, 0..16, None), []);
+}
+
+#[test]
+fn restarted_seeds_wait_for_the_call_of_a_running_member() {
+    for rule in [LockRule::CallSeeds, LockRule::AwaitCalls] {
+        super::rules::assert_needed(rule, 4, 3, |c, variant| {
+            c.seeds = Some(vec![0, 1, 2]);
+            (0..4).for_each(|host| c.start(host));
+            c.lock(3, 1, SECOND * 10);
+            c.run_for(SECOND * 10);
+            (0..3).for_each(|host| c.crash(host));
+            c.run_for(SECOND * 80 + SECOND * variant / 3);
+            c.world.network.set_regions(&[SECOND / 10; 2], |host| usize::from(host == 3));
+            (0..3).for_each(|host| c.start(host));
+            c.lock(0, 1, SECOND * 20);
+        });
     }
+}
+
+/// The newcomer counts a majority, but yields to an initiator with a smaller ID, which knows of more dead members.
+#[test]
+fn a_first_lock_that_waits_for_dead_members_is_reported_until_they_are_removed() {
+    let mut waits = 0;
+    for seed in 0..8 {
+        let mut c = Cluster::new(seed, 5, Config::lan(), false);
+        c.seeds = Some(vec![0]);
+        (0..4).for_each(|host| c.start(host));
+        c.run_for(SECOND * 10);
+        (1..4).for_each(|host| c.world.vanish(host));
+        c.run_for(SECOND * 90);
+        c.start(4);
+        c.run_for(SECOND * 20);
+        [0, 4].into_iter().for_each(|host| _ = c.lock(host, 1, SECOND * 90));
+        c.run_for(SECOND * 30);
+        if grants(&c) == 0 {
+            waits += 1;
+            assert!(c.world.members().all(|(_, gossip)| gossip.bootstrap_problem().is_some()), "seed {seed}");
+            assert!((1..4).all(|host| c.world.give_up(0, host)));
+            c.run_for(SECOND * 30);
+        }
+        assert_eq!((grants(&c), c.has_failed()), (1, false), "seed {seed}");
+    }
+    assert!(waits > 0);
+}
+
+#[test]
+fn the_coordinator_of_a_merged_group_sends_its_final_term_to_the_other_voter() {
+    let mut c = three(Config::lan());
+    c.lock(0, 1, SECOND * 10);
+    c.run_for(SECOND * 5);
+    restart_two_apart(&mut c);
+    c.world.network.heal();
+    let check = Rc::clone(&c.check);
+    let merged = || check.borrow().terms().find(|term| term.merged_into.is_some()).cloned();
+    c.run_unless(c.world.now + SECOND * 30, || merged().is_some());
+    let last = merged().unwrap();
+    let coordinator = c.ids()[&last.coordinator];
+    assert_eq!(last.voters.len(), 2);
+    // The third member can learn of the merge only from what is already in flight.
+    [0, coordinator].into_iter().for_each(|host| c.crash(host));
+    c.run_for(SECOND / 20);
+    assert_ne!(c.world.gossip(3 - coordinator).unwrap().locks_term().unwrap().group, last.group);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hearsay_proto::Config;
 
 use super::Cluster;
-use crate::Loss;
+use crate::{Loss, sample};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -111,7 +111,7 @@ fn slow_far_holders_keep_their_locks_when_the_host_or_region_of_the_coordinator_
     for (what, fail) in [("host", isolate as fn(&mut Cluster, usize)), ("region", lose_region)] {
         for round_trip in [100, 400] {
             let loses = |seed: &u64| !locks_outlive(fail, *seed, Config::lan(), MS * round_trip);
-            assert_eq!(Vec::from_iter((0..30).filter(loses)), [0; 0], "{what}, {round_trip} ms");
+            assert_eq!(Vec::from_iter((0..sample(6, 30)).filter(loses)), [0; 0], "{what}, {round_trip} ms");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hearsay_proto::Config;
 
 use super::Cluster;
-use crate::Loss;
+use crate::{Loss, sample};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -103,7 +103,7 @@ fn finds_moved_seeds(seed: u64, round_trip: Duration, downtime: Duration) -> boo
 #[test]
 fn slow_seeds_that_restart_at_new_addresses_far_from_running_members_bootstrap_no_second_group() {
     let failed = |&(seed, trip, down): &_| trip <= 580 && !finds_moved_seeds(seed, MS * trip, MS * down);
-    assert_eq!(cases(8).filter(failed).collect::<Vec<_>>(), []);
+    assert_eq!(cases(sample(1, 8)).filter(failed).collect::<Vec<_>>(), []);
 }
 
 /// Whether every restarted member knows the survivor by the time that it may claim.
@@ -127,7 +127,7 @@ fn claims_wait_for_survivor(seed: u64, round_trip: Duration, downtime: Duration)
     false
 }
 
-/// Each seed with each round trip and downtime, in ms.
+/// So many seeds for each round trip and downtime, in ms.
 fn cases(seeds: u64) -> impl Iterator<Item = (u64, u32, u32)> {
     let times =
         [240, 400, 580, 1_000, 2_000].into_iter().flat_map(|trip| DOWNTIMES_MS.map(|down| (trip, down)));
@@ -137,20 +137,20 @@ fn cases(seeds: u64) -> impl Iterator<Item = (u64, u32, u32)> {
 #[test]
 fn slow_seeds_that_restart_far_from_a_running_member_bootstrap_no_second_group() {
     let failed = |&(seed, trip, down): &_| !keeps_one_group(seed, MS * trip, MS * down, Duration::ZERO);
-    assert_eq!(cases(24).filter(failed).collect::<Vec<_>>(), []);
+    assert_eq!(cases(sample(1, 24)).filter(failed).collect::<Vec<_>>(), []);
 }
 
 #[test]
 fn slow_seeds_that_a_far_member_must_look_up_bootstrap_no_second_group() {
     let failed = |seed: &u64| !keeps_one_group(*seed, MS * 400, SECOND * 20, MS * 400);
-    assert_eq!(Vec::from_iter((0..100).filter(failed)), [0; 0]);
+    assert_eq!(Vec::from_iter((0..sample(8, 100)).filter(failed)), [0; 0]);
 }
 
 #[test]
 fn slow_seeds_that_restart_far_from_thirty_members_bootstrap_no_second_group() {
     const SEEDS: usize = 3;
     const MEMBERS: usize = 33;
-    for (seed, downtime) in (0..).zip([300, 500, 700, 900]) {
+    for (seed, downtime) in (0..).zip([300, 500, 700, 900]).step_by(sample(2, 1)) {
         let mut c = Cluster::new(seed, MEMBERS, Config::lan(), true);
         c.seeds = Some((0..SEEDS).collect());
         c.check.borrow_mut().same_seeds = true;
@@ -170,7 +170,7 @@ fn slow_seeds_that_restart_far_from_thirty_members_bootstrap_no_second_group() {
 #[test]
 fn slow_members_that_restart_far_from_a_running_member_meet_it_before_their_first_claim() {
     // A sole seed does not wait for calls before it claims.
-    let several_seeds = cases(12).filter(|(seed, ..)| seed % 4 != 0);
+    let several_seeds = cases(sample(1, 12)).filter(|(seed, ..)| seed % 4 != 0);
     let failed = |&(seed, trip, down): &_| !claims_wait_for_survivor(seed, MS * trip, MS * down);
     assert_eq!(several_seeds.filter(failed).collect::<Vec<_>>(), []);
 }

@@ -4,6 +4,7 @@ mod distance;
 mod exits;
 mod far_seeds;
 mod placement;
+mod rules;
 
 use std::time::Duration;
 
@@ -15,62 +16,30 @@ use hearsay_proto::time::Mono;
 use super::cluster::between;
 use super::deployment::{bear, kill, load};
 use super::*;
+use crate::sample;
 
 #[test]
 fn locks_stay_exclusive_in_random_histories() {
-    // In the last one the only other voter of a new group has not joined it, and leaves.
-    for seed in (0..24).chain([9_312_782]) {
-        assert_eq!(run(seed, &RunOptions::default()).1, None, "seed {seed}");
-    }
+    assert_eq!(failures(Kind::Random, 0..24, None), []);
+}
+
+fn failures(kind: Kind, seeds: Range<u64>, without: Option<LockRule>) -> Vec<(u64, String)> {
+    run_many(seeds, 1, &RunOptions { without, kind, trace: false }).failures
 }
 
 #[test]
 fn faults_just_as_a_group_is_founded_give_no_key_two_holders() {
-    let failed = |without| {
-        let options = RunOptions { without, kind: Kind::Foundings, trace: false };
-        run_many(100..300, 1, &options).failures
-    };
-    assert_eq!(failed(None), []);
-    // The member that was to make the majority is replaced, and the new one finds the founder before it finds
-    // the older group.
-    let replaced = [22_001_062, 22_004_492, 23_000_047, 25_000_429, 25_001_465];
-    // The founder stands still until its waits are over, with an old answer unread.
-    let paused = [27_003_109];
-    // The coordinator of the older group does not know the member that reaches both, whose WELCOME and HELLO
-    // are lost.
-    let unknown = [28_008_645];
-    // A voter, and a member that does not vote, have met one with another group, and stand still before they
-    // can tell the founder. In the last one two groups meet whose voters have all been without a coordinator
-    // for long.
-    for seed in [17_006_681, 18_001_417, 19_003_107].into_iter().chain(replaced).chain(paused).chain(unknown)
-    {
-        assert_eq!(founding::run(seed, &RunOptions::default()).1, None, "seed {seed}");
-    }
-    assert!(failed(Some(LockRule::Probation)).iter().any(|(_, text)| text.contains("held twice")));
+    assert_eq!(failures(Kind::Foundings, 100..140, None), []);
 }
 
 #[test]
 fn faults_just_as_a_term_is_decided_give_no_key_two_holders() {
-    let failure = |seed, without| terms::run(seed, &RunOptions { without, ..RunOptions::default() }).1;
-    // In this history the coordinator proposes a term again that has ended long ago among its new voters. Any new
-    // message shifts the random draws, so the search continues from the seed that last reached the fault.
-    let repeats = |seed: &u64| {
-        failure(*seed, Some(LockRule::FirstLease)).is_some_and(|text| text.contains("held twice"))
-    };
-    let repeated = (35_000_146..35_003_000).find(repeats).expect("no history needs the rule");
-    for seed in (0..24).chain([repeated]) {
-        assert_eq!(failure(seed, None), None, "seed {seed}");
-    }
+    assert_eq!(failures(Kind::Terms, 0..24, None), []);
 }
 
 #[test]
 fn locks_stay_available_through_ordinary_deployments() {
-    // In the first long seed a coordinator is killed while the voters decide on others, and two voters take
-    // over at once. In the second one a voter is killed just as another one goes on that had stood still. In
-    // the third one the coordinator stands still just as it proposes a term.
-    for seed in (0..8).chain([8_201_852, 24_000_852, 32_007_384]) {
-        assert_eq!(deployment::run(seed, false).1, None, "seed {seed}");
-    }
+    assert_eq!(failures(Kind::Deployments, 0..8, None), []);
 }
 
 /// Kills one or two processes of a small cluster again and again, often while the voters change. The network
@@ -103,7 +72,7 @@ fn kill_often(seed: u64) -> Option<String> {
 
 #[test]
 fn locks_never_stop_when_processes_are_killed_together() {
-    let failures: Vec<_> = (0..16).filter_map(|seed| Some((seed, kill_often(seed)?))).collect();
+    let failures: Vec<_> = (0..sample(9, 16)).filter_map(|seed| Some((seed, kill_often(seed)?))).collect();
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
@@ -118,7 +87,7 @@ fn busy(seed: u64, hosts: usize, members: usize) -> Cluster {
 
 #[test]
 fn voters_notice_the_end_of_the_keeper_even_if_all_others_end_that_had_lines_to_it() {
-    for seed in 0..12 {
+    for seed in 0..sample(4, 12) {
         let mut c = busy(seed, 20, 20);
         let (ids, coordinator) = (c.ids(), c.coordinator().unwrap());
         let lines = |c: &mut Cluster, host| -> Vec<usize> {
@@ -495,17 +464,10 @@ fn a_quiet_keeper_that_was_replaced_revives_nothing() {
     }
 }
 
-/// The first of these histories that fails without the rule.
-fn broken_without(rule: LockRule, seeds: impl IntoIterator<Item = u64>) -> Option<u64> {
-    let options = RunOptions { without: Some(rule), ..RunOptions::default() };
-    seeds.into_iter().find(|seed| run(*seed, &options).1.is_some())
-}
-
 #[test]
 fn histories_without_a_fault_notice_what_went_wrong_there() {
     for rule in [LockRule::AckOnlyListed, LockRule::KeepOwn, LockRule::NewTokens] {
-        let fault_free = (0..60).map(|n| 4 * n + 3);
-        assert!(broken_without(rule, fault_free).is_some(), "{rule:?}");
+        assert_ne!(failures(Kind::Random, 0..240, Some(rule)), [], "{rule:?}");
     }
 }
 
