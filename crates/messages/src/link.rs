@@ -410,7 +410,8 @@ impl Link {
         for chunk in skipped.take_while(|chunk| chunk.name.first >= since) {
             if !self.peer_topics.was_sent(chunk) {
                 bytes += chunk.sealed.len();
-                if bytes > RETRANSMIT_BYTES_MAX {
+                // A full queue would drop the messages that the peer subscribes to, which are ahead of these.
+                if bytes > RETRANSMIT_BYTES_MAX || self.queue.bytes + bytes > bytes_max {
                     break;
                 }
                 missing.push(QueuedChunk::new(chunk, chunk.name.first));

@@ -646,6 +646,25 @@ fn a_broadcast_that_a_full_queue_dropped_is_confirmed_only_if_a_new_stream_repea
     }
 }
 
+#[test]
+fn backfill_evicts_no_queued_broadcast() {
+    let mut net = Net::new(5);
+    let settings = Settings { queue_bytes_max: 10_000, ..Settings::new(&Config::lan()) };
+    *net.messenger(1) = Messenger::new(settings, MemberId(1), Arc::from("m1"), net.now, Rng::from_number(1));
+    net.update_views();
+    net.subscribe(4, "b");
+    net.broadcast(1, "b", "first");
+    net.run(SHORT);
+    (0..20).for_each(|_| net.broadcast(1, "a", &"x".repeat(1_000)));
+    net.stalled.insert((1, 4));
+    net.broadcast(1, "b", "queued");
+    // Member 4 becomes a backup replica.
+    net.crash(2);
+    net.stalled.clear();
+    net.run(SHORT);
+    assert_eq!((net.received(4), net.lagged), (vec!["first", "queued"], 0));
+}
+
 /// Member 5 is partitioned while member 1 broadcasts and crashes. It returns either before the others notice
 /// the crash, or long after their announcements.
 #[test]
