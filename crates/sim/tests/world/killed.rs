@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use hearsay_proto::roster::ring_position;
 use hearsay_proto::{Config, Event};
 use hearsay_sim::scenarios::{self, Settings};
 use hearsay_sim::world::World;
@@ -223,4 +224,26 @@ fn replacements_that_join_an_isolated_survivor_do_not_hide_the_lost_quorum() {
     };
     assert_eq!(world.run_until(MS * 20_000, MS * 10, seems_healthy), None);
     assert!(world.views_full() && world.members().all(|(_, gossip)| gossip.may_serve()));
+}
+
+#[test]
+fn a_newcomer_that_no_peer_chooses_still_gets_a_connection() {
+    const NEWCOMER: usize = 24;
+    let mut world = World::new(1, NEWCOMER + 1, Config::lan());
+    world.start_whole(NEWCOMER);
+    // All peers together rarely pass over a newcomer, so this looks at the one that must step in.
+    let was_passed_over = (0..12).any(|_| {
+        world.start(NEWCOMER, &[0]);
+        let id = world.gossip(NEWCOMER).unwrap().id();
+        let distance = |of| ring_position(id).wrapping_sub(ring_position(of));
+        let before = (0..NEWCOMER).min_by_key(|host| distance(world.gossip(*host).unwrap().id())).unwrap();
+        let [at_first, later] = [2_000, 8_000].map(|ms| {
+            world.run(MS * ms);
+            world.command(before, |gossip, _| gossip.connection_partners().contains(&id)).unwrap()
+        });
+        assert!(at_first);
+        killed(&mut world, NEWCOMER);
+        !later
+    });
+    assert!(was_passed_over);
 }

@@ -4,6 +4,7 @@
 mod budget;
 mod bulk;
 mod busy;
+mod comparisons;
 mod distance;
 mod ephemeral;
 mod full;

@@ -62,6 +62,26 @@ fn large_values_that_share_their_ids_are_repaired() {
 }
 
 #[test]
+fn a_large_value_that_shares_its_id_with_a_member_is_repaired() {
+    let mut world = World::new(7, 2, Config { hashes: Hashes::Short, ..Config::lan() });
+    world.start_whole(2);
+    world.run(SECOND * 3);
+    world.network.partition(|host| host as u32);
+    let hasher = RecordHasher::new(&world.config.label).with_hashes(Hashes::Short);
+    let member_id = |world: &World| hasher.member_rumor(&world.gossip(1).unwrap().me().unwrap().profile);
+    // A key with the member's name is in the member's bucket, and each version has another tag.
+    let (key, shared) = (World::name(1), member_id(&world));
+    assert!((0..5_000).any(|_| {
+        world.write(0, &key, [7; 2_000]);
+        hasher.entry_rumor(&world.get(0, &key).unwrap()) == shared
+    }));
+    world.run(SECOND * 30);
+    world.network.heal();
+    assert!(world.run_until(SECOND * 120, SECOND, is_whole).is_some());
+    assert_eq!(member_id(&world), shared);
+}
+
+#[test]
 fn members_that_exchanged_all_their_addresses_find_each_other() {
     // Each member sends to the old addresses of the others. So it reaches the wrong member, and nobody learns
     // a new address.

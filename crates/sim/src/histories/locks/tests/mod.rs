@@ -5,6 +5,7 @@ mod exits;
 mod far_seeds;
 mod placement;
 mod rules;
+mod unknown_voters;
 
 use std::time::Duration;
 
