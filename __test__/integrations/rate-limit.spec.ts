@@ -118,16 +118,11 @@ test('a burst of hits after an outage adds the locally counted hits once', async
 for (const late of ['announcement', 'query of the owner', 'response'] as const)
   test(`locally counted hits survive a late ${late}`, async (t) => {
     await using tc = await createPatientCluster(2)
-    const [caller, owner] = tc.clusters as [Cluster, Cluster]
-    const handedOver = watchHandovers(tc.clusters)
-    const [a, b] = (await stores(tc.clusters)) as [Store, Store]
-    const ring = caller.ring()
-    const key = KEYS.find((one) => ring.owner(one) === owner.self.name) as string
+    const { caller, owner, a, b, key, view, skipOwner, handedOver } = await callerAndOwner(tc.clusters)
     for (const count of [1, 2, 3]) t.is(await hits(b, key), count)
 
     const response = late === 'response' && a.get?.(key)
-    const view = responsivenessOf(caller)
-    view.markOverdue('rateLimit', owner.self.name, () => new Promise(() => {}))
+    skipOwner()
     for (const count of [1, 2]) t.is(await hits(a, key), count)
     const send = (flags: object) =>
       spaceOf(owner).request(caller.self.name, 'count', { ...READ, key, ...flags })
@@ -414,4 +409,38 @@ test.serial('Fastify servers share their counts, with a separate limit for each 
     [429, '0', 20],
     [429, '0', 40],
   ])
+})
+
+/** Two servers, and a key of the second. `skipOwner` makes the first count locally. */
+async function callerAndOwner(clusters: readonly Cluster[]) {
+  const [caller, owner] = clusters as [Cluster, Cluster]
+  const handedOver = watchHandovers(clusters)
+  const [a, b] = (await stores(clusters)) as [Store, Store]
+  const ring = caller.ring()
+  const key = KEYS.find((one) => ring.owner(one) === owner.self.name) as string
+  const view = responsivenessOf(caller)
+  const skipOwner = () => view.markOverdue('rateLimit', owner.self.name, () => new Promise(() => {}))
+  return { caller, owner, a, b, key, view, skipOwner, handedOver }
+}
+
+test('a handover reports locally counted hits without a further hit on that server', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const { caller, owner, a, b, key, view, skipOwner } = await callerAndOwner(tc.clusters)
+  skipOwner()
+  for (const count of [1, 2]) t.is(await hits(a, key), count)
+  view.clearOverdue('rateLimit', owner.self.name)
+  await spaceOf(owner).request(caller.self.name, 'count', { ...READ, key, isOpening: true })
+  await until(async () => (await b.get?.(key))?.totalHits === 2)
+  t.is(await hits(a, key), 3)
+})
+
+test('a late response adds to the count of a server that still skips the owner', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const { a, b, key, skipOwner } = await callerAndOwner(tc.clusters)
+  for (const count of [1, 2, 3]) t.is(await hits(b, key), count)
+  const response = a.get?.(key)
+  skipOwner()
+  t.is(await hits(a, key), 1)
+  await response
+  t.is(await hits(a, key), 5)
 })

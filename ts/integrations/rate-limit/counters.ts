@@ -283,7 +283,9 @@ export class Counters {
           // That second exchange needs its own allowance for lost packets.
           timeoutMs: timeoutMs ?? this.#roundTrips.timeoutMs(OWNER_TIMEOUT_MS, { trips: 5 }),
         })
-        if (this.#mayCache(hit, owner)) this.#counts.store(key, count, owner, hit)
+        const isAdditive = hit.act !== 'reset' && hit.act !== 'set'
+        if (isAdditive && this.#counts.find(key)?.alone) this.#counts.mergeLate(key, count)
+        else if (this.#mayCache(key, owner)) this.#counts.store(key, count, owner, hit)
         return count
       } catch (error) {
         const { mayHaveRun } = error as HearsayError
@@ -312,9 +314,7 @@ export class Counters {
    * Whether a response may replace the local count. If the key has moved to this server during the request, the
    * local count can have further hits, and must stay marked as this server's to be handed over later.
    */
-  #mayCache({ key, act }: Hit, from: string): boolean {
-    // The response lacks the hits that were counted locally during the request.
-    if (act !== 'reset' && act !== 'set' && this.#counts.find(key)?.alone) return false
+  #mayCache(key: string, from: string): boolean {
     const owner = this.#nextOwner(key)
     return owner === from || (owner !== this.#selfName && !this.#isLeaving)
   }
@@ -467,6 +467,14 @@ export class Counters {
         return
       }
       for (const [key, hits] of batch) this.#counts.markTransferred(key, hits, owner)
+      // Only a request adds the locally counted hits, and the client's next one may go to another server.
+      const unreported = batch.filter(([key]) => this.#counts.find(key)?.alone)
+      const read = { act: 'read', windowMs: 0, max: 0, over: 'nothing' } as const
+      await Promise.all(
+        unreported.map(([key, , , limiter, limit]) =>
+          this.#requestCount({ ...read, key, limiter, limit }, undefined),
+        ),
+      )
     }
   }
 }

@@ -137,6 +137,13 @@ export class Counts {
       })
   }
 
+  /** Merges an owner's response that lacks the hits that were counted locally during its request. */
+  mergeLate(key: string, { hits, leftMs }: Count): void {
+    const entry = this.#entries.get(key)
+    if (entry !== undefined && leftMs > 0 && hits + entry.alone > entry.hits)
+      this.#entries.set(key, { ...entry, hits: hits + entry.alone, endsAt: performance.now() + leftMs })
+  }
+
   /** Stores a count that another member has handed over, unless the local count for the key is higher. */
   take(key: string, received: Count & EvictionRank, by: string): void {
     const known = this.find(key)
