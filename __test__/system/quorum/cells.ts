@@ -29,6 +29,14 @@ const [SLACK_FACTOR, SLACK_SECONDS] = [1.2, 3]
 
 const keysOf = <T extends object>(object: T) => Object.keys(object) as (keyof T)[]
 
+/** An event's outcome, with each call's longest wait after any of its steps. */
+export function withLongestWaits(outcome: Outcome, steps: Outcome[]): Outcome {
+  const seconds = { ...outcome.seconds }
+  for (const call of keysOf(seconds))
+    seconds[call] = Math.max(seconds[call], ...steps.map((step) => step.seconds[call]))
+  return { ...outcome, seconds }
+}
+
 /** The text of a cell in the manual. */
 export function describe({ remedies, lost, isStateLost }: Outcome): string {
   const action = remedies.map((command) => `**\`${command}\`**`).join(', ') || 'resumes'

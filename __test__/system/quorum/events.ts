@@ -7,7 +7,7 @@ export interface Event {
   /** The first cell of the row. */
   title: string
   /** `settle` waits until locks and updates work on all running processes. */
-  cause(deployment: Deployment, settle: () => Promise<void>): Promise<void>
+  cause(deployment: Deployment, settle: () => Promise<void>, expectKey: (key: string) => void): Promise<void>
 }
 
 /** Events that happen to one deployment in turn, because starting processes takes most of the CPU time. */

@@ -39,6 +39,11 @@ export class Observer {
     this.#deployment = deployment
   }
 
+  /** Adds a key that an event has written to those that must survive. */
+  expectKey(key: string): void {
+    this.#keys.push(key)
+  }
+
   /**
    * Waits until every sound process is ready, and has taken a lock and run an update. Then repairs a faulty
    * process, and waits until all vote. Throws if a fencing token decreases, or the cluster splits.

@@ -76,7 +76,7 @@ const staleFirst: Event = {
 
 const staleSpare: Event = {
   title: 'A stale host writes alone on a weekend, and later joins',
-  async cause(deployment, settle) {
+  async cause(deployment, settle, expectKey) {
     await sleep(COMPARE_MS)
     await stopFor(56, deployment)
     await deployment.start([1, 2])
@@ -85,6 +85,7 @@ const staleSpare: Event = {
     await stopFor(40, deployment)
     await deployment.start([3])
     await deployment.on(3).call('write', ['started'], [])
+    expectKey('started')
     await sleep(BOOT_GAP_MS)
     await stopFor(24, deployment)
     await deployment.start([1, 2])

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { check } from '../../support/until.mjs'
-import { type Cell, describe } from './cells.js'
+import { type Cell, describe, type Outcome, withLongestWaits } from './cells.js'
 import { Deployment } from './deployment.js'
 import { type Event, titleOf } from './events.js'
 import { Observer } from './observer.js'
@@ -12,8 +12,11 @@ const { programs, selection, output } = JSON.parse(process.argv[2] as string) as
 
 async function play(deployment: Deployment, started: Promise<void>, events: Event[]): Promise<Cell[]> {
   const observer = new Observer(deployment)
+  const steps: Outcome[] = []
   const settle = async (): Promise<void> => {
-    const text = describe(await observer.observe())
+    const outcome = await observer.observe()
+    steps.push(outcome)
+    const text = describe(outcome)
     check(text === 'resumes', `before the event or between its steps: ${text}`)
   }
   const cells: Cell[] = []
@@ -28,8 +31,9 @@ async function play(deployment: Deployment, started: Promise<void>, events: Even
     if (typeof previous?.outcome === 'string') continue
     try {
       if (previous === undefined) await started.then(settle)
-      await event.cause(deployment, settle)
-      cell.outcome = await observer.observe()
+      steps.length = 0
+      await event.cause(deployment, settle, (key) => observer.expectKey(key))
+      cell.outcome = withLongestWaits(await observer.observe(), steps)
     } catch (error) {
       cell.outcome = String(error)
     }
