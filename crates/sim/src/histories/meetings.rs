@@ -245,6 +245,8 @@ impl Meeting {
             for key in ["orders", "orders", "limit", "new", "new", "own"] {
                 self.increment(&losers, key)?;
             }
+            // Across a partition, an update is the later one only if the gap exceeds the hosts' clock skew.
+            self.world.run(SECOND / 2);
             self.increment(&winners, "new")?;
             self.increment(&winners, "new")?;
             self.maybe_restart(&losers);
