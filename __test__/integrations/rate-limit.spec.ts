@@ -175,15 +175,21 @@ function holdNextRequest(cluster: Cluster): () => Promise<unknown> {
   return () => space.request(...held)
 }
 
+/** Two servers, and two keys of the second. Both have hit `probe`, so they are connected. */
+async function connectedToOwner(clusters: readonly Cluster[]) {
+  const [caller, owner] = clusters as [Cluster, Cluster]
+  const [a, b] = (await stores(clusters)) as [Store, Store]
+  const ring = caller.ring()
+  const [key = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
+  await hits(b, probe)
+  await hits(a, probe)
+  return { caller, a, b, key, probe }
+}
+
 for (const isLateFirst of [true, false])
   test(`hits that time out count once if they arrive ${isLateFirst ? 'before' : 'after'} later hits`, async (t) => {
     await using tc = await createPatientCluster(2)
-    const [caller, owner] = tc.clusters as [Cluster, Cluster]
-    const [a, b] = (await stores(tc.clusters)) as [Store, Store]
-    const ring = caller.ring()
-    const [key = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
-    await hits(b, probe)
-    await hits(a, probe)
+    const { caller, a, b, key, probe } = await connectedToOwner(tc.clusters)
     const late = []
     // The second request also carries the hit that was counted locally after the first.
     for (const count of [1, 3]) {
@@ -202,12 +208,7 @@ test.serial(
   'a hit counts once if its silent owner is declared dead, and then gets the request',
   async (t) => {
     await using tc = await createTestCluster(2)
-    const [caller, owner] = tc.clusters as [Cluster, Cluster]
-    const [a, b] = (await stores(tc.clusters)) as [Store, Store]
-    const ring = caller.ring()
-    const [key = '', probe = ''] = KEYS.filter((one) => ring.owner(one) === owner.self.name)
-    await hits(b, probe)
-    await hits(a, probe)
+    const { caller, a, b, key, probe } = await connectedToOwner(tc.clusters)
 
     const space = spaceOf(caller)
     const { request } = space

@@ -13,7 +13,7 @@ const TROUBLES: Readonly<Record<string, readonly Trouble[]>> = {
   'no trouble': [],
   'members that join, leave and crash': ['join', 'leave', 'crash'],
   'members that are replaced together': ['replace', 'pause'],
-  'members that stand still': ['pause'],
+  'paused members': ['pause'],
   'members whose event loops are blocked': ['block', 'join', 'leave', 'crash'],
   'members that start alone and meet the others': ['meet', 'leave'],
   'groups that start apart and meet the others': ['merge', 'join', 'leave', 'crash', 'pause'],
