@@ -1,9 +1,11 @@
 // Compiles the library and its tests to JavaScript, file by file. `import.meta` and stack traces still name the sources,
-// so tests find their fixtures and the library finds its addon.
+// so tests find their fixtures and the library finds its addon. Shared bundles would load faster, but would reorder the imports
+// that virtual time depends on.
 import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
+import { AVA_PACKAGES } from '../test/ava-packages.cjs'
 import { COMPILED } from './tiers.mjs'
 import { ROOT } from './tools.mjs'
 
@@ -81,4 +83,6 @@ export async function compileTests() {
     plugins: [relocate(modules)],
     logLevel: 'error',
   })
+  for (const { source, bundle } of AVA_PACKAGES)
+    await build({ entryPoints: [source], outfile: bundle, bundle: true, platform: 'node', logLevel: 'error' })
 }

@@ -7,10 +7,12 @@ require('./unoptimised-wasm.cjs')
 
 const { meta } = /** @type {import('ava').TestFn} */ (/** @type {unknown} */ (require('ava')))
 
+/** The simulations and the ring's statistics compute for seconds, and system tests should run as in production. */
+const OPTIMISED = /\/__test__\/(simulation\/|system\/|coordination\/ring\.)/
+if (OPTIMISED.test(meta.file)) require('node:v8').setFlagsFromString('--opt')
+
 const { HEARSAY_TEST_RECORDS: records } = process.env
 if (records !== undefined) {
-  // Each process would read the maps of all its modules. The summary maps only the frames of failures.
-  process.setSourceMapsEnabled(false)
   process.on('exit', () => {
     const { user, system } = process.cpuUsage()
     const cpuSeconds = (user + system) / 1e6 + childCpuSeconds()
