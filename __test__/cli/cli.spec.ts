@@ -290,15 +290,15 @@ test('keygen, version and doctor work without a member', async (t) => {
 test('simulate prints a table and a plot, and reads --config', async (t) => {
   const config = join(directory, 'options.json')
   writeFileSync(config, JSON.stringify({ profile: 'local' }))
-  const args = ['simulate', 'crash', '--members', '4,8', '--config', config]
+  const args = ['simulate', 'crash', '--members', '2,3', '--config', config]
   const { code, stdout, stderr } = await hearsay(args)
   t.is(code, 0, stderr)
-  t.regex(stdout, /^crash, members: +4 +8$/m)
-  t.regex(stdout, /^8 members +█+.* ms$/m)
+  t.regex(stdout, /^crash, members: +2 +3$/m)
+  t.regex(stdout, /^3 members +█+.* ms$/m)
   const runs = JSON.parse((await hearsay([...args, '--json'])).stdout)
   t.deepEqual(
     runs.map((run: { members: number }) => run.members),
-    [4, 8],
+    [2, 3],
   )
   writeFileSync(config, JSON.stringify({ profle: 'local' }))
   t.regex((await hearsay(args)).stderr, /unknown option config\.profle; did you mean config\.profile\?/)

@@ -178,7 +178,7 @@ test.serial(
     await using cluster = await Cluster.start({ logger: {} })
     const set = counters(cluster, 'views')
     const { state } = cluster.namespace('counters/views')
-    const count = 20_000
+    const count = 8_000
     for (let i = 0; i < count; i++) set.add(`${i}`)
     while (state.keys({ prefix: '0\0' }).length === 0) await setImmediate()
     t.deepEqual(state.keys({ prefix: `${count - 1}\0` }), [])

@@ -396,7 +396,7 @@ test('node:http is not loaded before listen()', async (t) => {
     await cluster.listen({ port: 0 })
     console.log(before, loaded())
     await cluster.stop()`,
-    { fromSources: true },
+    { fromDist: true },
   )
   t.is(ended.stdout, 'false true\n')
 })

@@ -11,6 +11,7 @@ export interface Ended {
 }
 
 const entry = new URL('../../ts/index.ts', import.meta.url)
+const built = new URL('../../dist/index.js', import.meta.url)
 
 /** How to run a child. */
 export interface ChildOptions {
@@ -19,8 +20,8 @@ export interface ChildOptions {
   /** Killed so long after it first printed something. */
   aliveMs?: number
   nodeArguments?: string[]
-  /** Loads the library from its sources. The bundle that is used otherwise imports Node's modules eagerly. */
-  fromSources?: boolean
+  /** Loads the library from `dist`. The bundle that is used otherwise imports Node's modules eagerly. */
+  fromDist?: boolean
   /** Arguments of the script. */
   arguments?: string[]
   /** Nobody reads what it writes to stderr, as after the end of a program behind a pipe. */
@@ -37,8 +38,8 @@ export async function child(script: string, options: ChildOptions = {}): Promise
   const limits = [fileBlocksMax && `ulimit -f ${fileBlocksMax};`, filesMax && `ulimit -n ${filesMax};`]
   const limit = limits.filter(Boolean).join(' ')
   // A script that imports TypeScript files needs the loader, and must share their copy of the library.
-  const needsLoader = options.fromSources ?? /\.ts['"]/.test(script)
-  const library = needsLoader ? entry : pathToFileURL(await bundle(entry))
+  const needsLoader = /\.ts['"]/.test(script)
+  const library = options.fromDist ? built : needsLoader ? entry : pathToFileURL(await bundle(entry))
   const source = `import { Cluster } from ${JSON.stringify(library.href)}\n${script}`
   // The loader of TypeScript calls what Node.js 26 deprecates, and stderr is the script's.
   const loader = needsLoader ? ['--disable-warning=DEP0205', '--import=@oxc-node/core/register'] : []

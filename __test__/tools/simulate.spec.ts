@@ -118,12 +118,11 @@ test('simulate() does not block the event loop, and rejects on abort', async (t)
   })
 })
 
-const entryPoint = JSON.stringify(new URL('../../ts/index.ts', import.meta.url).href)
 const built = JSON.stringify(new URL('../../dist/index.js', import.meta.url).href)
 
 test('a running simulation keeps the process alive', async (t) => {
   const ended = await child(`
-    const { simulate } = await import(${entryPoint})
+    const { simulate } = await import(${built})
     simulate({ members: 20, scenario: { kind: 'crash', crashes: 1 } }).then((done) => console.log(done.kind))
   `)
   t.deepEqual([ended.stderr, ended.code, ended.stdout], ['', 0, 'crash\n'])
@@ -131,7 +130,7 @@ test('a running simulation keeps the process alive', async (t) => {
 
 test('neither process.exit() nor terminating a worker waits for a simulation', async (t) => {
   const exit = await child(`
-    const { simulate } = await import(${entryPoint})
+    const { simulate } = await import(${built})
     simulate({ members: 1000, scenario: { kind: 'crash', crashes: 1000 } })
     setTimeout(() => process.exit(3), 50)
   `)
