@@ -1,9 +1,9 @@
 // `npm run lint:targets [-- TARGET...]`: runs clippy on the platform-specific crates and their tests for each target of package.json, with
-// warnings as errors. It links nothing, so it needs no SDK. A target is skipped if its standard library is neither installed nor available
-// as source.
+// warnings as errors. It links nothing, so it needs no SDK. A target is skipped if its standard library is not installed and cannot be
+// downloaded.
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { buildStdEnv, stdSource, sysroot } from './std-source.js'
+import { buildStdEnv, compiledStd, stdSource, sysroot } from './std-source.js'
 import { choose, must, ROOT, run, tally, tools } from './tools.mjs'
 
 const CRATES = ['hearsay-runtime', 'hearsay-addon']
@@ -17,21 +17,30 @@ function withoutC(target: string): string[] {
   return ['--features', 'blake3/pure', '--config', `target.${target}.${links}.rustc-link-lib=[]`]
 }
 
-/** Lints one target, and returns whether it is clean. With `source`, cargo first checks the standard library from that directory. */
-async function lint(target: string, source?: string): Promise<boolean> {
+/** Where the standard library of a target is, if it is not installed. Cargo first builds a `source`. */
+interface Library {
+  compiled?: string
+  source?: string
+}
+
+/** Lints one target, and returns whether it is clean. */
+async function lint(target: string, { compiled, source }: Library = {}): Promise<boolean> {
+  const flags = [
+    // musl links statically by default, which rules out a dynamic library.
+    ...(target.endsWith('musl') ? ['-Ctarget-feature=-crt-static'] : []),
+    ...(compiled === undefined ? [] : ['--sysroot', compiled]),
+  ]
   const line = [
     ...[...tools.cargo, 'clippy', '--quiet', '--locked', '--keep-going', '--no-deps', '--all-targets'],
     ...CRATES.flatMap((crate) => ['--package', crate]),
     ...['--target', target, ...withoutC(target)],
     ...(source === undefined ? [] : ['-Zbuild-std']),
-    // musl links statically by default, which rules out a dynamic library.
-    ...(target.endsWith('musl')
-      ? ['--config', `target.${target}.rustflags="-Ctarget-feature=-crt-static"`]
-      : []),
+    ...['--config', `target.${target}.rustflags=${JSON.stringify(flags)}`],
     ...['--', '-D', 'warnings'],
   ]
   const env = {
-    // All targets share the build scripts and macros here. In `target/debug`, `RUSTC_BOOTSTRAP` would make cargo rebuild them each time.
+    // All targets share the build scripts and macros here. Cargo rebuilds them whenever `RUSTC_BOOTSTRAP` changes.
+    RUSTC_BOOTSTRAP: '1',
     CARGO_TARGET_DIR: join(ROOT, 'target', 'lint-targets'),
     CARGO_INCREMENTAL: '0',
     ...(source === undefined ? {} : buildStdEnv(source)),
@@ -55,8 +64,13 @@ async function main(names: string[]): Promise<void> {
       say(await lint(target), target)
       continue
     }
+    const compiled = await compiledStd(target)
+    if (compiled !== undefined) {
+      say(await lint(target, { compiled }), target)
+      continue
+    }
     source ??= await stdSource()
-    if ('directory' in source) say(await lint(target, source.directory), target)
+    if ('directory' in source) say(await lint(target, { source: source.directory }), target)
     else say(undefined, `${target}: cannot get the source of the standard library (${source.missing})`)
   }
   end()

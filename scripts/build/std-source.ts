@@ -1,5 +1,5 @@
-// Finds or fetches the source of Rust's standard library, from which cargo can build code for a target that is not installed.
-import { existsSync, rmSync } from 'node:fs'
+// Finds or fetches Rust's standard library for a target that is not installed: compiled if possible, or else its source.
+import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { isFresh, markFresh, must, ROOT, run } from './tools.mjs'
 
@@ -16,10 +16,38 @@ export const buildStdEnv = (directory: string): NodeJS.ProcessEnv => ({
   __CARGO_TESTS_ONLY_SRC_ROOT: directory,
 })
 
-/** Runs an installer, and returns the last line of its output if it fails. */
+/** Runs a command, and returns the last line of its output if it fails. */
 async function failureOf(line: string[], env: NodeJS.ProcessEnv = {}): Promise<string | undefined> {
   const { code, output } = await run(line, { quiet: true, silent: true, env })
   return code === 0 ? undefined : `${line[0]}: ${output.trim().split('\n').at(-1) || 'not installed'}`
+}
+
+/** Installs a conda-forge package in the version of this toolchain, unless it is already in `.cache`. */
+async function fetchPackage(name: string): Promise<{ prefix: string; failure?: string }> {
+  const [, version = ''] = (await must(['rustc', '--version'])).split(' ')
+  const prefix = join(ROOT, '.cache', `${name}-${version}`)
+  if (existsSync(prefix) && isFresh(name, version)) return { prefix }
+  // An interrupted download leaves a directory that micromamba will not install into.
+  rmSync(prefix, { recursive: true, force: true })
+  const options = ['--quiet', '--yes', '--no-deps', '--channel', 'conda-forge', '--prefix', prefix]
+  const failure = await failureOf(['micromamba', 'create', ...options, `${name}==${version}`], {
+    MAMBA_REGISTER_ENVS: 'false',
+  })
+  if (failure !== undefined) return { prefix, failure }
+  markFresh(name, version)
+  return { prefix }
+}
+
+/** Returns a sysroot with the target's compiled standard library, or undefined if conda-forge has none that this compiler accepts. */
+export async function compiledStd(target: string): Promise<string | undefined> {
+  const { prefix, failure } = await fetchPackage(`rust-std-${target}`)
+  if (failure !== undefined) return undefined
+  // A distribution's own build of the compiler rejects the official library of the same version.
+  const empty = join(prefix, 'empty.rs')
+  writeFileSync(empty, '')
+  const check = ['--crate-type=lib', '--emit=metadata', '--out-dir', prefix, empty]
+  const rejection = await failureOf(['rustc', '--sysroot', prefix, '--target', target, ...check])
+  return rejection === undefined ? prefix : undefined
 }
 
 /**
@@ -30,20 +58,8 @@ export async function stdSource(): Promise<{ directory: string } | { missing: st
   const installed = libraryIn(await sysroot())
   if (existsSync(installed)) return { directory: installed }
 
-  const [, version = ''] = (await must(['rustc', '--version'])).split(' ')
-  const prefix = join(ROOT, '.cache', `rust-src-${version}`)
-  const fetched = libraryIn(prefix)
-  if (existsSync(fetched) && isFresh('rust-src', version)) return { directory: fetched }
-  // An interrupted download leaves a directory that micromamba will not install into.
-  rmSync(prefix, { recursive: true, force: true })
-  const options = ['--quiet', '--yes', '--no-deps', '--channel', 'conda-forge', '--prefix', prefix]
-  const conda = await failureOf(['micromamba', 'create', ...options, `rust-src==${version}`], {
-    MAMBA_REGISTER_ENVS: 'false',
-  })
-  if (conda === undefined) {
-    markFresh('rust-src', version)
-    return { directory: fetched }
-  }
+  const { prefix, failure: conda } = await fetchPackage('rust-src')
+  if (conda === undefined) return { directory: libraryIn(prefix) }
 
   const rustup = await failureOf(['rustup', 'component', 'add', 'rust-src'])
   return rustup === undefined ? { directory: installed } : { missing: `${conda}; ${rustup}` }
