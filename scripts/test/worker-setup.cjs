@@ -7,8 +7,8 @@ require('./unoptimised-wasm.cjs')
 
 const { meta } = /** @type {import('ava').TestFn} */ (/** @type {unknown} */ (require('ava')))
 
-/** The simulations and the ring's statistics compute for seconds, and system tests should run as in production. */
-const OPTIMISED = /\/__test__\/(simulation\/|system\/|coordination\/ring\.)/
+/** The files that compute for seconds, and the system tests, which should run as in production. */
+const OPTIMISED = /\/__test__\/(simulation|system|package|coordination\/ring|counters\/ledger)[/.]/
 if (OPTIMISED.test(meta.file)) require('node:v8').setFlagsFromString('--opt')
 
 const { HEARSAY_TEST_RECORDS: records } = process.env
