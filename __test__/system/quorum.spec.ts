@@ -4,14 +4,16 @@ import test from 'ava'
 import {
   type Cell,
   type Comparison,
+  cellsToRepeat,
   describe,
-  describeWaits,
+  describeMeasurements,
   type Outcome,
   regressions,
   render,
-  slowerCells,
+  withSteps,
 } from './quorum/cells.js'
 import { EVENTS } from './quorum/events.js'
+import { countLate } from './quorum/observer.js'
 import { runTable, select } from './quorum/table.js'
 import { obstacle } from './trials/sandbox.js'
 
@@ -22,7 +24,9 @@ const USUAL: Outcome = {
   remedies: [],
   lost: { updates: 0, writes: 1, deletes: 0 },
   isStateLost: false,
-  seconds: { ready: 1, lock: 1, update: 40 },
+  late: [1, 0],
+  hasSource: false,
+  seconds: { leave: 0, start: 1, join: 1, ready: 1, lock: 1, update: 40 },
 }
 
 type Change = Partial<Outcome> | string
@@ -47,6 +51,10 @@ test('the comparison lists each kind of regression, and no improvement or small 
     'loses 2 writes instead of 1': { lost: { ...lost, writes: 2 } },
     'loses 1 deletes instead of 0': { lost: { ...lost, deletes: 1 } },
     'newly needs an operator: recover': { remedies: ['recover'] },
+    'lacks 2 changes at ready() instead of 1': { late: [1, 1] },
+    'leave waits 5.0 s instead of 0.0 s': { seconds: { ...seconds, leave: 5 } },
+    'start waits 6.0 s instead of 1.0 s': { seconds: { ...seconds, start: 6 } },
+    'join waits 6.0 s instead of 1.0 s': { seconds: { ...seconds, join: 6 } },
     'ready waits 6.0 s instead of 1.0 s': { seconds: { ...seconds, ready: 6 } },
     'lock waits 6.0 s instead of 1.0 s': { seconds: { ...seconds, lock: 6 } },
     'update waits 55.0 s instead of 40.0 s': { seconds: { ...seconds, update: 55 } },
@@ -57,7 +65,7 @@ test('the comparison lists each kind of regression, and no improvement or small 
     t.deepEqual(regressions([run(outcome, outcome)]), [], text)
   }
   t.is(regressions([run({ remedies: ['force-leave'] }, { remedies: ['recover'] })]).length, 1)
-  t.deepEqual(regressions([run({}, { seconds: { ready: 4, lock: 4, update: 50 } })]), [])
+  t.deepEqual(regressions([run({}, { seconds: { ...seconds, ready: 4, lock: 4, update: 50 } })]), [])
 })
 
 test('the comparison lists a cell that fails on either package', (t) => {
@@ -66,13 +74,48 @@ test('the comparison lists a cell that fails on either package', (t) => {
   t.regex(regressions([run('stuck', {})]).join(), /^Reboot \| 2 hosts: not compared.*stuck$/)
 })
 
-test('a further run can clear a longer wait, but no other regression', (t) => {
+test('a further run can clear a longer wait, but no failure, remedy or loss', (t) => {
   const [usual, slow] = [run({}, {}), run({}, { seconds: { ...USUAL.seconds, lock: 9 } })]
-  t.deepEqual(slowerCells([slow]), ['Reboot | 2 hosts:'])
+  t.deepEqual(cellsToRepeat([slow]), ['Reboot | 2 hosts:'])
   t.deepEqual(regressions([slow, slow]), ['Reboot | 2 hosts: lock waits 9.0, 9.0 s instead of 1.0, 1.0 s'])
   t.deepEqual(regressions([slow, usual]), [])
   for (const change of ['stuck', { remedies: ['recover'] }, { lost: { ...USUAL.lost, updates: 1 } }])
     t.is(regressions([usual, run({}, change), usual]).length, 1)
+})
+
+test('a change is late if it is from before the event, and arrives after ready()', (t) => {
+  const before = { marks: ['old', 'lost'], keys: ['old', 'lost'] }
+  const after = { marks: ['old', 'new'], keys: ['old', 'new', 'returned'] }
+  const late = (marks: string[], keys: string[]) =>
+    countLate(before, ['deleted', 'returned'], { marks, keys }, after)
+  t.is(late(['old'], ['old', 'returned']), 0)
+  t.is(late([], ['old']), 1)
+  t.is(late(['old'], []), 1)
+  t.is(late([], ['deleted']), 3)
+})
+
+test('a further run clears a premature ready() only in a cold start', (t) => {
+  const [usual, cold] = [run({}, {}), run({}, { late: [4, 0] })]
+  t.deepEqual(cellsToRepeat([cold]), ['Reboot | 2 hosts:'])
+  t.is(regressions([cold, cold, cold]).length, 1)
+  t.deepEqual(regressions([cold, usual]), [])
+  t.deepEqual(regressions([run({}, { late: [4, 0], hasSource: true }), usual]), [
+    'Reboot | 2 hosts: lacks 4, 1 changes at ready() instead of 1, 1',
+  ])
+})
+
+test('data that the earlier package had lost causes no regression', (t) => {
+  const losing = (writes: number) => ({ lost: { ...USUAL.lost, writes } })
+  t.deepEqual(regressions([run(losing(3), { late: [3, 2] })]), [])
+  t.is(regressions([run(losing(3), { late: [4, 0] })]).length, 1)
+  const emptied = { ...losing(3), isStateLost: true }
+  t.deepEqual(regressions([run({ isStateLost: true }, emptied)]), [])
+  t.is(regressions([run({}, emptied)]).length, 1)
+})
+
+test('the waits and late changes of every step count for its event', (t) => {
+  const step = { ...USUAL, late: [3], seconds: { ...USUAL.seconds, leave: 9 } }
+  t.deepEqual(withSteps({ ...USUAL, hasSource: true }, [step]), { ...step, late: [3, 1, 0] })
 })
 
 test('a selected cell runs with the events that lead to it', (t) => {
@@ -93,7 +136,7 @@ sandboxed('restarts and failures on one, two and three hosts have the documented
   t.timeout(900_000)
   const [cells = []] = await runTable('manual')
   const rows = EVENTS.map(({ title }) => title)
-  t.log(render(rows, cells, describeWaits))
+  t.log(render(rows, cells, describeMeasurements))
   const table = render(rows, cells, describe)
   const page = readFileSync(PAGE, 'utf8')
   if (process.env.HEARSAY_UPDATE === '1')

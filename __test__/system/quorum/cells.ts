@@ -1,6 +1,12 @@
 // The results of the restart table: their text, and the comparison of two releases.
 import { SETUPS, titleOf } from './events.js'
 
+/**
+ * The last three waits run from the event until the call has succeeded on all sound processes. The others are
+ * those of an `Activity`.
+ */
+export const WAITS = ['leave', 'start', 'join', 'ready', 'lock', 'update'] as const
+
 export interface Outcome {
   /** What an operator had to do. */
   remedies: string[]
@@ -8,8 +14,11 @@ export interface Outcome {
   lost: Record<'updates' | 'writes' | 'deletes', number>
   /** Whether nothing is left of the earlier state. */
   isStateLost: boolean
-  /** The time from the event until each call had succeeded on all sound processes. */
-  seconds: Record<'ready' | 'lock' | 'update', number>
+  /** For each new process, how many earlier changes reached it only after `ready()`. */
+  late: number[]
+  /** Whether a synced seed kept running, so that no race excuses a late change. */
+  hasSource: boolean
+  seconds: Record<(typeof WAITS)[number], number>
 }
 
 export interface Cell {
@@ -23,18 +32,22 @@ export interface Cell {
 export type Comparison = [current: Cell[], earlier: Cell[]]
 
 type Pair = [now: Cell['outcome'], before: Cell['outcome']]
+type Measured = [now: Outcome, before: Outcome]
 
 /** A wait is clearly longer if it exceeds the earlier wait times this factor, plus these seconds. */
 const [SLACK_FACTOR, SLACK_SECONDS] = [1.2, 3]
 
 const keysOf = <T extends object>(object: T) => Object.keys(object) as (keyof T)[]
 
-/** An event's outcome, with each call's longest wait after any of its steps. */
-export function withLongestWaits(outcome: Outcome, steps: Outcome[]): Outcome {
+const total = (counts: number[]): number => counts.reduce((sum, count) => sum + count, 0)
+
+/** An event's outcome, with the longest waits and the late changes of all its steps. */
+export function withSteps(outcome: Outcome, steps: Outcome[]): Outcome {
+  const all = [...steps, outcome]
   const seconds = { ...outcome.seconds }
-  for (const call of keysOf(seconds))
-    seconds[call] = Math.max(seconds[call], ...steps.map((step) => step.seconds[call]))
-  return { ...outcome, seconds }
+  for (const call of WAITS) seconds[call] = Math.max(...all.map((step) => step.seconds[call]))
+  const hasSource = all.every((step) => step.hasSource)
+  return { ...outcome, late: all.flatMap(({ late }) => late), hasSource, seconds }
 }
 
 /** The text of a cell in the manual. */
@@ -44,8 +57,10 @@ export function describe({ remedies, lost, isStateLost }: Outcome): string {
   return [action, ...(isStateLost ? ['state lost'] : losses)].join(', ')
 }
 
-export const describeWaits = ({ seconds }: Outcome): string =>
-  `${[seconds.ready, seconds.lock, seconds.update].map(Math.round).join('/')} s`
+export function describeMeasurements({ seconds, late }: Outcome): string {
+  const waits = `${WAITS.map((call) => Math.round(seconds[call])).join('/')} s`
+  return total(late) === 0 ? waits : `${waits}, ${total(late)} late`
+}
 
 export const nameOf = (row: string, column: string): string => `${row} | ${column}:`
 
@@ -71,8 +86,10 @@ function harms([now, before]: Pair): string[] {
   if (typeof now === 'string') return [`fails: ${now}`]
   // A package that does not even start must not make the comparison pass.
   if (typeof before === 'string') return [`not compared, because the earlier package fails: ${before}`]
+  // The size of a lost state only shows how much of it the previous events had kept.
+  const kinds = now.isStateLost && before.isStateLost ? [] : keysOf(now.lost)
   return [
-    ...keysOf(now.lost)
+    ...kinds
       .filter((kind) => now.lost[kind] > before.lost[kind])
       .map((kind) => `loses ${now.lost[kind]} ${kind} instead of ${before.lost[kind]}`),
     ...now.remedies
@@ -81,20 +98,34 @@ function harms([now, before]: Pair): string[] {
   ]
 }
 
+/** Whether the new processes had less data at `ready()`. A change that the earlier package lost may be late. */
+function isPremature([now, before]: Measured): boolean {
+  const saved = Math.max(0, total(Object.values(before.lost)) - total(Object.values(now.lost)))
+  return total(now.late.map((count) => Math.max(0, count - saved))) > total(before.late)
+}
+
+/** In a cold start, the limited waits for other members race with their starts. So one run proves nothing there. */
+function prematureReady(pairs: Measured[]): string[] {
+  const worse = pairs.filter(isPremature)
+  if (worse.length < pairs.length && !worse.some(([now]) => now.hasSource)) return []
+  const counts = (side: 0 | 1) => pairs.map((pair) => total(pair[side].late)).join(', ')
+  return [`lacks ${counts(0)} changes at ready() instead of ${counts(1)}`]
+}
+
 /** Waits vary with elections and leases, so a wait counts only if it is clearly longer in every run. */
-function delays(pairs: Pair[]): string[] {
-  const timed = pairs.filter((pair): pair is [Outcome, Outcome] =>
-    pair.every((each) => typeof each !== 'string'),
-  )
-  if (timed.length === 0) return []
-  return (['ready', 'lock', 'update'] as const)
-    .filter((call) =>
-      timed.every(([now, before]) => now.seconds[call] > before.seconds[call] * SLACK_FACTOR + SLACK_SECONDS),
-    )
-    .map((call) => {
-      const waits = (side: 0 | 1) => timed.map((pair) => pair[side].seconds[call].toFixed(1)).join(', ')
-      return `${call} waits ${waits(0)} s instead of ${waits(1)} s`
-    })
+function delays(pairs: Measured[]): string[] {
+  return WAITS.filter((call) =>
+    pairs.every(([now, before]) => now.seconds[call] > before.seconds[call] * SLACK_FACTOR + SLACK_SECONDS),
+  ).map((call) => {
+    const waits = (side: 0 | 1) => pairs.map((pair) => pair[side].seconds[call].toFixed(1)).join(', ')
+    return `${call} waits ${waits(0)} s instead of ${waits(1)} s`
+  })
+}
+
+/** The regressions that can depend on the timing of a run. */
+function timingHarms(pairs: Pair[]): string[] {
+  const measured = pairs.filter((pair): pair is Measured => pair.every((each) => typeof each !== 'string'))
+  return measured.length === 0 ? [] : [...prematureReady(measured), ...delays(measured)]
 }
 
 /** The name of each cell, with its outcomes in the runs that include it. */
@@ -108,14 +139,14 @@ function pairsOf(runs: Comparison[]): [string, Pair[]][] {
   return [...pairs]
 }
 
-/** The names of the cells that have waited clearly longer in every run. */
-export const slowerCells = (runs: Comparison[]): string[] =>
-  pairsOf(runs).flatMap(([name, pairs]) => (delays(pairs).length > 0 ? [name] : []))
+/** The names of the cells that still show a longer wait or a premature `ready()`. */
+export const cellsToRepeat = (runs: Comparison[]): string[] =>
+  pairsOf(runs).flatMap(([name, pairs]) => (timingHarms(pairs).length > 0 ? [name] : []))
 
 /** One line for each cell that is worse than with the earlier package, or that has no outcome. */
 export function regressions(runs: Comparison[]): string[] {
   return pairsOf(runs).flatMap(([name, pairs]) => {
-    const found = [...new Set(pairs.flatMap(harms)), ...delays(pairs)]
+    const found = [...new Set(pairs.flatMap(harms)), ...timingHarms(pairs)]
     return found.length === 0 ? [] : [`${name} ${found.join('; ')}`]
   })
 }

@@ -5,7 +5,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { promisify } from 'node:util'
 import type { ClusterOptions } from '../../../ts/index.js'
 import { ask, MemberProcess } from '../../support/member-process.mjs'
-import type { View } from './member.js'
+import type { Data, View } from './member.js'
 
 export interface Setup {
   hosts: number
@@ -13,6 +13,19 @@ export interface Setup {
 }
 
 export type Worker = MemberProcess & { host: number }
+
+/** What the processes did since the last observation. */
+export class Activity {
+  /** The longest `Cluster.start`, time from that call until `ready()`, and `leave()`. */
+  readonly seconds = { start: 0, join: 0, leave: 0 }
+  /** What each new process had when its `ready()` resolved. */
+  readonly dataAtReady: Data[] = []
+
+  /** Records a wait that began at this value of `performance.now()`, and finishes now. */
+  recordWait(call: keyof Activity['seconds'], began: number): void {
+    this.seconds[call] = Math.max(this.seconds[call], (performance.now() - began) / 1_000)
+  }
+}
 
 const PORT = 7946
 const WITH_BOOT_ID = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"'
@@ -54,12 +67,15 @@ export class Deployment {
   faulty: { worker: Worker; isFrozen: boolean } | undefined
   /** The time that the calendar has skipped. Change it only while no process runs. */
   skippedHours = 0
+  activity = new Activity()
   readonly #options: ClusterOptions
   /** The name of the bridge, and the prefix of namespaces, interfaces and files. */
   readonly #name = `lan${++deployments}`
   readonly #program: string
   /** The network namespace of each host that has power. Each boot gets a new one, without any connections. */
   readonly #machines = new Map<number, string>()
+  /** These processes waited for their repair, which would hide the waits of the others. */
+  readonly #repaired = new Set<Worker>()
   #boots = 0
 
   constructor(setup: Setup, options: ClusterOptions, program: string) {
@@ -81,17 +97,7 @@ export class Deployment {
     this.workers.push(...started)
     // A busy machine loads the processes at different times, so their members start only afterwards.
     await ask(started, 'loaded')
-    await Promise.all(
-      started.map((worker) =>
-        worker.call('start', {
-          name: worker.name,
-          bind: `0.0.0.0:${PORT}`,
-          seeds: this.hosts.map((host) => `${ipOf(host)}:${PORT}`),
-          ...this.#options,
-          storage: this.setup.storage ? { path: `/run/${this.#name}-disk-${worker.host}` } : undefined,
-        }),
-      ),
-    )
+    await Promise.all(started.map((worker) => this.#startMember(worker)))
   }
 
   async startWithWrongClock(host: number, hours: number): Promise<void> {
@@ -109,6 +115,7 @@ export class Deployment {
     if (this.faulty === undefined) return
     const { worker, isFrozen } = this.faulty
     this.faulty = undefined
+    this.#repaired.add(worker)
     if (isFrozen) worker.child.kill('SIGCONT')
     else {
       await this.kill([worker])
@@ -135,7 +142,9 @@ export class Deployment {
   }
 
   async shutDown(workers: Worker[]): Promise<void> {
+    const began = performance.now()
     await ask(workers, 'leave')
+    this.activity.recordWait('leave', began)
     await this.kill(workers)
   }
 
@@ -144,6 +153,27 @@ export class Deployment {
     await ip(hosts.map((host) => `link set ${this.#machines.get(host)} down`))
     for (const host of hosts) this.#machines.delete(host)
     await this.kill(this.workers.filter((worker) => hosts.includes(worker.host)))
+  }
+
+  async #startMember(worker: Worker): Promise<void> {
+    const { activity } = this
+    const began = performance.now()
+    await worker.call('start', {
+      name: worker.name,
+      bind: `0.0.0.0:${PORT}`,
+      seeds: this.hosts.map((host) => `${ipOf(host)}:${PORT}`),
+      ...this.#options,
+      storage: this.setup.storage ? { path: `/run/${this.#name}-disk-${worker.host}` } : undefined,
+    })
+    activity.recordWait('start', began)
+    // The event continues meanwhile, and may kill the process before it is ready.
+    void worker
+      .call<Data | undefined>('dataAtReady')
+      .catch(() => undefined)
+      .then((data) => {
+        if (!this.#repaired.has(worker)) activity.recordWait('join', began)
+        if (data !== undefined) activity.dataAtReady.push(data)
+      })
   }
 
   #spawn(host: number, env: NodeJS.ProcessEnv): Worker {

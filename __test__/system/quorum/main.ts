@@ -4,12 +4,13 @@ import { resolve } from 'node:path'
 import { obstacle } from '../trials/sandbox.js'
 import {
   type Comparison,
+  cellsToRepeat,
   describe,
-  describeWaits,
+  describeMeasurements,
   type Outcome,
   regressions,
   render,
-  slowerCells,
+  WAITS,
 } from './cells.js'
 import { runTable, select } from './table.js'
 
@@ -18,7 +19,7 @@ const USAGE = `npm run test:system -- restarts PACKAGE [TEXT...]
   PACKAGE  the earlier release with its addon: a tarball of \`npm run pack\`, or a built directory
   TEXT     run only the cells whose name contains a text, such as 'freezes' or 'Rolling restart | 2 hosts'`
 
-/** How often a longer wait is measured before it is listed. */
+/** How often a longer wait or a premature `ready()` is measured before it is listed. */
 const MEASUREMENTS = 3
 
 function exit(code: number, message: string): never {
@@ -34,13 +35,13 @@ if (why !== undefined) exit(2, `cannot run here: ${why}`)
 
 // npm runs a script in the project's root, but the caller's path is relative to the caller's directory.
 const path = resolve(process.env.INIT_CWD ?? '.', from)
-const textOf = (outcome: Outcome) => `${describe(outcome)}, ${describeWaits(outcome)}`
+const textOf = (outcome: Outcome) => `${describe(outcome)}, ${describeMeasurements(outcome)}`
 const runs: Comparison[] = []
 let selection = texts.length === 0 ? [''] : texts
 while (selection.length > 0 && runs.length < MEASUREMENTS) {
-  if (runs.length > 0) console.log(['Measuring the longer waits again:', ...selection].join('\n  '))
+  if (runs.length > 0) console.log(['Measuring these cells again:', ...selection].join('\n  '))
   console.log(
-    `Running ${select(selection).length} deployments of each package. Times are for ready/lock/update.`,
+    `Running ${select(selection).length} deployments of each package. Times are for ${WAITS.join('/')}.`,
   )
   const [current = [], earlier = []] = await runTable(selection, path).catch((error: Error) =>
     exit(2, error.message),
@@ -49,7 +50,7 @@ while (selection.length > 0 && runs.length < MEASUREMENTS) {
   console.log(`\n${path}:\n\n${render(rows, earlier, textOf)}`)
   console.log(`\nThis build:\n\n${render(rows, current, textOf)}\n`)
   runs.push([current, earlier])
-  selection = slowerCells(runs)
+  selection = cellsToRepeat(runs)
 }
 
 const [cells] = runs[0] as Comparison

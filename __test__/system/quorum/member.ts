@@ -5,10 +5,15 @@ import { loadPackage, saveCompiledCode } from '../trials/app/packages.js'
 
 const { Cluster } = loadPackage('hearsay') as typeof Hearsay
 
-export interface View {
-  isSynced: boolean
+export interface Data {
+  /** The marks that `update` has added. */
+  marks: string[]
   /** The keys that `write` has set, sorted. */
   keys: string[]
+}
+
+export interface View extends Data {
+  isSynced: boolean
   isCoordinator: boolean
   members: number
   /** The status of each voter. */
@@ -21,6 +26,15 @@ const PREFIX = 'plain/'
 
 let cluster: Hearsay.Cluster
 let isSynced = false
+let dataAtReady: Promise<Data | undefined>
+
+const read = (): Data => ({
+  marks: (cluster.state.get('marks') as string[] | undefined) ?? [],
+  keys: cluster.state
+    .keys({ prefix: PREFIX })
+    .map((key) => key.slice(PREFIX.length))
+    .sort(),
+})
 
 /** Returns the message of an error after which the call may be repeated. */
 function messageOf(error: Hearsay.HearsayError): string {
@@ -31,18 +45,20 @@ function messageOf(error: Hearsay.HearsayError): string {
 answer({
   async start(options: Hearsay.ClusterOptions): Promise<void> {
     cluster = await Cluster.start({ ...options, logger: {} })
-    cluster.ready({ timeoutMs: 3_600_000 }).then(
-      () => (isSynced = true),
-      () => {},
+    dataAtReady = cluster.ready({ timeoutMs: 3_600_000 }).then(
+      () => {
+        isSynced = true
+        return read()
+      },
+      () => undefined,
     )
   },
+  /** What a program reads directly after `ready()`. Undefined if the member stops before. */
+  dataAtReady: () => dataAtReady,
   ready: async (timeoutMs: number): Promise<void> => void (await cluster.ready({ timeoutMs })),
   view: (): View => ({
+    ...read(),
     isSynced,
-    keys: cluster.state
-      .keys({ prefix: PREFIX })
-      .map((key) => key.slice(PREFIX.length))
-      .sort(),
     isCoordinator: cluster.voters().some(({ id, coordinator }) => coordinator && id === cluster.self.id),
     members: cluster.size,
     voters: cluster.voters().map(({ status }) => status),

@@ -2,8 +2,8 @@
 import { ask } from '../../support/member-process.mjs'
 import { check, until } from '../../support/until.mjs'
 import type { Outcome } from './cells.js'
-import type { Deployment, Worker } from './deployment.js'
-import type { View } from './member.js'
+import { Activity, type Deployment, type Worker } from './deployment.js'
+import type { Data, View } from './member.js'
 
 const ATTEMPT_MS = 2_000
 /** A problem that lasts this long needs an operator: the longest wait that clears by itself is about half of it. */
@@ -12,6 +12,20 @@ const PATIENCE_MS = 150_000
 
 const countMissing = (expected: string[], found: string[]): number =>
   expected.filter((item) => !found.includes(item)).length
+
+/**
+ * How many updates, writes and deletes from before an event a process lacked at `ready()`, and received later.
+ * Changes during the observation do not count, because they race with `ready()`.
+ */
+export function countLate(before: Data, deleted: string[], atReady: Data, after: Data): number {
+  const late = (kind: keyof Data) =>
+    countMissing(
+      before[kind].filter((item) => after[kind].includes(item)),
+      atReady[kind],
+    )
+  const undeleted = deleted.filter((key) => atReady.keys.includes(key))
+  return late('marks') + late('keys') + countMissing(undeleted, after.keys)
+}
 
 /** The problem that an operator would act on. */
 function problemFor(
@@ -34,6 +48,8 @@ export class Observer {
   #keys: string[] = []
   #deleted: string[] = []
   #rounds = 0
+  /** The processes of the last observation. */
+  #synced: Worker[] = []
 
   constructor(deployment: Deployment) {
     this.#deployment = deployment
@@ -91,10 +107,19 @@ export class Observer {
     }
     const fresh = [...sound.map((_, n) => `${round}.${n}`), ...written]
     const isStateLost = round > 1 && `${[...marks, ...keys].sort()}` === `${fresh.sort()}`
+    const before = { marks: this.#marks, keys: this.#keys }
+    const late = deployment.activity.dataAtReady.map((data) =>
+      countLate(before, this.#deleted, data, { marks, keys }),
+    )
+    // On a single host, a restarted process can be the only seed, which is ready immediately.
+    const hasSource = deployment.hosts.length > 1 && sound.some((worker) => this.#synced.includes(worker))
+    const waits = { ...seconds, ...deployment.activity.seconds }
+    deployment.activity = new Activity()
+    this.#synced = [...deployment.workers]
     this.#marks = marks
     this.#keys = keys
     this.#deleted = deletes.filter((key) => !keys.includes(key))
-    return { remedies: [...remedies], lost, isStateLost, seconds }
+    return { remedies: [...remedies], lost, isStateLost, late, hasSource, seconds: waits }
   }
 
   /** Repeats a call until it succeeds. With `remedies`, it acts as the operator and records its commands. */
@@ -127,13 +152,14 @@ export class Observer {
     return result as T
   }
 
-  /** Waits until all processes vote and have the same keys. Returns the keys. */
+  /** Waits until all processes vote and have the same data. Returns the keys. */
   async #untilWhole(): Promise<string[]> {
     const { workers } = this.#deployment
-    let agreed: string[] = []
-    const isWhole = ({ isSynced, keys, members, voters }: View): boolean =>
+    let agreed: Data = { marks: [], keys: [] }
+    const isWhole = ({ isSynced, marks, keys, members, voters }: View): boolean =>
       isSynced &&
-      `${keys}` === `${agreed}` &&
+      `${marks}` === `${agreed.marks}` &&
+      `${keys}` === `${agreed.keys}` &&
       members === workers.length &&
       voters.length === workers.length &&
       voters.every((status) => status === 'alive')
@@ -142,11 +168,11 @@ export class Observer {
       const problems = views.flatMap((view) => view.problems)
       const split = problems.find(({ code }) => code === 'lock-groups-merged' || code === 'exit-refuted')
       check(split === undefined, `${split?.message}`)
-      agreed = (views[0] as View).keys
+      agreed = views[0] as View
       return views.every(isWhole) || JSON.stringify(views)
     }
     await until('one cluster with one state, in which all processes vote', PATIENCE_MS, probe, 500)
-    return agreed
+    return agreed.keys
   }
 }
 

@@ -3,8 +3,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Deployment } from './deployment.js'
 import { type Event, ON_SEVERAL_HOSTS, SETUPS, type Sequence } from './events.js'
 
-/** Hosts boot this far apart, so that the first hosts decide without the last. */
-const BOOT_GAP_MS = 8_000
+/**
+ * A lone seed waits 10 s for the others. After the long gap, the first hosts have decided without the last, and
+ * after the short gap they still wait. A gap close to 10 s would leave that to chance.
+ */
+const [BOOT_GAP_MS, SHORT_GAP_MS] = [13_000, 2_000]
 /** A delete may miss writes from just before a long separation, so the members first compare their states. */
 const COMPARE_MS = 8_000
 const THREE_HOSTS = SETUPS.filter(({ hosts }) => hosts === 3)
@@ -61,18 +64,18 @@ async function stopFor(hours: number, deployment: Deployment): Promise<void> {
   deployment.skippedHours += hours
 }
 
-const staleFirst: Event = {
-  title: 'All hosts start after three days, a stale one first',
+const staleFirst = (gapMs: number): Event => ({
+  title: `All hosts start after three days, a stale one ${gapMs / 1_000} s earlier`,
   async cause(deployment, settle) {
     await sleep(COMPARE_MS)
     await deployment.shutDown([deployment.on(1)])
     await settle()
     await stopFor(72, deployment)
     await deployment.start([1])
-    await sleep(BOOT_GAP_MS)
+    await sleep(gapMs)
     await deployment.start(deployment.hosts.slice(1))
   },
-}
+})
 
 const staleSpare: Event = {
   title: 'A stale host writes alone on a weekend, and later joins',
@@ -97,7 +100,10 @@ const staleSpare: Event = {
 const ONE_FAULTY_SERVER: Sequence[] = [
   { events: [frozen, bootsFrozen, bootsBehind, clockAhead], setups: THREE_HOSTS },
   { events: [staleSpare], setups: THREE_HOSTS.filter(({ storage }) => storage) },
-  { events: [staleFirst], setups: SETUPS.filter(({ hosts, storage }) => hosts > 1 && storage) },
+  {
+    events: [BOOT_GAP_MS, SHORT_GAP_MS].map(staleFirst),
+    setups: SETUPS.filter(({ hosts, storage }) => hosts > 1 && storage),
+  },
 ]
 
 export const RELEASE_SEQUENCES: Sequence[] = [

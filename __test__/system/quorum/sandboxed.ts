@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { check } from '../../support/until.mjs'
-import { type Cell, describe, type Outcome, withLongestWaits } from './cells.js'
+import { type Cell, describe, type Outcome, withSteps } from './cells.js'
 import { Deployment } from './deployment.js'
 import { type Event, titleOf } from './events.js'
 import { Observer } from './observer.js'
@@ -33,7 +33,7 @@ async function play(deployment: Deployment, started: Promise<void>, events: Even
       if (previous === undefined) await started.then(settle)
       steps.length = 0
       await event.cause(deployment, settle, (key) => observer.expectKey(key))
-      cell.outcome = withLongestWaits(await observer.observe(), steps)
+      cell.outcome = withSteps(await observer.observe(), steps)
     } catch (error) {
       cell.outcome = String(error)
     }
