@@ -155,23 +155,30 @@ async function overlap(t: Context): Promise<[ClusterOptions, Process]> {
   return [options, young]
 }
 
-test('a restart that overlaps: the new process joins through the old one, and then keeps its port for newcomers', async (t) => {
-  await overlap(t)
-})
+const isLinux = process.platform === 'linux'
 
-const onLinux = process.platform === 'linux' ? test : test.skip
+// On Linux, the next test begins with the same steps.
+if (!isLinux)
+  test('a restart that overlaps: the new process joins through the old one, and then keeps its port for newcomers', async (t) => {
+    await overlap(t)
+  })
 
-onLinux('the port of a killed process is taken over before its replacement starts', async (t) => {
-  const [options, young] = await overlap(t)
-  // The third one takes the port over before a new process has started, so this one does not take itself for
-  // the first.
-  young.kill()
-  const fourth = start(t, options)
-  const { error, name } = await fourth.told
-  t.is(error, undefined)
-  t.regex(name, /^app-[0-9a-f]{8}$/)
-  t.is((await fourth.ask(members(3))).names.length, 3)
-})
+const onLinux = isLinux ? test : test.skip
+
+onLinux(
+  'the port is taken over in a restart that overlaps, and before a killed process is replaced',
+  async (t) => {
+    const [options, young] = await overlap(t)
+    // The third one takes the port over before a new process has started, so this one does not take itself for
+    // the first.
+    young.kill()
+    const fourth = start(t, options)
+    const { error, name } = await fourth.told
+    t.is(error, undefined)
+    t.regex(name, /^app-[0-9a-f]{8}$/)
+    t.is((await fourth.ask(members(3))).names.length, 3)
+  },
+)
 
 test('a port of a foreign program or of another cluster is an error', async (t) => {
   const foreign = createSocket('udp4')

@@ -9,6 +9,7 @@ import test, { type ExecutionContext } from 'ava'
 import { cache } from '../../../../ts/cache/index.js'
 import { Cluster, type ClusterOptions } from '../../../../ts/index.js'
 import { faults } from '../../../../ts/testing.js'
+import { bundle } from '../../../support/bundle.js'
 import { until } from '../../../support/until.js'
 
 const { wallClock } = (await import('../wall-clock.mjs' as string)) as {
@@ -64,10 +65,14 @@ for (const aheadMs of [0, 31_000]) {
       seeds: [writer.self.address],
       storage: { path: join(directory, label) },
     }
-    const child = fork(new URL('clock.process.ts', import.meta.url), [JSON.stringify(options)], {
-      env: { ...process.env, ...clock?.env },
-      execArgv: ['--import=@oxc-node/core/register'],
-    })
+    const child = fork(
+      await bundle(new URL('clock.process.ts', import.meta.url)),
+      [JSON.stringify(options)],
+      {
+        env: { ...process.env, ...clock?.env },
+        execArgv: [],
+      },
+    )
     t.teardown(() => void child.kill('SIGKILL'))
     let ahead = { address: '', keys: [] as string[] }
     child.on('message', (message) => {
