@@ -1,8 +1,9 @@
 import { readFileSync } from 'node:fs'
 import test from 'ava'
+import { topologyWith } from './checks/fixture.js'
 import type { Tallies } from './checks/verdict.js'
 import { belowFloors, exercisedBy, FLOORS, sum } from './floors.js'
-import { drawPlan } from './plan.js'
+import { drawPlan, type Plan } from './plan.js'
 
 const planWith = (...traits: string[]) => drawPlan(7, { traits, kinds: ['crash'] })
 const [plain, web] = [planWith(), planWith('web')]
@@ -22,6 +23,29 @@ test('a batch fails if it has no check of a guarantee that it exercises, or no f
   t.deepEqual(belowFloors([plain], { ...whole, new: { checked: 1 } }), ['"new" has no floor'])
 })
 
+const restarting = (...kinds: ('crash' | 'all')[]): Plan => ({
+  ...web,
+  topology: topologyWith({}),
+  episodes: kinds.map((kind) => ({ event: { kind, slots: [1], ms: 0 } })),
+})
+
+test('no floor lets a checker excuse all of its checks', (t) => {
+  const plans = [restarting('crash', 'crash'), drawPlan(7, { kinds: ['quota', 'backup'] })]
+  const all: Tallies = Object.fromEntries(Object.keys(FLOORS).map((name) => [name, { checked: 1 }]))
+  for (const name of Object.keys(FLOORS))
+    for (const tally of [{}, { postponed: 1, starved: 1, cancelled: 1 }])
+      t.is(belowFloors(plans, { ...all, [name]: tally }).length, 1, name)
+})
+
+test('the drawn faults cannot fail the floors of checks among faults', (t) => {
+  t.deepEqual(
+    belowFloors([plain], sum([whole, { 'Cache: one load, among faults': { postponed: 9_000 } }])),
+    [],
+  )
+  for (const plan of [restarting('crash'), restarting('crash', 'all', 'crash')])
+    t.false(exercisedBy(plan).includes('Sessions, after a restart among faults'))
+})
+
 test('every drawn plan with a web server and faults exercises sessions after a restart', (t) => {
   const plans = Array.from({ length: 200 }, (_, seed) => drawPlan(seed))
   for (const plan of plans.filter(({ topology, episodes }) => topology.web && episodes.length > 0))
@@ -33,11 +57,16 @@ test('the manual states every floor', (t) => {
     new URL('../../../docs/contributors/whole-system-test.md', import.meta.url),
     'utf8',
   )
-  const stated = [...page.matchAll(/^\| (\d+)% \| (.+) \|$/gm)].flatMap(([, percent, names = '']) =>
-    names.split('; ').map((name) => [name, Number(percent)]),
+  const stated = [...page.matchAll(/^\| (\d+%|one check) \| (.+) \|$/gm)].flatMap(([, floor, names = '']) =>
+    names.split('; ').map((name) => [name, floor]),
   )
   t.deepEqual(
     Object.fromEntries(stated),
-    Object.fromEntries(Object.entries(FLOORS).map(([name, [floor]]) => [name, floor])),
+    Object.fromEntries(
+      Object.entries(FLOORS).map(([name, [floor]]) => [
+        name,
+        typeof floor === 'number' ? `${floor}%` : floor,
+      ]),
+    ),
   )
 })

@@ -10,11 +10,18 @@ const withCondition = (kind: string) => (plan: Plan) =>
   plan.episodes.some(({ condition }) => condition?.kind === kind)
 const TARGETED = ['crash', 'host', 'lost', 'rolling', 'partition', 'pause', 'block']
 const withTarget = ({ episodes }: Plan) => episodes.some(({ event }) => TARGETED.includes(event?.kind ?? ''))
-const withPlainRestart = ({ topology, episodes }: Plan) =>
-  isPlainRestart(topology, Object.values(episodes[0] ?? {}))
+/** The first `count` episodes are plain restarts. */
+const withPlainRestarts =
+  (count: number) =>
+  ({ topology, episodes }: Plan) =>
+    episodes.length >= count &&
+    episodes.slice(0, count).every((episode) => isPlainRestart(topology, Object.values(episode)))
 
-/** For each tally: its floor in percent, and what a plan needs to exercise it. */
-export const FLOORS: Record<string, [percent: number, ...needs: ((plan: Plan) => boolean)[]]> = {
+/** A percentage or, where the share only reflects the drawn faults, a single check. */
+type Floor = number | 'one check'
+
+/** For each tally: its floor, and what a plan needs to exercise it. */
+export const FLOORS: Record<string, [floor: Floor, ...needs: ((plan: Plan) => boolean)[]]> = {
   'Last writer wins': [100],
   Convergence: [100],
   watch: [100],
@@ -32,7 +39,7 @@ export const FLOORS: Record<string, [percent: number, ...needs: ((plan: Plan) =>
   'Atomic update': [70, withLocks],
   'Cache: one load': [70],
   spread: [60],
-  'Sessions, after a restart': [50, withWeb, withPlainRestart],
+  'Sessions, after a restart': [50, withWeb, withPlainRestarts(1)],
   'Visibility of an update': [50, withLocks],
   Counters: [50],
   'Restore and import': [50, withCondition('backup')],
@@ -51,9 +58,9 @@ export const FLOORS: Record<string, [percent: number, ...needs: ((plan: Plan) =>
   'lead: stable leader, beside a fault': [20, withLocks, withTarget],
   health: [10],
   'Sessions, beside a fault': [10, withWeb, withTarget],
-  // These shares only reflect the drawn faults. Both guarantees have their floor in a phase of their own.
-  'Cache: one load, among faults': [0],
-  'Sessions, after a restart among faults': [0],
+  // Every run has loads before its first fault.
+  'Cache: one load, among faults': ['one check'],
+  'Sessions, after a restart among faults': ['one check', withWeb, withPlainRestarts(2)],
 }
 
 const STATUSES: Status[] = ['checked', 'postponed', 'starved', 'cancelled']
@@ -92,6 +99,7 @@ export function belowFloors(plans: Plan[], tallies: Tallies): string[] {
   const unknown = Object.keys(tallies).filter((name) => !(name in FLOORS))
   const low = [...new Set(plans.flatMap(exercisedBy))].flatMap((name) => {
     const [share, [floor] = [0]] = [shareOf(tallies[name]), FLOORS[name]]
+    if (floor === 'one check') return tallies[name]?.checked ? [] : [`"${name}" was never checked on time`]
     return share < floor ? [`"${name}" has a checked share of ${share}%, below its floor of ${floor}%`] : []
   })
   return [...unknown.map((name) => `"${name}" has no floor`), ...low]

@@ -16,7 +16,7 @@ import { awaitEqualRoots, awaitRecovery } from './recovery.js'
 import type { Programs } from './sandbox.js'
 import { slotsOf } from './topology.js'
 
-/** How long the application runs before the first fault, and in a run without faults. */
+/** How long the settled cluster runs before the first fault, and in a run without faults. */
 const [CALM_MS, FAULTLESS_MS] = [4_000, 45_000]
 /**
  * The application makes no calls for a lease and this time. By then all short TTLs have expired, and all
@@ -72,7 +72,8 @@ export async function trial(
     if (!hasRecovered(await awaitRecovery(fleet, meter))) return
     await fleet.at(0).process.call('saveCompiledCode')
     calm.start = now()
-    await sleep(episodes.length === 0 ? FAULTLESS_MS : CALM_MS)
+    // Loads of the cache are checked only once the members have noticed the last start.
+    await sleep(episodes.length === 0 ? FAULTLESS_MS : contactMs(topology) + CALM_MS)
     calm.end = now()
 
     for (const episode of episodes) {

@@ -71,3 +71,17 @@ test('a single load counts towards the floor only if members missed its key mean
   t.deepEqual(tally(miss, ...reads(5_300)), { starved: 1 })
   t.regex(found(checkCache, [miss, call('miss', 5_200, { quiet: true })]), /loaded 2 times/)
 })
+
+test('a second load is noticed before, between and after faults, and beside a harmless one', (t) => {
+  const faults = [fault('pause', [0], 10_000, 12_000), fault('partition', [2], 30_000, 40_000)]
+  const loadedTwice = (at: number) => {
+    const { tallies, violations } = judge(checkCache, {
+      calls: [call('miss', at), call('miss', at + 2)],
+      faults: [...faults, fault('rotation', [0, 1, 2], 50_000, 60_000)],
+    })
+    return [tallies['Cache: one load, among faults'], violations.length]
+  }
+  for (const at of [9_000, 18_500, 46_500, 55_000, 61_000])
+    t.deepEqual(loadedTwice(at), [{ checked: 1 }, 1], `at ${at}`)
+  for (const at of [11_000, 17_500, 35_000]) t.deepEqual(loadedTwice(at), [{ postponed: 1 }, 0], `at ${at}`)
+})

@@ -87,6 +87,33 @@ test('only a restart without other faults counts towards the floor of restarted 
   })
 })
 
+test('a server that restarts after or beside other faults must have the earlier logins and logouts', (t) => {
+  const earlier = fault('partition', [1], 5_000, 10_000)
+  const beside = fault('block', [2], 19_000, 22_000)
+  const wrong: [RegExp, Call[]][] = [
+    [/v21000 lacks the session v0/, [login(), sessions(21_000, [], 'b2')]],
+    [/v21000 has the session v0/, [login(), logout(), sessions(21_000, ['v0'], 'b2')]],
+  ]
+  for (const [text, calls] of wrong)
+    for (const others of [[earlier], [earlier, beside]]) {
+      const { faults = [], ...restart } = replaced(20_000, ...calls)
+      const history = { ...restart, faults: [...others, ...faults], episodes: [earlier, beside] }
+      t.regex(found(checkSessions, history), text)
+      t.deepEqual(judge(checkSessions, history).tallies, {
+        'Sessions, after a restart among faults': { checked: 1 },
+      })
+    }
+})
+
+test('a server that restarts during a partition must have the earlier logins after the recovery time', (t) => {
+  const listing = (at: number) => {
+    const { faults = [], ...restart } = replaced(5_000, login(), sessions(at, [], 'b2'))
+    return found(checkSessions, { ...restart, faults: [...partition, ...faults] })
+  }
+  t.is(listing(52_000), '')
+  t.regex(listing(54_000), /v54000 lacks the session v0/)
+})
+
 test('a logout may not return, even if a slow request saves the session', (t) => {
   const calls = [
     login(),
