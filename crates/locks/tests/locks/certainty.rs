@@ -4,7 +4,7 @@
 use hearsay_base::MemberId;
 use hearsay_base::rng::Rng;
 use hearsay_locks::types::{
-    COORDINATOR_REQUESTS_MAX, LockEvent, LocksConfig, Presence, REQUESTS_MAX, SyncEntry, Term, Time,
+    Ballot, COORDINATOR_REQUESTS_MAX, LockEvent, LocksConfig, Presence, REQUESTS_MAX, SyncEntry, Term, Time,
 };
 use hearsay_locks::{Body, Holders, Joined, LockMessage, Locks};
 
@@ -201,32 +201,51 @@ fn voter_that_agreed_to_a_merge_does_not_revive_its_old_group() {
     assert_eq!(lock(third, net.now), None);
 }
 
+/// Lets the coordinator exit, and member 2 agree to every election for 2 s. Returns the other messages to member 2.
+fn fail_over(member: &mut Locks) -> Vec<Body> {
+    member.handle_peer(START, MemberId(1), Presence::Exited);
+    member.lock(START, 5, 60 * SECOND).unwrap();
+    let mut sent = Vec::new();
+    for now in (START..START + 2 * SECOND).step_by(TICK as usize) {
+        member.handle_timeout(now);
+        while let Some((to, LockMessage { group, term, body })) = member.poll_message() {
+            let mut reply = |body| member.handle(now, to, LockMessage { group, term, body });
+            match body {
+                _ if to != MemberId(2) => {}
+                Body::Prepare { ballot, .. } => {
+                    reply(Body::Promise { ballot, accepted: None, holders: None, forgot: false })
+                }
+                Body::Accept { ballot, .. } => reply(Body::Accepted { ballot }),
+                other => sent.push(other),
+            }
+        }
+    }
+    sent
+}
+
+#[test]
+fn voter_that_completes_the_proposal_of_an_exited_coordinator_announces_the_holder_list() {
+    let current = term(7, &[1, 2, 9]);
+    let (mut member, next) = (voter(&current), Term { number: 3, ..current.clone() });
+    deliver(
+        &mut member,
+        START,
+        &current,
+        Body::Accept { ballot: Ballot(0, MemberId(1)), term: next.clone() },
+    );
+    let sent = fail_over(&mut member);
+    assert!(sent.contains(&Body::Handover(next, Holders::These(Vec::new()))), "{sent:?}");
+}
+
 #[test]
 fn voter_takes_the_holder_list_of_a_coordinator_that_exited_before_its_first_renewal() {
     let mut member = voter(&term(7, &[1, 2, 9]));
     let next = Term { number: 3, ..term(7, &[1, 2, 9]) };
-    let from_peer = |member: &mut Locks, now, body| {
-        member.handle(now, MemberId(2), LockMessage { group: 7, term: 3, body });
-    };
-    from_peer(&mut member, START, Body::Term(next.clone()));
-    from_peer(&mut member, START, Body::Handover(next, Holders::These(Vec::new())));
-    member.handle_peer(START, MemberId(1), Presence::Exited);
-    member.lock(START, 5, 60 * SECOND).unwrap();
-    // Without the list, the member would wait for a session lease after its election.
-    for now in (START..START + 2 * SECOND).step_by(TICK as usize) {
-        member.handle_timeout(now);
-        while let Some((to, message)) = member.poll_message() {
-            let reply = match message.body {
-                _ if to != MemberId(2) => continue,
-                Body::Prepare { ballot, .. } => {
-                    Body::Promise { ballot, accepted: None, holders: None, forgot: false }
-                }
-                Body::Accept { ballot, .. } => Body::Accepted { ballot },
-                _ => continue,
-            };
-            from_peer(&mut member, now, reply);
-        }
+    for body in [Body::Term(next.clone()), Body::Handover(next, Holders::These(Vec::new()))] {
+        member.handle(START, MemberId(2), LockMessage { group: 7, term: 3, body });
     }
+    // Without the list, the member would wait for a session lease after its election.
+    fail_over(&mut member);
     assert!(member.is_granting());
 }
 

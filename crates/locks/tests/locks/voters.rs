@@ -28,6 +28,26 @@ fn exit_of_an_invited_member_does_not_delay_replacing_a_voter() {
     assert_eq!(net.members[0].term().unwrap().voters, [1, 2].map(MemberId));
 }
 
+/// A change of voters has just timed out, which normally delays the next change by a second.
+#[test]
+fn voter_that_exits_as_a_paused_voter_resumes_is_replaced_immediately() {
+    let mut net = Net::new();
+    net.members[0].lock(net.now, 1, 60 * SECOND).unwrap();
+    net.run(SECOND);
+    let joiner = join(&mut net, false);
+    // The change starts 2 s after the join, and times out 1.5 s later.
+    net.run(1_900 * MS);
+    net.paused = Some(1);
+    net.run(1_700 * MS);
+    assert_eq!(voters(&net), 3, "the paused voter has not stalled the change");
+    net.paused = Some(2);
+    for at in [0, 1, 3] {
+        net.members[at].handle_peer(net.now, MemberId(3), Presence::Exited);
+    }
+    net.run(800 * MS);
+    assert_eq!(net.members[0].term().unwrap().voters, [MemberId(1), MemberId(2), joiner]);
+}
+
 /// A voter learns that the coordinator has exited. A partition has kept it from ever meeting the third voter,
 /// which may be running and may have become coordinator.
 #[test]

@@ -620,19 +620,41 @@ fn delivery_wait_completes_as_soon_as_all_members_have_the_message() {
     assert_eq!(net.confirmed, [5]);
 }
 
+/// Member 1 can queue 10 kB for each peer, and has sent a first broadcast to all of them.
+fn sender_with_small_queues(members: u64) -> Net {
+    let mut net = Net::new(members);
+    let settings = Settings { queue_bytes_max: 10_000, ..Settings::new(&Config::lan()) };
+    *net.messenger(1) = Messenger::new(settings, MemberId(1), Arc::from("m1"), net.now, Rng::from_number(1));
+    net.update_views();
+    (2..=members).for_each(|id| net.subscribe(id, "a"));
+    net.broadcast(1, "a", "first");
+    net.run(SHORT);
+    net
+}
+
+/// Only relayed broadcasts are queued while a stream is closed.
+#[test]
+fn a_broadcast_that_a_full_queue_dropped_before_its_stream_opened_is_not_lost() {
+    let mut net = sender_with_small_queues(40);
+    assert!(!net.messenger(1).is_direct());
+    net.break_streams(1);
+    (0..20).for_each(|_| net.broadcast(1, "a", &"x".repeat(1_000)));
+    net.run(SHORT * 4);
+    assert_eq!(net.lagged, 0);
+    assert!((2..=40).all(|id| net.received(id).len() == 21));
+}
+
 #[test]
 fn a_broadcast_that_a_full_queue_dropped_is_confirmed_only_if_a_new_stream_repeats_it() {
-    for reconnects in [false, true] {
-        let mut net = Net::new(2);
-        let settings = Settings { queue_bytes_max: 10_000, ..Settings::new(&Config::lan()) };
-        *net.messenger(1) =
-            Messenger::new(settings, MemberId(1), Arc::from("m1"), net.now, Rng::from_number(1));
-        net.update_views();
-        net.subscribe(2, "a");
-        net.broadcast(1, "a", "first");
-        net.run(SHORT);
+    for breaks in ["never", "before the report", "after the report"] {
+        let (mut net, reconnects) = (sender_with_small_queues(2), breaks != "never");
         net.stalled.insert((1, 2));
         (0..20).for_each(|_| net.broadcast(1, "a", &"x".repeat(1_000)));
+        if breaks == "after the report" {
+            // The report of the dropped broadcasts is lost with the stream.
+            let (now, stream) = (net.now, net.streams.iter().find(|stream| stream.0 == 1).unwrap().2);
+            while net.messenger(1).next_frame(now, MemberId(2), stream).is_some() {}
+        }
         if reconnects {
             net.break_streams(2);
         }
@@ -642,7 +664,11 @@ fn a_broadcast_that_a_full_queue_dropped_is_confirmed_only_if_a_new_stream_repea
         net.messenger(1).wait_for_delivery(now, 1, LONG).unwrap();
         net.run(SHORT);
         assert_eq!(net.received(2).len() as u64 + net.lagged, 21);
-        assert_eq!((net.lagged == 0, net.confirmed), (reconnects, vec![1 + u64::from(reconnects)]));
+        assert_eq!(
+            (net.lagged == 0, net.confirmed),
+            (reconnects, vec![1 + u64::from(reconnects)]),
+            "{breaks}"
+        );
     }
 }
 

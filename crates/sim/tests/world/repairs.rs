@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
+use hearsay_proto::config::RepairRule;
 use hearsay_proto::record::{Hashes, RecordHasher};
 use hearsay_sim::world::World;
 
@@ -41,29 +42,33 @@ fn a_newer_small_value_replaces_an_older_large_one_whoever_begins_the_session() 
 
 #[test]
 fn large_values_that_share_their_ids_are_repaired() {
-    let mut world = World::new(7, 2, Config { hashes: Hashes::Short, ..Config::lan() });
-    world.start_whole(2);
-    world.network.partition(|host| host as u32);
-    let hasher = RecordHasher::new(&world.config.label).with_hashes(Hashes::Short);
-    let mut ids = [Vec::new(), Vec::new()];
-    for n in 0.. {
-        let (host, key) = (n % 2, format!("key/{n}"));
-        world.write(host, &key, [7; 2_000]);
-        let entry = world.gossip(host).unwrap().get(world.clock(host), key.as_bytes()).unwrap();
-        let id = hasher.entry_rumor(&entry);
-        if ids[1 - host].contains(&id) {
-            break;
-        }
-        ids[host].push(id);
+    // Each member lacks one of the two values, or one member lacks both.
+    for second_writer in [1, 0] {
+        let mut world = World::new(7, 2, Config { hashes: Hashes::Short, ..Config::lan() });
+        world.start_whole(2);
+        world.network.partition(|host| host as u32);
+        let hasher = RecordHasher::new(&world.config.label).with_hashes(Hashes::Short);
+        let mut write = |host, key: &str| {
+            world.write(host, key, [7; 2_000]);
+            hasher.entry_rumor(&world.get(host, key).unwrap())
+        };
+        let shared = write(0, "first");
+        let is_in_bucket =
+            |key: &String| RecordHasher::bucket(hasher.key_hash(key.as_bytes())) == shared.bucket;
+        let second = (0..1_000).map(|n| format!("key/{n}")).find(is_in_bucket).unwrap();
+        assert!((0..5_000).any(|_| write(second_writer, &second) == shared));
+        world.run(SECOND * 30);
+        world.network.heal();
+        assert!(world.run_until(SECOND * 120, SECOND, is_whole).is_some(), "host {second_writer}");
     }
-    world.run(SECOND * 30);
-    world.network.heal();
-    assert!(world.run_until(SECOND * 120, SECOND, is_whole).is_some());
 }
 
 #[test]
 fn a_large_value_that_shares_its_id_with_a_member_is_repaired() {
-    let mut world = World::new(7, 2, Config { hashes: Hashes::Short, ..Config::lan() });
+    let mut config = Config { hashes: Hashes::Short, ..Config::lan() };
+    // A full exchange would eventually fetch the value even if its ID seemed known.
+    config.anti_entropy.without = Some(RepairRule::Whole);
+    let mut world = World::new(7, 2, config);
     world.start_whole(2);
     world.run(SECOND * 3);
     world.network.partition(|host| host as u32);

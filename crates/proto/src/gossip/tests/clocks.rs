@@ -1,6 +1,7 @@
 //! Tests members whose clocks differ, were corrected, or were paused.
 
 use super::*;
+use crate::state::store::RefusedEntry;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -133,4 +134,19 @@ fn resumed_member_ignores_clock_readings_queued_during_its_pause() {
         while !matches!(gossip.poll_output(later(s), &mut buf), Output::Wait(_)) {}
     }
     assert_eq!(wrong(gossip, later(63)), [ClockOff::Own(63_000)]);
+}
+
+#[test]
+fn member_rejects_a_premature_expiry_as_soon_as_it_learns_that_its_clock_is_ahead() {
+    let mut world = World::joined(3);
+    let (others, right) = ([world.id(1), world.id(2)], world.now_of(0).wall);
+    let version = Version { stamp: Stamp::at(right), writer: others[0] };
+    let expiry =
+        Entry { key: value("k"), value: value(""), version, tombstone: true, ttl_ms: Some(HOUR_MS / 2) };
+    world.hosts[0].ahead_ms = HOUR_MS;
+    let merged = world.command(0, |g, now| {
+        others.iter().for_each(|id| g.record_clock(now, *id, right.0));
+        g.store.merge(now, &Arc::new(expiry))
+    });
+    assert_eq!(merged, MergedEntry::Refused(RefusedEntry::Ahead));
 }

@@ -294,6 +294,24 @@ fn request_right_after_a_response_is_answered() {
     assert_eq!(answers, [false, true]);
 }
 
+/// The source has seen at most this member's empty history, which permits no exchange of old entries.
+#[test]
+fn second_history_of_the_source_is_answered_with_the_adopted_history() {
+    for has_send_failed in [false, true] {
+        let (mut a, r) = (Staleness::new(&Config::lan(), at(LATE)), roster(1, &[2]));
+        a.handle_pull(at(LATE), MemberId(2), false, &r);
+        assert!(a.next_request(at(LATE), MemberId(2), &r).is_some());
+        if has_send_failed {
+            a.handle_send_failed(MemberId(2));
+        }
+        let began = [(); 2].map(|()| {
+            let (_, answer) = a.handle_history(at(LATE), MemberId(2), summary(1, 7, &[(2, LATE)]), &r);
+            Some(HistorySummary::from_message(MemberId(1), answer?)?.began)
+        });
+        assert_eq!(began, [None, Some(second(7))], "send failed: {has_send_failed}");
+    }
+}
+
 #[test]
 fn takeover_finishes_without_history_if_the_source_is_gone_or_silent() {
     let r = roster(1, &[2]);

@@ -146,6 +146,16 @@ fn d21_newcomers_get_a_connection_without_waiting_for_the_next_refresh() {
 }
 
 #[test]
+fn d21_the_next_member_on_the_ring_gets_its_connection_immediately() {
+    let mut w = World::started(1);
+    for n in (2..=60).rev() {
+        join(&mut w, n);
+        assert_eq!(w.roster.next_on_ring(), Some(id(n)));
+        assert!(w.d.take_new_partners() && w.d.connection_partners(&w.roster, &[]).contains(&id(n)), "{n}");
+    }
+}
+
+#[test]
 fn d21_late_evidence_needs_two_witnesses_of_one_incarnation() {
     let mut w = joined(100);
     let mut record = |accuser, incarnation| {
