@@ -8,7 +8,7 @@ use hearsay_proto::gossip::UpdateRule;
 
 use super::users::{KEYS, Kind, Step, Users};
 use crate::histories::Figures;
-use crate::histories::limits::is_reported_too_far;
+use crate::histories::limits::reports_high_latency;
 use crate::network::Loss;
 
 /// Wall clocks differ by up to this many milliseconds, just within the 10 s that members accept.
@@ -200,10 +200,10 @@ impl History {
         self.users.figures.count("replacements of all members", usize::from(is_replaced));
     }
 
-    /// Lets the cluster settle, and every member update every key. Returns how many of these calls fail.
-    fn update_everywhere(&mut self) -> usize {
+    /// Lets the cluster settle, and every member update every key. Returns the host of each failed call.
+    fn update_everywhere(&mut self) -> Vec<usize> {
         self.users.run_for(Duration::from_secs(60));
-        let before = self.users.figures.of("resolved");
+        self.users.resolved_at.clear();
         for host in 0..self.hosts() {
             (0..KEYS.len()).for_each(|key| _ = self.users.call(host, key, Kind::Change));
         }
@@ -212,22 +212,24 @@ impl History {
                 self.users.run_for(Duration::from_secs(1));
             }
         }
-        self.hosts() * KEYS.len() - (self.users.figures.of("resolved") - before)
+        let calls = (0..self.hosts()).flat_map(|host| (0..KEYS.len()).map(move |key| (host, key)));
+        calls.filter(|call| !self.users.resolved_at.contains_key(call)).map(|(host, _)| host).collect()
     }
 
     /// Ends all faults. Every member must then update every key, unless the locks have lost their quorum.
     fn finish(mut self) -> (Figures, Option<String>) {
         self.heal();
-        let mut missing = self.update_everywhere();
-        if missing > 0 && is_reported_too_far(&self.users.world) {
+        let mut failed = self.update_everywhere();
+        if !failed.is_empty() && failed.iter().all(|host| reports_high_latency(&self.users.world, *host)) {
             self.users.figures.count("excused by high-latency", 1);
             self.users.world.network.limit_to_supported_distance();
-            missing = self.update_everywhere();
+            failed = self.update_everywhere();
         }
         let Users { world, mut figures, failure, .. } = self.users;
         let is_stuck = world.members().any(|(_, gossip)| gossip.locks_problem().is_some());
         figures.count("without a quorum at the end", usize::from(is_stuck));
-        let stalled = (missing > 0 && !is_stuck).then(|| format!("{missing} calls failed after all faults"));
+        let stalled = (!failed.is_empty() && !is_stuck)
+            .then(|| format!("calls of hosts {failed:?} failed after all faults"));
         (figures, failure.or(world.checker.failures.first().cloned()).or(stalled))
     }
 }

@@ -10,20 +10,15 @@ use hearsay_proto::rng::Rng;
 use super::cluster::{Cluster, between};
 use super::history::{RunOptions, small_tables};
 use crate::histories::Figures;
-use crate::histories::limits::is_reported_too_far;
+use crate::histories::limits::reports_high_latency;
 
 /// Time in which groups that were founded apart become one, and their holders get new tokens.
 const MEET: Duration = Duration::from_secs(45);
 /// First of the keys that are used only once, so they are free.
 const FRESH: u128 = 1_000;
-/// Marks the failures of availability, as opposed to those of safety.
-const UNAVAILABLE: &str = "although nothing fails";
 
-/// Notes what went wrong, unless something did before.
-fn fail(c: &Cluster, text: String) {
-    let now = c.world.now;
-    c.check.borrow_mut().failure.get_or_insert(format!("{now:?}: {UNAVAILABLE}, {text}"));
-}
+/// Failures of availability, each with the host whose lock was late or lost.
+type Outages = Vec<(usize, String)>;
 
 /// Longest time for a free lock: the coordinator may have to call its member and to tell the voters of it,
 /// which takes a few round trips. Where a term has few tokens, the next one must be on disks first: two
@@ -40,21 +35,20 @@ fn any(c: &mut Cluster) -> usize {
 }
 
 /// Waits until these requests are granted, and gives the locks back.
-fn expect(c: &mut Cluster, host: usize, requests: Vec<u64>, what: &str) {
+fn expect(c: &mut Cluster, host: usize, requests: Vec<u64>, what: &str) -> Outages {
     let has = |c: &Cluster, request: &u64| {
         c.check.borrow().held.values().flatten().any(|h| (h.host, h.request) == (host, *request))
     };
     c.run_up_to(soon(c), Duration::from_millis(5), |c| requests.iter().all(|request| has(c, request)));
     let late = requests.iter().filter(|request| !has(c, request)).count();
-    if late > 0 {
-        let (all, time) = (requests.len(), soon(c));
-        fail(c, format!("{late} of {all} free locks of host {host}, {what}, took over {time:?}"));
-    }
+    let (all, time) = (requests.len(), soon(c));
     requests.into_iter().for_each(|request| c.release(host, request));
+    let text = format!("{late} of {all} free locks of host {host}, {what}, took over {time:?}");
+    Vec::from_iter((late > 0).then_some((host, text)))
 }
 
 /// A member that may have been idle asks for several free keys, in one turn of its event loop or almost so.
-fn burst(c: &mut Cluster, fresh: &mut u128) {
+fn burst(c: &mut Cluster, fresh: &mut u128) -> Outages {
     let host = any(c);
     let mut requests = Vec::new();
     for _ in 0..1 + c.rng.below(5) {
@@ -65,18 +59,18 @@ fn burst(c: &mut Cluster, fresh: &mut u128) {
             c.run_for(wait);
         }
     }
-    expect(c, host, requests, "asked for at once");
+    expect(c, host, requests, "asked for at once")
 }
 
 /// A member takes one key after the other without a pause. Meanwhile it stands still for a moment, in which
 /// it may miss its turn for another key. That one must come nevertheless.
-fn hurry(c: &mut Cluster, fresh: &mut u128) {
+fn hurry(c: &mut Cluster, fresh: &mut u128) -> Outages {
     let (host, other) = (any(c), any(c));
     *fresh += 1;
     let key = *fresh;
-    let Some(before) = c.lock(other, key, Duration::from_secs(20)) else { return };
+    let Some(before) = c.lock(other, key, Duration::from_secs(20)) else { return Vec::new() };
     c.run_for(Duration::from_secs(1));
-    let Some(wanted) = c.lock(host, key, Duration::from_secs(60)) else { return };
+    let Some(wanted) = c.lock(host, key, Duration::from_secs(60)) else { return Vec::new() };
     if host != other && c.rng.chance(0.5) {
         c.run_for(Duration::from_millis(100));
         c.pause(host);
@@ -95,15 +89,15 @@ fn hurry(c: &mut Cluster, fresh: &mut u128) {
         c.run_for(c.world.network.delay * 3 + Duration::from_millis(1));
         c.release(host, request);
     }
-    if !has(c) {
-        fail(c, format!("host {host}, which takes other keys all the time, did not get a free one for 12 s"));
-    }
+    let text = format!("host {host}, which takes other keys all the time, did not get a free one for 12 s");
+    let outages = Vec::from_iter((!has(c)).then_some((host, text)));
     c.release(host, wanted);
+    outages
 }
 
 /// One or two members leave in order while all hold locks, mostly the one that grants them. The others must
 /// keep theirs.
-fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) {
+fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) -> Outages {
     let living = c.living();
     let mut held = Vec::new();
     for host in &living {
@@ -120,9 +114,10 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) {
         c.run_for(between(rng, 0, 3_000));
     }
     c.run_for(Duration::from_secs(8));
-    if let Some((at, host, _)) = c.lost.get(lost) {
-        fail(c, format!("host {host} lost a lock at {at:?}, as {left:?} left"));
-    }
+    let outages = c.lost[lost..]
+        .iter()
+        .map(|(at, host, _)| (*host, format!("host {host} lost a lock at {at:?}, as {left:?} left")))
+        .collect();
     for (host, request) in held {
         if c.runs(host) && !left.contains(&host) {
             c.release(host, request);
@@ -134,10 +129,11 @@ fn leave(c: &mut Cluster, rng: &mut Rng, fresh: &mut u128) {
         }
     }
     c.run_for(Duration::from_secs(3));
+    outages
 }
 
 /// Ends all faults of the network, waits until everybody has met, and checks what is promised. If locks
-/// are late or lost while `health()` reports the distance, they must work once that distance is supported.
+/// are late or lost only on hosts that report `high-latency`, they must work at the supported distance.
 pub fn check(c: &mut Cluster, rng: &mut Rng, rounds: usize) {
     c.hold_for = None;
     c.world.network.loss = crate::Loss::Independent(0.0);
@@ -146,7 +142,8 @@ pub fn check(c: &mut Cluster, rng: &mut Rng, rounds: usize) {
         c.check.borrow().held.values().flatten().map(|h| (h.host, h.request)).collect();
     held.into_iter().for_each(|(host, request)| c.release(host, request));
     c.run_for(MEET);
-    let is_too_far = is_reported_too_far(&c.world);
+    // A member that leaves takes the reports about it along, so they are read before the first round.
+    let is_too_far = Vec::from_iter((0..c.hosts()).map(|host| reports_high_latency(&c.world, host)));
     let mut fresh = FRESH;
     // The first lock after a long time may need an election.
     let host = any(c);
@@ -159,18 +156,19 @@ pub fn check(c: &mut Cluster, rng: &mut Rng, rounds: usize) {
             break;
         }
         c.run_for(between(rng, 0, 12_000));
-        match rng.below(5) {
+        let outages = match rng.below(5) {
             0 if c.living().len() > 1 => leave(c, rng, &mut fresh),
             1 => hurry(c, &mut fresh),
             _ => burst(c, &mut fresh),
+        };
+        if let Some((_, text)) = outages.iter().find(|(host, _)| !is_too_far[*host]) {
+            let failure = format!("{:?}: although nothing fails, {text}", c.world.now);
+            c.check.borrow_mut().failure.get_or_insert(failure);
+        } else if !outages.is_empty() && !c.has_failed() {
+            c.figures.count("excused by high-latency", 1);
+            c.world.network.limit_to_supported_distance();
+            return check(c, rng, rounds);
         }
-    }
-    let is_excused =
-        is_too_far && c.check.borrow_mut().failure.take_if(|why| why.contains(UNAVAILABLE)).is_some();
-    if is_excused {
-        c.figures.count("excused by high-latency", 1);
-        c.world.network.limit_to_supported_distance();
-        check(c, rng, rounds);
     }
 }
 
