@@ -18,6 +18,11 @@ fn run(case: &Case) -> Figures {
     case.run().unwrap_or_else(|failure| panic!("{failure}\n{}", case.reproduction()))
 }
 
+fn fault_kinds(case: &Case) -> Vec<String> {
+    let kind = |timed: &Timed| Some(serde_json::to_value(&timed.fault).ok()?["fault"].as_str()?.to_owned());
+    case.schedule.iter().filter_map(kind).collect()
+}
+
 /// Three seeds on three machines under a light load.
 fn scripted(disks: bool, faults: impl IntoIterator<Item = (u64, Fault)>) -> Case {
     let application = Application {
@@ -38,9 +43,11 @@ fn scripted(disks: bool, faults: impl IntoIterator<Item = (u64, Fault)>) -> Case
 
 #[test]
 fn slow_the_whole_system_keeps_its_guarantees() {
-    // These include a link and a member that fail in one direction, lost machines, a slow member, and a
-    // full member that cannot catch up.
-    let seeds = [1, 2, 32, 73, 90, 112];
+    let seeds = [2, 32, 73, 90, 112];
+    let kinds = BTreeSet::from_iter(seeds.into_iter().flat_map(|seed| fault_kinds(&draw(seed, None))));
+    for kind in ["cut", "one-way", "vanish", "slow", "memory", "fill"] {
+        assert!(kinds.contains(kind), "the seeds no longer draw {kind}");
+    }
     let summary = play(seeds.into_iter(), 1, false, |seed| (run(&draw(seed, None)), None));
     let seen = [
         "locks",
@@ -57,7 +64,8 @@ fn slow_health_explains_updates_that_wait_for_a_lost_value() {
     // All copies of an updated value are lost, while a member without room remembers its version.
     let figures = run(&draw(1004, None));
     assert!(figures.of("long outages that health() explained") > 0);
-    assert_eq!(figures.of("remedies that an operator followed"), 1);
+    assert_eq!(figures.of("lost values that an operator replaced"), 1);
+    assert_eq!(figures.of("quorums that an operator recovered"), 0);
 }
 
 #[test]
@@ -99,8 +107,7 @@ fn cases_survive_json_and_draw_all_kinds_of_faults() {
     for seed in 0..200 {
         let case = draw(seed, None);
         assert_eq!(serde_json::from_str::<Case>(&serde_json::to_string(&case).unwrap()).unwrap(), case);
-        let kind = |timed: &Timed| serde_json::to_value(&timed.fault).unwrap()["fault"].to_string();
-        kinds.extend(case.schedule.iter().map(kind));
+        kinds.extend(fault_kinds(&case));
     }
     assert_eq!(kinds.len(), 19, "{kinds:?}");
 }

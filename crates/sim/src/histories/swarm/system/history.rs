@@ -463,7 +463,7 @@ impl<'a> History<'a> {
             let remedy = |(host, gossip): (usize, &Gossip)| Some((host, gossip.locks_problem()?));
             let Some((host, remedy)) = world.members().find_map(remedy) else { break };
             self.users.note(|| format!("REMEDY on {host}: {remedy}"));
-            self.figures.count("remedies that an operator followed", 1);
+            self.figures.count("quorums that an operator recovered", 1);
             let mut operator = Operator::new(&self.users.world, host);
             while operator.step(&mut self.users.world).is_none() {
                 self.run_to(self.now() + Operator::INTERVAL)?;
@@ -483,7 +483,7 @@ impl<'a> History<'a> {
                 |host: &usize| health.recent(*host, now).any(|code| code == Code::UpdateValueMissing);
             if let Some(host) = self.hosts().find(reports) {
                 self.users.note(|| format!("REMEDY on {host}: set"));
-                self.figures.count("remedies that an operator followed", 1);
+                self.figures.count("lost values that an operator replaced", 1);
                 self.users.reset_values(host);
             }
         }
