@@ -171,14 +171,11 @@ mod tests {
     use crate::table::table;
 
     #[test]
-    fn the_paper_is_reproduced() {
-        let rows = rows(&trace(1));
-        assert!(rows.iter().all(|row| row.pass), "{}", table(&rows));
-    }
-
-    #[test]
-    fn another_trace_is_noticed() {
-        let slower: Vec<f64> = trace(1).iter().map(|interval| interval * 1.3).collect();
-        assert!(rows(&slower).iter().all(|row| !row.pass));
+    fn the_paper_is_reproduced_and_another_trace_is_noticed() {
+        let mut intervals = trace(1);
+        let found = rows(&intervals);
+        assert!(found.iter().all(|row| row.pass), "{}", table(&found));
+        intervals.iter_mut().for_each(|interval| *interval *= 1.3);
+        assert!(rows(&intervals).iter().all(|row| !row.pass));
     }
 }
