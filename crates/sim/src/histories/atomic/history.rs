@@ -216,7 +216,7 @@ impl History {
         calls.filter(|call| !self.users.resolved_at.contains_key(call)).map(|(host, _)| host).collect()
     }
 
-    /// Ends all faults. Every member must then update every key, unless the locks have lost their quorum.
+    /// Ends all faults. Every member must then update every key, unless it reports a lost quorum.
     fn finish(mut self) -> (Figures, Option<String>) {
         self.heal();
         let mut failed = self.update_everywhere();
@@ -226,7 +226,8 @@ impl History {
             failed = self.update_everywhere();
         }
         let Users { world, mut figures, failure, .. } = self.users;
-        let is_stuck = world.members().any(|(_, gossip)| gossip.locks_problem().is_some());
+        let lacks_quorum = |host: &usize| world.gossip(*host).is_some_and(|g| g.locks_problem().is_some());
+        let is_stuck = !failed.is_empty() && failed.iter().all(lacks_quorum);
         figures.count("without a quorum at the end", usize::from(is_stuck));
         let stalled = (!failed.is_empty() && !is_stuck)
             .then(|| format!("calls of hosts {failed:?} failed after all faults"));
