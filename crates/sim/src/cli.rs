@@ -4,7 +4,8 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use hearsay_sim::scenarios::Settings;
+
+use crate::scenarios::Settings;
 
 /// Runs hearsay members in virtual time. Exits with 1 if a check fails.
 #[derive(Parser)]
@@ -94,7 +95,7 @@ pub enum Command {
     Merges {
         /// Draws only this situation
         #[arg(long)]
-        only: Option<hearsay_sim::histories::merges::Situation>,
+        only: Option<crate::histories::merges::Situation>,
     },
     /// Randomized test of deletes, partitions and absences: no deleted value comes back
     ///

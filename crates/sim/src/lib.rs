@@ -1,11 +1,15 @@
 //! Experiments on the simulated cluster of `hearsay-sim-core`. The addon links none of them.
 
 pub mod acceptance;
+mod cli;
+pub mod commands;
 pub mod histories;
 pub mod large_model;
 pub mod papers;
 pub mod scenarios;
 pub mod table;
+#[cfg(test)]
+mod tests;
 
 pub use hearsay_sim_core::{
     Host, Loss, MemberEvent, Network, Stall, World, fault, network, simulate, stats, world,
@@ -13,6 +17,7 @@ pub use hearsay_sim_core::{
 use hearsay_sim_core::{observe, queue};
 
 /// The size of a test's sample: `usual`, or `sweep` if `HEARSAY_SIM_SWEEP` is set, as in the nightly workflow.
-pub fn sample<T>(usual: T, sweep: T) -> T {
+#[cfg(test)]
+fn sample<T>(usual: T, sweep: T) -> T {
     if std::env::var_os("HEARSAY_SIM_SWEEP").is_some() { sweep } else { usual }
 }

@@ -10,7 +10,8 @@ use hearsay_proto::Config;
 use hearsay_proto::Event;
 use hearsay_proto::member::Tags;
 use hearsay_proto::rng::Rng;
-use hearsay_sim::world::World;
+
+use crate::world::World;
 
 /// A bandwidth limit that large records and bursts reach, in bytes per second.
 const SMALL: u64 = 256_000;
@@ -41,7 +42,7 @@ fn kept(world: &World, bytes_per_second: u64) {
 #[test]
 fn member_records_with_all_tags_used_stay_within_the_budget() {
     for (members, bytes_per_second, rate) in
-        [(60, SMALL, 20), (30, 60_000, 5)].into_iter().skip(hearsay_sim::sample(1, 0))
+        [(60, SMALL, 20), (30, 60_000, 5)].into_iter().skip(crate::sample(1, 0))
     {
         let mut world =
             World::new(9, members, Config { bytes_per_second_max: bytes_per_second, ..Config::lan() });
@@ -82,7 +83,7 @@ fn member_records_with_all_tags_used_stay_within_the_budget() {
 fn members_that_restart_together_stay_within_a_small_budget() {
     // All 55 members of this case restart in the same instant, from their disks. Their handshakes use up
     // the rate and the burst of the first seed, which must still compare its entries with them.
-    let case = hearsay_sim::histories::swarm::draw(32_002_766);
+    let case = crate::histories::swarm::draw(32_002_766);
     let mut world = case.play(None);
     world.run(Duration::from_secs(5));
     kept(&world, case.bytes_per_second);

@@ -5,16 +5,17 @@ use std::time::Duration;
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::rng::Rng;
-use hearsay_sim::histories::starts::run;
-use hearsay_sim::histories::{play, play_without};
-use hearsay_sim::network::BRIDGE;
-use hearsay_sim::world::World;
+
+use crate::histories::starts::run;
+use crate::histories::{play, play_without};
+use crate::network::BRIDGE;
+use crate::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn whoever_is_ready_has_what_was_written_before_its_start() {
-    assert_eq!(play(0..hearsay_sim::sample(15, 40), 2, false, |seed| run(seed, None, None)).failures, []);
+    assert_eq!(play(0..crate::sample(15, 40), 2, false, |seed| run(seed, None, None)).failures, []);
 }
 
 #[test]

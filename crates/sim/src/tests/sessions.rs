@@ -7,8 +7,9 @@ use std::time::Duration;
 use hearsay_proto::Config;
 use hearsay_proto::entry::NAMESPACED;
 use hearsay_proto::output::{ChangeKind, Event};
-use hearsay_sim::fault::Fault;
-use hearsay_sim::world::{Stall, World};
+
+use crate::fault::Fault;
+use crate::world::{Stall, World};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const TTL_MS: Option<u64> = Some(1_800_000);

@@ -5,10 +5,11 @@
 use std::collections::BTreeSet;
 
 use hearsay_locks::types::LockRule;
-use hearsay_sim::fault::{Fault, Timed};
-use hearsay_sim::histories::swarm::Case;
-use hearsay_sim::histories::swarm::system::{Application, Rule, draw};
-use hearsay_sim::histories::{Figures, play};
+
+use crate::fault::{Fault, Timed};
+use crate::histories::swarm::Case;
+use crate::histories::swarm::system::{Application, Rule, draw};
+use crate::histories::{Figures, play};
 
 const SECOND_GROUP: &str = "excusable: seeds started out of reach";
 const LOST_STATE: &str = "excusable: all copies of a write may be lost";

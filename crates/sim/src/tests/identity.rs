@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::member::Tags;
-use hearsay_sim::World;
+
+use crate::World;
 
 const SECOND: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(100);

@@ -6,7 +6,8 @@ use std::time::Duration;
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::record::{Hashes, RecordHasher};
-use hearsay_sim::world::World;
+
+use crate::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
 

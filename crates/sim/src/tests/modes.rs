@@ -7,8 +7,9 @@ use hearsay_proto::Config;
 use hearsay_proto::config::{Interest, Loss, Mode};
 use hearsay_proto::rng::Rng;
 use hearsay_proto::wire::Message;
-use hearsay_sim::network::Loss as NetworkLoss;
-use hearsay_sim::world::{MemberEvent, World};
+
+use crate::network::Loss as NetworkLoss;
+use crate::world::{MemberEvent, World};
 
 const MODES: [Mode; 4] = [Mode::PushPull, Mode::Push, Mode::Pull, Mode::PullOnly];
 

@@ -8,8 +8,9 @@ use std::time::Duration;
 use hearsay_proto::Config;
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::member::MERGES_HISTORIES;
-use hearsay_sim::histories::deletes::LIFETIME;
-use hearsay_sim::world::World;
+
+use crate::histories::deletes::LIFETIME;
+use crate::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
 const DISK_LATENCY: Duration = Duration::from_millis(10);

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::{Config, Gossip};
-use hearsay_sim::World;
-use hearsay_sim::histories::leaves;
-use hearsay_sim::histories::leaves::unconfirmed;
-use hearsay_sim::histories::{play, play_without};
-use hearsay_sim::world::RequestEvent;
+
+use crate::World;
+use crate::histories::leaves;
+use crate::histories::leaves::unconfirmed;
+use crate::histories::{play, play_without};
+use crate::world::RequestEvent;
 
 const MS: Duration = Duration::from_millis(1);
 /// The time that a leave has by default.

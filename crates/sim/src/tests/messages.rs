@@ -1,6 +1,6 @@
 //! Random histories of messages, held to the promises of `docs/guides/pubsub.md` and `docs/guides/rpc.md`.
 
-use hearsay_sim::histories::messages::{Broken, Options, run_many, spread};
+use crate::histories::messages::{Broken, Options, run_many, spread};
 
 #[test]
 fn messages_keep_their_guarantees_under_random_faults() {

@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_sim::network::Loss;
-use hearsay_sim::world::World;
+
+use crate::network::Loss;
+use crate::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(5);
@@ -127,7 +128,7 @@ fn slow_missed_deletes_are_repaired_under_each_kind_of_load() {
     // Only one of two members sends heartbeats, so the hosts take turns being absent.
     let loads = [Writes::Expiring, Writes::Overwrites(3), Writes::Overwrites(5_000), Writes::Defaults];
     for (turn, writes) in loads.into_iter().enumerate() {
-        for absent in (0..3).cycle().skip(turn).take(hearsay_sim::sample(1, 3)) {
+        for absent in (0..3).cycle().skip(turn).take(crate::sample(1, 3)) {
             let writers = [(absent + 1) % 3, (absent + 2) % 3];
             Busy::start(3, small_log(), &writers, writes, 2_000).expect_repair(absent);
         }
@@ -155,7 +156,7 @@ fn slow_a_busy_cluster_without_faults_wastes_little_and_reports_nothing() {
         Writes::Overwrites(5_000),
         Writes::Defaults,
     ] {
-        let (mut config, scale) = (small_log(), hearsay_sim::sample(4, 1));
+        let (mut config, scale) = (small_log(), crate::sample(4, 1));
         config.limits.change_log_max /= scale;
         let mut busy = Busy::start(3, config, &[0, 1, 2], writes, 2_400 / scale as u32);
         // Writes overtake each other, so members insert late versions into their past.

@@ -6,9 +6,10 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_sim::World;
-use hearsay_sim::fault::{Fault, Lasts};
-use hearsay_sim::histories::swarm::draw;
+
+use crate::World;
+use crate::fault::{Fault, Lasts};
+use crate::histories::swarm::draw;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::wire::Message;
-use hearsay_sim::world::{MemberEvent, World};
+
+use crate::world::{MemberEvent, World};
 
 const SIZES: [usize; 2] = [5, 50];
 const VICTIM: usize = 1;

@@ -8,8 +8,9 @@ use std::time::Duration;
 use hearsay_proto::Config;
 use hearsay_proto::entry::NAMESPACED;
 use hearsay_proto::store::Filling;
-use hearsay_sim::fault::Fault;
-use hearsay_sim::world::World;
+
+use crate::fault::Fault;
+use crate::world::World;
 
 const MEMBERS: usize = 3;
 const SCALE: usize = 100;

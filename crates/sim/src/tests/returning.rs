@@ -6,8 +6,8 @@ use std::time::Duration;
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::{Config, Event};
 
-use hearsay_sim::histories::deletes::LIFETIME;
-use hearsay_sim::world::World;
+use crate::histories::deletes::LIFETIME;
+use crate::world::World;
 
 /// Keys of the state. Half of them are deleted while the member is away.
 const KEYS: usize = 100;

@@ -1,5 +1,4 @@
-//! Tests of whole clusters in the simulator. They are one program, because each further one would compile
-//! much of the simulator again. `memory.rs` has its own, because it counts all allocations of its process.
+//! Tests of whole clusters in the simulator.
 
 mod budget;
 mod bulk;
@@ -9,9 +8,11 @@ mod distance;
 mod ephemeral;
 mod full;
 mod gaps;
+mod heap;
 mod identity;
 mod killed;
 mod leaves;
+mod memory;
 mod messages;
 mod modes;
 mod one_way;
@@ -19,6 +20,7 @@ mod options;
 mod repairs;
 mod returning;
 mod scenarios;
+mod session_memory;
 mod sessions;
 mod starts;
 mod system;

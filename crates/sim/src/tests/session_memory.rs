@@ -3,37 +3,14 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::entry::NAMESPACED;
-use hearsay_sim::world::World;
 
-/// Bytes that are allocated now.
-static BYTES: AtomicUsize = AtomicUsize::new(0);
-
-struct Counted;
-
-#[global_allocator]
-static ALLOCATOR: Counted = Counted;
-
-// SAFETY: the system's allocator does all the work.
-unsafe impl GlobalAlloc for Counted {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        BYTES.fetch_add(layout.size(), Ordering::Relaxed);
-        // SAFETY: the caller's promises are those that the system's allocator needs.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        BYTES.fetch_sub(layout.size(), Ordering::Relaxed);
-        // SAFETY: as above.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
+use super::heap::allocated;
+use crate::world::World;
 
 const MEMBERS: usize = 3;
 const LOGINS_PER_SECOND: usize = 5;
@@ -77,13 +54,13 @@ fn sessions_level_off_below_the_default_limits_and_under_a_gigabyte() {
     world.checker.audit_every_steps(20_000);
     world.start_whole(MEMBERS);
     world.run(Duration::from_secs(30));
-    let empty = BYTES.load(Ordering::Relaxed);
+    let empty = allocated();
     let mut levels = Vec::new();
     for hour in 0..3 {
         (0..3_600).for_each(|second| serve(&mut world, hour * 3_600 + second));
         let gauges = world.gossip(0).unwrap().metrics(world.clock(0)).gauges;
         let entries = (gauges.store_keys + gauges.store_tombstones) as usize;
-        let heap = (BYTES.load(Ordering::Relaxed) - empty) / MEMBERS;
+        let heap = (allocated() - empty) as usize / MEMBERS;
         println!(
             "hour {}: {entries} entries, {} of them tombstones, {} B each; at 500 a second {} entries and {} MB",
             hour + 1,

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::member::Tags;
-use hearsay_sim::Loss;
-use hearsay_sim::world::{MemberEvent, World};
+
+use crate::Loss;
+use crate::world::{MemberEvent, World};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);

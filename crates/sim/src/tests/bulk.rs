@@ -12,8 +12,9 @@ use hearsay_proto::Config;
 use hearsay_proto::config::Mode;
 use hearsay_proto::record::Tree;
 use hearsay_proto::wire::Message;
-use hearsay_sim::sample;
-use hearsay_sim::world::World;
+
+use crate::sample;
+use crate::world::World;
 
 const MS: Duration = Duration::from_millis(1);
 /// Anti-entropy compares entries that are 3 s old, so whatever arrives sooner has come without it.

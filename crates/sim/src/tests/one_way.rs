@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use hearsay_proto::Config;
 use hearsay_proto::gossip::HealthSignals;
-use hearsay_sim::world::World;
+
+use crate::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use hearsay_sim::scenarios::update::Updates;
-use hearsay_sim::scenarios::{self, Settings};
-use hearsay_sim::table::Row;
-use hearsay_sim::{World, sample};
+use crate::scenarios::update::Updates;
+use crate::scenarios::{self, Settings};
+use crate::table::Row;
+use crate::{World, sample};
 
 const SIZES: [usize; 3] = [5, 50, 200];
 
@@ -121,11 +121,11 @@ fn runs_of_one_seed_are_byte_identical() {
 #[test]
 fn members_converge_after_random_faults() {
     for seed in 1_000..sample(1_020, 1_060) {
-        let case = hearsay_sim::histories::swarm::draw(seed);
+        let case = crate::histories::swarm::draw(seed);
         let figures = case.run().unwrap_or_else(|failure| panic!("{failure}\n{}", case.reproduction()));
         assert!(figures.of("steps") > 0);
     }
-    let case = hearsay_sim::histories::swarm::draw(1_003);
+    let case = crate::histories::swarm::draw(1_003);
     assert_eq!(case.trace(), case.trace());
 }
 

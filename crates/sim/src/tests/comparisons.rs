@@ -10,9 +10,10 @@ use std::time::Duration;
 use hearsay_proto::Config;
 use hearsay_proto::member::{MERGES_HISTORIES, MemberId};
 use hearsay_proto::wire::{self, Framing, Limits, Message};
-use hearsay_sim::histories::deletes::LIFETIME;
-use hearsay_sim::network::BRIDGE;
-use hearsay_sim::world::{Way, World};
+
+use crate::histories::deletes::LIFETIME;
+use crate::network::BRIDGE;
+use crate::world::{Way, World};
 
 const SECOND: Duration = Duration::from_secs(1);
 

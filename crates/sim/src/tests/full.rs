@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_sim::world::World;
+
+use crate::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
 const KEYS: usize = 1_000;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use hearsay_proto::roster::ring_position;
 use hearsay_proto::{Config, Event};
-use hearsay_sim::scenarios::{self, Settings};
-use hearsay_sim::world::World;
-use hearsay_sim::{Loss, MemberEvent};
+
+use crate::scenarios::{self, Settings};
+use crate::world::World;
+use crate::{Loss, MemberEvent};
 
 const MEMBERS: usize = 16;
 const MS: Duration = Duration::from_millis(1);
