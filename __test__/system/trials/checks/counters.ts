@@ -1,24 +1,34 @@
 // Checks the counter. `add` adds 1. `sum` has the value `n`, and is `quiet` at the end, when no member adds
 // any more.
-import { callsOf } from '../history.js'
+import { type Call, callsOf } from '../history.js'
+import { LIMITS } from '../plan.js'
 import type { Facts } from './facts.js'
 import type { Verdict } from './verdict.js'
 
 const COUNTERS = 'Counters'
 
-export function checkCounters({ history, losses }: Facts, verdict: Verdict): void {
+export function checkCounters({ history, losses, timeline }: Facts, verdict: Verdict): void {
   const adds = callsOf(history, 'add').filter(({ result }) => result === 'ok' || result === undefined)
   const sums = callsOf(history, 'sum')
-  for (const { id, n = 0, end } of sums) {
-    const most = adds.filter(({ start }) => start <= end).length
-    if (n > most) verdict.fail(COUNTERS, end, `${id} read ${n} after ${most} additions`)
+  const checked = new Set<Call>()
+  for (const sum of sums) {
+    const { id, n = 0, end, quiet } = sum
+    const earlier = adds.filter(({ start }) => start <= end)
+    if (n > earlier.length) verdict.fail(COUNTERS, end, `${id} read ${n} after ${earlier.length} additions`)
+    // A full member may lack any entry.
+    if (quiet || timeline.hasFault(sum, LIMITS)) continue
+    // These must be counted now, even if a later fault may lose them.
+    const due = earlier.filter((add) => losses.isDue(add, sum, 'postponed'))
+    if (n < due.length) verdict.fail(COUNTERS, end, `${id} read ${n}, but ${due.length} additions were due`)
+    for (const add of due) checked.add(add)
   }
 
   const finals = sums.filter(({ quiet }) => quiet)
   if (finals.length === 0) return
-  const least = adds.filter((add) =>
-    verdict.admits(COUNTERS, losses.survives(add) ? 'checked' : 'cancelled'),
-  ).length
+  const surviving = adds.filter((add) => losses.survives(add))
+  for (const add of surviving) checked.add(add)
+  for (const add of adds) verdict.admits(COUNTERS, checked.has(add) ? 'checked' : 'cancelled')
+  const least = surviving.length
   for (const { run, n = 0, end } of finals) {
     if (n < least) verdict.fail(COUNTERS, end, `${run} counts ${n}, but ${least} additions had replicated`)
     if (n !== finals[0]?.n)

@@ -107,6 +107,26 @@ test('a flush does not bind a process that has another disk', (t) => {
   )
 })
 
+test('a counter must have its replicated additions before a later fault may lose them', (t) => {
+  const reading = (at: number, n: number, ...faults: ReturnType<typeof fault>[]): Sketch => ({
+    calls: [
+      call('add', 'a', 0),
+      call('sum', 'b', at, { n }),
+      call('sum', 'b2', 99_000, { n: 0, quiet: true }),
+    ],
+    runs: [...['a', 'b', 'c'].map((id) => killed(id, 60_000)), run('b2', { start: 61_000, readyAt: 61_000 })],
+    faults: [...faults, fault('all', [0, 1, 2], 60_000, 61_000)],
+    episodes: [...faults, { start: 59_000, end: 62_000 }],
+  })
+  t.regex(found(checkCounters, reading(40_000, 0)), /read 0, but 1 additions were due/)
+  t.is(found(checkCounters, reading(40_000, 1)), '')
+  t.deepEqual(judge(checkCounters, reading(40_000, 1)).tallies, { Counters: { checked: 1 } })
+  for (const excused of [reading(1_000, 0), reading(40_000, 0, fault('entries', [1], 39_000, 41_000))]) {
+    const { violations, tallies } = judge(checkCounters, excused)
+    t.deepEqual([violations, tallies], [[], { Counters: { cancelled: 1 } }])
+  }
+})
+
 test('a counter counts each addition once, except the last ones of a killed member', (t) => {
   const sum = (run: string, n: number) => call('sum', run, 9_000, { n, quiet: true })
   const adds = [call('add', 'a', 0), call('add', 'a', 4_900), call('add', 'b', 10)]
