@@ -38,16 +38,18 @@ const clockAhead: Event = {
   },
 }
 
-const powerFailure = (fault: string, startThird: (deployment: Deployment) => Promise<void>): Event => ({
-  title: `All hosts lose power, and one ${fault}`,
-  async cause(deployment) {
-    await deployment.powerOff(deployment.hosts)
-    await startThird(deployment)
-    await deployment.start([1])
-    await sleep(BOOT_GAP_MS)
-    await deployment.start([2])
-  },
-})
+const powerFailure =
+  (fault: string, startThird: (deployment: Deployment) => Promise<void>) =>
+  (gapMs: number): Event => ({
+    title: `All hosts lose power and boot ${gapMs / 1_000} s apart, and one ${fault}`,
+    async cause(deployment) {
+      await deployment.powerOff(deployment.hosts)
+      await startThird(deployment)
+      await deployment.start([1])
+      await sleep(gapMs)
+      await deployment.start([2])
+    },
+  })
 
 const bootsFrozen = powerFailure('freezes after its boot', async (deployment) => {
   await deployment.start([3])
@@ -98,7 +100,8 @@ const staleSpare: Event = {
 }
 
 const ONE_FAULTY_SERVER: Sequence[] = [
-  { events: [frozen, bootsFrozen, bootsBehind, clockAhead], setups: THREE_HOSTS },
+  { events: [frozen, bootsFrozen(BOOT_GAP_MS), bootsBehind(BOOT_GAP_MS), clockAhead], setups: THREE_HOSTS },
+  { events: [bootsFrozen(SHORT_GAP_MS), bootsBehind(SHORT_GAP_MS)], setups: THREE_HOSTS },
   { events: [staleSpare], setups: THREE_HOSTS.filter(({ storage }) => storage) },
   {
     events: [BOOT_GAP_MS, SHORT_GAP_MS].map(staleFirst),
