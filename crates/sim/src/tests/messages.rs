@@ -4,8 +4,7 @@ use crate::histories::messages::{Broken, Options, run_many, spread};
 
 #[test]
 fn messages_keep_their_guarantees_under_random_faults() {
-    // Here and below, the test of trace contexts runs the lower seeds.
-    let summary = run_many(11..31, 2, Options::default());
+    let summary = run_many(1..31, 2, Options::default());
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     let least = [("due", 10_000), ("reached by all", 50), ("sent", 500), ("answers", 300)];
     let least = least.into_iter().chain([("requests answered", 1_000), ("senders that may go on", 10)]);
@@ -16,7 +15,7 @@ fn messages_keep_their_guarantees_under_random_faults() {
 
 #[test]
 fn messages_keep_their_promises_where_members_pass_them_on() {
-    let summary = run_many(5..16, 2, Options { members: Some(12), ..Options::default() });
+    let summary = run_many(1..16, 2, Options { members: Some(12), ..Options::default() });
     assert!(summary.failures.is_empty(), "{:?}", summary.failures);
     assert!(summary.figures.of("due") > 10_000, "{summary}");
 }

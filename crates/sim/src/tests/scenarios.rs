@@ -23,11 +23,6 @@ fn each(seeds: std::ops::Range<u64>, check: impl Fn(&Settings)) {
     }
 }
 
-/// Without loss, another seed would repeat the same exchange among other members.
-fn seeds_at(loss: f64) -> std::ops::Range<u64> {
-    if loss > 0.0 { 1..3 } else { 1..2 }
-}
-
 #[test]
 fn members_join_and_then_cost_little() {
     each(1..3, |settings| {
@@ -68,7 +63,7 @@ fn crashes_are_detected_in_time() {
 #[test]
 fn broadcasts_come_once_and_in_order() {
     for (members, loss) in [(5, 0.0), (50, 0.0), (5, 0.2), (50, 0.2)] {
-        for seed in seeds_at(loss) {
+        for seed in 1..3 {
             let row = well(scenarios::broadcast(&Settings { loss, ..Settings::lan(members, seed) }));
             // As fast as a write.
             assert!(loss > 0.0 || row.value("mean ms until all have one") <= 10.0, "{row}");
@@ -79,7 +74,7 @@ fn broadcasts_come_once_and_in_order() {
 #[test]
 fn queries_are_answered_by_each_that_they_ask() {
     for (members, loss) in [(5, 0.0), (50, 0.0), (200, 0.0), (5, 0.2), (50, 0.2)] {
-        for seed in seeds_at(loss) {
+        for seed in 1..3 {
             let row = well(scenarios::query(&Settings { loss, ..Settings::lan(members, seed) }));
             assert!(loss > 0.0 || row.value("most") <= 600.0, "{row}");
         }

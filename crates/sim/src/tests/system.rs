@@ -44,7 +44,7 @@ fn scripted(disks: bool, faults: impl IntoIterator<Item = (u64, Fault)>) -> Case
 
 #[test]
 fn slow_the_whole_system_keeps_its_guarantees() {
-    let seeds = [2, 32, 73, 90, 112];
+    let seeds = [1, 2, 32, 73, 90, 112];
     let kinds = BTreeSet::from_iter(seeds.into_iter().flat_map(|seed| fault_kinds(&draw(seed, None))));
     for kind in ["cut", "one-way", "vanish", "slow", "memory", "fill"] {
         assert!(kinds.contains(kind), "the seeds no longer draw {kind}");

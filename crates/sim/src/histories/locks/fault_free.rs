@@ -142,7 +142,7 @@ pub fn check(c: &mut Cluster, rng: &mut Rng, rounds: usize) {
         c.check.borrow().held.values().flatten().map(|h| (h.host, h.request)).collect();
     held.into_iter().for_each(|(host, request)| c.release(host, request));
     c.run_for(MEET);
-    // A member that leaves takes the reports about it along, so they are read before the first round.
+    // A report disappears when the distant member leaves, so the reports are read before the first round.
     let is_too_far = Vec::from_iter((0..c.hosts()).map(|host| reports_high_latency(&c.world, host)));
     let mut fresh = FRESH;
     // The first lock after a long time may need an election.
