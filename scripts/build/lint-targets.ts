@@ -17,7 +17,7 @@ function withoutC(target: string): string[] {
   return ['--features', 'blake3/pure', '--config', `target.${target}.${links}.rustc-link-lib=[]`]
 }
 
-/** Where the standard library of a target is, if it is not installed. Cargo first builds a `source`. */
+/** The standard library of a target that is not installed: a compiled sysroot, or source that cargo builds first. */
 interface Library {
   compiled?: string
   source?: string

@@ -1,5 +1,5 @@
 // @ts-check
-// ava loads over 300 files of two packages into each test process. A bundle of each loads several times faster.
+// ava loads over 300 files of two packages into each test process. A bundle of each loads faster.
 const { createRequire } = require('node:module')
 const { join } = require('node:path')
 
