@@ -13,8 +13,11 @@ struct Change(usize, Vec<u8>);
 impl Change {
     fn apply(&self, bytes: &mut Vec<u8>) {
         let Change(at, part) = self;
-        bytes.resize(bytes.len().max(at + part.len()), 0);
-        bytes[*at..at + part.len()].copy_from_slice(part);
+        // Only a gap is filled with zeros: an unoptimised `resize` writes one byte at a time.
+        bytes.resize(bytes.len().max(*at), 0);
+        let (overwritten, appended) = part.split_at(part.len().min(bytes.len() - at));
+        bytes[*at..at + overwritten.len()].copy_from_slice(overwritten);
+        bytes.extend_from_slice(appended);
     }
 }
 

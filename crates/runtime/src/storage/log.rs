@@ -254,7 +254,7 @@ fn scan(
     each: BatchVisitor<'_>,
 ) -> Result<(u64, u64), Failure> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, ReadFrom { bytes, at: FIRST_BATCH_AT });
-    let (mut at, mut last_checksum, mut body) = (FIRST_BATCH_AT, header_checksum, Vec::new());
+    let (mut at, mut last_checksum, mut buffer) = (FIRST_BATCH_AT, header_checksum, Vec::new());
     while let Some(rest) = len.checked_sub(at + BATCH_HEADER_BYTES as u64) {
         let mut frame = [0; BATCH_HEADER_BYTES];
         reader.read_exact(&mut frame)?;
@@ -262,12 +262,16 @@ fn scan(
         if u64::from(length) > rest {
             break;
         }
-        body.resize(length as usize, 0);
-        reader.read_exact(&mut body)?;
-        if sum != chain_checksum(last_checksum, &body) {
+        // The buffer never shrinks, so that it is not zeroed again for each large batch.
+        if buffer.len() < length as usize {
+            buffer = vec![0; length as usize];
+        }
+        let body = &mut buffer[..length as usize];
+        reader.read_exact(body)?;
+        if sum != chain_checksum(last_checksum, body) {
             break;
         }
-        each(at + BATCH_HEADER_BYTES as u64, &body)?;
+        each(at + BATCH_HEADER_BYTES as u64, body)?;
         at += BATCH_HEADER_BYTES as u64 + u64::from(length);
         last_checksum = sum;
     }
