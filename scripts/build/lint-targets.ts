@@ -3,7 +3,7 @@
 // downloaded.
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { buildStdEnv, compiledStd, stdSource, sysroot } from './std-source.js'
+import { buildStd, compiledStd, stdSource, sysroot } from './std-source.js'
 import { choose, must, ROOT, run, tally, tools } from './tools.mjs'
 
 const CRATES = ['hearsay-runtime', 'hearsay-addon']
@@ -17,35 +17,24 @@ function withoutC(target: string): string[] {
   return ['--features', 'blake3/pure', '--config', `target.${target}.${links}.rustc-link-lib=[]`]
 }
 
-/** The standard library of a target that is not installed: a compiled sysroot, or source that cargo builds first. */
-interface Library {
-  compiled?: string
-  source?: string
-}
-
-/** Lints one target, and returns whether it is clean. */
-async function lint(target: string, { compiled, source }: Library = {}): Promise<boolean> {
+/**
+ * Lints one target, and returns whether it is clean. `std` is the sysroot of a target that is not installed. The lint reuses the macros
+ * and build scripts of `npm test`, which `-Zbuild-std` would rebuild.
+ */
+async function lint(target: string, std?: string): Promise<boolean> {
   const flags = [
     // musl links statically by default, which rules out a dynamic library.
     ...(target.endsWith('musl') ? ['-Ctarget-feature=-crt-static'] : []),
-    ...(compiled === undefined ? [] : ['--sysroot', compiled]),
+    ...(std === undefined ? [] : ['--sysroot', std]),
   ]
   const line = [
     ...[...tools.cargo, 'clippy', '--quiet', '--locked', '--keep-going', '--no-deps', '--all-targets'],
     ...CRATES.flatMap((crate) => ['--package', crate]),
     ...['--target', target, ...withoutC(target)],
-    ...(source === undefined ? [] : ['-Zbuild-std']),
     ...['--config', `target.${target}.rustflags=${JSON.stringify(flags)}`],
     ...['--', '-D', 'warnings'],
   ]
-  const env = {
-    // All targets share the build scripts and macros here. Cargo rebuilds them whenever `RUSTC_BOOTSTRAP` changes.
-    RUSTC_BOOTSTRAP: '1',
-    CARGO_TARGET_DIR: join(ROOT, 'target', 'lint-targets'),
-    CARGO_INCREMENTAL: '0',
-    ...(source === undefined ? {} : buildStdEnv(source)),
-  }
-  return (await run(line, { toStderr: true, env })).code === 0
+  return (await run(line, { toStderr: true, env: { CARGO_INCREMENTAL: '0' } })).code === 0
 }
 
 async function main(names: string[]): Promise<void> {
@@ -66,12 +55,16 @@ async function main(names: string[]): Promise<void> {
     }
     const compiled = await compiledStd(target)
     if (compiled !== undefined) {
-      say(await lint(target, { compiled }), target)
+      say(await lint(target, compiled), target)
       continue
     }
     source ??= await stdSource()
-    if ('directory' in source) say(await lint(target, { source: source.directory }), target)
-    else say(undefined, `${target}: cannot get the source of the standard library (${source.missing})`)
+    if ('missing' in source) {
+      say(undefined, `${target}: cannot get the source of the standard library (${source.missing})`)
+      continue
+    }
+    const built = await buildStd(target, source.directory)
+    say(built !== undefined && (await lint(target, built)), target)
   }
   end()
 }

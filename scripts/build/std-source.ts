@@ -1,7 +1,7 @@
-// Finds or fetches Rust's standard library for a target that is not installed: compiled if possible, or else its source.
-import { existsSync, rmSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
-import { isFresh, markFresh, must, ROOT, run } from './tools.mjs'
+// Finds, fetches or builds Rust's standard library for a target that is not installed.
+import { cpSync, existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import { isFresh, markFresh, must, ROOT, run, temporary, tools } from './tools.mjs'
 
 const libraryIn = (prefix: string): string => join(prefix, 'lib/rustlib/src/rust/library')
 
@@ -63,4 +63,35 @@ export async function stdSource(): Promise<{ directory: string } | { missing: st
 
   const rustup = await failureOf(['rustup', 'component', 'add', 'rust-src'])
   return rustup === undefined ? { directory: installed } : { missing: `${conda}; ${rustup}` }
+}
+
+/**
+ * Compiles the standard library in `source` for a target, unless it is already in `.cache`. Returns that sysroot, or undefined if the
+ * build fails.
+ */
+export async function buildStd(target: string, source: string): Promise<string | undefined> {
+  const name = `built-std-${target}`
+  const prefix = join(ROOT, '.cache', name)
+  const version = (await must(['rustc', '--version'])).trim()
+  if (existsSync(prefix) && isFresh(name, version)) return prefix
+
+  // Cargo builds the standard library only as a dependency, so it gets an empty crate.
+  const crate = temporary('std')
+  const manifest = join(crate, 'Cargo.toml')
+  writeFileSync(
+    manifest,
+    '[package]\nname = "empty"\nedition = "2024"\n[lib]\npath = "lib.rs"\n[workspace]\n',
+  )
+  writeFileSync(join(crate, 'lib.rs'), '')
+  const options = ['--quiet', '--tests', '--manifest-path', manifest, '--target', target, '-Zbuild-std']
+  const env = { ...buildStdEnv(source), CARGO_TARGET_DIR: crate, CARGO_PROFILE_DEV_DEBUG: 'false' }
+  const { code } = await run([...tools.cargo, 'check', ...options], { toStderr: true, env })
+  if (code !== 0) return undefined
+
+  rmSync(prefix, { recursive: true, force: true })
+  for (const file of readdirSync(join(crate, target), { recursive: true, encoding: 'utf8' }))
+    if (/\.(rlib|rmeta)$/.test(file))
+      cpSync(join(crate, target, file), join(prefix, 'lib/rustlib', target, 'lib', basename(file)))
+  markFresh(name, version)
+  return prefix
 }
