@@ -104,6 +104,7 @@ test.before(async () => {
   writeFileSync(join(repository, 'package-lock.json'), '{"lockfileVersion":3,"packages":{}}')
   writeFileSync(join(repository, 'lend.mjs'), LEND)
   await git('init', '--quiet', '--initial-branch=main')
+  await git('config', 'core.compression', '0')
   await git('add', '--all')
   await git('commit', '--quiet', '--message=All')
 })
