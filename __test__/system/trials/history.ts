@@ -59,6 +59,7 @@ export interface Call extends Span {
   saw?: (Numbered | null)[]
   answers?: Answer[]
   codes?: string[]
+  counts?: Record<string, number>
   quiet?: boolean | undefined
 }
 

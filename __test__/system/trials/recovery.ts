@@ -65,6 +65,22 @@ export async function awaitRecovery(fleet: Fleet, meter: DelayMeter): Promise<st
   return lasting ?? []
 }
 
+/**
+ * Waits until each member has the additions that any member has now, and records their counts for the checker.
+ * The end of the run would be too late, because a later fault may lose the additions. Returns the defect,
+ * if they do not arrive within the recovery time.
+ */
+export async function recordAdditions(fleet: Fleet, meter: DelayMeter): Promise<string[]> {
+  const since = now()
+  const read = () => Promise.all(fleet.all.map(({ process }) => process.call('additions')))
+  const known = (await read()).flatMap((counts) => Object.entries(counts))
+  const haveArrived = await meter.until(recoveryMs(fleet.topology), async () =>
+    (await read()).every((counts) => known.every(([run, n]) => (counts[run] ?? 0) >= n)),
+  )
+  await Promise.all(fleet.all.map(({ process }) => process.call('recordAdditions', since)))
+  return haveArrived ? [] : ['the counters differ']
+}
+
 /** Returns whether all members have the same Merkle root within the recovery time. */
 export function awaitEqualRoots(fleet: Fleet, meter: DelayMeter): Promise<boolean> {
   // Each member drops short tombstones by its own clock. With skew, members have each root at different times.

@@ -12,7 +12,7 @@ import { type Injected, now, type Schedule } from './history.js'
 import { Machines } from './machines.js'
 import { Nemesis } from './nemesis.js'
 import type { Plan } from './plan.js'
-import { awaitEqualRoots, awaitRecovery } from './recovery.js'
+import { awaitEqualRoots, awaitRecovery, recordAdditions } from './recovery.js'
 import type { Programs } from './sandbox.js'
 import { slotsOf } from './topology.js'
 
@@ -77,6 +77,7 @@ export async function trial(
     calm.end = now()
 
     for (const episode of episodes) {
+      if (!hasRecovered(await recordAdditions(fleet, meter))) return
       const span = { start: now(), end: never }
       played.push(span)
       await nemesis.play(episode)
@@ -98,6 +99,7 @@ export async function trial(
     await Promise.all(fleet.all.map(({ process }) => process.call('stampede', invalidate)))
     if (!(await awaitEqualRoots(fleet, meter)))
       verdict.fail('Convergence', now(), 'the Merkle roots differ although no member writes', 'recovery')
+    hasRecovered(await recordAdditions(fleet, meter))
     await Promise.all(fleet.all.map(({ process }) => process.call('finish')))
   }
 

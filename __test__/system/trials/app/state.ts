@@ -1,7 +1,8 @@
-// The application's use of the shared state: plain, large, expiring and ephemeral values, a watcher and a
-// counter.
+// The application's use of the shared state: plain, large, expiring and ephemeral values, a watcher and
+// counters.
 import { setImmediate } from 'node:timers/promises'
 import type { counters } from '../../../../ts/counters/index.js'
+import type { HearsayError } from '../../../../ts/index.js'
 import { now } from '../history.js'
 import { draw, type Workload } from './workload.js'
 
@@ -26,6 +27,10 @@ export interface StateCalls {
   /** Records all keys. `quiet` marks the last time, when no member writes. */
   snapshot(quiet?: boolean): void
   view(keys?: string[]): View
+  /** The number of additions that this member has of each process. */
+  additions(): Record<string, number>
+  /** Records the result of `additions`, which must include the additions before the time `since`. */
+  recordAdditions(since: number): void
 }
 
 /** A value is the ID of the call that wrote it, with padding. */
@@ -57,6 +62,9 @@ export function startState(work: Workload, open: typeof counters): StateCalls {
   void follow()
 
   const views = open(cluster, 'views')
+  // In the shared counter, new additions would hide a lost one. So each process also has a counter of its own.
+  const byProcess = open(cluster, 'views-by-process')
+  const additions = () => Object.fromEntries(byProcess.entries())
   let [added, ofOthers] = [0, 0]
   const snapshot = (quiet?: boolean) => {
     journal.note({ op: 'entries', quiet, start: now(), values: values() })
@@ -80,7 +88,16 @@ export function startState(work: Workload, open: typeof counters): StateCalls {
     if (write.result !== 'ok' || write.found === false || work.stopped.aborted) return
     await journal.record({ op: 'spread', key }, (call) => work.seeing(call, () => state.spread(key)))
   })
-  if (topology.storage) work.loop(400, () => journal.record({ op: 'flush' }, () => state.flush()))
+  const flush = () => {
+    try {
+      // The checker takes earlier additions as saved, unless the member is full.
+      for (const each of [views, byProcess]) each.flush()
+    } catch (error) {
+      if ((error as HearsayError).code !== 'ERR_HEARSAY_STORE_FULL') throw error
+    }
+    return state.flush()
+  }
+  if (topology.storage) work.loop(400, () => journal.record({ op: 'flush' }, flush))
 
   const present = `present/${journal.run}`
   work.loop(1_000, () => {
@@ -88,7 +105,10 @@ export function startState(work: Workload, open: typeof counters): StateCalls {
     return journal.record({ op: 'ephemeral' }, () => state.set(present, journal.run, { ephemeral: true }))
   })
   work.loop(250, async () => {
-    const { result } = await journal.record({ op: 'add' }, () => views.add('page'))
+    const { result } = await journal.record({ op: 'add' }, () => {
+      views.add('page')
+      byProcess.add(journal.run)
+    })
     if (result === 'ok') added++
     if (work.stopped.aborted) return
     const before = ofOthers
@@ -106,6 +126,8 @@ export function startState(work: Workload, open: typeof counters): StateCalls {
       }
     },
     snapshot,
+    additions,
+    recordAdditions: (since) => journal.note({ op: 'additions', start: since, counts: additions() }),
     view: (keys) => ({
       ...(keys ? Object.fromEntries(keys.map((key) => [key, idOf(state.get(key)) ?? ''])) : values()),
       documents: String(state.keys({ prefix: 'document/' }).length),

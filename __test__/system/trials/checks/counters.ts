@@ -1,6 +1,6 @@
-// Checks the counter. `add` adds 1. `sum` has the value `n`, and is `quiet` at the end, when no member adds
-// any more.
-import { type Call, callsOf } from '../history.js'
+// Checks the counters. `add` adds 1. `sum` has the value `n`, and is `quiet` at the end, when no member adds
+// any more. Between episodes, `additions` has the `counts` of the processes' own counters.
+import { type Call, callsOf, groupBy } from '../history.js'
 import { LIMITS } from '../plan.js'
 import type { Facts } from './facts.js'
 import type { Verdict } from './verdict.js'
@@ -22,6 +22,21 @@ export function checkCounters({ history, losses, timeline }: Facts, verdict: Ver
     if (n < due.length) verdict.fail(COUNTERS, end, `${id} read ${n}, but ${due.length} additions were due`)
     for (const add of due) checked.add(add)
   }
+
+  const addsByWriter = groupBy(adds, ({ run }) => run)
+  for (const { run, start, end, counts = {} } of callsOf(history, 'additions'))
+    for (const [writer, own] of addsByWriter) {
+      // A process writes its running total, which includes its earlier additions.
+      const due = own.slice(0, own.findLastIndex((add) => add.end < start && losses.survives(add, start)) + 1)
+      const [n, most] = [counts[writer] ?? 0, own.filter((add) => add.start <= end).length]
+      if (n < due.length || n > most)
+        verdict.fail(
+          COUNTERS,
+          end,
+          `${run} has ${n} additions of ${writer} instead of ${due.length} to ${most}`,
+        )
+      for (const add of due) checked.add(add)
+    }
 
   const finals = sums.filter(({ quiet }) => quiet)
   if (finals.length === 0) return

@@ -106,10 +106,11 @@ export class Losses {
     return touches(losses, { start, end: until })
   }
 
-  /** Whether a write must have lasted until the end of the run. */
-  survives(write: Call): boolean {
-    if (this.#timeline.runOf(write).fate === 'finished') return true
-    return this.#replicatedAt(write) < NEVER && !this.mayLose(write, NEVER)
+  /** Whether a write must have lasted until this time, by default the end of the run. */
+  survives(write: Call, until = NEVER): boolean {
+    const { fate, stoppedAt } = this.#timeline.runOf(write)
+    if (fate === 'finished' || stoppedAt > until) return true
+    return this.#replicatedAt(write) < NEVER && !this.mayLose(write, until)
   }
 
   /** When a write has replicated, or never if its process may have exited before. `leave` hands over all writes. */
@@ -118,7 +119,10 @@ export class Losses {
     const { stoppedAt, fate } = writer
     if (write.op === 'spread' && this.#replicas.has(write, writer)) return write.end
     const at = this.#replicas.deadline(write.end, replicatedMs(this.#timeline.history.topology), [writer])
-    const handsOver = fate === 'left' && this.#replicas.has(instant(stoppedAt - 1), writer)
+    const isCutOff = this.#replicas
+      .absencesOf(writer)
+      .some(({ cause, start }) => cause === 'partition' && stoppedAt <= start && start < writer.end)
+    const handsOver = fate === 'left' && !isCutOff && this.#replicas.has(instant(stoppedAt - 1), writer)
     return handsOver ? Math.min(at, stoppedAt) : at
   }
 

@@ -127,6 +127,45 @@ test('a counter must have its replicated additions before a later fault may lose
   }
 })
 
+test('after an episode, a member must have the additions of each process, even if all are lost later', (t) => {
+  const having = (counts: Record<string, number>): Sketch => ({
+    calls: [
+      ...[call('add', 'a', 0), call('add', 'a', 4_900), call('add', 'c', 9_990)],
+      call('additions', 'b', 10_000, { counts }),
+      call('sum', 'b2', 99_000, { n: 0, quiet: true }),
+    ],
+    runs: [
+      killed('a', 5_000),
+      killed('b', 11_000),
+      killed('c', 11_000),
+      run('b2', { start: 12_000, readyAt: 12_000 }),
+    ],
+    faults: [fault('crash', [0], 5_000, 6_000), fault('all', [0, 1, 2], 11_000, 12_000)],
+    episodes: [
+      { start: 4_000, end: 9_000 },
+      { start: 10_500, end: 13_000 },
+    ],
+  })
+  for (const a of [1, 2]) {
+    const { violations, tallies } = judge(checkCounters, having({ a, c: 1 }))
+    t.deepEqual([violations, tallies], [[], { Counters: { checked: 2, cancelled: 1 } }])
+  }
+  t.regex(found(checkCounters, having({ c: 1 })), /b has 0 additions of a instead of 1 to 2/)
+  t.regex(found(checkCounters, having({ a: 2 })), /b has 0 additions of c instead of 1 to 1/)
+  t.regex(found(checkCounters, having({ a: 3, c: 1 })), /b has 3 additions of a/)
+})
+
+test('a leave hands over its last addition, unless a partition cuts it off', (t) => {
+  const lacking = (partitionAt: number) =>
+    found(checkCounters, {
+      calls: [call('add', 'c', 4_990), call('additions', 'b', 20_000, { counts: {} })],
+      runs: [run('a'), run('b'), run('c', { stoppedAt: 5_000, end: 6_000, fate: 'left' })],
+      faults: [fault('partition', [2], partitionAt, 9_000)],
+    })
+  t.regex(lacking(6_500), /b has 0 additions of c/)
+  t.is(lacking(5_001), '')
+})
+
 test('a counter counts each addition once, except the last ones of a killed member', (t) => {
   const sum = (run: string, n: number) => call('sum', run, 9_000, { n, quiet: true })
   const adds = [call('add', 'a', 0), call('add', 'a', 4_900), call('add', 'b', 10)]
