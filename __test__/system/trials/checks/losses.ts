@@ -119,10 +119,7 @@ export class Losses {
     const { stoppedAt, fate } = writer
     if (write.op === 'spread' && this.#replicas.has(write, writer)) return write.end
     const at = this.#replicas.deadline(write.end, replicatedMs(this.#timeline.history.topology), [writer])
-    const isCutOff = this.#replicas
-      .absencesOf(writer)
-      .some(({ cause, start }) => cause === 'partition' && stoppedAt <= start && start < writer.end)
-    const handsOver = fate === 'left' && !isCutOff && this.#replicas.has(instant(stoppedAt - 1), writer)
+    const handsOver = fate === 'left' && this.#replicas.has(instant(stoppedAt - 1), writer)
     return handsOver ? Math.min(at, stoppedAt) : at
   }
 

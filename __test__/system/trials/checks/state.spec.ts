@@ -155,15 +155,12 @@ test('after an episode, a member must have the additions of each process, even i
   t.regex(found(checkCounters, having({ a: 3, c: 1 })), /b has 3 additions of a/)
 })
 
-test('a leave hands over its last addition, unless a partition cuts it off', (t) => {
-  const lacking = (partitionAt: number) =>
-    found(checkCounters, {
-      calls: [call('add', 'c', 4_990), call('additions', 'b', 20_000, { counts: {} })],
-      runs: [run('a'), run('b'), run('c', { stoppedAt: 5_000, end: 6_000, fate: 'left' })],
-      faults: [fault('partition', [2], partitionAt, 9_000)],
-    })
-  t.regex(lacking(6_500), /b has 0 additions of c/)
-  t.is(lacking(5_001), '')
+test('a leave must hand over its last addition', (t) => {
+  const sketch = {
+    calls: [call('add', 'c', 4_990), call('additions', 'b', 20_000, { counts: {} })],
+    runs: [run('a'), run('b'), run('c', { stoppedAt: 5_000, end: 6_000, fate: 'left' })],
+  }
+  t.regex(found(checkCounters, sketch), /b has 0 additions of c/)
 })
 
 test('a counter counts each addition once, except the last ones of a killed member', (t) => {
