@@ -228,8 +228,8 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     'Check the keys that were deleted while the members were apart, and delete them again.',
   ],
   'updates-waiting': ({ member, facts }) => [
-    `updates have waited ${formatDuration(facts.waitedMs)} for ${member}, whose storage may have newer values`,
-    `Start ${member} with its storage directory. If that is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
+    `updates have waited ${formatDuration(facts.waitedMs)} for ${member}, which may have newer values`,
+    `Reconnect ${member}, or start it with its storage directory. If it is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'updates-lost': ({ facts }) => [
     `this member may have missed writes and updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))}: the voters exited while it was paused or unreachable, and it cannot tell whether they wrote anything in that time`,

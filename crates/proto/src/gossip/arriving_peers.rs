@@ -26,7 +26,7 @@ impl ArrivingPeers {
         }
     }
 
-    /// Records a peer that was considered dead until `now`.
+    /// Records a peer that was suspect or considered dead until `now`.
     pub(super) fn record_return(&mut self, id: MemberId, now: Wall, last_change: Second) {
         self.insert(id, last_change.min(now.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32)));
     }

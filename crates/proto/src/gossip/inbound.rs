@@ -429,8 +429,11 @@ impl Gossip {
             self.record_equal_roots(now, from);
         }
         self.sync.handle_beat(now, from, members, entries);
-        // A returning peer would conclude that it has the writes that it missed.
-        if entries == Compared::Equal && self.arriving_peers.is_too_early(from, settled) {
+        // A returning peer would conclude that it has the writes that it missed. A member that started after
+        // that return goes by the newest write that it has copied.
+        let is_too_early = self.arriving_peers.is_too_early(from, settled)
+            || !sender.is_complete && self.is_snapshot_unreliable(now, settled);
+        if entries == Compared::Equal && is_too_early {
             entries = Compared::Not;
         }
         let flags = AckFlags { to_beat: true, watched, members, entries };

@@ -58,7 +58,8 @@ impl Gossip {
     /// Tells a peer for which dead members' state this member is still waiting. The peer may not know those
     /// members, if it joined after they died.
     pub(super) fn send_awaited_members(&mut self, now: Now, to: MemberId) {
-        let awaited = self.awaited_members(now);
+        let voters = self.forming.cold_start.catch_up.awaited();
+        let awaited = voters.map_or_else(|| self.awaited_members(now), |(ids, _)| ids.to_vec());
         if !awaited.is_empty() {
             self.post(to, Message::Awaits(awaited), Class::Detector);
         }

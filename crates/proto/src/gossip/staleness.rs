@@ -27,7 +27,16 @@ impl Gossip {
             self.health.heal.record_voter_match(moment);
             self.report_catch_up();
         }
-        self.forming.record_match(now.mono, peer, moment.local);
+        // The lead is unknown once the fast member has exited. Only the peer knows its newest write at this member's
+        // return, and it acknowledges no earlier snapshot.
+        let proven = match how {
+            Matched::Ack => moment.local,
+            Matched::Beat | Matched::Session => settled.minus(CLOCK_AHEAD_MAX.as_secs() as u32),
+        };
+        self.forming.record_match(now.mono, peer, moment.local, proven);
+        for voter in self.forming.cold_start.catch_up.take_comparisons(moment.local, &self.roster) {
+            self.detector.confirm(now, voter);
+        }
         self.health.capacity.end_pause(peer);
         // Count the match towards readiness only if its time is not far in the future. A member whose clock
         // is far behind rejects newer entries, so such a match does not prove that it has them all.

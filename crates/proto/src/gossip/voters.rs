@@ -137,6 +137,9 @@ impl Gossip {
             let (at, is_synced) = (self.locking.clock(now), header.flags & HEADER_UNREADY == 0);
             let is_partial = header.flags & HEADER_PARTIAL != 0;
             self.join.record_source(header.sender, is_synced, is_partial, &self.roster);
+            if let Some(term) = self.locking.locks.term() {
+                self.forming.cold_start.catch_up.record_sender(header.sender, is_synced && !is_partial, term);
+            }
             self.forming.record_objection(header.sender, header.flags & HEADER_OBJECTS != 0);
             self.locking.locks.set_peer_synced(at, header.sender, is_synced);
         }

@@ -4,6 +4,7 @@ mod queries;
 mod recovery;
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use hearsay_base::RoundTrip;
 
@@ -13,7 +14,7 @@ use crate::membership::forming::{Action, Context, Forming, Observations, View, W
 use crate::membership::join::Join;
 use crate::shared::address::{ObservedAddresses, OwnAddress};
 use crate::shared::budget::Class;
-use crate::shared::member::MemberId;
+use crate::shared::member::{Liveness, MemberId};
 use crate::shared::output::{Event, Output, SeedCheck};
 use crate::shared::roster::Roster;
 use crate::shared::wire::{self, Framing, HEADER_OBJECTS, Message};
@@ -154,13 +155,19 @@ impl Gossip {
     /// Notes an absence (`U13`) if this member has been paused or isolated, and whether it has lost updates.
     pub(super) fn detect_absence(&mut self, now: Now) {
         let (term, cold_start) = (self.locking.locks.term(), &mut self.forming.cold_start);
-        let Some(term) = term else { return };
-        cold_start.losses.check(now.mono, term, &self.roster);
-        if term.voters == [self.roster.my_id()] {
+        let may_return = |id| {
+            let after = self.config.locks.presume_dead_after.map(Duration::from_micros);
+            let presumed_at = self.roster.gone_since(id).zip(after).map(|(since, after)| since + after);
+            self.roster.liveness(id) == Some(Liveness::Dead)
+                && !self.locking.locks.counts_as_exited(id)
+                && presumed_at.is_none_or(|at| now.mono < at)
+        };
+        cold_start.catch_up.check(now.mono, term, &self.roster, may_return);
+        if term.is_none_or(|term| term.voters == [self.roster.my_id()]) {
             return;
         }
         // With directories to wait for, the component's timer looks for a minority.
-        if cold_start.losses.take_roster_change(&self.roster)
+        if cold_start.catch_up.take_roster_change(&self.roster)
             && !cold_start.has_peer_directories(&self.roster)
         {
             self.with_forming(now, Forming::detect_minority);

@@ -94,14 +94,19 @@ impl Gossip {
     /// updates can run.
     pub fn awaited_voters(&self, now: Now) -> Option<(Vec<Arc<str>>, Duration)> {
         let cold_start = &self.forming.cold_start;
-        let waited = cold_start.blocked_for(now.mono, &self.roster).filter(|_| self.awaits_voters())?;
-        Some((cold_start.missing(&self.roster), waited))
+        let directories = cold_start
+            .blocked_for(now.mono, &self.roster)
+            .map(|waited| (cold_start.missing(&self.roster), waited));
+        let processes = cold_start.catch_up.awaited().map(|(ids, since)| {
+            (ids.iter().filter_map(|id| self.name_of(*id)).collect(), now.mono.since(since))
+        });
+        directories.or(processes).filter(|_| self.awaits_voters())
     }
 
     /// The time since updates resumed without voters that may have had newer values, and had no storage. `None`
     /// after an hour.
     pub fn updates_lost(&self, now: Now) -> Option<Duration> {
-        self.forming.cold_start.losses.lost_ago(now.mono)
+        self.forming.cold_start.catch_up.lost_ago(now.mono)
     }
 
     /// Explains to the user why atomic updates cannot run, for example which voters are missing. `None` if
@@ -110,7 +115,7 @@ impl Gossip {
         if let Some((names, _)) = self.awaited_voters(now) {
             let names = names.join(", ");
             return Some(format!(
-                "updates wait for {names}, whose storage may have newer values; start that member with its \
+                "updates wait for {names}, which may have newer values; reconnect that member, start it with its \
                  directory, or call forceLeave for it; if it starts only once this member is ready, as in an \
                  ordered StatefulSet, start the members in parallel"
             ));

@@ -171,9 +171,10 @@ impl Forming {
         }
     }
 
-    /// Records that this member's entries match those of `peer` in the snapshot of second `settled`.
-    pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second) {
+    /// Records that this member's entries match those of `peer` in the snapshot of second `settled`. See
+    /// [`ColdStart::record_match`] for `proven`.
+    pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second, proven: Second) {
         self.disk_wait.record_match(now, peer, settled);
-        self.cold_start.record_match(peer, settled);
+        self.cold_start.record_match(peer, settled, proven);
     }
 }

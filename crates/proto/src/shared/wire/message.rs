@@ -59,7 +59,7 @@ pub const HEADER_RELAYS: u8 = 2;
 pub const HEADER_CLUSTER: u8 = 4;
 /// [`Header`] flag: the sender has not finished its initial sync, so it may lack entries (`J1`).
 pub const HEADER_UNREADY: u8 = 8;
-/// [`Header`] flag: the sender has rejected entries for lack of room, and still lacks them (`J1`).
+/// [`Header`] flag: the sender lacks entries that it had no room for (`J1`), or may lack updates (`U13`).
 pub const HEADER_PARTIAL: u8 = 0x10;
 /// [`Header`] flag: the sender is not synced, and objects to founding a cluster (`J11`).
 pub const HEADER_OBJECTS: u8 = 0x20;

@@ -9,10 +9,10 @@ use hearsay_proto::Config;
 use super::restarts::Deployment;
 use super::users::{Kind, Users};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fault {
+pub(super) enum Fault {
     Pause,
     Partition,
     Mute,
@@ -25,18 +25,18 @@ fn voters(count: usize, config: Config) -> (Deployment, Vec<usize>) {
     (deployment, hosts)
 }
 
-fn coordinator_first(deployment: &Deployment, count: usize) -> Vec<usize> {
+pub(super) fn coordinator_first(deployment: &Deployment, count: usize) -> Vec<usize> {
     let first = deployment.users.coordinator().unwrap();
     (0..count).map(|n| (first + n) % count).collect()
 }
 
-fn awaited(deployment: &Deployment, host: usize) -> usize {
+pub(super) fn awaited(deployment: &Deployment, host: usize) -> usize {
     let world = &deployment.users.world;
     world.gossip(host).unwrap().awaited_voters(world.clock(host)).map_or(0, |(names, _)| names.len())
 }
 
 /// Keeps the hosts `absent` away until the host `writer` has saved an update without them.
-fn miss_an_update(deployment: &mut Deployment, writer: usize, absent: &[usize], fault: Fault) {
+pub(super) fn miss_an_update(deployment: &mut Deployment, writer: usize, absent: &[usize], fault: Fault) {
     // Voters continue without a quorum only within 15 s of their last contact with the coordinator.
     assert!(deployment.update(writer, SECOND));
     let world = &mut deployment.users.world;
@@ -56,7 +56,7 @@ fn miss_an_update(deployment: &mut Deployment, writer: usize, absent: &[usize], 
     users.run_for(SECOND / 50);
 }
 
-fn end_faults(deployment: &mut Deployment, absent: &[usize]) {
+pub(super) fn end_faults(deployment: &mut Deployment, absent: &[usize]) {
     let world = &mut deployment.users.world;
     world.network.heal();
     absent.iter().for_each(|host| world.resume(*host));

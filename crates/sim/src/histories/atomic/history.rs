@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 use hearsay_proto::gossip::UpdateRule;
 
@@ -28,6 +29,8 @@ pub fn run(seed: u64, without: Option<UpdateRule>, trace: bool) -> (Figures, Opt
     let members = [3, 3, 4, 5, 7, 2][(seed % 6) as usize];
     let mut config = Config::lan();
     config.detector.patience = Duration::from_millis([4_000, 4_000, 2_000, 500, 100][(seed % 5) as usize]);
+    // The wait after an absence would hide a stale voter.
+    config.locks.without = (without == Some(UpdateRule::CaughtUp)).then_some(LockRule::SavedVoters);
     let mut users = Users::new(seed, members, members, config);
     (users.without, users.trace) = (without, trace);
     // The shorter patiences are below the round trips between regions.

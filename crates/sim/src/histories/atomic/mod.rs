@@ -15,6 +15,8 @@ mod restarts;
 #[cfg(test)]
 mod rule_tests;
 #[cfg(test)]
+mod stale_voters;
+#[cfg(test)]
 mod stall_tests;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use hearsay_locks::types::LockRule;
 use hearsay_proto::Config;
 use hearsay_proto::gossip::UpdateRule;
 
@@ -126,7 +127,10 @@ fn a_partitioned_writer_whose_clock_is_8_s_ahead_undoes_nothing() {
 #[test]
 fn a_member_that_has_missed_updates_votes_only_after_it_has_them() {
     let failure = |without, healed_ms| {
-        let mut users = settled(3, 3, Config::lan(), without);
+        // The wait after an absence would hide a stale voter.
+        let mut config = Config::lan();
+        config.locks.without = Some(LockRule::SavedVoters);
+        let mut users = settled(3, 3, config, without);
         let coordinator = users.coordinator().unwrap();
         let others = [1, 2].map(|offset| (coordinator + offset) % 3);
         // The coordinator replaces one voter after the other, and then confirms an update alone.

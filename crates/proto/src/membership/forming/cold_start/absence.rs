@@ -17,7 +17,9 @@ pub(super) struct Absence {
     /// The term in which this member lost contact.
     pub term: Term,
     /// When this member was last out of contact.
-    until: Now,
+    until: Second,
+    /// When this member stops waiting for a match.
+    timeout_at: Mono,
     /// The voters whose entries this member has matched since.
     merged: BTreeSet<MemberId>,
     /// The voters that an operator has removed.
@@ -26,36 +28,68 @@ pub(super) struct Absence {
 
 impl Absence {
     pub fn new(now: Now, term: &Term) -> Absence {
-        Absence { term: term.clone(), until: now, merged: BTreeSet::new(), given_up: Vec::new() }
+        Absence {
+            term: term.clone(),
+            until: now.wall.second(),
+            timeout_at: now.mono + ENTRY_MATCH_TIMEOUT,
+            merged: BTreeSet::new(),
+            given_up: Vec::new(),
+        }
     }
 
     /// Records that this member is still, or again, out of contact.
     pub fn extend(&mut self, now: Now) {
-        self.until = now;
+        self.until = now.wall.second();
+        self.restart_timeout(now.mono);
         self.merged.clear();
     }
 
+    pub fn restart_timeout(&mut self, now: Mono) {
+        self.timeout_at = now + ENTRY_MATCH_TIMEOUT;
+    }
+
+    pub fn has_timed_out(&self, now: Mono) -> bool {
+        self.timeout_at <= now
+    }
+
+    pub fn replace_term(&mut self, term: &Term) {
+        self.term = term.clone();
+        self.merged.clear();
+    }
+
+    /// Whether the absence had ended before the second `settled`.
+    pub fn precedes(&self, settled: Second) -> bool {
+        self.until < settled
+    }
+
     pub fn record_match(&mut self, peer: MemberId, settled: Second) {
-        if self.term.voters.contains(&peer) && settled > self.until.wall.second() {
+        if self.term.voters.contains(&peer) && self.precedes(settled) {
             self.merged.insert(peer);
         }
     }
 
     /// Whether every update that this member has missed is on a live member, where a round finds it.
     pub fn is_covered(&self, roster: &Roster) -> bool {
-        self.term.is_quorum(&BTreeSet::new(), |id| roster.is_live(id) || self.merged.contains(&id))
+        self.is_covered_by(|id| roster.is_live(id))
+    }
+
+    /// Whether every update that this member has missed and not yet merged is on one of these members.
+    pub fn is_covered_by(&self, is_source: impl Fn(MemberId) -> bool) -> bool {
+        self.term.is_quorum(&BTreeSet::new(), |id| is_source(id) || self.merged.contains(&id))
     }
 
     /// Whether this member can assume that it has the updates that it missed.
     pub fn is_over(&self, now: Mono, roster: &Roster) -> bool {
-        self.term.is_quorum(&BTreeSet::new(), |id| id == roster.my_id() || self.merged.contains(&id))
-            || self.is_covered(roster) && self.until.mono + ENTRY_MATCH_TIMEOUT <= now
+        self.is_covered_by(|id| id == roster.my_id()) || self.is_covered(roster) && self.has_timed_out(now)
+    }
+
+    /// The other voters whose entries this member has not matched, whether or not they are live.
+    pub fn outstanding(&self, roster: &Roster) -> impl Iterator<Item = MemberId> {
+        self.term.voters.iter().copied().filter(|id| *id != roster.my_id() && !self.merged.contains(id))
     }
 
     /// The live voters that this member has yet to compare entries with.
     pub fn unmerged(&self, roster: &Roster) -> Vec<MemberId> {
-        let is_open =
-            |id: &MemberId| *id != roster.my_id() && roster.is_live(*id) && !self.merged.contains(id);
-        self.term.voters.iter().copied().filter(is_open).collect()
+        self.outstanding(roster).filter(|id| roster.is_live(*id)).collect()
     }
 }

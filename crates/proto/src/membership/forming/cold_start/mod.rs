@@ -12,7 +12,7 @@
 //! without it are gone before it has caught up (`U13`).
 
 mod absence;
-mod losses;
+mod catch_up;
 mod saved;
 mod steps;
 #[cfg(test)]
@@ -26,7 +26,7 @@ use std::time::Duration;
 use hearsay_locks::types::Term;
 
 use self::absence::Absence;
-use self::losses::Losses;
+use self::catch_up::CatchUp;
 use self::saved::{FORMER_IDS_KEPT, Saved};
 use self::wait::Wait;
 use crate::shared::member::{HAS_STORAGE, Incarnation, MemberId};
@@ -67,8 +67,8 @@ pub struct ColdStart {
     wait: Option<Wait>,
     /// Set while this member may have missed updates, but is not waiting. The saved voters then stay unchanged.
     absence: Option<Absence>,
-    /// Tracks absences from voters that have no directory to wait for.
-    pub losses: Losses,
+    /// Follows the voters' processes after an absence, whereas `absence` and `wait` follow their directories.
+    pub catch_up: CatchUp,
     /// Since when voters that could continue without this member have been suspect or dead.
     cut_off_since: Option<Mono>,
     /// The newest incarnation of this member that a peer has suspected, and when this member first heard of that.
@@ -166,9 +166,10 @@ impl ColdStart {
         self.wait.iter().flat_map(move |wait| wait.missing(&self.saved, roster))
     }
 
-    /// Whether a directory is missing, or this member is still merging those that have returned.
+    /// Whether a voter or a directory is missing, or this member is still merging those that have returned.
     pub fn blocks_updates(&self, roster: &Roster) -> bool {
-        self.has_lost_sources(roster)
+        self.catch_up.awaited().is_some()
+            || self.has_lost_sources(roster)
             || self.wait.as_ref().is_some_and(|wait| wait.blocks_updates(&self.saved, roster))
     }
 
@@ -225,20 +226,21 @@ impl ColdStart {
         wait.record_directory(now, from, &report.former_ids, &report.members, &self.saved, roster);
     }
 
-    /// Records that this member's entries match those of `peer` in the snapshot of second `settled`.
-    pub fn record_match(&mut self, peer: MemberId, settled: Second) {
-        self.losses.record_match(peer, settled);
+    /// Records that this member's entries match those of `peer` in the snapshot of second `settled`. Whatever
+    /// the clock skew, the snapshot has the writes of an absence that ended before the second `proven`.
+    pub fn record_match(&mut self, peer: MemberId, settled: Second, proven: Second) {
+        self.catch_up.record_match(peer, proven);
         if let Some(wait) = &mut self.wait {
-            wait.record_match(peer, settled);
+            wait.record_match(peer, if wait.is_running { proven } else { settled });
         }
         if let Some(absence) = &mut self.absence {
-            absence.record_match(peer, settled);
+            absence.record_match(peer, proven);
         }
     }
 
     /// Records that an operator has removed the member `id`, which also gives up its directory.
     pub fn record_removal(&mut self, id: MemberId) {
-        self.losses.accept(|voter| *voter == id);
+        self.catch_up.record_removal(id);
         if !self.saved.is_listed(id) {
             return;
         }
@@ -275,7 +277,7 @@ impl ColdStart {
 
     /// Stops waiting for all members that are missing.
     pub fn give_up_all(&mut self, now: Mono, roster: &Roster) {
-        self.losses.accept(|_| true);
+        self.catch_up.give_up_all();
         self.check_at = now;
         self.await_lost_sources(now, roster);
         self.gives_up_all = self.give_up_where(roster, |_| true);

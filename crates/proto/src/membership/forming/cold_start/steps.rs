@@ -37,9 +37,8 @@ impl Forming {
             self.cold_start.record_absence(cx.now, term);
         }
         let lacks_storage = |id: &MemberId| roster.profile(*id).is_some() && !has_storage(*id, roster);
-        if !has_directories || term.voters.iter().any(lacks_storage) {
-            self.cold_start.losses.record_absence(cx.now, term);
-        }
+        let reports_loss = !has_directories || term.voters.iter().any(lacks_storage);
+        self.cold_start.catch_up.record_absence(cx.now, term, reports_loss);
     }
 
     /// Checks whether this member has been paused or has heard no peer for long enough to be declared dead. It
@@ -68,8 +67,8 @@ impl Forming {
         }
     }
 
-    /// Whether atomic updates are blocked because a storage directory may have newer values. If so, this member
-    /// neither completes the reads of its own updates nor responds to those of peers.
+    /// Whether atomic updates are blocked because a missing voter or its directory may have newer values. If so,
+    /// this member neither completes the reads of its own updates nor responds to those of peers.
     pub fn blocks_updates(&self, view: &View<'_>) -> bool {
         self.cold_start.blocks_updates(view.roster) && !view.config.locks.lacks(LockRule::SavedVoters)
     }
@@ -106,6 +105,7 @@ impl Forming {
     /// member may lack confirmed updates, it first sends its saved voter list, so that a requester without storage
     /// also waits for the missing voters.
     pub fn handle_update_read(&mut self, cx: &mut Context<'_>, from: MemberId) -> bool {
+        self.cold_start.catch_up.record_update();
         if !self.cold_start.is_current() {
             self.report_saved_voters(cx, from, true);
         }

@@ -1,0 +1,274 @@
+//! Protects the updates that this member may have missed while the voters change (`U13`).
+//!
+//! New voters receive no state, so a quorum of them need not have those updates. Until this member has caught up,
+//! updates therefore also need a quorum of the voters from its absence, or a current voter that has missed nothing.
+//! If those have exited, and no directory can be awaited, it reports a possible loss.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hearsay_locks::types::Term;
+
+use super::absence::Absence;
+use crate::shared::member::MemberId;
+use crate::shared::roster::Roster;
+use crate::time::{Mono, Now, Second};
+
+/// How long `health()` reports a loss.
+const REPORT_TTL: Duration = Duration::from_secs(3_600);
+
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone))]
+pub struct CatchUp {
+    pending: Option<Box<Pending>>,
+    /// Whether this member knows that the cluster uses updates.
+    has_seen_update: bool,
+    lost_at: Option<Mono>,
+    /// The change counter of the member table at the last check.
+    checked_changes: u64,
+}
+
+#[cfg_attr(feature = "explore", derive(Clone))]
+struct Pending {
+    absence: Absence,
+    /// Whether the term of the absence was replaced with a later one, whose quorums need not have the updates.
+    has_later_term: bool,
+    /// The voters of a later term whose last datagram said that they have the complete state.
+    vouchers: BTreeSet<MemberId>,
+    /// False if directories can be awaited instead, or if the loss is known already.
+    reports_loss: bool,
+    /// Whether the missed updates were on members that respond, at the last check.
+    is_reachable: bool,
+    /// The unreachable voters that updates wait for.
+    awaited: Vec<MemberId>,
+    /// When `awaited` was last empty.
+    unblocked_at: Mono,
+    /// The newest snapshot that has led to a comparison with the voters.
+    compared: Second,
+}
+
+impl CatchUp {
+    /// Records that the voters of `term` may have confirmed updates without this member, up to now.
+    pub(super) fn record_absence(&mut self, now: Now, term: &Term, reports_loss: bool) {
+        let pending = self.pending.get_or_insert_with(|| {
+            Box::new(Pending {
+                absence: Absence::new(now, term),
+                has_later_term: false,
+                vouchers: BTreeSet::new(),
+                reports_loss,
+                is_reachable: true,
+                awaited: Vec::new(),
+                unblocked_at: now.mono,
+                compared: Second(0),
+            })
+        });
+        pending.absence.extend(now);
+        pending.reports_loss |= reports_loss;
+        pending.compared = now.wall.second();
+    }
+
+    pub fn record_update(&mut self) {
+        self.has_seen_update = true;
+    }
+
+    /// Records whether a peer says that it has the complete state. Before the `term` changes, that proves nothing:
+    /// a minority knows no better source than itself.
+    pub fn record_sender(&mut self, id: MemberId, is_complete: bool, term: &Term) {
+        let Some(pending) = &mut self.pending else { return };
+        let is_later = term.group == pending.absence.term.group
+            && (pending.has_later_term || pending.absence.term != *term);
+        if is_complete && is_later && term.voters.contains(&id) {
+            pending.vouchers.insert(id);
+        } else {
+            pending.vouchers.remove(&id);
+        }
+    }
+
+    pub(super) fn record_match(&mut self, peer: MemberId, settled: Second) {
+        self.pending.take_if(|pending| pending.vouchers.contains(&peer) && pending.absence.precedes(settled));
+        if let Some(pending) = self.pending.as_mut().filter(|pending| !pending.has_later_term) {
+            pending.absence.record_match(peer, settled);
+        }
+    }
+
+    /// The voters to compare entries with, after a match with any peer in the snapshot `settled`. Asking earlier
+    /// would make the voters repair every returning member of a large cluster.
+    pub fn take_comparisons(&mut self, settled: Second, roster: &Roster) -> Vec<MemberId> {
+        let Some(pending) = self.pending.as_mut().filter(|pending| settled > pending.compared) else {
+            return Vec::new();
+        };
+        pending.compared = settled;
+        let voucher = pending.vouchers.iter().find(|id| roster.is_alive(**id));
+        voucher.map_or_else(|| pending.absence.unmerged(roster), |id| vec![*id])
+    }
+
+    /// Records that an operator has removed the member `id`, and so knows of the loss.
+    pub(super) fn record_removal(&mut self, id: MemberId) {
+        if let Some(pending) = &mut self.pending {
+            pending.reports_loss &= !pending.absence.term.voters.contains(&id);
+        }
+    }
+
+    pub(super) fn give_up_all(&mut self) {
+        self.pending = None;
+    }
+
+    /// Whether the member table has changed since the last call.
+    pub fn take_roster_change(&mut self, roster: &Roster) -> bool {
+        std::mem::replace(&mut self.checked_changes, roster.changes()) != roster.changes()
+    }
+
+    /// Checks whether updates can run in the current `term`, and whether they lack the missed ones for good.
+    /// `may_return` is whether a member that is not live may still be running.
+    pub fn check(
+        &mut self,
+        now: Mono,
+        term: Option<&Term>,
+        roster: &Roster,
+        may_return: impl Fn(MemberId) -> bool,
+    ) {
+        let me = roster.my_id();
+        self.pending.take_if(|pending| pending.absence.is_covered_by(|id| id == me));
+        let Some(pending) = self.pending.as_deref_mut() else { return };
+        let absence = &mut pending.absence;
+        let term = &term.unwrap_or(&absence.term).clone();
+        let is_same_group = term.group == absence.term.group;
+        // A non-voter must not hold up updates for voters that were replaced long ago. A stale voter does that itself.
+        let still_votes = |id| term.voters.contains(&id);
+        if is_same_group && !still_votes(me) && !absence.is_covered_by(|id| id == me || still_votes(id)) {
+            absence.replace_term(term);
+            pending.has_later_term = true;
+        }
+        pending.vouchers.retain(|id| still_votes(*id));
+        // A suspect does not count, because a round that this member answers now may finish after its death.
+        pending.is_reachable = absence.is_covered_by(|id| roster.is_alive(id))
+            || pending.vouchers.iter().any(|id| roster.is_alive(*id));
+        let is_exposed = !pending.is_reachable && absence.term != *term;
+        let is_awaited = |id: &MemberId| {
+            is_exposed && !roster.is_alive(*id) && (roster.is_live(*id) || is_same_group && may_return(*id))
+        };
+        pending.awaited = absence.outstanding(roster).filter(is_awaited).collect();
+        if pending.awaited.is_empty() {
+            pending.unblocked_at = now;
+        }
+        let is_lost = is_exposed
+            && pending.awaited.is_empty()
+            && term.is_quorum(&BTreeSet::new(), |id| roster.is_live(id));
+        if is_lost && std::mem::take(&mut pending.reports_loss) {
+            self.lost_at = Some(now);
+        }
+        // The remaining voters are too few to be sure, but any of them may still have the updates.
+        pending.is_reachable |= is_lost;
+        if !pending.is_reachable {
+            absence.restart_timeout(now);
+        } else if absence.has_timed_out(now) || is_lost && absence.unmerged(roster).is_empty() {
+            self.pending = None;
+        }
+    }
+
+    /// The unreachable voters that updates wait for, and since when. A cluster without updates waits for nobody.
+    pub fn awaited(&self) -> Option<(&[MemberId], Mono)> {
+        let pending = self.pending.as_ref().filter(|_| self.has_seen_update)?;
+        (!pending.awaited.is_empty()).then_some((&pending.awaited, pending.unblocked_at))
+    }
+
+    /// Whether a new member must get its state from another member, because a copy of this member's state would
+    /// lack updates without knowing it.
+    pub fn has_better_source(&self) -> bool {
+        self.pending.as_ref().is_some_and(|pending| pending.is_reachable) || self.awaited().is_some()
+    }
+
+    /// The time since the last possible loss; `None` after an hour.
+    pub fn lost_ago(&self, now: Mono) -> Option<Duration> {
+        self.lost_at.map(|at| now.since(at)).filter(|ago| *ago < REPORT_TTL)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::shared::member::{Generation, Incarnation, Liveness, Member, Profile, Tags};
+    use crate::shared::record::RecordHasher;
+    use crate::time::Wall;
+
+    const RETURN: Now = Now { mono: Mono(0), wall: Wall(100_000) };
+    const LATER: Second = Second(101);
+
+    fn term(voters: &[u64]) -> Term {
+        let voters: Vec<MemberId> = voters.iter().copied().map(MemberId).collect();
+        Term { group: 1, number: 1, coordinator: voters[0], voters, base: 1, merged_into: None }
+    }
+
+    /// A member that was absent from the voters 1 to 3.
+    fn returned() -> CatchUp {
+        let mut catch_up = CatchUp::default();
+        catch_up.record_absence(RETURN, &term(&[1, 2, 3]), true);
+        catch_up
+    }
+
+    /// Runs a check on the first of the `alive` members, and returns whom it waits for. Only member 1 has exited.
+    fn check(catch_up: &mut CatchUp, secs: u64, voters: &[u64], alive: &[u64]) -> Vec<u64> {
+        let member = |id: u64| {
+            let profile = Arc::new(Profile {
+                name: format!("m{id}").into(),
+                generation: Generation(1),
+                id: MemberId(id),
+                revision: 0,
+                address: ([10, 0, 0, id as u8], 7946).into(),
+                tags: Tags::new(),
+            });
+            Member { profile, incarnation: Incarnation(0), liveness: Liveness::Alive }
+        };
+        let mut roster = Roster::new(RecordHasher::new("test"), member(alive[0]), 7, 64, REPORT_TTL);
+        alive[1..].iter().for_each(|id| _ = roster.merge(RETURN, &member(*id)));
+        catch_up.check(Mono(0) + Duration::from_secs(secs), Some(&term(voters)), &roster, |id| id.0 != 1);
+        catch_up.awaited().map_or(Vec::new(), |(ids, _)| ids.iter().map(|id| id.0).collect())
+    }
+
+    #[test]
+    fn a_cluster_without_updates_waits_for_nobody() {
+        let mut catch_up = returned();
+        assert!(check(&mut catch_up, 1, &[2, 3], &[2]).is_empty() && !catch_up.has_better_source());
+        catch_up.record_update();
+        assert_eq!(check(&mut catch_up, 1, &[2, 3], &[2]), [3]);
+    }
+
+    #[test]
+    fn the_timeout_runs_only_while_the_voters_are_reachable() {
+        let mut catch_up = returned();
+        check(&mut catch_up, 100, &[1, 2, 3], &[2]);
+        assert!(!catch_up.has_better_source(), "new members can join a minority");
+        check(&mut catch_up, 159, &[1, 2, 3], &[2, 3]);
+        assert!(catch_up.has_better_source());
+        check(&mut catch_up, 160, &[1, 2, 3], &[2, 3]);
+        assert!(!catch_up.has_better_source());
+    }
+
+    #[test]
+    fn a_non_voter_does_not_catch_up_from_a_stale_coordinator() {
+        let mut catch_up = returned();
+        catch_up.record_update();
+        for (voters, awaited) in [(&[2, 3][..], &[3][..]), (&[2], &[])] {
+            check(&mut catch_up, 1, voters, &[4, 2, 3]);
+            catch_up.record_sender(MemberId(2), false, &term(voters));
+            catch_up.record_match(MemberId(2), LATER);
+            assert_eq!(check(&mut catch_up, 2, voters, &[4, 2]), awaited);
+            assert!(catch_up.has_better_source());
+        }
+    }
+
+    #[test]
+    fn only_a_complete_voter_stands_in_for_the_earlier_voters() {
+        for is_complete in [false, true] {
+            let (mut catch_up, voters) = (returned(), [2, 4, 5]);
+            catch_up.record_update();
+            catch_up.record_sender(MemberId(4), is_complete, &term(&voters));
+            assert_eq!(check(&mut catch_up, 1, &voters, &voters).is_empty(), is_complete);
+            catch_up.record_match(MemberId(4), LATER);
+            assert_eq!(check(&mut catch_up, 2, &voters, &[2, 5]).is_empty(), is_complete);
+            assert_eq!(catch_up.lost_at, None);
+        }
+    }
+}
