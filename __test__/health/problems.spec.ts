@@ -5,6 +5,7 @@ import { addProbe } from '../../ts/health/probes.js'
 import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
+import { freeAddress } from '../support/ports.mjs'
 import { problemEvent } from '../support/problem-event.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
@@ -69,7 +70,7 @@ test('after a crash, the command line shows the dead member, the time of death a
 test('member-dead ends when another member takes the address, or after forceLeave()', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
   const seeds = [a.self.address]
-  const b = await Cluster.start({ name: 'b', profile: 'local', seeds })
+  const b = await Cluster.start({ name: 'b', profile: 'local', seeds, bind: await freeAddress() })
   const c = await Cluster.start({ name: 'c', profile: 'local', seeds })
   await using _other = await Cluster.start({ name: 'e', profile: 'local', seeds })
   await a.waitFor({ members: 4 })

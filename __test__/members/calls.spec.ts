@@ -4,6 +4,7 @@ import test from 'ava'
 import { Cluster, type HearsayError, type Member, type Problem } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
+import { freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -11,9 +12,7 @@ staggerTests()
 
 test('peers see and reach the advertise address', async (t) => {
   await using a = await Cluster.start({ name: 'a', profile: 'local' })
-  await using probe = await Cluster.start()
-  const free = Number(probe.self.address.split(':')[1])
-  await probe.stop()
+  const free = await freePort()
   const advertise = `127.0.0.1:${free}`
   await using b = await Cluster.start({
     name: 'b',

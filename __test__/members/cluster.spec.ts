@@ -3,6 +3,7 @@ import { createServer } from 'node:net'
 import test from 'ava'
 import { Cluster, type ClusterEvent, HearsayError, type Member } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { freeAddress } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -132,7 +133,7 @@ test.serial('seeds may come from a function, and an error in it emits seedFailed
 })
 
 test('a member without peers calls the seed function and resolves seed names again', async (t) => {
-  await using a = await Cluster.start({ name: 'a', profile: 'local' })
+  await using a = await Cluster.start({ name: 'a', profile: 'local', bind: await freeAddress() })
   let asked = 0
   const seeds = async () => (asked++ === 0 ? [] : [a.self.address])
   await using b = await Cluster.start({ name: 'b', profile: 'local', seeds })
@@ -243,7 +244,7 @@ test('waitFor() resolves if enough members exist, and rejects on timeout, abort 
 })
 
 test('leave() and stop() may be called repeatedly and in any order', async (t) => {
-  const a = await Cluster.start({ name: 'a' })
+  const a = await Cluster.start({ name: 'a', bind: await freeAddress() })
   const { self } = a
   await Promise.all([a.leave(), a.stop(), a.leave({ timeoutMs: 10 }), a.stop()])
   await a.leave()

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { Cluster, type Problem } from '../../ts/index.js'
+import { freeAddress } from '../support/ports.mjs'
 import { until } from '../support/until.js'
 
 /** Polls until `cluster` has a problem with `code`, and returns it. */
@@ -90,7 +91,12 @@ test('a member of another cluster that reuses the address of a dead member does 
     },
   }
   await using orders = await Cluster.start({ name: 'orders-1', profile: 'local', logger })
-  const dying = await Cluster.start({ name: 'orders-2', profile: 'local', seeds: [orders.self.address] })
+  const dying = await Cluster.start({
+    name: 'orders-2',
+    profile: 'local',
+    seeds: [orders.self.address],
+    bind: await freeAddress(),
+  })
   await orders.waitFor({ members: 2 })
   await using mail = await Cluster.start({ name: 'mail-1', profile: 'local' })
   orders.state.set('db', 'orders')

@@ -1,11 +1,10 @@
 import test from 'ava'
 import { logEvent } from '../../ts/members/log-records.js'
 import { child } from '../support/child.js'
+import { freeAddress } from '../support/ports.mjs'
 
-const reloads = (between: string) => `
-  const probe = await Cluster.start()
-  const bind = probe.self.address
-  await probe.stop()
+const reloads = async (between: string) => `
+  const bind = '${await freeAddress()}'
   const started = []
   for (let save = 0; save < 3; save++) {
     ${between}
@@ -15,13 +14,13 @@ const reloads = (between: string) => `
 `
 
 test('a thread that starts a second member with the same bind is warned once', async (t) => {
-  const { code, stderr } = await child(reloads(''))
+  const { code, stderr } = await child(await reloads(''))
   t.is(code, 0, stderr)
   t.is(stderr.match(/HearsayWarning: this thread already runs a member at/g)?.length, 1)
 })
 
 test('a reloaded module that leaves before it starts again is not warned', async (t) => {
-  const { code, stderr } = await child(reloads('await globalThis.hearsay?.leave()'))
+  const { code, stderr } = await child(await reloads('await globalThis.hearsay?.leave()'))
   t.is(code, 0, stderr)
   t.notRegex(stderr, /HearsayWarning/)
 })

@@ -3,12 +3,13 @@ import test from 'ava'
 import { Status } from '../../ts/addon/codes.js'
 import type { MemberEvent } from '../../ts/addon/packed.js'
 import { cache } from '../../ts/cache/index.js'
-import { codeOf, deferred } from '../../ts/common/errors.js'
+import { deferred } from '../../ts/common/errors.js'
 import { Cluster, type HearsayError } from '../../ts/index.js'
 import { Requests } from '../../ts/messages/requests.js'
 import type { NativeCluster } from '../../ts/native.js'
 import { createTestCluster, faults } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
+import { freeAddress } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -200,7 +201,7 @@ test('a request never runs again on a restarted member with the same name and ad
   }
   await using a = await Cluster.start({ name: 'a' })
   await using c = await Cluster.start({ name: 'c', seeds: [a.self.address] })
-  let b = await start('0', '127.0.0.1:0', [c.self.address])
+  let b = await start('0', await freeAddress(), [c.self.address])
   const { address } = b.self
   await a.ready({ members: 3 })
   // Delay the caller's network, so that it learns of each restart late.
@@ -263,37 +264,27 @@ test('the load of a member that has left is dropped when its last request settle
 
 const wait = { timeoutMs: 60_000 }
 const tags = { role: 'worker' }
-/** Use a unique label, because a member of another test may take the port that this test frees. */
-const options = { cluster: `starting members ${process.pid}`, tags }
+const options = { tags }
 
 /**
  * Starts the member `new` and waits until `old` sees it. Its `Cluster.start` stays pending until the returned
  * function is called.
  */
 async function starting(old: Cluster): Promise<() => Promise<Cluster>> {
-  for (let tries = 1; ; tries++) {
-    const before = await Cluster.start(options)
-    const bind = before.self.address
-    await before.stop()
-    const seeds = deferred<string[]>()
-    const isBound = deferred<void>()
-    // The seed function is called once the port is bound.
-    const later = (): Promise<string[]> => {
-      isBound.resolve()
-      return seeds.promise
-    }
-    const started = Cluster.start({ ...options, name: 'new', bind, seeds: later, joinTimeoutMs: 60_000 })
-    try {
-      await Promise.race([isBound.promise, started])
-    } catch (error) {
-      if (codeOf(error) === 'ERR_HEARSAY_BIND' && tries < 10) continue
-      throw error
-    }
-    while (old.member('new') === undefined) await old.join([bind]).catch(() => sleep(10))
-    return () => {
-      seeds.resolve([old.self.address])
-      return started
-    }
+  const bind = await freeAddress()
+  const seeds = deferred<string[]>()
+  const isBound = deferred<void>()
+  // The seed function is called once the port is bound.
+  const later = (): Promise<string[]> => {
+    isBound.resolve()
+    return seeds.promise
+  }
+  const started = Cluster.start({ ...options, name: 'new', bind, seeds: later, joinTimeoutMs: 60_000 })
+  await Promise.race([isBound.promise, started])
+  while (old.member('new') === undefined) await old.join([bind]).catch(() => sleep(10))
+  return () => {
+    seeds.resolve([old.self.address])
+    return started
   }
 }
 

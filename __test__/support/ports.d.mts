@@ -3,3 +3,4 @@ import type { Server } from 'node:net'
 
 export function holdPort(): Promise<{ port: number; server: Server; socket: Socket }>
 export function freePort(): Promise<number>
+export function freeAddress(): Promise<string>

@@ -69,12 +69,6 @@ export async function startRecorder(): Promise<Recorder> {
 
 /** Starts a member that advertises `advertise`, and returns it with the port that it is bound to. */
 export async function startBehind(advertise: string, options: ClusterOptions): Promise<[Cluster, number]> {
-  for (;;) {
-    const port = await freePort()
-    try {
-      return [await Cluster.start({ ...options, advertise, bind: `127.0.0.1:${port}` }), port]
-    } catch (error) {
-      if ((error as { code?: string }).code !== 'ERR_HEARSAY_BIND') throw error
-    }
-  }
+  const port = await freePort()
+  return [await Cluster.start({ ...options, advertise, bind: `127.0.0.1:${port}` }), port]
 }

@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { MemberProcess, nodeCommand } from '../support/member-process.mjs'
+import { freeAddress } from '../support/ports.mjs'
 import { hasSignals } from '../support/signals.js'
 import { until } from '../support/until.js'
 
@@ -14,7 +15,7 @@ const withSignals = hasSignals ? test.serial : test.skip
 async function inProcess(t: ExecutionContext, seeds: string[]) {
   const member = new MemberProcess('locker', LOCKER)
   t.teardown(() => member.kill())
-  const { address } = await member.call<{ address: string }>('start', { seeds })
+  const { address } = await member.call<{ address: string }>('start', { seeds, bind: await freeAddress() })
   return Object.assign(member, { address })
 }
 
