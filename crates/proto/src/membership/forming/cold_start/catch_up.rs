@@ -72,7 +72,7 @@ impl CatchUp {
     }
 
     /// Records whether a peer says that it has the complete state. Before the `term` changes, that proves nothing:
-    /// a minority knows no better source than itself.
+    /// a stale member that cannot reach the voters also reports a complete state.
     pub fn record_sender(&mut self, id: MemberId, is_complete: bool, term: &Term) {
         let Some(pending) = &mut self.pending else { return };
         let is_later = term.group == pending.absence.term.group
@@ -118,7 +118,7 @@ impl CatchUp {
         std::mem::replace(&mut self.checked_changes, roster.changes()) != roster.changes()
     }
 
-    /// Checks whether updates can run in the current `term`, and whether they lack the missed ones for good.
+    /// Checks whether updates can run in the current `term`, and whether the missed updates may be lost.
     /// `may_return` is whether a member that is not live may still be running.
     pub fn check(
         &mut self,
@@ -133,7 +133,7 @@ impl CatchUp {
         let absence = &mut pending.absence;
         let term = &term.unwrap_or(&absence.term).clone();
         let is_same_group = term.group == absence.term.group;
-        // A non-voter must not hold up updates for voters that were replaced long ago. A stale voter does that itself.
+        // A non-voter does not wait for replaced voters. If a current voter is stale, that voter blocks updates.
         let still_votes = |id| term.voters.contains(&id);
         if is_same_group && !still_votes(me) && !absence.is_covered_by(|id| id == me || still_votes(id)) {
             absence.replace_term(term);
