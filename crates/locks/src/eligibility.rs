@@ -7,9 +7,32 @@ use hearsay_base::MemberId;
 use crate::placement::{Domains, VoterCandidate};
 use crate::types::{SECOND, Time};
 
-/// How long a member stays ineligible to vote after it reports that it lacks the full cluster state. The
-/// report must expire, because in a large cluster that member may never send this one another message.
-const UNSYNCED_REPORT_TTL: Time = 5 * SECOND;
+/// How long a member's report that it is unsynced or stale counts. The report must expire, because in a large
+/// cluster that member may never send this one another message.
+const REPORT_TTL: Time = 5 * SECOND;
+
+/// The members that have reported a condition, each with the time at which its report expires.
+#[derive(Default)]
+#[cfg_attr(feature = "explore", derive(Clone, Hash))]
+struct Reports(BTreeMap<MemberId, Time>);
+
+impl Reports {
+    fn contains(&self, now: Time, id: MemberId) -> bool {
+        self.0.get(&id).is_some_and(|until| now < *until)
+    }
+
+    /// Returns true if the member's status changed.
+    fn record(&mut self, now: Time, id: MemberId, applies: bool) -> bool {
+        if !applies {
+            return self.0.remove(&id).is_some();
+        }
+        let is_new = self.0.insert(id, now + REPORT_TTL).is_none();
+        if is_new {
+            self.0.retain(|_, until| now < *until);
+        }
+        is_new
+    }
+}
 
 /// Whether a member wants to be a voter (`locks.voter`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -35,28 +58,30 @@ pub struct Eligibility {
     pub unwatched: BTreeSet<MemberId>,
     /// This member has not received the full cluster state yet.
     pub lacks_state: bool,
-    /// Peers that reported that they lack the full cluster state, each with the time at which its report
-    /// expires.
-    unsynced: BTreeMap<MemberId, Time>,
+    /// Peers that lack the full cluster state.
+    unsynced: Reports,
+    /// Members that may have missed atomic updates, including this one (`L27`).
+    stale: Reports,
     /// Where this member and each peer run (zone, host and address).
     pub placements: BTreeMap<MemberId, Placement>,
 }
 
 impl Eligibility {
     pub fn is_unsynced(&self, now: Time, id: MemberId) -> bool {
-        self.unsynced.get(&id).is_some_and(|until| now < *until)
+        self.unsynced.contains(now, id)
     }
 
     /// Records whether a peer has the full cluster state. Returns true if its status changed.
     pub fn record_synced(&mut self, now: Time, id: MemberId, is_synced: bool) -> bool {
-        if is_synced {
-            return self.unsynced.remove(&id).is_some();
-        }
-        let is_new = self.unsynced.insert(id, now + UNSYNCED_REPORT_TTL).is_none();
-        if is_new {
-            self.unsynced.retain(|_, until| now < *until);
-        }
-        is_new
+        self.unsynced.record(now, id, !is_synced)
+    }
+
+    pub fn is_stale(&self, now: Time, id: MemberId) -> bool {
+        self.stale.contains(now, id)
+    }
+
+    pub fn record_stale(&mut self, now: Time, id: MemberId, is_stale: bool) {
+        self.stale.record(now, id, is_stale);
     }
 
     pub fn placement(&self, id: MemberId) -> Placement {
@@ -79,7 +104,8 @@ impl Eligibility {
 
     pub fn forget(&mut self, id: MemberId) {
         self.unwatched.remove(&id);
-        self.unsynced.remove(&id);
+        self.unsynced.0.remove(&id);
+        self.stale.0.remove(&id);
         self.placements.remove(&id);
     }
 }

@@ -35,6 +35,17 @@ pub struct VoterChange {
     pub dissolves_group: bool,
 }
 
+impl Context<'_> {
+    /// Whether `voters` adds a stale member, and stale members could then form a quorum without this coordinator
+    /// (`L27`). False if the coordinator is stale too, because there may be no better members.
+    fn adds_to_stale_majority(&self, voters: &[MemberId]) -> bool {
+        let is_stale = |id| self.eligibility.is_stale(self.now, id);
+        !is_stale(self.me)
+            && voters.iter().any(|id| is_stale(*id) && !self.term.voters.contains(id))
+            && voters.iter().filter(|id| is_stale(**id)).count() * 2 > voters.len()
+    }
+}
+
 impl Coordinator {
     /// Lets a member that ignored its invitation while it caught up become a voter without further delay.
     pub(super) fn handle_caught_up(&mut self, id: MemberId) {
@@ -65,10 +76,15 @@ impl Coordinator {
             let is_voter = term.voters.contains(id);
             (is_voter || may_vote(id, p)).then(|| eligibility.candidate(*id, p.since, is_voter))
         });
-        let pool: Vec<VoterCandidate> =
+        let mut pool: Vec<VoterCandidate> =
             candidates.chain([eligibility.candidate(context.me, 0, true)]).collect();
         let is_steady = |id: &MemberId| context.peers.get(id).is_none_or(|p| !p.is_leaving);
-        let wanted = next_voters(context.me, &pool, is_intact && term.voters.iter().all(is_steady));
+        let may_retire = is_intact && term.voters.iter().all(is_steady);
+        let mut wanted = next_voters(context.me, &pool, may_retire);
+        if context.adds_to_stale_majority(&wanted) {
+            pool.retain(|candidate| candidate.is_voter || !eligibility.is_stale(now, candidate.id));
+            wanted = next_voters(context.me, &pool, may_retire);
+        }
         if wanted == term.voters {
             self.next_voter_review_at = now + VOTER_REVIEW_INTERVAL;
             return None;
@@ -118,7 +134,11 @@ impl Coordinator {
         }
         let timeout = context.round_trips.farthest().timeout_micros(VOTER_CHANGE_TIMEOUT, 2);
         let survivor = self.surviving_term(context.now);
-        if self.change.take_if(|change| change.dissolves_group != survivor.is_some()).is_some() {
+        // The answers to an invitation may be the first sign that a member is stale.
+        let is_outdated = |change: &mut VoterChange| {
+            change.dissolves_group != survivor.is_some() || context.adds_to_stale_majority(&change.voters)
+        };
+        if self.change.take_if(is_outdated).is_some() {
             self.progress.retain(|id, _| term.voters.contains(id));
         }
         if let Some(change) = &self.change {

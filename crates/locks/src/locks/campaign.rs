@@ -94,17 +94,36 @@ impl Locks {
             return self.begin_campaign(&term, true);
         }
         let free = self.has_exited(term.coordinator) || term.coordinator == self.id;
-        let turn = term
-            .voters
-            .iter()
-            .filter(|v| **v != term.coordinator && self.is_alive(**v))
-            .position(|v| *v == self.id);
+        let turn = self.campaign_turn(&term, |id| self.is_alive(id));
         let from = if free { self.now } else { self.now.max(self.vote.lease_until) };
         let stagger = self.campaign_stagger();
-        let at = *self.vote.campaign_at.get_or_insert(from + stagger * turn.unwrap_or(0) as Time);
+        let at = *self.vote.campaign_at.get_or_insert(from + stagger * turn);
         if at <= self.now {
             self.begin_campaign(&term, false);
         }
+    }
+
+    /// How many of the voters that `take_part` campaign before this one. Stale voters go last (`L27`).
+    pub(super) fn campaign_turn(&self, term: &Term, take_part: impl Fn(MemberId) -> bool) -> Time {
+        if term.coordinator == self.id {
+            return 0;
+        }
+        let rank = |id| (self.is_stale(id), id);
+        let rivals = term.voters.iter().copied().filter(|id| *id != term.coordinator && take_part(*id));
+        rivals.filter(|id| rank(*id) < rank(self.id)).count() as Time
+    }
+
+    /// The coordinator that this candidate proposes to succeed that of `term`. A coordinator breaks ties, and so may
+    /// become a quorum alone. A stale candidate therefore prefers one of the `voters` that has promised (`L27`).
+    fn nominee(&self, term: &Term, campaign: &Campaign, voters: &[MemberId]) -> MemberId {
+        let is_better = |id: &MemberId| {
+            self.is_stale(self.id)
+                && !self.is_stale(*id)
+                && *id != term.coordinator
+                && campaign.promises.contains_key(id)
+                && self.peers.get(id).is_some_and(|p| p.presence != Presence::Exited && !p.is_leaving)
+        };
+        voters.iter().copied().find(is_better).unwrap_or(self.id)
     }
 
     pub(super) fn campaign_stagger(&self) -> Time {
@@ -272,7 +291,8 @@ impl Locks {
                 } else {
                     term.base + self.config.tokens
                 };
-                let mut next = Term { number: term.number + 1, coordinator: self.id, base, ..term.clone() };
+                let coordinator = self.nominee(term, &campaign, &term.voters);
+                let mut next = Term { number: term.number + 1, coordinator, base, ..term.clone() };
                 next.voters.retain(|v| !campaign.gone.contains(v));
                 next
             }
@@ -289,7 +309,7 @@ impl Locks {
                 if !next.voters.contains(&self.id) {
                     next.voters.clone_from(&term.voters);
                 }
-                next.coordinator = self.id;
+                next.coordinator = self.nominee(term, &campaign, &next.voters);
                 next.voters.retain(|v| !campaign.gone.contains(v) && !self.counts_as_exited(*v));
             }
         }
@@ -403,7 +423,7 @@ impl Locks {
             recovery.renewals = renewals;
         }
         if let (Some(holders), Some(term)) = (listed, self.term.clone()) {
-            // The decided term names another candidate as coordinator. That candidate did not see the voters'
+            // The decided term names another voter as coordinator. That voter did not see the voters'
             // promises, so send it the list of lock holders.
             self.send(to, Body::Handover(term, Holders::These(holders)));
         }

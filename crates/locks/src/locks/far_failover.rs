@@ -55,7 +55,7 @@ impl Locks {
             return None;
         }
         // Voters that were lost with the coordinator still count as alive, so only supporters get a turn.
-        let turn = supporters.range(..self.id).filter(|id| **id != term.coordinator).count() as Time;
+        let turn = self.campaign_turn(term, |id| supporters.contains(&id));
         // The first request arrives when the other voters' wait for the lease is over.
         let one_way = self.voter_round_trip().duration().as_micros() as Time / 2;
         Some(self.vote.lease_until.saturating_sub(one_way) + turn * self.campaign_stagger())

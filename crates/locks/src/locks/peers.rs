@@ -62,6 +62,15 @@ impl Locks {
         }
     }
 
+    /// Reports whether a peer or this member may have missed atomic updates (`L27`). The report expires after 5 s.
+    pub fn set_stale(&mut self, now: Time, id: MemberId, is_stale: bool) {
+        self.eligibility.record_stale(now, id, is_stale);
+    }
+
+    pub(super) fn is_stale(&self, id: MemberId) -> bool {
+        self.eligibility.is_stale(self.now, id)
+    }
+
     /// Records a peer's liveness. Returns true if it changed.
     pub(super) fn record_peer(&mut self, id: MemberId, presence: Presence) -> bool {
         let before = self.peers.get(&id).copied();

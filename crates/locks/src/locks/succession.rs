@@ -109,16 +109,19 @@ impl Locks {
     }
 
     /// The term in which a successor replaces this leaving coordinator (`L16`). The successor is a live voter
-    /// if possible, then preferably a member with the full cluster state, then one that wants to vote, then
-    /// the longest-known member.
+    /// if possible, then preferably a member with the full cluster state, then one that is not stale, then
+    /// one that wants to vote, then the longest-known member.
     fn handover_term(&self) -> Option<Term> {
         let term = self.term.as_ref()?;
         let others = self.peers.iter().filter(|(_, p)| p.presence == Presence::Alive && !p.is_leaving);
         let is_non_voter = |id: &MemberId| !term.voters.contains(id);
         let lacks_state = |id: &MemberId| self.eligibility.is_unsynced(self.now, *id);
         let declines = |id: &MemberId| self.eligibility.declines(*id);
-        let (is_non_voter, .., coordinator) =
-            others.map(|(id, p)| (is_non_voter(id), lacks_state(id), declines(id), p.since, *id)).min()?;
+        let (is_non_voter, .., coordinator) = others
+            .map(|(id, p)| {
+                (is_non_voter(id), lacks_state(id), self.is_stale(*id), declines(id), p.since, *id)
+            })
+            .min()?;
         // A non-voter can become coordinator only if no other voter is left. It also cannot while a new group
         // must still confirm its majority, because only voters know of that check (`L23`).
         let is_last = term.voters.iter().all(|id| *id == self.id || self.counts_as_exited(*id));

@@ -13,5 +13,6 @@ mod late_acks;
 mod network;
 mod non_voters;
 mod presumed;
+mod stale;
 mod succession;
 mod voters;

@@ -6,7 +6,9 @@ use super::inbound::Sender;
 use super::records::Source;
 use crate::replication::transfer::Delivered;
 use crate::shared::output::StreamId;
-use crate::shared::wire::{self, Framing, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_UNREADY, Message};
+use crate::shared::wire::{
+    self, Framing, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_STALE, HEADER_UNREADY, Message,
+};
 use crate::time::Now;
 
 impl Gossip {
@@ -48,6 +50,7 @@ impl Gossip {
             in_session: false,
             is_ready,
             is_complete,
+            is_stale: decoded.header.flags & HEADER_STALE != 0,
             cluster: None,
             wall_ms: None,
         };

@@ -18,7 +18,7 @@ use crate::shared::record::{Record, RumorId, Tree};
 use crate::shared::replica::Known;
 use crate::shared::wire::{
     self, AckFlags, Beat, Cluster, Compared, DecodeError, Decoded, Framing, HEADER_FEEDBACK, HEADER_PARTIAL,
-    HEADER_UNREADY, HOP_COLD, Message, Page, Roots,
+    HEADER_STALE, HEADER_UNREADY, HOP_COLD, Message, Page, Roots,
 };
 use crate::time::{Mono, Now, Second};
 
@@ -37,6 +37,8 @@ pub(super) struct Sender<'a> {
     pub is_ready: bool,
     /// Whether the sender is synced, and has had room for all entries since.
     pub is_complete: bool,
+    /// Whether the sender may have missed atomic updates (`U13`).
+    pub is_stale: bool,
     /// The CLUSTER message in the same datagram, which identifies the sender's cluster.
     pub cluster: Option<&'a Cluster>,
     /// The sender's wall clock, which is sent with join requests and their responses.
@@ -106,6 +108,7 @@ impl Gossip {
             in_session: contents.is_in_session,
             is_ready: decoded.header.flags & HEADER_UNREADY == 0,
             is_complete: decoded.header.flags & (HEADER_UNREADY | HEADER_PARTIAL) == 0,
+            is_stale: decoded.header.flags & HEADER_STALE != 0,
             cluster: contents.cluster.as_ref(),
             wall_ms: contents.wall_ms,
         };
@@ -215,6 +218,8 @@ impl Gossip {
             Message::Cluster(Cluster { refused: true, .. }) => self.join.handle_refused(now, from.address),
             // All remaining messages are accepted only from known members.
             _ if self.roster.liveness(from.id).is_none() => {}
+            // The round repeats its request.
+            Message::Reserved { .. } if self.needs_voucher() => {}
             Message::Beat(beat) => self.handle_beat(now, from, &beat),
             Message::Ack { seq, flags, origin } => self.handle_ack(now, from, seq, &flags, origin),
             Message::Ping { seq, origin } => {
@@ -432,7 +437,7 @@ impl Gossip {
         // A returning peer would conclude that it has the writes that it missed. A member that started after
         // that return goes by the newest write that it has copied.
         let is_too_early = self.arriving_peers.is_too_early(from, settled)
-            || !sender.is_complete && self.is_snapshot_unreliable(now, settled);
+            || sender.is_stale && self.is_snapshot_unreliable(now, settled);
         if entries == Compared::Equal && is_too_early {
             entries = Compared::Not;
         }
@@ -470,6 +475,7 @@ impl Gossip {
             self.index.handle_equal();
         }
         if flags.entries != Compared::Not {
+            self.record_state_source(sender);
             self.join.record_comparable();
             self.store.keep_history_for(now, settled);
         }
@@ -727,6 +733,9 @@ impl Gossip {
     pub(super) fn handle_page(&mut self, now: Now, sender: Sender<'_>, page: &Page) {
         let from = sender.id;
         self.record_peer_readiness(from, sender.is_complete);
+        if page.tree == Tree::Entries {
+            self.record_state_source(sender);
+        }
         // Check the timestamps of the entries first, because `handle_page` makes this member ready on the
         // last page, before that page's records are merged.
         let entries: Vec<_> = page.records.entries().collect();

@@ -16,7 +16,7 @@ use crate::shared::output::{Output, StreamId};
 use crate::shared::record::{RumorId, Tree};
 use crate::shared::wire::{
     self, CLAIMS_MAX, Framing, HEADER_BYTES, HEADER_CLUSTER, HEADER_FEEDBACK, HEADER_PARTIAL, HEADER_RELAYS,
-    HEADER_UNREADY, Header, Message,
+    HEADER_STALE, HEADER_UNREADY, Header, Message,
 };
 use crate::time::{Mono, Now};
 
@@ -163,9 +163,8 @@ impl Gossip {
         let feedback = if self.rumors.wants_feedback() { HEADER_FEEDBACK } else { 0 };
         let flags = feedback | if self.relay.is_on() { HEADER_RELAYS } else { 0 };
         let flags = flags | if self.join.is_ready() { 0 } else { HEADER_UNREADY | self.objection_flag() };
-        let is_partial =
-            self.health.capacity.lacks_entries() || self.forming.cold_start.catch_up.has_better_source();
-        let flags = flags | if is_partial { HEADER_PARTIAL } else { 0 };
+        let flags = flags | if self.health.capacity.lacks_entries() { HEADER_PARTIAL } else { 0 };
+        let flags = flags | if self.is_stale() { HEADER_STALE } else { 0 };
         Header { flags: flags | HEADER_CLUSTER, ..Header::new(self.label, self.roster.my_id()) }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
+use super::inbound::Sender;
 use crate::membership::forming::Forming;
 use crate::shared::budget::Class;
 use crate::shared::config::RepairRule;
@@ -58,8 +59,7 @@ impl Gossip {
     /// Tells a peer for which dead members' state this member is still waiting. The peer may not know those
     /// members, if it joined after they died.
     pub(super) fn send_awaited_members(&mut self, now: Now, to: MemberId) {
-        let voters = self.forming.cold_start.catch_up.awaited();
-        let awaited = voters.map_or_else(|| self.awaited_members(now), |(ids, _)| ids.to_vec());
+        let awaited = self.awaited_members(now);
         if !awaited.is_empty() {
             self.post(to, Message::Awaits(awaited), Class::Detector);
         }
@@ -69,6 +69,13 @@ impl Gossip {
     /// incomplete. A peer whose entries match that snapshot must not conclude that it has the complete state.
     pub(super) fn is_snapshot_unreliable(&self, now: Now, settled: Second) -> bool {
         self.join.is_snapshot_unreliable(now, settled) && !self.config.anti_entropy.lacks(RepairRule::Skipped)
+    }
+
+    /// Records that this member may become synced from the state of `sender`, and would then lack the same updates.
+    pub(super) fn record_state_source(&mut self, sender: Sender<'_>) {
+        if sender.is_stale && !self.join.is_ready() {
+            self.forming.cold_start.catch_up.record_stale_source();
+        }
     }
 
     /// Records whether a peer had the complete state when it compared or sent its entries.

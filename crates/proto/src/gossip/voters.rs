@@ -16,7 +16,9 @@ use crate::shared::config::Config;
 use crate::shared::member::{
     DECLINES_TO_VOTE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, OFFERS_TO_VOTE, Profile,
 };
-use crate::shared::wire::{HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_UNREADY, Header};
+use crate::shared::wire::{
+    HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_STALE, HEADER_UNREADY, Header,
+};
 use crate::state::updates::UpdateRule;
 use crate::time::{Mono, Now};
 
@@ -137,9 +139,12 @@ impl Gossip {
             let (at, is_synced) = (self.locking.clock(now), header.flags & HEADER_UNREADY == 0);
             let is_partial = header.flags & HEADER_PARTIAL != 0;
             self.join.record_source(header.sender, is_synced, is_partial, &self.roster);
+            let (catch_up, is_stale) =
+                (&mut self.forming.cold_start.catch_up, header.flags & HEADER_STALE != 0);
             if let Some(term) = self.locking.locks.term() {
-                self.forming.cold_start.catch_up.record_sender(header.sender, is_synced && !is_partial, term);
+                catch_up.record_sender(header.sender, is_synced && !is_stale, term);
             }
+            self.locking.locks.set_stale(at, header.sender, is_stale && catch_up.has_seen_update());
             self.forming.record_objection(header.sender, header.flags & HEADER_OBJECTS != 0);
             self.locking.locks.set_peer_synced(at, header.sender, is_synced);
         }

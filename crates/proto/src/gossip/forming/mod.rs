@@ -162,6 +162,9 @@ impl Gossip {
                 && !self.locking.locks.counts_as_exited(id)
                 && presumed_at.is_none_or(|at| now.mono < at)
         };
+        if let Some(term) = term.filter(|_| self.join.is_ready()) {
+            cold_start.catch_up.inherit_absence(now, term, &self.roster);
+        }
         cold_start.catch_up.check(now.mono, term, &self.roster, may_return);
         if term.is_none_or(|term| term.voters == [self.roster.my_id()]) {
             return;

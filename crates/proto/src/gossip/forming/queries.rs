@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hearsay_locks::types::LockRule;
+
 use crate::gossip::Gossip;
 use crate::membership::forming::{Census, Forming};
 use crate::shared::member::MemberId;
@@ -85,6 +87,16 @@ impl Gossip {
         is_stalled.then(|| self.describe_missing_voters()).flatten().map(BootstrapProblem::NoQuorum)
     }
 
+    /// Whether this member may have missed updates (`U13`).
+    pub(in crate::gossip) fn is_stale(&self) -> bool {
+        self.forming.cold_start.catch_up.is_stale() && !self.config.locks.lacks(LockRule::SavedVoters)
+    }
+
+    /// Whether this member's own updates wait for a voter that is not stale.
+    pub(in crate::gossip) fn needs_voucher(&self) -> bool {
+        self.is_stale() && self.forming.cold_start.catch_up.needs_voucher(&self.roster)
+    }
+
     /// See [`Forming::blocks_updates`].
     pub(in crate::gossip) fn awaits_voters(&self) -> bool {
         self.with_view(|view| self.forming.blocks_updates(view))
@@ -121,6 +133,12 @@ impl Gossip {
             ));
         }
         let merging = "updates wait until the members have merged their stored data";
-        self.describe_missing_quorum().or_else(|| self.awaits_voters().then(|| merging.to_owned()))
+        self.describe_missing_quorum().or_else(|| self.awaits_voters().then(|| merging.to_owned())).or_else(
+            || {
+                let stale =
+                    "updates wait until a voter has caught up after an outage; check health() on the voters";
+                self.needs_voucher().then(|| stale.to_owned())
+            },
+        )
     }
 }

@@ -369,7 +369,7 @@ impl Gossip {
         now: Now,
         input: impl FnOnce(&mut Forming, &mut Context<'_>) -> R,
     ) -> R {
-        self.detect_pause(now);
+        self.refresh_lock_status(now);
         self.update_placement(self.roster.my_id());
         self.with_forming(now, input)
     }
@@ -452,8 +452,11 @@ impl Gossip {
         Some(now.mono.since(self.wait_deadline.min(now.mono))).filter(|late| *late >= REPORTED_PAUSE_MIN)
     }
 
-    fn detect_pause(&mut self, now: Now) {
+    /// Tells the locks whether this member is synced or stale, and records a pause.
+    fn refresh_lock_status(&mut self, now: Now) {
         self.locking.locks.set_synced(self.join.is_ready());
+        let (catch_up, at) = (&self.forming.cold_start.catch_up, self.locking.clock(now));
+        self.locking.locks.set_stale(at, self.roster.my_id(), self.is_stale() && catch_up.has_seen_update());
         if let Some(late) = self.missed_deadline_by(now) {
             self.locking.pause = Some((now.mono, late));
         }
@@ -461,7 +464,7 @@ impl Gossip {
 
     /// Sends one message or emits one event of the locks. Returns false if none is pending.
     pub(crate) fn run_next_lock_action(&mut self, now: Now) -> bool {
-        self.detect_pause(now);
+        self.refresh_lock_status(now);
         if let Some((to, message)) = self.locking.locks.poll_message() {
             if self.forming.exits().is_contested(to) {
                 return true;

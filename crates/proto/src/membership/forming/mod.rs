@@ -173,8 +173,8 @@ impl Forming {
 
     /// Records that this member's entries match those of `peer` in the snapshot of second `settled`. See
     /// [`ColdStart::record_match`] for `proven`.
-    pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Second, proven: Second) {
-        self.disk_wait.record_match(now, peer, settled);
-        self.cold_start.record_match(peer, settled, proven);
+    pub fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, proven: Second) {
+        self.disk_wait.record_match(now.mono, peer, settled);
+        self.cold_start.record_match(now, peer, settled, proven);
     }
 }

@@ -59,13 +59,15 @@ pub const HEADER_RELAYS: u8 = 2;
 pub const HEADER_CLUSTER: u8 = 4;
 /// [`Header`] flag: the sender has not finished its initial sync, so it may lack entries (`J1`).
 pub const HEADER_UNREADY: u8 = 8;
-/// [`Header`] flag: the sender lacks entries that it had no room for (`J1`), or may lack updates (`U13`).
+/// [`Header`] flag: the sender has rejected entries for lack of room, and still lacks them (`J1`).
 pub const HEADER_PARTIAL: u8 = 0x10;
 /// [`Header`] flag: the sender is not synced, and objects to founding a cluster (`J11`).
 pub const HEADER_OBJECTS: u8 = 0x20;
 /// [`Header`] flag: only the intended process instance can authenticate this datagram (`H6`). The engine
 /// appends the receiver's 8-byte ID, which the runtime includes in the authentication but does not send.
 pub const HEADER_BOUND: u8 = 0x40;
+/// [`Header`] flag: the sender may have missed atomic updates (`U13`).
+pub const HEADER_STALE: u8 = 0x80;
 
 /// Maximum number of IDs by which a cluster identifies itself: its own, and those of clusters that merged
 /// into it.

@@ -4,22 +4,20 @@
 //! voters is live, and is over once this member has merged the entries of such a quorum.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use hearsay_locks::types::Term;
 
-use super::wait::ENTRY_MATCH_TIMEOUT;
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
-use crate::time::{Mono, Now, Second};
+use crate::time::{Mono, Now, Second, Wall};
 
 #[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Absence {
     /// The term in which this member lost contact.
     pub term: Term,
     /// When this member was last out of contact.
-    until: Second,
-    /// When this member stops waiting for a match.
-    timeout_at: Mono,
+    until: Now,
     /// The voters whose entries this member has matched since.
     merged: BTreeSet<MemberId>,
     /// The voters that an operator has removed.
@@ -28,28 +26,18 @@ pub(super) struct Absence {
 
 impl Absence {
     pub fn new(now: Now, term: &Term) -> Absence {
-        Absence {
-            term: term.clone(),
-            until: now.wall.second(),
-            timeout_at: now.mono + ENTRY_MATCH_TIMEOUT,
-            merged: BTreeSet::new(),
-            given_up: Vec::new(),
-        }
+        Absence { term: term.clone(), until: now, merged: BTreeSet::new(), given_up: Vec::new() }
     }
 
     /// Records that this member is still, or again, out of contact.
     pub fn extend(&mut self, now: Now) {
-        self.until = now.wall.second();
-        self.restart_timeout(now.mono);
+        self.until = now;
         self.merged.clear();
     }
 
-    pub fn restart_timeout(&mut self, now: Mono) {
-        self.timeout_at = now + ENTRY_MATCH_TIMEOUT;
-    }
-
-    pub fn has_timed_out(&self, now: Mono) -> bool {
-        self.timeout_at <= now
+    /// The time since this member was last out of contact.
+    pub fn age(&self, now: Mono) -> Duration {
+        now.since(self.until.mono)
     }
 
     pub fn replace_term(&mut self, term: &Term) {
@@ -57,13 +45,14 @@ impl Absence {
         self.merged.clear();
     }
 
-    /// Whether the absence had ended before the second `settled`.
-    pub fn precedes(&self, settled: Second) -> bool {
-        self.until < settled
+    /// Whether the absence had ended before the second `settled`. Its end moves back if the wall clock is set back.
+    pub fn precedes(&self, now: Now, settled: Second) -> bool {
+        let passed_ms = self.age(now.mono).as_millis() as u64;
+        self.until.wall.min(Wall(now.wall.0.saturating_sub(passed_ms))).second() < settled
     }
 
-    pub fn record_match(&mut self, peer: MemberId, settled: Second) {
-        if self.term.voters.contains(&peer) && self.precedes(settled) {
+    pub fn record_match(&mut self, now: Now, peer: MemberId, settled: Second) {
+        if self.term.voters.contains(&peer) && self.precedes(now, settled) {
             self.merged.insert(peer);
         }
     }
@@ -78,9 +67,9 @@ impl Absence {
         self.term.is_quorum(&BTreeSet::new(), |id| is_source(id) || self.merged.contains(&id))
     }
 
-    /// Whether this member can assume that it has the updates that it missed.
-    pub fn is_over(&self, now: Mono, roster: &Roster) -> bool {
-        self.is_covered_by(|id| id == roster.my_id()) || self.is_covered(roster) && self.has_timed_out(now)
+    /// Whether this member has the updates that it missed.
+    pub fn is_over(&self, roster: &Roster) -> bool {
+        self.is_covered_by(|id| id == roster.my_id())
     }
 
     /// The other voters whose entries this member has not matched, whether or not they are live.

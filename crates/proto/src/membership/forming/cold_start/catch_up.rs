@@ -1,8 +1,8 @@
 //! Protects the updates that this member may have missed while the voters change (`U13`).
 //!
-//! New voters receive no state, so a quorum of them need not have those updates. Until this member has caught up,
-//! updates therefore also need a quorum of the voters from its absence, or a current voter that has missed nothing.
-//! If those have exited, and no directory can be awaited, it reports a possible loss.
+//! Until it has caught up, this member is *stale*, and the locks try to keep stale members from forming a quorum
+//! (`L27`). Where they cannot, updates also need a quorum of the voters from the absence, or a current voter that is
+//! not stale. If those have exited, and no directory can be awaited, this member reports a possible loss.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +21,8 @@ const REPORT_TTL: Duration = Duration::from_secs(3_600);
 #[cfg_attr(feature = "explore", derive(Clone))]
 pub struct CatchUp {
     pending: Option<Box<Pending>>,
-    /// Whether this member knows that the cluster uses updates.
+    /// Whether this member is copying a stale peer. That becomes an absence once it is synced and knows the voters.
+    has_stale_source: bool,
     has_seen_update: bool,
     lost_at: Option<Mono>,
     /// The change counter of the member table at the last check.
@@ -31,9 +32,9 @@ pub struct CatchUp {
 #[cfg_attr(feature = "explore", derive(Clone))]
 struct Pending {
     absence: Absence,
-    /// Whether the term of the absence was replaced with a later one, whose quorums need not have the updates.
+    /// Whether `absence` has a replaced or inherited term, whose quorums need not have the updates.
     has_later_term: bool,
-    /// The voters of a later term whose last datagram said that they have the complete state.
+    /// The voters of later terms whose last datagram said that they are synced and not stale.
     vouchers: BTreeSet<MemberId>,
     /// False if directories can be awaited instead, or if the loss is known already.
     reports_loss: bool,
@@ -43,8 +44,16 @@ struct Pending {
     awaited: Vec<MemberId>,
     /// When `awaited` was last empty.
     unblocked_at: Mono,
-    /// The newest snapshot that has led to a comparison with the voters.
+    /// The last snapshot that has led to a comparison with the voters.
     compared: Second,
+}
+
+impl Pending {
+    fn is_later_voter(&self, id: MemberId, term: &Term) -> bool {
+        let earlier = &self.absence.term;
+        self.has_later_term && earlier.voters.contains(&id)
+            || term.group == earlier.group && term != earlier && term.voters.contains(&id)
+    }
 }
 
 impl CatchUp {
@@ -64,37 +73,76 @@ impl CatchUp {
         });
         pending.absence.extend(now);
         pending.reports_loss |= reports_loss;
-        pending.compared = now.wall.second();
+    }
+
+    pub fn record_stale_source(&mut self) {
+        self.has_stale_source = true;
+    }
+
+    /// Starts the catch-up of a synced member that has copied a stale peer.
+    pub fn inherit_absence(&mut self, now: Now, term: &Term, roster: &Roster) {
+        if !std::mem::take(&mut self.has_stale_source) {
+            return;
+        }
+        self.record_absence(now, term, true);
+        if let Some(pending) = &mut self.pending {
+            // The peer's absence may have begun in an earlier term.
+            pending.has_later_term |= !term.voters.contains(&roster.my_id());
+            if pending.absence.is_over(roster) {
+                // The last voter has handed over to this member, so no peer can confirm its state.
+                self.lost_at = Some(now.mono);
+            }
+        }
+    }
+
+    /// Whether this member may have missed updates.
+    pub fn is_stale(&self) -> bool {
+        self.pending.is_some() || self.has_stale_source
+    }
+
+    /// Whether this member's own updates must wait for a voter that is not stale. A stale voter answers as soon as
+    /// it reaches the members that have the updates, but this member cannot tell whether its round includes them.
+    pub fn needs_voucher(&self, roster: &Roster) -> bool {
+        self.pending.as_ref().is_some_and(|pending| {
+            pending.has_later_term && !pending.vouchers.iter().any(|id| roster.is_alive(*id))
+        })
+    }
+
+    /// Whether this member knows that the cluster uses updates.
+    pub fn has_seen_update(&self) -> bool {
+        self.has_seen_update
     }
 
     pub fn record_update(&mut self) {
         self.has_seen_update = true;
     }
 
-    /// Records whether a peer says that it has the complete state. Before the `term` changes, that proves nothing:
-    /// a stale member that cannot reach the voters also reports a complete state.
-    pub fn record_sender(&mut self, id: MemberId, is_complete: bool, term: &Term) {
+    /// Records whether a peer says that it has all updates. Before the `term` changes, a quorum is better evidence,
+    /// because the peer may not have noticed its own absence.
+    pub fn record_sender(&mut self, id: MemberId, is_up_to_date: bool, term: &Term) {
         let Some(pending) = &mut self.pending else { return };
-        let is_later = term.group == pending.absence.term.group
-            && (pending.has_later_term || pending.absence.term != *term);
-        if is_complete && is_later && term.voters.contains(&id) {
+        if is_up_to_date && pending.is_later_voter(id, term) {
             pending.vouchers.insert(id);
         } else {
             pending.vouchers.remove(&id);
         }
     }
 
-    pub(super) fn record_match(&mut self, peer: MemberId, settled: Second) {
-        self.pending.take_if(|pending| pending.vouchers.contains(&peer) && pending.absence.precedes(settled));
+    pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second) {
+        self.pending
+            .take_if(|pending| pending.vouchers.contains(&peer) && pending.absence.precedes(now, settled));
         if let Some(pending) = self.pending.as_mut().filter(|pending| !pending.has_later_term) {
-            pending.absence.record_match(peer, settled);
+            pending.absence.record_match(now, peer, settled);
         }
     }
 
     /// The voters to compare entries with, after a match with any peer in the snapshot `settled`. Asking earlier
     /// would make the voters repair every returning member of a large cluster.
-    pub fn take_comparisons(&mut self, settled: Second, roster: &Roster) -> Vec<MemberId> {
-        let Some(pending) = self.pending.as_mut().filter(|pending| settled > pending.compared) else {
+    pub fn take_comparisons(&mut self, now: Now, settled: Second, roster: &Roster) -> Vec<MemberId> {
+        let is_due = |pending: &Pending| {
+            pending.is_reachable && settled != pending.compared && pending.absence.precedes(now, settled)
+        };
+        let Some(pending) = self.pending.as_mut().filter(|pending| is_due(pending)) else {
             return Vec::new();
         };
         pending.compared = settled;
@@ -128,7 +176,7 @@ impl CatchUp {
         may_return: impl Fn(MemberId) -> bool,
     ) {
         let me = roster.my_id();
-        self.pending.take_if(|pending| pending.absence.is_covered_by(|id| id == me));
+        self.pending.take_if(|pending| pending.absence.is_over(roster));
         let Some(pending) = self.pending.as_deref_mut() else { return };
         let absence = &mut pending.absence;
         let term = &term.unwrap_or(&absence.term).clone();
@@ -139,7 +187,7 @@ impl CatchUp {
             absence.replace_term(term);
             pending.has_later_term = true;
         }
-        pending.vouchers.retain(|id| still_votes(*id));
+        pending.vouchers.retain(|id| still_votes(*id) || absence.term.voters.contains(id));
         // A suspect does not count, because a round that this member answers now may finish after its death.
         pending.is_reachable = absence.is_covered_by(|id| roster.is_alive(id))
             || pending.vouchers.iter().any(|id| roster.is_alive(*id));
@@ -157,11 +205,10 @@ impl CatchUp {
         if is_lost && std::mem::take(&mut pending.reports_loss) {
             self.lost_at = Some(now);
         }
-        // The remaining voters are too few to be sure, but any of them may still have the updates.
+        // The remaining voters are too few to be sure, but any of them may still have the updates, even a stale one.
         pending.is_reachable |= is_lost;
-        if !pending.is_reachable {
-            absence.restart_timeout(now);
-        } else if absence.has_timed_out(now) || is_lost && absence.unmerged(roster).is_empty() {
+        pending.has_later_term &= !is_lost;
+        if is_lost && absence.unmerged(roster).is_empty() {
             self.pending = None;
         }
     }
@@ -170,12 +217,6 @@ impl CatchUp {
     pub fn awaited(&self) -> Option<(&[MemberId], Mono)> {
         let pending = self.pending.as_ref().filter(|_| self.has_seen_update)?;
         (!pending.awaited.is_empty()).then_some((&pending.awaited, pending.unblocked_at))
-    }
-
-    /// Whether a new member must get its state from another member, because a copy of this member's state would
-    /// lack updates without knowing it.
-    pub fn has_better_source(&self) -> bool {
-        self.pending.as_ref().is_some_and(|pending| pending.is_reachable) || self.awaited().is_some()
     }
 
     /// The time since the last possible loss; `None` after an hour.
@@ -230,20 +271,20 @@ mod tests {
     #[test]
     fn a_cluster_without_updates_waits_for_nobody() {
         let mut catch_up = returned();
-        assert!(check(&mut catch_up, 1, &[2, 3], &[2]).is_empty() && !catch_up.has_better_source());
+        assert!(check(&mut catch_up, 1, &[2, 3], &[2]).is_empty());
         catch_up.record_update();
         assert_eq!(check(&mut catch_up, 1, &[2, 3], &[2]), [3]);
     }
 
     #[test]
-    fn the_timeout_runs_only_while_the_voters_are_reachable() {
-        let mut catch_up = returned();
-        check(&mut catch_up, 100, &[1, 2, 3], &[2]);
-        assert!(!catch_up.has_better_source(), "new members can join a minority");
-        check(&mut catch_up, 159, &[1, 2, 3], &[2, 3]);
-        assert!(catch_up.has_better_source());
-        check(&mut catch_up, 160, &[1, 2, 3], &[2, 3]);
-        assert!(!catch_up.has_better_source());
+    fn a_clock_that_is_set_back_does_not_prolong_the_absence() {
+        let now = Now { mono: Mono(0) + Duration::from_secs(5), wall: Wall(25_000) };
+        for (settled, is_stale) in [(20, true), (21, false)] {
+            let mut catch_up = returned();
+            catch_up.record_match(now, MemberId(3), Second(settled));
+            check(&mut catch_up, 5, &[1, 2, 3], &[2, 3]);
+            assert_eq!(catch_up.is_stale(), is_stale);
+        }
     }
 
     #[test]
@@ -253,9 +294,9 @@ mod tests {
         for (voters, awaited) in [(&[2, 3][..], &[3][..]), (&[2], &[])] {
             check(&mut catch_up, 1, voters, &[4, 2, 3]);
             catch_up.record_sender(MemberId(2), false, &term(voters));
-            catch_up.record_match(MemberId(2), LATER);
+            catch_up.record_match(RETURN, MemberId(2), LATER);
             assert_eq!(check(&mut catch_up, 2, voters, &[4, 2]), awaited);
-            assert!(catch_up.has_better_source());
+            assert!(catch_up.is_stale());
         }
     }
 
@@ -266,7 +307,7 @@ mod tests {
             catch_up.record_update();
             catch_up.record_sender(MemberId(4), is_complete, &term(&voters));
             assert_eq!(check(&mut catch_up, 1, &voters, &voters).is_empty(), is_complete);
-            catch_up.record_match(MemberId(4), LATER);
+            catch_up.record_match(RETURN, MemberId(4), LATER);
             assert_eq!(check(&mut catch_up, 2, &voters, &[2, 5]).is_empty(), is_complete);
             assert_eq!(catch_up.lost_at, None);
         }

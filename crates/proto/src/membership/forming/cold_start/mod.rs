@@ -38,6 +38,8 @@ use crate::time::{Mono, Now, Second};
 /// A waiting member reports its saved voter list at this interval. A voter that has saved a dead survivor checks
 /// as often whether that process is now known to have exited.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The longest interval between the comparisons of a member that cannot catch up, for example for lack of room.
+const COMPARISON_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// How many members a voter asks at a time for the directories of its survivors, whose names may have changed.
 const SURVIVOR_FANOUT: usize = 32;
 
@@ -122,9 +124,8 @@ impl ColdStart {
     pub fn record_absence(&mut self, now: Now, term: &Term) {
         match (&mut self.wait, &mut self.absence) {
             (Some(wait), _) => wait.forget_sources_if_running(),
-            (None, Some(absence)) => absence.extend(now),
-            (None, None) => {
-                self.absence = Some(Absence::new(now, term));
+            (None, absence) => {
+                absence.get_or_insert_with(|| Absence::new(now, term)).extend(now);
                 self.check_at = self.check_at.min(now.mono + CHECK_INTERVAL);
             }
         }
@@ -228,13 +229,13 @@ impl ColdStart {
 
     /// Records that this member's entries match those of `peer` in the snapshot of second `settled`. Whatever
     /// the clock skew, the snapshot has the writes of an absence that ended before the second `proven`.
-    pub fn record_match(&mut self, peer: MemberId, settled: Second, proven: Second) {
-        self.catch_up.record_match(peer, proven);
+    pub fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, proven: Second) {
+        self.catch_up.record_match(now, peer, proven);
         if let Some(wait) = &mut self.wait {
             wait.record_match(peer, if wait.is_running { proven } else { settled });
         }
         if let Some(absence) = &mut self.absence {
-            absence.record_match(peer, proven);
+            absence.record_match(now, peer, proven);
         }
     }
 
@@ -326,9 +327,10 @@ impl ColdStart {
             });
         }
         self.check_at = now + CHECK_INTERVAL;
-        self.absence.take_if(|absence| absence.is_over(now, roster));
+        self.absence.take_if(|absence| absence.is_over(roster));
         if let Some(absence) = &self.absence {
             self.derived_from = Some(inputs(term, roster));
+            self.check_at = now + (absence.age(now) / 32).clamp(CHECK_INTERVAL, COMPARISON_INTERVAL_MAX);
             // Compare with one voter at a time, because half of a large cluster may be returning.
             let voters = absence.unmerged(roster);
             self.next_asked += 1;

@@ -137,7 +137,7 @@ impl Hosts {
         assert!(state.deadline(term, true, roster) > now.mono, "the timer would spin");
         for peer in contacts.iter().flat_map(|contacts| &contacts.unmerged) {
             if roster.is_live(*peer) && !self.entries_differ {
-                state.record_match(*peer, now.wall.second(), now.wall.second());
+                state.record_match(now, *peer, now.wall.second(), now.wall.second());
             }
         }
         let me = roster.me();

@@ -290,7 +290,7 @@ impl Join {
         }
     }
 
-    /// Whether the peer `id` has reported that it is synced, but may lack entries.
+    /// Whether the peer `id` has reported that it rejected entries because of its limits.
     pub(super) fn is_peer_partial(&self, id: MemberId) -> bool {
         self.readiness.peers.sources.is_partial(id)
     }

@@ -18,7 +18,7 @@ const UNKNOWN_SOURCE_WAIT: Duration = Duration::from_secs(10);
 enum ReportedSyncStatus {
     Nothing,
     Unsynced,
-    /// Synced, but has since rejected entries because of its limits, or may have missed updates.
+    /// Synced, but has since rejected entries because of its limits.
     Partial,
     Synced,
 }
