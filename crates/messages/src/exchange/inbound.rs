@@ -301,6 +301,11 @@ impl InboundRequests {
             let status = if is_leaving { status::LEFT } else { status::BUSY };
             self.cache_reply(now, request, Reply { status, load: 0, payload: Arc::default() });
             self.send_reply(now, common, reliable, request);
+            if is_leaving && !is_reliable {
+                // The stream to a blocked caller can stay full until this member has exited.
+                let plain = RequestEnvelope { kind: ANSWER + status, number, topic: "", payload: &[] };
+                send_copy_by_datagram(now, (common, reliable), from, &plain);
+            }
             return None;
         }
         self.running.insert(ticket, request);
@@ -430,11 +435,23 @@ impl InboundRequests {
         let (topic, payload, until) = (REQUEST_TOPIC.to_owned(), Arc::from(ms), now + ANSWER_TTL);
         common.push_action(Action::Direct(Direct { to, kind, number, topic, payload, until }));
         let is_reliable = requester.requests.get(&number).is_some_and(|entry| entry.is_reliable);
-        // Leave room for the answers, and for the messages of running responders.
-        if is_reliable && reliable.len() < IN_FLIGHT_MESSAGES_MAX / 4 {
+        if is_reliable {
             let plain = RequestEnvelope { kind, number, topic: "", payload: &ms };
-            send_reliably(now, (common, reliable), to, &plain, MessagePurpose::Notice);
+            send_copy_by_datagram(now, (common, reliable), to, &plain);
         }
+    }
+}
+
+/// Repeats a leaving member's notice or rejection as a reliable message, which does not delay the leave.
+fn send_copy_by_datagram(
+    now: Mono,
+    (common, reliable): (&mut SharedState, &mut ReliableChannel),
+    to: MemberId,
+    envelope: &RequestEnvelope<'_>,
+) {
+    // Leave room for the answers, and for the messages of running responders.
+    if reliable.len() < IN_FLIGHT_MESSAGES_MAX / 4 {
+        send_reliably(now, (common, reliable), to, envelope, MessagePurpose::Notice);
     }
 }
 

@@ -143,6 +143,21 @@ fn rejected_or_settled_request_never_runs() {
     assert_eq!(b.metrics().requests_received, 1);
 }
 
+#[test]
+fn a_leaving_member_rejects_a_request_even_if_its_stream_delivers_nothing() {
+    let (mut a, mut b, now) = (numbered(1), numbered(2), Mono(0));
+    let number = request(&mut a, now, 2, SECOND * 10);
+    b.leave(now, SECOND);
+    assert_eq!(receive_request(&mut b, now, number), None);
+    assert!(!b.is_busy());
+    while let Some(action) = b.poll() {
+        if let Action::Send { message, .. } = action {
+            a.handle_engine(now, FromEngine::Received { from: MemberId(2), name: Arc::from("b"), message });
+        }
+    }
+    assert!(!a.outbound.waits_for(MemberId(2)));
+}
+
 /// Two instances with the same name pick the same random range of request numbers.
 #[test]
 fn request_numbers_can_be_reused_after_the_requester_expires() {
