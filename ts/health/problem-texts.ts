@@ -232,7 +232,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `Reconnect ${member}, or start it with its storage directory. If it is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
   ],
   'updates-lost': ({ facts }) => [
-    `this member may have missed writes and updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))}: the voters exited while it was paused or unreachable, and it cannot tell whether they wrote anything in that time`,
+    `this member may have missed writes and updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))}: the voters exited while it or the member that it copied was paused or unreachable, and it cannot tell whether they wrote anything in that time`,
     'Check the data that locks and `update` protect. With `storage` on all members, updates wait for the exited voters instead, once the cluster has run an update.',
   ],
   'update-value-missing': ({ facts }) => [

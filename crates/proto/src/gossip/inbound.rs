@@ -475,7 +475,9 @@ impl Gossip {
             self.index.handle_equal();
         }
         if flags.entries != Compared::Not {
-            self.record_state_source(sender);
+            if sender.is_complete {
+                self.record_state_source(sender);
+            }
             self.join.record_comparable();
             self.store.keep_history_for(now, settled);
         }

@@ -27,17 +27,17 @@ impl Gossip {
             self.health.heal.record_voter_match(moment);
             self.report_catch_up();
         }
-        let is_full = self.health.capacity.lacks_entries();
+        let lacks_entries = self.health.capacity.lacks_entries();
         // The lead is unknown once the fast member has exited. Only the peer knows its newest write at this member's
         // return, and it acknowledges no earlier snapshot.
         let proven = match how {
             Matched::Ack => moment.local,
-            // A session also finishes if the missed updates did not fit.
-            Matched::Session if is_full => Second(0),
+            // A session also finishes if the missed values exceed this member's limit.
+            Matched::Session if lacks_entries => Second(0),
             Matched::Beat | Matched::Session => settled.minus(CLOCK_AHEAD_MAX.as_secs() as u32),
         };
         self.forming.record_match(now, peer, moment.local, proven);
-        if how != Matched::Session || !is_full {
+        if how != Matched::Session || !lacks_entries {
             for voter in self.forming.cold_start.catch_up.take_comparisons(now, moment.local, &self.roster) {
                 self.detector.confirm(now, voter);
             }

@@ -142,7 +142,7 @@ impl Gossip {
             let (catch_up, is_stale) =
                 (&mut self.forming.cold_start.catch_up, header.flags & HEADER_STALE != 0);
             if let Some(term) = self.locking.locks.term() {
-                catch_up.record_sender(header.sender, is_synced && !is_stale, term);
+                catch_up.record_sender(header.sender, is_synced && !is_stale, is_partial, term);
             }
             self.locking.locks.set_stale(at, header.sender, is_stale && catch_up.has_seen_update());
             self.forming.record_objection(header.sender, header.flags & HEADER_OBJECTS != 0);

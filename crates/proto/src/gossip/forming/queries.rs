@@ -133,12 +133,8 @@ impl Gossip {
             ));
         }
         let merging = "updates wait until the members have merged their stored data";
-        self.describe_missing_quorum().or_else(|| self.awaits_voters().then(|| merging.to_owned())).or_else(
-            || {
-                let stale =
-                    "updates wait until a voter has caught up after an outage; check health() on the voters";
-                self.needs_voucher().then(|| stale.to_owned())
-            },
-        )
+        let stale = "updates wait until a voter has caught up after an outage; check health() on the voters";
+        let wait = self.awaits_voters().then_some(merging).or(self.needs_voucher().then_some(stale));
+        self.describe_missing_quorum().or_else(|| wait.map(str::to_owned))
     }
 }

@@ -153,8 +153,10 @@ fn assert_stays_stale(deployment: &mut Deployment, stale: usize, time: Duration)
 #[test]
 fn a_new_voter_confirms_no_snapshot_from_before_the_update() {
     let (mut deployment, hosts) = one_current_survivor(1, 3, Duration::ZERO);
-    deployment.users.world.start(hosts[0], &[hosts[1]]);
-    assert_stays_stale(&mut deployment, hosts[2], SECOND * 8);
+    deployment.users.world.start(hosts[0], &[hosts[2]]);
+    deployment.users.run_for(SECOND);
+    assert!(deployment.users.has_all(hosts[0]));
+    assert_stays_stale(&mut deployment, hosts[2], SECOND * 7);
 }
 
 #[test]
@@ -171,6 +173,25 @@ fn a_voter_that_only_suspected_the_stale_one_confirms_no_snapshot_from_before_th
     deployment.stop(writer, false);
     deployment.users.world.resume(stale);
     assert_stays_stale(&mut deployment, stale, SECOND * 10);
+}
+
+#[test]
+fn a_voter_stays_stale_if_a_missed_value_exceeds_its_limit() {
+    let mut deployment = Deployment::start_all(Users::new(1, 2, 0, Config::lan()), 1, 1);
+    deployment.users.world.config.limits.value_bytes_max = 64;
+    deployment.start(1);
+    deployment.users.run_for(SECOND * 5);
+    miss_an_update(&mut deployment, 0, &[1], Fault::Partition);
+    let set = deployment
+        .users
+        .world
+        .command(0, |gossip, now| gossip.set(now, b"large", [0; 65].into(), None).is_ok());
+    assert_eq!(set, Some(true));
+    end_faults(&mut deployment, &[]);
+    deployment.users.run_for(SECOND * 150);
+    deployment.stop(0, false);
+    deployment.users.run_for(SECOND * 10);
+    assert!(reports_loss(&deployment, 1));
 }
 
 #[test]

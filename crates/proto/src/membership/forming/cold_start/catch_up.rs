@@ -4,7 +4,7 @@
 //! (`L27`). Where they cannot, updates also need a quorum of the voters from the absence, or a current voter that is
 //! not stale. If those have exited, and no directory can be awaited, this member reports a possible loss.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearsay_locks::types::Term;
@@ -35,7 +35,8 @@ struct Pending {
     /// Whether `absence` has a replaced or inherited term, whose quorums need not have the updates.
     has_later_term: bool,
     /// The voters of later terms whose last datagram said that they are synced and not stale.
-    vouchers: BTreeSet<MemberId>,
+    /// The value is false for one that lacks entries for another reason, so that a match with it proves nothing.
+    vouchers: BTreeMap<MemberId, bool>,
     /// False if directories can be awaited instead, or if the loss is known already.
     reports_loss: bool,
     /// Whether the missed updates were on members that respond, at the last check.
@@ -63,7 +64,7 @@ impl CatchUp {
             Box::new(Pending {
                 absence: Absence::new(now, term),
                 has_later_term: false,
-                vouchers: BTreeSet::new(),
+                vouchers: BTreeMap::new(),
                 reports_loss,
                 is_reachable: true,
                 awaited: Vec::new(),
@@ -84,14 +85,15 @@ impl CatchUp {
         if !std::mem::take(&mut self.has_stale_source) {
             return;
         }
+        let is_voter = term.voters.contains(&roster.my_id());
+        if is_voter && self.pending.is_none() {
+            // This member got its vote while unsynced, for lack of a better one, so no voter may ever vouch for it.
+            self.lost_at = Some(now.mono);
+        }
         self.record_absence(now, term, true);
         if let Some(pending) = &mut self.pending {
             // The peer's absence may have begun in an earlier term.
-            pending.has_later_term |= !term.voters.contains(&roster.my_id());
-            if pending.absence.is_over(roster) {
-                // The last voter has handed over to this member, so no peer can confirm its state.
-                self.lost_at = Some(now.mono);
-            }
+            pending.has_later_term |= !is_voter;
         }
     }
 
@@ -104,7 +106,7 @@ impl CatchUp {
     /// it reaches the members that have the updates, but this member cannot tell whether its round includes them.
     pub fn needs_voucher(&self, roster: &Roster) -> bool {
         self.pending.as_ref().is_some_and(|pending| {
-            pending.has_later_term && !pending.vouchers.iter().any(|id| roster.is_alive(*id))
+            pending.has_later_term && !pending.vouchers.keys().any(|id| roster.is_alive(*id))
         })
     }
 
@@ -119,18 +121,19 @@ impl CatchUp {
 
     /// Records whether a peer says that it has all updates. Before the `term` changes, a quorum is better evidence,
     /// because the peer may not have noticed its own absence.
-    pub fn record_sender(&mut self, id: MemberId, is_up_to_date: bool, term: &Term) {
+    pub fn record_sender(&mut self, id: MemberId, is_up_to_date: bool, is_partial: bool, term: &Term) {
         let Some(pending) = &mut self.pending else { return };
         if is_up_to_date && pending.is_later_voter(id, term) {
-            pending.vouchers.insert(id);
+            pending.vouchers.insert(id, !is_partial);
         } else {
             pending.vouchers.remove(&id);
         }
     }
 
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second) {
-        self.pending
-            .take_if(|pending| pending.vouchers.contains(&peer) && pending.absence.precedes(now, settled));
+        self.pending.take_if(|pending| {
+            pending.vouchers.get(&peer) == Some(&true) && pending.absence.precedes(now, settled)
+        });
         if let Some(pending) = self.pending.as_mut().filter(|pending| !pending.has_later_term) {
             pending.absence.record_match(now, peer, settled);
         }
@@ -146,8 +149,9 @@ impl CatchUp {
             return Vec::new();
         };
         pending.compared = settled;
-        let voucher = pending.vouchers.iter().find(|id| roster.is_alive(**id));
-        voucher.map_or_else(|| pending.absence.unmerged(roster), |id| vec![*id])
+        let voucher =
+            pending.vouchers.iter().find(|(id, is_complete)| **is_complete && roster.is_alive(**id));
+        voucher.map_or_else(|| pending.absence.unmerged(roster), |(id, _)| vec![*id])
     }
 
     /// Records that an operator has removed the member `id`, and so knows of the loss.
@@ -158,7 +162,7 @@ impl CatchUp {
     }
 
     pub(super) fn give_up_all(&mut self) {
-        self.pending = None;
+        (self.pending, self.has_stale_source) = (None, false);
     }
 
     /// Whether the member table has changed since the last call.
@@ -187,10 +191,10 @@ impl CatchUp {
             absence.replace_term(term);
             pending.has_later_term = true;
         }
-        pending.vouchers.retain(|id| still_votes(*id) || absence.term.voters.contains(id));
+        pending.vouchers.retain(|id, _| still_votes(*id) || absence.term.voters.contains(id));
         // A suspect does not count, because a round that this member answers now may finish after its death.
         pending.is_reachable = absence.is_covered_by(|id| roster.is_alive(id))
-            || pending.vouchers.iter().any(|id| roster.is_alive(*id));
+            || pending.vouchers.keys().any(|id| roster.is_alive(*id));
         let is_exposed = !pending.is_reachable && absence.term != *term;
         let is_awaited = |id: &MemberId| {
             is_exposed && !roster.is_alive(*id) && (roster.is_live(*id) || is_same_group && may_return(*id))
@@ -249,8 +253,8 @@ mod tests {
         catch_up
     }
 
-    /// Runs a check on the first of the `alive` members, and returns whom it waits for. Only member 1 has exited.
-    fn check(catch_up: &mut CatchUp, secs: u64, voters: &[u64], alive: &[u64]) -> Vec<u64> {
+    /// The member table of the first of the `alive` members.
+    fn roster(alive: &[u64]) -> Roster {
         let member = |id: u64| {
             let profile = Arc::new(Profile {
                 name: format!("m{id}").into(),
@@ -264,6 +268,12 @@ mod tests {
         };
         let mut roster = Roster::new(RecordHasher::new("test"), member(alive[0]), 7, 64, REPORT_TTL);
         alive[1..].iter().for_each(|id| _ = roster.merge(RETURN, &member(*id)));
+        roster
+    }
+
+    /// Runs a check on the first of the `alive` members, and returns whom it waits for. Only member 1 has exited.
+    fn check(catch_up: &mut CatchUp, secs: u64, voters: &[u64], alive: &[u64]) -> Vec<u64> {
+        let roster = roster(alive);
         catch_up.check(Mono(0) + Duration::from_secs(secs), Some(&term(voters)), &roster, |id| id.0 != 1);
         catch_up.awaited().map_or(Vec::new(), |(ids, _)| ids.iter().map(|id| id.0).collect())
     }
@@ -274,6 +284,16 @@ mod tests {
         assert!(check(&mut catch_up, 1, &[2, 3], &[2]).is_empty());
         catch_up.record_update();
         assert_eq!(check(&mut catch_up, 1, &[2, 3], &[2]), [3]);
+    }
+
+    #[test]
+    fn a_copy_of_a_stale_member_awaits_a_voucher_or_reports_a_possible_loss() {
+        for (voters, is_voter) in [(&[2][..], false), (&[4], true), (&[2, 4], true)] {
+            let (mut catch_up, roster) = (CatchUp::default(), roster(&[4, 2]));
+            catch_up.record_stale_source();
+            catch_up.inherit_absence(RETURN, &term(voters), &roster);
+            assert_eq!((catch_up.needs_voucher(&roster), catch_up.lost_at.is_some()), (!is_voter, is_voter));
+        }
     }
 
     #[test]
@@ -293,7 +313,7 @@ mod tests {
         catch_up.record_update();
         for (voters, awaited) in [(&[2, 3][..], &[3][..]), (&[2], &[])] {
             check(&mut catch_up, 1, voters, &[4, 2, 3]);
-            catch_up.record_sender(MemberId(2), false, &term(voters));
+            catch_up.record_sender(MemberId(2), false, false, &term(voters));
             catch_up.record_match(RETURN, MemberId(2), LATER);
             assert_eq!(check(&mut catch_up, 2, voters, &[4, 2]), awaited);
             assert!(catch_up.is_stale());
@@ -302,13 +322,13 @@ mod tests {
 
     #[test]
     fn only_a_complete_voter_stands_in_for_the_earlier_voters() {
-        for is_complete in [false, true] {
+        for (is_up_to_date, is_partial) in [(false, false), (true, true), (true, false)] {
             let (mut catch_up, voters) = (returned(), [2, 4, 5]);
             catch_up.record_update();
-            catch_up.record_sender(MemberId(4), is_complete, &term(&voters));
-            assert_eq!(check(&mut catch_up, 1, &voters, &voters).is_empty(), is_complete);
+            catch_up.record_sender(MemberId(4), is_up_to_date, is_partial, &term(&voters));
+            assert_eq!(check(&mut catch_up, 1, &voters, &voters).is_empty(), is_up_to_date);
             catch_up.record_match(RETURN, MemberId(4), LATER);
-            assert_eq!(check(&mut catch_up, 2, &voters, &[2, 5]).is_empty(), is_complete);
+            assert_eq!(check(&mut catch_up, 2, &voters, &[2, 5]).is_empty(), is_up_to_date && !is_partial);
             assert_eq!(catch_up.lost_at, None);
         }
     }
