@@ -91,6 +91,14 @@ pub struct Now {
     pub wall: Wall,
 }
 
+impl Now {
+    /// The wall-clock time of the `earlier` reading, moved back if the wall clock has been set back since.
+    pub fn wall_at(self, earlier: Now) -> Wall {
+        let passed_ms = self.mono.since(earlier.mono).as_millis() as u64;
+        earlier.wall.min(Wall(self.wall.0.saturating_sub(passed_ms)))
+    }
+}
+
 /// A timestamp of a hybrid logical clock (Kulkarni et al. 2014, "Logical Physical Clocks"): 48 bits of
 /// wall-clock milliseconds and a counter of 16 bits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]

@@ -218,7 +218,7 @@ impl Gossip {
             Message::Cluster(Cluster { refused: true, .. }) => self.join.handle_refused(now, from.address),
             // All remaining messages are accepted only from known members.
             _ if self.roster.liveness(from.id).is_none() => {}
-            // The round repeats its request.
+            // This answer to an update's read may be outdated. The round asks again (`U13`).
             Message::Reserved { .. } if self.needs_voucher() => {}
             Message::Beat(beat) => self.handle_beat(now, from, &beat),
             Message::Ack { seq, flags, origin } => self.handle_ack(now, from, seq, &flags, origin),
@@ -475,6 +475,7 @@ impl Gossip {
             self.index.handle_equal();
         }
         if flags.entries != Compared::Not {
+            // A full peer can stay stale for long, but its match alone makes no member synced.
             if sender.is_complete {
                 self.record_state_source(sender);
             }

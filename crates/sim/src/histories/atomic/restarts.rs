@@ -54,10 +54,7 @@ impl Deployment {
 
     /// Calls `update` on a host and runs for this time. Returns whether a call has resolved meanwhile.
     pub fn update(&mut self, host: usize, time: Duration) -> bool {
-        let before = self.users.figures.of("resolved");
-        self.users.call(host, 0, Kind::Change);
-        self.users.run_for(time);
-        self.users.figures.of("resolved") > before
+        self.users.update(host, 0, time)
     }
 
     /// Calls `update` on any running member, and runs for a random time up to this many milliseconds.

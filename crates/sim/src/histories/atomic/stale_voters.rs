@@ -6,7 +6,7 @@ use hearsay_proto::Config;
 
 use super::absences::{Fault, SECOND, awaited, coordinator_first, end_faults, miss_an_update};
 use super::restarts::Deployment;
-use super::users::{Kind, Users};
+use super::users::Users;
 
 /// Three voters, of which one has exited. The new coordinator lacks an update, and is a quorum by itself.
 /// It was elected because the other voter had been absent too.
@@ -64,12 +64,9 @@ impl Failover {
     }
 }
 
-/// Like [`Deployment::update`], for a key without older versions, whose repair would also deliver the newest one.
+/// Updates a key without older versions. The repair of an older version would also deliver the newest one.
 fn update(users: &mut Users, host: usize, time: Duration) -> bool {
-    let before = users.figures.of("resolved");
-    users.call(host, 1, Kind::Change);
-    users.run_for(time);
-    users.figures.of("resolved") > before
+    users.update(host, 1, time)
 }
 
 fn reports_loss(deployment: &Deployment, host: usize) -> bool {
@@ -163,6 +160,7 @@ fn a_new_voter_confirms_no_snapshot_from_before_the_update() {
 fn a_voter_that_only_suspected_the_stale_one_confirms_no_snapshot_from_before_the_update() {
     let mut deployment = Deployment::start_all(Users::new(1, 3, 0, Config::lan()), 2, 2);
     let [writer, stale] = coordinator_first(&deployment, 2)[..] else { unreachable!() };
+    // The third voter is slower to declare a death, which prolongs the brief state that this test needs.
     deployment.users.world.config.detector.patience *= 4;
     deployment.start(2);
     deployment.users.run_for(SECOND * 5);

@@ -219,6 +219,14 @@ impl Users {
         self.calls.entry(number).and_modify(|call| call.at = self.world.now + by);
     }
 
+    /// Calls `update` for a key and runs for this time. Returns whether a call has resolved meanwhile.
+    pub fn update(&mut self, host: usize, key: usize, time: Duration) -> bool {
+        let before = self.figures.of("resolved");
+        self.call(host, key, Kind::Change);
+        self.run_for(time);
+        self.figures.of("resolved") > before
+    }
+
     pub fn run_for(&mut self, time: Duration) {
         self.run_to(self.world.now + time, None);
     }

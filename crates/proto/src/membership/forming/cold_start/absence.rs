@@ -10,7 +10,7 @@ use hearsay_locks::types::Term;
 
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
-use crate::time::{Mono, Now, Second, Wall};
+use crate::time::{Mono, Now, Second};
 
 #[cfg_attr(feature = "explore", derive(Clone))]
 pub(super) struct Absence {
@@ -47,8 +47,7 @@ impl Absence {
 
     /// Whether the absence had ended before the second `settled`. Its end moves back if the wall clock is set back.
     pub fn precedes(&self, now: Now, settled: Second) -> bool {
-        let passed_ms = self.age(now.mono).as_millis() as u64;
-        self.until.wall.min(Wall(now.wall.0.saturating_sub(passed_ms))).second() < settled
+        now.wall_at(self.until).second() < settled
     }
 
     pub fn record_match(&mut self, now: Now, peer: MemberId, settled: Second) {

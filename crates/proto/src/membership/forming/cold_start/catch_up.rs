@@ -87,7 +87,7 @@ impl CatchUp {
         }
         let is_voter = term.voters.contains(&roster.my_id());
         if is_voter && self.pending.is_none() {
-            // This member got its vote while unsynced, for lack of a better one, so no voter may ever vouch for it.
+            // An unsynced member gets a vote only as a last resort, so an up-to-date voter is unlikely to exist.
             self.lost_at = Some(now.mono);
         }
         self.record_absence(now, term, true);

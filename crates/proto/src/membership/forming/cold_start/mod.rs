@@ -330,6 +330,7 @@ impl ColdStart {
         self.absence.take_if(|absence| absence.is_over(roster));
         if let Some(absence) = &self.absence {
             self.derived_from = Some(inputs(term, roster));
+            // Back off from 16 s on, when an ordinary catch-up has finished.
             self.check_at = now + (absence.age(now) / 32).clamp(CHECK_INTERVAL, COMPARISON_INTERVAL_MAX);
             // Compare with one voter at a time, because half of a large cluster may be returning.
             let voters = absence.unmerged(roster);

@@ -15,7 +15,7 @@ use crate::shared::join_status::JoinStatus;
 use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::shared::wire::Compared;
-use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, Second, Stamp, Wall};
+use crate::time::{CLOCK_AHEAD_MAX, Mono, Now, Second, Stamp};
 use peers::PeerSyncStatus;
 
 /// A member that has joined but still lacks the full state downloads all entries again at this interval.
@@ -103,8 +103,7 @@ impl Readiness {
     /// The time of the oldest snapshot in which matching a peer proves that this member's state is complete.
     /// Moves back if the wall clock is set back.
     fn earliest_conclusive_snapshot(&self, now: Now) -> Second {
-        let passed_ms = now.mono.since(self.incomplete_at.mono).as_millis() as u64;
-        self.incomplete_at.wall.min(Wall(now.wall.0.saturating_sub(passed_ms))).second()
+        now.wall_at(self.incomplete_at).second()
     }
 
     /// Marks this member as synced without emitting an event, for simulations.
