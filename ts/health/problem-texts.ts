@@ -227,10 +227,16 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `deleted keys may have returned in a merge: this member cannot check ${facts.values} of the old values that it accepted`,
     'Check the keys that were deleted while the members were apart, and delete them again.',
   ],
-  'updates-waiting': ({ member, facts }) => [
-    `updates have waited ${formatDuration(facts.waitedMs)} for ${member}, which may have newer values`,
-    `Reconnect ${member}, or start it with its storage directory. If it is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
-  ],
+  'updates-waiting': ({ member, facts }) =>
+    !member
+      ? [
+          'updates wait until a voter has caught up after an outage',
+          'Check health() on the voters. They may be full, or wait for a missing member.',
+        ]
+      : [
+          `updates have waited ${formatDuration(facts.waitedMs)} for ${member}, which may have newer values`,
+          `Reconnect ${member}, or start it with its storage directory. If it is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
+        ],
   'updates-lost': ({ facts }) => [
     `this member may have missed writes and updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))}: the voters exited while it or the member that it copied was paused or unreachable, and it cannot tell whether they wrote anything in that time`,
     'Check the data that locks and `update` protect. With `storage` on all members, updates wait for the exited voters instead, once the cluster has run an update.',

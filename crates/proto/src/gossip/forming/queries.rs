@@ -115,6 +115,16 @@ impl Gossip {
         directories.or(processes).filter(|_| self.awaits_voters())
     }
 
+    /// How long this member has been stale, if its updates wait because all voters that it reaches are stale too.
+    /// `None` if it has seen no update, or if there is no quorum.
+    pub fn awaited_catch_up(&self, now: Now) -> Option<Duration> {
+        let catch_up = &self.forming.cold_start.catch_up;
+        let waits = self.needs_voucher()
+            && catch_up.has_seen_update()
+            && self.locks_state().is_some_and(|state| state.can_decide);
+        catch_up.stale_for(now.mono).filter(|_| waits)
+    }
+
     /// The time since updates resumed without voters that may have had newer values, and had no storage. `None`
     /// after an hour.
     pub fn updates_lost(&self, now: Now) -> Option<Duration> {

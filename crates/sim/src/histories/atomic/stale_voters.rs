@@ -239,6 +239,23 @@ fn a_new_member_becomes_synced_from_a_waiting_voter_but_does_not_end_the_wait() 
 }
 
 #[test]
+fn a_new_member_reports_that_its_updates_wait_for_a_stale_voter() {
+    let mut failover = Failover::new(&Config::lan(), false, SECOND * 2);
+    failover.cut_off_current();
+    let Failover { mut deployment, exited, .. } = failover;
+    let waited =
+        |users: &Users| users.world.gossip(exited).unwrap().awaited_catch_up(users.world.clock(exited));
+    deployment.start(exited);
+    deployment.users.run_for(SECOND * 30);
+    assert_eq!(waited(&deployment.users), None, "it has seen no update");
+    assert!(!update(&mut deployment.users, exited, SECOND * 15));
+    assert!(waited(&deployment.users) >= Some(SECOND * 15));
+    end_faults(&mut deployment, &[]);
+    deployment.users.run_for(SECOND * 20);
+    assert_eq!(waited(&deployment.users), None);
+}
+
+#[test]
 fn a_new_member_reports_the_loss_if_the_waiting_voter_exits() {
     let mut failover = Failover::new(&Config::lan(), false, SECOND * 2);
     failover.cut_off_current();

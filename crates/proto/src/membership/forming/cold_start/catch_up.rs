@@ -110,6 +110,11 @@ impl CatchUp {
         })
     }
 
+    /// The time since this member returned or copied a stale peer; `None` once it has caught up.
+    pub fn stale_for(&self, now: Mono) -> Option<Duration> {
+        self.pending.as_ref().map(|pending| pending.absence.age(now))
+    }
+
     /// Whether this member knows that the cluster uses updates.
     pub fn has_seen_update(&self) -> bool {
         self.has_seen_update
