@@ -1,6 +1,6 @@
 // `npm run test:package -- beside [npm pnpm yarn]`: installs the packed library with each package manager, together with the previous and the present
 // major version of every library that an integration is for. The core must work there, and each integration must work or say which versions
-// it supports. With npm, the declarations must compile too.
+// it supports. The declarations must compile too.
 // Downloads from npm. One line per case; the last is `N passed, N failed`. Needs `npm run build` first.
 import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,7 +9,8 @@ import { choose, must, ROOT, run, tally, temporary, tools } from '../../scripts/
 const npx = (name, ...rest) => [...tools.npm, 'exec', '--yes', '--package', name, '--', ...rest]
 const MANAGERS = {
   npm: [...tools.npm, 'install', '--no-audit', '--no-fund'],
-  pnpm: npx('pnpm@10', 'pnpm', 'install', '--ignore-scripts'),
+  // Without hoisting, pnpm gives a package only the peers that it declares and the project's own dependencies.
+  pnpm: npx('pnpm@10', 'pnpm', 'install', '--ignore-scripts', '--config.hoist=false'),
   yarn: npx('yarn@1', 'yarn', 'install', '--ignore-scripts', '--non-interactive'),
 }
 
@@ -128,6 +129,11 @@ console.log('the core works')
 process.exit()
 `
 
+const LOAD_ALL = `for (const entry of Object.keys(require('hearsay/package.json').exports)) {
+  require('hearsay' + entry.slice(1))
+  if (entry !== './package.json') setImmediate(() => import('hearsay' + entry.slice(1)))
+}`
+
 /** What the compiler says of the declarations of the library, but for the entries `left`. */
 async function typeErrors(project, left) {
   const entries = Object.keys(JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).exports)
@@ -139,7 +145,7 @@ async function typeErrors(project, left) {
   const line = [...tools.tsc, ...flags.split(' '), '--typeRoots', typeRoots, 'types.mts']
   const { output } = await run(line, { quiet: true, cwd: project })
   // Other packages may have errors of their own.
-  return output.split('\n').filter((text) => /^(node_modules\/hearsay\/|types\.mts)/.test(text))
+  return output.split('\n').filter((text) => /^(\S*node_modules\/hearsay\/|types\.mts|error)/.test(text))
 }
 
 const managers = choose(process.argv.slice(2).join() || undefined, Object.keys(MANAGERS))
@@ -185,9 +191,11 @@ for (const manager of managers) {
     const ok = installed.code === 0 && missing.length === 0
     const output = installed.code === 0 ? ran.output : installed.output
     say(ok, `${manager}, ${which}${ok ? '' : `: ${missing.join('; ')}\n${output}`}`)
-    if (manager !== 'npm') continue
     const errors = await typeErrors(project, which === 'previous' ? UNTYPED : [])
-    say(errors.length === 0, [`types, ${which}`, ...errors].join('\n'))
+    say(errors.length === 0, [`${manager}, types, ${which}`, ...errors].join('\n'))
+    if (which === 'previous') continue
+    const loaded = await run([process.execPath, '--eval', LOAD_ALL], { quiet: true, cwd: project })
+    say(loaded.code === 0, `${manager}, every entry point loads\n${loaded.output}`.trim())
   }
 }
 end()

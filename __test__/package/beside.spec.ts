@@ -1,38 +1,58 @@
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { must, tools } from '../../scripts/build/tools.mjs'
+import { must, ROOT, run, tools } from '../../scripts/build/tools.mjs'
 
-const root = new URL('../../', import.meta.url)
-const manifest = JSON.parse(readFileSync(new URL('package.json', root), 'utf8'))
-/** npm decides by the manifests alone, so packages of nothing else stand for the libraries. */
-test('it installs beside every version of the libraries that its entries serve, and runs no script', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'hearsay-beside-'))
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }))
-  const npm = (cwd: string, ...line: string[]) =>
-    must([...tools.npm, ...line, '--offline', '--no-audit', '--no-fund'], { cwd })
+const manifest = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8'))
+const directory = mkdtempSync(join(tmpdir(), 'hearsay-beside-'))
 
-  const library = join(folder, 'library')
-  mkdirSync(library)
-  cpSync(new URL('package.json', root), join(library, 'package.json'))
-  await npm(library, 'pack', '--ignore-scripts')
-  const packed = `file:${join(library, `hearsay-${manifest.version}.tgz`)}`
+test.before(async () => {
+  // npm resolves by the manifest alone.
+  cpSync(join(ROOT, 'package.json'), join(directory, 'package.json'))
+  await must([...tools.npm, 'pack', '--ignore-scripts'], { cwd: directory })
+})
+test.after.always(() => rmSync(directory, { recursive: true, force: true }))
 
-  for (const version of ['0.1.0', '99.0.0-rc.1']) {
-    const project = join(folder, `project-${version}`)
-    const dependencies: Record<string, string> = { hearsay: packed }
-    for (const name of Object.keys(manifest.peerDependencies)) {
-      const other = join(folder, version, name)
-      mkdirSync(other, { recursive: true })
-      writeFileSync(join(other, 'package.json'), JSON.stringify({ name, version }))
-      dependencies[name] = `file:${other}`
-    }
-    mkdirSync(project)
-    writeFileSync(join(project, 'package.json'), JSON.stringify({ private: true, dependencies }))
-    await t.notThrowsAsync(npm(project, 'install', '--install-links'))
-    const { scripts } = JSON.parse(readFileSync(join(project, 'node_modules/hearsay/package.json'), 'utf8'))
-    // `prepare` runs only in a clone and for a git URL.
-    for (const name of ['preinstall', 'install', 'postinstall']) t.false(name in scripts, name)
-  }
+/**
+ * npm resolves everything in `peerDependencies`, even if it is optional, and then the peers of those packages. These
+ * projects conflict with the peers of better-auth, of the latest NestJS and of graphql-subscriptions.
+ */
+const PROJECTS = {
+  'Vitest 3': { vitest: '3.2.4', '@types/node': '20.19.43' },
+  'NestJS 10': { '@nestjs/testing': '10.4.22' },
+  'GraphQL 14': { 'express-graphql': '0.9.0' },
+}
+
+for (const [name, packages] of Object.entries(PROJECTS)) {
+  test(`npm resolves it beside ${name} from the registry`, async (t) => {
+    t.timeout(600_000)
+    const cwd = join(directory, name)
+    mkdirSync(cwd)
+    const dependencies = { ...packages, hearsay: `file:../hearsay-${manifest.version}.tgz` }
+    writeFileSync(join(cwd, 'package.json'), JSON.stringify({ private: true, dependencies }))
+    const flags = ['--package-lock-only', '--prefer-offline', '--no-legacy-peer-deps', '--no-audit']
+    const { code, output } = await run([...tools.npm, 'install', ...flags], { cwd, quiet: true })
+    t.is(code, 0, output)
+    t.notRegex(output, /ERESOLVE/)
+    const lock = JSON.parse(readFileSync(join(cwd, 'package-lock.json'), 'utf8'))
+    t.like(lock.packages['node_modules/hearsay'], { version: manifest.version, hasInstallScript: undefined })
+  })
+}
+
+test('the optional peers are exactly the packages that the code and its types import', (t) => {
+  const imported = readdirSync(join(ROOT, 'dist'), { recursive: true, encoding: 'utf8' })
+    .filter((file) => /\.(cjs|d\.cts)$/.test(file))
+    .map((file) => readFileSync(join(ROOT, 'dist', file), 'utf8').replace(/^\s*\/?\*.*/gm, ''))
+    .flatMap(
+      (code) =>
+        code.match(/(?<=(^(im|ex)port .* from |\b(require|import)\()['"])(@[\w-]+\/)?\w[\w.-]*(?=['"/])/gm) ??
+        [],
+    )
+  // The path into Next.js is computed.
+  const peers = [...imported, 'next'].filter((name) => name !== 'hearsay')
+  t.deepEqual(
+    manifest.peerDependenciesMeta,
+    Object.fromEntries(peers.map((name) => [name, { optional: true }])),
+  )
 })

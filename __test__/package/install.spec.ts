@@ -26,7 +26,6 @@ const root = fileURLToPath(new URL('../..', import.meta.url))
 const folder = mkdtempSync(join(tmpdir(), 'hearsay-install-'))
 /** A repository with the files of this one, also those that are not committed. */
 const repository = join(folder, 'repository')
-/** From a full cache, npm would parse the version lists of all optional peers. */
 const QUIET = ['--no-audit', '--no-fund', '--offline', '--cache', join(folder, 'cache')]
 const FROM_GIT = ['--allow-git=root', `git+${pathToFileURL(repository)}`]
 /** The binary is the one that was built here. */

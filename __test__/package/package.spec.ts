@@ -40,13 +40,7 @@ test('npm install brings the library and one binary, and asks for nothing else',
   const [binary = '', library] = packed.installed
   t.is(library, 'hearsay')
   t.true(packed.real.includes(binary.replace('@hearsay-gossip/hearsay-', '')), binary)
-  // npm looks up the libraries that integrations serve, and installs none.
-  const peers = Object.keys(manifest.peerDependencies)
-  t.deepEqual(
-    packed.strangers.filter((name) => !peers.includes(name)),
-    [],
-  )
-  for (const name of peers) t.true(manifest.peerDependenciesMeta[name].optional, name)
+  t.deepEqual(packed.strangers, [])
 })
 
 test('the example of the README runs from there: as ESM, as CommonJS, in a worker', (t) => {

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 // An import would first scan the whole compiler for the names of its exports.
 const ts: typeof import('typescript') = createRequire(import.meta.url)('typescript')
 const TYPES = ['--types', 'node', '--typeRoots', join(import.meta.dirname, '../../node_modules/@types')]
-const OTHER_PACKAGE = /\/node_modules\/(?!hearsay\/)/
+const OTHER_PACKAGE = /\/node_modules\/(?!hearsay\/|\.pnpm\/)/
 
 /**
  * The errors that `tsc --strict` with these arguments finds in a project and in hearsay's declarations. The declarations of
