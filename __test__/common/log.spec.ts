@@ -1,5 +1,8 @@
+import { PassThrough } from 'node:stream'
+import { text } from 'node:stream/consumers'
 import test from 'ava'
 import { pino } from 'pino'
+import winston from 'winston'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { Log } from '../../ts/common/log.js'
 import { Cluster, type Logger } from '../../ts/index.js'
@@ -194,7 +197,7 @@ test('a winston logger with syslog levels gets warnings, with their fields and c
   const error = new Error('fetch failed', { cause: new AggregateError([new Error('ECONNREFUSED')]) })
   log.write('warn', { topic: 'price\n\u202e', error }, 'a responder failed')
   t.like(JSON.parse(lines[0] ?? ''), {
-    event: 'a responder failed',
+    eventName: 'a responder failed',
     message: 'a responder failed topic="price\\n\\u202e" err="fetch failed: ECONNREFUSED"',
     err: { cause: { errors: [{ message: 'ECONNREFUSED' }] } },
   })
@@ -202,3 +205,46 @@ test('a winston logger with syslog levels gets warnings, with their fields and c
   log.write('warn', { error }, 'a responder failed')
   t.is(lines.length, 2)
 })
+
+/** Logs two events to a real winston logger that has `step` in this place, and parses its output. */
+async function winstonLines(place: string, step: winston.Logform.TransformFunction) {
+  const stream = new PassThrough()
+  const format = winston.format.combine(winston.format(step)(), winston.format.json())
+  const transport = new winston.transports.Stream({ stream, ...(place === 'transport' && { format }) })
+  const logger = winston.createLogger({ transports: [transport], ...(place !== 'transport' && { format }) })
+  await new Promise(setImmediate)
+  const log = new Log(place === 'child' ? logger.child({}) : logger, { name: 'api', cluster: '' })
+  for (const event of ['memberSuspected', 'memberDied']) log.write('warn', { member: 'b' }, event)
+  logger.end(() => stream.end())
+  return (await text(stream))
+    .trim()
+    .split('\n')
+    .map((line) => JSON.parse(line))
+}
+
+for (const place of ['logger', 'child', 'transport']) {
+  test(`a filter of a winston ${place} reads the field event, which the JSON omits`, async (t) => {
+    t.deepEqual(await winstonLines(place, (info) => info.event === 'memberDied' && info), [
+      {
+        cluster: '',
+        self: 'api',
+        level: 'warn',
+        eventName: 'memberDied',
+        member: 'b',
+        message: 'memberDied member="b"',
+      },
+    ])
+  })
+
+  test(`a format of a winston ${place} can set its own event, or clone the line`, async (t) => {
+    const mapped = await winstonLines(place, (info) => ({ ...info, event: { action: info.event } }))
+    t.deepEqual(mapped[1].event, { action: 'memberDied' })
+    const kept = await winstonLines(place, ({ toJSON: _, ...info }) => info)
+    t.is(kept[1].event, 'memberDied')
+    const cloned = await winstonLines(place, (info) => ({ ...info, ...structuredClone(info) }))
+    t.deepEqual(
+      cloned.map(({ eventName }) => eventName),
+      ['memberSuspected', 'memberDied'],
+    )
+  })
+}
