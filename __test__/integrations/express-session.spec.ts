@@ -8,6 +8,7 @@ import express from 'express'
 // @ts-expect-error: its types are in a separate package
 import session from 'express-session'
 import type { Cluster } from '../../ts/index.js'
+import { sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -211,8 +212,25 @@ test('a member without a session store causes no failed requests', async (t) => 
   t.notRegex(web.prometheus(), /^hearsay_request_duration_seconds_count.*outcome="error".* [1-9]/m)
 })
 
-test('in a large cluster, replicas confirm a write whose direct message is not answered', async (t) => {
-  await using tc = await createPatientCluster(10)
+test('logins and logouts are sent before the event loop turns, because a redirect does not wait', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [store] = stores(tc.clusters) as [HearsaySessions]
+  const sessions = sessionsOf(tc.clusters[0] as Cluster, 'express-session')
+  await invoke(store, 'set', 'first', inDays(1))
+  const space = (tc.clusters[0] as Cluster).namespace('express-session', { codec: 'json' })
+  const request = space.request.bind(space)
+  let sent = 0
+  space.request = (...args) => {
+    sent++
+    return request(...args)
+  }
+  const changes = [sessions.set('second', inDays(1), 1_000), sessions.destroy('first')]
+  t.is(sent, 2)
+  await Promise.all(changes)
+})
+
+test('replicas confirm a write whose direct message is not answered', async (t) => {
+  await using tc = await createPatientCluster(2)
   const [web, stalled] = tc.clusters as [Cluster, Cluster]
   const space = stalled.namespace('express-session', { codec: 'json' })
   space.respond('written', () => new Promise(() => {}))

@@ -1,5 +1,4 @@
 import { isRunning, shortenTombstones, writeIgnoringQuotas } from '../../addon/natives.js'
-import type { Acknowledged } from '../../addon/pending.js'
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
@@ -32,18 +31,8 @@ const UNKNOWN_IDS_MAX = 10_000
 const UNKNOWN_IDS_PER_SWEEP = 500
 /** How long a change waits on a LAN for a server's acknowledgement, unless the caller sets a timeout. */
 const ACK_TIMEOUT_MS = 500
-/** How long a change waits on a LAN for one kind of acknowledgement, before it also requests the other kind. */
+/** How long a change waits on a LAN for answers to its direct messages, before it also polls the replicas. */
 const HEAD_START_MS = 50
-/**
- * With more peers, the direct message goes first. Polls for replication are rate-limited (`acks.rs`), so frequent
- * changes share them, and wait up to 2.2 ms for each peer.
- */
-const POLLED_PEERS_MAX = 4
-/**
- * A change goes directly at least this often, which keeps the message streams open. A server that resumes from a
- * block would otherwise read its sessions while a skipped change still waits for a connection.
- */
-const DIRECT_INTERVAL_MS = 10_000
 /** How long a change for a skipped server may stay queued on a LAN, for example behind a full socket buffer. */
 const BACKGROUND_TIMEOUT_MS = 5_000
 /**
@@ -145,9 +134,9 @@ const isSameExceptExpiry = (a: SessionContent, b: SessionContent): boolean =>
 /**
  * Stores sessions in the shared state, so they survive as long as any member does.
  *
- * A user's next request can reach any server before replication does. Each write therefore waits until all
- * replicas have it, which needs no other event loop. If replication lags, the write is also sent directly, and
- * a server keeps it until its replica has it.
+ * A user's next request can reach any server before replication does, even before the write has completed:
+ * express-session sends the headers of a redirect first. Each write is therefore also sent directly, without
+ * delay, and a server keeps it until its replica has it.
  */
 export class Sessions {
   /**
@@ -179,8 +168,6 @@ export class Sessions {
   })
   /** The changes that wait for a server's acknowledgement. */
   readonly #waits = new Set<{ name: string; timeoutMs: number | undefined; skip(): void }>()
-  /** The servers of the last change that went directly to all, and its time by `performance.now()`. */
-  #lastDirect: { servers: readonly Member[]; at: number } | undefined
   #backgroundCount = 0
   #sweepTimer: Timer | undefined
 
@@ -399,47 +386,26 @@ export class Sessions {
    * message. Servers that do not answer get it later through the shared state.
    */
   async #notifyAll(change: OutgoingChange, timeoutMs?: number, key?: string): Promise<void> {
-    let servers = peerFeedOf(this.#cluster).current()
+    const servers = peerFeedOf(this.#cluster).current()
     if (servers.length === 0) return
     const roundTrips = roundTripsOf(this.#cluster)
     const waitMs = timeoutMs ?? roundTrips.timeoutMs(ACK_TIMEOUT_MS, { trips: 3 })
     const headStartMs = Math.min(waitMs, roundTrips.timeoutMs(HEAD_START_MS))
-    // No call waits for a message to such a server, so it must not queue behind the traffic of a head start.
-    const isSilent = ({ name, liveness }: Member): boolean =>
-      liveness !== 'alive' ||
-      this.#view.isOverdue('sessions', name) ||
-      maySkip(this.#view.report(name), timeoutMs)
-    const now = performance.now()
-    const hasStreams = this.#lastDirect?.servers === servers && now < this.#lastDirect.at + DIRECT_INTERVAL_MS
-    if (key !== undefined && hasStreams && servers.length <= POLLED_PEERS_MAX && !servers.some(isSilent)) {
-      const acks = await this.#pollReplicas(key, headStartMs)
-      // The list of missing members is truncated if many have joined meanwhile.
-      if (acks !== undefined && acks.missing.length === acks.of - acks.count)
-        servers = servers.filter(({ name }) => acks.missing.includes(name))
-      if (servers.length === 0) return
-    } else this.#lastDirect = { servers, at: now }
     // A blocked event loop answers no message, but its replica can still confirm.
     const replicated = deferred<void>()
     let polling: AbortController | undefined
     const timer = after(headStartMs, async () => {
+      if (key === undefined) return
       polling = new AbortController()
-      const acks = await this.#pollReplicas(key, waitMs, polling.signal)
+      const { durability, space } = hostOf(this.#space.state)
+      const acks = await durability
+        .acknowledgements(space + key, waitMs, polling.signal)
+        .catch(() => undefined)
       if (acks?.missing.length === 0) replicated.resolve()
     })
     await Promise.all(servers.map((server) => this.#notify(server, change, replicated.promise, timeoutMs)))
     timer.cancel()
     polling?.abort()
-  }
-
-  /** Waits until all replicas have a key, for at most `timeoutMs`. Undefined if they cannot be polled. */
-  #pollReplicas(
-    key: string | undefined,
-    timeoutMs: number,
-    signal?: AbortSignal,
-  ): Promise<Acknowledged | undefined> | undefined {
-    if (key === undefined) return undefined
-    const { durability, space } = hostOf(this.#space.state)
-    return durability.acknowledgements(space + key, timeoutMs, signal).catch(() => undefined)
   }
 
   async #notify(
