@@ -1,6 +1,7 @@
 import test from 'ava'
-import { beforeLeaving } from '../../ts/common/attached.js'
+import { beforeLeaving, handOversOf } from '../../ts/common/attached.js'
 import type { Cluster } from '../../ts/index.js'
+import { Counts } from '../../ts/integrations/rate-limit/counts.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -172,4 +173,94 @@ test.serial('decrements that a leaving owner forwards are kept', async (t) => {
   })
   await owner.leave(PATIENT)
   t.is((await store.get(key))?.totalHits, 2)
+})
+
+/** A key whose first owners on the ring are these members. */
+function keyOwnedBy(cluster: Cluster, ...owners: string[]): string {
+  const ring = cluster.ring()
+  for (let n = 0; ; n++) if (`${ring.owners(`key ${n}`, owners.length)}` === `${owners}`) return `key ${n}`
+}
+
+test.serial('a count that is handed to the wrong one of two new servers reaches its owner', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [former, wrong, owner] = tc.clusters as [Cluster, Cluster, Cluster]
+  const spaceOf = (cluster: Cluster) => cluster.namespace('rate-limit', { codec: 'json' })
+  const taken: unknown[] = []
+  spaceOf(owner).respond('take', (batch) => taken.push(...(batch as unknown[])))
+  storeOf(wrong)
+  const key = keyOwnedBy(former, 'm2', 'm1')
+  await spaceOf(former).request('m1', 'take', [[key, 4, 600_000, '', 3]], PATIENT)
+  await until(() => taken.length > 0)
+  t.like(taken, [[key, 4]])
+})
+
+test.serial('refunds through another server survive a shutdown that hands over twice', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [owner] = tc.clusters as [Cluster]
+  const stores = tc.clusters.map(storeOf)
+  const limiters = tc.clusters.map(
+    (storeClient) => new RateLimiterHearsay({ storeClient, points: 5, duration: 600, ...PATIENT }),
+  )
+  for (const [n, key] of KEYS.entries()) {
+    for (const _ of [1, 2, 3]) await stores[1]?.increment(key)
+    await stores[2]?.decrement(key)
+    await limiters[1]?.consume(key, 5)
+    await (n % 2 === 0 ? limiters[2]?.reward(key, 4) : limiters[2]?.set(key, 1, 600))
+  }
+  await Promise.all(handOversOf(owner).map((handOver) => handOver(PATIENT.timeoutMs)))
+  for (const key of KEYS) await stores[2]?.decrement(key)
+  await owner.leave(PATIENT)
+  await untilMemberCount(tc.clusters.slice(1), 2)
+  for (const key of KEYS) {
+    t.is((await stores[1]?.increment(key))?.totalHits, 2, key)
+    t.is((await limiters[1]?.get(key))?.consumedPoints, 1, key)
+  }
+})
+
+test('a later refund outdates a cached copy, but not the count of another owner or of an older release', (t) => {
+  const refunded = { hits: 1, revision: 9, isCopy: true }
+  for (const [other, expected] of [
+    [{ hits: 6, revision: 8, isCopy: true }, 1],
+    [{ hits: 6, revision: 9, isCopy: true }, 6],
+    [{ hits: 6, revision: 0, isCopy: false }, 6],
+    [{ hits: 6 }, 6],
+  ] as const) {
+    for (const arrivals of [
+      [refunded, other],
+      [other, refunded],
+    ]) {
+      const counts = new Counts()
+      counts.max = 1
+      for (const count of arrivals) counts.take('key', { ...count, leftMs: 600_000 }, 'self')
+      t.is(counts.find('key')?.hits, expected, JSON.stringify(arrivals))
+    }
+  }
+})
+
+test.serial('the hits that remain after a refund survive a crash of their owner', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [store] = tc.clusters.map(storeOf) as [HearsayStore]
+  const [survivor, owner] = tc.clusters as [Cluster, Cluster]
+  const key = keyOwnedBy(owner, 'm1')
+  for (const _ of [1, 2, 3]) await store.increment(key)
+  await store.decrement(key)
+  await owner.stop()
+  await until(() => survivor.size === 1)
+  t.is((await store.increment(key)).totalHits, 3)
+})
+
+test.serial('a limiter that starts during a slow shutdown is told of it', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [leaver] = tc.clusters as [Cluster]
+  await storeOf(leaver).increment('key')
+  await Promise.all(handOversOf(leaver).map((handOver) => handOver(PATIENT.timeoutMs)))
+  const joiner = await tc.add()
+  await leaver.broadcast('earlier notices have arrived').reached(PATIENT)
+  let notice: unknown
+  joiner.namespace('rate-limit', { codec: 'json' }).subscribe('gone', (id) => {
+    notice = id
+  })
+  const store = storeOf(joiner)
+  await until(() => notice === leaver.self.id)
+  t.is((await store.increment('key')).totalHits, 2)
 })

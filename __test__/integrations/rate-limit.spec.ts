@@ -279,12 +279,12 @@ test('a late leave notice does not take the keys from the next process with that
   await using tc = await createPatientCluster(3)
   const [caller, owner, former] = tc.clusters as [Cluster, Cluster, Cluster]
   const [a, b] = (await stores(tc.clusters)) as [Store, Store]
-  const notices: unknown[] = []
-  spaceOf(caller).subscribe('gone', (notice) => notices.push(notice))
+  const notices = new Map<string, unknown>()
+  spaceOf(caller).subscribe('gone', (notice, { from }) => notices.set(from, notice))
   await former.leave(PATIENT)
-  await until(() => notices.length === 1 && caller.size === 2 && owner.size === 2)
-  spaceOf(owner).broadcast('gone', notices[0])
-  await until(() => notices.length === 2)
+  await until(() => notices.size === 1 && caller.size === 2 && owner.size === 2)
+  spaceOf(owner).broadcast('gone', notices.get('m2'))
+  await until(() => notices.size === 2)
   const key = KEYS.find((one) => caller.ring().owner(one) === owner.self.name) as string
   t.deepEqual([await hits(b, key), await hits(a, key), await hits(b, key)], [1, 2, 3])
 })

@@ -8,7 +8,7 @@ import type { Fallbacks } from '../../common/fallbacks.js'
 import { getOrMake } from '../../common/maps.js'
 import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
-import { isAnything, isString, recordOf } from '../../common/shapes.js'
+import { isAnything, isString } from '../../common/shapes.js'
 import { performance, setImmediate, sleep } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
 import { FirstUse } from '../../first-use.js'
@@ -19,7 +19,14 @@ import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
 import { ANNOUNCEMENT_ACK, announceLimiter, COUNT_TOPIC } from './announce.js'
-import { type Count, type CountRequest, Counts, type Hit } from './counts.js'
+import { type Count, type CountRequest, Counts, type Hit, mergeKnown } from './counts.js'
+import {
+  checkRequest,
+  checkTransferred,
+  isCount,
+  LIMITER_NAME_LENGTH_MAX,
+  type TransferredCount,
+} from './wire.js'
 
 /** Options of the rate limit stores. */
 export interface RateLimitOptions {
@@ -65,13 +72,8 @@ const TRANSFER_BATCH_MAX = 200
 /** While searching for counts to hand over, how many keys are checked before yielding to the event loop. */
 const SCAN_BATCH_SIZE = 1_000
 
-/** Limiter names are truncated to this length. */
-const LIMITER_NAME_LENGTH_MAX = 128
 /** How long `health()` reports `limiter-full` after an unexpired count was evicted. */
 const EVICTION_WARNING_TTL_MS = 60_000
-
-/** A count that is handed over to its new owner. `leftMs` is the time remaining in its window. */
-type TransferredCount = [key: string, hits: number, leftMs: number, limiter?: string, limit?: number]
 
 /**
  * Cluster-wide hit counts, by key.
@@ -146,7 +148,7 @@ export class Counters {
           )
         : this.#applyAsOwner(request)
     })
-    this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch) => this.#acceptTransfer(batch))
+    this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch, { from }) => this.#acceptTransfer(batch, from))
     this.#inbound.subscribe(LEAVING_TOPIC, isString, (id, { from }) => {
       // A partition can delay the notice until a new process has the name.
       if (peerFeedOf(cluster).isLive(from, id)) this.#leaving.add(from)
@@ -172,6 +174,8 @@ export class Counters {
     this.#announcementCount++
     this.#forget(from)
     this.#announced.add(from)
+    // A limiter that starts during a slow shutdown has missed the notice.
+    if (this.#isLeaving) this.#announceLeaving()
     void this.#transferCounts()
   }
 
@@ -266,17 +270,8 @@ export class Counters {
         if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} is not responding`)
         break
       }
-      const request: CountRequest = { ...hit }
+      const request = this.#attachLocalCount(hit, owner)
       const announcements = this.#announcementCount
-      const known = this.#counts.find(key)
-      if (known !== undefined && known.by !== owner) {
-        // A forwarded request already carries the count and the unreported hits of its first sender.
-        const { alone = 0 } = hit
-        const reported = Math.max(known.hits - known.alone, hit.known ? hit.known.hits - alone : -Infinity)
-        request.alone = known.alone + alone
-        request.known = { hits: reported + request.alone, leftMs: known.leftMs }
-        this.#counts.markSent(key, known.alone)
-      }
       try {
         const count = await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
           // Even a near owner may first have to query the key's former owner, which can be any member.
@@ -285,7 +280,7 @@ export class Counters {
         })
         const isAdditive = hit.act !== 'reset' && hit.act !== 'set'
         if (isAdditive && this.#counts.find(key)?.alone) this.#counts.mergeLate(key, count)
-        else if (this.#mayCache(key, owner)) this.#counts.store(key, count, owner, hit)
+        else if (this.#mayCache(key, owner)) this.#counts.cache(key, count, owner, hit)
         return count
       } catch (error) {
         const { mayHaveRun } = error as HearsayError
@@ -308,6 +303,18 @@ export class Counters {
       }
     }
     return this.#applyLocally(hit, true)
+  }
+
+  /** Adds this server's count to a request, unless the count came from `owner`. */
+  #attachLocalCount(hit: CountRequest, owner: string): CountRequest {
+    const local = this.#counts.find(hit.key)
+    if (local === undefined || local.by === owner) return hit
+    const { hits, leftMs, alone, revision, isCopy } = local
+    this.#counts.markSent(hit.key, alone)
+    if (this.#isLeaving) this.#counts.markForwarded(hit.key)
+    // A forwarded request already carries the count and the unreported hits of its first sender.
+    const known = mergeKnown(hit, { hits: hits - alone, leftMs, revision, isCopy })
+    return { ...hit, known: { ...known, hits: known.hits + alone }, alone: alone + (hit.alone ?? 0) }
   }
 
   /**
@@ -337,11 +344,12 @@ export class Counters {
     if (performance.now() - this.#startedAt >= windowMs) return this.#applyLocally(request)
     const fetched = this.#formerCounts.get(key) ?? this.#fetchFromFormerOwner(request)
     if (fetched === FETCHED) return this.#applyLocally(request)
-    return fetched.then((known) => {
-      const { alone = 0 } = request
-      if (known === undefined || known.hits <= (request.known?.hits ?? 0) - alone)
-        return this.#applyLocally(request)
-      return this.#applyLocally({ ...request, known: { hits: known.hits + alone, leftMs: known.leftMs } })
+    return fetched.then((former) => {
+      if (former === undefined || former.leftMs === 0) return this.#applyLocally(request)
+      const known = mergeKnown(request, former)
+      // Further requests that wait for this count must not undo a refund by this one.
+      former.isCopy = true
+      return this.#applyLocally({ ...request, known })
     })
   }
 
@@ -382,18 +390,28 @@ export class Counters {
     return count
   }
 
-  #acceptTransfer(batch: unknown): boolean {
-    for (const [key, hits, leftMs, limiter, limit] of this.#inbound.decode(() => checkTransferred(batch))) {
-      this.#counts.take(key, { hits, leftMs, limiter, limit }, this.#selfName)
+  #acceptTransfer(batch: unknown, from: string): boolean {
+    const counts = this.#inbound.decode(() => checkTransferred(batch))
+    for (const [key, hits, leftMs, limiter, limit, revision, isCopy] of counts) {
+      this.#counts.take(key, { hits, leftMs, limiter, limit, revision, isCopy }, this.#selfName)
     }
-    // If this member is leaving too, forward the counts to their next owner.
-    if (this.#isLeaving) void this.#transferCounts()
+    // The sender may not know yet that another member has joined, or that this one is leaving. If the sender
+    // itself seems to own a key, it is leaving, and would only return the count.
+    const isMisplaced = ([key]: TransferredCount): boolean => {
+      const owner = this.#nextOwner(key)
+      return owner !== this.#selfName && owner !== from
+    }
+    if (this.#isLeaving || counts.some(isMisplaced)) void this.#transferCounts()
     return true
+  }
+
+  #announceLeaving(): void {
+    attempt(() => this.#space.broadcast(LEAVING_TOPIC, this.#cluster.self.id))
   }
 
   async #leave(timeoutMs: number): Promise<void> {
     this.#isLeaving = true
-    attempt(() => this.#space.broadcast(LEAVING_TOPIC, this.#cluster.self.id))
+    this.#announceLeaving()
     await Promise.race([this.#transferCounts(), sleep(timeoutMs, { ref: false })])
   }
 
@@ -432,12 +450,12 @@ export class Counters {
       if (left % SCAN_BATCH_SIZE === 0) await new Promise(setImmediate)
       const count = this.#counts.find(key)
       if (count === undefined) continue
-      const { by, limiter, limit } = count
+      const { by, limiter, limit, revision, isCopy } = count
       if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
       const owner = needsTransfer.get(by) ? this.#nextOwner(key) : undefined
       if (owner === undefined || owner === this.#selfName) continue
       const { hits, leftMs } = this.#counts.handOver(key, this.#isLeaving)
-      getOrMake(byOwner, owner, () => []).push([key, hits, leftMs, limiter, limit])
+      getOrMake(byOwner, owner, () => []).push([key, hits, leftMs, limiter, limit, revision, isCopy])
     }
     return byOwner
   }
@@ -466,6 +484,11 @@ export class Counters {
         this.#mustTransfer = true
         return
       }
+      // The recipient has begun to leave, and may have returned the counts already.
+      if (this.#leaving.has(owner)) {
+        this.#mustTransfer = true
+        return
+      }
       for (const [key, hits] of batch) this.#counts.markTransferred(key, hits, owner)
       // Only a request adds the locally counted hits, and the client's next one may go to another server.
       const unreported = batch.filter(([key]) => this.#counts.find(key)?.alone)
@@ -477,50 +500,6 @@ export class Counters {
       )
     }
   }
-}
-
-const isNumber = (value: unknown): value is number => typeof value === 'number' && value >= 0
-const isCount = recordOf<Count>({ hits: (hits): hits is number => Number.isFinite(hits), leftMs: isNumber })
-
-const isEvictionRank = (limiter: unknown = '', limit: unknown = 1): boolean =>
-  typeof limiter === 'string' && limiter.length <= LIMITER_NAME_LENGTH_MAX && Number.isFinite(limit)
-
-/** Validates a request from another server. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
-function checkRequest(request: unknown): CountRequest {
-  const {
-    key,
-    windowMs,
-    max,
-    known,
-    alone = 0,
-    points = 1,
-    blockMs = 0,
-    limiter,
-    limit,
-  } = (request ?? {}) as Partial<CountRequest>
-  const isValid =
-    typeof key === 'string' &&
-    isNumber(windowMs) &&
-    isNumber(max) &&
-    Number.isFinite(points) &&
-    Number.isFinite(alone) &&
-    isNumber(blockMs) &&
-    isEvictionRank(limiter, limit) &&
-    (known === undefined || (Number.isFinite(known?.hits) && isNumber(known.leftMs)))
-  if (isValid) return request as CountRequest
-  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed rate limit request')
-}
-
-/** Validates counts that another server hands over. Throws `ERR_HEARSAY_ARGUMENT` if they are malformed. */
-function checkTransferred(batch: unknown): TransferredCount[] {
-  const isValid = (one: unknown): boolean =>
-    Array.isArray(one) &&
-    typeof one[0] === 'string' &&
-    Number.isFinite(one[1]) &&
-    isNumber(one[2]) &&
-    isEvictionRank(one[3], one[4])
-  if (Array.isArray(batch) && batch.every(isValid)) return batch
-  throw new HearsayError('ERR_HEARSAY_ARGUMENT', 'malformed rate limit counts')
 }
 
 const sharedCounters = shared('rate-limit', (cluster: AnyCluster, space) => new Counters(cluster, space))

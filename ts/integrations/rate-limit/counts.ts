@@ -49,6 +49,23 @@ export interface Hit extends EvictionRank {
 export interface Count {
   hits: number
   leftMs: number
+  /** How often owners have lowered or replaced the count in this window. Release db5e3373 omits it. */
+  revision?: number | undefined
+  /** Whether this is only a cached copy, which its owner may have lowered since. */
+  isCopy?: boolean | undefined
+}
+
+type ComparableCount = Omit<Count, 'leftMs'>
+
+const isOutdatedBy = (count: ComparableCount, other: ComparableCount): boolean =>
+  count.isCopy === true && (count.revision ?? 0) < (other.revision ?? 0)
+
+/**
+ * Whether `count` replaces another count of the same key. The higher one wins, unless it is a copy from before a
+ * refund. An owner's count is never outdated, because the two sides of a partition count revisions separately.
+ */
+function supersedes(count: ComparableCount, other: ComparableCount): boolean {
+  return isOutdatedBy(other, count) || (count.hits > other.hits && !isOutdatedBy(count, other))
 }
 
 /**
@@ -68,7 +85,15 @@ export interface CountRequest extends Hit {
   isOpening?: boolean
 }
 
+/** Merges `count` with a request's `known`. Like `known`, the result includes the request's unreported hits. */
+export function mergeKnown({ known, alone = 0 }: CountRequest, count: Count): Count {
+  const offered = { ...count, hits: count.hits + alone }
+  return known !== undefined && supersedes(known, offered) ? known : offered
+}
+
 interface CountEntry extends RateLimitWindow {
+  revision: number
+  isCopy: boolean
   /** The member that owned this count when it was last updated. */
   by: string
   /** Hits counted locally while the owner was unresponsive, and not yet reported to it. */
@@ -117,12 +142,17 @@ export class Counts {
     const now = performance.now()
     const entry = this.#unexpiredEntry(key, now)
     if (entry === undefined) return undefined
-    const { endsAt, by, alone, limiter, limit } = entry
-    return { hits: hitsForOwner(entry), leftMs: endsAt - now, by, alone, limiter, limit }
+    const { endsAt, by, alone, limiter, limit, revision, isCopy } = entry
+    return { hits: hitsForOwner(entry), leftMs: endsAt - now, by, alone, limiter, limit, revision, isCopy }
   }
 
-  /** Stores a key's count, and records the member `by` as its owner. */
-  store(key: string, { hits, leftMs }: Count, by: string, { limiter = '', limit = 1 }: EvictionRank): void {
+  /** Caches the response of the owner `by`. Without a revision, it cannot be recognized as outdated. */
+  cache(key: string, { hits, leftMs, revision }: Count, by: string, rank: EvictionRank): void {
+    this.#store(key, { hits, leftMs, revision, isCopy: revision !== undefined }, by, rank)
+  }
+
+  #store(key: string, count: Count, by: string, { limiter = '', limit = 1 }: EvictionRank): void {
+    const { hits, leftMs, revision = 0, isCopy = false } = count
     // Do not store an empty or expired count, because that could evict a count that is still in use.
     if (leftMs <= 0) this.#entries.delete(key)
     else
@@ -132,6 +162,8 @@ export class Counts {
         by,
         alone: 0,
         sent: 0,
+        revision,
+        isCopy,
         limiter,
         limit,
       })
@@ -144,15 +176,12 @@ export class Counts {
       this.#entries.set(key, { ...entry, hits: hits + entry.alone, endsAt: performance.now() + leftMs })
   }
 
-  /** Stores a count that another member has handed over, unless the local count for the key is higher. */
+  /** Stores a count that another member has handed over, unless the local count supersedes it. */
   take(key: string, received: Count & EvictionRank, by: string): void {
-    const known = this.find(key)
-    this.store(
-      key,
-      known !== undefined && known.hits > received.hits ? known : received,
-      by,
-      known ?? received,
-    )
+    const known = this.find(key) ?? received
+    const { hits, leftMs } = supersedes(known, received) ? known : received
+    const revision = Math.max(known.revision ?? 0, received.revision ?? 0)
+    this.#store(key, { hits, leftMs, revision, isCopy: known.isCopy && received.isCopy }, by, known)
   }
 
   /**
@@ -161,7 +190,13 @@ export class Counts {
    */
   markTransferred(key: string, hits: number, by: string): void {
     const entry = this.#entries.get(key)
-    if (entry !== undefined && hitsForOwner(entry) === hits) entry.by = by
+    if (entry !== undefined && hitsForOwner(entry) === hits) Object.assign(entry, { by, isCopy: true })
+  }
+
+  /** Records that a request carries a key's count to its next owner, so that further requests carry a copy. */
+  markForwarded(key: string): void {
+    const entry = this.#entries.get(key)
+    if (entry !== undefined) entry.isCopy = true
   }
 
   /** Records that a request carries `hits` of a key's unreported hits. */
@@ -187,7 +222,8 @@ export class Counts {
     const entry = this.#unexpiredEntry(key, now)
     if (entry === undefined) return { hits: 0, leftMs: 0 }
     if (isLeaving || entry.hits > entry.limit) entry.alone = 0
-    return { hits: hitsForOwner(entry) - entry.alone, leftMs: entry.endsAt - now }
+    const { alone, endsAt, revision, isCopy } = entry
+    return { hits: hitsForOwner(entry) - alone, leftMs: endsAt - now, revision, isCopy }
   }
 
   delete(key: string): void {
@@ -209,16 +245,19 @@ export class Counts {
       by,
       alone: live?.alone ?? 0,
       sent: isLocalFallback && act !== 'set' ? (live?.sent ?? 0) : 0,
+      revision: live?.revision ?? 0,
+      isCopy: live?.isCopy ?? false,
       limiter,
       limit,
     }
     if (known !== undefined) {
       const reported = known.hits - alone
-      if (reported > entry.hits || entry.endsAt === 0) {
+      if (supersedes({ ...known, hits: reported }, entry) || entry.endsAt === 0) {
         entry.hits = reported
         entry.endsAt = now + known.leftMs
       }
       entry.hits += alone
+      entry.revision = Math.max(entry.revision, known.revision ?? 0)
     }
     const { hits } = entry
     if (act === 'set') {
@@ -236,9 +275,12 @@ export class Counts {
     } else if (act === 'undo') entry.hits = Math.max(0, hits - 1)
     else if (act === 'reset') entry.endsAt = 0
     entry.alone = isLocalFallback && act !== 'set' ? entry.alone + entry.hits - hits : 0
+    if (!isLocalFallback && (entry.hits < hits || alone < 0 || act === 'set')) entry.revision++
+    // A block that this server has imposed on its own must reach the owner, whatever the revision.
+    entry.isCopy &&= isLocalFallback && act !== 'set' && entry.hits <= limit
     if (entry.endsAt === 0) this.#entries.delete(key)
     else this.#entries.set(key, entry)
-    return { hits: entry.hits, leftMs: Math.max(0, entry.endsAt - now) }
+    return { hits: entry.hits, leftMs: Math.max(0, entry.endsAt - now), revision: entry.revision }
   }
 
   #unexpiredEntry(key: string, now: number): CountEntry | undefined {
