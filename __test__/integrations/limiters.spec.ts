@@ -3,6 +3,7 @@ import { RateLimiterMemory, type RateLimiterRes } from 'rate-limiter-flexible'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayThrottlerStorage } from '../../ts/integrations/rate-limit/throttler.js'
 import { type LimiterOptions, RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
+import { responsivenessOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
@@ -147,4 +148,20 @@ test('a table full of blocks still counts new clients', async (t) => {
   t.deepEqual(counts, [1, 1, 2, 2])
   await t.throwsAsync(limiter.consume('a', Number.NaN), { code: 'ERR_HEARSAY_ARGUMENT' })
   t.is((await limiter.get('a'))?.consumedPoints, 2)
+})
+
+test('a delete unlocks a user even on a server that has no count and skips the owner', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [caller] = tc.clusters as [Cluster]
+  const options = { points: 1, duration: 600, ...PATIENT }
+  const [bare, owner] = limiters(tc.clusters, options)
+  const [insured] = limiters([caller], { ...options, insuranceLimiter: new RateLimiterMemory(options) })
+  const key = KEYS.find((one) => caller.ring().owner(bare.getKey(one)) === 'm1') as string
+  responsivenessOf(caller).markOverdue('rateLimit', 'm1', () => new Promise(() => {}))
+  for (const limiter of [bare, insured]) {
+    await owner.block(key, 600)
+    await limiter.delete(key)
+    await until(async () => (await owner.get(key)) === null)
+    t.like(await owner.consume(key), { consumedPoints: 1 })
+  }
 })

@@ -267,6 +267,8 @@ export class Counters {
       if (this.#leaving.has(owner) && (hit.isPassedOn || isUnresponsive)) continue
       if (isUnresponsive) {
         this.#fallbacks.record('rateLimit', owner)
+        // An insurance limiter would reset only its own count.
+        if (requiresOwner && hit.act === 'reset') this.#applyLocally(hit, true)
         if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} is not responding`)
         break
       }
@@ -384,9 +386,8 @@ export class Counters {
   #applyLocally(request: CountRequest, isLocalFallback = false): Count {
     const count = this.#counts.apply(request, this.#selfName, isLocalFallback)
     // Make other servers drop their cached counts too. They would otherwise restore the old count when the
-    // key moves to another owner.
-    if (request.act === 'reset' && count.hits > 0)
-      attempt(() => this.#space.broadcast(RESET_TOPIC, request.key))
+    // key moves to another owner. They, or an unresponsive owner, can have hits even if this server has none.
+    if (request.act === 'reset') attempt(() => this.#space.broadcast(RESET_TOPIC, request.key))
     return count
   }
 
