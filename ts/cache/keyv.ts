@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events'
 import { show } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
 import { isHash, nameOf } from '../common/hashed-names.js'
-import { epochMs, queueMicrotask } from '../common/timers.js'
+import { applicationEpochMs, queueMicrotask } from '../common/timers.js'
 import type { Cache } from './types.js'
 
 /** TTL for values that are stored without one: a year, which in practice means until eviction. */
@@ -128,7 +128,8 @@ export class KeyvStore extends EventEmitter {
 
   /** Stores a value on the member that owns its key. */
   async set(key: string, value: unknown, time?: number): Promise<boolean> {
-    const left = time === undefined ? DEFAULT_TTL_MS : time > EXPIRY_TIME_MIN ? time - epochMs() : time
+    const left =
+      time === undefined ? DEFAULT_TTL_MS : time > EXPIRY_TIME_MIN ? time - applicationEpochMs() : time
     const full = this.#fullKey(key)
     // The value has already expired.
     if (left <= 0) await this.#withCache((cache) => cache.delete(full))

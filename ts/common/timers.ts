@@ -50,6 +50,12 @@ export const DELAY_MAX_MS = 2_147_483_647
 /** Milliseconds since the Unix epoch. */
 export const epochMs: () => number = Date.now
 
+/**
+ * Like {@link epochMs}, but follows fake timers. Use it only to convert between durations and the dates that the
+ * application's libraries create or read.
+ */
+export const applicationEpochMs = (): number => Date.now()
+
 const timeOrigin = globalThis.performance.timeOrigin
 
 /** Like {@link epochMs}, but unaffected by steps of the wall clock since the process started. */

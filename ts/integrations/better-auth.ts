@@ -10,7 +10,7 @@ import { integer, object, text, wrongArgument } from '../common/check.js'
 import { attempt } from '../common/errors.js'
 import { isString } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
-import { epochMs } from '../common/timers.js'
+import { applicationEpochMs } from '../common/timers.js'
 import { FirstUse } from '../first-use.js'
 import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
@@ -145,7 +145,7 @@ function createStorage(cluster: AnyCluster, options: AuthStorageOptions): AuthSt
   const counters = countersOf(cluster, keysMax, name)
 
   async function setSession(id: string, value: string, ttlMs: number): Promise<void> {
-    const session: Session = { cookie: { expires: epochMs() + ttlMs }, text: value }
+    const session: Session = { cookie: { expires: applicationEpochMs() + ttlMs }, text: value }
     try {
       await sessions.set(id, session, ttlMs)
     } catch (error) {

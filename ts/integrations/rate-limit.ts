@@ -7,7 +7,7 @@
 import type { ClusterSource } from '../any-cluster.js'
 import { notPromise } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
-import { epochMs } from '../common/timers.js'
+import { applicationEpochMs } from '../common/timers.js'
 import { type Counting, countingOn, type RateLimitOptions } from './rate-limit/counters.js'
 import type { Count, CounterOp, Hit, OverLimitPolicy } from './rate-limit/counts.js'
 
@@ -99,7 +99,7 @@ export class HearsayStore {
 }
 
 function toHits({ hits, leftMs }: Count): Hits {
-  return { totalHits: hits, resetTime: new Date(epochMs() + leftMs) }
+  return { totalHits: hits, resetTime: new Date(applicationEpochMs() + leftMs) }
 }
 
 /** The callback through which `@fastify/rate-limit` receives a count. */

@@ -7,7 +7,7 @@ import { attempt, codeOf, deferred, HearsayError } from '../../common/errors.js'
 import type { Member } from '../../common/member.js'
 import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import { isAnything, isString, listOf } from '../../common/shapes.js'
-import { after, epochMs, performance, type Timer } from '../../common/timers.js'
+import { after, applicationEpochMs, epochMs, performance, type Timer } from '../../common/timers.js'
 import { fallbacksOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { peerFeedOf } from '../../members/peer-feed.js'
 import { Inbound } from '../../messages/inbound.js'
@@ -108,13 +108,19 @@ function isStoredSession(value: unknown): value is StoredSession {
   return Number.isFinite(at) && isObject(data)
 }
 
-/**
- * Returns the expiry time of a session last used at `usedAt`. `ttlMs` applies if the cookie has no expiry.
- */
-function expiryOf({ cookie }: SessionContent, usedAt: number, ttlMs: number): number {
-  const expires = cookie?.expires
+/** The current time on both clocks. They differ in a test with a fake date, which only cookies follow. */
+interface Now {
+  real: number
+  application: number
+}
+
+const readClocks = (): Now => ({ real: epochMs(), application: applicationEpochMs() })
+
+/** Returns a session's remaining lifetime in milliseconds. `ttlMs` applies if the cookie has no expiry. */
+function lifetimeOf({ at, data }: StoredSession, ttlMs: number, now: Now): number {
+  const expires = data.cookie?.expires
   const end = expires ? new Date(expires as string).getTime() : Number.NaN
-  return Number.isNaN(end) ? usedAt + ttlMs : end
+  return Number.isNaN(end) ? at + ttlMs - now.real : end - now.application
 }
 
 /** Whether two results of `JSON.parse` have the same text, apart from their properties named in `ignored`. */
@@ -207,20 +213,21 @@ export class Sessions {
     if (this.#isDestroyed(sid)) return
     const text = toJson(session)
     const data: SessionContent = JSON.parse(text)
-    const now = epochMs()
-    const remaining = Math.min(Math.ceil(expiryOf(data, now, ttlMs) - now), TTL_MAX_MS)
+    const now = readClocks()
+    const lifetimeMs = lifetimeOf({ at: now.real, data }, ttlMs, now)
+    const remaining = Math.min(Math.ceil(lifetimeMs), TTL_MAX_MS)
     if (remaining <= 0) return this.destroy(sid, timeoutMs)
     // With `rolling`, @fastify/session calls `set` for every request. As in `touch`, skip writes that barely
     // extend the expiry.
     const found = this.#newestVersion(sid)
     if (found !== undefined) {
-      const extendedMs = expiryOf(data, now, ttlMs) - expiryOf(found.data, found.at, ttlMs)
+      const extendedMs = lifetimeMs - lifetimeOf(found, ttlMs, now)
       if (extendedMs >= 0 && extendedMs < remaining / 10 && isSameExceptExpiry(found.data, data)) return
     }
     // A version that has not replicated here may outrank this write in the state, and would then confirm it.
     // If its writer's clock is ahead, that can outlast its entry in `#recentWrites`.
     this.#forgetIfStored(sid)
-    const mayBeOutranked = this.#recentWrites.has(sid) || (found?.at ?? 0) > now + 1
+    const mayBeOutranked = this.#recentWrites.has(sid) || (found?.at ?? 0) > now.real + 1
     const key = mayBeOutranked ? undefined : SESSION_PREFIX + sid
     const at = this.#write(sid, text, remaining, found)
     const head = `"sid":${JSON.stringify(sid)},"ttlMs":${remaining},"replaces":${found?.at ?? 0}`
@@ -234,15 +241,15 @@ export class Sessions {
   touch(sid: string, session: SessionContent, ttlMs: number): void {
     const found = this.#read(sid)
     if (found === undefined) return
-    const now = epochMs()
-    const end = expiryOf(session, now, ttlMs)
-    const extendedMs = Math.abs(end - expiryOf(found.data, found.at, ttlMs))
-    if (end <= now || extendedMs < (end - now) / 10) return
+    const now = readClocks()
+    const lifetimeMs = lifetimeOf({ at: now.real, data: session }, ttlMs, now)
+    const extendedMs = Math.abs(lifetimeMs - lifetimeOf(found, ttlMs, now))
+    if (lifetimeMs <= 0 || extendedMs < lifetimeMs / 10) return
     const text = toJson({
       ...found.data,
       cookie: session.cookie === undefined ? found.data.cookie : session.cookie,
     })
-    this.#write(sid, text, Math.min(Math.ceil(end - now), TTL_MAX_MS), found)
+    this.#write(sid, text, Math.min(Math.ceil(lifetimeMs), TTL_MAX_MS), found)
   }
 
   /** Destroys a session, so that requests still in progress cannot write it back. */
@@ -344,8 +351,7 @@ export class Sessions {
   #markDestroyed(sid: string): void {
     const { state } = this.#space
     const stored = this.#newestVersion(sid)
-    const remaining =
-      stored === undefined ? 0 : Math.max(0, expiryOf(stored.data, stored.at, this.ttlMs) - epochMs())
+    const remaining = stored === undefined ? 0 : Math.max(0, lifetimeOf(stored, this.ttlMs, readClocks()))
     state.delete(SESSION_PREFIX + sid)
     const ttlMs = Math.min(Math.ceil(remaining) + MARKER_GRACE_MS, TTL_MAX_MS)
     writeIgnoringQuotas(this.#cluster, () => state.set(DESTROYED_PREFIX + sid, 1, { ttlMs }))

@@ -1,0 +1,40 @@
+import { mock } from 'node:test'
+import test from 'ava'
+import { Keyv } from 'keyv6'
+import { cache, KeyvStore } from '../../ts/cache/index.js'
+import { Cluster } from '../../ts/index.js'
+import { hearsayStorage } from '../../ts/integrations/better-auth.js'
+import { sessionsOf } from '../../ts/integrations/common/sessions.js'
+import { HearsayStore } from '../../ts/integrations/rate-limit.js'
+
+const HOUR_MS = 3_600_000
+
+for (const date of ['2024-03-01', '2124-03-01']) {
+  test.serial(`stores keep their TTLs in a test that pins the date to ${date}`, async (t) => {
+    await using cluster = await Cluster.start({ profile: 'local' })
+    const now = Date.parse(date)
+    mock.timers.enable({ apis: ['Date'], now })
+    t.teardown(() => mock.timers.reset())
+
+    const sessions = sessionsOf(cluster, 'sessions')
+    const lasting = (ms: number) => ({ cookie: { expires: new Date(now + ms).toISOString() } })
+    await sessions.set('id', lasting(HOUR_MS), 1)
+    t.deepEqual(sessions.get('id'), lasting(HOUR_MS))
+    sessions.touch('id', lasting(2 * HOUR_MS), 1)
+    t.deepEqual(sessions.get('id'), lasting(2 * HOUR_MS))
+    await sessions.set('id', lasting(-1), 1)
+    t.is(sessions.get('id'), undefined)
+
+    const auth = hearsayStorage(cluster)
+    const login = JSON.stringify({ session: { token: 'token' } })
+    await auth.set('token', login, 3_600)
+    t.is(await auth.get('token'), login)
+
+    const { resetTime } = await new HearsayStore(cluster).increment('client')
+    t.is(Math.round((resetTime.getTime() - now) / 1_000), 60)
+
+    const keyv = new Keyv({ store: new KeyvStore(cache(cluster, 'values')) })
+    await keyv.set('key', 'value', HOUR_MS)
+    t.is(await keyv.get('key'), 'value')
+  })
+}
