@@ -91,13 +91,13 @@ test('an event ID that omits a publisher is reported', (t) => {
   t.deepEqual(calls, [[65, 'publishers in an event ID', 64]])
 })
 
-test('a forgotten logout of an unknown session is reported', async (t) => {
+test('destroying many unsaved sessions reaches no limit, and undoes no recent logout', async (t) => {
   await using cluster = await Cluster.start({ profile: 'local' })
   const sessions = sessionsOf(cluster, 'sessions')
-  for (let id = 0; id < 10_000; id++) await sessions.destroy(`${id}`)
+  for (let id = 0; id < 10_500; id++) await sessions.destroy(`${id}`)
   t.deepEqual(reached(cluster), [])
-  await sessions.destroy('one more')
-  t.deepEqual(reached(cluster), [{ detail: 'logouts of unknown sessions', max: 10_000 }])
+  cluster.namespace('sessions').state.set('+0', { at: 1, data: {} })
+  t.is(sessions.get('0'), undefined)
 })
 
 test('an evicted session that has not replicated is reported', async (t) => {

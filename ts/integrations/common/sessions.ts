@@ -167,11 +167,10 @@ export class Sessions {
   /**
    * Session IDs that were destroyed while no such session was known, with their expiry by
    * `performance.now()`. Any visitor can make up such an ID, so its destruction is recorded in the shared
-   * state only if the session arrives later.
+   * state only if the session arrives later. Evictions are routine, because each first login with `regenerate`
+   * destroys an unsaved session.
    */
-  readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX, {
-    evicted: () => limitReporterOf(this.#cluster)('logouts of unknown sessions', UNKNOWN_IDS_MAX),
-  })
+  readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX)
   /** The changes that wait for a server's acknowledgement. */
   readonly #waits = new Set<{ name: string; timeoutMs: number | undefined; skip(): void }>()
   #backgroundCount = 0
