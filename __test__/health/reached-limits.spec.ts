@@ -119,8 +119,10 @@ test('an evicted Socket.IO packet is reported', async (t) => {
   const adapter = createAdapter(cluster, { recoveryBytesMax: 10_000 })
   const io = new Server({ adapter, connectionStateRecovery: {} })
   io.emit('news', 'x'.repeat(6_000))
+  await io.fetchSockets()
   t.deepEqual(reached(cluster), [])
   io.emit('news', 'x'.repeat(6_000))
+  await io.fetchSockets()
   t.deepEqual(reached(cluster), [{ detail: 'bytes of recoverable Socket.IO packets', max: 10_000 }])
 })
 

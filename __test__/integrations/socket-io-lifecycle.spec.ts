@@ -56,6 +56,43 @@ test('a server created after its member has joined discovers the others without 
   await until(async () => (await countOf(first.io)) === 1)
 })
 
+test('the first call in a new namespace includes the other servers, and keeps its place in the order', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const far = await server(t, createAdapter(a, PATIENT))
+  const io = new Server({ adapter: createAdapter(b, PATIENT) })
+  const events: string[] = []
+  for (const name of ['/fetch', '/ack', '/servers', '/count']) {
+    far.io.of(name).on('ring', (answer) => answer('server'))
+    const socket = await client(t, far.url + name)
+    socket.onAny((event) => events.push(event)).on('ring', (answer) => answer('client'))
+  }
+  await far.io.of('/count').adapter.serverCount()
+  t.is((await io.of('/fetch').fetchSockets()).length, 1)
+  t.deepEqual(await io.of('/servers').serverSideEmitWithAck('ring'), ['server'])
+  t.is(await io.of('/count').adapter.serverCount(), 2)
+  const answers = io.of('/ack').timeout(60_000).emitWithAck('ring')
+  io.of('/ack').emit('later')
+  t.deepEqual(await answers, ['client'])
+  await until(() => events.length === 2)
+  t.deepEqual(events, ['ring', 'later'])
+})
+
+test('in a new namespace, an emit waits for no member, and a request not for a suspected one', async (t) => {
+  await using tc = await createPatientCluster(2, { logger: {} })
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  b.namespace('socket.io', { codec: values }).respond('servers', () => new Promise(() => {}))
+  const { io, url } = await server(t, createAdapter(a, { requestsTimeout: 3_600_000 }))
+  const socket = await client(t, url)
+  const fetched = io.fetchSockets()
+  io.emit('say')
+  await once(socket as never, 'say')
+  tc.partition([0], [1])
+  t.is((await fetched).length, 1)
+  t.is(a.member('m1')?.liveness, 'suspect')
+  tc.heal()
+})
+
 test('an announcement that arrives after its server has closed does not bring the server back', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]

@@ -38,6 +38,7 @@ const EDGE_CASES = [
   'integrations/rate-limit-deploy',
   'integrations/socket-io-input',
   'integrations/socket-io-lifecycle',
+  'integrations/socket-io-recovery',
   'members/exit',
   'messages/malformed/topics',
   'operation/http-input',

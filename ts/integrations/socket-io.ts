@@ -21,34 +21,29 @@ import { notPromise } from '../common/check.js'
 import { codeOf } from '../common/errors.js'
 import { nameOf } from '../common/hashed-names.js'
 import { getOrMake } from '../common/maps.js'
-import { BULK_TRIPS } from '../common/round-trips.js'
-import { either, isList, oneOf } from '../common/shapes.js'
+import { isList } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import { after, clearInterval, performance, queueMicrotask, setInterval, sleep } from '../common/timers.js'
 import { FirstUse } from '../first-use.js'
-import type { Sent } from '../messages/publisher.js'
-import { isTooLarge } from './common/parts.js'
 import { shared } from './common/shared.js'
 import { PendingRequests } from './socket-io/answers.js'
 import { type ClosableIo, closeAdapterWithServer } from './socket-io/closing.js'
-import { Hub, type HubAdapter, RESPONSES_TOPIC, SESSIONS_TOPIC } from './socket-io/hub.js'
-import {
-  type DisconnectedSession,
-  parseResumeRequest,
-  Recovery,
-  type ResumeRequest,
-  type SessionHandover,
-} from './socket-io/recovery.js'
+import { type Discovery, Hub, type HubAdapter, RESPONSES_TOPIC } from './socket-io/hub.js'
+import type { ServerSocket } from './socket-io/recovery/connections.js'
+import type { ReplayablePacket } from './socket-io/recovery/packet-log.js'
+import type { RecoveryHost, RecoveryPeer } from './socket-io/recovery/peers.js'
+import { Recovery } from './socket-io/recovery/recovery.js'
+import { isSessionHandover, parseResumeRequest } from './socket-io/recovery/wire.js'
 import { RoomTopics } from './socket-io/rooms.js'
 import {
   type AdapterMessage,
   type AddressedResponse,
   type Announcement,
   EVENT_PACKET_TYPE,
-  isDisconnectedSession,
   isMessage,
-  isSessionHandover,
+  isUnsendable,
   type RoomInterest,
+  type ServerStatus,
   type SocketDetails,
 } from './socket-io/wire.js'
 
@@ -57,13 +52,8 @@ checkVersion('socket.io-adapter')
 
 /** Maximum length in bytes of a Socket.IO namespace's name as a topic. A longer name is hashed. */
 const TOPIC_BYTES_MAX = 128
-/**
- * Prefix of the topic on which a closing server hands over its clients' recoverable sessions. The name of the
- * Socket.IO namespace follows.
- */
-const HANDOVER_TOPIC_PREFIX = 'estate '
-/** How long a closing server waits for other servers to receive its sessions. */
-const HANDOVER_TIMEOUT_MS = 1_000
+/** Prefix of the topic on which release db5e3373 hands over sessions. The namespace's name follows. */
+const LEGACY_HANDOVER_TOPIC_PREFIX = 'estate '
 /**
  * After a member joins, how long packets for a room are sent to all servers instead of only the room's
  * subscribers. The new member's Socket.IO servers may not be known yet.
@@ -93,7 +83,6 @@ const NOT_STARTED_WARNING = 'the cluster failed to start, so other servers get n
 const NOT_ENCODED_WARNING = 'a broadcast could not be encoded and was dropped'
 const SOCKET_STRIPPED_WARNING =
   'fetchSockets on another server got a socket without its auth or data, which could not be sent'
-const NOT_RECOVERABLE_WARNING = 'the session of a client could not be handed over to other servers'
 
 /** Options of {@link createAdapter}. */
 export interface AdapterOptions {
@@ -145,45 +134,31 @@ interface RemoteServer {
   isConfirmed: boolean
   /** Whether its member is being queried whether the server still exists. */
   isVerifying: boolean
+  /** Present if the server has announced itself, and may use connection state recovery. */
+  recovery?: Pick<RecoveryPeer, 'isLegacy' | 'startedAt'>
 }
-
-/** A packet that is replayed to recovering clients. */
-interface ReplayablePacket {
-  data: unknown[]
-  rooms: string[]
-  except: string[]
-}
-
-const isSessionOrNull = either(isDisconnectedSession, oneOf(null))
 
 const hubOf = shared('socket.io', (cluster: AnyCluster, name) => new Hub(cluster, name))
 
 /** The fields of a Socket.IO namespace that the adapter uses. */
 interface SocketNamespace {
   name: string
+  sockets: Map<string, ServerSocket>
   server: ClosableIo & { opts: { connectionStateRecovery?: { maxDisconnectionDuration: number } } }
-}
-
-/**
- * Socket.IO's internal view of a namespace's sockets. `pid` is the private ID by which a client recovers its
- * session.
- */
-interface ConnectedSockets {
-  sockets: Map<
-    string,
-    { pid: string; conn: { close(discard: boolean): void }; _onclose(reason: string): void }
-  >
 }
 
 /** The adapter of one Socket.IO namespace on one server. */
 class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #hubs: FirstUse<Hub>
-  /** `#hub` and `#rooms` are set once the cluster is running. */
+  /** `#hub`, `#rooms` and `#discovery` are set once the cluster is running. */
   #hub!: Hub
   #rooms!: RoomTopics
+  #discovery: Discovery | undefined
   /** The hub through which this adapter has discovered the other servers; undefined before the discovery. */
   #joined: Hub | undefined
   #joining: Promise<void> | undefined
+  /** Whether a message waits for `#joining`, so that later messages must wait too. */
+  #hasWaitingMessage = false
   #stopRetrying: (() => void) | undefined
   #closing: Promise<void> | undefined
   isClosed = false
@@ -203,8 +178,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #heartbeatTimeoutMs: number
   #serverCheckTimer: NodeJS.Timeout | undefined
   readonly #warned = new Set<string>()
-  /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */
-  readonly #recovery: Recovery | undefined
+  readonly recovery: Recovery | undefined
   /**
    * Whether this server needs all packets, or only those for its own rooms. It needs all packets if it uses
    * connection state recovery, or has too many rooms to subscribe to each.
@@ -212,24 +186,19 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   #roomInterest: RoomInterest = 'rooms'
   #memberJoinedAt = 0
   #lastCopyId = 0
-  /**
-   * The sequence number of the last replayable packet sent, if this server has no `#recovery` to number them.
-   * Other servers may use connection state recovery, and need the numbers.
-   */
+  /** The number and time of the last replayable packet sent. Other servers may use recovery if this one does not. */
   #lastPacketNumber = 0
+  #lastPacketAt = 0
 
   constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, options: AdapterOptions) {
     const { heartbeatTimeout = 10_000, requestsTimeout = 5_000, recoveryBytesMax = 16_000_000 } = options
     super(namespace)
     this.#hubs = hubs
-    this.#joined = hubs.running
     this.#requestsTimeoutMs = requestsTimeout
     this.#heartbeatTimeoutMs = heartbeatTimeout
-    const recovery = namespace.server.opts.connectionStateRecovery
-    if (recovery) {
-      this.#recovery = new Recovery(this.uid, recovery.maxDisconnectionDuration, recoveryBytesMax)
-    }
     this.#topic = nameOf(namespace.name, TOPIC_BYTES_MAX)
+    const recovery = namespace.server.opts.connectionStateRecovery
+    if (recovery) this.recovery = this.#createRecovery(recovery.maxDisconnectionDuration, recoveryBytesMax)
     this.#cleanups = [hubs.listen((hub) => this.#attach(hub), false)]
     queueMicrotask(() => {
       if (!this.#isInitialised && this.#closing === undefined)
@@ -237,12 +206,32 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     })
   }
 
+  #createRecovery(keepMs: number, bytesMax: number): Recovery {
+    const host: RecoveryHost = {
+      namespace: this.nsp.name,
+      legacyTopic: LEGACY_HANDOVER_TOPIC_PREFIX + this.#topic,
+      timeoutMs: this.#requestsTimeoutMs,
+      hub: () => this.#hub,
+      peers: () =>
+        [...this.#servers].flatMap(([uid, { from, recovery }]) =>
+          recovery ? { uid, member: from, ...recovery } : [],
+        ),
+      warn: (error, what) => this.#warn(error, what),
+    }
+    const recovery = new Recovery(host, { server: this.uid, keepMs, bytesMax, rooms: this.rooms })
+    const onChange = (_: Room, id: string): void => recovery.connections.trailOf(id)?.recordRoomChange()
+    this.on('join-room', onChange).on('leave-room', onChange)
+    return recovery
+  }
+
   /**
    * Whether the member is running and the other servers are known. With `lazyCluster`, it is false again
    * after the member stops.
    */
   get #isJoined(): boolean {
-    return this.#joined !== undefined && this.#joined === this.#hubs.running
+    const hub = this.#hubs.running
+    if (hub === undefined || this.#joining !== undefined) return false
+    return this.#joined === hub || this.#discovery?.awaited.size === 0
   }
 
   /** Connects this adapter to the other servers. Returns a function that disconnects it. */
@@ -258,35 +247,27 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#hub = hub
     this.#rooms = rooms
     const cleanups = [hub.inbound.subscribe(this.#topic, isMessage, receive)]
-    if (this.#recovery) {
-      this.#recovery.limitReached = hub.limitReached
+    if (this.recovery) {
       this.#roomInterest = 'all'
-      const acceptHandover = (handover: SessionHandover): void => {
-        if (!this.isClosed) this.#recovery?.acceptHandover(handover)
-      }
       cleanups.push(
-        hub.inbound.subscribe(HANDOVER_TOPIC_PREFIX + this.#topic, isSessionHandover, acceptHandover),
+        hub.inbound.subscribe(LEGACY_HANDOVER_TOPIC_PREFIX + this.#topic, isSessionHandover, (handover) =>
+          this.recovery?.receive({ handover }),
+        ),
       )
     } else this.on('create-room', enter).on('delete-room', leave)
     for (const room of this.rooms.keys()) enter(room)
     this.startJoinGrace()
     hub.add(this)
     // Announce this server here instead of in `init`, because Socket.IO before 4.8.2 does not call `init`.
-    if (!this.isClosed) this.#announce(hub)
+    this.#discovery = hub.announceOpened(this)
+    if (this.recovery) void this.#discovery.answered.then(() => this.recovery?.recordDiscovery())
+    // A server that needs all packets misses some until the others know that, so it must not wait for a batch.
+    if (this.#roomInterest === 'all' && !this.isClosed) this.publish({ type: MessageType.INITIAL_HEARTBEAT })
     return () => {
       for (const cleanup of cleanups) cleanup()
       this.off('create-room', enter).off('delete-room', leave)
       rooms.close()
       hub.remove(this)
-    }
-  }
-
-  #announce(hub: Hub): void {
-    // A server that needs all packets misses some until the others know that, so it must not wait for a batch.
-    if (this.#roomInterest === 'all') this.publish({ type: MessageType.INITIAL_HEARTBEAT })
-    else {
-      hub.announceOpened(this)
-      if (!this.#isJoined) this.#discoverServers().catch(() => {})
     }
   }
 
@@ -296,19 +277,30 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    */
   #discoverServers(): Promise<void> {
     this.#joining ??= this.#hubs
-      .use((hub) => hub.announceToAll(this, this.#requestsTimeoutMs).then(() => hub))
+      .use(async (hub) => {
+        if (this.#discovery !== undefined) await hub.awaitDiscovery(this.#discovery, this.#requestsTimeoutMs)
+        return hub
+      })
       .then(
         (hub) => {
           this.#joined = hub
           this.#joining = undefined
+          this.#hasWaitingMessage = false
         },
         (error) => {
           this.#joining = undefined
+          this.#hasWaitingMessage = false
           this.#warn(error, NOT_STARTED_WARNING)
           throw error
         },
       )
     return this.#joining
+  }
+
+  /** Discovers the other servers before a message is sent, and keeps later messages from overtaking it. */
+  #discoverBeforeMessage(): Promise<void> {
+    this.#hasWaitingMessage = true
+    return this.#discoverServers()
   }
 
   /** Called by Socket.IO. */
@@ -326,7 +318,17 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#stopRetrying = this.#hubs.listen(() => () => {})
     }
     this.#hasHadClients = true
+    if (this.recovery !== undefined && this.recovery.connections.trailOf(id) === undefined) {
+      // Socket.IO lists a socket once it has passed the middlewares, and then joins it to its own room.
+      const socket = (this.nsp as SocketNamespace).sockets.get(id)
+      if (socket !== undefined) this.recovery.connect(socket)
+    }
     super.addAll(id, rooms)
+  }
+
+  override delAll(id: string): void {
+    this.recovery?.disconnect(id)
+    super.delAll(id)
   }
 
   override close(): Promise<void> {
@@ -337,7 +339,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   async #close(): Promise<void> {
     this.#stopRetrying?.()
     const isAttached = this.#hubs.running !== undefined
-    const handedOver = isAttached && this.#handOverSessions()
+    const handedOver = isAttached && this.recovery?.handOver()
     // The caller may stop the member next, which would cut off the answers to pending requests.
     if (isAttached) await this.#drainRequests()
     this.isClosed = true
@@ -348,57 +350,20 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       after(CLOSE_LINGER_MS, () => void this.#drainRequests().then(() => this.#detach())).unref()
     } else this.#detach()
     await handedOver
-    this.#recovery?.close()
+    this.recovery?.close()
   }
 
   /** Waits up to `requestsTimeout` for the answers to pending requests, and to the requests that follow them. */
   async #drainRequests(): Promise<void> {
     const deadline = performance.now() + this.#requestsTimeoutMs
     do await sleep(DRAIN_CHECK_INTERVAL_MS)
-    while (this.#requests.awaitsServers && performance.now() < deadline)
+    while ((this.#joining !== undefined || this.#requests.awaitsServers) && performance.now() < deadline)
   }
 
   /** Disconnects from the other servers. Pending and later requests no longer wait for them. */
   #detach(): void {
     for (const cleanup of this.#cleanups) cleanup()
     this.removeServers(() => true)
-  }
-
-  /**
-   * Broadcasts the recoverable sessions of this server's clients before it closes. Resolves when the other
-   * servers have received them.
-   */
-  async #handOverSessions(): Promise<void> {
-    try {
-      const sent = this.#recovery?.createHandover().flatMap((part) => this.#broadcastHandover(part))
-      const reached = await sent
-        ?.at(-1)
-        ?.reached({ timeoutMs: this.#hub.roundTrips.timeoutMs(HANDOVER_TIMEOUT_MS, { trips: BULK_TRIPS }) })
-      if (reached !== undefined && reached.members < reached.of) this.#hub.recordFallback()
-    } catch (error) {
-      this.#warn(error)
-    }
-  }
-
-  /**
-   * Broadcasts a batch of client sessions. If the batch is too large or cannot be encoded, it is split in
-   * halves, so that one bad session does not prevent the handover of the others.
-   */
-  #broadcastHandover(handover: SessionHandover): Sent[] {
-    try {
-      return [this.#hub.space.broadcast(HANDOVER_TOPIC_PREFIX + this.#topic, handover)]
-    } catch (error) {
-      const { sessions } = handover
-      if (!isUnsendable(error) || sessions.length === 0) throw error
-      const half = sessions.length >> 1
-      if (half === 0) this.#warn(error, NOT_RECOVERABLE_WARNING)
-      const first = this.#broadcastHandover({ ...handover, sessions: sessions.slice(0, half) })
-      if (half === 0) return first
-      return [
-        ...first,
-        ...this.#broadcastHandover({ ...handover, heard: [], order: [], sessions: sessions.slice(half) }),
-      ]
-    }
   }
 
   /**
@@ -490,7 +455,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       return
     }
     try {
-      if (!this.#isJoined) await this.#discoverServers()
+      if (!this.#isJoined) await this.#discoverBeforeMessage()
     } catch (error) {
       ack(error, [])
       return
@@ -514,14 +479,23 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
    */
   override async broadcast(packet: { data?: unknown }, opts: BroadcastOptions): Promise<void> {
     try {
-      await super.broadcast(packet, opts)
+      if (this.recovery === undefined || opts.flags?.local) return await super.broadcast(packet, opts)
+      const message = {
+        type: MessageType.BROADCAST,
+        data: { packet, opts: toWireOptions(opts) },
+      } as ClusterMessage
+      const number = Number(await this.publishAndReturnOffset(message))
+      // Log the packet only now, so that the log has the order and the recipients of the delivery.
+      const replayable = replayablePacketOf(message)
+      replayable?.data.push(this.recovery.retain(this.uid, number, replayable).offset)
+      await super.broadcast(packet, withLocalFlag(opts))
     } catch (error) {
       this.#discardPacket(packet, error)
     }
   }
 
   #discardPacket({ data }: { data?: unknown }, error: unknown): void {
-    if (isList(data)) this.#recovery?.discard(data)
+    if (isList(data)) this.recovery?.log.discard(data)
     this.#warn(error, NOT_ENCODED_WARNING)
   }
 
@@ -535,7 +509,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (this.#isJoined) send()
     // If the cluster fails to start, still send the packet to the local clients.
     else
-      this.#discoverServers()
+      this.#discoverBeforeMessage()
         .then(send, send)
         .catch((error) => this.#warn(error, NOT_ENCODED_WARNING))
   }
@@ -564,11 +538,44 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   /** Describes this adapter to other members: its namespace, its server ID, and which packets it needs. */
   get announcement(): Announcement {
-    return [this.nsp.name, this.uid, this.#roomInterest, true]
+    return [this.nsp.name, this.uid, this.#roomInterest, true, this.#status]
   }
 
-  addServer(uid: string, from: string, takes: RoomInterest): void {
-    if (uid !== this.uid) Object.assign(this.#recordServerSeen(uid, from), { takes, isConfirmed: true })
+  get #status(): ServerStatus {
+    const { recovery } = this
+    const number = this.#lastPacketNumber
+    const ageMs = number === 0 ? 0 : Math.floor(performance.now() - this.#lastPacketAt)
+    if (recovery === undefined) return [number, ageMs]
+    return [number, ageMs, Math.floor(performance.now() - recovery.log.startedAt), recovery.hasHistory]
+  }
+
+  addServer([, uid, takes, , status]: Announcement, from: string): void {
+    if (uid === this.uid) return
+    this.#recordStatus(
+      uid,
+      Object.assign(this.#recordServerSeen(uid, from), { takes, isConfirmed: true }),
+      status,
+    )
+  }
+
+  #recordStatus(uid: string, server: RemoteServer, status: ServerStatus | undefined): void {
+    if (this.recovery === undefined || this.isClosed) return
+    if (status === undefined) {
+      if (server.takes !== 'rooms') server.recovery ??= { isLegacy: true, startedAt: performance.now() }
+      return
+    }
+    const [number, ageMs, uptimeMs, hasHistory] = status
+    this.recovery.log.recordSent([uid, number, ageMs])
+    if (uptimeMs === undefined) return
+    server.recovery ??= { isLegacy: false, startedAt: performance.now() - uptimeMs }
+    if (hasHistory) this.recovery.copyHistory(() => this.#discoverServers())
+  }
+
+  recordFailure(failed: string, unreachableAt: number | undefined): void {
+    for (const [uid, { instanceId, from, recovery }] of this.#servers) {
+      if (instanceId === failed && recovery)
+        this.recovery?.recordFailure({ uid, member: from, ...recovery }, unreachableAt)
+    }
   }
 
   startJoinGrace(): void {
@@ -595,7 +602,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   override persistSession(session: Omit<Session, 'missedPackets'>): void {
-    this.#recovery?.persist(session)
+    this.recovery?.persist(session)
   }
 
   /** Restores the session of a reconnecting client. Both arguments are untrusted client input. */
@@ -605,82 +612,26 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const request = parseResumeRequest(pid, offset)
     if (request === undefined) return none
     if (!this.#isJoined) await this.#discoverServers()
-    const disconnected = this.takeSession(request) ?? (await this.#fetchSession(request))
-    if (disconnected !== undefined && request.server !== this.uid)
-      this.#recovery?.recordArrival(request, disconnected)
-    // Socket.IO runs the application's connection handlers next. Admit one client per turn, because hundreds
-    // at once would block the event loop until other servers' session requests time out.
-    await this.#hub.turns.next()
-    if (disconnected === undefined) return none
-    return this.#recovery?.restore(disconnected) ?? none
-  }
-
-  takeSession(request: ResumeRequest): DisconnectedSession | undefined {
-    // A closing server has handed its sessions over.
-    if (this.#closing !== undefined) return undefined
-    const found = this.#recovery?.take(request)
-    if (found !== undefined || !this.#recovery?.mayHave(request)) return found
-    // The client's old connection may still be open here, if this server has not noticed the disconnect yet.
-    // Closing it is safe, because only that client knows the private session ID `pid`.
-    for (const old of (this.nsp as ConnectedSockets).sockets.values()) {
-      if (old.pid !== request.pid) continue
-      // `_onclose` makes Socket.IO save the session immediately, without waiting for the transport to close.
-      old._onclose('transport close')
-      old.conn.close(true)
-      return this.#recovery.take(request)
-    }
-    return undefined
-  }
-
-  async fetchMovedSession(request: ResumeRequest, self: string): Promise<DisconnectedSession | undefined> {
-    const isOwn = request.server === this.uid && this.#recovery?.lastTakerOf(request.pid) !== self
-    return isOwn ? this.#fetchSession(request) : undefined
-  }
-
-  recordDeparture(request: ResumeRequest, to: string): void {
-    if (request.server === this.uid) this.#recovery?.recordDeparture(request.pid, to)
+    return (await this.recovery?.restore(request)) ?? none
   }
 
   /**
-   * Fetches a reconnecting client's session from the server that the client's recovery offset names. If the
-   * offset names this server, the session has moved, and is fetched from the member that took it last.
-   */
-  async #fetchSession(request: ResumeRequest): Promise<DisconnectedSession | undefined> {
-    const at =
-      request.server === this.uid
-        ? this.#recovery?.lastTakerOf(request.pid)
-        : this.#servers.get(request.server)?.from
-    if (at === undefined) return undefined
-    const options = { timeoutMs: this.#requestsTimeoutMs }
-    try {
-      return (
-        (await this.#hub.inbound.request(at, SESSIONS_TOPIC, request, isSessionOrNull, options)) ?? undefined
-      )
-    } catch (error) {
-      // Socket.IO then connects the client without its session.
-      if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#hub.recordFallback(at)
-      throw error
-    }
-  }
-
-  /**
-   * Broadcasts a message, and resolves with its packet's recovery offset. Never rejects, because early
+   * Broadcasts a message, and resolves with its packet's number, or 0. Never rejects, because early
    * versions of socket.io-adapter would then skip the local clients too.
    */
   protected override async doPublish(message: ClusterMessage): Promise<string> {
     try {
-      if (!this.#isJoined) await this.#discoverServers()
-      return this.#send(message)
+      // A message that expects no answers need not wait until the other servers are known.
+      if (this.#hasWaitingMessage || this.#hubs.running === undefined) await this.#discoverBeforeMessage()
+      return String(this.#send(message))
     } catch (error) {
-      if (this.#joined !== undefined) this.#warn(error)
-      return this.#recovery?.offset ?? ''
+      if (this.#discovery !== undefined) this.#warn(error)
+      return '0'
     }
   }
 
-  #send(message: ClusterMessage): string {
-    const packet = replayablePacketOf(message)
-    // Number the packet even without local recovery, because other servers may replay it.
-    const number = packet && (this.#recovery?.next ?? ++this.#lastPacketNumber)
+  #send(message: ClusterMessage): number {
+    const number = replayablePacketOf(message) && this.#lastPacketNumber + 1
     const { INITIAL_HEARTBEAT, HEARTBEAT, SOCKETS_JOIN } = MessageType
     const isHeartbeat = message.type === INITIAL_HEARTBEAT || message.type === HEARTBEAT
     if (message.type === SOCKETS_JOIN) this.#rooms.startJoinGrace(message.data.rooms, this.#hub.roundTrips)
@@ -688,11 +639,14 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const sent: AdapterMessage = {
       ...message,
       ...(number !== undefined && { number }),
-      ...(isHeartbeat && { takes: this.#roomInterest, isQuiet: true }),
+      ...(isHeartbeat && { takes: this.#roomInterest, isQuiet: true, status: this.#status }),
       ...(topics.length > 1 && { copy: ++this.#lastCopyId }),
     }
     for (const topic of topics) this.#hub.space.broadcast(topic, sent)
-    return this.#retainForReplay(this.uid, number, packet)
+    if (number === undefined) return 0
+    this.#lastPacketNumber = number
+    this.#lastPacketAt = performance.now()
+    return number
   }
 
   /**
@@ -720,9 +674,20 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     }
   }
 
-  #retainForReplay(server: string, number: number | undefined, packet: ReplayablePacket | undefined): string {
-    if (this.#recovery === undefined || number === undefined || packet === undefined) return ''
-    return this.#recovery.retain(server, number, packet.data, packet)
+  /** Passes another server's message to Socket.IO, and retains its packet for recovery. */
+  #deliver(message: AdapterMessage): void {
+    const packet = this.recovery && replayablePacketOf(message)
+    if (!this.recovery || !packet || !message.number || message.type !== MessageType.BROADCAST) {
+      this.onMessage(message, '')
+      return
+    }
+    const { offset, except } = this.recovery.retain(message.uid, message.number, packet)
+    const { data } = message
+    const isUnchanged = except === packet.except
+    this.onMessage(
+      isUnchanged ? message : { ...message, data: { ...data, opts: { ...data.opts, except } } },
+      offset,
+    )
   }
 
   protected override async doPublishResponse(to: string, response: ClusterResponse): Promise<void> {
@@ -783,7 +748,9 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const server = this.#recordServerSeen(uid, from)
     if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
       server.takes = message.takes
-      if (type === MessageType.INITIAL_HEARTBEAT) this.#hub.announce(from, [this])
+      this.#recordStatus(uid, server, message.status)
+      // Only release db5e3373 sends no announcement of its own, whose answer would name this server.
+      if (type === MessageType.INITIAL_HEARTBEAT && !message.status) void this.#hub.announce(from, [this])
       return
     }
     if (this.isClosed) return
@@ -792,7 +759,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       server.copies.set(copy, true)
     }
     try {
-      this.onMessage(message, this.#retainForReplay(uid, message.number, replayablePacketOf(message)))
+      this.#deliver(message)
     } catch (error) {
       // Drop a broadcast that Socket.IO cannot encode, such as one with a BigInt. For other message types the
       // error comes from the application's listeners, so rethrow it.
@@ -839,9 +806,6 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     process.emitWarning(new Error(`Socket.IO namespace ${this.nsp.name}: ${what}`, { cause: error }))
   }
 }
-
-/** Whether a payload was rejected as too large, or could not be encoded. */
-const isUnsendable = (error: unknown): boolean => isTooLarge(error) || codeOf(error) === 'ERR_HEARSAY_CODEC'
 
 /**
  * Makes a socket's description smaller, so that it can be sent. Each call removes one more field, in this

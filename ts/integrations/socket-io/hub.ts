@@ -1,37 +1,76 @@
 import type { AnyCluster } from '../../any-cluster.js'
-import { attempt, codeOf, within } from '../../common/errors.js'
+import { attempt, codeOf, type Deferred, deferred } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
-import { performance, queueMicrotask, sleep } from '../../common/timers.js'
+import { clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
 import { fallbacksOf, internalsOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { peerFeedOf } from '../../members/peer-feed.js'
 import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
-import type { DisconnectedSession, ResumeRequest } from './recovery.js'
-import { EventLoopPacer } from './turns.js'
 import {
-  type AddressedResponse,
-  type Announcement,
-  isAddressedResponse,
-  isAnnouncements,
+  type DisconnectedSession,
+  isCopyRequest,
+  isRecoveryMessage,
   isResumeRequest,
-  type RoomInterest,
-} from './wire.js'
+  isSessionQuery,
+  type PacketNumbers,
+  type RecoveryMessage,
+  type ResumeRequest,
+} from './recovery/wire.js'
+import { EventLoopPacer } from './turns.js'
+import { type AddressedResponse, type Announcement, isAddressedResponse, isAnnouncements } from './wire.js'
 
 /** Topic for responses to Socket.IO requests. */
 export const RESPONSES_TOPIC = 'answers'
 /** Topic on which a server requests the session of a client that has reconnected from another server. */
 export const SESSIONS_TOPIC = 'sessions'
+/** Topic on which a server queries which member has a session. */
+export const LOCATE_TOPIC = 'locate'
+/** Topic on which a server checks that no other has restored a handed-over session. */
+export const RESTORED_TOPIC = 'restored'
+/** Topic on which a server requests the packets that it lacks. */
+export const COPY_TOPIC = 'copy'
+/** Topic for handovers, copies of packets and announcements of restored sessions. */
+export const RECOVERY_TOPIC = 'recovery'
 const ANNOUNCE_TOPIC = 'servers'
 /** Delay before an unanswered announcement is retried. */
 const ANNOUNCE_RETRY_DELAY_MS = 1_000
 /** Maximum number of servers in one announcement. */
 const SERVERS_PER_MESSAGE = 1_000
+/** How often a discovery checks whether the members that have not answered are known to be silent. */
+const DISCOVERY_CHECK_INTERVAL_MS = 50
+/** A member that dies after a shorter suspicion has exited. After a longer one it may be partitioned. */
+const EXIT_SUSPICION_MAX_MS = 500
+
+/** The announcement of the adapters that opened in one turn of the event loop. */
+export interface Discovery {
+  readonly startedAt: number
+  /** The members that have not answered with their servers. */
+  readonly awaited: Set<string>
+  readonly answered: Promise<unknown>
+}
+
+/** Adapters that wait to be announced to one member. */
+interface Batch {
+  adapters: Set<HubAdapter>
+  answered: Deferred<void>
+}
+
+/** How an adapter serves the connection state recovery of other servers. */
+export interface HubRecovery {
+  has(pid: string): boolean
+  isRestored(version: string): boolean
+  /** Returns the session of a client that has reconnected elsewhere; undefined if it is not here. */
+  describeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | undefined>
+  receive(message: RecoveryMessage): void
+  /** Answers a request for packets. Resolves with false if this server has closed. */
+  sendCopies(member: string, after: PacketNumbers | undefined): Promise<boolean>
+}
 
 /**
  * The methods that the hub calls on each adapter. An adapter serves one Socket.IO namespace on one server.
@@ -40,26 +79,18 @@ export interface HubAdapter {
   readonly announcement: Announcement
   /** A closed adapter still receives the responses to its own requests, but is not announced. */
   readonly isClosed: boolean
-  /** Records that the member `from` runs the server `uid`. */
-  addServer(uid: string, from: string, takes: RoomInterest): void
+  /** Records that the member `from` runs a server. */
+  addServer(announcement: Announcement, from: string): void
   /** Handles a response that this member received. Ignores it if it is for another adapter. */
   handleResponse(answer: AddressedResponse): void
   /** Removes the servers that match `isGone`, and stops waiting for their responses. */
   removeServers(isGone: (instanceId: string | undefined, from: string) => boolean): void
   /** Sends all packets to all servers for `JOIN_GRACE_MS`, because some servers may not be known yet. */
   startJoinGrace(): void
-  /**
-   * Removes and returns the session of a client that has reconnected elsewhere; undefined if the session is
-   * not here.
-   */
-  takeSession(request: ResumeRequest): DisconnectedSession | undefined
-  /**
-   * Fetches the session of a client that has moved from this server to another member. Returns undefined if
-   * the session did not start on this server, or if it moved to the local member, `self`.
-   */
-  fetchMovedSession(request: ResumeRequest, self: string): Promise<DisconnectedSession | undefined>
-  /** Records that the member `to` has taken a session that originated on this server. */
-  recordDeparture(request: ResumeRequest, to: string): void
+  /** Called before the servers of a failed process are removed. It has no `unreachableAt` if it exited. */
+  recordFailure(instanceId: string, unreachableAt: number | undefined): void
+  /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */
+  readonly recovery: HubRecovery | undefined
 }
 
 /**
@@ -82,10 +113,11 @@ export class Hub {
   /** When each member was last suspected. */
   readonly #suspectedAt = new Map<string, number>()
   /** By member name: the local adapters that are waiting to be announced to that member. */
-  readonly #pendingAnnouncements = new Map<string, Set<HubAdapter>>()
+  readonly #pendingAnnouncements = new Map<string, Batch>()
   /** The adapters that have opened in this turn of the event loop. */
-  readonly #opened: HubAdapter[] = []
+  #opened: { adapters: HubAdapter[]; discovery: Discovery } | undefined
   #unsubscribe: (() => void) | undefined
+  #unsubscribeRecovery: (() => void)[] | undefined
 
   constructor(cluster: AnyCluster, name: string) {
     this.#cluster = cluster
@@ -105,6 +137,7 @@ export class Hub {
     const [namespace] = adapter.announcement
     getOrMake(this.#adapters, namespace, () => new Set()).add(adapter)
     this.#unsubscribe ??= this.#listen()
+    if (adapter.recovery !== undefined) this.#unsubscribeRecovery ??= this.#listenForRecovery()
   }
 
   remove(adapter: HubAdapter): void {
@@ -114,6 +147,8 @@ export class Hub {
     if (this.#adapters.size > 0) return
     this.#unsubscribe?.()
     this.#unsubscribe = undefined
+    for (const cleanup of this.#unsubscribeRecovery ?? []) cleanup()
+    this.#unsubscribeRecovery = undefined
   }
 
   /** Whether `cluster.shutdown` has been called. */
@@ -151,10 +186,13 @@ export class Hub {
   /** Reveals a paused process without any traffic, if the failure detector waits longer than the adapter. */
   #suspectMs(member: string): number {
     const since = this.#suspectedAt.get(member)
-    if (since === undefined) return 0
-    if (attempt(() => this.#cluster.member(member))?.liveness === 'suspect') return performance.now() - since
-    this.#suspectedAt.delete(member)
-    return 0
+    if (since === undefined || attempt(() => this.#cluster.member(member))?.liveness === 'alive') return 0
+    return performance.now() - since
+  }
+
+  /** Since when a member is suspected; undefined if it responds or has exited. */
+  unreachableAt(member: string): number | undefined {
+    return this.#suspectMs(member) > EXIT_SUSPICION_MAX_MS ? this.#suspectedAt.get(member) : undefined
   }
 
   /** Probes a member that is slow to respond. Only a blocked event loop is reported without that. */
@@ -174,42 +212,59 @@ export class Hub {
   }
 
   /** Announces a new adapter to all live members. A broadcast would connect all pairs of a starting cluster. */
-  announceOpened(adapter: HubAdapter): void {
-    if (this.#opened.push(adapter) > 1) return
-    queueMicrotask(() => {
-      const adapters = this.#opened.splice(0)
-      for (const { name } of attempt(() => this.#cluster.members()) ?? []) this.announce(name, adapters)
-    })
+  announceOpened(adapter: HubAdapter): Discovery {
+    if (this.#opened === undefined) {
+      const adapters: HubAdapter[] = []
+      // After the member has stopped, the server continues alone.
+      const awaited = new Set(attempt(() => this.#cluster.members())?.map(({ name }) => name))
+      const answered = Promise.resolve().then(() => {
+        this.#opened = undefined
+        return Promise.all(
+          [...awaited].map((name) => this.announce(name, adapters).then(() => awaited.delete(name))),
+        )
+      })
+      this.#opened = { adapters, discovery: { startedAt: performance.now(), awaited, answered } }
+    }
+    this.#opened.adapters.push(adapter)
+    return this.#opened.discovery
   }
 
-  /** Announces adapters to a member, immediately or in the next batch. */
-  announce(member: string, adapters: Iterable<HubAdapter>): void {
-    const waiting = this.#pendingAnnouncements.get(member) ?? new Set()
-    for (const adapter of adapters) waiting.add(adapter)
-    if (this.#pendingAnnouncements.has(member)) return
-    this.#pendingAnnouncements.set(member, waiting)
-    void this.#sendBatches(member, waiting)
+  /** Resolves when all members have answered or are known to be silent, or `timeoutMs` after the announcement. */
+  async awaitDiscovery({ startedAt, awaited, answered }: Discovery, timeoutMs: number): Promise<void> {
+    if (awaited.size === 0) return
+    const givenUp = deferred<void>()
+    const timer = setInterval(() => {
+      const isLate = performance.now() - startedAt >= timeoutMs
+      if (isLate || [...awaited].every((name) => this.isKnownSilent(name))) givenUp.resolve()
+    }, DISCOVERY_CHECK_INTERVAL_MS)
+    await Promise.race([answered, givenUp.promise])
+    clearInterval(timer)
+    if (awaited.size > 0) this.recordFallback()
+  }
+
+  /** Announces adapters to a member, immediately or in the next batch. Resolves when it has answered or is gone. */
+  announce(member: string, adapters: Iterable<HubAdapter>): Promise<void> {
+    const isSending = this.#pendingAnnouncements.has(member)
+    const next = getOrMake(this.#pendingAnnouncements, member, () => ({
+      adapters: new Set<HubAdapter>(),
+      answered: deferred<void>(),
+    }))
+    for (const adapter of adapters) next.adapters.add(adapter)
+    const { promise } = next.answered
+    if (!isSending) void this.#sendBatches(member, next)
+    return promise
   }
 
   /** Sends one batch at a time, so that thousands of new namespaces cause few requests and retries. */
-  async #sendBatches(member: string, waiting: Set<HubAdapter>): Promise<void> {
+  async #sendBatches(member: string, next: Batch): Promise<void> {
     do {
-      const batch = [...waiting]
-      waiting.clear()
-      await this.#sendAnnouncements(member, batch)
-    } while (waiting.size > 0)
+      const [adapters, answered] = [[...next.adapters], next.answered]
+      next.adapters.clear()
+      next.answered = deferred()
+      await this.#sendAnnouncements(member, adapters)
+      answered.resolve()
+    } while (next.adapters.size > 0)
     this.#pendingAnnouncements.delete(member)
-  }
-
-  /**
-   * Announces an adapter to all members. Resolves when they have responded with their servers, or after
-   * `timeoutMs`.
-   */
-  async announceToAll(adapter: HubAdapter, timeoutMs: number): Promise<void> {
-    // After the member has stopped, the server continues alone.
-    const members = attempt(() => this.#cluster.members({ liveness: 'alive' })) ?? []
-    const sent = members.map(({ name }) => this.#sendAnnouncements(name, [adapter]))
-    await within(Promise.all(sent), timeoutMs, 'a member has not answered').catch(() => this.recordFallback())
   }
 
   *#allAdapters(): Generator<HubAdapter> {
@@ -251,8 +306,8 @@ export class Hub {
   }
 
   #addServers(announcements: readonly Announcement[], from: string): void {
-    for (const [namespace, uid, takes] of announcements) {
-      for (const adapter of this.#adapters.get(namespace) ?? []) adapter.addServer(uid, from, takes)
+    for (const announcement of announcements) {
+      for (const adapter of this.#adapters.get(announcement[0]) ?? []) adapter.addServer(announcement, from)
     }
   }
 
@@ -270,9 +325,13 @@ export class Hub {
 
   #listen(): () => void {
     const cluster = this.#cluster
-    const onGone = ({ id, name }: Member): void => {
+    const onGone = ({ id, name }: Member, isDead: boolean): void => {
+      const unreachableAt = this.unreachableAt(name)
       this.#suspectedAt.delete(name)
-      for (const adapter of this.#allAdapters()) adapter.removeServers((instanceId) => instanceId === id)
+      for (const adapter of this.#allAdapters()) {
+        if (isDead) adapter.recordFailure(id, unreachableAt)
+        adapter.removeServers((instanceId) => instanceId === id)
+      }
     }
     // A restarted member has a new ID, so remove the servers of its previous instance.
     const onJoined = ({ name, id }: Member): void => {
@@ -280,10 +339,12 @@ export class Hub {
         adapter.removeServers((instanceId, from) => from === name && instanceId !== id)
         adapter.startJoinGrace()
       }
-      this.announce(name, this.#allAdapters())
+      void this.announce(name, this.#allAdapters())
     }
     const onSuspected = ({ name }: Member): void => void this.#suspectedAt.set(name, performance.now())
+    const onRefuted = ({ name }: Member): void => void this.#suspectedAt.delete(name)
     cluster.on('memberSuspected', onSuspected)
+    cluster.on('memberRefuted', onRefuted)
     const cleanups = [
       peerFeedOf(cluster).follow({ up: onJoined, down: onGone }),
       this.inbound.respond(ANNOUNCE_TOPIC, isAnnouncements, (announcements, { from }) => {
@@ -294,26 +355,47 @@ export class Hub {
         for (const adapter of this.#allAdapters()) adapter.handleResponse(answer)
       }),
       this.inbound.respond(SESSIONS_TOPIC, isResumeRequest, (request, { from }) =>
-        this.#takeSession(request, from),
+        this.#describeSession(request, from),
       ),
     ]
     return () => {
       for (const cleanup of cleanups) cleanup()
       this.#suspectedAt.clear()
+      cluster.off('memberRefuted', onRefuted)
       cluster.off('memberSuspected', onSuspected)
     }
   }
 
-  async #takeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | null> {
-    const adapters = [...this.#allAdapters()].filter(({ isClosed }) => !isClosed)
-    let found: DisconnectedSession | undefined
-    for (const adapter of adapters) found ??= adapter.takeSession(request)
-    // If no local server has the session, ask the member that it has moved to. Passing this member's name
-    // prevents a request to itself.
-    for (const adapter of adapters)
-      found ??= await adapter.fetchMovedSession(request, this.#cluster.self.name)
-    if (found === undefined) return null
-    for (const adapter of adapters) adapter.recordDeparture(request, from)
-    return found
+  #listenForRecovery(): (() => void)[] {
+    const receive = (message: RecoveryMessage): void => {
+      for (const { recovery } of this.#adaptersOf(message.namespace)) recovery?.receive(message)
+    }
+    return [
+      this.inbound.subscribe(RECOVERY_TOPIC, isRecoveryMessage, receive),
+      this.inbound.respond(RECOVERY_TOPIC, isRecoveryMessage, receive),
+      this.inbound.respond(LOCATE_TOPIC, isSessionQuery, ({ namespace, ids }) =>
+        this.#adaptersOf(namespace).flatMap(({ recovery }) => ids.filter((pid) => recovery?.has(pid))),
+      ),
+      this.inbound.respond(RESTORED_TOPIC, isSessionQuery, ({ namespace, ids }) =>
+        this.#adaptersOf(namespace).flatMap(({ recovery }) => ids.filter((id) => recovery?.isRestored(id))),
+      ),
+      this.inbound.respond(COPY_TOPIC, isCopyRequest, ({ namespace, to, after }, { from }) => {
+        const adapter = this.#adaptersOf(namespace).find(({ announcement }) => announcement[1] === to)
+        return adapter?.recovery?.sendCopies(from, after) ?? false
+      }),
+    ]
+  }
+
+  /** Lists the adapters of a namespace, or all adapters for a request that names none. */
+  #adaptersOf(namespace: string | undefined): HubAdapter[] {
+    return [...(namespace === undefined ? this.#allAdapters() : (this.#adapters.get(namespace) ?? []))]
+  }
+
+  async #describeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | null> {
+    for (const { recovery } of this.#adaptersOf(request.namespace)) {
+      const found = await recovery?.describeSession(request, from).catch(() => undefined)
+      if (found !== undefined) return found
+    }
+    return null
   }
 }

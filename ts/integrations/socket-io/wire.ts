@@ -1,4 +1,5 @@
 import { type ClusterMessage, type ClusterResponse, MessageType } from 'socket.io-adapter'
+import { codeOf } from '../../common/errors.js'
 import {
   either,
   isAnything,
@@ -14,7 +15,7 @@ import {
   type Shape,
   tupleOf,
 } from '../../common/shapes.js'
-import type { DisconnectedSession, ResumeRequest, SessionHandover } from './recovery.js'
+import { isTooLarge } from '../common/parts.js'
 
 /**
  * Which packets a server needs: only those for rooms in which it has clients, or all packets. Connection
@@ -28,6 +29,16 @@ export type Announcement = [
   uid: string,
   takes: RoomInterest,
   isQuiet?: boolean | undefined,
+  status?: ServerStatus | undefined,
+]
+
+/** What connection state recovery needs to know of a server. Release db5e3373 does not announce it. */
+export type ServerStatus = [
+  lastPacketNumber: number,
+  lastPacketAgeMs: number,
+  // The other elements are present only if the server uses recovery.
+  uptimeMs?: number | undefined,
+  hasHistory?: boolean | undefined,
 ]
 
 /** A Socket.IO cluster message, with the fields that this adapter adds. */
@@ -41,6 +52,8 @@ export type AdapterMessage = ClusterMessage & {
   takes?: RoomInterest
   /** In a heartbeat: as in an {@link Announcement}. */
   isQuiet?: boolean
+  /** In a heartbeat: as in an {@link Announcement}. */
+  status?: ServerStatus
   /** Identifies a packet that is sent on several room topics, so that receivers can drop duplicates. */
   copy?: number
 }
@@ -101,6 +114,8 @@ const RESPONSE_VALIDATORS = new Map<unknown, Shape<unknown>>([
   [MessageType.SERVER_SIDE_EMIT_RESPONSE, recordOf<Fields>({ requestId })],
 ])
 
+const isStatus = tupleOf<ServerStatus>(isCount, isNumber, optional(isNumber), optional(isBoolean))
+
 const isEnvelope = recordOf<Fields>({
   uid: isString,
   nsp: isString,
@@ -108,6 +123,7 @@ const isEnvelope = recordOf<Fields>({
   copy: optional(isCount),
   takes: optional(isRoomInterest),
   isQuiet: optional(isBoolean),
+  status: optional(isStatus),
 })
 
 export const isMessage = (value: unknown): value is AdapterMessage =>
@@ -123,34 +139,9 @@ export const isAddressedResponse: Shape<AddressedResponse> = recordOf<AddressedR
 })
 
 export const isAnnouncements: Shape<Announcement[]> = listOf(
-  tupleOf<Announcement>(isString, isString, isRoomInterest, optional(isBoolean)),
+  tupleOf<Announcement>(isString, isString, isRoomInterest, optional(isBoolean), optional(isStatus)),
 )
 
-export const isResumeRequest: Shape<ResumeRequest> = recordOf<ResumeRequest>({
-  server: isString,
-  pid: isString,
-  position: isNumber,
-})
-
-const isSession = recordOf<DisconnectedSession['session']>({
-  sid: isString,
-  pid: isString,
-  rooms: isList as Shape<string[]>,
-})
-const isNumbersByServer = listOf(tupleOf<[string, number]>(isString, isNumber))
-
-export const isDisconnectedSession: Shape<DisconnectedSession> = recordOf<DisconnectedSession>({
-  session: isSession,
-  had: isNumbersByServer,
-  uptimeMs: isNumber,
-  missedMs: optional(isNumbersByServer),
-})
-
-export const isSessionHandover: Shape<SessionHandover> = recordOf<SessionHandover>({
-  server: isString,
-  heard: isNumbersByServer,
-  order: listOf(tupleOf<[number, number]>(isNumber, isNumber)),
-  first: isCount,
-  uptimeMs: isNumber,
-  sessions: listOf(isSession),
-})
+/** Whether a payload was rejected as too large, or could not be encoded. */
+export const isUnsendable = (error: unknown): boolean =>
+  isTooLarge(error) || codeOf(error) === 'ERR_HEARSAY_CODEC'

@@ -1,0 +1,344 @@
+import { once } from 'node:events'
+import test, { type ExecutionContext } from 'ava'
+import { performance } from '../../ts/common/timers.js'
+import type { Cluster } from '../../ts/index.js'
+import { values } from '../../ts/integrations/common/values.js'
+import type { DisconnectedSession, SessionHandover } from '../../ts/integrations/socket-io/recovery/wire.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { type ChatServer, ChatUser, chatServer, settle } from '../support/socket-io.js'
+import { staggerTests } from '../support/stagger.js'
+import { until } from '../support/until.js'
+
+/** Starts members. Each call of `start` opens a server on the next one. */
+async function fleet(t: ExecutionContext, size: number) {
+  const tc = await createPatientCluster(size, { logger: {} })
+  t.teardown(() => tc[Symbol.asyncDispose]())
+  let started = 0
+  const next = (): Cluster => tc.clusters[started++ % size] as Cluster
+  const start = async (options?: Parameters<typeof chatServer>[2]): Promise<ChatServer> => {
+    const server = await chatServer(t, next(), options)
+    await settle(server)
+    return server
+  }
+  return { tc, next, start }
+}
+
+const range = (length: number): number[] => [...Array(length).keys()]
+
+async function mail(from: ChatServer, room: string, ...all: unknown[]): Promise<void> {
+  for (const one of all) from.io.to(room).emit('mail', one)
+  await settle(from)
+}
+
+staggerTests()
+
+test('a quiet client recovers through a whole deployment, on servers that have just started', async (t) => {
+  const { start } = await fleet(t, 3)
+  let [old, other] = [await start(), await start()]
+  const user = await ChatUser.connect(t, old)
+  for (const round of range(4)) {
+    await mail(other, 'busy', ...range(5))
+    await old.close()
+    if (round === 3) await mail(other, 'room', 'while away')
+    old = await start()
+    t.true(await user.move(old))
+    await other.close()
+    other = await start()
+  }
+  t.deepEqual(await user.received(), ['while away'])
+})
+
+test('a client that is offline while all servers are replaced gets the packets of each', async (t) => {
+  const { start } = await fleet(t, 2)
+  let server = await start()
+  const user = await ChatUser.connect(t, server)
+  await user.disconnect()
+  for (const round of range(3)) {
+    await mail(server, 'room', round)
+    const successor = await start()
+    await server.close()
+    server = successor
+  }
+  t.true(await user.move(server))
+  t.deepEqual(await user.received(), range(3))
+})
+
+test.serial('an offset older than the log recovers, unless a lost packet has expired', async (t) => {
+  const { start } = await fleet(t, 3)
+  const [a, b, c] = [await start(), await start(), await start()]
+  const join = (room: string): Promise<ChatUser> => ChatUser.connect(t, a, room)
+  const [moves, stays, burst, lost] = await Promise.all([
+    join('room'),
+    join('room'),
+    join('burst'),
+    join('lost'),
+  ])
+  for (const user of [burst, lost]) user.losePackets()
+  await mail(b, 'lost', 1)
+  const { now } = performance
+  t.teardown(() => Object.assign(performance, { now }))
+  for (const [index, to] of [a, b, c].entries()) {
+    performance.now = () => now() + (index + 1) * 700_000
+    await mail(b, 'busy', 1)
+    t.true(await moves.move(to))
+  }
+  await mail(b, 'burst', ...range(100))
+  await a.close()
+  await mail(b, 'room', 1)
+  t.deepEqual(await Promise.all([moves, stays, burst, lost].map((user) => user.move(b))), [
+    true,
+    true,
+    true,
+    false,
+  ])
+  t.deepEqual([moves.mail, stays.mail, burst.mail], [[1], [1], range(100)])
+})
+
+for (const closes of [false, true]) {
+  const where = closes ? 'a closed server' : 'a running server'
+
+  test(`packets lost on the connection to ${where} are replayed by a newer server`, async (t) => {
+    const { start } = await fleet(t, 3)
+    const [a, sender] = [await start(), await start()]
+    const counts = [1, 20, 100]
+    const users = await Promise.all(counts.map((count) => ChatUser.connect(t, a, `${count}`)))
+    for (const user of users) user.losePackets()
+    for (const count of counts) await mail(sender, `${count}`, ...range(count))
+    await sender.close()
+    const b = await start()
+    if (closes) await a.close()
+    for (const user of users) t.true(await user.move(b))
+    t.deepEqual(await Promise.all(users.map((user) => user.received())), counts.map(range))
+  })
+
+  test(`a replay follows the rooms that the client was in at each packet, on ${where}`, async (t) => {
+    const { start } = await fleet(t, 2)
+    const [a, b] = [await start(), await start()]
+    const user = await ChatUser.connect(t, a)
+    user.losePackets()
+    await mail(b, 'private', 'before the join')
+    await mail(b, 'room', 'before the leave')
+    user.remote.join('private')
+    user.remote.leave('room')
+    a.io.to('private').emit('mail', 'last words')
+    if (closes) await a.close()
+    t.true(await user.move(b))
+    t.deepEqual(await user.received(), ['before the leave', 'last words'])
+  })
+}
+
+test('a handed-over session is not restored from a stale copy', async (t) => {
+  const { tc, start } = await fleet(t, 3)
+  const [a, b, c] = [await start(), await start(), await start()]
+  const [moves, crashes] = [await ChatUser.connect(t, a), await ChatUser.connect(t, a)]
+  await a.close()
+  await until(async () => (await c.io.sockets.adapter.serverCount()) === 2)
+  const catchUp = c.lag()
+  for (const user of [moves, crashes]) {
+    t.true(await user.move(b))
+    user.remote.join('new')
+    await user.disconnect()
+  }
+  c.io.to('new').emit('mail', 1)
+  t.true(await moves.move(c))
+  catchUp()
+  await settle(b)
+  t.deepEqual(await moves.received(), [1])
+  await tc.kill(1)
+  t.false(await crashes.move(c))
+})
+
+test('a crash of another server does not cost a handed-over session', async (t) => {
+  const { tc, start } = await fleet(t, 3)
+  const [a, b] = [await start(), await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  await a.close()
+  await tc.kill(2)
+  await until(async () => (await b.io.sockets.adapter.serverCount()) === 1)
+  t.true(await user.move(b))
+})
+
+test('a server that was unreachable before a handover does not hold up its sessions', async (t) => {
+  const { tc, start } = await fleet(t, 3)
+  const [a, b] = [await start(), await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  const suspected = once(tc.clusters[1] as never, 'memberSuspected')
+  tc.partition([0, 1], [2])
+  await suspected
+  await until(() => tc.clusters[1]?.member('m2')?.liveness === 'suspect')
+  await a.close()
+  t.true(await user.move(b))
+  tc.heal()
+})
+
+test('a copy is not used while a server that may have restored the session is partitioned', async (t) => {
+  const { tc, start } = await fleet(t, 3)
+  const [a, b] = [await start(), await start()]
+  const c = await chatServer(t, tc.clusters[2] as Cluster, { requestsTimeout: 1_000 })
+  const user = await ChatUser.connect(t, a)
+  await until(async () => (await c.io.sockets.adapter.serverCount()) === 3)
+  await a.close()
+  await until(async () => (await c.io.sockets.adapter.serverCount()) === 2)
+  c.lag()
+  t.true(await user.move(b))
+  user.remote.join('new')
+  tc.partition([0, 1], [2])
+  t.false(await user.move(c))
+  tc.heal()
+})
+
+test('a server that lags neither repeats packets nor uses its outdated session', async (t) => {
+  const { start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start()]
+  const [user, bystander] = [await ChatUser.connect(t, b), await ChatUser.connect(t, b)]
+  await mail(a, 'busy', 0)
+  const catchUp = b.lag()
+  t.true(await user.move(a))
+  user.remote.join('new')
+  t.true(await user.move(b))
+  t.true(user.remote.rooms.has('new'))
+  t.true(await user.move(a))
+  a.io.emit('mail', 1)
+  await user.received()
+  await user.disconnect()
+  a.io.emit('mail', 2)
+  t.true(await user.move(b))
+  t.true(await user.move(b))
+  catchUp()
+  await mail(a, 'room', 3)
+  for (const one of [user, bystander]) t.deepEqual(await one.received(), [1, 2, 3])
+})
+
+test('packets that arrive during a middleware are replayed, also after an interrupted reconnect', async (t) => {
+  const { start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start({ skipMiddlewares: false })]
+  const user = await ChatUser.connect(t, a)
+  await user.disconnect()
+  await mail(a, 'room', 0)
+  let attempts = 0
+  b.io.use(async (socket, next) => {
+    await mail(a, 'room', ++attempts)
+    if (attempts === 1) socket.conn.close(true)
+    next()
+  })
+  user.dial(b)
+  await once(user.socket.io as never, 'close')
+  t.true(await user.move(b))
+  t.deepEqual(await user.received(), [0, 1, 2])
+})
+
+test('a client that reconnects to a closing server keeps its session', async (t) => {
+  const { start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  // An unanswered request keeps the server in its closing phase.
+  const asked = once(b.io, 'wait')
+  a.io.serverSideEmit('wait', () => {})
+  const [answer] = await asked
+  await user.disconnect()
+  const closed = a.io.sockets.adapter.close()
+  a.io.engine.on('connection', (connection) => connection.on('data', () => answer()))
+  user.dial(a)
+  await closed
+  await a.close()
+  t.true(await user.move(b))
+})
+
+test('a packet that overtakes an own packet is not repeated', async (t) => {
+  const { tc, start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  const arrived = new Promise((resolve) => tc.clusters[0]?.subscribe('barrier', resolve))
+  const catchUp = a.lag()
+  b.io.emit('mail', 'remote')
+  tc.clusters[1]?.broadcast('barrier', 0)
+  await arrived
+  a.io.emit('mail', 'own')
+  catchUp()
+  await until(() => user.mail.length === 2)
+  t.true(await user.move(a))
+  t.deepEqual((await user.received()).toSorted(), ['own', 'remote'])
+})
+
+test('clients of busy and quiet rooms get each packet once and in order, while servers are replaced', async (t) => {
+  const { start } = await fleet(t, 4)
+  const servers = [await start(), await start(), await start()]
+  const pick = (n: number): ChatServer => servers[n % servers.length] as ChatServer
+  const users = await Promise.all(range(12).map((n) => ChatUser.connect(t, pick(n), `${n % 4}`)))
+  const sent: string[][] = [[], [], [], []]
+  let count = 0
+  const chatter = setInterval(() => {
+    for (const { io, url } of servers) {
+      const room = [50, 7, 1].findIndex((every) => count % every === 0)
+      const text = `${url} ${count++}`
+      sent[room]?.push(text)
+      io.to(`${room}`).emit('mail', text)
+    }
+  }, 10)
+  t.teardown(() => clearInterval(chatter))
+  for (const round of range(5)) {
+    if (round < 4) servers.push(await start())
+    // The last round scales down to one server.
+    const closed = servers.splice(0, round < 4 ? 1 : 2).map(({ close }) => close())
+    t.false((await Promise.all(users.map((user, n) => user.move(pick(n + round))))).includes(false))
+    await Promise.all(closed)
+  }
+  clearInterval(chatter)
+  const senderOf = (text: unknown): string => String(text).split(' ')[0] ?? ''
+  const bySender = (all: unknown[] = []) => all.toSorted((a, b) => senderOf(a).localeCompare(senderOf(b)))
+  for (const [n, user] of users.entries()) t.deepEqual(bySender(await user.received()), bySender(sent[n % 4]))
+})
+
+/** Imitates the messages of a server of release db5e3373. */
+async function legacyServer(cluster: Cluster) {
+  const space = cluster.namespace('socket.io', { codec: values })
+  const handovers: SessionHandover[] = []
+  space.subscribe('estate /', (handover) => void handovers.push(handover as SessionHandover))
+  for (const { name } of cluster.members())
+    if (name !== cluster.self.name) await space.request(name, 'servers', [['/', 'ab', 'all', true]])
+  return { space, handovers }
+}
+
+test('a copy gets the rooms that its client has joined on a server of release db5e3373', async (t) => {
+  const { next, start } = await fleet(t, 3)
+  const [a, b] = [await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  const { space, handovers } = await legacyServer(next())
+  await a.close()
+  await until(() => handovers.length > 0)
+  const session = { ...handovers[0]?.sessions[0], rooms: ['new'] }
+  space.respond('sessions', () => ({ session, had: [], uptimeMs: 0 }))
+  b.io.to('new').emit('mail', 1)
+  t.true(await user.move(b))
+  t.deepEqual(await user.received(), [1])
+})
+
+test('release db5e3373 gets no session whose missed packets it would overlook', async (t) => {
+  const { next, start } = await fleet(t, 2)
+  const a = await start()
+  const join = (room: string): Promise<ChatUser> => ChatUser.connect(t, a, room)
+  const [moves, away, loses, quiet] = [
+    await join('lost'),
+    await join('away'),
+    await join('lost'),
+    await join('quiet'),
+  ]
+  const ids = [loses, quiet].map(({ socket }) => socket.id)
+  for (const user of [moves, loses]) user.losePackets()
+  await away.disconnect()
+  await mail(a, 'lost', 1)
+  await mail(a, 'away', 1)
+  const { space, handovers } = await legacyServer(next())
+  const { _pid: pid, _lastOffset: offset } = moves.socket as unknown as Record<string, string>
+  const [server] = String(offset).split(' ')
+  const { had, missedMs } = (await space.request('m0', 'sessions', {
+    server,
+    pid,
+    position: 0,
+  })) as DisconnectedSession
+  t.deepEqual([had, missedMs?.[0]?.[0]], [[[server, 4]], server])
+  await a.close()
+  await until(() => handovers.length > 0)
+  // Offsets before the lost packet, which follows four welcomes, are invalid.
+  t.deepEqual([handovers[0]?.sessions.map(({ sid }) => sid), handovers[0]?.first], [ids, 4])
+})

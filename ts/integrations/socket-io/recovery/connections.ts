@@ -1,0 +1,100 @@
+import { BoundedMap } from '../../../common/bounded.js'
+import type { PacketLog, Replay, ReplayablePacket } from './packet-log.js'
+import { Trail } from './trail.js'
+import { ID_LENGTH_MAX, type PacketNumbers } from './wire.js'
+
+/** Maximum number of senders for which a recovered client can be ahead of this server. */
+const SENDERS_MAX = 10_000
+
+/** The members of Socket.IO's `Socket` that recovery uses. Some of them are internal to Socket.IO. */
+export interface ServerSocket {
+  id: string
+  pid: string
+  recovered: boolean
+  handshake: { auth: { offset?: unknown } }
+  conn: { close(discard: boolean): void }
+  packet(packet: { type: number; data: unknown[] }): void
+  _onclose(reason: string): void
+}
+
+/** Records which packets are written to each connected client. */
+export class Connections {
+  readonly #log: PacketLog
+  readonly #rooms: ReadonlyMap<string, ReadonlySet<string>>
+  readonly #byId = new Map<string, { socket: ServerSocket; trail: Trail }>()
+  readonly #byPid = new Map<string, ServerSocket>()
+  /** By sender: the highest number in any trail's `ahead`. */
+  readonly #ahead = new BoundedMap<string, number>(SENDERS_MAX)
+
+  /** `rooms` is the adapter's table of the socket IDs in each room. */
+  constructor(log: PacketLog, rooms: ReadonlyMap<string, ReadonlySet<string>>) {
+    this.#log = log
+    this.#rooms = rooms
+  }
+
+  trailOf(id: string): Trail | undefined {
+    return this.#byId.get(id)?.trail
+  }
+
+  has(pid: string): boolean {
+    return this.#byPid.has(pid)
+  }
+
+  /** Adds a client. A recovered one has been sent `replay`, and `latest` names the recently active senders. */
+  add(socket: ServerSocket, replay?: Replay, latest: PacketNumbers = []): void {
+    const { offset } = socket.handshake.auth
+    const start = typeof offset === 'string' && offset.length <= ID_LENGTH_MAX ? offset : undefined
+    const active = new Map(latest)
+    // Omit the senders that closed long ago, or each deployment would add to every session.
+    const ahead = [...(replay?.covered ?? [])].filter(
+      ([server, number]) =>
+        number > this.#log.heardFrom(server) && (active.has(server) || this.#log.knows(server)),
+    )
+    for (const [server, number] of ahead)
+      this.#ahead.set(server, Math.max(number, this.#ahead.get(server) ?? 0))
+    const replayed = replay?.packets.map(({ position }) => position)
+    const trail = new Trail(this.#log, start, replayed, ahead.length > 0 ? new Map(ahead) : undefined)
+    this.#log.hasHadClients = true
+    this.#byId.set(socket.id, { socket, trail })
+    this.#byPid.set(socket.pid, socket)
+  }
+
+  delete(id: string): void {
+    this.#byPid.delete(this.#byId.get(id)?.socket.pid ?? '')
+    this.#byId.delete(id)
+  }
+
+  /**
+   * Closes the old connection of a reconnecting client, if this server has not noticed the disconnect. That is
+   * safe, because only that client knows its private session ID.
+   */
+  close(pid: string): void {
+    const socket = this.#byPid.get(pid)
+    // `_onclose` makes Socket.IO save the session immediately, without waiting for the transport to close.
+    socket?._onclose('transport close')
+    socket?.conn.close(true)
+  }
+
+  /** Lists the IDs of the recovered clients that have a packet already. Call it before the packet is logged. */
+  thatHave(server: string, number: number): string[] {
+    const isLate = number <= this.#log.heardFrom(server)
+    if (!isLate && number > (this.#ahead.get(server) ?? 0)) return []
+    const ids: string[] = []
+    for (const [id, { socket, trail }] of this.#byId) {
+      if (socket.recovered && (isLate || number <= (trail.ahead?.get(server) ?? 0))) ids.push(id)
+    }
+    return ids
+  }
+
+  /** Adds a packet to the trails of its recipients. */
+  record(position: number, { rooms, except }: ReplayablePacket): void {
+    const excluded =
+      except.length === 0 ? undefined : new Set(except.flatMap((room) => [...(this.#rooms.get(room) ?? [])]))
+    if (rooms.length === 0) {
+      for (const { socket, trail } of this.#byId.values()) if (!excluded?.has(socket.id)) trail.add(position)
+    }
+    for (const room of rooms) {
+      for (const id of this.#rooms.get(room) ?? []) if (!excluded?.has(id)) this.trailOf(id)?.add(position)
+    }
+  }
+}

@@ -1,0 +1,268 @@
+import type { Session } from 'socket.io-adapter'
+import { attempt } from '../../../common/errors.js'
+import type { LimitReached } from '../../../common/reached-limits.js'
+import { after, performance, sleep, type Timer } from '../../../common/timers.js'
+import type { HubRecovery } from '../hub.js'
+import { EVENT_PACKET_TYPE } from '../wire.js'
+import { Backfill } from './backfill.js'
+import { Connections, type ServerSocket } from './connections.js'
+import { createHandover } from './handover.js'
+import { createLegacyHandover, describeForLegacy } from './legacy.js'
+import { PacketLog, type Replay, type ReplayablePacket } from './packet-log.js'
+import { Peers, type RecoveryHost, type RecoveryPeer } from './peers.js'
+import { SessionFinder } from './session-finder.js'
+import { SessionStore } from './session-store.js'
+import {
+  type ClientSession,
+  type DisconnectedSession,
+  offsetOf,
+  type PacketNumbers,
+  type RecoveryMessage,
+  type ResumeRequest,
+} from './wire.js'
+
+/** How often expired packets and sessions are removed. */
+const SWEEP_INTERVAL_MS = 5_000
+
+export interface RecoveryOptions {
+  /** The ID of this server. */
+  server: string
+  /** How long packets and sessions are retained. */
+  keepMs: number
+  bytesMax: number
+  /** The adapter's table of the socket IDs in each room. */
+  rooms: ReadonlyMap<string, ReadonlySet<string>>
+}
+
+/** A session with its missed packets, as they were at the time `at`. */
+interface FoundSession {
+  disconnected: DisconnectedSession
+  replay: Replay
+  at: number
+}
+
+/** Socket.IO's connection state recovery for one namespace of one server; see docs/protocol/socket-io.md. */
+export class Recovery implements HubRecovery {
+  readonly log: PacketLog
+  readonly connections: Connections
+  readonly #host: RecoveryHost
+  readonly #peers: Peers
+  readonly #store: SessionStore
+  readonly #finder: SessionFinder
+  readonly #backfill: Backfill
+  /** By socket ID: the restored sessions whose clients are passing the application's middlewares. */
+  readonly #connecting = new Map<string, FoundSession>()
+  /** The transfers to other servers that are in progress. */
+  readonly #transfers = new Set<Promise<unknown>>()
+  #history: Promise<void> | undefined
+  #sweepTimer: Timer | undefined
+  #state: 'open' | 'closing' | 'closed' = 'open'
+
+  constructor(host: RecoveryHost, { server, keepMs, bytesMax, rooms }: RecoveryOptions) {
+    const limitReached: LimitReached = (...limit) => host.hub()?.limitReached(...limit)
+    this.#host = host
+    this.log = new PacketLog(server, keepMs, bytesMax, limitReached)
+    this.connections = new Connections(this.log, rooms)
+    this.#peers = new Peers(host)
+    this.#store = new SessionStore(this.log, limitReached)
+    this.#finder = new SessionFinder(this.#store, this.connections, this.#peers)
+    this.#backfill = new Backfill(this.log, this.#peers, host.timeoutMs)
+  }
+
+  /** Whether this server knows of any recent packets or sessions. */
+  get hasHistory(): boolean {
+    return !this.#isEmpty || this.log.recentSenders().length > 0
+  }
+
+  get #isEmpty(): boolean {
+    return this.log.first === this.log.end && this.#store.isEmpty
+  }
+
+  /** Call it when all members have announced their servers. */
+  recordDiscovery(): void {
+    if (this.#history === undefined) this.log.knowsEarlierSenders = true
+  }
+
+  /** Copies the history of another server, once. `discovered` resolves when the other servers are known. */
+  copyHistory(discovered: () => Promise<unknown>): void {
+    if (this.#history !== undefined) return
+    this.log.knowsEarlierSenders = false
+    this.#history = discovered().then(
+      async () => {
+        this.log.knowsEarlierSenders = await this.#backfill.copyHistory()
+      },
+      () => {},
+    )
+  }
+
+  /**
+   * Retains a packet that the caller delivers synchronously. Returns its offset, and the rooms to exclude,
+   * which include the recovered clients that have the packet already.
+   */
+  retain(server: string, number: number, packet: ReplayablePacket): { offset: string; except: string[] } {
+    const skipped = server === this.log.server ? [] : this.connections.thatHave(server, number)
+    const delivered = skipped.length === 0 ? packet : { ...packet, except: [...packet.except, ...skipped] }
+    const position = this.log.append(server, number, packet)
+    this.connections.record(position, delivered)
+    this.#scheduleSweep()
+    return { offset: offsetOf(this.log.server, position), except: delivered.except }
+  }
+
+  /** Retains the session of a client that has disconnected from this server. */
+  persist(session: ClientSession): void {
+    const trail = this.connections.trailOf(session.sid)
+    if (trail !== undefined) this.#store.save(session, trail.save())
+    this.#scheduleSweep()
+  }
+
+  /** Finds a reconnecting client's session. {@link connect} sends the missed packets. */
+  async restore(request: ResumeRequest): Promise<Session | undefined> {
+    const found = this.#state === 'open' ? await this.#find(request) : undefined
+    // Socket.IO runs the application's connection handlers next. Admit one client per turn, because hundreds
+    // at once would block the event loop until other servers' session requests time out.
+    await this.#host.hub()?.turns.next()
+    if (this.#state !== 'open') {
+      // Any answer would cost the client its session. It retries when Socket.IO closes the connection.
+      await sleep(2 * this.#host.timeoutMs, { ref: false })
+      return undefined
+    }
+    if (found === undefined) return undefined
+    const { session, version = '' } = found.disconnected
+    if (this.#store.isRestored(version) || this.connections.has(session.pid)) return undefined
+    this.#connecting.set(session.sid, found)
+    return { ...session, missedPackets: [] }
+  }
+
+  /** Call it when a client starts to receive broadcasts, before Socket.IO confirms the connection. */
+  connect(socket: ServerSocket): void {
+    if (!socket.recovered) this.connections.add(socket)
+    // The client must not see a recovered connection without its packets, so make it try again.
+    else if (!attempt(() => this.#resume(socket))) socket.conn.close(true)
+  }
+
+  /** Call it when a client has disconnected, or has failed to connect. */
+  disconnect(id: string): void {
+    this.#connecting.delete(id)
+    this.connections.delete(id)
+  }
+
+  #resume(socket: ServerSocket): boolean {
+    const found = this.#connecting.get(socket.id)
+    if (found === undefined) return false
+    this.#connecting.delete(socket.id)
+    const { session, uptimeMs, latest, version } = found.disconnected
+    // More packets may have arrived while the client waited for its turn and for middlewares.
+    const rest = this.log.replay({ session, uptimeMs, had: [...found.replay.covered] }, found.at)
+    if (rest?.lacking.length !== 0) return false
+    const packets = [...found.replay.packets, ...rest.packets]
+    this.#markRestored(session.pid, version)
+    for (const { data } of packets) socket.packet({ type: EVENT_PACKET_TYPE, data })
+    this.connections.add(socket, { ...rest, packets }, latest ?? found.disconnected.had)
+    return true
+  }
+
+  #markRestored(pid: string, version: string | undefined): void {
+    this.#store.delete(pid)
+    if (version === undefined) return
+    this.#store.recordRestored(pid, version)
+    this.#peers.announceRestored(pid, version)
+    this.#scheduleSweep()
+  }
+
+  async #find(resume: ResumeRequest): Promise<FoundSession | undefined> {
+    const request = { ...resume, by: this.log.server, namespace: this.#host.namespace }
+    const disconnected = await this.#finder.findAnywhere(request).catch(() => undefined)
+    const at = performance.now()
+    const replay = disconnected && (await this.#backfill.replay(disconnected))
+    return disconnected && replay && { disconnected, replay, at }
+  }
+
+  has(pid: string): boolean {
+    return this.#finder.has(pid)
+  }
+
+  isRestored(version: string): boolean {
+    return this.#store.isRestored(version)
+  }
+
+  async describeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | undefined> {
+    if (request.by !== undefined) return this.#finder.findHere(request)
+    // A legacy server queries only the server that the offset names, and does not announce the restore.
+    if (request.server !== this.log.server && !this.has(request.pid)) return undefined
+    const found = await this.#find(request)
+    if (found === undefined) return undefined
+    this.#markRestored(request.pid, found.disconnected.version)
+    this.#finder.legacyTakers.set(request.pid, from)
+    return describeForLegacy(this.log, found.disconnected, found.replay)
+  }
+
+  receive({ handover, senders = [], packets = [], restored }: Omit<RecoveryMessage, 'namespace'>): void {
+    if (this.#state === 'closed') return
+    if (handover && !handover.isForLegacy && handover.server !== this.log.server)
+      this.#store.acceptHandover(handover)
+    for (const sender of senders) this.log.recordSent(sender)
+    for (const packet of packets) if (packet[0] !== this.log.server) this.log.addCopy(packet)
+    if (restored !== undefined) this.#store.recordRestored(...restored)
+    this.#scheduleSweep()
+  }
+
+  async sendCopies(member: string, after: PacketNumbers | undefined): Promise<boolean> {
+    if (this.#state === 'closed') return false
+    const transfer = this.#transfer(member, after)
+    this.#transfers.add(transfer)
+    await transfer.finally(() => this.#transfers.delete(transfer))
+    return true
+  }
+
+  async #transfer(member: string, after: PacketNumbers | undefined): Promise<void> {
+    // The senders go first, so that the receiver notices which packets it lacks for a handed-over session.
+    if (after === undefined) await this.#peers.sendSenders(member, this.log.recentSenders())
+    await this.#peers.sendPackets(member, this.log.select(after), (packet) => this.log.toCopy(packet))
+    if (after !== undefined) return
+    for (const handover of this.#store.receivedHandovers())
+      await this.#peers.forwardHandover(member, handover)
+  }
+
+  /**
+   * Drops the sessions that a failed server may have restored unnoticed. `unreachableAt` is undefined if its
+   * process exited, in which case its announcements have arrived.
+   */
+  recordFailure({ uid, isLegacy }: RecoveryPeer, unreachableAt: number | undefined): void {
+    this.#store.dropRequestedBy(uid)
+    const time = unreachableAt ?? (isLegacy ? performance.now() : undefined)
+    if (time !== undefined) this.#store.dropHandoversUntil(time)
+  }
+
+  /** Broadcasts this server's sessions, and resolves when the other servers have them. Never rejects. */
+  async handOver(): Promise<void> {
+    this.#state = 'closing'
+    this.#finder.hasHandedOver = true
+    const sessions = this.#store.ownSessions()
+    const starts = this.#peers.all().flatMap(({ isLegacy, startedAt }) => (isLegacy ? [startedAt] : []))
+    if (sessions.length > 0) {
+      const handovers = [createHandover(this.log, sessions)]
+      if (starts.length > 0) handovers.push(createLegacyHandover(this.log, sessions, Math.max(...starts)))
+      await this.#peers.broadcastHandovers(handovers).catch((error) => this.#host.warn(error))
+    }
+    await Promise.allSettled(this.#transfers)
+  }
+
+  /** Drops all packets and sessions. */
+  close(): void {
+    this.#state = 'closed'
+    this.#sweepTimer?.cancel()
+    this.#sweep(Number.POSITIVE_INFINITY)
+  }
+
+  /** Removes expired packets and sessions, so that an idle server frees their memory too. */
+  #sweep(now: number): void {
+    this.log.evict(now)
+    this.#store.evict(now)
+    this.#sweepTimer = undefined
+    if (!this.#isEmpty) this.#scheduleSweep()
+  }
+
+  #scheduleSweep(): void {
+    this.#sweepTimer ??= after(SWEEP_INTERVAL_MS, () => this.#sweep(performance.now())).unref()
+  }
+}

@@ -1,0 +1,97 @@
+import { isDeepStrictEqual } from 'node:util'
+import { BoundedMap } from '../../../common/bounded.js'
+import type { Connections } from './connections.js'
+import { ClosedServer } from './handover.js'
+import type { Peers } from './peers.js'
+import type { SessionStore, StoredSession } from './session-store.js'
+import type { DisconnectedSession, ResumeRequest } from './wire.js'
+
+/** Maximum number of sessions for which the legacy server that took them is remembered. */
+const LEGACY_TAKERS_MAX = 100_000
+
+/** Finds the newest version of a reconnecting client's session. Its methods reject if a server times out. */
+export class SessionFinder {
+  /** By session ID: the legacy member that took the session. Legacy members answer no look-ups. */
+  readonly legacyTakers: BoundedMap<string, string> = new BoundedMap(LEGACY_TAKERS_MAX)
+  /** Whether this server has handed its own sessions over, so that other servers have copies. */
+  hasHandedOver = false
+  readonly #store: SessionStore
+  readonly #connections: Connections
+  readonly #peers: Peers
+
+  constructor(store: SessionStore, connections: Connections, peers: Peers) {
+    this.#store = store
+    this.#connections = connections
+    this.#peers = peers
+  }
+
+  has(pid: string): boolean {
+    return this.#connections.has(pid) || this.#store.get(pid) !== undefined || this.legacyTakers.has(pid)
+  }
+
+  /** Searches all servers. The offset names the client's last server, unless it received no packet there. */
+  async findAnywhere(request: ResumeRequest): Promise<DisconnectedSession | undefined> {
+    // The member may be closing, so look for its handover afterwards.
+    const findAt = async (member: string | undefined): Promise<DisconnectedSession | undefined> =>
+      (member === undefined ? undefined : await this.#peers.fetchSession(member, request)) ??
+      this.findHere(request)
+    return (
+      (await this.findHere(request)) ??
+      (await findAt(this.#peers.memberOf(request.server))) ??
+      findAt(await this.#peers.locate(request.pid))
+    )
+  }
+
+  /** Searches this server, and the servers to which it has passed the session. */
+  async findHere(request: ResumeRequest): Promise<DisconnectedSession | undefined> {
+    const { pid, by, known = [] } = request
+    this.#connections.close(pid)
+    const stored = this.#store.get(pid)
+    if (stored === undefined) {
+      const taker = this.legacyTakers.get(pid)
+      this.legacyTakers.delete(pid)
+      return taker === undefined ? undefined : this.#peers.fetchSession(taker, request)
+    }
+    const { version } = stored.session
+    if (known.includes(version)) return undefined
+    const requester = this.#peers.memberOf(stored.requestedBy)
+    if (requester !== undefined) {
+      const newer = await this.#peers.fetchSession(requester, { ...request, known: [...known, version] })
+      if (newer !== undefined) return newer
+    }
+    const isShared = this.hasHandedOver || stored.order instanceof ClosedServer
+    if (isShared && !(await this.#confirmCopy(stored, request))) return undefined
+    if (this.#store.get(pid) !== stored) return undefined
+    const described = this.#store.describe(stored, request)
+    if (described !== undefined) stored.requestedBy = by
+    return described
+  }
+
+  /** Checks that no server has restored and changed a handed-over session without this server's knowledge. */
+  async #confirmCopy(stored: StoredSession, request: ResumeRequest): Promise<boolean> {
+    // The client has connected elsewhere since, or its offset is too old.
+    if (this.#store.describe(stored, request) === undefined) return false
+    if (await this.#peers.isRestored(stored.session.version, stored.at)) {
+      this.#store.recordRestored(request.pid, stored.session.version)
+      return false
+    }
+    // A request also deletes a legacy server's copy, which would become stale.
+    const known = [...(request.known ?? []), stored.session.version]
+    const legacy = this.#peers.all().filter(({ isLegacy }) => isLegacy)
+    const answers = await Promise.all(
+      legacy.map(({ member }) => this.#peers.fetchSession(member, { ...request, known })),
+    )
+    const versions = [stored, stored.earlier].map((one) => one && [one.session.rooms, one.session.data])
+    const changed = answers.filter(
+      (answer) =>
+        answer &&
+        !versions.some((one) => isDeepStrictEqual(one, [answer.session.rooms, answer.session.data])),
+    )
+    if (changed.length > 1) {
+      this.#peers.announceRestored(request.pid, stored.session.version)
+      throw new Error('legacy servers have different versions of the session')
+    }
+    stored.session = { ...stored.session, ...changed[0]?.session }
+    return true
+  }
+}

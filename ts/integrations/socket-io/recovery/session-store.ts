@@ -1,0 +1,172 @@
+import { BoundedMap } from '../../../common/bounded.js'
+import { getOrMake } from '../../../common/maps.js'
+import type { LimitReached } from '../../../common/reached-limits.js'
+import { performance } from '../../../common/timers.js'
+import { ClosedServer, createHandover } from './handover.js'
+import type { DeliveryOrder, PacketLog } from './packet-log.js'
+import { describeSession, HANDOVER_PACKETS_MAX, resumePointOf } from './trail.js'
+import type {
+  ClientSession,
+  DisconnectedSession,
+  ResumeRequest,
+  SavedSession,
+  SavedTrail,
+  SessionHandover,
+} from './wire.js'
+
+/** Maximum number of a server's own sessions; the oldest are evicted first. */
+const SESSIONS_MAX = 100_000
+/** Maximum number of closed servers whose sessions are retained. */
+const HANDOVERS_MAX = 100
+
+export interface StoredSession {
+  session: SavedSession & { version: string }
+  /** The log to which the session's trail refers. */
+  order: DeliveryOrder
+  /** When the client disconnected, or when its server closed. */
+  at: number
+  /** The last server that requested the session. It has a newer version, unless the client gave up there. */
+  requestedBy?: string | undefined
+  /** The earlier copy of a session from a legacy server. It is valid while the client's offset is unchanged. */
+  earlier?: StoredSession | undefined
+}
+
+/**
+ * The sessions of disconnected clients: this server's own, and copies from servers that have closed. A session
+ * stays until a server announces that its client has connected, so an interrupted reconnect loses nothing.
+ */
+export class SessionStore {
+  readonly #log: PacketLog
+  readonly #limitReached: LimitReached
+  readonly #own: BoundedMap<string, StoredSession>
+  readonly #copies = new Map<string, StoredSession>()
+  readonly #closedServers = new Map<string, ClosedServer>()
+  /** When each version was restored. That announcement can overtake the version's handover. */
+  readonly #restored = new BoundedMap<string, number>(SESSIONS_MAX)
+  #lastVersion = 0
+
+  constructor(log: PacketLog, limitReached: LimitReached) {
+    this.#log = log
+    this.#limitReached = limitReached
+    this.#own = new BoundedMap(SESSIONS_MAX, {
+      evicted: ({ at }) => {
+        if (at + log.keepMs > performance.now()) limitReached('recoverable Socket.IO sessions', SESSIONS_MAX)
+      },
+    })
+  }
+
+  get isEmpty(): boolean {
+    return this.#own.size + this.#closedServers.size + this.#restored.size === 0
+  }
+
+  get(pid: string): StoredSession | undefined {
+    const stored = this.#own.get(pid) ?? this.#copies.get(pid)
+    return stored !== undefined && stored.at + this.#log.keepMs > performance.now() ? stored : undefined
+  }
+
+  /** Retains the session of a client that has disconnected from this server. */
+  save(session: ClientSession, trail: SavedTrail): void {
+    const version = `${this.#log.server} ${++this.#lastVersion}`
+    this.#own.set(session.pid, {
+      session: { ...session, trail, version },
+      order: this.#log,
+      at: performance.now(),
+    })
+  }
+
+  delete(pid: string): void {
+    this.#own.delete(pid)
+    this.#copies.delete(pid)
+  }
+
+  recordRestored(pid: string, version: string): void {
+    this.#restored.set(version, performance.now())
+    for (const table of [this.#own, this.#copies])
+      if (table.get(pid)?.session.version === version) table.delete(pid)
+  }
+
+  isRestored(version: string): boolean {
+    return this.#restored.has(version)
+  }
+
+  /** Works out which packets a client has. Returns undefined if its offset is invalid or too old. */
+  describe(
+    { session, order, earlier }: StoredSession,
+    request: ResumeRequest,
+  ): DisconnectedSession | undefined {
+    const point = resumePointOf(order, session, request)
+    if (point === undefined) {
+      return (
+        earlier &&
+        this.describe({ ...earlier, session: { ...session, trail: earlier.session.trail } }, request)
+      )
+    }
+    const described = describeSession(order, session, point)
+    if (described === undefined && order !== this.#log && order.end - order.first >= HANDOVER_PACKETS_MAX)
+      this.#limitReached('packets in a Socket.IO handover', HANDOVER_PACKETS_MAX)
+    // Servers that the requester has never heard from may have sent packets since the handover.
+    if (order !== this.#log) described?.latest?.push(...this.#log.latest())
+    return described
+  }
+
+  ownSessions(): SavedSession[] {
+    return [...this.#own.values()].map(({ session }) => session)
+  }
+
+  /** Rebuilds the handovers that this server has received, for a server that has started since. */
+  receivedHandovers(): SessionHandover[] {
+    const sessions = new Map<DeliveryOrder, SavedSession[]>()
+    for (const { order, session } of this.#copies.values()) getOrMake(sessions, order, () => []).push(session)
+    return [...this.#closedServers.values()]
+      .filter((closed) => sessions.has(closed))
+      .map((closed) => ({
+        ...createHandover(closed, sessions.get(closed) ?? []),
+        ageMs: Math.floor(performance.now() - closed.closedAt),
+      }))
+  }
+
+  /** Stores one message of a handover. */
+  acceptHandover(handover: SessionHandover): void {
+    const { server } = handover
+    if (!this.#closedServers.has(server)) {
+      // Only the first message has the delivery order, and a server that is starting can miss it.
+      if (handover.heard.length === 0 && handover.first > 0) return
+      this.#closedServers.set(server, new ClosedServer(handover))
+    }
+    const order = this.#closedServers.get(server) as ClosedServer
+    for (const saved of handover.sessions) {
+      const { pid, version = `${server} ${saved.sid}` } = saved
+      const known = this.#copies.get(pid)
+      if (this.isRestored(version) || (known !== undefined && known.at >= order.closedAt)) continue
+      const earlier = saved.trail === undefined ? known : undefined
+      this.#copies.set(pid, { session: { ...saved, version }, order, at: order.closedAt, earlier })
+    }
+    if (this.#closedServers.size <= HANDOVERS_MAX) return
+    const oldest = Math.min(...[...this.#closedServers.values()].map(({ closedAt }) => closedAt))
+    if (this.dropHandoversUntil(oldest)) this.#limitReached('closed Socket.IO servers', HANDOVERS_MAX)
+  }
+
+  /** Drops the copies from servers that had closed by `time`. Returns whether there were any. */
+  dropHandoversUntil(time: number): boolean {
+    const due = [...this.#closedServers.values()].filter(({ closedAt }) => closedAt <= time)
+    if (due.length === 0) return false
+    const { size } = this.#copies
+    for (const { server } of due) this.#closedServers.delete(server)
+    for (const [pid, { at }] of this.#copies) if (at <= time) this.#copies.delete(pid)
+    return this.#copies.size < size
+  }
+
+  /** Drops the sessions that a failed server may have restored without an announcement that arrived. */
+  dropRequestedBy(server: string): void {
+    for (const [pid, { requestedBy }] of [...this.#own, ...this.#copies])
+      if (requestedBy === server) this.delete(pid)
+  }
+
+  /** Drops what has expired at `now`. */
+  evict(now: number): void {
+    const time = now - this.#log.keepMs
+    this.#own.deleteWhile(({ at }) => at <= time)
+    this.#restored.deleteWhile((at) => at <= time)
+    this.dropHandoversUntil(time)
+  }
+}

@@ -1,0 +1,136 @@
+import { performance } from '../../../common/timers.js'
+import type { DeliveryOrder, LogEntry, PacketLog } from './packet-log.js'
+import {
+  type DisconnectedSession,
+  offsetOf,
+  type PacketNumbers,
+  type ResumeRequest,
+  type SavedSession,
+  type SavedTrail,
+} from './wire.js'
+
+/** Minimum number of packets that a trail remembers. It is trimmed at twice this length. */
+const TRAIL_LENGTH = 16
+/** Maximum number of recent packets whose delivery order a closing server sends to the other servers. */
+export const HANDOVER_PACKETS_MAX = 20_000
+
+/**
+ * The last packets written to one connection. They show that a client with an old offset has missed nothing
+ * in between, even if the log no longer reaches back that far.
+ */
+export class Trail {
+  /** By sender: the last packet that a recovered client has, if its broadcast had not arrived here. */
+  readonly ahead: ReadonlyMap<string, number> | undefined
+  readonly #log: PacketLog
+  /** The position of the first packet after the replay. */
+  readonly #connectedAt: number
+  #positions: number[]
+  #start: string | undefined
+  #stableFrom = 0
+  #stableOffset: string | undefined
+
+  /** `start` is the offset with which the client connected, and `replayed` has the packets that it missed. */
+  constructor(log: PacketLog, start?: string, replayed: number[] = [], ahead?: ReadonlyMap<string, number>) {
+    this.#log = log
+    this.#connectedAt = log.end
+    this.#start = start
+    this.#positions = replayed
+    this.ahead = ahead
+    this.recordRoomChange()
+  }
+
+  recordRoomChange(): void {
+    const last = this.#positions.at(-1)
+    this.#stableFrom = this.#log.end
+    this.#stableOffset = last === undefined ? this.#start : offsetOf(this.#log.server, last)
+  }
+
+  /** Records a packet, once even if the client is in several of its rooms. */
+  add(position: number): void {
+    const positions = this.#positions
+    if (positions[positions.length - 1] === position || positions.push(position) <= 2 * TRAIL_LENGTH) return
+    const count = positions.length - TRAIL_LENGTH
+    // A long replay stays until some packets have followed it, because the client may lose all of it.
+    if ((positions[count] as number) < this.#connectedAt) return
+    // Remember where a long silence ended, for a client that loses the whole burst after it.
+    for (let index = 0; index <= count; index++) {
+      const before = index === 0 ? undefined : positions[index - 1]
+      const next = positions[index] as number
+      if (next < this.#stableFrom || (before === undefined && this.#start === undefined)) continue
+      if (before !== undefined && before >= this.#log.first && 2 * (next - before) < HANDOVER_PACKETS_MAX)
+        continue
+      this.#stableFrom = next
+      this.#stableOffset = before === undefined ? this.#start : offsetOf(this.#log.server, before)
+    }
+    this.#positions = positions.slice(count)
+    this.#start = undefined
+  }
+
+  /** Call it when the client disconnects. */
+  save(): SavedTrail {
+    return {
+      start: this.#start,
+      positions: [...this.#positions],
+      stableFrom: this.#stableFrom,
+      stableOffset: this.#stableOffset,
+      end: this.#log.end,
+      ahead: [...(this.ahead ?? [])].filter(([server, number]) => number > this.#log.heardFrom(server)),
+    }
+  }
+}
+
+/** What a client lacks: the packets at the positions `lost`, and those for its rooms from position `from`. */
+export interface ResumePoint {
+  lost: number[]
+  from: number
+}
+
+/** Finds a client's offset in the log of its last server. Returns undefined if it means nothing there. */
+export function resumePointOf(
+  order: DeliveryOrder,
+  { trail }: SavedSession,
+  { server, position }: ResumeRequest,
+): ResumePoint | undefined {
+  const isOwn = server === order.server && Number.isInteger(position)
+  if (trail !== undefined) {
+    const offset = offsetOf(server, position)
+    const index = isOwn ? trail.positions.indexOf(position) : -1
+    if (index >= 0 || offset === trail.start)
+      return { lost: trail.positions.slice(index + 1), from: trail.end }
+    if (offset === trail.stableOffset) return { lost: [], from: trail.stableFrom }
+  }
+  const { stableFrom, end } = trail ?? { stableFrom: 0, end: order.end }
+  return isOwn && position >= stableFrom && position < end ? { lost: [], from: position + 1 } : undefined
+}
+
+/**
+ * Translates a resume point into packet numbers, which all servers understand. Returns undefined if `order`
+ * no longer reaches back that far.
+ */
+export function describeSession(
+  order: DeliveryOrder,
+  { trail, version, ...session }: SavedSession,
+  { lost: positions, from }: ResumePoint,
+): DisconnectedSession | undefined {
+  if (from < order.first || from > order.end) return undefined
+  const lost: PacketNumbers = []
+  for (const position of positions) {
+    const entry = order.entryAt(position)
+    if (entry === undefined) return undefined
+    lost.push([entry.server, entry.number])
+  }
+  const had = new Map(order.heard())
+  for (let position = from; position < order.end; position++) {
+    const { server, previous } = order.entryAt(position) as LogEntry
+    if (previous < (had.get(server) ?? 0)) had.set(server, previous)
+  }
+  for (const [server, number] of trail?.ahead ?? []) had.set(server, Math.max(had.get(server) ?? 0, number))
+  return {
+    session,
+    version,
+    lost,
+    had: [...had],
+    latest: order.latest(),
+    uptimeMs: performance.now() - order.heardSince,
+  }
+}
