@@ -5,6 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { createServer } from 'node:net'
 import { networkInterfaces, tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { batchArguments, findBatchFile } from '../../ts/cli/start-command.js'
@@ -145,11 +146,18 @@ const serialOnUnix = hasSignals ? test.serial : test.skip
 for (const [what, signal, script, expected] of [
   ['waits for the children of a script', 'SIGTERM', SCRIPT, /works\ncleaned\n$/],
   [
-    'kills an orphan that ignores it',
-    'SIGTERM',
-    `( (trap '' TERM; echo works; sleep 60; echo survived) & ); sleep 60`,
-    /^works\n$/,
+    'waits for a worker whose graceful stop takes longer than 5 s',
+    'SIGTERM to its group',
+    SCRIPT.replace('sleep 1;', 'sleep 6;'),
+    /works\ncleaned\n$/,
   ],
+  [
+    'interrupts the hanging command of a script with a trap',
+    'SIGTERM to its group',
+    `trap 'sleep 0.3 && echo cleaned; exit' TERM; (echo works; sleep 30; echo survived)`,
+    /^works\ncleaned\n$/,
+  ],
+  ['stops a background process that ignores it', 'SIGINT', `(${SCRIPT}) & wait`, /works\ncleaned\n$/],
   [
     'lets a command drain its own worker',
     'SIGTERM',
@@ -170,7 +178,8 @@ for (const [what, signal, script, expected] of [
     // The pipe stays open while any process of the job runs.
     const closed = once(lock, 'close')
     await once(lock.stdout, 'data')
-    lock.kill(signal)
+    if (signal === 'SIGTERM to its group') process.kill(-Number(lock.pid), 'SIGTERM')
+    else lock.kill(signal)
     await a.lock('job', { timeoutMs: 60_000 })
     await new Promise<void>((resolve) => afterPendingReads(resolve))
     t.regex(printed, expected)
@@ -178,6 +187,20 @@ for (const [what, signal, script, expected] of [
     t.regex(printed, expected)
   })
 }
+
+serialOnUnix('lock kills an orphan that ignores SIGTERM, once the lock is lost', async (t) => {
+  await using a = await Cluster.start()
+  const script = `( (trap '' TERM; echo works; sleep 60; echo survived) & ); sleep 60`
+  const line = [main, 'lock', '--join', a.self.address, 'job', '--', 'sh', '-c', script]
+  const lock = spawn(process.execPath, line, { detached: true })
+  await once(lock.stdout, 'readable')
+  lock.kill('SIGTERM')
+  await a.stop()
+  const [stdout, stderr] = await Promise.all([text(lock.stdout), text(lock.stderr)])
+  t.is(stdout, 'works\n')
+  t.regex(stderr, /the lock 'job' was lost/)
+  t.regex(stderr, /waiting for its processes: \d+/)
+})
 
 unix('lock leaves the background processes of a successful command running', async (t) => {
   await using a = await Cluster.start()

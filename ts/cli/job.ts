@@ -2,11 +2,14 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { attempt } from '../common/errors.js'
+import { GroupSignals } from './group-signals.js'
 import { listProcesses, type ProcessIds } from './process-list.js'
 import { startCommand } from './start-command.js'
 
 /** How long the processes of a terminated job have before SIGKILL. */
 const KILL_DELAY_MS = 5_000
+/** How long processes may outlive their command before they are reported. */
+const LINGER_DELAY_MS = 5_000
 /** How often a terminated job is checked for remaining processes. */
 const EXIT_POLL_INTERVAL_MS = 50
 /** How often the descendants of a command on a terminal are recorded. */
@@ -39,11 +42,17 @@ export class Job {
   readonly #session: number | undefined
   /** Stops watching the job, and leaves any remaining processes running. */
   readonly close: () => void
+  /** Undefined if the command shares this process's group, and so receives the group's signals directly. */
+  readonly #groupSignals: GroupSignals | undefined
+  /** The signals that are about to be forwarded. */
+  readonly #forwarding = new Map<NodeJS.Signals, Promise<void>>()
+  /** The signals that the whole job has received. */
+  readonly #received = new Set<NodeJS.Signals>()
   #descendants: Set<number | undefined>
-  #isSignalled = false
 
   constructor(name: string, args: readonly string[], env: NodeJS.ProcessEnv) {
     const detached = process.platform !== 'win32' && !hasTerminal()
+    this.#groupSignals = detached ? new GroupSignals() : undefined
     this.command = startCommand(name, args, { env, detached })
     this.#session = detached ? this.command.pid : undefined
     this.#descendants = new Set([this.command.pid])
@@ -57,20 +66,61 @@ export class Job {
     }
   }
 
-  /** Sends a signal only to the command, which may want to stop or reload its workers itself. */
-  signalCommand(signal: NodeJS.Signals): void {
+  /**
+   * Forwards a signal to the processes that it would have reached without `hearsay lock`. One that was sent
+   * to this process alone goes only to the command, which may want to stop or reload its workers itself.
+   */
+  forward(signal: NodeJS.Signals): void {
+    const send = async (): Promise<void> => {
+      const isForGroup = await this.#groupSignals?.check()
+      this.#forwarding.delete(signal)
+      if (isForGroup || this.#hasCommandExited) this.#signalAll(signal)
+      else this.#signalCommand(signal)
+    }
+    if (signal === 'SIGINT') this.#signalAll(signal)
+    else if (!this.#forwarding.has(signal)) this.#forwarding.set(signal, send())
+  }
+
+  /**
+   * Asks the processes that have outlived the command to stop, and waits for them without a time limit.
+   * Passes the IDs of slow processes to `report`.
+   */
+  async drain(report: (pids: number[]) => void): Promise<void> {
+    await Promise.all(this.#forwarding.values())
+    const requestStop = (): void => {
+      if (!this.#received.has('SIGTERM')) this.#signalAll('SIGTERM')
+    }
+    if (!this.#received.has('SIGINT')) requestStop()
+    if (await this.#exitsWithin(LINGER_DELAY_MS)) return
+    report(this.#findProcesses().map(({ pid }) => pid))
+    // The background processes of a shell script ignore SIGINT.
+    requestStop()
+    await this.#exitsWithin(Number.POSITIVE_INFINITY)
+  }
+
+  /** Sends SIGTERM to the whole job, and SIGKILL later. Resolves when no process remains. */
+  async terminate(): Promise<void> {
+    this.#signalAll('SIGTERM')
+    for (let ms = KILL_DELAY_MS; !(await this.#exitsWithin(ms)); ms = EXIT_POLL_INTERVAL_MS)
+      this.#signalAll('SIGKILL')
+  }
+
+  get #hasCommandExited(): boolean {
+    return (this.command.exitCode ?? this.command.signalCode) !== null
+  }
+
+  #signalCommand(signal: NodeJS.Signals): void {
     // Record the children while they still have their parent.
     this.#findProcesses()
     this.command.kill(signal)
   }
 
-  /** Sends a signal to each process of the job. */
-  signal(signal: NodeJS.Signals): void {
-    this.#isSignalled = true
+  #signalAll(signal: NodeJS.Signals): void {
+    this.#received.add(signal)
     const session = this.#session
     // The terminal has already delivered Ctrl-C, and many programs skip their cleanup on a second SIGINT.
     if (signal === 'SIGINT' && session === undefined) {
-      if (!process.stdin.isTTY) this.signalCommand(signal)
+      if (!process.stdin.isTTY) this.#signalCommand(signal)
       return
     }
     const others = this.#findProcesses().filter(
@@ -81,14 +131,13 @@ export class Job {
     for (const { pid } of others) attempt(() => process.kill(pid, signal))
   }
 
-  /** Sends SIGTERM unless the job has had a signal, and SIGKILL later. Resolves when no process remains. */
-  async terminate(): Promise<void> {
-    if (!this.#isSignalled) this.signal('SIGTERM')
-    const killAt = performance.now() + KILL_DELAY_MS
-    while (this.#findProcesses().length > 0 || (this.command.exitCode ?? this.command.signalCode) === null) {
-      if (performance.now() >= killAt) this.signal('SIGKILL')
+  async #exitsWithin(timeoutMs: number): Promise<boolean> {
+    const deadline = performance.now() + timeoutMs
+    while (this.#findProcesses().length > 0 || !this.#hasCommandExited) {
+      if (performance.now() >= deadline) return false
       await sleep(EXIT_POLL_INTERVAL_MS)
     }
+    return true
   }
 
   #findProcesses(): ProcessIds[] {

@@ -69,6 +69,10 @@ function chooseBindAddress(seeds: readonly string[]): string {
   return seeds.some((seed) => seed.startsWith('[')) ? '[::]:0' : '0.0.0.0:0'
 }
 
+function reportLingering(pids: readonly number[]): void {
+  process.stderr.write(`hearsay: the command has exited; waiting for its processes: ${pids.join(', ')}\n`)
+}
+
 /**
  * Waits for the command and returns its exit code. Forwards signals, and terminates the job if the lock is
  * lost. In both cases it also waits for the processes that the command has started.
@@ -78,14 +82,12 @@ async function superviseCommand(job: Job, held: Held): Promise<number> {
   const forward = (signal: NodeJS.Signals): void => {
     // Many servers only reload on SIGHUP.
     isInterrupted ||= signal !== 'SIGHUP'
-    if (signal === 'SIGINT') job.signal(signal)
-    else job.signalCommand(signal)
+    job.forward(signal)
   }
   const endCommand = (): void => {
     process.stderr.write(
       `hearsay: the lock '${plain(held.key)}' was lost, so the command is being terminated\n`,
     )
-    job.signal('SIGTERM')
     void job.terminate()
   }
   const signals = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
@@ -93,7 +95,7 @@ async function superviseCommand(job: Job, held: Held): Promise<number> {
   held.signal.addEventListener('abort', endCommand, { once: true })
   try {
     const [code, signal] = (await once(job.command, 'exit')) as [number | null, NodeJS.Signals | null]
-    if (isInterrupted || signal !== null || held.signal.aborted) await job.terminate()
+    if (isInterrupted || signal !== null || held.signal.aborted) await job.drain(reportLingering)
     return code ?? 128 + (signal === null ? 0 : constants.signals[signal])
   } finally {
     job.close()
