@@ -65,6 +65,8 @@ export interface ClusterInternals {
   shutdown?: Promise<void>
   /** When the `timeoutMs` of `shutdown` expires, by `performance.now()`. Set once its servers have closed. */
   shutdownDeadline?: number
+  /** The handover that began first, which is the final one unless a `shutdown` is slow. */
+  firstHandOver?: Promise<unknown>
   /**
    * The promise that integrations await until this member has received the state; null once they need not
    * wait.
@@ -94,8 +96,12 @@ export interface AttachedCache {
   close(): void
 }
 
-/** Transfers local data to other members before this one leaves, for at most `timeoutMs`. Never rejects. */
-export type HandOver = (timeoutMs: number) => Promise<void>
+/**
+ * Transfers local data to other members before this one leaves, for at most `timeoutMs`. Never rejects.
+ *
+ * A slow shutdown calls it twice: while the application still works, and with `isFinal` afterwards.
+ */
+export type HandOver = (timeoutMs: number, isFinal: boolean) => Promise<void>
 
 /** A module that batches its writes to the shared state, and caches what it reads there. */
 export interface WriteBuffer {

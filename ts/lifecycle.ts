@@ -2,7 +2,7 @@ import { closeSync } from 'node:fs'
 import { drain } from './addon/drain.js'
 import { MemberEvent, type NativeEvent, readMember } from './addon/packed.js'
 import { offAbort, onAbort } from './common/abort.js'
-import { handOversOf } from './common/attached.js'
+import { handOverFinally, handOversOf } from './common/attached.js'
 import {
   AbortError,
   attempt,
@@ -229,13 +229,14 @@ export class Lifecycle implements ComponentHost {
   async #handOver(phaseMs: number): Promise<void> {
     const { locks } = this.components
     // Wait for long jobs first, because data that changes after its transfer would be lost.
-    if (this.#unusedShutdownMs > 0) await locks.stepDown(stoppedError(), this.#unusedShutdownMs)
+    if (this.#unusedShutdownMs > 0) {
+      await locks.stepDown(stoppedError(), this.#unusedShutdownMs)
+      // Concurrent handovers would send the same data twice.
+      await internalsOf(this.#cluster).firstHandOver
+    }
     if (this.#phase !== 'running') return
     const timeoutMs = phaseMs + this.#unusedShutdownMs
-    await Promise.all([
-      locks.stepDown(stoppedError(), timeoutMs),
-      ...handOversOf(this.#cluster).map((handOver) => handOver(timeoutMs)),
-    ])
+    await Promise.all([locks.stepDown(stoppedError(), timeoutMs), handOverFinally(this.#cluster, timeoutMs)])
   }
 
   /** Stops the driver without notifying other members, and rejects all pending calls. */

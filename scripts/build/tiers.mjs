@@ -42,6 +42,7 @@ const EDGE_CASES = [
   'members/exit',
   'messages/malformed/topics',
   'operation/http-input',
+  'operation/slow-shutdown',
   'repository/documented-commands',
   'tools/simulate',
 ]

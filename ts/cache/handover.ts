@@ -52,13 +52,15 @@ export class HandOver {
   /** Clears the cache if this process has been paused. */
   readonly #checkForPause: () => void
   /** Entries that this leaving member has already transferred, and need not send again. */
-  readonly #transferred = new WeakSet<Entry>()
+  #transferred = new WeakSet<Entry>()
   /** Members that get no values, because they are leaving too, have exited or do not answer. */
   readonly #excludedMembers = new Set<string>()
   /** Members that reject transferred values for now, because they are still opening the cache. */
   readonly #handshakingMembers = new Set<string>()
   #arrivalCount = 0
   #hasTimedOut = false
+  /** Identifies the peers at the previous call of `leave`. */
+  #peersAtLeave = ''
 
   constructor(clock: Clock, memory: Memory, peers: Peers, checkForPause: () => void) {
     this.#clock = clock
@@ -82,9 +84,18 @@ export class HandOver {
     }
   }
 
-  /** Resolves when the remaining members have all values, when no member remains, or after `timeoutMs`. */
+  /**
+   * Resolves when the remaining members have all values, when no member remains, or after `timeoutMs`. A second
+   * call sends only the values that have changed, unless peers have come or gone.
+   */
   async leave(timeoutMs: number): Promise<void> {
     this.isLeaving = true
+    const peers = `${this.#arrivalCount} ${this.#peers.instances.size}`
+    if (peers !== this.#peersAtLeave) {
+      this.#peersAtLeave = peers
+      this.#transferred = new WeakSet()
+      this.#excludedMembers.clear()
+    }
     if (this.#memory.own.size === 0) return
     const release = this.#clock.hold()
     try {

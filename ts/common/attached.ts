@@ -26,3 +26,17 @@ export const handOversOf = (cluster: object): HandOver[] => [
   ...attachedCaches(cluster).map((part) => part.handOver.bind(part)),
   ...internalsOf(cluster).handOvers,
 ]
+
+/** @internal Hands data over while the application still works, unless the final handover has begun. */
+export function handOverEarly(cluster: object, timeoutMs: number): void {
+  internalsOf(cluster).firstHandOver ??= Promise.all(
+    handOversOf(cluster).map((handOver) => handOver(timeoutMs, false)),
+  )
+}
+
+/** @internal Hands over all data that an early handover has not, for at most `timeoutMs`. */
+export function handOverFinally(cluster: object, timeoutMs: number): Promise<unknown> {
+  const done = Promise.all(handOversOf(cluster).map((handOver) => handOver(timeoutMs, true)))
+  internalsOf(cluster).firstHandOver ??= done
+  return done
+}

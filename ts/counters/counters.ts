@@ -87,7 +87,9 @@ export class ClusterCounters implements Counters {
     const refresh = (stateKey: string): void => attempt(() => this.#sums.refresh(stateKey))
     const stopped = (): void => this.#handleStopped()
     inbound.watch('', isAnything, refresh).then(stopped, stopped)
-    beforeLeaving(cluster, async () => this.#close())
+    beforeLeaving(cluster, async (_timeoutMs, isFinal) => {
+      if (isFinal) this.#close()
+    })
     addWriteBuffer(cluster, { flush: () => this.flush(), dropCache: () => this.#sums.clear() })
     addProbe(cluster, () => {
       const error = this.#flushError ?? this.#foldError

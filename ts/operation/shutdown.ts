@@ -2,6 +2,7 @@ import { EventEmitter } from 'node:events'
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http'
 import { Server as NetServer } from 'node:net'
 import { nativeOf } from '../addon/natives.js'
+import { handOverEarly } from '../common/attached.js'
 import { type Check, integer, object, wrong } from '../common/check.js'
 import { attempt } from '../common/errors.js'
 import { DRAINING_TAG } from '../common/member.js'
@@ -90,6 +91,12 @@ const WEBSOCKET_GOING_AWAY = 1001
  * sockets.
  */
 const WEBSOCKET_CLOSE_TIMEOUT_MS = 1_000
+
+/**
+ * If running work holds up the shutdown for this long, the member hands over its data without waiting further.
+ * The process manager may kill it before `timeoutMs`, as Docker does by default.
+ */
+const EARLY_HANDOVER_DELAY_MS = 500
 
 /** How often the idle connections of a closed server are dropped. */
 const IDLE_SWEEP_INTERVAL_MS = 100
@@ -247,6 +254,11 @@ export function shutDown(
     for (const closable of server) disableKeepAlive(closable)
     await sleep(delayMs)
     const deadline = performance.now() + timeoutMs
+    const early = after(EARLY_HANDOVER_DELAY_MS, () => {
+      const leftMs = Math.floor(deadline - performance.now())
+      if (leftMs > 0) handOverEarly(cluster, leftMs)
+    })
+    void internals.stopped?.then(() => early.cancel())
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
     const closing = Promise.all(others.map((closable) => close(closable, closeMs, Promise.resolve())))

@@ -180,7 +180,11 @@ export class EventLog {
     },
   })
   #lastPublishedNumber = 0
+  /** The number of the newest own event that has yet to reach this server's subscription. */
+  #unreceivedNumber: number | undefined
   #lastSequence = 0
+  /** The last sequence number that this leaving server has handed over, and the IDs of its peers at that time. */
+  #transferred = { upTo: 0, peers: [] as string[] }
   #fetchBatch: { topics: string[]; done: Promise<void> } | undefined
   #sweepTimer: Timer | undefined
 
@@ -227,6 +231,7 @@ export class EventLog {
     // Keep the event for replay. If this server subscribes to the topic, `#receive` does that instead, so
     // that the event is ordered with the events of other servers.
     if (topic.unsubscribe === undefined) this.#retainEvent(topic, wire, performance.now())
+    else this.#unreceivedNumber = this.#lastPublishedNumber
     return sent
   }
 
@@ -295,6 +300,8 @@ export class EventLog {
     const [publisher, number, data] = wire
     const now = performance.now()
     this.#retainEvent(topic, wire, now)
+    if (number === this.#unreceivedNumber && publisher === this.#publisherId)
+      this.#unreceivedNumber = undefined
     topic.last.delete(publisher)
     topic.last.set(publisher, { number, at: now })
     // All readers that are not resuming from an earlier event ID get the same ID, so format it only once.
@@ -483,12 +490,20 @@ export class EventLog {
 
   /** Hands all events to another server before this one leaves, newest first. Never rejects. */
   async #transferAll(deadline: number): Promise<void> {
+    // An event that a job has published as its last step may not be retained yet.
+    const receivedBy = Math.min(performance.now() + TRANSFER_TIMEOUT_MS, (performance.now() + deadline) / 2)
+    while (this.#unreceivedNumber !== undefined && performance.now() < receivedBy) await sleep(1)
     try {
       const own = this.#cluster.self.name
       const others = this.#cluster.members({ liveness: 'alive' }).filter(({ name }) => name !== own)
       let servers = others.map(({ name }) => name)
+      const peers = others.map(({ id }) => id)
+      // A server that took events in an earlier handover may have crashed since.
+      let transferredUpTo = this.#transferred.peers.every((id) => peers.includes(id))
+        ? this.#transferred.upTo
+        : 0
       // Loop, because more events may be published during the transfer.
-      for (let transferredUpTo = 0; transferredUpTo < this.#lastSequence; ) {
+      while (transferredUpTo < this.#lastSequence) {
         const events = [...this.#retained.values()]
           .filter(({ sequence }) => sequence > transferredUpTo)
           .reverse()
@@ -498,6 +513,7 @@ export class EventLog {
           if (taker === undefined) return
           servers = [taker, ...servers.filter((server) => server !== taker)]
         }
+        this.#transferred = { upTo: transferredUpTo, peers }
       }
     } catch {
       // The cluster has stopped.
