@@ -230,6 +230,7 @@ export class Components {
     internals.roundTrips = roundTrips
     internals.responsiveness = this.peerView
     internals.locks = this.locks
+    internals.isClaimed = (space, key) => this.claiming.isClaimed(space, key)
     internals.router = this.router
     internals.slowCalls = slowCalls
     addProbe(cluster, stateHost.updates.probe)

@@ -34,6 +34,8 @@ export interface ClusterInternals {
   log?: Log
   telemetry?: Telemetry
   locks?: Locks
+  /** Whether this member's replica has a claim of the key in the namespace `space`. */
+  isClaimed?: (space: string, key: string) => boolean
   router?: MessageRouter
   slowCalls?: SlowCalls
   keyring?: Keyring
@@ -51,6 +53,8 @@ export interface ClusterInternals {
   readonly caches: Map<string, AttachedCache>
   /** Callbacks that `leave` awaits before the member leaves. */
   readonly handOvers: HandOver[]
+  /** Callbacks that wait for scheduled jobs during a `shutdown`, for at most `timeoutMs`. They never reject. */
+  readonly jobDrains: ((timeoutMs: number) => Promise<void>)[]
   readonly writeBuffers: WriteBuffer[]
   readonly healthProbes: HealthProbe[]
   /** Counters that integrations add to `metrics().dropped`, by cause. */
@@ -63,6 +67,8 @@ export interface ClusterInternals {
 
   /** The first call of `shutdown`. */
   shutdown?: Promise<void>
+  /** Whether the `delayMs` of `shutdown` has passed, after which no scheduled job starts. */
+  isClosing?: boolean
   /** When the `timeoutMs` of `shutdown` expires, by `performance.now()`. Set once its servers have closed. */
   shutdownDeadline?: number
   /** The handover that began first, which is the final one unless a `shutdown` is slow. */
@@ -121,6 +127,7 @@ export function internalsOf(cluster: object): ClusterInternals {
   return getOrMake(internalsByCluster, cluster, () => ({
     caches: new Map(),
     handOvers: [],
+    jobDrains: [],
     writeBuffers: [],
     healthProbes: [],
     dropped: {},

@@ -1,7 +1,10 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { gate } from '../support/gate.js'
 import { MemberProcess } from '../support/member-process.mjs'
 import { until } from '../support/until.js'
 
@@ -73,4 +76,101 @@ test('noOverlap skips a run while the previous one is still running on another s
   let minute = 4
   while (!(await c.shouldRun(key('sync', minute), 0))) minute++
   t.true(await a.shouldRun(key('another', minute), 0))
+})
+
+const timeoutMs = 600_000
+const runOf = (task: string | number, minute = 0): string =>
+  `${task}:${new Date(minute * 60_000).toISOString()}`
+
+/** Starts a shutdown. `closing` resolves when its delay has passed. */
+function shutDown(cluster: Cluster): { closing: Promise<void>; done: Promise<void> } {
+  const { open, opened } = gate()
+  return {
+    closing: opened,
+    done: cluster.shutdown({ server: { close: async () => open() }, delayMs: 0, timeoutMs }),
+  }
+}
+
+test.serial('a draining server leaves runs to another server, even if its clock is ahead', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.running as [Cluster, Cluster]
+  const [draining, staying] = [runCoordinator(a), runCoordinator(b)]
+  await Promise.all([a.claim('first'), b.claim('second')])
+  const { done } = shutDown(a)
+  const keys = [1, 2, 3, 4].map((task) => runOf(task))
+  const early = Promise.all(keys.map((key) => draining.shouldRun(key, 0)))
+  await a.claim('begun after those runs')
+  t.deepEqual(await Promise.all(keys.map((key) => staying.shouldRun(key, 0))), [true, true, true, true])
+  t.deepEqual(await early, [false, false, false, false])
+  await done
+})
+
+for (const [situation, size, schedulers] of [
+  ['a single server drains', 1, 1],
+  ['all servers drain', 3, 3],
+  ['the only scheduling server drains', 2, 1],
+] as const) {
+  test(`each run finishes once while ${situation}`, async (t) => {
+    await using tc = await createPatientCluster(size)
+    const finished: number[] = []
+    const serve = async (cluster: Cluster): Promise<void> => {
+      const coordinator = runCoordinator(cluster, { noOverlap: true })
+      const { done } = shutDown(cluster)
+      const run = async (task: number): Promise<void> => {
+        if (!(await coordinator.shouldRun(runOf(task), 0))) return
+        await sleep(200)
+        if (cluster.health().live) finished.push(task)
+        await coordinator.onComplete(runOf(task))
+      }
+      await Promise.all([done, ...[1, 2, 3, 4].map(run)])
+    }
+    for (const cluster of tc.running) await cluster.lock('first', () => {})
+    await Promise.all(tc.running.slice(0, schedulers).map(serve))
+    t.deepEqual(finished.sort(), [1, 2, 3, 4])
+  })
+}
+
+test('during a shutdown, a running job keeps its lock and can update the state, and no new job starts', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.running as [Cluster, Cluster]
+  const [draining, staying] = [runCoordinator(a, { noOverlap: true }), runCoordinator(b, { noOverlap: true })]
+  t.true(await draining.shouldRun(runOf('sync'), 0))
+  const { closing, done } = shutDown(a)
+  await closing
+  t.false(await staying.shouldRun(runOf('sync', 1), 0))
+  t.false(await draining.shouldRun(runOf('other'), 0))
+  await a.state.update('synced', () => true)
+  await draining.onComplete(runOf('sync'))
+  await done
+  t.false(await draining.shouldRun(runOf('other'), 0))
+  t.true(await staying.shouldRun(runOf('other'), 0))
+  t.true(b.state.get('synced'))
+})
+
+test('a server whose leave waits for a leader claims no run', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.running as [Cluster, Cluster]
+  const work = gate()
+  const election = a.lead('poller', () => work.opened)
+  await until(() => election.leads)
+  const left = a.leave({ timeoutMs })
+  t.false(await runCoordinator(a, { noOverlap: true }).shouldRun(runOf('sync'), 0))
+  t.true(await runCoordinator(b, { noOverlap: true }).shouldRun(runOf('sync'), 0))
+  work.open()
+  await left
+})
+
+test('a shutdown warns of a job that outlasts timeoutMs, and leaves', async (t) => {
+  const warnings: object[] = []
+  await using tc = await createPatientCluster(1, { logger: { warn: (fields) => warnings.push(fields) } })
+  const [a] = tc.running as [Cluster]
+  const coordinator = runCoordinator(a, { noOverlap: true })
+  t.true(await coordinator.shouldRun(runOf('backup'), 0))
+  await a.shutdown({ delayMs: 0, timeoutMs: 50 })
+  t.like(
+    warnings.find((fields) => 'oldest' in fields),
+    { count: 1, oldest: runOf('backup') },
+  )
+  t.false(a.health().live)
+  await t.notThrowsAsync(coordinator.onComplete(runOf('backup')))
 })

@@ -108,6 +108,11 @@ export class Claiming {
     this.#batcher.flush()
   }
 
+  /** Whether this member's replica has a claim of the key. Throws `ERR_HEARSAY_STOPPED`. */
+  isClaimed(space: string, key: string): boolean {
+    return this.#parts.namespace.state.has(`${space}\0${key}`)
+  }
+
   /** See `Cluster.claim`; `space` is the name of a namespace, or empty. */
   async claim(space: string, key: string, options?: ClaimOptions): Promise<boolean> {
     const checked = claimOptions(options ?? {}, 'claim')

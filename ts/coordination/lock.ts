@@ -329,6 +329,11 @@ export class Locks {
     return this.observer?.wait(space, acquire) ?? acquire()
   }
 
+  /** Whether lock requests are rejected, because this member has begun to leave or has stopped. */
+  get haveEnded(): boolean {
+    return this.#ended !== undefined
+  }
+
   /** Whether any callback is running under a lock. */
   get haveWork(): boolean {
     return this.#locksWithCallback.size > 0

@@ -7,18 +7,34 @@
 import { isRunning } from '../addon/natives.js'
 import type { ClusterSource } from '../any-cluster.js'
 import type { Cluster } from '../cluster.js'
+import { BoundedMap } from '../common/bounded.js'
 import { notPromise } from '../common/check.js'
 import { codeOf } from '../common/errors.js'
+import { DRAINING_TAG } from '../common/member.js'
 import type { SchemaShape } from '../common/schema.js'
 import { checkVersion } from '../common/supported.js'
+import { performance, sleep } from '../common/timers.js'
 import type { Held } from '../coordination/lock.js'
 import { FirstUse } from '../first-use.js'
+import { internalsOf } from '../internals.js'
 
 /**
  * Minimum time for which the cluster remembers that a scheduled run was started. A server whose clock is
  * behind by less than this cannot repeat the run.
  */
 const CLAIM_TTL_MS = 3_600_000
+/**
+ * How long a draining server leaves a run to the other servers, whose clocks may be behind. It must stay well
+ * below the 5 s for which a background task of node-cron waits.
+ */
+const DRAINING_DELAY_MS = 2_000
+/** How often a draining server checks whether a run has been claimed, or has finished. */
+const POLL_INTERVAL_MS = 20
+/**
+ * Maximum number of runs that a shutdown waits for; older ones are forgotten. node-cron never reports the
+ * completion of a background task whose process was killed.
+ */
+const TRACKED_RUNS_MAX = 65_536
 /** Length of the timestamp suffix that node-cron appends to a task's name, including the colon. */
 const TIMESTAMP_LENGTH = ':2026-01-31T00:00:00.000Z'.length
 
@@ -47,6 +63,7 @@ export interface RunCoordinatorOptions {
  * Creates a node-cron coordinator that starts each run of a distributed task on at most one server.
  *
  * During a network partition each side runs the task, unless `minMembers` is a majority.
+ * `cluster.shutdown` leaves new runs to other servers, and waits for the running ones.
  *
  * @example
  * ```ts
@@ -70,6 +87,11 @@ export function runCoordinator<S extends SchemaShape>(
   }
 }
 
+async function pollUntil(isDone: () => boolean, timeoutMs: number): Promise<void> {
+  const deadline = performance.now() + timeoutMs
+  while (!isDone() && performance.now() < deadline) await sleep(POLL_INTERVAL_MS)
+}
+
 function createCoordinator<S extends SchemaShape>(
   cluster: Cluster<S>,
   { noOverlap = false, ...options }: RunCoordinatorOptions,
@@ -77,6 +99,26 @@ function createCoordinator<S extends SchemaShape>(
   const runs = cluster.namespace('node-cron')
   /** The locks held for the tasks that are running on this server, by task name and scheduled time. */
   const locks = new Map<string, Held>()
+  const running = new BoundedMap<string, true>(TRACKED_RUNS_MAX)
+  let undecidedRuns = 0
+  const internals = internalsOf(cluster)
+
+  internals.jobDrains.push(async (timeoutMs) => {
+    await pollUntil(() => running.size + undecidedRuns === 0 || !isRunning(cluster), timeoutMs)
+    if (running.size === 0 || !isRunning(cluster)) return
+    internals.log?.advise(
+      { count: running.size, oldest: running.oldest()?.[0], timeoutMs },
+      'the shutdown stopped waiting for scheduled jobs that are still running',
+      'No other server repeats them. Raise `timeoutMs` of `shutdown`, and the grace period of the process.',
+    )
+  })
+
+  /** Lets other servers claim a run first. Declining it would skip the run if no other server schedules it. */
+  const yieldToOthers = async (key: string): Promise<void> => {
+    const own = cluster.self.name
+    if (cluster.members().some(({ name, tags }) => name !== own && !(DRAINING_TAG in tags)))
+      await pollUntil(() => internals.isClaimed?.(runs.name, key) === true, DRAINING_DELAY_MS)
+  }
 
   /** Tries to acquire a task's lock. Returns false if an earlier run still holds it. */
   const lock = async (key: string): Promise<boolean> => {
@@ -91,18 +133,28 @@ function createCoordinator<S extends SchemaShape>(
 
   return {
     async shouldRun(key, ttlMs) {
+      if (internals.isClosing) return false
       const wasRunning = isRunning(cluster)
+      undecidedRuns++
       try {
+        if (internals.shutdown !== undefined) await yieldToOthers(key)
+        // A leaving member can still win a claim while it waits for its lock holders.
+        if (wasRunning && internals.locks?.haveEnded) return false
         const isClaimed = await runs.claim(key, { ...options, ttlMs: Math.max(ttlMs, CLAIM_TTL_MS) })
-        return isClaimed && (!noOverlap || (await lock(key)))
+        if (!isClaimed || (noOverlap && !(await lock(key)))) return false
+        running.set(key, true)
+        return true
       } catch (error) {
         // This member began to leave the cluster while it was claiming the run, so leave the run to another
         // server.
         if (wasRunning && codeOf(error) === 'ERR_HEARSAY_STOPPED') return false
         throw error
+      } finally {
+        undecidedRuns--
       }
     },
     async onComplete(key) {
+      running.delete(key)
       const held = locks.get(key)
       locks.delete(key)
       await held?.release()

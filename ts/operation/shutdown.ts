@@ -59,8 +59,8 @@ export interface ShutdownOptions {
   /**
    * How long running work then has to finish, in milliseconds: at most 3,600,000. Default 10,000.
    *
-   * HTTP requests come first. Functions that hold locks, responders and replication get the remaining time,
-   * in addition to the default timeout of `leave`.
+   * HTTP requests and node-cron jobs come first. Functions that hold locks, responders and replication get
+   * the remaining time, in addition to the default timeout of `leave`.
    */
   timeoutMs?: number | undefined
 }
@@ -259,11 +259,13 @@ export function shutDown(
       if (leftMs > 0) handOverEarly(cluster, leftMs)
     })
     void internals.stopped?.then(() => early.cancel())
+    internals.isClosing = true
+    const jobs = Promise.all(internals.jobDrains.map((drain) => drain(timeoutMs)))
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
     const closing = Promise.all(others.map((closable) => close(closable, closeMs, Promise.resolve())))
     const gracefulClose = Promise.race([closing, sleep(WEBSOCKET_CLOSE_TIMEOUT_MS, { ref: false })])
-    await Promise.all([closing, ...http.map((closable) => close(closable, closeMs, gracefulClose))])
+    await Promise.all([jobs, closing, ...http.map((closable) => close(closable, closeMs, gracefulClose))])
     internals.shutdownDeadline = deadline
     await cluster.leave()
   }
