@@ -1,6 +1,8 @@
 // Runs the calls of the NestJS guide in real applications. Decorators are applied as functions, because the
 // tests compile without them.
 import 'reflect-metadata'
+import type { ServerResponse } from 'node:http'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Controller, type DynamicModule } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Ctx, MessagePattern, Payload } from '@nestjs/microservices'
@@ -10,13 +12,14 @@ import { firstValueFrom } from 'rxjs'
 import { Server } from 'socket.io'
 import { io } from 'socket.io-client'
 import { Cluster, lazyCluster } from '../../ts/index.js'
-import { HearsayModule } from '../../ts/integrations/nestjs.js'
+import { HearsayModule, type HearsayModuleOptions } from '../../ts/integrations/nestjs.js'
 import {
   HearsayClient,
   type HearsayContext,
   HearsayServer,
 } from '../../ts/integrations/nestjs-microservices.js'
 import { HearsayIoAdapter } from '../../ts/integrations/nestjs-websockets.js'
+import { runCoordinator } from '../../ts/integrations/node-cron.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
@@ -110,4 +113,44 @@ test('the factory of forRootAsync can return a lazyCluster, which leaves with th
   t.is(cluster, await lazy())
   await app.close()
   t.false(cluster.health().live)
+})
+
+/** Starts an application with an endless event stream and a shutdown hook. */
+async function startApplication(options: HearsayModuleOptions, onApplicationShutdown: () => unknown) {
+  const providers = [{ provide: 'hook', useValue: { onApplicationShutdown } }]
+  const imports = [HearsayModule.forRoot({}, options)]
+  const app = await NestFactory.create(root({ imports, providers }), { logger: false })
+  app.use((_request: unknown, response: ServerResponse) => response.write('data: 1\n\n'))
+  await app.listen(0, '127.0.0.1')
+  const terminate = () => (app.close as (signal?: string) => Promise<void>)('SIGTERM')
+  return { app, cluster: app.get(Cluster), terminate }
+}
+
+for (const delayMs of [0, 1]) {
+  test(`with delayMs ${delayMs}, timeoutMs aborts an event stream but not a hook that uses the member`, async (t) => {
+    let result: string | undefined
+    const { app, cluster, terminate } = await startApplication({ delayMs, timeoutMs: 50 }, async () => {
+      await sleep(300)
+      result = await cluster.lock('cleanup', () => 'cleaned')
+    })
+    const stream = await fetch(await app.getUrl())
+    await Promise.all([t.throwsAsync(stream.text()), terminate()])
+    t.is(result, 'cleaned')
+    t.false(cluster.health().live)
+  })
+}
+
+test('onApplicationShutdown runs after the node-cron jobs', async (t) => {
+  const order: string[] = []
+  const { app, cluster, terminate } = await startApplication({ delayMs: 0, timeoutMs }, () =>
+    order.push('hook'),
+  )
+  const [coordinator, key] = [runCoordinator(cluster), 'backup:2030-01-31T03:00:00.000Z']
+  t.true(await coordinator.shouldRun(key, 0))
+  const terminated = terminate()
+  await until(() => !app.getHttpServer().listening)
+  await cluster.lock('backup', () => order.push('job'))
+  await coordinator.onComplete(key)
+  await terminated
+  t.deepEqual(order, ['job', 'hook'])
 })

@@ -9,13 +9,10 @@ import { Cluster } from '../cluster.js'
 import { notPromise } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import type { LazyCluster } from '../lazy-cluster.js'
-import { type ClosableServer, defaultDelayMs, shutDown } from '../operation/shutdown.js'
+import { type ClosableServer, shutDown } from '../operation/shutdown.js'
 import type { ClusterOptions } from '../options/options.js'
 
 checkVersion('@nestjs/core')
-
-/** Maximum time that the application may take to close its servers. */
-const CLOSE_TIMEOUT_MS = 3_600_000
 
 /** Options of {@link HearsayModule}, in addition to those of its cluster. */
 export interface HearsayModuleOptions {
@@ -27,8 +24,8 @@ export interface HearsayModuleOptions {
    */
   delayMs?: number | undefined
   /**
-   * How long locks, responders and replication may take after that delay, in milliseconds. The range and the
-   * default are those of `cluster.shutdown`.
+   * How long HTTP requests, jobs, locks, responders and replication may take after that delay, in milliseconds.
+   * The range and the default are those of `cluster.shutdown`.
    */
   timeoutMs?: number | undefined
 }
@@ -47,38 +44,34 @@ export interface ClusterOptionsFactory
  */
 function shutdownHooks(
   cluster: Cluster,
-  { delayMs: chosenDelayMs, timeoutMs }: HearsayModuleOptions,
+  { delayMs, timeoutMs }: HearsayModuleOptions,
   host?: HttpAdapterHost,
   lazy?: LazyCluster,
 ): object {
   let shutdown: Promise<void> | undefined
   let finishClose = (): void => {}
   return {
-    /** Fails readiness, and resolves after `delayMs`, when load balancers have had time to notice. */
+    /** Fails readiness, and resolves when `delayMs` has passed and scheduled jobs have finished. */
     async beforeApplicationShutdown(signal?: string): Promise<void> {
-      const delayMs = chosenDelayMs ?? defaultDelayMs(cluster)
-      if (signal === undefined || delayMs === 0) return
+      if (signal === undefined) return
       await new Promise<void>((resolve, reject) => {
-        // Pass `cluster.shutdown` a fake server that stands for the application. `shutdown` calls its `close`
-        // after the delay, which resolves this hook and lets NestJS continue.
+        // Resolving this hook lets NestJS close the application.
         const close = (): Promise<void> =>
           new Promise((closed) => {
             finishClose = closed
             resolve()
           })
-        // Pass the HTTP server too, so that keep-alive connections close after a response instead of during a
-        // request.
+        // NestJS alone would cut keep-alive connections during a request, and wait forever for event streams.
         const http: ClosableServer | undefined = host?.httpAdapter?.getHttpServer?.()
-        const server = [{ close }, ...(typeof http?.close === 'function' ? [http] : [])]
-        shutdown = shutDown(cluster, { server, delayMs, timeoutMs }, CLOSE_TIMEOUT_MS)
-        // If the application has already called `cluster.shutdown`, the fake server's `close` is never
-        // called. Continue when that earlier shutdown finishes.
+        const server = typeof http?.close === 'function' ? [http] : []
+        shutdown = shutDown(cluster, { server, delayMs, timeoutMs }, close)
+        // If the application has already called `cluster.shutdown`, `close` is never called. Continue when
+        // that earlier shutdown finishes.
         shutdown.then(resolve, reject)
       })
     },
-    async onApplicationShutdown(signal?: string): Promise<void> {
+    async onApplicationShutdown(): Promise<void> {
       finishClose()
-      if (signal !== undefined) shutdown ??= shutDown(cluster, { delayMs: 0, timeoutMs })
       await shutdown
       await cluster.leave()
       // After a hot reload, the next application needs a new member.

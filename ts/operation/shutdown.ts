@@ -235,19 +235,21 @@ function announceDraining(cluster: OperatedCluster): void {
 
 /**
  * Implements `Cluster.shutdown`: drains the servers, then leaves the cluster. Repeated calls return the first
- * call's promise. `closeTimeoutMs` replaces `timeoutMs` for the servers only.
+ * call's promise.
+ *
+ * `closeApplication` runs a framework's own shutdown after the scheduled jobs. It has no time limit, because
+ * its hooks may still use the member.
  */
 export function shutDown(
   cluster: OperatedCluster,
   options: ShutdownOptions,
-  closeTimeoutMs?: number,
+  closeApplication?: () => Promise<void>,
 ): Promise<void> {
   const {
     server = [],
     delayMs = defaultDelayMs(cluster),
     timeoutMs = 10_000,
   } = checkShutdownOptions(options, '')
-  const closeMs = closeTimeoutMs ?? timeoutMs
   const internals = internalsOf(cluster)
   const end = async (): Promise<void> => {
     announceDraining(cluster)
@@ -263,9 +265,14 @@ export function shutDown(
     const jobs = Promise.all(internals.jobDrains.map((drain) => drain(timeoutMs)))
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
-    const closing = Promise.all(others.map((closable) => close(closable, closeMs, Promise.resolve())))
-    const gracefulClose = Promise.race([closing, sleep(WEBSOCKET_CLOSE_TIMEOUT_MS, { ref: false })])
-    await Promise.all([jobs, closing, ...http.map((closable) => close(closable, closeMs, gracefulClose))])
+    const closing = Promise.all([
+      ...others.map((closable) => close(closable, timeoutMs, Promise.resolve())),
+      closeApplication && jobs.then(closeApplication),
+    ])
+    const waitForWebSockets = (): Promise<unknown> =>
+      Promise.race([closing, sleep(WEBSOCKET_CLOSE_TIMEOUT_MS, { ref: false })])
+    const gracefulClose = closeApplication ? jobs.then(waitForWebSockets) : waitForWebSockets()
+    await Promise.all([jobs, closing, ...http.map((closable) => close(closable, timeoutMs, gracefulClose))])
     internals.shutdownDeadline = deadline
     await cluster.leave()
   }
