@@ -268,16 +268,19 @@ test('a reply that neither ends nor continues its observable fails the call', as
 
 test.serial('in local development, a signal closes the application without the default delay', async (t) => {
   const { env } = process
-  process.env = {}
+  process.env = { NODE_ENV: 'development' }
   t.teardown(() => {
     process.env = env
   })
   const root = { module: class App {}, imports: [HearsayModule.forRoot()] }
   const app = await NestFactory.createApplicationContext(root, { logger: false })
   const cluster = app.get(Cluster)
-  const delays: unknown[] = []
-  cluster.shutdown = async (options) => void delays.push(options?.delayMs)
+  const order: string[] = []
+  Object.assign(app, { dispose: async () => void order.push('closed') })
+  // Timers fire in order, also on a busy machine.
+  const timer = setTimeout(() => order.push('still waiting'), 4_900)
   await (app.close as (signal?: string) => Promise<void>)('SIGTERM')
-  t.deepEqual(delays, [])
+  clearTimeout(timer)
+  t.is(order[0], 'closed')
   t.false(cluster.health().live)
 })
