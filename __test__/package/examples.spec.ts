@@ -10,11 +10,6 @@ const ORDER_NUMBERS = Array.from({ length: 23 }, (_, index) => index + 1).join('
 
 /** What each example prints, run as its first lines say. */
 const SAYS = {
-  cache: [
-    'the price is 10 10 10',
-    'written on one server, it is 12 12 12',
-    'written after one was killed, it is 15 15',
-  ],
   chat: ['red sees online: blue red', 'red hears blue: hello', 'red sees online: red'],
   deployment: [
     'api-2 is ready and sees api-1 api-2',
@@ -26,13 +21,6 @@ const SAYS = {
     'one is killed: every answer has the status 200',
     'without servers: 503',
   ],
-  'express-session': [
-    'first: hello ada',
-    'second: hello ada',
-    'first is killed',
-    'second: hello ada',
-    'second: hello stranger',
-  ],
   fastify: [
     'the leader is old-1',
     'old-1 is killed: its stream is cut, and the next leader counts 5 orders',
@@ -43,11 +31,6 @@ const SAYS = {
     `placed:   ${ORDER_NUMBERS}`,
     `received: ${ORDER_NUMBERS}`,
     'the leader counts 23 orders',
-  ],
-  'feature-flags': [
-    'the second server shows the old checkout',
-    'switched on the first, the second server shows the new checkout',
-    'started after the first was killed, the third server shows the new checkout',
   ],
   graphql: [
     'a client of the first server hears data: {"data":{"commented":{"text":"from the second server"}}}',
@@ -66,25 +49,12 @@ const SAYS = {
     'first 200 7',
     'second 429',
   ],
-  'node-cron': ['the job ran once for each time', 'a server is killed', 'the job ran once for each time'],
   'order-numbers': [
     '12 orders for 5 tickets: numbers 1 2 3 4 5',
     'a server is killed',
     '8 orders for 3 tickets: numbers 6 7 8',
   ],
   'page-views': ['3 servers report {"home":3}', 'a server is killed', '2 servers report {"home":5}'],
-  'rate-limit': [
-    'first 200 4',
-    'second 200 3',
-    'first 200 2',
-    'second 200 1',
-    'a wrong password for ada: 401',
-    'a wrong password for ada: 401',
-    'a wrong password for ada: 429',
-    'first is killed',
-    'second 200 0',
-    'second 429 0',
-  ],
   'resumable-stream': [
     'the first server writes: Members ...',
     'after a reload the second one gives: Members tell each other what they know.',

@@ -60,7 +60,6 @@ class App {}
 
 const app = await NestFactory.create(App, { logger: ['error'] })
 const cluster = app.get(Cluster)
-// biome-ignore lint/correctness/useHookAtTopLevel: this is no hook of React
 app.useWebSocketAdapter(new HearsayIoAdapter(app, cluster))
 app.connectMicroservice({ strategy: new HearsayServer(cluster) })
 await app.startAllMicroservices()
