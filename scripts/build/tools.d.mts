@@ -19,6 +19,8 @@ export function run(
   options?: RunOptions,
 ): Promise<{ code: number; output: string; stdout: string }>
 export function must(line: string[], options?: RunOptions): Promise<string>
+export function which(name: string, ...folders: string[]): string | undefined
+export function machine(): { text: string }
 export function temporary(name: string): string
 export function fingerprint(paths: string[], extra?: string): string
 export function choose(given: string | undefined, all: string[]): string[]

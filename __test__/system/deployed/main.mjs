@@ -5,9 +5,9 @@
 import { mkdirSync, readdirSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { choose, must, ROOT, tally, temporary } from '../../../scripts/build/tools.mjs'
+import { choose, tally, temporary } from '../../../scripts/build/tools.mjs'
 import { Fleet } from './fleet.mjs'
-import { createProject, linkDevDependencies, nodeFor, OBSTACLE, versionsIn } from './project.mjs'
+import { createProject, linkDevDependencies, nodeFor, OBSTACLE, packInto, versionsIn } from './project.mjs'
 
 const { values, positionals } = parseArgs({
   options: { package: { type: 'string' }, directory: { type: 'string' }, hosts: { type: 'string' } },
@@ -22,8 +22,7 @@ const names = choose(positionals.join() || undefined, all)
 
 const root = values.directory ? resolve(values.directory) : temporary('deployed')
 mkdirSync(root, { recursive: true })
-const pack = async () => (await must([process.execPath, join(ROOT, 'scripts/release/pack.mjs'), root])).trim()
-const tarball = values.package ? resolve(values.package) : join(root, await pack())
+const tarball = values.package ? resolve(values.package) : await packInto(root)
 const hosts = values.hosts && resolve(values.hosts)
 linkDevDependencies(root, hosts)
 const versions = hosts ? versionsIn(hosts) : new Map()

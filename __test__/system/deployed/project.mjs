@@ -22,6 +22,16 @@ export const OBSTACLE =
   process.platform === 'win32' ? 'a rolling update needs SIGTERM, which Windows lacks' : undefined
 
 /**
+ * Packs the built library into a directory, and returns the tarball's path.
+ *
+ * @param {string} directory
+ */
+export async function packInto(directory) {
+  const name = await must([process.execPath, join(ROOT, 'scripts/release/pack.mjs'), directory])
+  return join(directory, name.trim())
+}
+
+/**
  * The names of the packages that are installed in a project.
  *
  * @param {string} project

@@ -1,0 +1,130 @@
+// `npm run test:system -- service [EVENT...]`: runs examples/service and its Redis twin behind haproxy, and counts what their users notice.
+// The events are deploy, scale, rotate, kill, freeze and lose-host. It fails unless every count of the first three is zero on hearsay.
+//   --only hearsay|redis   runs one system
+//   --deployments N        rolling deployments in `deploy` (10)
+//   --runs N               adds up this many runs of each event (1)
+//   --no-timings           for a busy machine: counts nothing for being slow, and raises the service's timeouts
+//   --package FILE         tests this tarball; otherwise it needs `npm run setup` first
+//   --directory DIRECTORY  keeps the installed packages and the servers' logs
+// It needs haproxy, Redis 7 and PostgreSQL, and downloads the example's dependencies from npm.
+import { mkdirSync } from 'node:fs'
+import { constants, loadavg, setPriority } from 'node:os'
+import { join, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import { choose, machine, tally, temporary } from '../../../../scripts/build/tools.mjs'
+import { OBSTACLE, packInto } from '../project.mjs'
+import { Api, TIMED, UNTIMED } from './api.js'
+import { Counts, countJobs, FAULTS, JOB_INTERVAL_MS, TOTALS } from './counts.js'
+import { EVENTS, type ServiceEvent } from './events.js'
+import { startHaproxy } from './haproxy.js'
+import { installService } from './install.js'
+import { startPostgres } from './postgres.js'
+import { missingPrograms } from './programs.js'
+import { startRedis } from './sentinel.js'
+import { FIRST_HOSTS, Servers } from './servers.js'
+import { settle, Users } from './users.js'
+
+const { values, positionals } = parseArgs({
+  options: {
+    only: { type: 'string' },
+    deployments: { type: 'string', default: '10' },
+    runs: { type: 'string', default: '1' },
+    'no-timings': { type: 'boolean' },
+    package: { type: 'string' },
+    directory: { type: 'string' },
+  },
+  allowPositionals: true,
+})
+const events = choose(positionals.join() || undefined, Object.keys(EVENTS))
+const systems = choose(values.only, ['hearsay', 'redis'])
+const patience = values['no-timings'] ? UNTIMED : TIMED
+for (const name of ['deployments', 'runs'] as const)
+  if (!/^[1-9]\d*$/.test(values[name])) throw new Error(`--${name} must be a positive integer`)
+
+const obstacle = OBSTACLE ?? missingPrograms(systems.includes('redis'))
+if (obstacle !== undefined) {
+  console.error(`cannot run here: ${obstacle}`)
+  process.exit(2)
+}
+// The exit handlers stop all servers, including paused ones.
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => process.exit(1))
+// Each temporary directory adds an exit handler.
+process.setMaxListeners(0)
+
+console.log(machine().text)
+const root = values.directory ? resolve(values.directory) : temporary('service')
+const project = join(root, 'wiki')
+mkdirSync(root, { recursive: true })
+await installService(
+  project,
+  values.package ? resolve(values.package) : await packInto(root),
+  patience === TIMED,
+)
+try {
+  // The servers inherit this priority over other tests.
+  setPriority(constants.priority.PRIORITY_HIGH)
+} catch {
+  // Only root may raise it.
+}
+const postgres = await startPostgres(project)
+
+/** Takes a new set of servers through one event. */
+async function measure(event: ServiceEvent, system: string, counts: Counts, logFile: string): Promise<void> {
+  const redis = system === 'redis' ? await startRedis() : undefined
+  const servers = await Servers.create({ project, databaseUrl: postgres.url, redis, logFile })
+  await Promise.all(FIRST_HOSTS.map((host) => servers.start(host)))
+  const haproxy = await startHaproxy(
+    project,
+    servers.ports.map(({ http }) => http),
+  )
+  // haproxy assumes that the fourth server is up until its first check.
+  await sleep(1_500)
+
+  servers.counts = counts
+  const users = await Users.connect(new Api(haproxy.url, counts, patience))
+  const from = Date.now()
+  users.start()
+  // The event begins at a random point of the job's schedule.
+  await sleep(5_000 + Math.random() * JOB_INTERVAL_MS)
+  await event.run(servers, Number(values.deployments))
+  await sleep(3_000)
+  const to = Date.now()
+
+  const allJobsFinished = async () => {
+    const jobs = new Counts()
+    countJobs(jobs, await postgres.jobRuns(), from, to)
+    return jobs.faults.length === 0
+  }
+  await users.finish()
+  await settle(patience.timeoutMs, allJobsFinished)
+  countJobs(counts, await postgres.jobRuns(), from, to)
+  await servers.close()
+  await Promise.all([haproxy.daemon, ...(redis?.hosts.flat() ?? [])].map((daemon) => daemon.kill()))
+}
+
+const { say, end } = tally()
+const columns = new Map<string, Counts>()
+for (const [name, event] of Object.entries(EVENTS).filter(([name]) => events.includes(name))) {
+  for (const system of systems.filter((one) => one === 'hearsay' || !event.onlyHearsay)) {
+    const [title, counts] = [`${name}: ${system}`, new Counts()]
+    console.log(`     ${title}: started at load ${loadavg()[0]?.toFixed(1)}`)
+    for (let run = 0; run < Number(values.runs); run++)
+      await measure(event, system, counts, join(root, `${name}-${system}.log`))
+    columns.set(title, counts)
+    const found = counts.faults.map((fault) => `${counts.get(fault)} ${fault}`).join('; ')
+    const summary = [`${title}: ${found || 'every count is zero'}`, ...counts.examples].join('\n       ')
+    if (event.isPlanned && system === 'hearsay') say(found === '', summary)
+    else console.log(`     ${summary}`)
+  }
+}
+await postgres.stop()
+
+const header = ['count', ...columns.keys()]
+const rows = [...TOTALS, ...FAULTS]
+  .filter((name) => patience === TIMED || name !== 'slow requests')
+  .map((name) => [name, ...[...columns.values()].map((counts) => counts.get(name))])
+for (const row of [header, header.map(() => '---'), ...rows]) console.log(`| ${row.join(' | ')} |`)
+end()
+// A socket to a paused server can still be closing.
+process.exit()
