@@ -7,7 +7,7 @@ use super::Gossip;
 use super::bulk::shed_entries;
 use super::contents::DatagramSummary;
 use super::notice_limiter::Notice;
-use super::records::{MerkleTrees, Source, find_record, with_dead_as_suspect};
+use super::records::{MerkleTrees, Source, find_record, guess_successor, with_dead_as_suspect};
 use crate::membership::detector::AckMatch;
 use crate::membership::forming::Sign;
 use crate::membership::join::{HOP_REFUSED, HelloVerdict, Matched, PullProgress, WelcomeVerdict};
@@ -718,7 +718,7 @@ impl Gossip {
             self.sync.handle_want(now, from, ids);
         } else {
             let (store, roster) = (&self.store, &self.roster);
-            let mut find = |id| find_record(store, roster, id);
+            let mut find = |id| find_record(store, roster, id).or_else(|| guess_successor(store, id));
             self.rumors.handle_want(now, from, ids, &mut self.budget, &mut find);
         }
     }

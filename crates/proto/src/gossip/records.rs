@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Gossip;
+use crate::replication::rumors::HOP_REQUESTED;
 use crate::replication::sync::members::MemberIndex;
 use crate::replication::sync::{Arrived, Divergence, Found, MergeOutcome};
 use crate::shared::budget::Class;
@@ -56,6 +57,15 @@ pub(super) fn with_dead_as_suspect(member: Member) -> Member {
 pub(super) fn find_record(store: &Store, roster: &Roster, id: RumorId) -> Option<Record> {
     let member = || roster.find_rumor(id).map(with_dead_as_suspect).map(Record::Member);
     store.find(id).map(Record::Entry).or_else(member)
+}
+
+/// The entry that has probably replaced an unknown version. The change log keeps only the last two versions of a
+/// key in each second.
+pub(super) fn guess_successor(store: &Store, id: RumorId) -> Option<Record> {
+    let entries = store.often_rewritten_in_bucket(id.bucket);
+    // Each version has another tag, so busy keys that share a bucket take turns.
+    let index = (id.tag as usize).checked_rem(entries.len())?;
+    entries.into_iter().nth(index).map(Record::Entry)
 }
 
 /// The records that anti-entropy sends when a peer requests this ID.
@@ -304,6 +314,9 @@ impl Gossip {
         source: Source,
     ) -> bool {
         let rumor = hash.rumor();
+        if source == Source::Rumor(HOP_REQUESTED) {
+            self.rumors.handle_response(from, rumor);
+        }
         if self.may_be_deleted(now, from, entry.borrowed(), source) {
             self.record_arrived(now, rumor, MergeOutcome::Rejected);
             self.staleness.exchange.record_gap(now.mono);

@@ -70,6 +70,7 @@ pub struct World {
     pub muted: Option<usize>,
     /// The probability that a datagram is lost.
     pub loss: f64,
+    pub datagram_delay: Duration,
     /// The latency of a stream frame, including the time that a slow receiver needs to read it.
     pub frame_delay: Duration,
     pub rng: Rng,
@@ -97,6 +98,7 @@ impl World {
             pinned: BTreeMap::new(),
             muted: None,
             loss: 0.0,
+            datagram_delay: DELAY,
             frame_delay: DELAY,
             rng: Rng::from_number(1),
             stray: Vec::new(),
@@ -228,7 +230,7 @@ impl World {
                                 self.pinned.iter().find(|((of, _), backend)| *of == to && **backend == from);
                             let from =
                                 flow.filter(|_| to != host).map_or(from, |((_, virtual_ip), _)| *virtual_ip);
-                            self.put(DELAY, to, Packet::Datagram(from, buf.clone()));
+                            self.put(self.datagram_delay, to, Packet::Datagram(from, buf.clone()));
                         }
                         Some(_) => {}
                         None => self.stray.push((to, buf.clone())),

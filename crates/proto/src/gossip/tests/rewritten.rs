@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::{World, value};
+use super::network::config;
+use super::{World, secs, value};
+use crate::shared::config::Mode;
+use crate::shared::member::Tags;
 
 /// The message kind of WANT in `wire/message.rs`.
 const WANT: u8 = 9;
@@ -22,4 +25,34 @@ fn no_want_is_sent_for_versions_that_were_overwritten_immediately() {
         let found = world.hosts[host].gossip.get(world.now_of(host), b"k").unwrap();
         assert_eq!(&*found.value, b"149");
     }
+}
+
+/// Rewrites a key for 4 s among three members that are 40 ms apart. Returns the age of the stalest read in ms, and
+/// the number of requests that were retried to the end.
+fn rewrite_far_apart(mode: Mode, every_ms: u64, bytes: usize) -> (u64, u64) {
+    let (mut world, mut config) = (World::new(), config());
+    config.gossip.mode = mode;
+    (world.datagram_delay, world.frame_delay) = (Duration::from_millis(40), Duration::from_millis(40));
+    for name in ["a", "b", "c"] {
+        let host = world.add_with(config.clone(), name, Tags::new(), 0);
+        world.join(host, 0);
+    }
+    world.run(secs(8));
+    let mut stalest = 0;
+    for ms in (0..4_000).step_by(every_ms as usize) {
+        world.command(0, |g, now| g.set(now, b"k", value(&format!("{ms:0bytes$}")), None)).unwrap();
+        world.pass(Duration::from_millis(every_ms));
+        let read = world.hosts[1].gossip.get(world.now_of(1), b"k");
+        let written_at: u64 = read.map_or(0, |read| str::from_utf8(&read.value).unwrap().parse().unwrap());
+        stalest = stalest.max(ms - written_at);
+    }
+    (stalest, world.hosts[1].gossip.rumors.metrics.wants_given_up)
+}
+
+#[test]
+fn a_pulled_key_stays_fresh_although_it_changes_within_each_round_trip() {
+    let cases =
+        [(Mode::PullOnly, 20, 8), (Mode::PullOnly, 2, 8), (Mode::PullOnly, 20, 3_000), (Mode::Pull, 20, 8)];
+    let results = cases.map(|(mode, every_ms, bytes)| rewrite_far_apart(mode, every_ms, bytes));
+    assert!(results.iter().all(|&(stalest, given_up)| stalest <= 500 && given_up == 0), "{results:?}");
 }

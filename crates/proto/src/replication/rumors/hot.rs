@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
 
 use hashbrown::HashTable;
 
@@ -33,6 +34,8 @@ pub(super) struct Rumor {
     /// Whether this member wrote the record.
     pub own: bool,
     pub flushed: bool,
+    /// Whether the rumor replaced an older one about the same subject.
+    pub is_rewrite: bool,
     /// The number of gossip rounds in which the rumor was sent. A peer's request for the record subtracts
     /// one, so that the rumor is gossiped for longer.
     pub rounds: u8,
@@ -68,6 +71,7 @@ impl Rumor {
             in_full: true,
             own: false,
             flushed: false,
+            is_rewrite: false,
             rounds: 0,
             since,
             extended_in_tick: 0,
@@ -196,7 +200,9 @@ impl HotList {
     /// If the older rumor has not been sent yet, the new one takes its place in the queue. Otherwise a key
     /// that is written constantly would never be sent.
     pub fn insert(&mut self, mut rumor: Rumor) -> u64 {
-        let number = match self.remove_by_subject(rumor.subject()) {
+        let replaced = self.remove_by_subject(rumor.subject());
+        rumor.is_rewrite = replaced.is_some();
+        let number = match replaced {
             Some((number, old)) if !old.flushed => {
                 rumor.since = old.since;
                 number
@@ -342,6 +348,18 @@ impl HotList {
             .collect();
         chosen.sort_unstable();
         chosen.iter().map(|&(_, _, number)| number).collect()
+    }
+
+    /// The sequence numbers of the entries to offer to a polling peer, by fewest rounds and then by age. Another
+    /// member's write must be `age_min` old. A rewrite does not wait, or a busy key would never be offered.
+    pub fn rumors_for_poll(&self, now: Mono, age_min: Duration) -> Vec<u64> {
+        let is_due =
+            |rumor: &&Rumor| rumor.is_rewrite || rumor.flushed && (rumor.own || rumor.since + age_min <= now);
+        let numbers = self.by_age[ENTRY].iter().chain(&self.unsent_local_writes);
+        let mut chosen: Vec<(u8, u64)> =
+            numbers.filter_map(|&number| Some((self.get(number).filter(is_due)?.rounds, number))).collect();
+        chosen.sort_unstable();
+        chosen.into_iter().map(|(_, number)| number).collect()
     }
 
     pub fn oldest_unsent_write(&self) -> Option<Mono> {

@@ -278,6 +278,12 @@ impl Rumors {
         self.wants.cancel(id);
     }
 
+    /// Stops requesting the version that `from` has answered with the newer version `id`. Call it before
+    /// [`Rumors::handle_arrived`].
+    pub fn handle_response(&mut self, from: MemberId, id: RumorId) {
+        self.wants.cancel_replaced(from, id);
+    }
+
     /// Whether this member wants peers to report which of its rumors they already knew. Only the feedback
     /// rules of Demers et al. need these reports.
     pub fn wants_feedback(&self) -> bool {

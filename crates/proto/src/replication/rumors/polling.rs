@@ -7,7 +7,6 @@ use super::{DatagramPayload, RESPONSE_RESERVE_DATAGRAMS, Rumors};
 use crate::shared::budget::{Budget, Class};
 use crate::shared::config::Mode;
 use crate::shared::member::{MemberId, POLLS_RUMORS};
-use crate::shared::record::Tree;
 use crate::shared::roster::Roster;
 use crate::shared::wire::{Message, message_bytes};
 use crate::time::Mono;
@@ -40,11 +39,11 @@ impl Rumors {
         // In the papers, what a member learns in one round counts from the next. The rounds of two members are not
         // aligned, and the next one is half an interval away on average.
         let age_min = self.gossip.interval / 2;
-        let mut numbers = self.hot.rumors_for_tick(Tree::Entries as usize, now).into_iter().peekable();
+        let mut numbers = self.hot.rumors_for_poll(now, age_min).into_iter().peekable();
         while numbers.peek().is_some() {
             let mut content = PayloadBuilder::new(self.max_payload);
             while let Some(&number) = numbers.peek() {
-                if let Some(rumor) = self.hot.get_mut(number).filter(|r| r.own || r.since + age_min <= now) {
+                if let Some(rumor) = self.hot.get_mut(number) {
                     if !add_to_datagram(&mut content, rumor, false) {
                         break;
                     }

@@ -102,6 +102,18 @@ impl Wants {
         self.pending.remove(&id);
     }
 
+    /// If `id` was not requested, cancels a request to `from` in the same bucket. It is almost certainly for the same
+    /// key, so each retry would fetch that key again.
+    pub fn cancel_replaced(&mut self, from: MemberId, id: RumorId) {
+        if self.pending.contains(&id) {
+            return;
+        }
+        let replaced = self.pending.iter().find(|(old, want)| old.bucket == id.bucket && want.target == from);
+        if let Some((&old, _)) = replaced {
+            self.cancel(old);
+        }
+    }
+
     pub fn deadline(&self) -> Mono {
         self.pending.deadline()
     }

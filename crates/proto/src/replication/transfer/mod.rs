@@ -36,6 +36,10 @@ pub trait StreamSource {
     /// Returns the record with this ID, or the newer version that replaced it, and the hop count to send with
     /// it. The hop count is that of the rumor if the record is still being gossiped, and otherwise 200.
     fn record(&mut self, id: RumorId) -> Option<(u8, Record)>;
+    /// Like [`StreamSource::record`], for an ID that this member neither remembers nor is receiving.
+    fn probable_successor(&mut self, _id: RumorId) -> Option<(u8, Record)> {
+        None
+    }
     /// The other entries whose ID collides with this record's.
     fn id_collisions(&mut self, _id: RumorId, _of: &Record) -> Vec<Record> {
         Vec::new()

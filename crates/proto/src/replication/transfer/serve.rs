@@ -307,10 +307,16 @@ impl Transfer {
                     self.metrics.busy_sent += 1;
                     return Some(busy);
                 }
-                let Some((hop, record)) = source.record(id) else {
+                let known = source.record(id);
+                if known.is_none() {
                     s.sending = self.start_forwarding(id, &busy);
-                    self.metrics.busy_sent += u64::from(s.sending.is_none());
-                    return s.sending.is_none().then_some(busy);
+                    if s.sending.is_some() {
+                        return None;
+                    }
+                }
+                let Some((hop, record)) = known.or_else(|| source.probable_successor(id)) else {
+                    self.metrics.busy_sent += 1;
+                    return Some(busy);
                 };
                 // Send all entries with this ID, because the requester cannot specify which one it lacks.
                 for record in source.id_collisions(id, &record) {
