@@ -21,6 +21,7 @@ export type {
   BlockedLoops,
   NativeCluster,
   NativeMerkle,
+  NativeMerkleComparison,
   NativePhi,
   NativeRing,
   NativeSimulation,

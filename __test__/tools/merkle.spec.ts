@@ -132,3 +132,40 @@ test('a malformed message gets a typed error, and an error of the transport is p
     { is: error },
   )
 })
+
+test('questions and answers can be the ArrayBuffers of fetch', async (t) => {
+  const [a, b] = [numbered(100), numbered(99)]
+  const keys = await a.diffRemote(async (question) => {
+    const received = await new Response(question).arrayBuffer()
+    return new Response(b.answer(received)).arrayBuffer()
+  })
+  t.deepEqual(keys, ['k99'])
+  const detached = new ArrayBuffer(27)
+  structuredClone(detached, { transfer: [detached] })
+  t.throws(() => b.answer(detached), { code: 'ERR_HEARSAY_CODEC' })
+})
+
+test.serial('diffRemote() yields to the event loop while it hashes, asks and lists', async (t) => {
+  const [full, empty] = [numbered(20_000), new MerkleTree()]
+  const sorted = Array.from({ length: full.size }, (_, i) => `k${i}`).sort()
+  let turn = 0
+  let timer = setImmediate(function count() {
+    turn++
+    timer = setImmediate(count)
+  })
+  t.teardown(() => clearImmediate(timer))
+  /** Returns the turns in which the questions were asked. */
+  async function compare(ours: MerkleTree, theirs: MerkleTree) {
+    const turns: number[] = []
+    const keys = await ours.diffRemote((question) => {
+      turns.push(turn)
+      return theirs.answer(question)
+    })
+    t.true(keys.join() === sorted.join())
+    return turns
+  }
+  const [asked = 0] = await compare(full, empty)
+  t.true(asked > 0 && turn - asked >= 8, `asked in turn ${asked} of ${turn}`)
+  const turns = await compare(empty, full)
+  t.true(turns.length > 2 && new Set(turns).size === turns.length)
+})

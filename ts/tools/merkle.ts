@@ -1,7 +1,15 @@
 import { types } from 'node:util'
 import { checkKey, wrongArgument } from '../common/check.js'
 import { callAddon } from '../common/errors.js'
-import { binding, type NativeMerkle } from '../native.js'
+import { setImmediate } from '../common/timers.js'
+import { binding, type NativeMerkle, type NativeMerkleComparison } from '../native.js'
+
+/** The work that `diffRemote` does in one turn of the event loop, in hashed entries. */
+const STEP_WORK = 16_384
+/** The same for `answer`. It is higher, because each further step costs a round trip. */
+const ANSWER_WORK = 65_536
+
+const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 // This means `Uint8Array<ArrayBuffer>`, which `fetch` requires and TypeScript before 5.7 rejects.
 /** A question or answer of {@link MerkleTree.diffRemote}: a `Uint8Array` of opaque bytes. */
@@ -92,9 +100,10 @@ export class MerkleTree {
    * `request` must deliver each question to that tree's {@link MerkleTree.answer}, and return the result. A
    * message has at most 64 KiB, unless a single key needs more. Both trees may change meanwhile: the list is
    * exact for every key that neither side writes. To cancel or time out, throw from `request`.
+   * The comparison runs in short steps, and yields to the event loop between them.
    *
    * @throws The error of `request`, `ERR_HEARSAY_CODEC` for a malformed answer, or `ERR_HEARSAY_ARGUMENT` if
-   * `request` does not return a `Uint8Array`.
+   * `request` returns neither a `Uint8Array` nor an `ArrayBuffer`.
    * @example
    * ```ts
    * import { MerkleTree } from 'hearsay'
@@ -107,26 +116,48 @@ export class MerkleTree {
    */
   async diffRemote(request: (question: MerkleMessage) => unknown): Promise<string[]> {
     if (typeof request !== 'function') throw wrongArgument('request', 'a function', request)
-    const comparison = binding().NativeMerkleComparison.create(this.#native)
-    for (let question = comparison.question(); question !== null; question = comparison.question()) {
-      const answer = checkMessage(await request(question as MerkleMessage), 'the result of request')
-      callAddon(comparison, (native) => native.handleAnswer(this.#native, answer))
+    const comparison = binding().NativeMerkleComparison.create()
+    try {
+      for (;;) {
+        while (!comparison.prepare(this.#native, STEP_WORK)) await nextTurn()
+        const question = comparison.question()
+        if (question === null) return await takeKeys(comparison)
+        const answer = checkMessage(await request(question as MerkleMessage), 'the result of request')
+        callAddon(comparison, (native) => native.handleAnswer(answer))
+        // `request` may have answered without any I/O.
+        await nextTurn()
+      }
+    } finally {
+      comparison.close()
     }
-    return callAddon(comparison, (native) => native.finish())
   }
 
   /**
    * Answers a question from another tree's {@link MerkleTree.diffRemote}, and keeps no state about it.
    *
-   * @throws `ERR_HEARSAY_CODEC` for a malformed question, or `ERR_HEARSAY_ARGUMENT` if it is not a `Uint8Array`.
+   * @throws `ERR_HEARSAY_CODEC` for a malformed question, or `ERR_HEARSAY_ARGUMENT` if it is neither a
+   * `Uint8Array` nor an `ArrayBuffer`.
    */
   answer(question: unknown): MerkleMessage {
     const bytes = checkMessage(question, 'question')
-    return callAddon(this.#native, (native) => native.answer(bytes)) as MerkleMessage
+    return callAddon(this.#native, (native) => native.answer(bytes, ANSWER_WORK)) as MerkleMessage
+  }
+}
+
+async function takeKeys(comparison: NativeMerkleComparison): Promise<string[]> {
+  const keys: string[] = []
+  for (;;) {
+    const slice = callAddon(comparison, (native) => native.takeKeys(STEP_WORK))
+    if (slice.length === 0) return keys
+    for (const key of slice) keys.push(key)
+    await nextTurn()
   }
 }
 
 function checkMessage(message: unknown, name: string): Uint8Array {
   if (types.isUint8Array(message)) return message
-  throw wrongArgument(name, "a Uint8Array (in a cluster, use a namespace with codec: 'bytes')", message)
+  // A view of a detached buffer would throw a TypeError.
+  if (types.isArrayBuffer(message)) return message.byteLength > 0 ? new Uint8Array(message) : new Uint8Array()
+  const hint = "with fetch, use arrayBuffer(); in a cluster, use a namespace with codec: 'bytes'"
+  throw wrongArgument(name, `a Uint8Array or an ArrayBuffer (${hint})`, message)
 }

@@ -14,6 +14,7 @@ mod cluster;
 mod codes;
 mod convert;
 mod events;
+mod external_memory;
 mod idle_time;
 mod inbox;
 mod inspection;

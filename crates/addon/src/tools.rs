@@ -4,10 +4,14 @@ use hearsay_proto::merkle::{Comparison, MerkleMap, MessageError};
 use hearsay_proto::phi::{PhiAccrualDetector, PhiError, PhiOptions};
 use hearsay_proto::ring::{HashRing, RingError, RingMember, RingOptions};
 use hearsay_proto::wire::DecodeError;
+use napi::Env;
 use napi::bindgen_prelude::{Float64ArraySlice, Uint8Array, Uint32Array};
 use napi_derive::napi;
 
 use crate::convert::{Copied, JsError, PhiSettings, model};
+use crate::external_memory::{ExternalMemory, release_on_finalize};
+
+release_on_finalize!(NativePhi, NativeMerkle, NativeRing);
 
 fn phi_refused(error: PhiError) -> JsError {
     let code = match error {
@@ -18,9 +22,10 @@ fn phi_refused(error: PhiError) -> JsError {
 }
 
 /// A phi accrual failure detector.
-#[napi]
+#[napi(custom_finalize)]
 pub struct NativePhi {
     inner: PhiAccrualDetector,
+    memory: ExternalMemory,
 }
 
 #[napi]
@@ -37,19 +42,28 @@ impl NativePhi {
         options.min_std_dev_ms = settings.min_std_dev_ms.unwrap_or(options.min_std_dev_ms);
         options.acceptable_pause_ms = settings.acceptable_pause_ms.unwrap_or(options.acceptable_pause_ms);
         options.first_heartbeat_estimate_ms = settings.first_heartbeat_estimate_ms;
-        Ok(NativePhi { inner: PhiAccrualDetector::new(options).map_err(phi_refused)? })
+        Ok(NativePhi {
+            inner: PhiAccrualDetector::new(options).map_err(phi_refused)?,
+            memory: ExternalMemory::default(),
+        })
     }
 
     /// Records the first `count` elements of the array as heartbeat times. Then overwrites its first three
     /// elements with the last heartbeat's time, and the mean and standard deviation of the intervals, all in
     /// ms. JavaScript computes phi from these. The mean is infinite while phi stays 0.
     #[napi]
-    pub fn heartbeats(&mut self, mut times: Float64ArraySlice<'_>, count: u32) -> Result<(), JsError> {
+    pub fn heartbeats(
+        &mut self,
+        env: &Env,
+        mut times: Float64ArraySlice<'_>,
+        count: u32,
+    ) -> Result<(), JsError> {
         let mut last = f64::NEG_INFINITY;
         for &now_ms in times.iter().take(count as usize) {
             self.inner.heartbeat(now_ms).map_err(phi_refused)?;
             last = now_ms;
         }
+        self.memory.report(env, self.inner.samples().next_power_of_two() * size_of::<u64>());
         let (mean_ms, std_dev_ms) = self.inner.fit().unwrap_or((f64::INFINITY, 1.0));
         // SAFETY: the JavaScript thread is blocked in this call, so nothing else accesses the array's memory.
         for (place, value) in unsafe { times.as_mut() }.iter_mut().zip([last, mean_ms, std_dev_ms]) {
@@ -85,9 +99,18 @@ impl NativePhi {
 }
 
 /// A map with a Merkle root.
-#[napi]
+#[napi(custom_finalize)]
 pub struct NativeMerkle {
     inner: MerkleMap,
+    memory: ExternalMemory,
+}
+
+impl NativeMerkle {
+    fn write<R>(&mut self, env: &Env, change: impl FnOnce(&mut MerkleMap) -> R) -> R {
+        let result = change(&mut self.inner);
+        self.memory.report(env, self.inner.heap_bytes());
+        result
+    }
 }
 
 #[napi]
@@ -95,25 +118,25 @@ impl NativeMerkle {
     /// An empty map.
     #[napi(factory)]
     pub fn create() -> NativeMerkle {
-        NativeMerkle { inner: MerkleMap::new() }
+        NativeMerkle { inner: MerkleMap::new(), memory: ExternalMemory::default() }
     }
 
     /// Sets a key to a string, encoded as UTF-8. Returns false if the value is unchanged.
     #[napi]
-    pub fn set_text(&mut self, key: String, value: String) -> bool {
-        self.inner.set(key.as_bytes(), value.as_bytes())
+    pub fn set_text(&mut self, env: &Env, key: String, value: String) -> bool {
+        self.write(env, |map| map.set(key.as_bytes(), value.as_bytes()))
     }
 
     /// Sets a key to bytes. Returns false if the value is unchanged.
     #[napi]
-    pub fn set_bytes(&mut self, key: String, value: Uint8Array) -> bool {
-        self.inner.set(key.as_bytes(), value.as_ref())
+    pub fn set_bytes(&mut self, env: &Env, key: String, value: Uint8Array) -> bool {
+        self.write(env, |map| map.set(key.as_bytes(), value.as_ref()))
     }
 
     /// Removes a key. Returns false if it was absent.
     #[napi]
-    pub fn delete(&mut self, key: String) -> bool {
-        self.inner.delete(key.as_bytes())
+    pub fn delete(&mut self, env: &Env, key: String) -> bool {
+        self.write(env, |map| map.delete(key.as_bytes()))
     }
 
     /// Whether the map has the key.
@@ -124,8 +147,8 @@ impl NativeMerkle {
 
     /// Removes all keys.
     #[napi]
-    pub fn clear(&mut self) {
-        self.inner.clear();
+    pub fn clear(&mut self, env: &Env) {
+        self.write(env, MerkleMap::clear);
     }
 
     /// Number of keys.
@@ -147,10 +170,10 @@ impl NativeMerkle {
         keys.into_iter().map(|key| String::from_utf8_lossy(&key).into_owned()).collect()
     }
 
-    /// Answers a question from the comparison of another map.
+    /// Answers a question from the comparison of another map, and hashes about `work` entries at most.
     #[napi(ts_return_type = "Buffer")]
-    pub fn answer(&self, question: &[u8]) -> Result<Copied<Vec<u8>>, JsError> {
-        self.inner.answer(question).map(Copied).map_err(|error| malformed("question", error))
+    pub fn answer(&self, question: &[u8], work: u32) -> Result<Copied<Vec<u8>>, JsError> {
+        self.inner.answer(question, work as usize).map(Copied).map_err(|error| malformed("question", error))
     }
 }
 
@@ -173,8 +196,14 @@ pub struct NativeMerkleComparison {
 impl NativeMerkleComparison {
     /// Starts a comparison at the root of the local map.
     #[napi(factory)]
-    pub fn create(map: &NativeMerkle) -> NativeMerkleComparison {
-        NativeMerkleComparison { inner: Comparison::new(&map.inner) }
+    pub fn create() -> NativeMerkleComparison {
+        NativeMerkleComparison { inner: Comparison::default() }
+    }
+
+    /// Works for about as long as hashing `work` entries takes. Call it until it returns true, before each question.
+    #[napi]
+    pub fn prepare(&mut self, map: &NativeMerkle, work: u32) -> bool {
+        self.inner.prepare(&map.inner, work as usize)
     }
 
     /// The question for the other map, or null if the comparison has finished.
@@ -185,15 +214,21 @@ impl NativeMerkleComparison {
 
     /// Applies the answer to the current question.
     #[napi]
-    pub fn handle_answer(&mut self, map: &NativeMerkle, answer: &[u8]) -> Result<(), JsError> {
-        self.inner.handle_answer(&map.inner, answer).map_err(|error| malformed("answer", error))
+    pub fn handle_answer(&mut self, answer: &[u8]) -> Result<(), JsError> {
+        self.inner.handle_answer(answer).map_err(|error| malformed("answer", error))
     }
 
-    /// Returns the differing keys in key order, and frees the comparison's memory.
+    /// Takes the next differing keys in key order, or none after the last. `work` is as in `prepare`.
     #[napi]
-    pub fn finish(&mut self) -> Result<Vec<String>, JsError> {
-        let keys = std::mem::take(&mut self.inner).into_keys().into_iter().map(String::from_utf8);
+    pub fn take_keys(&mut self, work: u32) -> Result<Vec<String>, JsError> {
+        let keys = self.inner.take_keys(work as usize).into_iter().map(String::from_utf8);
         keys.collect::<Result<_, _>>().map_err(|_| malformed("answer", DecodeError::Utf8.into()))
+    }
+
+    /// Frees the comparison's memory.
+    #[napi]
+    pub fn close(&mut self) {
+        self.inner = Comparison::default();
     }
 }
 
@@ -232,9 +267,10 @@ pub struct RingTable {
 }
 
 /// A consistent-hash ring.
-#[napi]
+#[napi(custom_finalize)]
 pub struct NativeRing {
     inner: HashRing,
+    memory: ExternalMemory,
 }
 
 #[napi]
@@ -243,15 +279,22 @@ impl NativeRing {
     #[napi(factory)]
     pub fn create(virtual_nodes: u32, zone_aware: bool) -> Result<NativeRing, JsError> {
         let inner = HashRing::new(RingOptions { virtual_nodes, zone_aware }).map_err(ring_refused)?;
-        Ok(NativeRing { inner })
+        Ok(NativeRing { inner, memory: ExternalMemory::default() })
     }
 
     /// Adds, changes and removes nodes in one step. Returns false if nothing changed.
     #[napi]
-    pub fn change(&mut self, added: Vec<RingEntry>, removed: Vec<String>) -> Result<bool, JsError> {
+    pub fn change(
+        &mut self,
+        env: &Env,
+        added: Vec<RingEntry>,
+        removed: Vec<String>,
+    ) -> Result<bool, JsError> {
         let added =
             added.into_iter().map(|RingEntry { name, weight, zone }| RingMember { name, weight, zone });
-        self.inner.change(added, removed.iter().map(String::as_str)).map_err(ring_refused)
+        let changed = self.inner.change(added, removed.iter().map(String::as_str));
+        self.memory.report(env, self.inner.heap_bytes());
+        changed.map_err(ring_refused)
     }
 
     /// Returns the `n` nodes that own the key, starting with the primary.

@@ -8,6 +8,8 @@ use std::sync::OnceLock;
 pub(super) const LEAF_ENTRIES_MAX: usize = 16;
 /// The number of nibbles in a key hash. A leaf at this depth cannot split.
 pub(super) const DEPTH_MAX: usize = 64;
+/// The average memory for an entry without its key, including the nodes and their spare capacity.
+const BYTES_PER_ENTRY: usize = 200;
 
 /// A map from byte strings to value hashes, with a 32-byte Merkle root. Equal maps have equal roots
 /// regardless of insertion order. Different maps have different roots, assuming that unkeyed BLAKE3 is
@@ -20,6 +22,7 @@ pub(super) const DEPTH_MAX: usize = 64;
 pub struct MerkleMap {
     root: Node,
     len: usize,
+    key_bytes: usize,
 }
 
 /// The result of [`MerkleMap::diff`].
@@ -70,14 +73,20 @@ impl MerkleMap {
     /// Sets a key's value. Returns `false` if it already had this value.
     pub fn set(&mut self, key: &[u8], value: &[u8]) -> bool {
         let change = self.root.set(key, &hash(key), &hash(value), 0);
-        self.len += usize::from(change == Change::Added);
+        if change == Change::Added {
+            self.len += 1;
+            self.key_bytes += key.len();
+        }
         change != Change::None
     }
 
     /// Removes a key. Returns `false` if it was absent.
     pub fn delete(&mut self, key: &[u8]) -> bool {
         let removed = self.root.delete(&hash(key), 0);
-        self.len -= usize::from(removed);
+        if removed {
+            self.len -= 1;
+            self.key_bytes -= key.len();
+        }
         removed
     }
 
@@ -102,6 +111,12 @@ impl MerkleMap {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// The approximate memory that the map uses, in bytes.
+    #[must_use]
+    pub fn heap_bytes(&self) -> usize {
+        self.len * BYTES_PER_ENTRY + self.key_bytes
     }
 
     /// The root digest.
@@ -146,7 +161,24 @@ pub(super) enum Subtree<'a> {
 }
 
 impl Subtree<'_> {
-    pub(super) fn digest(self) -> [u8; 32] {
+    pub(super) fn count(self) -> usize {
+        match self {
+            Self::Leaf(entries) => entries.len(),
+            Self::Inner(node, _) => node.count(),
+        }
+    }
+
+    /// Returns the digest, unless that needs more than `work`, which is reduced by one for each hashed entry and
+    /// node. The digests below stay cached, so another call continues. A leaf always succeeds.
+    pub(super) fn digest_within(self, work: &mut usize) -> Option<[u8; 32]> {
+        match self {
+            Self::Leaf(entries) => *work = work.saturating_sub(1 + entries.len()),
+            Self::Inner(node, _) => node.cache_digest(work)?,
+        }
+        Some(self.digest())
+    }
+
+    fn digest(self) -> [u8; 32] {
         match self {
             Self::Leaf(entries) => {
                 digest_of(0, entries.iter().flat_map(|entry| [&entry.key_hash, &entry.value_hash]))
@@ -273,6 +305,22 @@ impl Node {
             Content::Leaf(entries) => Subtree::Leaf(entries).digest(),
             Content::Inner { children, .. } => digest_of(1, children.iter().map(Self::digest)),
         })
+    }
+
+    /// See [`Subtree::digest_within`].
+    fn cache_digest(&self, work: &mut usize) -> Option<()> {
+        if self.digest.get().is_none() {
+            *work = work.checked_sub(1)?;
+            match &self.content {
+                Content::Leaf(entries) => *work = work.saturating_sub(entries.len()),
+                Content::Inner { children, .. } => {
+                    children.iter().try_for_each(|child| child.cache_digest(work))?;
+                    *work = work.saturating_sub(children.len());
+                }
+            }
+            self.digest();
+        }
+        Some(())
     }
 
     fn set(&mut self, key: &[u8], key_hash: &[u8; 32], value_hash: &[u8; 32], depth: usize) -> Change {

@@ -20,21 +20,24 @@
 //! On the wire, a node is a 32-bit keyed digest of its sum, salted per session. A digest collision
 //! (probability 2^-32) hides a difference only until the next session.
 
+mod comparison;
 mod delta;
 mod key;
 mod map;
 mod remote;
+mod sorter;
 mod tree;
 
 #[cfg(test)]
 mod tests;
 
+pub use comparison::Comparison;
 pub use delta::Delta;
 #[cfg(test)]
 pub(crate) use key::HASHES;
 pub use key::HashKey;
 pub use map::{Diff, MerkleMap};
-pub use remote::{Comparison, MessageError};
+pub use remote::MessageError;
 pub use tree::{
     BUCKETS, FANOUT, LEVEL_MAX, MerkleTree, bucket_range, child_digests, differing, list_level, node_exists,
 };

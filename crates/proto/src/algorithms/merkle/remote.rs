@@ -1,6 +1,6 @@
 //! Compares two [`MerkleMap`]s in different processes, by questions and answers that the caller transports.
 //!
-//! A [`Comparison`] descends its own map, one level per round trip, and sends the digests of the subtrees that
+//! A [`Comparison`](super::Comparison) descends its own map, one level per round trip, and sends the digests of the subtrees that
 //! may differ. At a leaf it sends a hash of each entry, and the peer returns its other keys in that subtree.
 //! The peer keeps no state. Subtrees are named by a prefix of the key hash, which stays valid when writes
 //! split or merge nodes.
@@ -21,17 +21,17 @@ use std::ops::ControlFlow;
 
 use hearsay_base::codec::{DecodeError, Reader, Sink};
 
-use super::map::{DEPTH_MAX, Entry, LEAF_ENTRIES_MAX, MerkleMap, Subtree, compare_path, hash};
+use super::map::{DEPTH_MAX, Entry, LEAF_ENTRIES_MAX, MerkleMap, hash};
 
 const VERSION: u8 = 1;
 /// The maximum size of a message. Only an answer whose single key is about as long can exceed it.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 /// A message takes no more items at this size. The rest is room for the largest probe and the checksum.
-const FULL_BYTES: usize = MESSAGE_BYTES_MAX - 512;
+pub(super) const FULL_BYTES: usize = MESSAGE_BYTES_MAX - 512;
 
-const EQUAL: u8 = 0;
-const DIFFERENT: u8 = 1;
-const EMPTY: u8 = 2;
+pub(super) const EQUAL: u8 = 0;
+pub(super) const DIFFERENT: u8 = 1;
+pub(super) const EMPTY: u8 = 2;
 
 type ShortHash = [u8; 16];
 
@@ -52,7 +52,7 @@ impl From<DecodeError> for MessageError {
 
 /// One item of a question.
 #[derive(Clone, Debug)]
-enum Probe {
+pub(super) enum Probe {
     /// Does the peer's subtree have this digest?
     Digest { path: Vec<u8>, digest: ShortHash },
     /// Which of these entries does the peer's subtree have, and which other keys with a hash above `after`?
@@ -60,11 +60,7 @@ enum Probe {
 }
 
 impl Probe {
-    fn digest(map: &MerkleMap, path: Vec<u8>) -> Self {
-        Self::Digest { digest: truncate(&map.subtree(&path).digest()), path }
-    }
-
-    fn encode(&self, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let (Self::Digest { path, .. } | Self::Leaf { path, .. }) = self;
         out.u8(path.len() as u8);
         out.put(path);
@@ -102,14 +98,19 @@ impl Probe {
         Ok(Self::Leaf { path, entries, after })
     }
 
-    /// Appends the answer to this probe, and returns whether there is room for another.
-    fn answer(&self, map: &MerkleMap, out: &mut Vec<u8>) -> bool {
+    /// Appends the answer to this probe, and returns whether there are room and `work` for another.
+    fn answer(&self, map: &MerkleMap, out: &mut Vec<u8>, work: &mut usize) -> bool {
         match self {
-            Self::Digest { path, digest } => out.u8(match map.subtree(path) {
-                subtree if truncate(&subtree.digest()) == *digest => EQUAL,
-                Subtree::Leaf([]) => EMPTY,
-                _ => DIFFERENT,
-            }),
+            Self::Digest { path, digest } => {
+                let subtree = map.subtree(path);
+                match subtree.digest_within(work) {
+                    Some(ours) if truncate(&ours) == *digest => out.u8(EQUAL),
+                    Some(_) if subtree.count() == 0 => out.u8(EMPTY),
+                    None if !out.is_empty() => {}
+                    // The first probe needs an answer. This one is always safe: the peer then probes the children.
+                    _ => out.u8(DIFFERENT),
+                }
+            }
             Self::Leaf { path, entries, after } => {
                 let (start, mut matched) = (out.len(), 0);
                 let visit = &mut |entry: &Entry| {
@@ -137,84 +138,19 @@ impl Probe {
                 }
             }
         }
-        out.len() < FULL_BYTES
-    }
-
-    /// Reads the answer to this probe, and adds the differing keys and the next probes to `found`.
-    fn read_answer(
-        &self,
-        map: &MerkleMap,
-        reader: &mut Reader<'_>,
-        found: &mut Comparison,
-    ) -> Result<(), DecodeError> {
-        match self {
-            Self::Digest { path, .. } => match (reader.u8()?, map.subtree(path)) {
-                (EQUAL, _) => {}
-                (DIFFERENT, Subtree::Leaf(entries)) => {
-                    let entries =
-                        entries.iter().map(|entry| (entry_hash(entry), entry.key.to_vec())).collect();
-                    found.probes.push(Self::Leaf { path: path.clone(), entries, after: None });
-                }
-                (DIFFERENT, Subtree::Inner(..)) => {
-                    found
-                        .probes
-                        .extend((0..16).map(|nibble| Self::digest(map, [path, &[nibble][..]].concat())));
-                }
-                (EMPTY, subtree) => {
-                    let _ = subtree.visit(path.len(), None, &mut |entry| {
-                        found.keys.push(entry.key.to_vec());
-                        ControlFlow::Continue(())
-                    });
-                }
-                _ => return Err(DecodeError::Enumeration),
-            },
-            Self::Leaf { path, entries, after } => {
-                let mut last = *after;
-                while reader.bool()? {
-                    let length = usize::try_from(reader.varint()?).map_err(|_| DecodeError::Length)?;
-                    let key = reader.take(length)?;
-                    let key_hash = hash(key);
-                    if Some(key_hash) <= last || compare_path(&key_hash, path).is_ne() {
-                        return Err(DecodeError::Order);
-                    }
-                    last = Some(key_hash);
-                    found.keys.push(key.to_vec());
-                }
-                let (matched, has_more) = (reader.u16()?, reader.bool()?);
-                // A page without keys would make the comparison repeat its question forever.
-                if u32::from(matched) >> entries.len() != 0 || has_more && last == *after {
-                    return Err(DecodeError::Position);
-                }
-                // The next page starts after the last returned key, so it matches later entries again.
-                let is_settled = |index: usize, key: &[u8]| {
-                    matched >> index & 1 == 1 && (!has_more || Some(hash(key)) < last)
-                };
-                let rest = entries
-                    .iter()
-                    .enumerate()
-                    .filter(|(index, (_, key))| !is_settled(*index, key))
-                    .map(|(_, entry)| entry.clone());
-                if has_more {
-                    found.probes.push(Self::Leaf {
-                        path: path.clone(),
-                        entries: rest.collect(),
-                        after: last,
-                    });
-                } else {
-                    found.keys.extend(rest.map(|(_, key)| key));
-                }
-            }
-        }
-        Ok(())
+        out.len() < FULL_BYTES && *work > 0
     }
 }
 
 impl MerkleMap {
-    /// Answers a question from the [`Comparison`] of another map.
+    /// Answers a question from the [`Comparison`](super::Comparison) of another map.
+    ///
+    /// It hashes about `work` entries at most. If more have changed since their digests were last needed, the
+    /// comparison takes more round trips.
     ///
     /// # Errors
     /// [`MessageError`] if the question is malformed.
-    pub fn answer(&self, question: &[u8]) -> Result<Vec<u8>, MessageError> {
+    pub fn answer(&self, question: &[u8], mut work: usize) -> Result<Vec<u8>, MessageError> {
         if question.len() > MESSAGE_BYTES_MAX {
             return Err(DecodeError::Length.into());
         }
@@ -222,84 +158,17 @@ impl MerkleMap {
         let (mut items, mut has_room) = (Vec::new(), true);
         while !reader.is_empty() {
             let probe = Probe::decode(&mut reader)?;
-            has_room = has_room && probe.answer(self, &mut items);
+            has_room = has_room && probe.answer(self, &mut items, &mut work);
         }
         Ok(seal(&items, question))
     }
 }
 
-/// Finds the keys in which a local map differs from a remote one.
-///
-/// Both maps may change meanwhile. The result is exact for every key that neither side writes.
-#[derive(Debug, Default)]
-pub struct Comparison {
-    /// The unanswered probes. As a stack, it holds the children of only about one question for each level.
-    probes: Vec<Probe>,
-    keys: Vec<Vec<u8>>,
-}
-
-impl Comparison {
-    /// Starts a comparison at the root of `map`.
-    #[must_use]
-    pub fn new(map: &MerkleMap) -> Self {
-        Self { probes: vec![Probe::digest(map, Vec::new())], keys: Vec::new() }
-    }
-
-    /// The question to pass to the peer's [`MerkleMap::answer`], or `None` if the comparison has finished.
-    #[must_use]
-    pub fn question(&self) -> Option<Vec<u8>> {
-        (!self.probes.is_empty()).then(|| self.encode_question().0)
-    }
-
-    /// Returns the current question and the number of its probes.
-    fn encode_question(&self) -> (Vec<u8>, usize) {
-        let (mut items, mut count) = (Vec::new(), 0);
-        for probe in self.probes.iter().rev() {
-            probe.encode(&mut items);
-            count += 1;
-            if items.len() >= FULL_BYTES {
-                break;
-            }
-        }
-        (seal(&items, &[]), count)
-    }
-
-    /// Applies the answer to the current question.
-    ///
-    /// # Errors
-    /// [`MessageError`] if the answer is malformed. The comparison is then unchanged.
-    pub fn handle_answer(&mut self, map: &MerkleMap, answer: &[u8]) -> Result<(), MessageError> {
-        let (question, count) = self.encode_question();
-        let mut reader = open(answer, &question)?;
-        let (mut found, mut unanswered) = (Self::default(), self.probes.len());
-        for probe in self.probes.iter().rev().take(count) {
-            probe.read_answer(map, &mut reader, &mut found)?;
-            unanswered -= 1;
-            if reader.is_empty() {
-                break;
-            }
-        }
-        reader.end()?;
-        self.probes.truncate(unanswered);
-        self.probes.append(&mut found.probes);
-        self.keys.append(&mut found.keys);
-        Ok(())
-    }
-
-    /// The differing keys, in byte order.
-    #[must_use]
-    pub fn into_keys(mut self) -> Vec<Vec<u8>> {
-        self.keys.sort_unstable();
-        self.keys.dedup();
-        self.keys
-    }
-}
-
-fn truncate<const N: usize>(hash: &[u8; 32]) -> [u8; N] {
+pub(super) fn truncate<const N: usize>(hash: &[u8; 32]) -> [u8; N] {
     *hash.first_chunk().unwrap_or(&[0; N])
 }
 
-fn entry_hash(entry: &Entry) -> ShortHash {
+pub(super) fn entry_hash(entry: &Entry) -> ShortHash {
     truncate(&hash([entry.key_hash, entry.value_hash].as_flattened()))
 }
 
@@ -315,7 +184,7 @@ pub(super) fn seal(items: &[u8], question: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies a message from [`seal`], and returns a reader of its items.
-fn open<'a>(message: &'a [u8], question: &[u8]) -> Result<Reader<'a>, MessageError> {
+pub(super) fn open<'a>(message: &'a [u8], question: &[u8]) -> Result<Reader<'a>, MessageError> {
     let (body, sum) = message.split_last_chunk().ok_or(DecodeError::Truncated)?;
     if *sum != checksum(body, question) {
         return Err(MessageError::Checksum);

@@ -382,21 +382,70 @@ fn numbered(numbers: impl Iterator<Item = usize>, width: usize) -> MerkleMap {
     map
 }
 
-/// Returns the differing keys and the size of each message. `write` gets each map while a message travels to it.
-fn compare(
+const UNLIMITED: usize = usize::MAX;
+
+fn next_question(comparison: &mut Comparison, map: &MerkleMap) -> Option<Vec<u8>> {
+    assert!(comparison.prepare(map, UNLIMITED));
+    comparison.question()
+}
+
+/// Returns the differing keys and the size of each message. `write` gets each map between its steps.
+fn compare_in_steps(
     ours: &mut MerkleMap,
     theirs: &mut MerkleMap,
+    work: usize,
     mut write: impl FnMut(&mut MerkleMap),
 ) -> (Vec<Vec<u8>>, Vec<usize>) {
-    let (mut comparison, mut sizes) = (Comparison::new(ours), Vec::new());
-    while let Some(question) = comparison.question() {
+    let (mut comparison, mut sizes) = (Comparison::default(), Vec::new());
+    loop {
+        while !comparison.prepare(ours, work) {
+            write(ours);
+        }
+        let Some(question) = comparison.question() else { break };
         write(theirs);
-        let answer = theirs.answer(&question).unwrap();
+        let answer = theirs.answer(&question, work).unwrap();
         write(ours);
-        comparison.handle_answer(ours, &answer).unwrap();
+        comparison.handle_answer(&answer).unwrap();
         sizes.extend([question.len(), answer.len()]);
     }
-    (comparison.into_keys(), sizes)
+    let slices = std::iter::repeat_with(|| comparison.take_keys(work));
+    (slices.take_while(|keys| !keys.is_empty()).flatten().collect(), sizes)
+}
+
+fn compare(ours: &mut MerkleMap, theirs: &mut MerkleMap) -> (Vec<Vec<u8>>, Vec<usize>) {
+    compare_in_steps(ours, theirs, UNLIMITED, |_| {})
+}
+
+#[test]
+fn a_comparison_is_exact_in_steps_of_any_size() {
+    for work in [1, 7, 100] {
+        for (a, b) in [(0..400, 0..0), (0..0, 0..400), (0..400, 0..400), (0..400, 390..420), (0..300, 5..400)]
+        {
+            let (mut ours, mut theirs) = (numbered(a, 1), numbered(b, 1));
+            let (keys, _) = compare_in_steps(&mut ours, &mut theirs, work, |_| {});
+            assert!(keys == ours.diff(&theirs).keys, "{work}: {} and {} keys", ours.len(), theirs.len());
+        }
+    }
+}
+
+#[test]
+fn an_answer_spreads_the_hashing_of_new_entries_over_round_trips() {
+    let (mut ours, mut theirs) = (numbered(0..2_000, 1), numbered(0..2_000, 1));
+    let [first, second] = [(); 2].map(|()| compare_in_steps(&mut ours, &mut theirs, 500, |_| {}).1.len() / 2);
+    assert!((4..=8).contains(&first) && second == 1, "{first} and {second} round trips");
+}
+
+#[test]
+fn a_comparison_finishes_although_writes_outpace_its_hashing() {
+    let (mut ours, mut steps) = (numbered(0..300, 1), 0u8);
+    let (keys, _) = compare_in_steps(&mut ours, &mut MerkleMap::new(), 100, |map| {
+        steps += 1;
+        assert!(steps < 100);
+        for number in 0..map.len() {
+            map.set(number.to_string().as_bytes(), &[steps]);
+        }
+    });
+    assert_eq!(keys.len(), 300);
 }
 
 #[test]
@@ -414,7 +463,7 @@ fn slow_ten_remote_differences_in_a_million_keys_take_8_round_trips_and_20_kb() 
                 _ => theirs.set(key, b"other"),
             };
         }
-        let (keys, sizes) = compare(&mut ours, &mut theirs, |_| {});
+        let (keys, sizes) = compare(&mut ours, &mut theirs);
         assert_eq!(keys.len(), 10);
         assert!(sizes.len() <= 2 * 8 && sizes.iter().sum::<usize>() <= 20_000, "{sizes:?}");
         for key in keys {
@@ -438,7 +487,7 @@ fn remote_comparison_is_exact_in_bounded_messages() {
     ] {
         let (mut ours, mut theirs) = (numbered(a, width), numbered(b, width));
         for _ in 0..2 {
-            let (keys, sizes) = compare(&mut ours, &mut theirs, |_| {});
+            let (keys, sizes) = compare(&mut ours, &mut theirs);
             assert!(keys == ours.diff(&theirs).keys, "{} and {} keys", ours.len(), theirs.len());
             assert!(sizes.iter().all(|size| *size <= MESSAGE_BYTES_MAX), "{sizes:?}");
             std::mem::swap(&mut ours, &mut theirs);
@@ -452,7 +501,7 @@ fn a_key_that_exceeds_a_message_travels_alone() {
     for byte in 0..5 {
         theirs.set(&vec![byte; 100_000], b"value");
     }
-    let (keys, sizes) = compare(&mut ours, &mut theirs, |_| {});
+    let (keys, sizes) = compare(&mut ours, &mut theirs);
     assert!(keys == ours.diff(&theirs).keys);
     assert_eq!(sizes.iter().max(), Some(&100_017));
 }
@@ -466,7 +515,7 @@ fn writes_during_a_remote_comparison_do_not_affect_other_keys() {
         let mut theirs = numbered((0..count).filter(|_| rng.below(5) > 0), width);
         let expected = ours.diff(&theirs).keys;
         // Enough keys come and go to split and merge the nodes that are being compared.
-        let (mut keys, _) = compare(&mut ours, &mut theirs, |map| {
+        let (mut keys, _) = compare_in_steps(&mut ours, &mut theirs, 1_000, |map| {
             let is_adding = rng.below(2) == 0;
             for number in 0..=u8::MAX {
                 let key = [b'w', number];
@@ -494,18 +543,18 @@ fn malformed_items_behind_a_valid_checksum_change_nothing() {
     };
     let (mut bad_questions, mut bad_answers) = (0, 0);
     for _ in 0..300 {
-        let (mut comparison, mut is_misled) = (Comparison::new(&ours), false);
-        while let Some(question) = comparison.question() {
-            bad_questions += usize::from(theirs.answer(&mutate(&question, &[])).is_err());
-            let answer = theirs.answer(&question).unwrap();
-            if comparison.handle_answer(&ours, &mutate(&answer, &question)).is_ok() {
+        let (mut comparison, mut is_misled) = (Comparison::default(), false);
+        while let Some(question) = next_question(&mut comparison, &ours) {
+            bad_questions += usize::from(theirs.answer(&mutate(&question, &[]), UNLIMITED).is_err());
+            let answer = theirs.answer(&question, UNLIMITED).unwrap();
+            if comparison.handle_answer(&mutate(&answer, &question)).is_ok() {
                 is_misled = true;
             } else {
                 bad_answers += 1;
-                comparison.handle_answer(&ours, &answer).unwrap();
+                comparison.handle_answer(&answer).unwrap();
             }
         }
-        assert!(is_misled || comparison.into_keys() == ours.diff(&theirs).keys);
+        assert!(is_misled || comparison.take_keys(UNLIMITED) == ours.diff(&theirs).keys);
     }
     assert!(bad_questions > 300 && bad_answers > 300, "{bad_questions} {bad_answers}");
 }
@@ -513,10 +562,10 @@ fn malformed_items_behind_a_valid_checksum_change_nothing() {
 #[test]
 fn an_answer_without_progress_is_rejected() {
     let map = MerkleMap::new();
-    let mut comparison = Comparison::new(&map);
+    let mut comparison = Comparison::default();
     let mut is_accepted = |items: &[u8]| {
-        let answer = seal(items, &comparison.question().unwrap());
-        comparison.handle_answer(&map, &answer).is_ok()
+        let answer = seal(items, &next_question(&mut comparison, &map).unwrap());
+        comparison.handle_answer(&answer).is_ok()
     };
     let (different, empty_page, page) = ([1], [0, 0, 0, 1], [1, 1, b'k', 0, 0, 0, 1]);
     assert!(!is_accepted(&[]));

@@ -213,6 +213,13 @@ impl HashRing {
         &self.starts
     }
 
+    /// The approximate memory that the ring uses, in bytes.
+    pub fn heap_bytes(&self) -> usize {
+        // A member also has two copies of its name, and an entry in `by_name`.
+        let members = 3 * size_of_val(&*self.slots);
+        members + size_of_val(&*self.points) + size_of_val(&*self.owners) + size_of_val(&*self.starts)
+    }
+
     /// The names that [`Self::point_owners`] indexes, with `None` for unused slots.
     pub fn names(&self) -> impl Iterator<Item = Option<&str>> {
         self.slots.iter().map(|slot| slot.as_ref().map(|member| member.name.as_str()))

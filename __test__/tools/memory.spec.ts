@@ -1,0 +1,37 @@
+import test from 'ava'
+import { child } from '../support/child.js'
+
+// `process.memoryUsage()` omits reported memory on Node.js 20, so the test reads V8's trace.
+test('trees, rings and detectors report their native memory to the garbage collector until they are freed', async (t) => {
+  const { stdout, stderr } = await child(
+    `
+    import { setImmediate as nextTurn } from 'node:timers/promises'
+    import { HashRing, MerkleTree, PhiAccrualDetector } from './dist/index.js'
+    const held = []
+    const steps = [
+      () => held.push(new MerkleTree([['k'.repeat(1_000_000), 'value']])),
+      () => held[0].clear(),
+      () => { for (let i = 0; i < 3_000; i++) held[0].set(String(i), 'value') },
+      () => held.push(new HashRing(Array.from({ length: 50 }, (_, i) => ({ name: 'n' + i })), { virtualNodes: 1_000 })),
+      () => {
+        held.push(new PhiAccrualDetector({ windowSize: 65_536 }))
+        for (let i = 0; i < 40_000; i++) held[2].heartbeat(i)
+      },
+      () => held.splice(0),
+    ]
+    for (const step of [() => {}, ...steps]) {
+      step()
+      // Finalizers run in the turn after a collection.
+      gc()
+      await nextTurn()
+      gc()
+    }`,
+    { fromDist: true, nodeArguments: ['--expose-gc', '--trace-gc', '--trace-gc-verbose'] },
+  )
+  const reports = [...stdout.matchAll(/ testing;.*?External memory reported: +(-?\d+) KB/gs)]
+  const kilobytes = reports.filter((_, i) => i % 2 === 1).map(([, size]) => Number(size))
+  const changes = kilobytes.slice(1).map((size, i) => size - Number(kilobytes[i]))
+  const directions = changes.map((change) => (Math.abs(change) < 300 ? 0 : Math.sign(change)))
+  t.deepEqual(directions, [1, -1, 1, 1, 1, -1], `${kilobytes} ${stderr}`)
+  t.true(changes.reduce((sum, change) => sum + change) < 300, `${kilobytes}`)
+})

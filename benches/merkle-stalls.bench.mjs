@@ -1,0 +1,61 @@
+// @ts-check
+// Measures what large Merkle trees cost the rest of a process: the memory of dropped trees, and the longest turn of the
+// event loop during `diffRemote`. Both trees are in this process, and each answer has its own turn.
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { MerkleTree } from '../dist/index.js'
+import { startTable } from './runner.mjs'
+
+const KEYS = 1_000_000
+
+/** @type {(count: number, value?: string) => MerkleTree} */
+function build(count, value = 'old') {
+  const tree = new MerkleTree()
+  for (let i = 0; i < count; i++) tree.set(`user:${i}`, value)
+  return tree
+}
+
+/**
+ * Returns the round trips, the total time and the longest turn in ms.
+ *
+ * @type {(ours: MerkleTree, theirs: MerkleTree) => Promise<number[]>}
+ */
+async function compare(ours, theirs) {
+  await nextTurn()
+  const began = performance.now()
+  let [last, longest, roundTrips] = [began, 0, 0]
+  let timer = setImmediate(function measure() {
+    longest = Math.max(longest, performance.now() - last)
+    last = performance.now()
+    timer = setImmediate(measure)
+  })
+  const keys = await ours.diffRemote(async (question) => {
+    roundTrips++
+    return nextTurn(theirs.answer(await nextTurn(question)))
+  })
+  await nextTurn()
+  clearImmediate(timer)
+  if (keys.length !== KEYS || keys.some((key, i) => key <= (keys[i - 1] ?? '')))
+    throw new Error(`expected ${KEYS} sorted keys, and got ${keys.length}`)
+  return [roundTrips, last - began, longest].map(Math.round)
+}
+
+const memoryRow = startTable('rebuilds of 100,000 keys', 'peak memory, MB')
+for (let rebuilds = 1; rebuilds <= 80; rebuilds++) {
+  build(100_000)
+  await nextTurn()
+  if (rebuilds % 20 === 0) memoryRow(rebuilds, Math.round((process.resourceUsage().maxRSS * 1024) / 1e6))
+}
+
+console.log()
+const row = startTable('a million keys differ', 'comparison', 'round trips', 'total, ms', 'longest turn, ms')
+for (const { name, local, remote } of [
+  { name: 'the remote tree is empty', local: KEYS, remote: 0 },
+  { name: 'the local tree is empty', local: 0, remote: KEYS },
+  { name: 'all values differ', local: KEYS, remote: KEYS },
+]) {
+  const [ours, theirs] = [build(local), build(remote, 'new')]
+  // The first comparison also computes the digests.
+  for (const which of ['first', 'second']) row(name, which, ...(await compare(ours, theirs)))
+  // Freeing these trees must not count towards the next comparison.
+  for (const tree of [ours, theirs]) tree.clear()
+}
