@@ -107,7 +107,7 @@ export class Components {
 
     this.log = new Log(options.logger, { cluster: options.cluster, name })
     this.telemetry = new Telemetry(() => name)
-    this.announcer = new Announcer(cluster, this.log)
+    this.announcer = new Announcer(cluster, this.log, (seed) => this.joining.isHarmlessFailure(seed))
     this.pending = new PendingCalls(native)
     const { pending, telemetry } = this
 

@@ -188,6 +188,7 @@ export class Lifecycle implements ComponentHost {
       this.#pendingStartStep = undefined
     }
     if (typeof seeds === 'function') joining.follow(seeds)
+    health.started()
     setImmediate(this.#deliverBuffered)
   }
 

@@ -3,6 +3,8 @@ import test from 'ava'
 import { Joining } from '../../ts/members/joining.js'
 import { Loop } from '../support/virtual-time.js'
 
+const NO_LEAVES = { isLastMember: false, toleratesAbsentSeeds: false }
+
 const MINUTE_MS = 60_000
 
 for (const size of [1, 2, 10, 1_000]) {
@@ -16,7 +18,7 @@ for (const size of [1, 2, 10, 1_000]) {
         const joining: Joining = new Joining({
           begin: () => joining.ended(),
           refresh() {},
-          census: () => ({ isAlone: size === 1, hasLostSeeds, isFirstCaller: index === 0 }),
+          census: () => ({ ...NO_LEAVES, isAlone: size === 1, hasLostSeeds, isFirstCaller: index === 0 }),
           check() {},
           size: () => size,
           failed() {},
@@ -49,7 +51,7 @@ test.serial(
     const joining: Joining = new Joining({
       begin: () => joining.ended(),
       refresh() {},
-      census: () => ({ isAlone: false, hasLostSeeds: false, isFirstCaller: false }),
+      census: () => ({ ...NO_LEAVES, isAlone: false, hasLostSeeds: false, isFirstCaller: false }),
       check() {},
       size: () => 4,
       failed() {},

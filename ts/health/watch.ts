@@ -29,6 +29,14 @@ const RECHECK_DELAY_MS = 1_000
 /** If the timer of the periodic health check fires this late, the process is assumed to have been paused. */
 const PAUSE_THRESHOLD_MS = 100
 
+/** Problems that are normal until the first attempt to join has finished. */
+const JOINING_PROBLEMS: ReadonlySet<ProblemCode> = new Set([
+  'awaiting-members',
+  'no-lock-quorum',
+  'seed-silent',
+  'seed-unresolved',
+])
+
 /**
  * Default fields for a problem that is detected in TypeScript. With `own: false`, its severity is `warning`.
  */
@@ -86,6 +94,7 @@ export class HealthWatch {
   readonly #unprotected: UnprotectedHandlers
   readonly #timer: NodeJS.Timeout
   #recheckTimer: Timer | undefined
+  #isStarting = true
   #reportedProblems = new Map<string, Problem>()
   #lostMessages = { count: 0, at: Number.NEGATIVE_INFINITY }
 
@@ -191,6 +200,12 @@ export class HealthWatch {
     }).unref()
   }
 
+  /** Reports the problems that remain after the first attempt to join. */
+  started(): void {
+    this.#isStarting = false
+    this.update()
+  }
+
   /** Stops the periodic checks. */
   end(): void {
     clearInterval(this.#timer)
@@ -211,6 +226,7 @@ export class HealthWatch {
       // Do not report a silent seed while the addon is still diagnosing it, since a more specific problem may
       // follow.
       if (problem.code === 'seed-silent' && problem.evidence.detail === undefined) continue
+      if (this.#isStarting && JOINING_PROBLEMS.has(problem.code)) continue
       const key = problemKey(problem)
       if (!before.delete(key) && !this.#reportedProblems.has(key)) begun.push(problem)
       this.#reportedProblems.set(key, problem)

@@ -42,6 +42,8 @@ export type Published = ClusterEvent | MemberEvent
 export class Announcer {
   readonly #emitter: EventEmitter<ClusterEvents>
   readonly #log: Log
+  /** Whether a seed's failure is normal, as in a rolling update. */
+  readonly #isHarmless: (seed: string) => boolean
   readonly #streams = new Set<Stream<ClusterEvent, ClusterEvent>>()
   /**
    * The events that wait until the caller of `Cluster.start` has had a chance to add listeners; undefined
@@ -61,9 +63,10 @@ export class Announcer {
   /** Timers that print a warning about an unresponsive or unresolvable seed, by problem code. */
   readonly #seedWarningTimers = new Map<string, Timer>()
 
-  constructor(emitter: EventEmitter<ClusterEvents>, log: Log) {
+  constructor(emitter: EventEmitter<ClusterEvents>, log: Log, isHarmless = (_seed: string) => false) {
     this.#emitter = emitter
     this.#log = log
+    this.#isHarmless = isHarmless
   }
 
   /** Returns an iterator over future events, including those still buffered from the start. */
@@ -177,6 +180,8 @@ export class Announcer {
       emitter.emit(event.type, event.member)
     } else if (event.type !== 'error') {
       if (event.type === 'lagged') this.#lagLog.add(fields as Lagged)
+      else if (event.type === 'seedFailed' && this.#isHarmless(event.seed))
+        this.#log.write('info', { seed: event.seed, reason: event.error.message }, type)
       else if (level !== 'none') this.#log.write(level, fields, type)
       emitter.emit(event.type, fields as never)
     } else if (emitter.listenerCount('error') > 0) {

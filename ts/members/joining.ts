@@ -48,7 +48,7 @@ export interface JoinHost {
   /** Replaces all seeds without starting a join. Throws once the cluster has stopped. */
   refresh(seeds: string[]): void
   /** What this member knows about its seeds; undefined once it has stopped. */
-  census(): Pick<SeedCensus, 'isAlone' | 'hasLostSeeds' | 'isFirstCaller'> | undefined
+  census(): Omit<SeedCensus, 'hasReachedCluster' | 'reached' | 'missing'> | undefined
   /** Throws once the cluster is leaving or stopping. */
   check(): void
   /** The number of live members, including this one; undefined unless this member is running. */
@@ -212,6 +212,11 @@ export class Joining {
     })
   }
 
+  /** Whether a failing seed is probably just not running, and this member does not need it. */
+  isHarmlessFailure(seed: string): boolean {
+    return seed !== 'seeds()' && this.#host.census()?.toleratesAbsentSeeds === true
+  }
+
   #isAlone(): boolean {
     return this.#host.census()?.isAlone ?? false
   }
@@ -245,12 +250,13 @@ export class Joining {
 
   /**
    * The seed function's current problem, if any. An empty result is a problem only while this member is
-   * alone.
+   * alone, and not after its peers have left gracefully.
    */
   trouble(): SeedTrouble | undefined {
     if (this.#seedProblem === undefined) return undefined
     const alone = this.#host.size() !== undefined && this.#isAlone()
-    if (this.#seedProblem.code === 'seeds-empty' && !alone) return undefined
+    if (this.#seedProblem.code === 'seeds-empty' && (!alone || this.#host.census()?.isLastMember))
+      return undefined
     return { ...this.#seedProblem, alone }
   }
 

@@ -16,6 +16,10 @@ pub struct SeedCensus {
     pub missing: Vec<String>,
     /// Whether the member has no peers, or has found only processes on its own machine and no other seed.
     pub is_alone: bool,
+    /// Whether the member is alone because its peers have left gracefully.
+    pub is_last_member: bool,
+    /// Whether the member has its cluster, and its failing seeds are probably just not running.
+    pub tolerates_absent_seeds: bool,
     /// Whether the member has been in a cluster, and none of its seeds is live.
     pub has_lost_seeds: bool,
     /// Whether this is the one member that looks up lost seeds at the highest rate.
@@ -34,6 +38,8 @@ impl NativeCluster {
                 reached: u32::try_from(census.reached()).unwrap_or(u32::MAX),
                 missing: census.missing(),
                 is_alone: gossip.lacks_cluster(),
+                is_last_member: gossip.is_last_member(),
+                tolerates_absent_seeds: gossip.tolerates_absent_seeds(),
                 has_lost_seeds: gossip.has_lost_seeds(),
                 is_first_caller: gossip.is_first_caller(),
             }

@@ -93,7 +93,10 @@ impl Gossip {
         // Silence does not indicate a network problem if all peers are known to have exited.
         let may_be_running =
             || others > 0 || self.roster.dead_ids().any(|id| !self.detector.is_exit_witnessed(id));
-        let silence = self.detector.isolated_for(now).filter(|_| may_be_running());
+        let silence = self
+            .detector
+            .isolated_for(now)
+            .filter(|_| may_be_running() && !self.detector.was_recently_alone(now.mono));
         let health = &self.health;
         let findings = health.reports.findings(now, &self.roster, |at| health.is_unjoinable(now.mono, at));
         let is_alone = self.lacks_cluster();

@@ -4,6 +4,7 @@
 //! The engine dispatches messages, timers and user commands to the components, executes the actions that they
 //! return, and packs outgoing messages into datagrams.
 
+mod absent_seeds;
 mod acks;
 mod actions;
 mod address;

@@ -208,6 +208,12 @@ impl SocketDiagnostics {
         peer.diagnosis.clone().map(|(since, diagnosis)| (now.saturating_duration_since(since), diagnosis))
     }
 
+    pub(crate) fn forget_diagnosis(&self, address: SocketAddr) {
+        if let Some(peer) = lock(&self.0).peers.get_mut(&address) {
+            peer.diagnosis = None;
+        }
+    }
+
     /// Whether the latest probe of `address` found a proxy with no member behind it.
     pub(crate) fn is_empty_proxy(&self, now: Instant, address: SocketAddr) -> bool {
         matches!(self.diagnosis(now, address), Some((_, Diagnosis::EmptyProxy)))

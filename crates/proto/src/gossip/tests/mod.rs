@@ -1,5 +1,6 @@
 //! Tests the engine with a few members on an in-memory network: which events users get, and when.
 
+mod absent_seeds;
 mod acks;
 mod alone;
 mod batches;

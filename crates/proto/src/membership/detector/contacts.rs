@@ -239,6 +239,11 @@ impl Detector {
         unheard.or(unanswered.filter(|time| *time > self.isolation_threshold())).filter(|_| self.running)
     }
 
+    /// Whether this member had no peer until recently, which explains why it has received nothing.
+    pub fn was_recently_alone(&self, now: Mono) -> bool {
+        now.since(self.first_peer_at) <= self.isolation_threshold()
+    }
+
     fn isolation_threshold(&self) -> Duration {
         (self.config.beat_period + self.probe_round_duration(None) * self.config.probe_rounds) * 2
     }

@@ -172,6 +172,8 @@ pub struct Detector {
     lag: lag::LocalLag,
     /// When a datagram last arrived from any member.
     last_received_at: Mono,
+    /// When a new member last became this member's only live peer.
+    first_peer_at: Mono,
     last_sender: MemberId,
     /// When any member last responded to a request, and the total number of responses.
     answered_at: Mono,
@@ -214,6 +216,7 @@ impl Detector {
             distances: distance::Distances::default(),
             lag: lag::LocalLag::default(),
             last_received_at: now.mono,
+            first_peer_at: now.mono,
             last_sender: MemberId::NONE,
             answered_at: now.mono,
             answers: 0,

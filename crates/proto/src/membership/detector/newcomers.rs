@@ -63,6 +63,9 @@ impl Newcomers {
 impl Detector {
     /// Records that the first record of the live member `id` has arrived.
     pub fn handle_newcomer(&mut self, now: Mono, id: MemberId, roster: &Roster) {
+        if roster.live_count() == 2 && roster.is_live(id) {
+            self.first_peer_at = now;
+        }
         if !self.alone.is_empty() {
             self.joined_while_alone.insert(id);
         }

@@ -379,6 +379,10 @@ impl Join {
         &self.seeds
     }
 
+    pub fn seeds_mut(&mut self) -> &mut Seeds {
+        &mut self.seeds
+    }
+
     /// Seed addresses that do not respond, excluding this member's own.
     pub fn silent_seeds(&self, roster: &Roster) -> Vec<SocketAddr> {
         self.seeds.silent_addresses(roster.me().address())

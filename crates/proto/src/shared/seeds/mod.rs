@@ -1,6 +1,7 @@
 //! Tracks seed addresses: which are this member's own, when each was last tried, and which do not respond
 //! (`J1`, `J4`, `J6`).
 
+mod absence;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,6 +72,8 @@ struct FailureReport {
     report_at: Mono,
     /// Number of reports since the seed last responded.
     count: u32,
+    /// Whether the seed responded before its latest failure, but could not reach this member's address.
+    is_running: bool,
 }
 
 /// A seed as the user configured it, with its resolved addresses.
@@ -134,6 +137,9 @@ pub struct Seeds {
     lists_me: bool,
     search_since: Mono,
     unlisted_since: Option<Mono>,
+    /// See [`Seeds::have_peers_left`].
+    have_peers_left: bool,
+    has_met_older_peer: bool,
 }
 
 impl Seeds {
@@ -277,6 +283,7 @@ impl Seeds {
 
     fn report_failure(&mut self, now: Mono, name: &str, error: &str) -> Option<SeedFailure> {
         let backoff = self.failure_reports.entry(name.to_owned()).or_default();
+        backoff.is_running = error == UNREACHABLE;
         if now < backoff.report_at {
             return None;
         }

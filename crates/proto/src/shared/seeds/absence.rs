@@ -1,0 +1,44 @@
+//! Distinguishes seeds that are merely not running, as in a rolling update or after a scale-down, from faults.
+//! The result affects only logs and health.
+
+use super::Seeds;
+use crate::shared::member::{Liveness, Member};
+use crate::shared::roster::Roster;
+
+impl Seeds {
+    /// Records that a member's liveness has changed.
+    pub fn record_liveness(&mut self, member: &Member, roster: &Roster) {
+        self.has_met_older_peer |= member.profile.generation < roster.me().profile.generation;
+        self.have_peers_left =
+            member.liveness == Liveness::Left && roster.live_count() == 1 && !self.has_dead_member(roster);
+    }
+
+    /// Whether this member has had a peer that started before it.
+    pub fn has_met_older_peer(&self) -> bool {
+        self.has_met_older_peer
+    }
+
+    /// Whether the last peer left gracefully while no seed was dead. It stays true after the roster has forgotten
+    /// the peers.
+    pub fn have_peers_left(&self) -> bool {
+        self.have_peers_left
+    }
+
+    /// Whether a seed has died, cannot reach this member, or is live although the lookup of its name fails.
+    pub fn has_fault(&self, roster: &Roster) -> bool {
+        // A failed lookup alone proves nothing: Docker's DNS can fail for the name of a stopped container.
+        let mut unresolved = self.hosts.iter().filter(|host| !host.vacant && !host.former.is_empty());
+        self.has_dead_member(roster)
+            || self.failure_reports.values().any(|report| report.is_running)
+            || unresolved.any(|host| roster.live_profiles().any(|live| host.former.contains(&live.address)))
+    }
+
+    /// Whether the newest member at some seed is dead.
+    fn has_dead_member(&self, roster: &Roster) -> bool {
+        roster.dead_ids().filter_map(|id| roster.profile(id)).any(|dead| {
+            let was_seed = || self.hosts.iter().any(|host| host.former.contains(&dead.address));
+            (self.has_member(dead.id, dead.address) || was_seed())
+                && roster.name_at(dead.address) == Some(&dead.name)
+        })
+    }
+}
