@@ -27,6 +27,8 @@ pub struct Process {
     pub copy_left: Time,
     pub(crate) request: Option<u64>,
     pub(crate) is_leaving: bool,
+    /// A new process starts on its machine once it has left.
+    pub(crate) is_restarting: bool,
     /// When its next timeout is due.
     pub(crate) due: Time,
     pub(crate) contacts: BTreeMap<MemberId, Contact>,
@@ -65,6 +67,7 @@ impl Machine {
             copy_left: 0,
             request: None,
             is_leaving: false,
+            is_restarting: false,
             due: 0,
             contacts,
         });

@@ -8,7 +8,7 @@ use hearsay_explore::{Bounds, Fault, forming};
 use hearsay_locks::types::LockRule;
 
 const USAGE: &str =
-    "usage: hearsay-explore [--members 3] [--joins 0] [--faults 2] [--kinds partition,kill,leave,restart]
+    "usage: hearsay-explore [--members 3] [--joins 0] [--faults 2] [--kinds partition,kill,leave,restart,redeploy]
                        [--seeds N] [--copy SECONDS] [--storage] [--recovery] [--without RULE] [--threads N]
        hearsay-explore forming [--hosts 3] [--seeds N] [--form addresses|name|virtual-ip|unequal] [--storage]
                        [--keep-names] [--expect 1] [--idle] [--faults 1] [--delays 0,1,9,32,71] [--violations 1]

@@ -27,14 +27,17 @@ pub enum Fault {
     Leave,
     /// One or two machines start a new process, or all seeds do if some members are not seeds.
     Restart,
+    /// One process shuts down gracefully, and its machine then starts a new one.
+    Redeploy,
 }
 
 impl Fault {
-    pub const ALL: [(Fault, &str); 4] = [
+    pub const ALL: [(Fault, &str); 5] = [
         (Fault::Partition, "partition"),
         (Fault::Kill, "kill"),
         (Fault::Leave, "leave"),
         (Fault::Restart, "restart"),
+        (Fault::Redeploy, "redeploy"),
     ];
 }
 
@@ -63,7 +66,7 @@ pub struct Bounds {
 
 impl Default for Bounds {
     fn default() -> Bounds {
-        let kinds = Fault::ALL.map(|(kind, _)| kind).into();
+        let kinds = vec![Fault::Partition, Fault::Kill, Fault::Leave, Fault::Restart];
         Bounds {
             members: 3,
             joins: 0,
@@ -118,6 +121,7 @@ enum Step {
     Kill(u32),
     Restart(u32),
     Leave(usize),
+    Redeploy(usize),
 }
 
 #[derive(Clone, Hash)]
@@ -184,6 +188,10 @@ impl Search {
                 world.note(at, || "leaves".to_owned());
                 world.leave(at);
             }
+            Step::Redeploy(at) => {
+                world.note(at, || "leaves and restarts".to_owned());
+                world.redeploy(at);
+            }
         }
         (state.faults_left, state.last_fault) = (state.faults_left - 1, world.now);
     }
@@ -236,6 +244,8 @@ impl Model for Search {
                 steps.extend(sides.chain(unused.filter(|_| !is_alone)).map(|side| Step::Move { at, side }));
             }
             steps.extend((allows(Fault::Leave) && machine.process.is_some()).then_some(Step::Leave(at)));
+            steps
+                .extend((allows(Fault::Redeploy) && machine.process.is_some()).then_some(Step::Redeploy(at)));
         }
         for set in (1_u32..1 << machines.len()).filter(|set| set.count_ones() <= 2) {
             steps.extend((allows(Fault::Kill) && set & !running == 0).then_some(Step::Kill(set)));

@@ -134,6 +134,12 @@ impl World {
         self.input(at, |locks, now| locks.leave(now));
     }
 
+    /// Shuts a process down gracefully, and then starts another, which wants the lock.
+    pub fn redeploy(&mut self, at: usize) {
+        self.machines[at].process.iter_mut().for_each(|process| process.is_restarting = true);
+        self.leave(at);
+    }
+
     /// The process on this machine wants the lock from this time on.
     pub fn want(&mut self, at: usize, from: Time) {
         self.machines[at].process.iter_mut().for_each(|process| process.wants_from = from);
@@ -326,6 +332,7 @@ impl World {
                 let is_premature = |id: &MemberId| *id != term.coordinator && self.is_unsynced(*id);
                 self.unsynced_voter |= term.voters.iter().any(is_premature);
             }
+            LockEvent::Left if process.is_restarting => self.start(at, self.now),
             LockEvent::Left => self.kill(at),
             LockEvent::Granted { .. } => {}
         }

@@ -1,6 +1,6 @@
 //! The searches that every test run includes. The nightly workflow has larger bounds.
 
-use hearsay_explore::Fault::{Kill, Partition, Restart};
+use hearsay_explore::Fault::{Kill, Partition, Redeploy, Restart};
 use hearsay_explore::{Bounds, Outcome};
 use hearsay_locks::types::LockRule;
 
@@ -26,6 +26,11 @@ fn no_two_faults_give_a_lock_two_holders_or_a_lower_token() {
 #[test]
 fn locks_recover_from_any_two_partitions_and_restarts_with_storage() {
     assert_holds(recovery(), 10_000);
+}
+
+#[test]
+fn locks_recover_from_any_two_partitions_and_graceful_restarts_with_storage() {
+    assert_holds(Bounds { kinds: vec![Partition, Redeploy], ..recovery() }, 3_000);
 }
 
 #[test]

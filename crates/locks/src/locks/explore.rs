@@ -30,6 +30,7 @@ impl Hash for Locks {
             leave_began_at,
             has_left,
             handover,
+            removal,
             inbox,
             outbox,
             events,
@@ -37,6 +38,7 @@ impl Hash for Locks {
         } = self;
         (id, config, rng.clone().u64(), now, ticked_at, wall_ms, peers, eligibility).hash(state);
         (term, vote, promise, campaign, proposal, coordinator, client, bootstrap, saved_votes).hash(state);
-        (round_trips, leave_by, leave_began_at, has_left, handover, inbox, outbox, events).hash(state);
+        (round_trips, leave_by, leave_began_at, has_left, handover, removal, inbox, outbox, events)
+            .hash(state);
     }
 }

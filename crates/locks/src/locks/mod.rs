@@ -13,6 +13,7 @@ mod non_voter;
 mod offer;
 mod peers;
 mod probation;
+mod removal;
 mod revival;
 mod saved_votes;
 mod state;
@@ -38,6 +39,7 @@ pub use bootstrap::{Joined, Vacancy};
 use campaign::{Campaign, Proposal};
 use client::Client;
 use leave::Handover;
+use removal::RemovalWait;
 use revival::HeirPromise;
 use saved_votes::SavedVotes;
 pub use state::{LocksState, VoterState};
@@ -82,6 +84,7 @@ pub struct Locks {
     /// again.
     has_left: bool,
     handover: Option<Handover>,
+    removal: RemovalWait,
     inbox: VecDeque<(MemberId, LockMessage)>,
     outbox: VecDeque<(MemberId, LockMessage)>,
     events: VecDeque<LockEvent>,
@@ -113,6 +116,7 @@ impl Locks {
             leave_began_at: 0,
             has_left: false,
             handover: None,
+            removal: RemovalWait::default(),
             inbox: VecDeque::new(),
             outbox: VecDeque::new(),
             events: VecDeque::new(),
@@ -305,7 +309,10 @@ impl Locks {
             // The gossip layer handles this message, because it owns the wait for calls.
             Body::Caller { .. } => return,
             Body::Withdraw { asked } => return self.bootstrap.handle_withdraw(from, asked),
-            Body::Term(term) => return self.learn_term(from, group, term, None),
+            Body::Term(term) => {
+                self.record_removal_response(from);
+                return self.learn_term(from, group, term, None);
+            }
             Body::Handover(term, holders) => return self.learn_term(from, group, term, Some(holders)),
             Body::Absorb { above } => return self.handle_absorb(from, above),
             Body::Absorbed(term) => {

@@ -36,7 +36,7 @@ pub struct Vote {
     /// When the coordinator last proposed a change of voters, on the coordinator's clock. Lease renewals that
     /// were sent before that time do not extend `certain_until`.
     pub change_requested_at: Time,
-    /// Set while the coordinator proposes to give this voter's vote to a better-placed member. If this member
+    /// Set while the coordinator proposes to retire this voter, or to remove it as it leaves. If this member
     /// loses its vote before this time, the cause is that plan, and not that it was unreachable.
     pub retiring_until: Option<Time>,
     /// The coordinator has reported that locks are in use.
@@ -119,8 +119,8 @@ impl Locks {
         term.voters.contains(&self.id) && !self.bootstrap.left_groups.iter().any(left)
     }
 
-    /// Whether this voter has just agreed to give up its vote to a better-placed member (`L12`). False if it
-    /// is being replaced because it was unreachable.
+    /// Whether this voter has just agreed to give up its vote to a better-placed member (`L12`), or because it
+    /// leaves (`L28`). False if it is being replaced because it was unreachable.
     pub fn is_retiring(&self, now: Time) -> bool {
         self.vote.retiring_until.is_some_and(|until| now < until)
     }
@@ -318,6 +318,9 @@ impl Locks {
             // The sender has a quorum of promises, which voters give only after this coordinator's lease has
             // expired.
             self.step_down();
+        }
+        if (self.leave_by.is_some() || self.has_left) && !term.voters.contains(&self.id) {
+            self.vote.retiring_until.get_or_insert(self.now + self.config.hold);
         }
         self.vote.accept(self.now, from, ballot, term);
         self.save_vote();

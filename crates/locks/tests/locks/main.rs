@@ -13,6 +13,7 @@ mod late_acks;
 mod network;
 mod non_voters;
 mod presumed;
+mod removal;
 mod stale;
 mod succession;
 mod voters;

@@ -68,7 +68,7 @@ impl Gossip {
         }
         self.leave = Leave::Preparing { until: now.mono + timeout, has_locks: true };
         self.begin_handover(now, timeout);
-        if !self.release_locks_for_leave(now) {
+        if !self.release_locks_for_leave(now, timeout / 2) {
             self.announce_leave(now);
         }
     }

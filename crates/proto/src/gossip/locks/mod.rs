@@ -412,12 +412,14 @@ impl Gossip {
 
     /// Releases all locks and the coordinator role before the leave is announced (`L16`). Returns false if
     /// there is nothing to release.
-    pub(crate) fn release_locks_for_leave(&mut self, now: Now) -> bool {
+    pub(crate) fn release_locks_for_leave(&mut self, now: Now, removal_wait_max: Duration) -> bool {
         if self.locking.locks.is_idle() {
             return false;
         }
         let at = self.locking.time(now);
-        self.locking.locks.leave(at);
+        self.locking
+            .locks
+            .leave_within(at, Time::try_from(removal_wait_max.as_micros()).unwrap_or(Time::MAX));
         true
     }
 
