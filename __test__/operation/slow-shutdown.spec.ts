@@ -56,6 +56,7 @@ async function beginShutdown(t: ExecutionContext, holdUp = HOLD_UPS['a leader'],
   })
   const [a, b, c] = group.running.map(serve) as [Server, Server, Server]
   for (const { users } of [a, b, c]) await untilCaching(users)
+  await a.users.clear()
   for (const prefix of ['', 'changed ', 'deleted ']) await each((key) => a.users.set(prefix + key, 'old'))
   await a.hit()
   const reader = a.events.subscribe('news')
@@ -64,6 +65,7 @@ async function beginShutdown(t: ExecutionContext, holdUp = HOLD_UPS['a leader'],
   await reader.return?.()
   await a.events.publish('news', event)
 
+  const bytesOutsideB = a.users.metrics().ownBytes + c.users.metrics().ownBytes
   const shutdown = holdUp(a.cluster, work.opened)
   await until(() => internalsOf(a.cluster).firstHandOver !== undefined)
   await internalsOf(a.cluster).firstHandOver
@@ -74,6 +76,7 @@ async function beginShutdown(t: ExecutionContext, holdUp = HOLD_UPS['a leader'],
     b,
     c,
     group,
+    bytesOutsideB,
     async finish() {
       work.open()
       await shutdown
@@ -135,10 +138,11 @@ test.serial('a member that joins during a slow shutdown gets its share of the da
   t.deepEqual(await added.hit(), [2])
 })
 
-test.serial('a slow shutdown sends its events again if their receiver has crashed', async (t) => {
-  const { b, finish, kill, replay } = await beginShutdown(t)
+test.serial('a slow shutdown sends its data again if a receiver has crashed', async (t) => {
+  const { b, c, bytesOutsideB, finish, kill, replay } = await beginShutdown(t)
   await kill(b)
   await finish()
+  t.is(c.users.metrics().ownBytes, bytesOutsideB)
   t.deepEqual(await replay(), ['early'])
 })
 
