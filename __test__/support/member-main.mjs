@@ -4,6 +4,7 @@ import { faults } from '../../dist/testing.js'
 import { answer } from './calls.mjs'
 
 let cluster
+let ring
 /** Events of this member with their wall-clock times in ms, which can be compared between processes of one machine. */
 let seen = { members: [], changes: [], healed: [] }
 const heard = []
@@ -41,8 +42,19 @@ answer({
     seen = { members: [], changes: [], healed: [] }
     return result
   },
-  async lock(key) {
-    await cluster.lock(key)
+  async lock(key, options) {
+    const { token } = await cluster.lock(key, options)
+    return { token, at: Date.now() }
+  },
+  /** Returns how many of this many keys each member owns on the ring. */
+  countOwners(keys) {
+    ring ??= cluster.ring()
+    const counts = {}
+    for (let key = 0; key < keys; key++) {
+      const owner = ring.owner(`key/${key}`)
+      counts[owner] = (counts[owner] ?? 0) + 1
+    }
+    return counts
   },
   subscribe() {
     cluster.subscribe('news', (text) => heard.push(text))

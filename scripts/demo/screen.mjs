@@ -1,8 +1,6 @@
 // What the demo shows: live lines on a terminal, plain lines elsewhere, or one JSON object per step.
 import { styleText } from 'node:util'
 
-const BARS = ' ▁▂▃▄▅▆▇█'
-
 const out = process.stdout
 
 export function createScreen({ json }) {
@@ -25,6 +23,8 @@ export function createScreen({ json }) {
     live(text) {
       if (live) {
         out.write(`\r\u001b[2K  ${text}`.slice(0, (out.columns ?? 100) + 8))
+        // A member's warning then overwrites this line, instead of continuing it.
+        out.write('\r')
         open = true
       }
     },
@@ -37,9 +37,4 @@ export function createScreen({ json }) {
       }
     },
   }
-}
-
-/** Draws phi over time as one row of bars. Values at and above the threshold have full height. */
-export function plotPhi(samples, threshold) {
-  return samples.map((phi) => BARS[Math.round(Math.min(1, phi / threshold) * (BARS.length - 1))]).join('')
 }

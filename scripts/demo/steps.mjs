@@ -1,15 +1,16 @@
-// The five steps of the demo. Each returns its figures or throws; a step that throws is not ok, and the demo exits with 1.
+// The steps of the demo. Each returns its figures or throws; a step that throws is not ok, and the demo exits with 1.
 import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { ask, MemberProcess } from '../../__test__/support/member-process.mjs'
 import { check, sum, until } from '../../__test__/support/until.mjs'
 import { MEMBER } from './build.mjs'
-import { plotPhi } from './screen.mjs'
+import { silence, THRESHOLD } from './silence.mjs'
 
-const startMember = (name, seeds) => MemberProcess.start(name, seeds, {}, [process.execPath, MEMBER])
+const OPTIONS = { profile: 'lan', failureDetector: { threshold: THRESHOLD } }
+const startMember = (name, seeds) => MemberProcess.start(name, seeds, OPTIONS, [process.execPath, MEMBER])
 
-const GREETINGS_MS = 3_000
-const INTERVAL_MS = 200
-const THRESHOLD = 8
+const LOCK = 'invoices'
+const RING_KEYS = 10_000
 const COMMON_KEYS = 400
 const SIDE_KEYS = 20
 const VALUE = 'x'.repeat(100)
@@ -52,58 +53,67 @@ async function spread(demo) {
   const times = seen.flatMap((s) => s.changes.filter((c) => keys.includes(c.key)).map((c) => c.at - start))
   check(times.length === 15, `${times.length} changes were observed, expected 15`)
   const slowestMs = Math.max(...times)
-  const rounds = Math.max(1, Math.ceil(slowestMs / INTERVAL_MS))
   const [{ root }] = await views(demo.members.slice(0, 1))
-  demo.screen.line(
-    `three keys written on three members, read on all five after ${slowestMs} ms (${rounds} gossip rounds)`,
-  )
+  demo.screen.line(`three keys written on three members, read on all five after ${slowestMs} ms`)
   demo.screen.line(`all five Merkle roots are ${root.slice(0, 16)}...`)
-  return { keys: 3, members: 5, slowestMs, rounds, rootsMs, root, rootsEqual: true }
+  return { keys: 3, members: 5, slowestMs, rootsMs, root, rootsEqual: true }
 }
 
 async function crash(demo) {
-  const victim = demo.members.pop()
-  const survivors = demo.members
-  // A member greets its heartbeat partners 1.2 and 2 s after it joined. If it crashed before, unanswered greetings would reveal that, and
-  // not phi, which this step shows.
-  await sleep(GREETINGS_MS)
-  await ask(survivors, 'seen')
-  const start = Date.now()
-  await victim.kill()
-  demo.screen.line(`${victim.name} (pid ${victim.pid}) was killed with SIGKILL`)
-  const samples = []
-  const events = []
-  const about = (type) => events.filter((event) => event.type === type && event.name === victim.name)
-  await until('death known to all survivors', 30_000, async () => {
-    // Two members that accuse the victim suffice. So a survivor may learn of the death before its own phi is high.
-    samples.push(Math.max(...(await ask(survivors, 'phi', victim.name))))
-    demo.screen.live(`highest phi: ${plotPhi(samples.slice(-70), THRESHOLD)}`)
-    const seen = await ask(survivors, 'seen')
-    events.push(...seen.flatMap(({ members }, by) => members.map((event) => ({ ...event, by }))))
-    await sleep(80)
-    return new Set(about('memberDied').map(({ by }) => by)).size === survivors.length
-  })
-  const [suspected, died] = ['memberSuspected', 'memberDied'].map((type) =>
-    about(type).map(({ at }) => at - start),
-  )
-  check(suspected.length > 0, 'no member suspected the killed process')
-  const phiMax = Math.max(0, ...samples.filter(Number.isFinite))
-  check(allHold(victim, 'dead')(await views(survivors)), 'not dead in every view')
-  const plot = plotPhi(samples, THRESHOLD)
-  // Members that notice the end of the process by its closed connections need no phi.
-  if (phiMax >= THRESHOLD) demo.screen.line(`highest phi: ${plot}  (full height: ${THRESHOLD})`)
-  demo.screen.line(
-    `suspected after ${Math.min(...suspected)} ms, declared dead by all after ${Math.max(...died)} ms`,
-  )
-  return {
-    victim: victim.name,
-    firstSuspicionMs: Math.min(...suspected),
-    firstDeathMs: Math.min(...died),
-    lastDeathMs: Math.max(...died),
-    phiMax: Math.round(phiMax * 100) / 100,
-    plot,
-    survivors: survivors.length,
+  await untilViews(demo.members, 'five members again', 30_000, allSee(5))
+  const [victim, waiter] = [demo.members[4], demo.members[1]]
+  const first = await victim.call('lock', LOCK, { timeoutMs: 60_000 })
+  demo.screen.line(`${victim.name} has rejoined, and holds the lock '${LOCK}' with token ${first.token}`)
+  await ask(demo.members, 'seen')
+  const survivors = demo.members.slice(0, 4)
+  const kill = async () => {
+    demo.screen.line(`${waiter.name} waits for the lock`)
+    await sleep(500)
+    const at = Date.now()
+    await demo.members.pop().kill()
+    demo.screen.line(
+      `${victim.name} (pid ${victim.pid}) was killed; its closed connections reveal that before phi does`,
+    )
+    return at
   }
+  const [second, killedAt] = await Promise.all([waiter.call('lock', LOCK, { timeoutMs: 60_000 }), kill()])
+  check(second.at >= killedAt, 'the lock had two holders')
+  check(second.token > first.token, 'the fencing token did not increase')
+  const deaths = []
+  await until('death known to all survivors', 30_000, async () => {
+    const events = (await ask(survivors, 'seen')).flatMap(({ members }) => members)
+    deaths.push(...events.filter(({ type, name }) => type === 'memberDied' && name === victim.name))
+    return deaths.length >= survivors.length
+  })
+  check(allHold(victim, 'dead')(await views(survivors)), 'not dead in every view')
+  const [lastDeathMs, failoverMs] = [Math.max(...deaths.map(({ at }) => at)) - killedAt, second.at - killedAt]
+  demo.screen.line(`all others declared ${victim.name} dead after ${lastDeathMs} ms`)
+  demo.screen.line(`${waiter.name} got the lock after ${failoverMs} ms, with token ${second.token}`)
+  return { victim: victim.name, lastDeathMs, failoverMs, holder: waiter.name }
+}
+
+/**
+ * Waits until these members agree on a ring of just themselves. Prints and returns each one's percentage of the keys.
+ *
+ * @param {{ names: string[], screen: { line(text: string): void } }} demo
+ * @param {string} label
+ * @param {MemberProcess[]} members
+ * @returns {Promise<Record<string, number>>}
+ */
+async function showRing(demo, label, members) {
+  let counts = []
+  await until('equal rings', 15_000, async () => {
+    counts = await ask(members, 'countOwners', RING_KEYS)
+    return counts.every(
+      (each) => Object.keys(each).length === members.length && isDeepStrictEqual(each, counts[0]),
+    )
+  })
+  const shares = Object.fromEntries(
+    members.map(({ name }) => [name, Math.round((100 * counts[0][name]) / RING_KEYS)]),
+  )
+  const cells = demo.names.map((name) => (name in shares ? `${name} ${shares[name]}%` : '').padEnd(9))
+  demo.screen.line(`${`ring shares, ${label}:`.padEnd(22)}${cells.join('')}`.trimEnd())
+  return shares
 }
 
 async function partition(demo) {
@@ -120,6 +130,7 @@ async function partition(demo) {
   await sleep(4_000)
 
   const sides = [demo.members.slice(0, 2), demo.members.slice(2)]
+  const ringBefore = await showRing(demo, 'before', demo.members)
   const cutAt = Date.now()
   const addresses = sides.map((side) => side.map((m) => m.address))
   await Promise.all(sides.map((side, i) => ask(side, 'cut', addresses[1 - i])))
@@ -139,6 +150,7 @@ async function partition(demo) {
   demo.screen.line(
     `each side declared the other dead after ${buriedMs} ms and has ${SIDE_KEYS} keys the other lacks`,
   )
+  const ringsDuring = [await showRing(demo, 'side 1', sides[0]), await showRing(demo, 'side 2', sides[1])]
   await sleep(4_000)
 
   await ask(demo.members, 'seen')
@@ -166,7 +178,12 @@ async function partition(demo) {
   demo.screen.line(
     `${keysTravelled} keys arrived (${SIDE_KEYS} at each member), ${bytes} bytes in total; full copies would take ${fullCopyBytes} bytes`,
   )
+  const ringAfter = await showRing(demo, 'after', demo.members)
+  check(isDeepStrictEqual(ringAfter, ringBefore), 'the ring did not return to its earlier shares')
   return {
+    ringBefore,
+    ringsDuring,
+    ringAfter,
     buriedMs,
     viewsMs,
     rootsMs,
@@ -197,9 +214,10 @@ async function leave(demo) {
 const STEPS = [
   ['join', '1. join: five members find each other from one seed', join],
   ['spread', '2. spread: keys written on three members are read on all five', spread],
-  ['crash', '3. crash: one process is killed', crash],
-  ['partition', '4. partition: the network splits, both sides write, the partition heals', partition],
-  ['leave', '5. leave: one member shuts down gracefully', leave],
+  ['silence', '3. silence: phi rises while a member sends no heartbeats', silence],
+  ['crash', '4. crash: the holder of a lock is killed', crash],
+  ['partition', '5. partition: the network splits, both sides write, the partition heals', partition],
+  ['leave', '6. leave: one member shuts down gracefully', leave],
 ]
 
 export async function runDemo(screen) {
