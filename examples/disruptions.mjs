@@ -18,7 +18,13 @@ export async function disrupt(example, write, check, partition) {
   // Node.js 20 cannot run TypeScript, so the server is compiled first.
   const file = new URL(`../.example-${example}/server.mjs`, import.meta.url)
   await build({
-    entryPoints: [fileURLToPath(new URL(`${example}/server.ts`, import.meta.url))],
+    stdin: {
+      contents: `
+        import { cluster, server } from './${example}/server.ts'
+        import { ready } from './processes.mjs'
+        ready('http', server, cluster)`,
+      resolveDir: import.meta.dirname,
+    },
     outfile: fileURLToPath(file),
     bundle: true,
     packages: 'external',
@@ -28,7 +34,7 @@ export async function disrupt(example, write, check, partition) {
 
   const servers = []
   async function add(name) {
-    Object.assign(process.env, { SERVER_NAME: name, SHUTDOWN_DELAY_MS: '0' })
+    Object.assign(process.env, { SERVER_NAME: name, PORT: '0', SHUTDOWN_DELAY_MS: '0' })
     servers.push({ ...(await start(file, ...servers.map(({ seed }) => seed))), name, writes: 0 })
   }
 

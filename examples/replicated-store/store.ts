@@ -2,25 +2,29 @@
 // Reads and writes wait for two replicas, the last writer wins, and Merkle trees find what a replica lacks.
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Cluster, MerkleTree } from 'hearsay'
-
-/** `id` identifies the write, and orders writes with equal times. */
-type Item = { value: string; time: number; id: string }
+import type { Cluster } from 'hearsay'
+import { byAge, type Item, SHARDS, Shard, shardOf } from './shard.ts'
 
 export interface Schema {
   queries: {
     read: (key: string) => Item | null
-    write: (request: { key: string; item: Item }) => null
+    write: (items: Item[]) => null
+    /** The Merkle root of each shard, or `null` where the member is not an owner. */
+    roots: (request: null) => (string | null)[]
   }
+}
+
+interface RepairSchema {
+  /** The request is a shard's ID in one byte, followed by a question of `diffRemote`. */
+  queries: { compare: (request: Uint8Array) => Uint8Array }
 }
 
 const REPLICAS = 3
 const QUORUM = 2
-const CONCURRENCY = 32
 const REPAIR_INTERVAL_MS = 1_000
 const DRAIN_RETRY_FOR_MS = 10_000
-
-const byAge = (a: Item, b: Item) => a.time - b.time || Number(a.id > b.id) - Number(a.id < b.id)
+const SHARD_IDS = Array.from({ length: SHARDS }, (_, id) => id)
+const EMPTY = new Shard()
 
 /** Resolves with the first `QUORUM` results. */
 function quorum<T>(calls: Promise<T>[]): Promise<T[]> {
@@ -31,118 +35,127 @@ function quorum<T>(calls: Promise<T>[]): Promise<T[]> {
   })
 }
 
-/** Runs a task for each key, `CONCURRENCY` at a time, and stops after a failure. */
-async function forEachKey(keys: string[], task: (key: string) => Promise<void>): Promise<void> {
-  for (let i = 0; i < keys.length; i += CONCURRENCY)
-    await Promise.all(keys.slice(i, i + CONCURRENCY).map(task))
-}
+const newest = (found: (Item | null)[]): Item | undefined =>
+  found
+    .filter((item) => item !== null)
+    .sort(byAge)
+    .at(-1)
 
 export async function startStore(cluster: Cluster<Schema>) {
   const self = cluster.self.name
   const ring = cluster.ring({ filter: { tags: { role: 'store' } } })
-  const owners = (key: string) => ring.owners(key, REPLICAS)
-  const repairs = cluster.namespace('repair', { codec: 'bytes' })
-  const items = new Map<string, Item>()
-  /** For each peer, a tree of the keys that both members own. */
-  const trees = new Map<string, MerkleTree>()
-  /** The keys that this member holds but does not own. */
-  const misplaced = new Set<string>()
+  const repairs = cluster.namespace<RepairSchema>('repair', { codec: 'bytes' })
+  const shards = new Map<number, Shard>()
+  const owners = (id: number) => ring.owners(`shard/${id}`, REPLICAS)
+  const isMine = (id: number) => owners(id).includes(self)
+  const treeOf = (id: number) => (shards.get(id) ?? EMPTY).tree
+  const items = () => [...shards.values()].flatMap((shard) => [...shard.items.values()])
   let isDraining = false
 
-  function index(key: string, { id }: Item): void {
-    const names = owners(key)
-    if (!names.includes(self)) return void misplaced.add(key)
-    for (const peer of names.filter((name) => name !== self)) {
-      const tree = trees.get(peer) ?? new MerkleTree()
-      tree.set(key, id)
-      trees.set(peer, tree)
-    }
+  /** Publishes which shards this member may have keys of, so that reads find them until they are handed over. */
+  async function announceShards(): Promise<void> {
+    const { tags } = cluster.self
+    const held = SHARD_IDS.map((id) => Number(shards.has(id) || isMine(id))).join('')
+    if (held !== tags.shards) await cluster.updateTags({ ...tags, shards: held })
   }
 
-  function reindex(): void {
-    trees.clear()
-    misplaced.clear()
-    for (const [key, item] of items) index(key, item)
-  }
-
-  const write = (peer: string, key: string, item: Item) => cluster.request(peer, 'write', { key, item })
+  const holders = (id: number) =>
+    cluster.members().flatMap(({ name, tags }) => (tags.shards?.[id] === '1' ? name : []))
+  const readFrom = (peers: string[], key: string) =>
+    Promise.all(peers.map((peer) => cluster.request(peer, 'read', key).catch(() => null)))
 
   async function read(key: string): Promise<Item | undefined> {
-    const found = await quorum(owners(key).map((peer) => cluster.request(peer, 'read', key)))
-    return found
-      .filter((item) => item !== null)
-      .sort(byAge)
-      .at(-1)
+    const id = shardOf(key)
+    // New owners may still be empty. Former owners go first, because they drop a shard only once all new owners have it.
+    const formerOwners = holders(id).filter((peer) => !owners(id).includes(peer))
+    const moving = await readFrom(formerOwners, key)
+    return newest([
+      ...moving,
+      ...(await quorum(owners(id).map((peer) => cluster.request(peer, 'read', key)))),
+    ])
   }
 
-  /** Sends this member's side of each difference. The peer does the same. */
-  async function repair([peer, tree]: [string, MerkleTree]): Promise<void> {
-    const keys = await tree.diffRemote((question) => repairs.request(peer, 'compare', question))
-    await forEachKey(keys, async (key) => {
-      const item = items.get(key)
-      if (item) await write(peer, key, item)
-    })
+  /** Sends a peer this member's side of each difference, and returns the shards that it has confirmed. */
+  async function repair(peer: string): Promise<number[]> {
+    const roots = await cluster.request(peer, 'roots', null)
+    const common = [...shards].filter(([id]) => roots[id] !== null)
+    for (const [id, shard] of common) {
+      if (shard.tree.root() === roots[id]) continue
+      const keys = await shard.tree.diffRemote((question) =>
+        repairs.request(peer, 'compare', Buffer.concat([Uint8Array.of(id), question])),
+      )
+      for (const batch of shard.batches(keys)) await cluster.request(peer, 'write', batch)
+    }
+    return common.map(([id]) => id)
   }
 
-  /** Drops each misplaced key once all its owners have it. */
-  async function handOver(): Promise<void> {
-    await forEachKey([...misplaced], async (key) => {
-      const item = items.get(key)
-      if (!item || ring.size === 0) return
-      await Promise.all(owners(key).map((peer) => write(peer, key, item)))
-      if (items.get(key) === item && misplaced.delete(key)) items.delete(key)
-    })
+  /** Repairs all peers, and drops each shard that has moved to other owners. The next round retries failures. */
+  async function repairAll(): Promise<void> {
+    const roots = new Map([...shards].map(([id, { tree }]) => [id, tree.root()]))
+    const peers = [...new Set([...shards.keys()].flatMap(owners))].filter((peer) => peer !== self)
+    const confirmed = new Map<string, number[]>()
+    await Promise.allSettled(peers.map(async (peer) => confirmed.set(peer, await repair(peer))))
+    for (const [id, root] of roots) {
+      const hasMoved = ring.size > 0 && owners(id).every((peer) => confirmed.get(peer)?.includes(id))
+      // A changed root means that a late write has arrived, which the owners may lack.
+      if (hasMoved && treeOf(id).root() === root) shards.delete(id)
+    }
+    await announceShards()
   }
 
   async function keepRepairing(): Promise<void> {
     while (!isDraining) {
-      // The next round retries what has failed.
-      await Promise.allSettled([handOver(), ...Array.from(trees, repair)])
+      await repairAll()
       await sleep(REPAIR_INTERVAL_MS, undefined, { ref: false })
     }
   }
 
-  const responders = [
-    repairs.respond('compare', (question, { from }) =>
-      (trees.get(from) ?? new MerkleTree()).answer(question),
-    ),
-    cluster.respond('read', (key) => items.get(key) ?? null),
-    cluster.respond('write', ({ key, item }) => {
-      const old = items.get(key)
-      if (old && byAge(old, item) >= 0) return null
-      items.set(key, item)
-      index(key, item)
-      return null
-    }),
-  ]
-  ring.on('change', reindex)
+  repairs.respond('compare', (request) => treeOf(request[0] ?? 0).answer(request.subarray(1)))
+  cluster.respond('roots', () => SHARD_IDS.map((id) => (isMine(id) ? treeOf(id).root() : null)))
+  cluster.respond('read', (key) => shards.get(shardOf(key))?.items.get(key) ?? null)
+  const rejectWrites = cluster.respond('write', (batch) => {
+    for (const item of batch) {
+      const id = shardOf(item.key)
+      const shard = shards.get(id) ?? new Shard()
+      shard.merge(item)
+      shards.set(id, shard)
+    }
+    return null
+  })
+  // These two tasks fail only when the member has stopped.
+  ring.on('change', () => announceShards().catch(() => {}))
   await cluster.ready()
-  await cluster.updateTags({ role: 'store' })
-  void keepRepairing()
+  await cluster.updateTags({ ...cluster.self.tags, role: 'store' })
+  keepRepairing().catch(() => {})
 
   return {
-    /** The replicas on this member. */
-    items: items as ReadonlyMap<string, Item>,
-    get: async (key: string) => (await read(key))?.value,
+    /** Lists the replicas on this member. */
+    items,
+
+    async get(key: string): Promise<string | undefined> {
+      // Two empty newcomers are a quorum, so "not found" needs the answers of all replicas.
+      return ((await read(key)) ?? newest(await readFrom(holders(shardOf(key)), key)))?.value
+    },
 
     /** A write that rejects may still take effect. */
     async set(key: string, value: string): Promise<void> {
       // The previous writer's clock may be ahead.
       const time = Math.max(Date.now(), ((await read(key))?.time ?? 0) + 1)
-      const item = { value, time, id: randomUUID() }
-      await quorum(owners(key).map((peer) => write(peer, key, item)))
+      const item = { key, value, time, id: randomUUID() }
+      await quorum(owners(shardOf(key)).map((peer) => cluster.request(peer, 'write', [item])))
     },
 
     /** Leaves the ring and hands all keys over. Returns the number of keys that remain. */
     async drain(): Promise<number> {
       isDraining = true
-      for (const unregister of responders) unregister()
-      await cluster.updateTags({})
-      reindex()
+      rejectWrites()
+      await cluster.updateTags({ ...cluster.self.tags, role: undefined })
       const deadline = performance.now() + DRAIN_RETRY_FOR_MS
-      while (misplaced.size > 0 && ring.size > 0 && performance.now() < deadline)
-        await handOver().catch(() => sleep(100))
-      return items.size
+      while (shards.size > 0 && ring.size > 0 && performance.now() < deadline) {
+        await sleep(100)
+        await repairAll()
+      }
+      return items().length
     },
   }
 }

@@ -2,14 +2,17 @@
 import { once } from 'node:events'
 import { createServer, type IncomingMessage } from 'node:http'
 import { Cluster } from 'hearsay'
-import { ready, seeds } from '../processes.mjs'
-import { type Schema, startRooms } from './rooms.ts'
+import { MoveRejected, type Schema, startRooms } from './rooms.ts'
 
-const { SERVER_NAME, SHUTDOWN_DELAY_MS } = process.env
+const { PORT = '0', BIND, SEEDS = '', SERVER_NAME, SHUTDOWN_DELAY_MS } = process.env
 const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on('SIGINT', resolve))
 
-const cluster = await Cluster.start<Schema>({ name: SERVER_NAME, seeds: seeds() })
-const rooms = await startRooms(cluster)
+const seeds = SEEDS.split(/[\s,]+/).filter((seed) => seed !== '')
+export const cluster = await Cluster.start<Schema>({ name: SERVER_NAME, bind: BIND, seeds })
+const rooms = await startRooms(cluster, (_moves, move) => {
+  // The rules of the game go here.
+  if (!/^\w{1,16}$/.test(move)) throw new Error('a move has 1 to 16 letters or digits')
+})
 
 async function handle({ method, url = '/' }: IncomingMessage): Promise<[status: number, body: unknown]> {
   const { room, move } = Object.fromEntries(new URL(url, 'http://localhost').searchParams)
@@ -17,11 +20,13 @@ async function handle({ method, url = '/' }: IncomingMessage): Promise<[status: 
   return [200, await rooms.play(room, move)]
 }
 
-const server = createServer(async (request, response) => {
-  const [status, body] = await handle(request).catch((error) => [503, String(error)] as const)
+export const server = createServer(async (request, response) => {
+  const [status, body] = await handle(request).catch(
+    (error) => [error instanceof MoveRejected ? 422 : 503, String(error)] as const,
+  )
   response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body))
 })
-await once(server.listen(0, '127.0.0.1'), 'listening')
+await once(server.listen(Number(PORT), '127.0.0.1'), 'listening')
 
 void stopRequested.then(async () => {
   // Leaving the ring hands the rooms over, while this server still forwards moves.
@@ -30,4 +35,3 @@ void stopRequested.then(async () => {
   await cluster.shutdown({ server, delayMs })
   process.exit(0)
 })
-ready('http', server, cluster)
