@@ -50,20 +50,18 @@ export function readEvents(buffer: Buffer, length: number, events: NativeEvent[]
   }
 }
 
-/**
- * Yields a reader for each record in a buffer from the addon, positioned after the record's length and kind.
- */
-function* recordReaders(buffer: Buffer): Generator<Reader, void> {
-  let at = 0
-  while (at < buffer.length) {
-    yield new Reader(buffer, at + 5)
-    at += 4 + buffer.readUInt32LE(at)
+/** Decodes each record in a buffer from the addon. `read` starts after the record's length and kind. */
+function readRecords<T>(buffer: Buffer, read: (reader: Reader) => T): T[] {
+  const records: T[] = []
+  for (let at = 0; at < buffer.length; at += 4 + readCount(buffer, at)) {
+    records.push(read(new Reader(buffer, at + 5)))
   }
+  return records
 }
 
 /** Decodes a list of members from the addon's binary encoding. */
 export function readMembers(buffer: Buffer): Member[] {
-  return Array.from(recordReaders(buffer), (reader) => reader.member())
+  return readRecords(buffer, (reader) => reader.member())
 }
 
 /** Decodes one member from the addon's binary encoding; undefined if the addon returned none. */
@@ -73,10 +71,13 @@ export function readMember(buffer: Buffer | null): Member | undefined {
 
 /** Decodes the keys that the addon returns for a state scan without values. */
 export function readKeys(buffer: Buffer): string[] {
-  return Array.from(recordReaders(buffer), (reader) => reader.text())
+  return readRecords(buffer, (reader) => reader.text())
 }
 
-/** Decodes the keys that the addon returns for a state scan, each with its still encoded value. */
-export function readEntries(buffer: Buffer): [string, Buffer][] {
-  return Array.from(recordReaders(buffer), (reader) => [reader.text(), reader.bytes()])
+/**
+ * Decodes the keys that the addon returns for a state scan, each with its still encoded value. `asText`
+ * saves a copy of values that are parsed as text anyway.
+ */
+export function readEntries(buffer: Buffer, asText = false): [string, string | Buffer][] {
+  return readRecords(buffer, (reader) => [reader.text(), asText ? reader.text() : reader.bytes()])
 }

@@ -336,9 +336,9 @@ export class State<S extends SchemaShape = NoSchema> {
   ): [KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>][] {
     const entries: [string, unknown][] = []
     for (const page of this.#scanPages(true, options)) {
-      for (const [key, bytes] of readEntries(page)) {
+      for (const [key, encoded] of readEntries(page, isJsonCodec(this.#host.codec))) {
         const short = this.#shortKey(key)
-        entries.push([short, this.#decode(short, bytes)])
+        entries.push([short, this.#decode(short, encoded)])
       }
     }
     return entries as [KeyUnder<S, P>, ValueOf<S, KeyUnder<S, P>>][]
