@@ -243,6 +243,13 @@ inVirtualTime('a blocked member gets requests only if all members are blocked', 
   t.is((await answering()).size, 2)
 })
 
+inVirtualTime('a large burst goes to the only worker that is not blocked', async (t) => {
+  const { balancer, ask, blocked } = world(1, 3, { slots: 1_000, deaths: 0 })
+  blocked.set('m1', true).set('m2', true)
+  const burst = Array.from({ length: 150 }, (_, n) => balancer.request({ tags: {} }, 't', {}, ask(n)))
+  t.deepEqual(new Set(await Promise.all(burst)), new Set(['m0']))
+})
+
 for (const [title, answersProbes, expected] of [
   ['a member that answers no probe gets no further requests', false, 0],
   ['a member whose handler hangs gets one request at a time', true, 1],

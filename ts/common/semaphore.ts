@@ -19,6 +19,16 @@ export class Semaphore {
     this.#queueMax = queueMax
   }
 
+  /** Maximum number of running and queued tasks; infinite without a `concurrency`. */
+  get capacity(): number {
+    return this.#concurrency + this.#queueMax
+  }
+
+  /** Whether a new task would start immediately. */
+  get hasPermit(): boolean {
+    return this.#running < this.#concurrency
+  }
+
   /** Number of running and queued tasks. */
   get load(): number {
     return this.#running + this.#queue.size
@@ -29,7 +39,7 @@ export class Semaphore {
    * is called first.
    */
   acquire(): boolean | Promise<boolean> {
-    if (this.#running < this.#concurrency) {
+    if (this.hasPermit) {
       this.#running++
       return true
     }

@@ -5,8 +5,8 @@ import { beginWait, endWait } from '../common/alive.js'
 import { AbortError, attempt, callAddon, fromNative, HearsayError, stoppedError } from '../common/errors.js'
 import { afterPendingReads, performance } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
+import type { AnswerMessage, RequestMessage } from './dispatcher.js'
 import type { Incoming } from './envelope.js'
-import type { AnswerMessage, RequestMessage } from './transport.js'
 
 /** A responder's answer, still encoded. */
 export interface Reply {

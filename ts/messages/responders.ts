@@ -3,11 +3,13 @@ import { integer, isThenable, object } from '../common/check.js'
 import { encodePayload } from '../common/codec.js'
 import { attempt, callAddon, HearsayError, messageOf } from '../common/errors.js'
 import type { Semaphore } from '../common/semaphore.js'
+import { performance } from '../common/timers.js'
 import type { Tracing } from '../common/tracing.js'
 import type { NativeCluster } from '../native.js'
 import { encodeFailure } from './cause.js'
-import type { Incoming } from './envelope.js'
+import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import { type BoundHandler, bindHandler, decodeWithLazyLabel, type Handler } from './handlers.js'
+import { Pacer } from './pacing.js'
 import { QUERY_BUSY } from './replies.js'
 import type { Reply } from './requests.js'
 import type { Topic } from './topic.js'
@@ -58,14 +60,32 @@ export class Responders {
   readonly #tracing: Tracing
   /** The responders by topic name, including the namespace prefix. */
   readonly #responders = new TopicMap<Responder>()
+  readonly #pacer: Pacer
+  /** When a responder with a `concurrency` was last called, by `performance.now()`. */
+  #limitedStartedAt = 0
 
-  constructor(host: RespondersHost, tracing: Tracing) {
+  /** `flush` sends the queued answers. */
+  constructor(host: RespondersHost, tracing: Tracing, flush: () => void) {
+    this.#pacer = new Pacer(flush)
     this.#host = host
     this.#tracing = tracing
   }
 
   get topics(): TopicMap {
     return this.#responders
+  }
+
+  /** Whether a responder that is at work lacks the capacity for its share of these requests. */
+  wouldOverflow(requests: readonly Incoming[]): boolean {
+    const loads = new Map<Semaphore, number>()
+    return requests.some((request) => {
+      const { topic } = (request.topic === CONTEXT_TOPIC && unwrap(request)) || request
+      const semaphore = this.#responders.get(topic)?.semaphore
+      if (semaphore === undefined || semaphore.load === 0) return false
+      const load = (loads.get(semaphore) ?? semaphore.load) + 1
+      loads.set(semaphore, load)
+      return load > semaphore.capacity
+    })
   }
 
   /** Adds the responder of a topic; returns a function that removes it. */
@@ -99,9 +119,13 @@ export class Responders {
     if (registered === undefined) return { status: Status.none, bytes: Buffer.alloc(0) }
     const { semaphore, codec, short, namespace, responder } = registered
     const acquired = semaphore.acquire()
-    if (acquired !== true && !(await acquired)) {
-      return { status: Status.busy, bytes: Buffer.alloc(0), load: semaphore.load }
+    if (acquired !== true) {
+      // The handler ahead may have used up the time slice already.
+      this.#pacer.start(this.#limitedStartedAt)
+      if (!(await acquired)) return { status: Status.busy, bytes: Buffer.alloc(0), load: semaphore.load }
+      while (!this.#pacer.hasTime()) await this.#pacer.nextSlice
     }
+    if (Number.isFinite(semaphore.capacity)) this.#limitedStartedAt = performance.now()
     let reply: ResponderReply
     try {
       const payload = decodeWithLazyLabel(
@@ -159,6 +183,9 @@ export class Responders {
         send({ status, bytes: plain })
       }
     }
+    // A responder that is at its `concurrency` queues or rejects the query instead.
+    const semaphore = this.#responders.get(message.topic)?.semaphore
+    while (semaphore?.hasPermit && !this.#pacer.hasTime()) await this.#pacer.nextSlice
     const reply = await this.run(message, 'query')
     if (reply.status === Status.busy) {
       reply.status = Status.failed

@@ -71,7 +71,7 @@ export class MessageRouter {
   constructor(host: RouterHost) {
     this.#host = host
     this.tracing = host.telemetry.tracing
-    this.#responders = new Responders(host, this.tracing)
+    this.#responders = new Responders(host, this.tracing, () => this.transport.flush())
     this.#subscriptions = new Subscriptions(host, this.tracing)
     this.#queries = new Queries(() => host.native())
     this.transport = new MessageTransport({
@@ -79,6 +79,7 @@ export class MessageRouter {
       name: host.name,
       onBroadcast: (message, thrown) => this.#subscriptions.deliver(message, thrown),
       onRequest: (message) => this.#requests.handleRequest(this.#unwrap(message)),
+      wouldOverflow: (requests) => this.#responders.wouldOverflow(requests),
       onAnswer: (message) => this.#requests.handleAnswer(message),
     })
     this.#publisher = new Publisher(host, this.transport)

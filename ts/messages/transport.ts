@@ -2,10 +2,11 @@ import { Socket } from 'node:net'
 import { isMainThread } from 'node:worker_threads'
 import { ANSWER, LONG, REQUEST, SAME_CONTEXT, SAME_SENDER, SAME_TOPIC, TRACED } from '../addon/codes.js'
 import { Reader } from '../addon/reader.js'
-import { attempt, throwLater } from '../common/errors.js'
+import { attempt } from '../common/errors.js'
 import { IS_NODE } from '../common/runtime.js'
 import { setImmediate } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
+import { Dispatcher, type Message, type MessageHandlers } from './dispatcher.js'
 import type { Incoming } from './envelope.js'
 import { Flusher } from './flusher.js'
 
@@ -33,40 +34,12 @@ const SHORT_PAYLOAD_BYTES = 4 << 10
 export const READS_STREAMS: boolean =
   process.platform !== 'win32' && isMainThread && IS_NODE && process.permission === undefined
 
-/** A request of another member. */
-export interface RequestMessage extends Incoming {
-  /** The addon's handle for this request, to be passed to `answerRequest`. */
-  ticket: number
-}
-
-/** The outcome of a request from this member: an answer, or the reason why there is none. */
-export interface AnswerMessage {
-  /** The id that the addon's `request` returned. */
-  id: number
-  /** One of `Status` or `LocalStatus`. */
-  status: number
-  /** Number of requests that are running or queued at the responder. */
-  load: number
-  bytes: Buffer
-}
-
-type Message = Incoming | RequestMessage | AnswerMessage
-
 /** What {@link MessageTransport} needs from its cluster. */
-export interface TransportHost {
+export interface TransportHost extends MessageHandlers {
   /** The running member; throws `ERR_HEARSAY_STOPPED`. */
   native(): NativeCluster
   /** Name of this member. */
   name: string
-  /**
-   * Handles a broadcast of a topic that this member subscribes to. Errors that handlers throw are added to
-   * `thrown`.
-   */
-  onBroadcast(message: Incoming, thrown: unknown[]): void
-  /** Handles a request of another member. */
-  onRequest(message: RequestMessage): void
-  /** Handles an answer to a request of this member. */
-  onAnswer(message: AnswerMessage): void
 }
 
 /**
@@ -77,6 +50,7 @@ export class MessageTransport {
   readonly #host: TransportHost
   readonly #streams = new Set<Socket>()
   readonly #flusher: Flusher
+  readonly #dispatcher: Dispatcher
   /** Broadcasts from this member that its own subscribers get in the next turn of the event loop. */
   #localBroadcasts: Incoming[] = []
   /**
@@ -91,6 +65,7 @@ export class MessageTransport {
   constructor(host: TransportHost) {
     this.#host = host
     this.#flusher = new Flusher(() => host.native())
+    this.#dispatcher = new Dispatcher(host, () => this.flush())
   }
 
   /**
@@ -114,6 +89,11 @@ export class MessageTransport {
     return published
   }
 
+  /** Sends all queued messages now. */
+  flush(): void {
+    this.#flusher.flush()
+  }
+
   /** Schedules sending after a direct message was queued. */
   flushSoon(): void {
     this.#flusher.addMessage()
@@ -128,7 +108,7 @@ export class MessageTransport {
     const local = this.#localBroadcasts
     this.#localBroadcasts = []
     this.ownDelivered += local.length
-    this.#dispatch(local)
+    this.#dispatcher.dispatch(local)
   }
 
   /** Dispatches the inbound messages from TCP streams that the addon reads itself, instead of Node.js. */
@@ -175,7 +155,7 @@ export class MessageTransport {
       this.#unpackMessages(native, used, messages)
       used = messageBuffer[0] === 1 ? native.drainMessages(messageBuffer) : 0
     }
-    if (messages.length > 0) this.#dispatch(messages)
+    if (messages.length > 0) this.#dispatcher.dispatch(messages)
   }
 
   /**
@@ -213,19 +193,5 @@ export class MessageTransport {
       }
       reader.at = end
     }
-  }
-
-  /**
-   * Calls the handlers. Their errors become uncaught exceptions, but only after all messages have been
-   * dispatched.
-   */
-  #dispatch(messages: readonly Message[]): void {
-    const thrown: unknown[] = []
-    for (const message of messages) {
-      if ('id' in message) this.#host.onAnswer(message)
-      else if ('ticket' in message) this.#host.onRequest(message)
-      else this.#host.onBroadcast(message, thrown)
-    }
-    for (const error of thrown) throwLater(error)
   }
 }
