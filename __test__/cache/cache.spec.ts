@@ -1,5 +1,7 @@
+import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { setTimeout as sleep, setImmediate as turn } from 'node:timers/promises'
-import test from 'ava'
+import { isDeepStrictEqual } from 'node:util'
+import test, { type ExecutionContext } from 'ava'
 import { createCache } from 'cache-manager'
 import { Keyv } from 'keyv'
 import { Keyv as Keyv6 } from 'keyv6'
@@ -17,6 +19,7 @@ import { Lists } from '../../ts/cache/lists.js'
 import { Memory } from '../../ts/cache/memory.js'
 import { Owner } from '../../ts/cache/owner.js'
 import { Peers } from '../../ts/cache/peers.js'
+import { RESET_THRESHOLD_MS } from '../../ts/cache/skipped.js'
 import { parts, readRequest, type Stamp, toBytes } from '../../ts/cache/wire.js'
 import { attach } from '../../ts/common/attached.js'
 import { Clock } from '../../ts/common/clock.js'
@@ -581,8 +584,25 @@ test.serial('caches with names of 32 multibyte characters are shared and kept ap
   t.is(await c.get('x'), undefined)
 })
 
-test.serial('entries() lists the values of all members', async (t) => {
-  await using tc = await createTestCluster(3)
+/**
+ * Repeats a failed test, at most twice, if this process stalled for so long that its caches had to drop their
+ * values. Tests that move megabytes can stall like that on a busy machine.
+ */
+const repeatAfterStall = test.macro(async (t, body: (t: ExecutionContext) => Promise<void>) => {
+  for (let repeats = 0; ; repeats++) {
+    const delays = monitorEventLoopDelay()
+    delays.enable()
+    const result = await t.try(body)
+    delays.disable()
+    // A cache measures from its last tick, up to 250 ms before the stall.
+    const hasStalled = delays.max / 1e6 > RESET_THRESHOLD_MS - 250
+    if (result.passed || !hasStalled || repeats === 2) return result.commit()
+    result.discard()
+  }
+})
+
+test.serial('entries() lists the values of all members', repeatAfterStall, async (t) => {
+  await using tc = await createPatientCluster(3)
   const caches = await settled(tc.clusters.map((cluster) => cache(cluster, 'list')))
   // Each member needs several messages to list its share.
   const keys = Array.from({ length: 300 }, (_, i) => `${i % 3 === 0 ? 'a' : 'b'}/${i}`)
@@ -593,8 +613,7 @@ test.serial('entries() lists the values of all members', async (t) => {
   const list = async (one: Cache<unknown> | undefined, prefix?: string): Promise<string[]> => {
     const found: string[] = []
     for await (const [key, value] of one?.entries({ prefix }) ?? []) {
-      t.deepEqual(value, { key, text })
-      found.push(key)
+      found.push(isDeepStrictEqual(value, { key, text }) ? key : `wrong value of ${key}`)
     }
     return found.sort()
   }
@@ -606,6 +625,7 @@ test.serial('entries() lists the values of all members', async (t) => {
 
 test.serial(
   'a value of up to 1 MB is cached and listed in any script, and set() rejects a larger one',
+  repeatAfterStall,
   async (t) => {
     await using tc = await createPatientCluster(2)
     const [a, b] = (await settled(tc.clusters.map((cluster) => cache(cluster, 'long')))) as [

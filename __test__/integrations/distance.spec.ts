@@ -3,6 +3,7 @@ import { promisify } from 'node:util'
 import test from 'ava'
 import { Fallbacks } from '../../ts/common/fallbacks.js'
 import type { Cluster } from '../../ts/index.js'
+import { sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { values } from '../../ts/integrations/common/values.js'
 import { HearsaySessions } from '../../ts/integrations/express-session.js'
 import { HearsayEvents } from '../../ts/integrations/pubsub.js'
@@ -48,8 +49,11 @@ test('rate limits, sessions and items wait for a distant server', async (t) => {
 test("a user's timeout wins over the distance, and each fallback is counted", async (t) => {
   await using tc = await createPatientCluster(2, { logger: {} })
   const [limiter] = tc.clusters.map((cluster) => new HearsayStore(cluster, { timeoutMs: 1 }))
+  // On a busy machine the peer reports blocks. Without a store, it would then be skipped without a fallback.
+  const [sessions] = tc.clusters.map((cluster) => sessionsOf(cluster, 'sessions'))
   const [a] = await moveApart(tc)
-  await login(new HearsaySessions(a, { timeoutMs: 1 }))
+  // Bypass the store's wait after a block of this process, which can count a fallback of its own.
+  await sessions?.set('id', { cookie: {} }, 60_000, 1)
   const ring = a.ring()
   const remote = KEYS.filter((key) => ring.owner(key) === 'm1')
   for (const key of remote) await limiter?.increment(key)
