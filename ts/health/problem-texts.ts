@@ -111,7 +111,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   ],
   'limit-reached': ({ detail, facts }) => [
     `this member has reached its limit of ${facts.max} ${detail} within the last minute`,
-    'Spread the load over more members or over time, and look for a slow member. If an option sets the limit, raise it. docs/protocol/limits.md says what happens at each limit.',
+    'Spread the load over more members or over time, and look for a slow member. If an option sets the limit, raise it. docs/protocol/limits.md in the hearsay package says what happens at each limit.',
   ],
   'key-differs': ({ own, address, facts }) => [
     own
