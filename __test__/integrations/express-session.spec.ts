@@ -222,7 +222,7 @@ test('logins and logouts are sent before the event loop turns, because a redirec
   let sent = 0
   space.request = (...args) => {
     sent++
-    return request(...args)
+    return Reflect.apply(request, space, args)
   }
   const changes = [sessions.set('second', inDays(1), 1_000), sessions.destroy('first')]
   t.is(sent, 2)
