@@ -207,7 +207,7 @@ test.serial('refunds through another server survive a shutdown that hands over t
     await limiters[1]?.consume(key, 5)
     await (n % 2 === 0 ? limiters[2]?.reward(key, 4) : limiters[2]?.set(key, 1, 600))
   }
-  await Promise.all(handOversOf(owner).map((handOver) => handOver(PATIENT.timeoutMs)))
+  await Promise.all(handOversOf(owner).map((handOver) => handOver(PATIENT.timeoutMs, false)))
   for (const key of KEYS) await stores[2]?.decrement(key)
   await owner.leave(PATIENT)
   await untilMemberCount(tc.clusters.slice(1), 2)
@@ -253,7 +253,7 @@ test.serial('a limiter that starts during a slow shutdown is told of it', async 
   await using tc = await createPatientCluster(1)
   const [leaver] = tc.clusters as [Cluster]
   await storeOf(leaver).increment('key')
-  await Promise.all(handOversOf(leaver).map((handOver) => handOver(PATIENT.timeoutMs)))
+  await Promise.all(handOversOf(leaver).map((handOver) => handOver(PATIENT.timeoutMs, false)))
   const joiner = await tc.add()
   await leaver.broadcast('earlier notices have arrived').reached(PATIENT)
   let notice: unknown
@@ -262,5 +262,6 @@ test.serial('a limiter that starts during a slow shutdown is told of it', async 
   })
   const store = storeOf(joiner)
   await until(() => notice === leaver.self.id)
+  await until(() => store.get('key'))
   t.is((await store.increment('key')).totalHits, 2)
 })
