@@ -327,7 +327,9 @@ test('release db5e3373 gets no session whose missed packets it would overlook', 
   for (const user of [moves, loses]) user.losePackets()
   await away.disconnect()
   await mail(a, 'lost', 1)
+  const joins = await join('quiet')
   await mail(a, 'away', 1)
+  joins.remote.join('away')
   const { space, handovers } = await legacyServer(next())
   const { _pid: pid, _lastOffset: offset } = moves.socket as unknown as Record<string, string>
   const [server] = String(offset).split(' ')

@@ -6,7 +6,7 @@
 import { performance } from '../../../common/timers.js'
 import { createHandover } from './handover.js'
 import { isAddressedTo, type LoggedPacket, type PacketLog, type Replay } from './packet-log.js'
-import type { DisconnectedSession, SavedSession, SessionHandover } from './wire.js'
+import type { DisconnectedSession, ClientSession, SavedSession, SavedTrail, SessionHandover } from './wire.js'
 
 /** Returns a description from which a legacy server builds the same replay, or undefined if there is none. */
 export function describeForLegacy(
@@ -51,6 +51,7 @@ export function createLegacyHandover(
     const last = doubtful.at(-1)
     if (doubtful.some((packet) => !isAddressedTo(session, packet))) return []
     if (last !== undefined && trail.positions.some((position) => position > last.position)) return []
+    if (hasJoinedAfterPacket(log, session, trail)) return []
     const missed = unheard.findLast((packet) => packet.position < trail.end || isAddressedTo(session, packet))
     if (missed !== undefined && missed.position >= trail.end) return []
     from = Math.max(from, doubtful.findLast(isUnheard)?.position ?? 0)
@@ -61,4 +62,12 @@ export function createLegacyHandover(
     uptimeMs: performance.now() - log.startedAt,
     isForLegacy: true,
   }
+}
+
+/** Whether the client has joined a room that was sent a packet between the client's last one and the join. */
+function hasJoinedAfterPacket(log: PacketLog, session: ClientSession, { positions, stableFrom }: SavedTrail): boolean {
+  for (let position = Math.max((positions.at(-1) ?? -1) + 1, log.first); position < stableFrom; position++) {
+    if (isAddressedTo(session, log.entryAt(position) as LoggedPacket)) return true
+  }
+  return false
 }
