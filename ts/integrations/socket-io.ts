@@ -262,7 +262,8 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.#discovery = hub.announceOpened(this)
     if (this.recovery) void this.#discovery.answered.then(() => this.recovery?.recordDiscovery())
     // A server that needs all packets misses some until the others know that, so it must not wait for a batch.
-    if (this.#roomInterest === 'all' && !this.isClosed) this.publish({ type: MessageType.INITIAL_HEARTBEAT })
+    if (this.#roomInterest === 'all' && hub.isAnnouncing && !this.isClosed)
+      this.publish({ type: MessageType.INITIAL_HEARTBEAT })
     return () => {
       for (const cleanup of cleanups) cleanup()
       this.off('create-room', enter).off('delete-room', leave)

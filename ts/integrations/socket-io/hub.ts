@@ -151,6 +151,11 @@ export class Hub {
     this.#unsubscribeRecovery = undefined
   }
 
+  /** Whether a new announcement may have to wait for the answer to an earlier one. */
+  get isAnnouncing(): boolean {
+    return this.#pendingAnnouncements.size > 0
+  }
+
   /** Whether `cluster.shutdown` has been called. */
   get isShuttingDown(): boolean {
     return internalsOf(this.#cluster).shutdown !== undefined

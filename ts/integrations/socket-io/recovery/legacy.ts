@@ -6,7 +6,7 @@
 import { performance } from '../../../common/timers.js'
 import { createHandover } from './handover.js'
 import { isAddressedTo, type LoggedPacket, type PacketLog, type Replay } from './packet-log.js'
-import type { DisconnectedSession, ClientSession, SavedSession, SavedTrail, SessionHandover } from './wire.js'
+import type { ClientSession, DisconnectedSession, SavedSession, SavedTrail, SessionHandover } from './wire.js'
 
 /** Returns a description from which a legacy server builds the same replay, or undefined if there is none. */
 export function describeForLegacy(
@@ -65,7 +65,11 @@ export function createLegacyHandover(
 }
 
 /** Whether the client has joined a room that was sent a packet between the client's last one and the join. */
-function hasJoinedAfterPacket(log: PacketLog, session: ClientSession, { positions, stableFrom }: SavedTrail): boolean {
+function hasJoinedAfterPacket(
+  log: PacketLog,
+  session: ClientSession,
+  { positions, stableFrom }: SavedTrail,
+): boolean {
   for (let position = Math.max((positions.at(-1) ?? -1) + 1, log.first); position < stableFrom; position++) {
     if (isAddressedTo(session, log.entryAt(position) as LoggedPacket)) return true
   }
