@@ -227,6 +227,18 @@ test('packets that arrive during a middleware are replayed, also after an interr
   t.deepEqual(await user.received(), [0, 1, 2])
 })
 
+test('a reconnect is aborted if missed packets are evicted during a middleware', async (t) => {
+  const { start } = await fleet(t, 1)
+  const a = await start({ skipMiddlewares: false, recoveryBytesMax: 2_000 })
+  const user = await ChatUser.connect(t, a)
+  await user.disconnect()
+  a.io.use((_, next) => void mail(a, 'room', ...range(20)).then(() => next()))
+  user.dial(a)
+  await once(user.socket.io as never, 'close')
+  t.is(a.io.sockets.sockets.size, 0)
+  t.false(await user.move(a))
+})
+
 test('a client that reconnects to a closing server keeps its session', async (t) => {
   const { start } = await fleet(t, 2)
   const [a, b] = [await start(), await start()]

@@ -1,7 +1,7 @@
 import type { Session } from 'socket.io-adapter'
 import { attempt } from '../../../common/errors.js'
 import type { LimitReached } from '../../../common/reached-limits.js'
-import { after, performance, sleep, type Timer } from '../../../common/timers.js'
+import { after, performance, queueMicrotask, sleep, type Timer } from '../../../common/timers.js'
 import type { HubRecovery } from '../hub.js'
 import { EVENT_PACKET_TYPE } from '../wire.js'
 import { Backfill } from './backfill.js'
@@ -136,8 +136,12 @@ export class Recovery implements HubRecovery {
   /** Call it when a client starts to receive broadcasts, before Socket.IO confirms the connection. */
   connect(socket: ServerSocket): void {
     if (!socket.recovered) this.connections.add(socket)
-    // The client must not see a recovered connection without its packets, so make it try again.
-    else if (!attempt(() => this.#resume(socket))) socket.conn.close(true)
+    else if (!attempt(() => this.#resume(socket))) {
+      // The client must not see a recovered connection without its packets, so make it try again.
+      socket.conn.close(true)
+      // The connection does not know this socket yet, and would leave it open.
+      queueMicrotask(() => socket._onclose('transport close'))
+    }
   }
 
   /** Call it when a client has disconnected, or has failed to connect. */
