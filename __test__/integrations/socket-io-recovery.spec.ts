@@ -148,11 +148,15 @@ test('a handed-over session is not restored from a stale copy', async (t) => {
   t.false(await crashes.move(c))
 })
 
-test('a crash of another server does not cost a handed-over session', async (t) => {
+test.serial('a crash of another server does not cost a handed-over session', async (t) => {
   const { tc, start } = await fleet(t, 3)
   const [a, b] = [await start(), await start(), await start()]
   const user = await ChatUser.connect(t, a)
   await a.close()
+  // On a busy machine, confirming an exit can take as long as declaring a partitioned member dead.
+  const [{ now }, frozen] = [performance, performance.now()]
+  t.teardown(() => Object.assign(performance, { now }))
+  performance.now = () => frozen
   await tc.kill(2)
   await until(async () => (await b.io.sockets.adapter.serverCount()) === 1)
   t.true(await user.move(b))

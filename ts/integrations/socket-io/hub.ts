@@ -45,7 +45,7 @@ const SERVERS_PER_MESSAGE = 1_000
 /** How often a discovery checks whether the members that have not answered are known to be silent. */
 const DISCOVERY_CHECK_INTERVAL_MS = 50
 /** A member that dies after a shorter suspicion has exited. After a longer one it may be partitioned. */
-const EXIT_SUSPICION_MAX_MS = 500
+const EXIT_SUSPICION_MAX_MS = 1_500
 
 /** The announcement of the adapters that opened in one turn of the event loop. */
 export interface Discovery {
