@@ -36,6 +36,16 @@ interface HandshakeReply {
   isSettled: boolean
 }
 
+/** What a member has learned from its rounds of handshakes. */
+interface Survey {
+  /** The last reply of each member; undefined if it gave none. */
+  replies: Map<string, HandshakeReply | undefined>
+  /** Peers whose view of the members conflicted with another view in the last round. */
+  unmerged: Set<string>
+  /** Members that a peer still uses, although this member considers them dead. */
+  disputed: Set<string>
+}
+
 /**
  * A new member announces itself to all others in a handshake before it caches, owns keys or deletes, so that
  * every member knows where to send invalidations.
@@ -196,56 +206,70 @@ export class Handshakes {
   async #handshakeAll(): Promise<void> {
     await untilReady(this.#cluster)
     this.#ignoreReports()
-    const handshakes = new Map<string, HandshakeReply | undefined>()
-    const unmerged = new Set<string>()
-    const disputed = new Set<string>()
+    const survey: Survey = { replies: new Map(), unmerged: new Set(), disputed: new Set() }
     this.#mustRestartHandshakes = true
     const backoff = new Backoff(HANDSHAKE_BACKOFF_MS)
     let waitedMs = 0
     while (!this.#peers.hasEnded) {
-      if (this.#mustRestartHandshakes) {
-        this.#mustRestartHandshakes = false
-        handshakes.clear()
-        // Include `instances`, because a peer's handshake can arrive before its member record.
-        const names = [...this.#cluster.members().map(({ name }) => name), ...this.#peers.instances.keys()]
-        for (const name of names) if (name !== this.#peers.me) this.#pendingHandshakes.add(name)
+      if (this.#mustRestartHandshakes) this.#queueAllMembers(survey)
+      if (this.hasPendingHandshakes) {
+        await this.#runRound(survey)
+        continue
       }
-      if (this.#pendingHandshakes.size === 0) {
-        const timeoutMs = this.#peers.roundTrips.timeoutMs(HANDSHAKE_TIMEOUT_MS)
-        if (unmerged.size === 0 || waitedMs >= timeoutMs) {
-          for (const name of unmerged) this.#peers.recordFallback(name)
-          if (!this.#mustClearCluster) break
-          this.#mustClearCluster = false
-          await this.#host.clearAll()
-          continue
-        }
-        const pauseMs = Math.min(backoff.next(), timeoutMs - waitedMs)
-        await this.#clock.pause(pauseMs)
+      const leftMs = this.#peers.roundTrips.timeoutMs(HANDSHAKE_TIMEOUT_MS) - waitedMs
+      if (survey.unmerged.size > 0 && leftMs > 0) {
+        const pauseMs = Math.min(backoff.next(), leftMs)
         waitedMs += pauseMs
-        for (const name of unmerged) if (this.#peers.instances.has(name)) this.#pendingHandshakes.add(name)
+        await this.#retryUnmerged(survey, pauseMs)
+        continue
       }
-      unmerged.clear()
-      for (const name of disputed) this.#pendingHandshakes.add(name)
-      disputed.clear()
-      // Each handshake reply lists its sender's peers, so two members that join concurrently discover each
-      // other.
-      await Promise.all(
-        [...this.#pendingHandshakes].map((name) => this.#handshakeWith(name, handshakes, unmerged)),
-      )
-      for (const [witness, reply] of handshakes) {
-        for (const name of reply?.names ?? []) {
-          if (name === this.#peers.me) continue
-          if (!handshakes.has(name)) this.#pendingHandshakes.add(name)
-          else if (this.#peers.instances.has(witness) && this.#isPresumedDead(name)) {
-            // The peer `witness` still uses a member that this one considers dead. If that member is alive,
-            // `witness` could read deleted values from it. Repeat both handshakes until the two views agree.
-            disputed.add(name)
-            unmerged.add(witness)
-          }
+      for (const name of survey.unmerged) this.#peers.recordFallback(name)
+      if (!this.#mustClearCluster) return this.#startCaching()
+      this.#mustClearCluster = false
+      // Further handshakes can become due meanwhile.
+      await this.#host.clearAll()
+    }
+  }
+
+  #queueAllMembers({ replies }: Survey): void {
+    this.#mustRestartHandshakes = false
+    replies.clear()
+    // Include `instances`, because a peer's handshake can arrive before its member record.
+    const names = [...this.#cluster.members().map(({ name }) => name), ...this.#peers.instances.keys()]
+    for (const name of names) if (name !== this.#peers.me) this.#pendingHandshakes.add(name)
+  }
+
+  /** Gives the unmerged peers time to meet, and then repeats their handshakes. */
+  async #retryUnmerged(survey: Survey, pauseMs: number): Promise<void> {
+    await this.#clock.pause(pauseMs)
+    for (const name of survey.unmerged) if (this.#peers.instances.has(name)) this.#pendingHandshakes.add(name)
+    await this.#runRound(survey)
+  }
+
+  /** Completes the pending handshakes, and queues those with the members that the replies reveal. */
+  async #runRound({ replies, unmerged, disputed }: Survey): Promise<void> {
+    unmerged.clear()
+    for (const name of disputed) this.#pendingHandshakes.add(name)
+    disputed.clear()
+    await Promise.all(
+      [...this.#pendingHandshakes].map((name) => this.#handshakeWith(name, replies, unmerged)),
+    )
+    // Each reply lists its sender's peers, so two members that join concurrently discover each other.
+    for (const [witness, reply] of replies) {
+      for (const name of reply?.names ?? []) {
+        if (name === this.#peers.me) continue
+        if (!replies.has(name)) this.#pendingHandshakes.add(name)
+        else if (this.#peers.instances.has(witness) && this.#isPresumedDead(name)) {
+          // If that member is alive, `witness` could read deleted values from it. Repeat both handshakes until
+          // the two views agree.
+          disputed.add(name)
+          unmerged.add(witness)
         }
       }
     }
-    if (this.#peers.hasEnded) return
+  }
+
+  #startCaching(): void {
     this.#ownership.restoreSuspended()
     this.isSettled = true
     this.#peersBeforeReset = undefined
