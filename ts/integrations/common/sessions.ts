@@ -32,7 +32,9 @@ const UNKNOWN_IDS_PER_SWEEP = 500
 /** How long a change waits on a LAN for a server's acknowledgement, unless the caller sets a timeout. */
 const ACK_TIMEOUT_MS = 500
 /** How long a change waits on a LAN for answers to its direct messages, before it also polls the replicas. */
-const HEAD_START_MS = 50
+const HEAD_START_MS = { fewPeers: 5, manyPeers: 50 }
+/** Polls are rate-limited (`acks.rs`). With more peers, early polls would delay the application's `spread`. */
+const FEW_PEERS_MAX = 4
 /** How long a change for a skipped server may stay queued on a LAN, for example behind a full socket buffer. */
 const BACKGROUND_TIMEOUT_MS = 5_000
 /**
@@ -395,7 +397,8 @@ export class Sessions {
     if (servers.length === 0) return
     const roundTrips = roundTripsOf(this.#cluster)
     const waitMs = timeoutMs ?? roundTrips.timeoutMs(ACK_TIMEOUT_MS, { trips: 3 })
-    const headStartMs = Math.min(waitMs, roundTrips.timeoutMs(HEAD_START_MS))
+    const lanMs = servers.length <= FEW_PEERS_MAX ? HEAD_START_MS.fewPeers : HEAD_START_MS.manyPeers
+    const headStartMs = Math.min(waitMs, roundTrips.timeoutMs(lanMs))
     // A blocked event loop answers no message, but its replica can still confirm.
     const replicated = deferred<void>()
     let polling: AbortController | undefined
