@@ -181,6 +181,8 @@ jobs:
       - run: npm ci
       - run: node scripts/build/compile.mjs
       - run: npm run test:system -- deployed
+      - run: sudo apt-get update && sudo apt-get install -y haproxy postgresql
+      - run: npm run test:system -- service deploy scale rotate --only hearsay --deployments 2 --no-timings
 
   quick:
     name: demo and quick tier, from a fresh clone
