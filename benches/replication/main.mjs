@@ -1,5 +1,6 @@
 // `npm run bench:replication [-- KEYS]`: compares the replicated state with Redis and two replicas, in one run. Default: 300,000 keys.
-// `--only hearsay,redis` selects columns: hearsay (default options), redis and encrypted. `--runs` defaults to 3.
+// `--only hearsay,redis` selects columns: hearsay (default options), redis (`MSET`), redis-set (pipelined `SET`) and encrypted.
+// `--runs` defaults to 3.
 import { machine } from '../../scripts/build/tools.mjs'
 import { prepare } from '../peers/build.mjs'
 import { table } from '../report.mjs'
@@ -9,7 +10,8 @@ import { calls, hearsay, redis } from './systems.mjs'
 
 const SYSTEMS = {
   hearsay: (keys) => hearsay(keys, {}),
-  redis,
+  redis: (keys) => redis(keys, 'MSET'),
+  'redis-set': (keys) => redis(keys, 'SET'),
   encrypted: (keys) => hearsay(keys, { keys: [Buffer.alloc(32, 7).toString('base64')] }),
 }
 const ROWS = [
@@ -24,7 +26,7 @@ const ROWS = [
 const { options, positionals } = await setUp({ only: someOf(Object.keys(SYSTEMS)), runs: integer }, integer)
 const [keys = 300_000] = positionals
 const columns = [...new Set(['hearsay', ...(options.only ?? Object.keys(SYSTEMS))])]
-const { redis: why } = await prepare(columns.filter((name) => name === 'redis'))
+const { redis: why } = await prepare(columns.some((name) => name.startsWith('redis')) ? ['redis'] : [])
 if (why !== undefined) throw new Error(why)
 console.log(
   `${keys.toLocaleString('en')} keys with JSON values of 100 B. ${machine().text}, Redis ${serverVersion('redis') ?? 'not installed'}`,

@@ -65,7 +65,11 @@ export async function hearsay(keys, options) {
   return { ...written, copySeconds, loadSeconds, bytes }
 }
 
-export async function redis(keys) {
+/**
+ * @param {number} keys
+ * @param {'MSET' | 'SET'} command one `MSET` for each batch, or a pipeline with one `SET` for each key
+ */
+export async function redis(keys, command) {
   const Redis = need('ioredis')
   const start = async (directory) => {
     const server = await startServer('redis', directory)
@@ -88,9 +92,13 @@ export async function redis(keys) {
     let previous
     for (let first = 1; first <= keys; first += BATCH) {
       const pairs = []
-      for (let i = first; i < first + BATCH && i <= keys; i++) pairs.push(keyOf(i), JSON.stringify(VALUE))
+      const pipeline = command === 'SET' ? a.client.pipeline() : undefined
+      for (let i = first; i < first + BATCH && i <= keys; i++) {
+        if (pipeline) pipeline.set(keyOf(i), JSON.stringify(VALUE))
+        else pairs.push(keyOf(i), JSON.stringify(VALUE))
+      }
       // The client builds the next batch while the server applies this one.
-      const sent = a.client.mset(pairs)
+      const sent = pipeline ? pipeline.exec() : a.client.mset(pairs)
       await previous
       previous = sent
     }
