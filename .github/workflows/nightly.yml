@@ -248,6 +248,7 @@ jobs:
           - --members 4 --seeds 3 --kinds restart
           - --members 2 --joins 1 --faults 3 --kinds partition,kill
           - --faults 3 --kinds partition,restart --storage --recovery
+          - --faults 3 --kinds partition,redeploy --storage --recovery
           - --members 3 --joins 1 --kinds partition,restart --storage --recovery
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
