@@ -1,5 +1,6 @@
 import { stripVTControlCharacters } from 'node:util'
 import test from 'ava'
+import { statusCell } from '../../ts/cli/members.js'
 import { Cluster } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { child } from '../support/child.js'
@@ -89,4 +90,9 @@ onTerminal('watch members fits a short terminal and lists dead members first', a
   t.regex(lines[0] ?? '', /^NAME +ADDRESS/)
   t.regex(lines[1] ?? '', /^m9 .* dead /)
   t.is(lines[6], 'and 7 more')
+})
+
+test('a live member with an overdue heartbeat is not green', (t) => {
+  const tones = [null, 1, 15_000].map((phi) => statusCell({ liveness: 'alive', phi } as never)[1])
+  t.deepEqual(tones, ['good', 'good', 'warn'])
 })

@@ -259,3 +259,24 @@ test('a phone shows a long topic within its width, code in problems, and aligned
   const edges = `[...document.querySelectorAll('.bar')].map((bar) => bar.getBoundingClientRect().right)`
   t.is(new Set(await page.evaluate<number[]>(edges)).size, 1)
 })
+
+test('pod names are shown whole, and an isolated member shows no peer as alive', async (t) => {
+  const name = (i: number) => `checkout-service-api-7d9f8c6b54-${['x2k9p', 'x7mqz', 'zb4tw'][i]}`
+  await using own = await createTestCluster(3, (i) => ({ name: name(i), profile: 'lan', logger: {} }))
+  const [self] = own.clusters as [Cluster]
+  const page = await newPage(t)
+  await page.goto((await self.listen({ port: 0 })).url)
+  await page.getByText('All 3 live members see each other.').waitFor()
+  for (const width of [390, 1_400]) {
+    await page.setViewportSize({ width, height: 900 })
+    const clipped = `[...document.querySelectorAll('html, tbody th, td')].filter((one) => one.scrollWidth > one.clientWidth).map((one) => one.textContent)`
+    t.deepEqual(await page.evaluate(clipped), [])
+  }
+  own.isolate(0)
+  await page.locator('#problems', { hasText: 'no other member has answered' }).waitFor()
+  const green = `[...document.querySelectorAll('.members .alive, .cell.alive, #cluster.alive')].length`
+  t.is(await page.evaluate(green), 2, 'only its own row and its own cell')
+  if (pictures) await page.screenshot({ path: `${pictures}/isolated.png` })
+  own.heal()
+  await page.getByText('cluster: all 3 alive').waitFor()
+})

@@ -65,9 +65,14 @@ async function selectMembers(context: Context): Promise<Shown[]> {
   return members.filter(matches)
 }
 
-function statusCell({ liveness, replaced, blocked }: Shown): Cell {
+/** The default phi at which a heartbeat is overdue. */
+const PHI_OVERDUE = 8
+
+/** A member's status and its colour. An overdue member is not green, though an isolated member lists it as alive. */
+export function statusCell({ liveness, replaced, blocked, phi }: Shown): Cell {
   if (replaced) return ['dead (replaced)', 'soft']
-  return blocked ? [`${liveness} (blocked)`, 'warn'] : [liveness, LIVENESS_TONES[liveness]]
+  if (blocked) return [`${liveness} (blocked)`, 'warn']
+  return [liveness, liveness === 'alive' && (phi ?? 0) >= PHI_OVERDUE ? 'warn' : LIVENESS_TONES[liveness]]
 }
 
 function renderMemberTable(members: readonly Shown[], { args, colour }: Context): string {
