@@ -1,4 +1,4 @@
-import { closeSync, openSync, readFileSync, readSync } from 'node:fs'
+import { closeSync, openSync, readdirSync, readFileSync, readSync } from 'node:fs'
 // Import the whole module, because webpack replaces a `createRequire` that is imported by name.
 import Module from 'node:module'
 import { dirname, join } from 'node:path'
@@ -52,12 +52,19 @@ function loadAddon(): typeof Binding {
     addon = loadMusl(require, libc) ?? (require('../native/hearsay.cjs') as typeof Binding)
   } catch (cause) {
     if (cause instanceof HearsayError) throw cause
-    throw new HearsayError('ERR_HEARSAY_ADDON', explainLoadFailure(currentPlatform(libc), cause), { cause })
+    const text = explainLoadFailure(currentPlatform(libc), cause, attempt(builtPlatforms))
+    throw new HearsayError('ERR_HEARSAY_ADDON', text, { cause })
   }
   const found = addon.nativeVersion()
   if (found === version()) return addon
   const text = `the native addon is version ${found}, hearsay is ${version()}; reinstall`
   throw new HearsayError('ERR_HEARSAY_ADDON', text)
+}
+
+/** The platform suffixes of the binaries inside the installed package. */
+function builtPlatforms(): string[] {
+  const files = readdirSync(join(dirname(findInstalledEntryFile()), '../native'))
+  return files.flatMap((file) => /^hearsay\.([\w-]+)\.node$/.exec(file)?.[1] ?? [])
 }
 
 /**

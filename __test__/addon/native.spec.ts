@@ -71,6 +71,7 @@ test('a load error names the platform, the package and the chain of causes', (t)
     explainLoadFailure(glibc, old),
     /hearsay-linux-x64-gnu is installed but does not load \(tried: .*GLIBC_2\.28/,
   )
+  t.regex(explainLoadFailure(glibc, old, ['linux-x64-gnu']), /built with a newer glibc; build it/)
   const disabled = new Error('Cannot load native addon because loading addons is disabled.')
   t.regex(explainLoadFailure(glibc, disabled), /with --permission add --allow-addons/)
   t.regex(
@@ -98,6 +99,19 @@ test('start() names the missing package if no binary is installed', async (t) =>
   t.regex(message, /the package @hearsay-gossip\/hearsay-\S+ is not installed/)
   t.true(message.includes(`${process.platform}-${process.arch}`))
   t.true(depth >= 2)
+})
+
+test('start() says that a package was built for another platform, and advises no reinstall', async (t) => {
+  const { folder, hearsay } = installed(t)
+  const other = process.platform === 'darwin' ? 'linux-x64-gnu' : 'darwin-arm64'
+  writeFileSync(join(hearsay, `native/hearsay.${other}.node`), '')
+  const { code, message } = await failure(folder)
+  t.is(code, 'ERR_HEARSAY_ADDON')
+  t.true(
+    message.includes(`built only for ${other}; build it for ${process.platform}-${process.arch}`),
+    message,
+  )
+  t.notRegex(message, /reinstall/)
 })
 
 test('start() distinguishes a binary that fails to load from a missing one', async (t) => {

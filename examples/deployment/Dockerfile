@@ -2,10 +2,13 @@ FROM node:22-slim
 WORKDIR /app
 # An application of yours has a package.json and a lock file here, and `npm ci`.
 # <install>
-# hearsay is not on npm yet: put the packed file here, as the README says.
+# hearsay is not on npm yet: put the packed file here. It needs a binary for this image, which a build on
+# macOS or Windows lacks: see docs/production/toolchains.md#building-for-a-container.
 COPY hearsay-0.1.0.tgz ./
 RUN npm install --no-audit --no-fund express@5 ./hearsay-0.1.0.tgz
 # </install>
+# Fails the build, rather than the deployment, if the binary does not load in this image.
+RUN node -e "new (require('hearsay').MerkleTree)()"
 COPY server.mjs ./
 # The user `node`, as a number, so that Kubernetes can verify `runAsNonRoot`.
 USER 1000:1000

@@ -7,6 +7,7 @@
 import { copyFileSync, existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { buildDevAddon } from './dev-addon.mjs'
+import { withHeartbeat } from './heartbeat.mjs'
 import { fingerprint, isFresh, isMain, markFresh, ROOT, run, temporary, tools } from './tools.mjs'
 
 const say = (text) => process.stderr.write(`hearsay: ${text}\n`)
@@ -30,7 +31,7 @@ async function step(name, text, print, isThere, work, check) {
   say(text)
   const began = performance.now()
   for (const line of work) {
-    const { code } = await run(line, { toStderr: true })
+    const { code } = await withHeartbeat(text, run(line, { toStderr: true }))
     if (code !== 0) throw new Error(`${line.slice(0, 3).join(' ')} failed with code ${code}`)
   }
   // Computed again, because the build of the addon writes the loader and its types, which belong to the fingerprint.
@@ -101,9 +102,10 @@ export async function setup({ installs = true } = {}) {
  */
 export async function setupDev(buildJavaScript = () => install().then(compile)) {
   await checkCompilers()
-  say('building the unoptimised addon (takes a minute or two the first time)')
+  const text = 'building the unoptimised addon (about 4 CPU minutes at 2 GHz the first time)'
+  say(text)
   const began = performance.now()
-  const addon = buildDevAddon().then((env) => {
+  const addon = withHeartbeat(text, buildDevAddon()).then((env) => {
     finished('unoptimised addon', began)
     return env
   })
@@ -138,7 +140,7 @@ const napiBuild = (into, ...flags) => [
 async function buildBindings() {
   await install()
   const into = temporary('bindings')
-  const { code } = await run(napiBuild(into), { toStderr: true })
+  const { code } = await withHeartbeat('building the bindings', run(napiBuild(into), { toStderr: true }))
   if (code !== 0) throw new Error(`napi build failed with code ${code}`)
   for (const name of BINDINGS) copyFileSync(join(into, name), join(ROOT, 'native', name))
 }
@@ -154,7 +156,7 @@ async function buildAddon() {
   }
   await step(
     'addon',
-    'building the optimised addon (takes a few minutes the first time)',
+    'building the optimised addon (10 to 13 CPU minutes at 2 GHz the first time)',
     print,
     binaries(ROOT).length > 0 && generated.every((file) => existsSync(join(ROOT, file))),
     [napiBuild('native', '--profile', 'addon')],

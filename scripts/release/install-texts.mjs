@@ -15,23 +15,24 @@ const BUILD = shellBlock(
 /** For each file the texts for the time before and after the first release. */
 const TEXTS = {
   'README.md': {
-    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes some minutes. Run these commands in a clone of this repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
+    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes [10 to 13 CPU minutes](docs/production/toolchains.md#build-times). Run these commands in a clone of this repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
 
 ${BUILD}
 
-\`npm install --allow-git=root git+URL\` with the URL of this repository does the same [in one step](docs/production/toolchains.md#installing-from-git). You need ${NEEDS}.`,
+\`npm install --allow-git=root git+URL\` with the URL of this repository does the same [in one step](docs/production/toolchains.md#installing-from-git). The package runs only on the platform that built it, unless you [add a Linux binary](docs/production/toolchains.md#building-for-a-container). You need ${NEEDS}.`,
     after: `${shellBlock('npm install hearsay')}
 
 You need ${NEEDS}. The package includes a prebuilt binary and runs no install script.`,
   },
   'docs/start/getting-started.md': {
-    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes some minutes. Run these commands in a clone of its repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
+    before: `hearsay is not on npm yet. Until then, build the package yourself, which needs Rust 1.90 and a C compiler and takes [10 to 13 CPU minutes](../production/toolchains.md#build-times). Run these commands in a clone of its repository. The last one assumes that the clone is named \`hearsay\`, and that your project \`my-app\` is beside it:
 
 ${BUILD}`,
     after: shellBlock('npm install hearsay'),
   },
   'examples/deployment/Dockerfile': {
-    before: `# hearsay is not on npm yet: put the packed file here, as the README says.
+    before: `# hearsay is not on npm yet: put the packed file here. It needs a binary for this image, which a build on
+# macOS or Windows lacks: see docs/production/toolchains.md#building-for-a-container.
 COPY hearsay-0.1.0.tgz ./
 RUN npm install --no-audit --no-fund express@5 ./hearsay-0.1.0.tgz`,
     after: 'RUN npm install --no-audit --no-fund express@5 hearsay',

@@ -84,8 +84,15 @@ export function causeMessages(error: unknown): string[] {
   return found.reverse()
 }
 
-/** Explains why the addon could not be loaded, and how to fix that. */
-export function explainLoadFailure(platform: Platform, error: unknown): string {
+/**
+ * Explains why the addon could not be loaded, and how to fix that. `builtFor` has the platform suffixes of the
+ * binaries inside the package, which only a build from source has.
+ */
+export function explainLoadFailure(
+  platform: Platform,
+  error: unknown,
+  builtFor: readonly string[] = [],
+): string {
   const suffix = packageSuffixOf(platform)
   const why = causeMessages(error)
   const begin = `the native addon cannot be loaded on ${platformName(platform)}: `
@@ -97,6 +104,13 @@ export function explainLoadFailure(platform: Platform, error: unknown): string {
     return `${begin}Node.js forbids addons; with --permission add --allow-addons, which also lets hearsay use sockets and files without --allow-net or --allow-fs-write${tried}`
   }
   const missing = why.every((line) => line.startsWith('Cannot find module'))
+  const rebuild = 'as docs/production/toolchains.md#building-for-a-container in the hearsay package shows'
+  if (builtFor.includes(suffix) && why.some((line) => /GLIBC_[\d.]+' not found/.test(line))) {
+    return `${begin}this copy of hearsay was built with a newer glibc; build it for this system, ${rebuild}${tried}`
+  }
+  if (missing && builtFor.length > 0 && !builtFor.includes(suffix)) {
+    return `${begin}this copy of hearsay was built only for ${builtFor.join(', ')}; build it for ${suffix}, ${rebuild}${tried}`
+  }
   return missing
     ? `${begin}the package ${packageOf(suffix)} is not installed; reinstall without --omit=optional, and delete the lock file first if it was written on another platform; in a clone, run "npm run setup"${tried}`
     : `${begin}the binary ${packageOf(suffix)} is installed but does not load${tried}`
