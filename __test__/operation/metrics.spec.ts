@@ -264,6 +264,12 @@ test('the dashboard names cluster.state, whose label is empty, in each query by 
   for (const expr of queries) t.regex(expr, /^label_replace\(.*, "space", "cluster\.state", "space", ""\)$/)
 })
 
+test('every alert links to a section of the manual', (t) => {
+  const [, ...alerts] = readFileSync(new URL('prometheus/hearsay.rules.yml', docs), 'utf8').split('- alert: ')
+  for (const alert of alerts)
+    t.regex(alert, /^ {10}runbook_url: https:\/\/hearsay-gossip\.github\.io\/hearsay\/\S+\.html#\S+$/m)
+})
+
 test('alert rules and dashboard name only metrics and labels that exist', async (t) => {
   await using tc = await createTestCluster(1)
   tc.clusters[0]?.lead('task', () => {})
@@ -300,6 +306,7 @@ needing('promtool')(
       exp_annotations: {
         summary: `Members of ${cluster} disagree on who is alive`,
         description: 'The smallest view is missing 2 members, which indicates a network partition.',
+        runbook_url: 'https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#split-brain',
       },
     })
     const unit = {
@@ -344,6 +351,7 @@ needing('promtool')(
                     summary: 'The leader of bill on a fails repeatedly',
                     description:
                       'Its work is not being done. To see the last error, run: hearsay health --http a',
+                    runbook_url: 'https://hearsay-gossip.github.io/hearsay/production/health.html#problems',
                   },
                 },
               ],

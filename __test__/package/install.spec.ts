@@ -114,6 +114,8 @@ test.serial('npm installs a working library from a git URL', async (t) => {
   const app = application('from-git')
   const ended = await run('npm', ['install', ...QUIET, ...FROM_GIT], app, BUILT)
   t.is(ended.code, 0, ended.stderr)
+  const docs = readdirSync(join(app, 'node_modules/hearsay/docs'))
+  t.deepEqual([docs.includes('production'), docs.includes('.vitepress')], [true, false])
   t.deepEqual(await example(app), SAYS)
 })
 

@@ -1,8 +1,8 @@
 import { execFile } from 'node:child_process'
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
@@ -61,8 +61,17 @@ test('what is published has no script; no dependency, and no optional dependency
 test('what is packed is small and has no sources, tests or stray binaries', (t) => {
   const [library, binary] = packed.tarballs
   const wanted =
-    /^(package\.json|README\.md|CHANGELOG\.md|LICENSE-(MIT|APACHE)|native\/hearsay\.d?\.?cts|native\/hearsay\.cjs|dist\/[\w/-]+\.((bundle\.)?js|cjs|d\.c?ts|html))$/
-  for (const file of library?.files ?? []) t.regex(file, wanted)
+    /^(package\.json|LICENSE-(MIT|APACHE)|native\/hearsay\.d?\.?cts|native\/hearsay\.cjs|dist\/[\w/-]+\.((bundle\.)?js|cjs|d\.c?ts|html))$/
+  const manual =
+    library?.files.filter((file) =>
+      /^((examples\/)?[A-Z]+\.md|docs\/\w[\w./-]+\.(md|svg|png|json|yml))$/.test(file),
+    ) ?? []
+  for (const file of library?.files ?? []) if (!manual.includes(file)) t.regex(file, wanted)
+  const manualBytes = manual.reduce(
+    (sum, file) => sum + statSync(join(packed.app, 'node_modules/hearsay', file)).size,
+    0,
+  )
+  t.true(manualBytes < 1_600_000, `${manualBytes} bytes of manual`)
   for (const file of library?.files.filter((name) => /\.c?js$/.test(name)) ?? []) {
     const text = readFileSync(join(packed.app, 'node_modules/hearsay', file), 'utf8')
     t.false(text.includes('sourceMappingURL'), `${file} names a map that is not there`)
@@ -72,7 +81,21 @@ test('what is packed is small and has no sources, tests or stray binaries', (t) 
   t.log(packed.tarballs.map(({ name, unpackedSize }) => `${name} ${unpackedSize} B`).join(', '))
   // The release checks the size of the binary (`scripts/release/main.mjs pack`).
   // Written for readers, as stack traces point there; packed it has a quarter of this.
-  t.true((library?.unpackedSize ?? 0) < 2_200_000, `${library?.unpackedSize} bytes of library`)
+  t.true((library?.unpackedSize ?? 0) - manualBytes < 2_200_000, `${library?.unpackedSize} bytes of library`)
+})
+
+test('every page that the installed types, messages and pages name is installed too', (t) => {
+  const installed = join(packed.app, 'node_modules/hearsay')
+  const targets = (packed.tarballs[0]?.files ?? []).flatMap((file) => {
+    const text = readFileSync(join(installed, file), 'utf8')
+    if (!file.endsWith('.md')) return text.match(/(?<![\w/])(docs\/[\w./-]+|[A-Z]+)\.md\b/g) ?? []
+    return (text.match(/(?<=\]\()(?!\w+:)[^)#\s]+/g) ?? []).map((link) => join(dirname(file), link))
+  })
+  t.true(targets.includes('SECURITY.md') && targets.length > 50)
+  t.deepEqual(
+    targets.filter((target) => !existsSync(join(installed, target))),
+    [],
+  )
 })
 
 test('stack traces of the library point to lines that people can read', (t) => {

@@ -34,7 +34,7 @@ function copy(name: string): string {
   const into = join(folder, name)
   const parts = ['scripts', 'crates', 'native', 'examples/deployment', 'docs/start/getting-started.md']
   const files = ['package.json', 'package-lock.json', 'Cargo.toml', 'Cargo.lock', 'CHANGELOG.md', 'README.md']
-  for (const part of [...parts, ...files])
+  for (const part of [...parts, ...files, 'docs/.vitepress/pages.mjs'])
     cpSync(join(root, part), join(into, part), {
       recursive: true,
       filter: (path) => !/\.node$|target$/.test(path),

@@ -18,6 +18,7 @@ groups:
         annotations:
           summary: Members of {{ or $labels.cluster $labels.job }} disagree on who is alive
           description: The smallest view is missing {{ $value }} members, which indicates a network partition.
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#split-brain
       - alert: HearsayUnhealthy
         expr: hearsay_healthy == 0
         for: 2m
@@ -26,6 +27,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not healthy"
           description: "To see why, run: hearsay health --http {{ $labels.instance }}"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
       - alert: HearsayNoQuorum
         expr: >-
           max by (job, namespace, cluster, code) (
@@ -37,6 +39,7 @@ groups:
         annotations:
           summary: Members of {{ or $labels.cluster $labels.job }} have no quorum, so their locks and updates fail
           description: "Restore the network or the seeds first. For the missing voters and the next step, run: hearsay health"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#no-lock-is-granted
       - alert: HearsayUpdatesWaiting
         expr: >-
           max by (job, namespace, cluster, code) (
@@ -48,6 +51,7 @@ groups:
         annotations:
           summary: Atomic updates in {{ or $labels.cluster $labels.job }} wait for data that no live member has
           description: "Start the missing members with their storage. For details, run: hearsay health"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#updates-wait-after-a-restart
       - alert: HearsaySplitBrain
         expr: >-
           max by (job, namespace, cluster, code) (
@@ -58,6 +62,7 @@ groups:
         annotations:
           summary: A lock in {{ or $labels.cluster $labels.job }} may have had two holders
           description: "Check the data that locks and updates protect. Members report {{ $labels.code }} for only ten minutes."
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/quorum.html#split-brain
       - alert: HearsayProblem
         # Covers every code that the three alerts above do not.
         expr: >-
@@ -70,12 +75,14 @@ groups:
         annotations:
           summary: Members of {{ or $labels.cluster $labels.job }} report {{ $labels.code }}
           description: "For the cause and the remedy, run: hearsay health"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
       - alert: HearsayMembersDied
         expr: increase(hearsay_deaths_total[10m]) > 0
         labels:
           severity: info
         annotations:
           summary: "{{ $labels.instance }} has seen members die"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
       - alert: HearsayFlapping
         expr: increase(hearsay_revivals_total[30m]) > 3
         labels:
@@ -83,6 +90,7 @@ groups:
         annotations:
           summary: Members of {{ $labels.instance }} die and come back
           description: Likely causes are overloaded machines, packet loss, or a connection that is blocked in one direction.
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#running-members-are-declared-dead
       - alert: HearsayLeaderFails
         expr: increase(hearsay_failures_total{kind="leader"}[10m]) > 3
         labels:
@@ -90,6 +98,7 @@ groups:
         annotations:
           summary: The leader of {{ $labels.name }} on {{ $labels.instance }} fails repeatedly
           description: "Its work is not being done. To see the last error, run: hearsay health --http {{ $labels.instance }}"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
       - alert: HearsayNoLeader
         # Work that returns is elected again after a second, so one scrape without a leader is normal.
         expr: sum by (job, namespace, cluster, task) (max_over_time(hearsay_leader{task!=""}[2m])) == 0
@@ -99,6 +108,7 @@ groups:
         annotations:
           summary: No member of {{ or $labels.cluster $labels.job }} leads {{ $labels.task }}
           description: The candidates have no quorum, none matches the filter, or the work exits immediately.
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#no-lock-is-granted
       - alert: HearsayLocksLost
         expr: increase(hearsay_locks_lost_total[10m]) > 0
         labels:
@@ -106,6 +116,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lost a lock that it held"
           description: The process was paused, blocked or partitioned for longer than its lease. Search its log for "lock lost".
+          runbook_url: https://hearsay-gossip.github.io/hearsay/guides/locks.html#pitfalls
       - alert: HearsayLockWaitsSlow
         expr: >-
           histogram_quantile(0.9, sum by (job, namespace, cluster, le) (rate(hearsay_lock_wait_seconds_bucket[5m]))) > 5
@@ -115,6 +126,7 @@ groups:
         annotations:
           summary: One in ten calls of lock in {{ or $labels.cluster $labels.job }} waits for over 5 s
           description: A lock is contended or held for long, or voters are missing.
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/on-call.html#locks
       - alert: HearsayRequestsSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, namespace, cluster, topic, le) (rate(hearsay_request_duration_seconds_bucket[5m]))) > 2.5
@@ -123,6 +135,7 @@ groups:
           severity: warning
         annotations:
           summary: The p99 latency of requests for {{ $labels.topic }} is over 2.5 s, half of the default timeout
+          runbook_url: https://hearsay-gossip.github.io/hearsay/guides/rpc.html#load-balancing
       - alert: HearsayResponderFails
         expr: increase(hearsay_failures_total{kind="responder"}[10m]) > 60
         labels:
@@ -130,6 +143,7 @@ groups:
         annotations:
           summary: The responder of {{ $labels.name }} on {{ $labels.instance }} fails repeatedly
           description: "Callers get an error. To see the last one, run: hearsay health --http {{ $labels.instance }}"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/guides/rpc.html#handle-errors
       - alert: HearsayWrongKey
         expr: rate(hearsay_dropped_total{cause="unauthentic"}[5m]) > 0
         for: 10m
@@ -138,6 +152,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} receives packets that none of its keys can decrypt"
           description: "The sender missed a key rotation, or is not a member. Run: hearsay keys list --http {{ $labels.instance }}"
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#packets-are-dropped
       - alert: HearsayClockOff
         expr: abs(hearsay_clock_offset_seconds) > 1
         for: 5m
@@ -146,6 +161,7 @@ groups:
         annotations:
           summary: The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off
           description: Conflicting writes are resolved by timestamp, so clock skew can let an older write win.
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
       - alert: HearsayBacklog
         expr: hearsay_backlog_age_seconds > 5
         for: 5m
@@ -154,12 +170,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} writes faster than its bandwidth limit allows"
           description: Raise bandwidth.bytesPerSecondMax, or write less.
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#writes-are-missing-or-late
       - alert: HearsayStoreFull
         expr: hearsay_store_full == 1
         labels:
           severity: critical
         annotations:
           summary: The shared state of {{ $labels.instance }} is full and rejects new keys
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/troubleshooting.html#the-state-is-full
       - alert: HearsayEventLoopBlocked
         expr: rate(hearsay_js_blocked_seconds_total[5m]) > 0.2
         for: 10m
@@ -167,3 +185,4 @@ groups:
           severity: warning
         annotations:
           summary: The event loop of {{ $labels.instance }} is blocked a fifth of the time
+          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems

@@ -4,11 +4,12 @@ import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync
 import { join } from 'node:path'
 import { must, ROOT, tools } from '../build/tools.mjs'
 import { packageOf } from './binaries/targets.mjs'
+import { stageManual } from './manual.mjs'
 
 const LICENCES = ['LICENSE-MIT', 'LICENSE-APACHE']
 /** The licences of what is compiled into a binary. */
 const COMPILED_IN = 'LICENSE-THIRD-PARTY'
-const FILES = ['package.json', 'README.md', 'CHANGELOG.md', 'dist', ...LICENCES]
+const FILES = ['package.json', 'dist', ...LICENCES]
 const LOADER = ['hearsay.cjs', 'hearsay.d.cts']
 
 const read = (folder) => JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
@@ -33,6 +34,7 @@ export async function stage(folder, binaries = join(ROOT, 'native')) {
   mkdirSync(join(root, 'native'), { recursive: true })
   for (const name of FILES) cpSync(join(ROOT, name), join(root, name), { recursive: true })
   for (const name of LOADER) cpSync(join(ROOT, 'native', name), join(root, 'native', name))
+  stageManual(root)
   await must([...tools.napi, 'create-npm-dirs'], { cwd: root })
   const manifest = read(root)
   const platforms = readdirSync(join(root, 'npm')).map((suffix) => {
@@ -58,6 +60,7 @@ export async function stage(folder, binaries = join(ROOT, 'native')) {
 export function stageWithBinary(folder) {
   for (const name of [...FILES, COMPILED_IN, 'native'])
     cpSync(join(ROOT, name), join(folder, name), { recursive: true })
+  stageManual(folder)
   const manifest = read(folder)
   write(folder, { ...published(manifest), files: manifest.files })
 }
