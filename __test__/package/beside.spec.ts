@@ -19,20 +19,22 @@ test.after.always(() => rmSync(directory, { recursive: true, force: true }))
  * projects conflict with the peers of better-auth, of the latest NestJS and of graphql-subscriptions.
  */
 const PROJECTS = {
-  'Vitest 3': { vitest: '3.2.4', '@types/node': '20.19.43' },
-  'NestJS 10': { '@nestjs/testing': '10.4.22' },
-  'GraphQL 14': { 'express-graphql': '0.9.0' },
+  'Vitest 3': { locked: ['vitest@3.2.4', '@types/node@20.19.43'], added: [] },
+  'NestJS 10': { locked: [], added: ['@nestjs/testing@10.4.22'] },
+  'GraphQL 14': { locked: [], added: ['express-graphql@0.9.0'] },
 }
 
-for (const [name, packages] of Object.entries(PROJECTS)) {
+for (const [name, { locked, added }] of Object.entries(PROJECTS)) {
   test(`npm resolves it beside ${name} from the registry`, async (t) => {
     t.timeout(600_000)
     const cwd = join(directory, name)
     mkdirSync(cwd)
-    const dependencies = { ...packages, hearsay: `file:../hearsay-${manifest.version}.tgz` }
-    writeFileSync(join(cwd, 'package.json'), JSON.stringify({ private: true, dependencies }))
+    writeFileSync(join(cwd, 'package.json'), '{"private":true}')
     const flags = ['--package-lock-only', '--prefer-offline', '--no-legacy-peer-deps', '--no-audit']
-    const { code, output } = await run([...tools.npm, 'install', ...flags], { cwd, quiet: true })
+    const install = [...tools.npm, 'install', ...flags]
+    if (locked.length > 0) await must([...install, '--save-dev', ...locked], { cwd })
+    const tarball = `../hearsay-${manifest.version}.tgz`
+    const { code, output } = await run([...install, ...added, tarball], { cwd, quiet: true })
     t.is(code, 0, output)
     t.notRegex(output, /ERESOLVE/)
     const lock = JSON.parse(readFileSync(join(cwd, 'package-lock.json'), 'utf8'))
