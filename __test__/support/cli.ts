@@ -4,7 +4,6 @@ import { fileURLToPath } from 'node:url'
 const root = fileURLToPath(new URL('../..', import.meta.url))
 /** The script of the command line. */
 export const main: string = `${root}dist/cli.cjs`
-const PRELOAD = `--require=${root}scripts/test/unoptimised-wasm.cjs`
 
 /** How a command ended. */
 export interface Told {
@@ -28,7 +27,7 @@ export function start(
   input: string | Uint8Array = '',
 ): Running {
   const { HEARSAY_HTTP: _, HEARSAY_TOKEN: __, HEARSAY_READ_TOKEN: ___, ...rest } = process.env
-  const child = spawn(process.execPath, [PRELOAD, main, ...args], { cwd: root, env: { ...rest, ...env } })
+  const child = spawn(process.execPath, [main, ...args], { cwd: root, env: { ...rest, ...env } })
   const told: Told = { code: null, stdout: '', stderr: '' }
   const waiting = new Set<() => void>()
   child.stdin.on('error', () => {})

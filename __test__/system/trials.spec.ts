@@ -99,8 +99,7 @@ sandboxed(
     t.timeout(1_800_000)
     const root = mkdtempSync(join(tmpdir(), 'hearsay-whole-'))
     t.teardown(() => rmSync(root, { recursive: true }))
-    // These processes exit before optimised code or parallel garbage collection pays off.
-    const programs = { current: await install(root), nodeArguments: ['--no-opt', '--single-threaded-gc'] }
+    const programs = { current: await install(root) }
     // Three members, and faults that outlast a lease.
     const [seed, kinds] = [327_198, ['rolling', 'crash', 'all', 'pause', 'partition']]
     const plan = drawPlan(seed, { kinds, traits: ['web'], episodes: kinds.length })

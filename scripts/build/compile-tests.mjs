@@ -5,7 +5,6 @@ import { readdirSync, readFileSync, rmSync } from 'node:fs'
 import { dirname, join, relative, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
-import { AVA_PACKAGES } from '../test/ava-packages.cjs'
 import { COMPILED } from './tiers.mjs'
 import { ROOT } from './tools.mjs'
 
@@ -83,6 +82,4 @@ export async function compileTests() {
     plugins: [relocate(modules)],
     logLevel: 'error',
   })
-  for (const { source, bundle } of AVA_PACKAGES)
-    await build({ entryPoints: [source], outfile: bundle, bundle: true, platform: 'node', logLevel: 'error' })
 }

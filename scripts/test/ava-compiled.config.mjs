@@ -1,6 +1,5 @@
 // @ts-check
 // The ava configuration of the tiers. It compiles the sources once, because the TypeScript loader would do that again for each test file.
-import { join } from 'node:path'
 import config from '../../ava.config.mjs'
 import { compileTests } from '../build/compile-tests.mjs'
 import { compiledPath } from '../build/tiers.mjs'
@@ -13,5 +12,5 @@ export default {
   ...recordingConfig(),
   files: config.files.map(compiledPath),
   extensions: ['js'],
-  nodeArguments: [`--require=${join(import.meta.dirname, 'worker-preload.cjs')}`],
+  nodeArguments: [],
 }

@@ -1,9 +1,7 @@
 // @ts-check
 // Turns ava's events into records, which a tier reads for its progress and summary. ava's TAP reporter crashes on a timeout, and
 // does not name the tests of a crashed file.
-import { appendFileSync, existsSync, readFileSync } from 'node:fs'
-import { SourceMap } from 'node:module'
-import { fileURLToPath } from 'node:url'
+import { appendFileSync } from 'node:fs'
 import { stripVTControlCharacters } from 'node:util'
 
 /** @import { Results, Time } from './report.mjs' */
@@ -44,27 +42,13 @@ const TIMER_MAX_MS = 2 ** 31 - 1
 /** @type {(path: string) => string} */
 const sourceOf = (path) => path.replaceAll('\\', '/').replace(/^.*\/(__test__\/.*)\.[jt]s$/, '$1.ts')
 
-/**
- * Replaces a stack frame's position in a compiled file by that in its source.
- *
- * @type {(frame: string) => string}
- */
-const mapFrame = (frame) =>
-  frame.replace(/(file:\S+):(\d+):(\d+)/, (position, url, line, column) => {
-    const map = new URL(`${url}.map`)
-    if (!existsSync(map)) return position
-    const entry = new SourceMap(JSON.parse(readFileSync(map, 'utf8'))).findEntry(line - 1, column - 1)
-    if (!('originalSource' in entry)) return position
-    return `${fileURLToPath(new URL(entry.originalSource, url))}:${entry.originalLine + 1}`
-  })
-
 /** @type {(error?: AvaError) => string} */
 function describe({ message, stack = '', formattedError, formattedDetails = [] } = {}) {
   const frames = (stack.match(/^ +at .*/gm) ?? []).filter(
     (frame) => !/node_modules|node:|\(index /.test(frame),
   )
   const details = formattedDetails.flatMap(({ label, formatted }) => [label, formatted])
-  const lines = [message, formattedError, ...details, ...frames.slice(0, 5).map(mapFrame)]
+  const lines = [message, formattedError, ...details, ...frames.slice(0, 5)]
   return stripVTControlCharacters(lines.filter(Boolean).join('\n'))
 }
 

@@ -89,7 +89,6 @@ export class Fleet {
       const line = [
         ...this.#machines.launcher(slot),
         process.execPath,
-        ...(this.#programs.nodeArguments ?? []),
         program,
         JSON.stringify(this.topology),
       ]

@@ -24,7 +24,6 @@ export interface Programs {
   current: string
   /** The application with the previous release, for the older members of a plan. */
   previous?: string | undefined
-  nodeArguments?: string[]
 }
 
 export interface Job {
