@@ -1,6 +1,6 @@
 // Which crates and files each tier of the tests includes.
 
-/** The protocol's slow unit tests need optimisation. Its others run in the same build, which saves compiling them all twice. */
+/** The crates whose tests run with optimisation. Of these, the quick tier runs only the tests of the gossip algorithms. */
 const OPTIMISED = ['hearsay-proto', 'hearsay-sim', 'hearsay-fuzz', 'hearsay-explore']
 
 /**

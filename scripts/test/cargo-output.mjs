@@ -10,6 +10,17 @@
 export const slowTests = (listing) => [...new Set(listing.match(/^(?:\w+::)*slow_\w*(?=: test\r?$)/gm))]
 
 /**
+ * The tests of phi, Merkle trees, the ring, failure detection, rumors and anti-entropy, except `slow_*`.
+ *
+ * @param {string} listing the output of `cargo test -- --list`
+ * @returns {string[]} their full names
+ */
+export const gossipTests = (listing) =>
+  listing.match(
+    /^(algorithms|membership::detector|replication::(rumors|sync))(::(?!slow_)\w+)+(?=: test\r?$)/gm,
+  ) ?? []
+
+/**
  * The run time of each test program. Cargo names the programs on stderr, and they report on stdout, in the same order.
  *
  * @param {string} output both streams

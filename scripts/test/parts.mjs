@@ -11,7 +11,7 @@ import {
 } from '../build/tiers.mjs'
 import { run, tools } from '../build/tools.mjs'
 import { avaResults } from './ava-results.mjs'
-import { cargoResults, slowTests } from './cargo-output.mjs'
+import { cargoResults, gossipTests, slowTests } from './cargo-output.mjs'
 
 const { cargo } = tools
 const git = ['git', '-c', 'safe.directory=*']
@@ -52,22 +52,22 @@ const cargoTest = (selection) => [
   ...selection,
 ]
 
-/** @type {(selection: string[]) => Promise<string[]>} */
-const slowIn = async (selection) =>
-  slowTests((await run([...cargoTest(selection), '--', '--list'], { quiet: true })).stdout)
+/** @type {(names: string[]) => string[]} */
+const skipping = (names) => names.flatMap((name) => ['--skip', name])
 
 /**
  * @param {string} summary
  * @param {string[]} selection the crates and their profile
- * @param {() => Promise<string[]>} [filter] returns the full names of the tests to run or to `--skip`; without it, all tests run
+ * @param {(listing: string) => string[]} [filter] picks the full names of the tests to run or to `--skip`; without it, all tests run
  * @returns {Part}
  */
 function cargoPart(summary, selection, filter) {
   const test = cargoTest(selection)
+  const list = async () => (await run([...test, '--', '--list'], { quiet: true })).stdout
   return {
     summary,
     line: test,
-    select: async () => (filter === undefined ? [] : ['--', '--exact', ...(await filter())]),
+    select: async () => (filter === undefined ? [] : ['--', '--exact', ...filter(await list())]),
     compile: [...test, '--no-run'],
     results: cargoResults,
   }
@@ -100,22 +100,27 @@ const QUICK = {
     line: [...tools.typecheck, '--build', 'tsconfig.test.json', 'scripts/test'],
   },
   ava: avaPart('every feature, with real sockets and the unoptimised addon', setupDev, QUICK_FILES),
-  cargo: cargoPart('Rust tests that need no optimisation, except slow_*', QUICK_CRATES, async () =>
-    (await slowIn(QUICK_CRATES)).flatMap((name) => ['--skip', name]),
+  cargo: cargoPart('Rust tests that need no optimisation, except slow_*', QUICK_CRATES, (listing) =>
+    skipping(slowTests(listing)),
+  ),
+  gossip: cargoPart(
+    'phi, Merkle trees, the ring, rumors and anti-entropy, except slow_*',
+    ['-p', 'hearsay-proto', '--lib'],
+    gossipTests,
   ),
 }
 
-/** @type {Part} */
-const SIM = {
-  ...cargoPart('the protocol crate, the simulator, the model checker and the fuzz targets', [
-    ...SIM_CRATES,
-    '--profile',
-    'checked',
-  ]),
+/** @type {(filter?: (listing: string) => string[]) => Part} */
+const simPart = (filter) => ({
+  ...cargoPart(
+    'the protocol crate, the simulator, the model checker and the fuzz targets',
+    [...SIM_CRATES, '--profile', 'checked'],
+    filter,
+  ),
   yields: true,
   // Much of a build uses one core. The other parts fill the rest.
   hasOwnLane: true,
-}
+})
 
 /** @type {Record<string, Part>} */
 const REST = {
@@ -159,10 +164,8 @@ const REST = {
     isBuild: true,
     line: [...cargo, 'clippy', '--workspace', '--all-targets', '--locked', '--', '-D', 'warnings'],
   },
-  slow: cargoPart("slow_* of the quick tier's crates, in its build", QUICK_CRATES, () =>
-    slowIn(QUICK_CRATES),
-  ),
-  sim: SIM,
+  slow: cargoPart("slow_* of the quick tier's crates, in its build", QUICK_CRATES, slowTests),
+  sim: simPart((listing) => skipping(gossipTests(listing))),
 }
 
 /**
@@ -175,6 +178,8 @@ export const TIERS = {
   full: { command: 'npm run test:full', stages: [QUICK, REST] },
   sim: {
     command: 'npm run test:sim',
-    stages: [{ ava: avaPart('the TypeScript protocols in virtual time', setupDev, SIM_FILES), cargo: SIM }],
+    stages: [
+      { ava: avaPart('the TypeScript protocols in virtual time', setupDev, SIM_FILES), cargo: simPart() },
+    ],
   },
 }
