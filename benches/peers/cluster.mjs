@@ -115,11 +115,11 @@ export class ClusterFleet extends Fleet {
     return latest(await this.all('full', { count: this.members, timeoutMs }))
   }
 
-  /** Lets some member call `call`, by default to write an update. Returns when that was. */
-  async update(key, call = 'update') {
+  /** Lets some member write an update. Returns when that was. */
+  async update(key) {
     const host = this.processes[Math.floor(Math.random() * this.processes.length)]
     const member = Math.floor(Math.random() * host.ports.length)
-    return (await host.call(call, { member, key })).at
+    return (await host.call('update', { member, key })).at
   }
 
   /** The resources that all processes together have used, and the bytes that they have sent, if those are counted. */

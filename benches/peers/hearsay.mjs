@@ -5,7 +5,6 @@ import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const UPDATE_BYTES = 100
-const TOPIC = 'updates'
 /** A string that starts with `text` and has this many bytes as JSON, the default codec. */
 const padded = (bytes, text = '') => text.padEnd(bytes - 2, ' ')
 const now = () => Number(process.hrtime.bigint()) / 1e6
@@ -148,17 +147,6 @@ const common = {
 
 /** The calls that only `npm run bench:cluster` needs. */
 const own = {
-  listen() {
-    for (const member of members) member.subscribe(TOPIC, (payload) => note(arrivals, payload.trim()))
-  },
-
-  /** As `update`, by a broadcast to those that listen. */
-  broadcast({ member, key }) {
-    const at = now()
-    members[member].broadcast(TOPIC, padded(UPDATE_BYTES, key))
-    return { at }
-  },
-
   /** What the members of this process have sent so far, and the resources that the process has used. */
   spent() {
     const { user, system } = process.cpuUsage()
@@ -177,7 +165,6 @@ const own = {
       syncRecords: sum(({ antiEntropy }) => antiEntropy.recordsSent),
       ids: sum(({ rumors }) => rumors.idsSent),
       hot: sum(({ rumors }) => rumors.hot),
-      kernelDrops: sum(({ dropped }) => dropped.kernel ?? 0),
     }
   },
 

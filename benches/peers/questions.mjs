@@ -31,12 +31,12 @@ async function idle(fleet, { idleMs }) {
   }
 }
 
-/** Lets some member send something again and again. Returns the times until 50, 99 and 100 % of the others had it, as medians over all that reached all. */
-export async function spread(fleet, count, call) {
+/** Lets some member write again and again. Returns the times until 50 and 100 % of the others had it, as medians over all that reached all. */
+async function spread(fleet, count) {
   const runs = []
   for (let i = 0; i < count; i++) {
     const key = `u${String(i).padStart(11, '0')}`
-    const at = await fleet.update(key, call)
+    const at = await fleet.update(key)
     const arrivals = await fleet.all('arrivals', { key, timeoutMs: UPDATE_MS })
     // The first time is that of the writer itself.
     const times = sorted(arrivals.flatMap((part) => part.times)).slice(1)
@@ -45,7 +45,7 @@ export async function spread(fleet, count, call) {
   }
   const whole = runs.filter((times) => times.length === fleet.members - 1)
   const at = (share) => median(whole.map((times) => quantile(times, share)))
-  return { t50Ms: at(0.5), t99Ms: at(0.99), t100Ms: at(1), lost: runs.length - whole.length }
+  return { t50Ms: at(0.5), t100Ms: at(1), lost: runs.length - whole.length }
 }
 
 async function update(fleet, { updates }) {

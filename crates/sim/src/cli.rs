@@ -140,13 +140,6 @@ pub enum Command {
     Traffic,
     /// What a shorter `patienceMs` costs, over --crashes and --hours
     Patience,
-    /// SWIM with Lifeguard in the same network
-    Baseline {
-        scenario: BaselineScenario,
-        /// No fallback ping over TCP
-        #[arg(long)]
-        no_tcp: bool,
-    },
     /// Table 1 of Demers et al. beside our results
     #[command(name = "demers-1")]
     Demers1,
@@ -182,12 +175,6 @@ pub enum LockHistories {
     Exits,
     /// Restarts of all seeds together, beside running members
     Seeds,
-}
-
-#[derive(Clone, Copy, ValueEnum)]
-pub enum BaselineScenario {
-    Crash,
-    Split,
 }
 
 #[derive(Args)]

@@ -12,14 +12,14 @@ use serde::Serialize;
 
 use crate::acceptance::patience;
 use crate::acceptance::{self, Scale, measure};
-use crate::cli::{BaselineScenario, Cli, Command, LockHistories, Options, UpdateOptions};
+use crate::cli::{Cli, Command, LockHistories, Options, UpdateOptions};
 use crate::histories::locks::{Kind, RunOptions};
 use crate::histories::messages::{self, Broken, spread};
 use crate::histories::swarm::{self, Case, system};
 use crate::histories::{Figures, Rule, Summary, play_without};
 use crate::histories::{deletes, merges};
 use crate::papers::{self, Effort};
-use crate::papers::{baseline, phi};
+use crate::papers::phi;
 use crate::scenarios::update::Updates;
 use crate::scenarios::{self, Settings};
 use crate::table::{Row, table};
@@ -264,12 +264,6 @@ fn run(command: Command, args: &Options) -> Result<bool, String> {
         }
         Command::Traffic => args.show_seeds(|settings| measure::traffic(settings, hours)),
         Command::Patience => args.show(&patience::rows(members, crashes, hours, seed)),
-        Command::Baseline { scenario: BaselineScenario::Crash, no_tcp } => {
-            args.show(&[baseline::crash(seed, members, args.loss, args.wan, !no_tcp, crashes, hours)])
-        }
-        Command::Baseline { scenario: BaselineScenario::Split, .. } => {
-            args.show(&[baseline::split(seed, members)])
-        }
         Command::Demers1 => paper(args, "demers-1")?,
         Command::Demers2 => paper(args, "demers-2")?,
         Command::Demers3 => paper(args, "demers-3")?,

@@ -238,7 +238,7 @@ pub fn traffic(settings: &Settings, member_hours: f64) -> Row {
 
 /// How often a member held something of another one that no other member held of it at the time. Each change
 /// has the other one, the member, and whether it holds that from now on.
-pub fn incidents(changes: impl Iterator<Item = (u32, u32, bool)>) -> usize {
+fn incidents(changes: impl Iterator<Item = (u32, u32, bool)>) -> usize {
     let mut holders: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     let mut count = 0;
     for (subject, member, holds) in changes {

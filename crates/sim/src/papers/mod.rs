@@ -1,6 +1,5 @@
 //! Repeats experiments from papers and from other libraries, and prints their tables beside our results.
 
-pub mod baseline;
 mod demers;
 mod epidemic;
 mod karp;
