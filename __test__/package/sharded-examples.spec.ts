@@ -3,10 +3,13 @@ import { execFile, spawn } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
+import type { Cluster } from '../../ts/index.js'
 import type { TestCluster } from '../../ts/testing.js'
+import { gate } from '../support/gate.js'
 import { freeAddress, freePort } from '../support/ports.mjs'
 import { unix } from '../support/signals.js'
 import { until } from '../support/until.js'
@@ -113,6 +116,24 @@ test.serial(
     t.is(await stores[2].get('unknown'), undefined)
   },
 )
+
+test('a drain of the store retries a transfer that fails after a long time', async (t) => {
+  const keys = keysUpTo(20)
+  const { clusters, stores, grow } = await startFilledStore(t, keys, 1, 2)
+  const [leaving] = clusters as [Cluster]
+  const request = leaving.request.bind(leaving)
+  const outage = gate()
+  leaving.request = () => outage.opened.then(() => Promise.reject(new Error('the transfer failed')))
+  await grow()
+  await until(() => leaving.members({ tags: { role: 'store' } }).length === 2)
+  const drained = stores[0].drain()
+  // Longer than the store's DRAIN_RETRY_FOR_MS.
+  await sleep(10_500)
+  leaving.request = request
+  outage.open()
+  t.is(await drained, 0)
+  t.is(stores[1].items().length, keys.length)
+})
 
 test.serial('a rule that rejects a move runs once, and an idle room releases its lock', async (t) => {
   const { startRooms, MoveRejected } = await load(copies, 'rooms/dist/rooms.js')

@@ -22,6 +22,8 @@ interface RepairSchema {
 const REPLICAS = 3
 const QUORUM = 2
 const REPAIR_INTERVAL_MS = 1_000
+const CONCURRENT_REPAIRS = 8
+/** A drain gives up after retrying for this long without progress. */
 const DRAIN_RETRY_FOR_MS = 10_000
 const SHARD_IDS = Array.from({ length: SHARDS }, (_, id) => id)
 const EMPTY = new Shard()
@@ -79,13 +81,14 @@ export async function startStore(cluster: Cluster<Schema>) {
   async function repair(peer: string): Promise<number[]> {
     const roots = await cluster.request(peer, 'roots', null)
     const common = [...shards].filter(([id]) => roots[id] !== null)
-    for (const [id, shard] of common) {
-      if (shard.tree.root() === roots[id]) continue
+    const differing = common.filter(([id, { tree }]) => tree.root() !== roots[id])
+    const repairShard = async ([id, shard]: [number, Shard]) => {
       const keys = await shard.tree.diffRemote((question) =>
         repairs.request(peer, 'compare', Buffer.concat([Uint8Array.of(id), question])),
       )
       for (const batch of shard.batches(keys)) await cluster.request(peer, 'write', batch)
     }
+    while (differing.length > 0) await Promise.all(differing.splice(0, CONCURRENT_REPAIRS).map(repairShard))
     return common.map(([id]) => id)
   }
 
@@ -150,10 +153,14 @@ export async function startStore(cluster: Cluster<Schema>) {
       isDraining = true
       rejectWrites()
       await cluster.updateTags({ ...cluster.self.tags, role: undefined })
-      const deadline = performance.now() + DRAIN_RETRY_FOR_MS
+      let deadline = Number.POSITIVE_INFINITY
+      let remaining: number | undefined
       while (shards.size > 0 && ring.size > 0 && performance.now() < deadline) {
         await sleep(100)
         await repairAll()
+        // Even a long first round is retried, because its receivers may have begun to drain too.
+        if (shards.size !== remaining) deadline = performance.now() + DRAIN_RETRY_FOR_MS
+        remaining = shards.size
       }
       return items().length
     },
