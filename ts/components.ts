@@ -245,7 +245,8 @@ export class Components {
     this.#host.running()
     const failed = (task: string, error: unknown) => this.#recordFailure('leader', { task }, error)
     const self = () => this.#cluster.self
-    const host = { locks: this.locks, leaders: this.namespaces.leaders, self, failed }
+    const leaving = internalsOf(this.#cluster).elections.signal
+    const host = { locks: this.locks, leaders: this.namespaces.leaders, leaving, self, failed }
     return outsideTrace(() => lead(host, space, name, work, options))
   }
 

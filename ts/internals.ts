@@ -55,6 +55,8 @@ export interface ClusterInternals {
   readonly handOvers: HandOver[]
   /** Callbacks that wait for scheduled jobs during a `shutdown`, for at most `timeoutMs`. They never reject. */
   readonly jobDrains: ((timeoutMs: number) => Promise<void>)[]
+  /** Aborting it withdraws this member from all leader elections. */
+  readonly elections: AbortController
   readonly writeBuffers: WriteBuffer[]
   readonly healthProbes: HealthProbe[]
   /** Counters that integrations add to `metrics().dropped`, by cause. */
@@ -128,6 +130,7 @@ export function internalsOf(cluster: object): ClusterInternals {
     caches: new Map(),
     handOvers: [],
     jobDrains: [],
+    elections: new AbortController(),
     writeBuffers: [],
     healthProbes: [],
     dropped: {},

@@ -1,3 +1,4 @@
+import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import type { Cluster } from '../../ts/index.js'
@@ -145,6 +146,43 @@ test('during a shutdown, a running job keeps its lock and can update the state, 
   t.false(await draining.shouldRun(runOf('other'), 0))
   t.true(await staying.shouldRun(runOf('other'), 0))
   t.true(b.state.get('synced'))
+})
+
+test('a leader steps down after the last request, while the shutdown still waits for a job', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.running as [Cluster, Cluster]
+  const [closing, request, checkpoint] = [gate(), gate(), gate()]
+  const steps: string[] = []
+  const election = a.lead('poller', async ({ signal }) => {
+    await once(signal, 'abort')
+    steps.push(signal.reason.code)
+    await checkpoint.opened
+    steps.push('checkpoint')
+  })
+  await until(() => election.leads)
+  a.lead('poller', () => steps.push('elected while leaving'))
+  b.lead('poller', ({ signal }) => {
+    steps.push('successor')
+    return once(signal, 'abort')
+  })
+  const coordinator = runCoordinator(a)
+  t.true(await coordinator.shouldRun(runOf('backup'), 0))
+  const close = (): Promise<void> => {
+    closing.open()
+    return request.opened
+  }
+  const done = a.shutdown({ server: { close }, delayMs: 0, timeoutMs })
+  await closing.opened
+  await a.state.update('by the request', () => true)
+  t.true(election.leads)
+  request.open()
+  await a.state.update('by the job', () => true)
+  t.false(election.leads)
+  checkpoint.open()
+  await until(() => steps.includes('successor'))
+  await coordinator.onComplete(runOf('backup'))
+  await done
+  t.deepEqual(steps, ['ERR_HEARSAY_LOCK_LOST', 'checkpoint', 'successor'])
 })
 
 test('a server whose leave waits for a leader claims no run', async (t) => {

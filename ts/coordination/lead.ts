@@ -48,6 +48,8 @@ export interface LeadHost {
   locks: Locks
   /** @internal Announces the leader to the other members. */
   leaders?: Pick<Leaders, 'announce'>
+  /** Aborted when a shutdown withdraws this member from all elections, while it can still use locks. */
+  leaving?: AbortSignal
   self(): Member
   /** Logs that the task threw or that the election failed. `lead` then retries. */
   failed(name: string, error: unknown): void
@@ -94,12 +96,14 @@ export function lead(
       ending.abort(why)
     }
     const stepDown = (): void => end(stopping.signal.reason, 'stopped')
+    const leave = (): void => end(leadershipLostError(name), 'leaving')
     const lose = (): void => end(held?.signal.reason, stepDownReason(held))
     const check = (): void => {
       if (!isEligible()) end(leadershipLostError(name), 'tags-changed')
     }
     const tagCheck = filter?.tags && setInterval(check, TAG_CHECK_INTERVAL_MS).unref()
     onAbort(stopping.signal, stepDown)
+    onAbort(host.leaving, leave)
     try {
       const wait = { timeoutMs: DELAY_MAX_MS, signal }
       const lock = await host.locks.acquire(`${LEAD_SPACE}${space}`, name, wait, true)
@@ -139,13 +143,14 @@ export function lead(
       withdraw?.()
       clearInterval(tagCheck)
       offAbort(stopping.signal, stepDown)
+      offAbort(host.leaving, leave)
       offAbort(held?.signal, lose)
       await held?.release()
     }
   }
 
   const run = async (): Promise<void> => {
-    while (!stopping.signal.aborted) {
+    while (!stopping.signal.aborted && !host.leaving?.aborted) {
       try {
         await term()
       } catch (error) {

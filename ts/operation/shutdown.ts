@@ -265,14 +265,15 @@ export function shutDown(
     const jobs = Promise.all(internals.jobDrains.map((drain) => drain(timeoutMs)))
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
-    const closing = Promise.all([
-      ...others.map((closable) => close(closable, timeoutMs, Promise.resolve())),
-      closeApplication && jobs.then(closeApplication),
-    ])
+    const othersClosed = others.map((closable) => close(closable, timeoutMs, Promise.resolve()))
+    const closing = Promise.all([...othersClosed, closeApplication && jobs.then(closeApplication)])
     const waitForWebSockets = (): Promise<unknown> =>
       Promise.race([closing, sleep(WEBSOCKET_CLOSE_TIMEOUT_MS, { ref: false })])
     const gracefulClose = closeApplication ? jobs.then(waitForWebSockets) : waitForWebSockets()
-    await Promise.all([jobs, closing, ...http.map((closable) => close(closable, timeoutMs, gracefulClose))])
+    await Promise.all([...othersClosed, ...http.map((closable) => close(closable, timeoutMs, gracefulClose))])
+    // A long job must not use up the time that leaders have to finish.
+    if (internals.jobDrains.length > 0) internals.elections.abort()
+    await Promise.all([jobs, closing])
     internals.shutdownDeadline = deadline
     await cluster.leave()
   }
