@@ -3,6 +3,7 @@
 use super::network::config;
 use super::{World, address, secs};
 use crate::shared::member::{HAS_LOCKS, Tags};
+use crate::shared::output::Event;
 use crate::{Config, Seed};
 
 /// The fourth seed never runs.
@@ -101,5 +102,17 @@ fn a_failed_lookup_is_a_fault_only_while_the_seed_is_live() {
     world.command(0, |g, now| g.refresh_seeds(now, seeds));
     assert!(!is_quiet(&world, 0));
     leave(&mut world, 2);
+    assert!(is_quiet(&world, 0));
+}
+
+#[test]
+fn a_seed_that_leaves_after_its_challenge_is_no_fault() {
+    let mut world = cluster(3);
+    world.hosts[0].gossip.join.seeds_mut().record_challenge(address(2));
+    leave(&mut world, 2);
+    world.forget_events();
+    join(&mut world, 0);
+    let is_failure = |event: &Event| matches!(event, Event::SeedFailed { seed, .. } if seed == "m2");
+    world.run_until(secs(10), |world| world.hosts[0].events.iter().any(is_failure));
     assert!(is_quiet(&world, 0));
 }

@@ -24,12 +24,11 @@ impl Seeds {
         self.have_peers_left
     }
 
-    /// Whether a seed has died, cannot reach this member, or is live although the lookup of its name fails.
+    /// Whether a seed has died, or is live although the lookup of its name fails.
     pub fn has_fault(&self, roster: &Roster) -> bool {
         // A failed lookup alone proves nothing: Docker's DNS can fail for the name of a stopped container.
         let mut unresolved = self.hosts.iter().filter(|host| !host.vacant && !host.former.is_empty());
         self.has_dead_member(roster)
-            || self.failure_reports.values().any(|report| report.is_running)
             || unresolved.any(|host| roster.live_profiles().any(|live| host.former.contains(&live.address)))
     }
 

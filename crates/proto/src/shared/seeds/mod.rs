@@ -72,8 +72,6 @@ struct FailureReport {
     report_at: Mono,
     /// Number of reports since the seed last responded.
     count: u32,
-    /// Whether the seed responded before its latest failure, but could not reach this member's address.
-    is_running: bool,
 }
 
 /// A seed as the user configured it, with its resolved addresses.
@@ -283,7 +281,6 @@ impl Seeds {
 
     fn report_failure(&mut self, now: Mono, name: &str, error: &str) -> Option<SeedFailure> {
         let backoff = self.failure_reports.entry(name.to_owned()).or_default();
-        backoff.is_running = error == UNREACHABLE;
         if now < backoff.report_at {
             return None;
         }
