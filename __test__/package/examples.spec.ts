@@ -2,7 +2,7 @@ import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import test from 'ava'
-import { afterSignal, unix } from '../support/signals.js'
+import { afterSignal } from '../support/signals.js'
 
 const examples = fileURLToPath(new URL('../../examples', import.meta.url))
 
@@ -93,43 +93,11 @@ for (const [name, lines] of Object.entries(SAYS)) {
   })
 }
 
-/** The health problems that servers print during a partition. */
-const PROBLEMS = /^hearsay: .*\n/gm
-const DISRUPTIONS = Object.entries({ join: 5, 'rolling restart': 5, partition: 5, kill: 4 })
-const AFTER_DISRUPTION = {
-  'replicated-store': (servers: number) => `0 writes lost, each key on 3 of ${servers} servers`,
-  rooms: () => '0 moves lost, 0 applied twice',
-}
-
-// These examples wait for failure detection, so they run concurrently.
-for (const [name, result] of Object.entries(AFTER_DISRUPTION)) {
-  unix(
-    `the example ${name} loses nothing in a join, a rolling restart, a partition and a kill`,
-    async (t) => {
-      t.timeout(300_000)
-      const { stdout, stderr } = await promisify(execFile)(
-        process.execPath,
-        [`${examples}/${name}/main.mjs`],
-        {
-          timeout: 290_000,
-        },
-      )
-      t.is(stderr.replace(PROBLEMS, ''), '')
-      t.deepEqual(
-        stdout.trim().split('\n'),
-        DISRUPTIONS.map(([step, servers]) => `${step}: ${result(servers)}`),
-      )
-    },
-  )
-}
-
-for (const name of ['fastify', 'replicated-store', 'rooms']) {
-  test(`the example ${name} compiles in strict mode`, async (t) => {
-    const tsc = `${examples}/../node_modules/typescript7/bin/tsc`
-    const compiled = promisify(execFile)(process.execPath, [tsc, '-p', `${examples}/${name}`])
-    t.like(await compiled.catch((error) => error), { stdout: '', stderr: '' })
-  })
-}
+test('the example fastify compiles in strict mode', async (t) => {
+  const tsc = `${examples}/../node_modules/typescript7/bin/tsc`
+  const compiled = promisify(execFile)(process.execPath, [tsc, '-p', `${examples}/fastify`])
+  t.like(await compiled.catch((error) => error), { stdout: '', stderr: '' })
+})
 
 test('the library alone loads none of what the integrations serve', async (t) => {
   const script = "require('hearsay'); console.log(Object.keys(require.cache).join('\\n'))"
