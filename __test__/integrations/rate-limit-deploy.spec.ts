@@ -1,9 +1,11 @@
 import test from 'ava'
 import { beforeLeaving, handOversOf } from '../../ts/common/attached.js'
 import type { Cluster } from '../../ts/index.js'
-import { Counts } from '../../ts/integrations/rate-limit/counts.js'
+import { type CountRequest, Counts } from '../../ts/integrations/rate-limit/counts.js'
+import type { TransferredCount } from '../../ts/integrations/rate-limit/wire.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
+import { roundTripsOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
@@ -264,4 +266,51 @@ test.serial('a limiter that starts during a slow shutdown is told of it', async 
   await until(() => notice === leaver.self.id)
   await until(() => store.get('key'))
   t.is((await store.increment('key')).totalHits, 2)
+})
+
+test.serial('a new limiter fetches a count that a leaving server has not handed over yet', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [leaver, joiner, other] = tc.clusters as [Cluster, Cluster, Cluster]
+  const space = leaver.namespace('rate-limit', { codec: 'json' })
+  space.respond('count', () => ({ hits: 4, leftMs: 600_000 }))
+  // The default wait for a former owner is too short for a busy machine.
+  roundTripsOf(joiner).timeoutMs = () => PATIENT.timeoutMs
+  const [store] = [storeOf(joiner), storeOf(other)]
+  const noticed = new Promise((resolve) =>
+    joiner.namespace('rate-limit', { codec: 'json' }).subscribe('gone', resolve),
+  )
+  space.broadcast('gone', leaver.self.id)
+  await noticed
+  t.is((await store.increment(keyOwnedBy(joiner, 'm1', 'm0'))).totalHits, 5)
+})
+
+test.serial('a refund or reset during a long handover is not undone by a later batch', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [leaver] = tc.clusters as [Cluster]
+  const store = storeOf(leaver)
+  const keys = Array.from({ length: 600 }, (_, n) => `key ${n}`)
+  for (const key of [...keys, ...keys]) await store.increment(key)
+  const space = (await tc.add()).namespace('rate-limit', { codec: 'json' })
+  const counts = new Counts()
+  counts.max = keys.length
+  let changed: string[] | undefined
+  space.respond('count', (request) => counts.apply(request as CountRequest, 'm1'))
+  roundTripsOf(leaver).timeoutMs = () => PATIENT.timeoutMs
+  const ring = leaver.ring()
+  await until(() => ring.owners('key', 2).length === 2)
+  const kept = keys.filter((key) => ring.owner(key) === 'm0')
+  space.respond('take', async (batch) => {
+    for (const [key, hits, leftMs, , , revision, isCopy] of batch as TransferredCount[])
+      counts.take(key, { hits, leftMs, revision, isCopy }, 'm1')
+    if (changed !== undefined || !kept.some((key) => counts.find(key))) return
+    changed = kept.filter((key) => !counts.find(key)).slice(0, 2)
+    await store.decrement(changed[0] as string)
+    await store.resetKey(changed[1] as string)
+  })
+  await space.request('m0', 'count', { key: '', windowMs: 0, max: 0, isOpening: true }, PATIENT)
+  await leaver.leave(PATIENT)
+  t.deepEqual(
+    changed?.map((key) => counts.find(key)?.hits),
+    [1, undefined],
+  )
 })

@@ -62,6 +62,8 @@ const OWNER_TIMEOUT_MS = 250
 /** How long a server that has taken over a key waits for the key's previous owner to report its hit count. */
 const FORMER_OWNER_TIMEOUT_MS = 100
 const FETCHED = Promise.resolve(undefined)
+const NO_LIMITER = Symbol('no limiter')
+type FormerCount = Count | typeof NO_LIMITER | undefined
 /** Maximum length of a rate limit key. A longer key is replaced by `HASHED_PREFIX` plus its hash. */
 const KEY_LENGTH_MAX = 64
 const HASHED_PREFIX = '#'
@@ -347,7 +349,7 @@ export class Counters {
     const fetched = this.#formerCounts.get(key) ?? this.#fetchFromFormerOwner(request)
     if (fetched === FETCHED) return this.#applyLocally(request)
     return fetched.then((former) => {
-      if (former === undefined || former.leftMs === 0) return this.#applyLocally(request)
+      if (former === undefined) return this.#applyLocally(request)
       const known = mergeKnown(request, former)
       // Further requests that wait for this count must not undo a refund by this one.
       former.isCopy = true
@@ -356,31 +358,46 @@ export class Counters {
   }
 
   #fetchFromFormerOwner({ key, max, over }: CountRequest): Promise<Count | undefined> {
+    // `windowMs: 0` stops the previous owner from fetching the count from yet another member.
+    const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
     const fetchCount = async (): Promise<Count | undefined> => {
+      const answers: Promise<FormerCount>[] = []
       for (const owner of this.#ownerCandidates(key)) {
-        if (owner === this.#selfName || !this.#mayOwn(owner)) continue
-        if (this.#view.report(owner) !== undefined) {
-          this.#fallbacks.record('rateLimit', owner)
-          return undefined
-        }
-        const announcements = this.#announcementCount
-        try {
-          // `windowMs: 0` stops the previous owner from fetching the count from yet another member.
-          const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
-          return await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
-            timeoutMs: this.#roundTrips.timeoutMs(FORMER_OWNER_TIMEOUT_MS, { member: owner }),
-          })
-        } catch (error) {
-          if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#fallbacks.record('rateLimit', owner)
-          if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
-          if (announcements === this.#announcementCount) this.#withoutLimiter.add(owner)
-        }
+        if (owner === this.#selfName || this.#lacksLimiter(owner)) continue
+        const answer = this.#fetchFrom(owner, request)
+        answers.push(answer)
+        // A leaving member either still has the count, or has handed it to the next candidate.
+        if (!this.#leaving.has(owner) && (await answer) !== NO_LIMITER) break
       }
-      return undefined
+      let known: Count | undefined
+      for (const count of await Promise.all(answers)) {
+        if (count === undefined || count === NO_LIMITER || count.leftMs === 0) continue
+        known = known === undefined ? count : mergeKnown({ ...request, known }, count)
+      }
+      return known
     }
     const fetched = fetchCount().finally(() => this.#formerCounts.set(key, FETCHED))
     this.#formerCounts.set(key, fetched)
     return fetched
+  }
+
+  /** Resolves with undefined if the former owner is unresponsive or gone. */
+  async #fetchFrom(owner: string, request: CountRequest): Promise<FormerCount> {
+    if (this.#view.report(owner) !== undefined) {
+      this.#fallbacks.record('rateLimit', owner)
+      return undefined
+    }
+    const announcements = this.#announcementCount
+    try {
+      return await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
+        timeoutMs: this.#roundTrips.timeoutMs(FORMER_OWNER_TIMEOUT_MS, { member: owner }),
+      })
+    } catch (error) {
+      if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#fallbacks.record('rateLimit', owner)
+      if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
+      if (announcements === this.#announcementCount) this.#withoutLimiter.add(owner)
+      return NO_LIMITER
+    }
   }
 
   #applyLocally(request: CountRequest, isLocalFallback = false): Count {
@@ -427,8 +444,8 @@ export class Counters {
     try {
       while (this.#mustTransfer) {
         this.#mustTransfer = false
-        const byOwner = await this.#countsByNewOwner()
-        await Promise.all([...byOwner].map(([owner, batch]) => this.#transferTo(owner, batch)))
+        const byOwner = await this.#keysByNewOwner()
+        await Promise.all([...byOwner].map(([owner, keys]) => this.#transferTo(owner, keys)))
       }
     } catch {
       // The cluster has stopped.
@@ -438,11 +455,11 @@ export class Counters {
   }
 
   /**
-   * Collects the hit counts to hand over, grouped by their new owner. It considers the counts that this
+   * Collects the keys to hand over, grouped by their new owner. It considers the counts that this
    * server owned, and its cached copies of counts whose owner has died.
    */
-  async #countsByNewOwner(): Promise<Map<string, TransferredCount[]>> {
-    const byOwner = new Map<string, TransferredCount[]>()
+  async #keysByNewOwner(): Promise<Map<string, string[]>> {
+    const byOwner = new Map<string, string[]>()
     const needsTransfer = new Map([[this.#selfName, true]])
     // Stop before the keys that are added during the scan, because their hits already go to the new owners.
     let left = this.#counts.size
@@ -451,12 +468,11 @@ export class Counters {
       if (left % SCAN_BATCH_SIZE === 0) await new Promise(setImmediate)
       const count = this.#counts.find(key)
       if (count === undefined) continue
-      const { by, limiter, limit, revision, isCopy } = count
+      const { by } = count
       if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
       const owner = needsTransfer.get(by) ? this.#nextOwner(key) : undefined
       if (owner === undefined || owner === this.#selfName) continue
-      const { hits, leftMs } = this.#counts.handOver(key, this.#isLeaving)
-      getOrMake(byOwner, owner, () => []).push([key, hits, leftMs, limiter, limit, revision, isCopy])
+      getOrMake(byOwner, owner, () => []).push(key)
     }
     return byOwner
   }
@@ -468,9 +484,19 @@ export class Counters {
     return this.#ownerCandidates(key).find((name) => this.#mayOwn(name))
   }
 
-  async #transferTo(owner: string, all: readonly TransferredCount[]): Promise<void> {
-    for (let from = 0; from < all.length; from += TRANSFER_BATCH_MAX) {
-      const batch = all.slice(from, from + TRANSFER_BATCH_MAX)
+  /** Call it just before sending, because an earlier snapshot would undo the refunds and resets since. */
+  #readBatch(keys: readonly string[]): TransferredCount[] {
+    return keys.flatMap((key): TransferredCount[] => {
+      const count = this.#counts.find(key)
+      if (count === undefined) return []
+      const { hits, leftMs } = this.#counts.handOver(key, this.#isLeaving)
+      return [[key, hits, leftMs, count.limiter, count.limit, count.revision, count.isCopy]]
+    })
+  }
+
+  async #transferTo(owner: string, keys: readonly string[]): Promise<void> {
+    for (let from = 0; from < keys.length; from += TRANSFER_BATCH_MAX) {
+      const batch = this.#readBatch(keys.slice(from, from + TRANSFER_BATCH_MAX))
       const announcements = this.#announcementCount
       try {
         const timeoutMs = this.#roundTrips.timeoutMs(TRANSFER_TIMEOUT_MS, { member: owner })
