@@ -1,8 +1,11 @@
 import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
+import { io as connect } from 'socket.io-client'
 import { performance } from '../../ts/common/timers.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
+import type { Recovery } from '../../ts/integrations/socket-io/recovery/recovery.js'
 import type { DisconnectedSession, SessionHandover } from '../../ts/integrations/socket-io/recovery/wire.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { type ChatServer, ChatUser, chatServer, settle } from '../support/socket-io.js'
@@ -191,6 +194,36 @@ test('a copy is not used while a server that may have restored the session is pa
   tc.heal()
 })
 
+test('after a handover and a partition, only the majority restores, and only untouched sessions', async (t) => {
+  const { tc, start } = await fleet(t, 4)
+  const [a, b, c] = [await start(), await start(), await start()]
+  const lost = await start()
+  const join = (): Promise<ChatUser> => ChatUser.connect(t, a)
+  const [untouched, early, late, minority] = await Promise.all([join(), join(), join(), join()])
+  // No server learns of the restores on the server that is lost.
+  for (const { io } of [a, b, c]) {
+    const { recovery } = io.sockets.adapter as unknown as { recovery: Recovery }
+    const receive = recovery.receive.bind(recovery)
+    recovery.receive = (message) => receive({ ...message, restored: undefined })
+  }
+  t.true(await early.move(lost))
+  await a.close()
+  for (const { io } of [b, c, lost]) await until(async () => (await io.sockets.adapter.serverCount()) === 3)
+  t.true(await late.move(lost))
+  tc.partition([0, 1, 2], [3])
+  // An isolated member is slow to suspect all others, unlike a larger minority.
+  const isolated = tc.clusters[3] as Cluster
+  const member = isolated.member.bind(isolated)
+  Object.assign(isolated, { member: (name: string) => ({ ...member(name), liveness: 'suspect' }) })
+  const doubtful = [early.move(b), late.move(b), minority.move(lost)]
+  t.true(await untouched.move(b))
+  // Longer than the adapter needs to notice a suspicion.
+  await sleep(600)
+  t.false([early, late, minority].some(({ socket }) => socket.connected && socket.recovered))
+  tc.heal()
+  await Promise.all(doubtful)
+})
+
 test('a server that lags neither repeats packets nor uses its outdated session', async (t) => {
   const { start } = await fleet(t, 2)
   const [a, b] = [await start(), await start()]
@@ -229,6 +262,48 @@ test('packets that arrive during a middleware are replayed, also after an interr
   await once(user.socket.io as never, 'close')
   t.true(await user.move(b))
   t.deepEqual(await user.received(), [0, 1, 2])
+})
+
+test('an abandoned reconnect that is still in a middleware does not cut off the next one', async (t) => {
+  const { start } = await fleet(t, 1)
+  const a = await start({ skipMiddlewares: false })
+  const user = await ChatUser.connect(t, a)
+  await user.disconnect()
+  let finishFirst: (() => void) | undefined
+  a.io.use((socket, next) => {
+    if (finishFirst !== undefined) return next()
+    finishFirst = next
+    socket.conn.close(true)
+  })
+  user.dial(a)
+  await once(user.socket.io as never, 'close')
+  await user.move(a)
+  finishFirst?.()
+  await user.received()
+  await mail(a, 'room', 1)
+  t.deepEqual(await user.received(), [1])
+})
+
+test('a reconnect that empties and removes its dynamic namespace continues in the new one', async (t) => {
+  const { start } = await fleet(t, 1)
+  const { io, url } = await start({ requestsTimeout: 600_000 })
+  io._opts.cleanupEmptyChildNamespaces = true
+  const parent = io.of(/^\/team/).on('connection', (socket) => socket.emit('welcome'))
+  const join = async (state = {}): Promise<Record<string, unknown>> => {
+    const socket = connect(`${url}/team`, {
+      transports: ['websocket'],
+      forceNew: true,
+      reconnectionDelay: 10,
+    })
+    t.teardown(() => socket.disconnect())
+    await once(Object.assign(socket, state) as never, 'welcome')
+    socket.io.reconnection(false)
+    return socket as never
+  }
+  const { _pid, _lastOffset } = await join()
+  const second = await join({ _pid, _lastOffset })
+  parent.emit('mail', 1)
+  t.is((await once(second as never, 'mail'))[0], 1)
 })
 
 test('a reconnect is aborted if missed packets are evicted during a middleware', async (t) => {

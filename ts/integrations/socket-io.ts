@@ -135,7 +135,7 @@ interface RemoteServer {
   /** Whether its member is being queried whether the server still exists. */
   isVerifying: boolean
   /** Present if the server has announced itself, and may use connection state recovery. */
-  recovery?: Pick<RecoveryPeer, 'isLegacy' | 'startedAt'>
+  recovery?: Pick<RecoveryPeer, 'isLegacy' | 'startedAt' | 'discoveredAt'>
 }
 
 const hubOf = shared('socket.io', (cluster: AnyCluster, name) => new Hub(cluster, name))
@@ -212,6 +212,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       legacyTopic: LEGACY_HANDOVER_TOPIC_PREFIX + this.#topic,
       timeoutMs: this.#requestsTimeoutMs,
       hub: () => this.#hub,
+      isRemoved: () => this.nsp.server._nsps.get(this.nsp.name) !== this.nsp,
       peers: () =>
         [...this.#servers].flatMap(([uid, { from, recovery }]) =>
           recovery ? { uid, member: from, ...recovery } : [],
@@ -561,14 +562,16 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
 
   #recordStatus(uid: string, server: RemoteServer, status: ServerStatus | undefined): void {
     if (this.recovery === undefined || this.isClosed) return
+    const discoveredAt = performance.now()
     if (status === undefined) {
-      if (server.takes !== 'rooms') server.recovery ??= { isLegacy: true, startedAt: performance.now() }
+      if (server.takes !== 'rooms')
+        server.recovery ??= { isLegacy: true, startedAt: discoveredAt, discoveredAt }
       return
     }
     const [number, ageMs, uptimeMs, hasHistory] = status
     this.recovery.log.recordSent([uid, number, ageMs])
     if (uptimeMs === undefined) return
-    server.recovery ??= { isLegacy: false, startedAt: performance.now() - uptimeMs }
+    server.recovery ??= { isLegacy: false, startedAt: discoveredAt - uptimeMs, discoveredAt }
     if (hasHistory) this.recovery.copyHistory(() => this.#discoverServers())
   }
 

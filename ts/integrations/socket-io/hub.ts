@@ -64,7 +64,8 @@ interface Batch {
 /** How an adapter serves the connection state recovery of other servers. */
 export interface HubRecovery {
   has(pid: string): boolean
-  isRestored(version: string): boolean
+  /** Answers a server that is about to restore this version of a session. */
+  checkRestored(version: string): boolean
   /** Returns the session of a client that has reconnected elsewhere; undefined if it is not here. */
   describeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | undefined>
   receive(message: RecoveryMessage): void
@@ -382,7 +383,9 @@ export class Hub {
         this.#adaptersOf(namespace).flatMap(({ recovery }) => ids.filter((pid) => recovery?.has(pid))),
       ),
       this.inbound.respond(RESTORED_TOPIC, isSessionQuery, ({ namespace, ids }) =>
-        this.#adaptersOf(namespace).flatMap(({ recovery }) => ids.filter((id) => recovery?.isRestored(id))),
+        this.#adaptersOf(namespace).flatMap(({ recovery }) =>
+          ids.filter((id) => recovery?.checkRestored(id)),
+        ),
       ),
       this.inbound.respond(COPY_TOPIC, isCopyRequest, ({ namespace, to, after }, { from }) => {
         const adapter = this.#adaptersOf(namespace).find(({ announcement }) => announcement[1] === to)

@@ -1,4 +1,4 @@
-import { attempt, codeOf } from '../../../common/errors.js'
+import { attempt, codeOf, within } from '../../../common/errors.js'
 import { BULK_TRIPS } from '../../../common/round-trips.js'
 import { performance, sleep } from '../../../common/timers.js'
 import { connectionless } from '../../../messages/connectionless.js'
@@ -26,6 +26,8 @@ const PACKETS_PER_MESSAGE = 1_000
 /** How long look-ups of sessions are collected, so that a mass reconnect sends few requests to each server. */
 const QUERY_DELAY_MS = 10
 const IDS_PER_QUERY = 200
+/** How often a restore checks whether it can continue without the servers that have not answered. */
+const SILENCE_CHECK_INTERVAL_MS = 250
 
 const NOT_RECOVERABLE_WARNING = 'the session of a client could not be handed over to other servers'
 
@@ -37,6 +39,7 @@ export interface RecoveryPeer {
   isLegacy: boolean
   /** When it started or, if it is a legacy server, when it was discovered. */
   startedAt: number
+  discoveredAt: number
 }
 
 /** What recovery needs of its adapter. */
@@ -47,6 +50,8 @@ export interface RecoveryHost {
   readonly timeoutMs: number
   /** Undefined until the cluster has started. */
   hub(): Hub | undefined
+  /** Whether Socket.IO has removed the namespace, as `cleanupEmptyChildNamespaces` does. */
+  isRemoved(): boolean
   peers(): RecoveryPeer[]
   warn(error: unknown, what?: string): void
 }
@@ -109,17 +114,43 @@ export class Peers {
 
   /**
    * Resolves with whether another server has restored a version of a session that was shared at the time `at`.
-   * Rejects if a server that has run since then does not answer.
+   * Rejects if a server that may have restored it does not answer. `isUntouched` returns whether no other server
+   * has checked that version here.
    */
-  async isRestored(version: string, at: number): Promise<boolean> {
-    for (const [member, answer] of await this.#query(RESTORED_TOPIC, version)) {
-      if (this.#hub.unresponsiveMs(member) > performance.now() - at) continue
-      const versions = await answer
-      if (versions === undefined)
-        throw new Error(`${member} may have restored the session, and is unreachable`)
-      if (versions.has(version)) return true
+  async isRestored(version: string, at: number, isUntouched: () => boolean): Promise<boolean> {
+    const answers = await this.#query(RESTORED_TOPIC, version)
+    const awaited = new Set(answers.map(([member]) => member))
+    const skipped = new Set(
+      [...awaited].filter((member) => this.#hub.unresponsiveMs(member) > performance.now() - at),
+    )
+    let isRestored = false
+    let isSettled = false
+    const settled = Promise.all(
+      answers.map(async ([member, answer]) => {
+        if (skipped.has(member)) return
+        const versions = await answer
+        if (versions !== undefined) awaited.delete(member)
+        if (versions?.has(version)) isRestored = true
+      }),
+    ).then(() => (isSettled = true))
+    for (;;) {
+      await within(settled, SILENCE_CHECK_INTERVAL_MS, 'a server has not answered').catch(() => {})
+      if (isRestored || [...awaited].every((member) => skipped.has(member))) return isRestored
+      if (isUntouched() && this.#isSilentMinority(awaited, at)) return false
+      if (isSettled) throw new Error(`${[...awaited]} may have restored the session, and did not answer`)
     }
-    return false
+  }
+
+  /**
+   * Whether these members are silent, and could not have restored a session from the time `at` without a check
+   * here. They must have known this server, and be a minority, or both sides of a partition would restore it.
+   */
+  #isSilentMinority(members: Set<string>, at: number): boolean {
+    const known = this.all().filter(({ isLegacy, discoveredAt }) => !isLegacy && discoveredAt < at)
+    const silent = known.filter(({ member }) => members.has(member) && this.#hub.isKnownSilent(member))
+    return (
+      new Set(silent.map(({ member }) => member)).size === members.size && 2 * silent.length <= known.length
+    )
   }
 
   #query(topic: string, id: string): Promise<Answers> {

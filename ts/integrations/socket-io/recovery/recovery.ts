@@ -123,21 +123,24 @@ export class Recovery implements HubRecovery {
     await this.#host.hub()?.turns.next()
     if (this.#state !== 'open') {
       // Any answer would cost the client its session. It retries when Socket.IO closes the connection.
-      await sleep(2 * this.#host.timeoutMs, { ref: false })
+      if (!this.#host.isRemoved()) await sleep(2 * this.#host.timeoutMs, { ref: false })
       return undefined
     }
     if (found === undefined) return undefined
     const { session, version = '' } = found.disconnected
     if (this.#store.isRestored(version) || this.connections.has(session.pid)) return undefined
+    // When an abandoned attempt leaves its middleware, Socket.IO removes whichever socket has its ID.
+    if (this.#connecting.has(session.sid)) return undefined
     this.#connecting.set(session.sid, found)
     return { ...session, missedPackets: [] }
   }
 
   /** Call it when a client starts to receive broadcasts, before Socket.IO confirms the connection. */
   connect(socket: ServerSocket): void {
-    if (!socket.recovered) this.connections.add(socket)
-    else if (!attempt(() => this.#resume(socket))) {
-      // The client must not see a recovered connection without its packets, so make it try again.
+    const isRemoved = this.#state !== 'open' && this.#host.isRemoved()
+    if (!isRemoved && !socket.recovered) this.connections.add(socket)
+    else if (isRemoved || !attempt(() => this.#resume(socket))) {
+      // The client must not see a connection without its packets, so make it try again.
       socket.conn.close(true)
       // The connection does not know this socket yet, and would leave it open.
       queueMicrotask(() => socket._onclose('transport close'))
@@ -185,7 +188,9 @@ export class Recovery implements HubRecovery {
     return this.#finder.has(pid)
   }
 
-  isRestored(version: string): boolean {
+  checkRestored(version: string): boolean {
+    this.#store.recordChecked(version)
+    this.#scheduleSweep()
     return this.#store.isRestored(version)
   }
 

@@ -71,7 +71,9 @@ export class SessionFinder {
   async #confirmCopy(stored: StoredSession, request: ResumeRequest): Promise<boolean> {
     // The client has connected elsewhere since, or its offset is too old.
     if (this.#store.describe(stored, request) === undefined) return false
-    if (await this.#peers.isRestored(stored.session.version, stored.at)) {
+    // Other servers send no checks to a server that has closed.
+    const isUntouched = (): boolean => !this.hasHandedOver && this.#store.isUntouched(stored)
+    if (await this.#peers.isRestored(stored.session.version, stored.at, isUntouched)) {
       this.#store.recordRestored(request.pid, stored.session.version)
       return false
     }

@@ -43,6 +43,14 @@ export class SessionStore {
   readonly #closedServers = new Map<string, ClosedServer>()
   /** When each version was restored. That announcement can overtake the version's handover. */
   readonly #restored = new BoundedMap<string, number>(SESSIONS_MAX)
+  /** When another server last checked each version, as it does before it restores a handed-over session. */
+  readonly #checked = new BoundedMap<string, number>(SESSIONS_MAX, {
+    evicted: (at) => {
+      this.#forgottenAt = at
+    },
+  })
+  /** The time of the last check that `#checked` had no room for. */
+  #forgottenAt = Number.NEGATIVE_INFINITY
   #lastVersion = 0
 
   constructor(log: PacketLog, limitReached: LimitReached) {
@@ -56,7 +64,7 @@ export class SessionStore {
   }
 
   get isEmpty(): boolean {
-    return this.#own.size + this.#closedServers.size + this.#restored.size === 0
+    return this.#own.size + this.#closedServers.size + this.#restored.size + this.#checked.size === 0
   }
 
   get(pid: string): StoredSession | undefined {
@@ -81,12 +89,26 @@ export class SessionStore {
 
   recordRestored(pid: string, version: string): void {
     this.#restored.set(version, performance.now())
+    this.#checked.delete(version)
     for (const table of [this.#own, this.#copies])
       if (table.get(pid)?.session.version === version) table.delete(pid)
   }
 
   isRestored(version: string): boolean {
     return this.#restored.has(version)
+  }
+
+  recordChecked(version: string): void {
+    this.#checked.set(version, performance.now())
+  }
+
+  /** Whether this server knows of no attempt by another server to restore a handed-over session. */
+  isUntouched({ session, at }: StoredSession): boolean {
+    return (
+      !session.wasRequested &&
+      !this.#checked.has(session.version) &&
+      this.#forgottenAt < at - this.#log.keepMs
+    )
   }
 
   /** Works out which packets a client has. Returns undefined if its offset is invalid or too old. */
@@ -110,7 +132,9 @@ export class SessionStore {
   }
 
   ownSessions(): SavedSession[] {
-    return [...this.#own.values()].map(({ session }) => session)
+    return [...this.#own.values()].map(({ session, requestedBy }) =>
+      requestedBy === undefined ? session : { ...session, wasRequested: true },
+    )
   }
 
   /** Rebuilds the handovers that this server has received, for a server that has started since. */
@@ -167,6 +191,8 @@ export class SessionStore {
     const time = now - this.#log.keepMs
     this.#own.deleteWhile(({ at }) => at <= time)
     this.#restored.deleteWhile((at) => at <= time)
+    // A check can overtake its handover, and must outlast it.
+    this.#checked.deleteWhile((at) => at <= time - this.#log.keepMs)
     this.dropHandoversUntil(time)
   }
 }

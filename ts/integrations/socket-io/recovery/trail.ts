@@ -109,7 +109,7 @@ export function resumePointOf(
  */
 export function describeSession(
   order: DeliveryOrder,
-  { trail, version, ...session }: SavedSession,
+  { trail, version, wasRequested: _, ...session }: SavedSession,
   { lost: positions, from }: ResumePoint,
 ): DisconnectedSession | undefined {
   if (from < order.first || from > order.end) return undefined

@@ -70,6 +70,8 @@ export interface SavedSession extends ClientSession {
   trail?: SavedTrail | undefined
   /** Unique for each disconnect, so that other servers can tell which copies are stale. */
   version?: string | undefined
+  /** Whether another server requested it before the handover, and may have restored it. */
+  wasRequested?: boolean | undefined
 }
 
 /** The session of a reconnecting client, and which packets the client has received. */
@@ -160,6 +162,7 @@ const isSession = recordOf<SavedSession>({
   pid: isString,
   rooms: isRooms,
   version: optional(isString),
+  wasRequested: optional(isBoolean),
   trail: optional(
     recordOf<SavedTrail>({
       start: optional(isString),
