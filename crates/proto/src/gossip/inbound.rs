@@ -321,9 +321,7 @@ impl Gossip {
             Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
             Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
             Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),
-            Message::Survivors(report) => {
-                self.forming.cold_start.handle_survivors(now, from.id, &report, &self.roster)
-            }
+            Message::Survivors(report) => self.forming.handle_survivors(now, from.id, &report, &self.roster),
             Message::SavedVoters(report) => {
                 self.with_forming(now, |forming, cx| forming.handle_saved_voters(cx, from.id, &report))
             }
@@ -560,11 +558,7 @@ impl Gossip {
                 let has_cluster =
                     from.is_ready && from.cluster.is_some_and(|cluster| !cluster.ids.is_empty());
                 if has_cluster && self.roster.live_count() == 1 && !self.join.is_joining() {
-                    self.health.heal.record_considered_absent_by(
-                        now,
-                        self.advertised_clock(now).second(),
-                        member.id(),
-                    );
+                    self.record_considered_absent_by(now, member.id());
                 }
                 // Peers that were told of this caller wait for its record (`L17`).
                 let is_awaited = has_cluster

@@ -157,7 +157,7 @@ impl Gossip {
         self.persistence.save_clusters(self.forming.ids_to_save(self.join.cluster_ids()), &mut writes);
         self.persistence.save_births(self.store.ranking.births(), &mut writes);
         self.append_unsaved_votes(&mut writes);
-        self.forming.cold_start.save(&self.roster, &mut writes);
+        self.forming.save(&self.roster, &mut writes);
         self.store.take_unsaved(&mut writes, persistence::ROWS_MAX, persistence::BYTES_MAX);
         let (recorded, taken) = self.store.unsaved_counts();
         let (me, coverage) = (self.roster.my_id(), &mut self.store.coverage);
@@ -181,7 +181,7 @@ impl Gossip {
         self.persistence.hurry_coverage();
         let has_unsaved = self.persistence.track_coverage(&mut self.store.coverage)
             || recorded > taken
-            || self.forming.cold_start.has_unsaved(&self.roster);
+            || self.forming.cold_start().has_unsaved(&self.roster);
         (self.persistence.is_on() && has_unsaved).then(|| self.persist_own(now))
     }
 
@@ -199,7 +199,7 @@ impl Gossip {
         self.append_unsaved_votes(&mut writes);
         // Include the voter list. Otherwise a full disk would keep an outdated list after this member voted
         // for a new one.
-        self.forming.cold_start.save(&self.roster, &mut writes);
+        self.forming.save(&self.roster, &mut writes);
         writes
     }
 
@@ -215,7 +215,7 @@ impl Gossip {
         let clusters = self.forming.ids_to_save(self.join.cluster_ids());
         self.persistence.record_changes(now.mono, recorded, taken, &self.roster, clusters);
         self.persistence.track_coverage(&mut self.store.coverage);
-        let has_voters = self.persistence.is_on() && self.forming.cold_start.has_unsaved(&self.roster);
+        let has_voters = self.persistence.is_on() && self.forming.cold_start().has_unsaved(&self.roster);
         self.persistence.await_votes(self.locking.locks.unsaved_votes().0 || has_voters);
         let due = self.persistence.deadline(taken) <= now.mono;
         if due {

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Gossip;
-use crate::health::Moment;
 use crate::membership::join::{JoinAction, Matched};
 use crate::replication::staleness::{HistorySummary, Reconciliation};
 use crate::shared::entry::Entry;
 use crate::shared::history::DiscardReason;
 use crate::shared::member::{Generation, MemberId};
+use crate::shared::moment::Moment;
 use crate::shared::output::{ChangeKind, Event};
 use crate::shared::wire::Message;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
@@ -24,7 +24,7 @@ impl Gossip {
         let moment = Moment { stamped: settled, local: settled.minus(((lead_ms + 500) / 1_000) as u32) };
         self.health.heal.record_match(now.mono, peer, moment);
         if self.vouches_for_updates(peer) {
-            self.health.heal.record_voter_match(moment);
+            self.forming.record_voter_match(moment);
             self.report_catch_up();
         }
         let lacks_entries = self.health.capacity.lacks_entries();
@@ -38,7 +38,7 @@ impl Gossip {
         };
         self.forming.record_match(now, peer, moment.local, proven);
         if how != Matched::Session || !lacks_entries {
-            for voter in self.forming.cold_start.catch_up.take_comparisons(now, moment.local, &self.roster) {
+            for voter in self.forming.take_comparisons(now, moment.local, &self.roster) {
                 self.detector.confirm(now, voter);
             }
         }

@@ -100,7 +100,7 @@ impl Gossip {
     pub fn begin_update(&mut self, now: Now, request: u64, key: &[u8]) -> Result<(), CallError> {
         self.check_can_write()?;
         self.store.check_user_key(key)?;
-        self.forming.cold_start.catch_up.record_update();
+        self.forming.record_update();
         self.with_updates(now, |updates, cx| updates.begin(cx, request, key));
         Ok(())
     }

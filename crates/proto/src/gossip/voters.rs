@@ -139,12 +139,15 @@ impl Gossip {
             let (at, is_synced) = (self.locking.clock(now), header.flags & HEADER_UNREADY == 0);
             let is_partial = header.flags & HEADER_PARTIAL != 0;
             self.join.record_source(header.sender, is_synced, is_partial, &self.roster);
-            let (catch_up, is_stale) =
-                (&mut self.forming.cold_start.catch_up, header.flags & HEADER_STALE != 0);
+            let is_stale = header.flags & HEADER_STALE != 0;
             if let Some(term) = self.locking.locks.term() {
-                catch_up.record_sender(header.sender, is_synced && !is_stale, is_partial, term);
+                self.forming.record_sender(header.sender, is_synced && !is_stale, is_partial, term);
             }
-            self.locking.locks.set_stale(at, header.sender, is_stale && catch_up.has_seen_update());
+            self.locking.locks.set_stale(
+                at,
+                header.sender,
+                is_stale && self.forming.missed_updates().has_seen_update(),
+            );
             self.forming.record_objection(header.sender, header.flags & HEADER_OBJECTS != 0);
             self.locking.locks.set_peer_synced(at, header.sender, is_synced);
         }
@@ -156,7 +159,7 @@ impl Gossip {
     /// voters. The lock coordinator repeats the invitation.
     pub(crate) fn defers_invitation(&self, message: &LockMessage) -> bool {
         matches!(message.body, Body::Renew { .. })
-            && self.health.heal.may_lack_updates()
+            && !self.forming.missed_updates().may_vote()
             && self.own_voter_group().is_none()
             && !self.updates.lacks(UpdateRule::CaughtUp)
     }
@@ -172,7 +175,7 @@ impl Gossip {
     pub(crate) fn record_removal_from_voters(&mut self, now: Now, before: Option<u64>) {
         let is_in_group = before.is_some() && self.locks_term().map(|term| term.group) == before;
         if is_in_group && self.own_voter_group().is_none() {
-            self.health.heal.record_missed_writes(now, self.advertised_clock(now).second());
+            self.record_missed_writes(now);
         }
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::shared::member::MemberId;
 use crate::shared::metrics::SyncMetrics;
+use crate::shared::moment::Moment;
 use crate::shared::output::Healed;
 use crate::shared::roster::Roster;
 use crate::tables::Recent;
@@ -55,9 +56,6 @@ pub struct Heal {
     partitioned_at: Option<Mono>,
     /// Set while this member may lack writes, because lock holders could not reach it.
     missed: Option<MissedWrites>,
-    /// Set while this member may lack confirmed atomic updates (`U8`). Cleared only when its entries match
-    /// those of a lock voter as of this second or later; unlike `missed`, it never expires.
-    missed_updates_until: Option<Moment>,
 }
 
 struct MissedWrites {
@@ -68,22 +66,6 @@ struct MissedWrites {
     since: Mono,
     /// This member has caught up once its entries match a peer's as of this second or later.
     until: Moment,
-}
-
-/// One point in time, by two clocks. A member that was cut off does not know yet how far the cluster's
-/// timestamps are ahead of its own clock, so a snapshot must be recent enough by both.
-#[derive(Clone, Copy)]
-pub struct Moment {
-    /// By the timestamps of writes, which follow the fastest clock in the cluster.
-    pub stamped: Second,
-    /// By this member's wall clock.
-    pub local: Second,
-}
-
-impl Moment {
-    fn has_reached(self, other: Moment) -> bool {
-        self.stamped >= other.stamped && self.local >= other.local
-    }
 }
 
 struct CurrentHeal {
@@ -105,7 +87,6 @@ impl Heal {
             joined_at: None,
             partitioned_at: None,
             missed: None,
-            missed_updates_until: None,
         }
     }
 
@@ -145,19 +126,21 @@ impl Heal {
 
     /// Records that this member may have missed writes by lock holders, up to the current second `clock`.
     pub fn record_missed_writes(&mut self, now: Now, clock: Second) {
-        let until = Moment { stamped: clock.plus(1), local: now.wall.second().plus(1) };
+        let until = Moment::after(now, clock);
         self.missed = Some(MissedWrites { since: now.mono, progress_at: now.mono, lacks_room: false, until });
-        self.missed_updates_until = Some(until);
     }
 
     /// Records that this member may have missed writes, because the peer `id` considered it dead or did not
     /// know it. Ignored if that peer was the one that was cut off and has only just returned, because an
-    /// isolated member declares all others dead.
-    pub fn record_considered_absent_by(&mut self, now: Now, clock: Second, id: MemberId) {
-        if self.verdicts_outdated_until(now.mono, id) <= now.mono || self.was_recently_partitioned(now.mono) {
+    /// isolated member declares all others dead. Returns false if it was ignored.
+    pub fn record_considered_absent_by(&mut self, now: Now, clock: Second, id: MemberId) -> bool {
+        let counts =
+            self.verdicts_outdated_until(now.mono, id) <= now.mono || self.was_recently_partitioned(now.mono);
+        if counts {
             self.revived.insert(now.mono, id, now.mono);
             self.record_missed_writes(now, clock);
         }
+        counts
     }
 
     /// Records that this member's entries equal those of `peer` as of the second `settled`.
@@ -203,16 +186,6 @@ impl Heal {
     /// Whether locks have stopped waiting for missed writes, although no comparison has confirmed them.
     pub fn has_abandoned_catch_up(&self, now: Mono) -> bool {
         self.missed.is_some() && !self.may_lack_lock_writes(now)
-    }
-
-    /// Records that this member's entries equal those of a voter as of the second `settled`.
-    pub fn record_voter_match(&mut self, settled: Moment) {
-        self.missed_updates_until.take_if(|until| settled.has_reached(*until));
-    }
-
-    /// Whether this member may lack updates that were confirmed while it was unreachable.
-    pub fn may_lack_updates(&self) -> bool {
-        self.missed_updates_until.is_some()
     }
 
     pub fn record_joined(&mut self, now: Mono) {

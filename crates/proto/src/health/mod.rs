@@ -18,7 +18,6 @@ use std::time::Duration;
 pub use capacity::StoreLevel;
 pub use clock::{CLOCK_SEND_INTERVAL, ClockOff};
 pub use discards::{Discarded, Discards};
-pub use heal::Moment;
 pub use reports::Lost;
 
 use crate::shared::config::Config;

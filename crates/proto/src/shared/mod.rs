@@ -12,6 +12,7 @@ pub mod log_record;
 pub mod member;
 pub mod messenger_interface;
 pub mod metrics;
+pub mod moment;
 pub(crate) mod mtu;
 pub mod output;
 pub mod record;

@@ -62,7 +62,7 @@ impl Process {
             VoteRow::Put(saved) => Write::Vote { directory: 0, saved: Box::new(saved) },
             VoteRow::Remove(id) => Write::NoVote { directory: 0, id },
         }));
-        self.forming.cold_start.save(&self.roster, &mut rows);
+        self.forming.save(&self.roster, &mut rows);
         for row in rows {
             match row.is_removal() {
                 true => disk.rows.remove(&row.key()),

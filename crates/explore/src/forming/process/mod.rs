@@ -284,9 +284,7 @@ impl Process {
             Packet::Real(message) => self.with_forming(|forming, cx| match *message {
                 Message::Locks(message) => forming.handle_lock_message(cx, id, *message),
                 Message::SavedVoters(report) => forming.handle_saved_voters(cx, id, &report),
-                Message::Survivors(report) => {
-                    forming.cold_start.handle_survivors(cx.now, id, &report, cx.view.roster)
-                }
+                Message::Survivors(report) => forming.handle_survivors(cx.now, id, &report, cx.view.roster),
                 other => unreachable!("the model does not deliver {other:?}"),
             }),
             Packet::Hello { .. } | Packet::Welcome { .. } | Packet::Challenge | Packet::Ack(_) => {}

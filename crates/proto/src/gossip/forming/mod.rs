@@ -4,7 +4,6 @@ mod queries;
 mod recovery;
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use hearsay_base::RoundTrip;
 
@@ -14,7 +13,8 @@ use crate::membership::forming::{Action, Context, Forming, Observations, View, W
 use crate::membership::join::Join;
 use crate::shared::address::{ObservedAddresses, OwnAddress};
 use crate::shared::budget::Class;
-use crate::shared::member::{Liveness, MemberId};
+use crate::shared::member::MemberId;
+use crate::shared::moment::Moment;
 use crate::shared::output::{Event, Output, SeedCheck};
 use crate::shared::roster::Roster;
 use crate::shared::wire::{self, Framing, HEADER_OBJECTS, Message};
@@ -154,30 +154,25 @@ impl Gossip {
 
     /// Notes an absence (`U13`) if this member has been paused or isolated, and whether it has lost updates.
     pub(super) fn detect_absence(&mut self, now: Now) {
-        let (term, cold_start) = (self.locking.locks.term(), &mut self.forming.cold_start);
-        let may_return = |id| {
-            let after = self.config.locks.presume_dead_after.map(Duration::from_micros);
-            let presumed_at = self.roster.gone_since(id).zip(after).map(|(since, after)| since + after);
-            self.roster.liveness(id) == Some(Liveness::Dead)
-                && !self.locking.locks.counts_as_exited(id)
-                && presumed_at.is_none_or(|at| now.mono < at)
-        };
-        if let Some(term) = term.filter(|_| self.join.is_ready()) {
-            cold_start.catch_up.inherit_absence(now, term, &self.roster);
-        }
-        cold_start.catch_up.check(now.mono, term, &self.roster, may_return);
-        if term.is_none_or(|term| term.voters == [self.roster.my_id()]) {
+        if self.locks_term().is_none() && !self.forming.missed_updates().is_stale() {
             return;
         }
-        // With directories to wait for, the component's timer looks for a minority.
-        if cold_start.catch_up.take_roster_change(&self.roster)
-            && !cold_start.has_peer_directories(&self.roster)
-        {
-            self.with_forming(now, Forming::detect_minority);
-        }
         let (pause, silence) = (now.mono.since(self.wait_deadline.min(now.mono)), self.detector.silence(now));
-        if pause.max(silence) >= self.config.detector.patience {
-            self.with_forming(now, |forming, cx| forming.detect_absence(cx, pause, silence));
+        self.with_forming(now, |forming, cx| forming.check_missed_updates(cx, pause, silence));
+    }
+
+    /// Records that lock holders may have written without this member, up to now.
+    pub(super) fn record_missed_writes(&mut self, now: Now) {
+        let clock = self.advertised_clock(now).second();
+        self.health.heal.record_missed_writes(now, clock);
+        self.forming.record_missed_writes(Moment::after(now, clock));
+    }
+
+    /// Records that the peer `id` considered this member dead, or did not know it.
+    pub(super) fn record_considered_absent_by(&mut self, now: Now, id: MemberId) {
+        let clock = self.advertised_clock(now).second();
+        if self.health.heal.record_considered_absent_by(now, clock, id) {
+            self.forming.record_missed_writes(Moment::after(now, clock));
         }
     }
 

@@ -89,12 +89,12 @@ impl Gossip {
 
     /// Whether this member may have missed updates (`U13`).
     pub(in crate::gossip) fn is_stale(&self) -> bool {
-        self.forming.cold_start.catch_up.is_stale() && !self.config.locks.lacks(LockRule::SavedVoters)
+        self.forming.missed_updates().is_stale() && !self.config.locks.lacks(LockRule::SavedVoters)
     }
 
     /// Whether this member's own updates wait for a voter that is not stale.
     pub(in crate::gossip) fn needs_voucher(&self) -> bool {
-        self.is_stale() && self.forming.cold_start.catch_up.needs_voucher(&self.roster)
+        self.is_stale() && self.forming.missed_updates().needs_voucher(&self.roster)
     }
 
     /// See [`Forming::blocks_updates`].
@@ -105,11 +105,11 @@ impl Gossip {
     /// The names of the missing voters that block updates, and how long updates have been blocked. `None` if
     /// updates can run.
     pub fn awaited_voters(&self, now: Now) -> Option<(Vec<Arc<str>>, Duration)> {
-        let cold_start = &self.forming.cold_start;
+        let cold_start = self.forming.cold_start();
         let directories = cold_start
             .blocked_for(now.mono, &self.roster)
             .map(|waited| (cold_start.missing(&self.roster), waited));
-        let processes = cold_start.catch_up.awaited().map(|(ids, since)| {
+        let processes = self.forming.missed_updates().awaited().map(|(ids, since)| {
             (ids.iter().filter_map(|id| self.name_of(*id)).collect(), now.mono.since(since))
         });
         directories.or(processes).filter(|_| self.awaits_voters())
@@ -118,17 +118,17 @@ impl Gossip {
     /// How long this member has been stale, if its updates wait because all voters that it reaches are stale too.
     /// `None` if it has seen no update, or if there is no quorum.
     pub fn awaited_catch_up(&self, now: Now) -> Option<Duration> {
-        let catch_up = &self.forming.cold_start.catch_up;
+        let missed = self.forming.missed_updates();
         let waits = self.needs_voucher()
-            && catch_up.has_seen_update()
+            && missed.has_seen_update()
             && self.locks_state().is_some_and(|state| state.can_decide);
-        catch_up.stale_for(now.mono).filter(|_| waits)
+        missed.stale_for(now.mono).filter(|_| waits)
     }
 
     /// The time since updates resumed without voters that may have had newer values, and had no storage. `None`
     /// after an hour.
     pub fn updates_lost(&self, now: Now) -> Option<Duration> {
-        self.forming.cold_start.catch_up.lost_ago(now.mono)
+        self.forming.missed_updates().lost_ago(now.mono)
     }
 
     /// Explains to the user why atomic updates cannot run, for example which voters are missing. `None` if

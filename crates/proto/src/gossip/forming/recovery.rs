@@ -33,7 +33,7 @@ impl Gossip {
     /// [`CallError::Left`].
     pub fn recover_quorum(&mut self, now: Now, call: RecoveryCall) -> Result<RecoveryStatus, CallError> {
         self.check_not_leaving()?;
-        let has_updates = !self.health.heal.may_lack_updates();
+        let has_updates = self.forming.missed_updates().may_vote();
         Ok(self.with_lock_input(now, |forming, cx| forming.recover(cx, call, has_updates)))
     }
 
@@ -47,7 +47,7 @@ impl Gossip {
         if let Some(forced) = forced {
             self.with_lock_input(now, |forming, cx| forming.handle_forced_term(cx, *forced));
         }
-        let has_updates = !self.health.heal.may_lack_updates();
+        let has_updates = self.forming.missed_updates().may_vote();
         let mut report = self.with_lock_input(now, |forming, cx| forming.quorum_report(cx, has_updates));
         let count = report.lost.len();
         report.lost.truncate(LOST_PROCESSES_MAX);

@@ -389,17 +389,18 @@ impl Gossip {
         // writes of lock holders.
         let is_older = |term: &Term| term.bootstrapped_at_ms() < self.roster.me().profile.generation.0;
         if !had_term && self.join.is_ready() && self.locks_term().is_some_and(is_older) {
-            let clock = self.advertised_clock(now).second();
-            self.health.heal.record_considered_absent_by(now, clock, from);
+            self.record_considered_absent_by(now, from);
             // That call ignores a peer that was only just contacted, such as another restarted seed.
-            self.health.heal.record_missed_writes(now, clock);
+            self.record_missed_writes(now);
         }
         self.record_removal_from_voters(now, voted_in);
     }
 
     /// Asks the coordinator to repeat an ignored invitation to vote, once this member has caught up.
     pub(super) fn report_catch_up(&mut self) {
-        if !self.health.heal.may_lack_updates() && std::mem::take(&mut self.locking.has_ignored_invitation) {
+        if self.forming.missed_updates().may_vote()
+            && std::mem::take(&mut self.locking.has_ignored_invitation)
+        {
             self.locking.locks.report_catch_up();
         }
     }
@@ -457,8 +458,8 @@ impl Gossip {
     /// Tells the locks whether this member is synced or stale, and records a pause.
     fn refresh_lock_status(&mut self, now: Now) {
         self.locking.locks.set_synced(self.join.is_ready());
-        let (catch_up, at) = (&self.forming.cold_start.catch_up, self.locking.clock(now));
-        self.locking.locks.set_stale(at, self.roster.my_id(), self.is_stale() && catch_up.has_seen_update());
+        let (missed, at) = (self.forming.missed_updates(), self.locking.clock(now));
+        self.locking.locks.set_stale(at, self.roster.my_id(), self.is_stale() && missed.has_seen_update());
         if let Some(late) = self.missed_deadline_by(now) {
             self.locking.pause = Some((now.mono, late));
         }

@@ -13,6 +13,7 @@ mod far_seeds;
 mod first_lock;
 mod founding;
 mod memory;
+mod missed_updates;
 mod objections;
 mod ports;
 mod recovery;
@@ -36,6 +37,7 @@ pub use exits::{ExitDetector, Witnesses};
 use far_seeds::FarSeeds;
 use founding::Founding;
 use memory::Memory;
+pub use missed_updates::MissedUpdates;
 use objections::Objections;
 pub use objections::Sign;
 use ports::SeedChecks;
@@ -63,7 +65,8 @@ pub struct Forming {
     /// With `deploymentSize`, when the last datagram of each voter arrived.
     voters_heard_at: BTreeMap<MemberId, Time>,
     /// The storage directories that may hold updates that this member lacks.
-    pub cold_start: ColdStart,
+    cold_start: ColdStart,
+    missed: MissedUpdates,
     recovery: Recovery,
 }
 
@@ -83,6 +86,7 @@ impl Forming {
             exits: ExitDetector::new(config),
             voters_heard_at: BTreeMap::new(),
             cold_start: ColdStart::default(),
+            missed: MissedUpdates::default(),
             recovery: Recovery::default(),
         }
     }
@@ -101,6 +105,16 @@ impl Forming {
     /// The other process instances that this member knows.
     pub fn exits(&self) -> &ExitDetector {
         &self.exits
+    }
+
+    /// The storage directories that this member saves or waits for.
+    pub fn cold_start(&self) -> &ColdStart {
+        &self.cold_start
+    }
+
+    /// Whether this member may have missed updates.
+    pub fn missed_updates(&self) -> &MissedUpdates {
+        &self.missed
     }
 
     /// When [`Forming::handle_timeout`] is due. This includes the timers of the locks.
@@ -175,6 +189,7 @@ impl Forming {
     /// [`ColdStart::record_match`] for `proven`.
     pub fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, proven: Second) {
         self.disk_wait.record_match(now.mono, peer, settled);
-        self.cold_start.record_match(now, peer, settled, proven);
+        self.missed.record_match(now, peer, proven);
+        self.cold_start.record_match(peer, settled, proven);
     }
 }

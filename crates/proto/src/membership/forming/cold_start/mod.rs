@@ -11,8 +11,6 @@
 //! A running member waits in the same way if it may have been declared dead, and the voters that continued
 //! without it are gone before it has caught up (`U13`).
 
-mod absence;
-mod catch_up;
 mod saved;
 mod steps;
 #[cfg(test)]
@@ -25,11 +23,9 @@ use std::time::Duration;
 
 use hearsay_locks::types::Term;
 
-use self::absence::Absence;
-use self::catch_up::CatchUp;
 use self::saved::{FORMER_IDS_KEPT, Saved};
 use self::wait::Wait;
-use crate::shared::member::{HAS_STORAGE, Incarnation, MemberId};
+use crate::shared::member::{HAS_STORAGE, MemberId};
 use crate::shared::roster::Roster;
 use crate::shared::saved_rows::{VoterList, Write};
 use crate::shared::wire::{GIVEN_UP_MAX, SURVIVORS_MAX, SavedVoter, SavedVoters, Survivors};
@@ -51,6 +47,9 @@ pub struct ColdStartView<'a> {
     pub is_synced: bool,
     pub presume_dead_after: Option<Duration>,
     pub has_exited: &'a dyn Fn(MemberId) -> bool,
+    /// While this member catches up with running voters after an absence: the time since its return, and the voters
+    /// that it has yet to match. The saved voters then stay unchanged.
+    pub catch_up: Option<(Duration, &'a [MemberId])>,
 }
 
 /// The peers that a member must contact to get the updates that it may lack. Some may no longer be live.
@@ -67,14 +66,6 @@ pub struct Contacts {
 pub struct ColdStart {
     saved: Saved,
     wait: Option<Wait>,
-    /// Set while this member may have missed updates, but is not waiting. The saved voters then stay unchanged.
-    absence: Option<Absence>,
-    /// Follows the voters' processes after an absence, whereas `absence` and `wait` follow their directories.
-    pub catch_up: CatchUp,
-    /// Since when voters that could continue without this member have been suspect or dead.
-    cut_off_since: Option<Mono>,
-    /// The newest incarnation of this member that a peer has suspected, and when this member first heard of that.
-    suspected: Option<(Incarnation, Mono)>,
     /// Whether an operator has given up all missing members, including those that this member has yet to hear of.
     gives_up_all: bool,
     /// The [`inputs`] from which `saved` was last computed.
@@ -110,9 +101,9 @@ impl ColdStart {
         self.saved.save(roster, writes);
     }
 
-    /// Whether the cluster uses atomic updates, and this member has all the confirmed ones.
+    /// Whether the cluster uses atomic updates, and this member waits for no directory.
     pub fn is_current(&self) -> bool {
-        self.saved.voters.is_some() && self.wait.is_none() && self.absence.is_none()
+        self.saved.voters.is_some() && self.wait.is_none()
     }
 
     /// Whether the directory of another member can hold updates that this member lacks.
@@ -120,41 +111,21 @@ impl ColdStart {
         self.saved.listed().any(|voter| voter.id != roster.my_id())
     }
 
-    /// Records that the voters of `term` may have confirmed updates without this member, up to now.
-    pub fn record_absence(&mut self, now: Now, term: &Term) {
-        match (&mut self.wait, &mut self.absence) {
-            (Some(wait), _) => wait.forget_sources_if_running(),
-            (None, absence) => {
-                absence.get_or_insert_with(|| Absence::new(now, term)).extend(now);
-                self.check_at = self.check_at.min(now.mono + CHECK_INTERVAL);
-            }
+    pub fn is_waiting(&self) -> bool {
+        self.wait.is_some()
+    }
+
+    /// Restarts the comparisons, because this member has been absent.
+    pub fn compare_again(&mut self, now: Mono) {
+        match &mut self.wait {
+            Some(wait) => wait.forget_sources_if_running(),
+            None => self.check_at = self.check_at.min(now + CHECK_INTERVAL),
         }
     }
 
-    /// Records whether voters that could continue without this member are unreachable. Returns for how long they
-    /// had been until now.
-    pub fn track_cut_off(&mut self, now: Mono, is_cut_off: bool) -> Option<Duration> {
-        let before = self.cut_off_since;
-        self.cut_off_since = is_cut_off.then(|| before.unwrap_or(now));
-        before.map(|since| now.since(since))
-    }
-
-    /// Records a peer's suspicion of this member. Returns for how long that suspicion has been known.
-    pub fn track_suspicion(&mut self, now: Mono, incarnation: Incarnation) -> Duration {
-        self.suspected.take_if(|(known, _)| *known < incarnation);
-        now.since(self.suspected.get_or_insert((incarnation, now)).1)
-    }
-
-    /// Whether this member may have missed updates that no live member has.
-    fn has_lost_sources(&self, roster: &Roster) -> bool {
-        self.absence.as_ref().is_some_and(|absence| !absence.is_covered(roster))
-    }
-
-    /// Starts to wait for the directories of the saved voters, if those may have the only copy of an update.
-    fn await_lost_sources(&mut self, now: Mono, roster: &Roster) {
-        if let Some(absence) = self.absence.take_if(|absence| !absence.is_covered(roster)) {
-            self.wait = Some(Wait::after_absence(now, absence.given_up));
-        }
+    /// Makes a running member wait for the directories of the saved voters, except those that are `given_up`.
+    fn await_directories(&mut self, now: Mono, given_up: Vec<MemberId>) {
+        self.wait = Some(Wait::after_absence(now, given_up));
     }
 
     /// The sorted names of the members that must return before atomic updates may run.
@@ -167,11 +138,9 @@ impl ColdStart {
         self.wait.iter().flat_map(move |wait| wait.missing(&self.saved, roster))
     }
 
-    /// Whether a voter or a directory is missing, or this member is still merging those that have returned.
+    /// Whether a directory is missing, or this member is still merging those that have returned.
     pub fn blocks_updates(&self, roster: &Roster) -> bool {
-        self.catch_up.awaited().is_some()
-            || self.has_lost_sources(roster)
-            || self.wait.as_ref().is_some_and(|wait| wait.blocks_updates(&self.saved, roster))
+        self.wait.as_ref().is_some_and(|wait| wait.blocks_updates(&self.saved, roster))
     }
 
     /// For how long a directory has been missing; `None` if none is.
@@ -204,8 +173,7 @@ impl ColdStart {
 
     /// Handles a peer's report of its saved voter list, and of the IDs that have used its storage directory.
     pub fn handle_report(&mut self, now: Now, from: MemberId, report: &SavedVoters, roster: &Roster) {
-        self.await_lost_sources(now.mono, roster);
-        if self.is_current() || self.absence.is_some() || report.base == 0 && self.saved.voters.is_none() {
+        if self.is_current() || report.base == 0 && self.saved.voters.is_none() {
             return;
         }
         self.saved.adopt(VoterList { group: report.group, base: report.base, list: report.voters.clone() });
@@ -229,26 +197,15 @@ impl ColdStart {
 
     /// Records that this member's entries match those of `peer` in the snapshot of second `settled`. Whatever
     /// the clock skew, the snapshot has the writes of an absence that ended before the second `proven`.
-    pub fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, proven: Second) {
-        self.catch_up.record_match(now, peer, proven);
+    pub fn record_match(&mut self, peer: MemberId, settled: Second, proven: Second) {
         if let Some(wait) = &mut self.wait {
             wait.record_match(peer, if wait.is_running { proven } else { settled });
-        }
-        if let Some(absence) = &mut self.absence {
-            absence.record_match(now, peer, proven);
         }
     }
 
     /// Records that an operator has removed the member `id`, which also gives up its directory.
     pub fn record_removal(&mut self, id: MemberId) {
-        self.catch_up.record_removal(id);
-        if !self.saved.is_listed(id) {
-            return;
-        }
-        if let Some(absence) = self.absence.as_mut().filter(|absence| !absence.given_up.contains(&id)) {
-            absence.given_up.push(id);
-        }
-        if let Some(wait) = self.wait.as_mut().filter(|wait| wait.is_running) {
+        if let Some(wait) = self.wait.as_mut().filter(|wait| wait.is_running && self.saved.is_listed(id)) {
             wait.give_up(&[id]);
         }
     }
@@ -278,10 +235,14 @@ impl ColdStart {
 
     /// Stops waiting for all members that are missing.
     pub fn give_up_all(&mut self, now: Mono, roster: &Roster) {
-        self.catch_up.give_up_all();
         self.check_at = now;
-        self.await_lost_sources(now, roster);
         self.gives_up_all = self.give_up_where(roster, |_| true);
+    }
+
+    /// Whether an operator or `locks.presumeDeadAfterMs` gives up all missing members now.
+    fn is_giving_up(&self, now: Mono, presume_dead_after: Option<Duration>, roster: &Roster) -> bool {
+        let waited = self.blocked_for(now, roster);
+        self.gives_up_all || waited.zip(presume_dead_after).is_some_and(|(waited, after)| waited >= after)
     }
 
     fn give_up_where(&mut self, roster: &Roster, is_lost: impl Fn(&SavedVoter) -> bool) -> bool {
@@ -308,14 +269,8 @@ impl ColdStart {
     /// Stops waiting if possible, and from then on keeps the saved members up to date. Returns `None` if this
     /// member has all confirmed updates.
     pub fn handle_timeout(&mut self, now: Mono, view: &ColdStartView<'_>) -> Option<Contacts> {
-        let ColdStartView { roster, term, is_synced, presume_dead_after, has_exited } = *view;
-        // Without a quorum no update runs anyway, and the voters may only be partitioned.
-        if term.is_some_and(|term| term.is_quorum(&BTreeSet::new(), |id| roster.is_live(id))) {
-            self.await_lost_sources(now, roster);
-        }
-        let waited = self.blocked_for(now, roster);
-        if self.gives_up_all || waited.zip(presume_dead_after).is_some_and(|(waited, after)| waited >= after)
-        {
+        let ColdStartView { roster, term, is_synced, presume_dead_after, has_exited, catch_up } = *view;
+        if self.is_giving_up(now, presume_dead_after, roster) {
             self.give_up_all(now, roster);
         }
         if let Some(after) =
@@ -327,13 +282,11 @@ impl ColdStart {
             });
         }
         self.check_at = now + CHECK_INTERVAL;
-        self.absence.take_if(|absence| absence.is_over(roster));
-        if let Some(absence) = &self.absence {
+        if let Some((age, voters)) = catch_up {
             self.derived_from = Some(inputs(term, roster));
             // Back off from 16 s on, when an ordinary catch-up has finished.
-            self.check_at = now + (absence.age(now) / 32).clamp(CHECK_INTERVAL, COMPARISON_INTERVAL_MAX);
+            self.check_at = now + (age / 32).clamp(CHECK_INTERVAL, COMPARISON_INTERVAL_MAX);
             // Compare with one voter at a time, because half of a large cluster may be returning.
-            let voters = absence.unmerged(roster);
             self.next_asked += 1;
             let voter = self.next_asked.checked_rem(voters.len()).and_then(|index| voters.get(index));
             return Some(Contacts { unmerged: voter.copied().into_iter().collect(), asked: None });

@@ -1,4 +1,4 @@
-//! Feeds [`ColdStart`](super::ColdStart): exchanges the saved voter lists (`U12`), and detects absences (`U13`).
+//! Feeds [`ColdStart`](super::ColdStart): exchanges the saved voter lists (`U12`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,69 +8,55 @@ use hearsay_locks::types::LockRule;
 
 use super::{ColdStartView, Contacts, has_storage};
 use crate::membership::forming::{Action, Context, Forming, View};
-use crate::shared::member::{Incarnation, MemberId};
-use crate::shared::wire::{Message, SavedVoters};
-use crate::time::Mono;
+use crate::shared::member::MemberId;
+use crate::shared::roster::Roster;
+use crate::shared::saved_rows::Write;
+use crate::shared::wire::{Message, SavedVoters, Survivors};
+use crate::time::{Mono, Now};
 
 /// Number of random peers to which a member periodically sends its saved voter list while voters are missing.
 const VOTER_LIST_FANOUT: usize = 3;
 
 impl Forming {
-    /// Whether the voters for which `is_away` holds could confirm updates on their own.
-    fn could_continue_without_me(&self, cx: &Context<'_>, is_away: impl Fn(MemberId) -> bool) -> bool {
-        let Some(term) = cx.locks.term() else { return false };
-        let exited: BTreeSet<MemberId> = term
-            .voters
-            .iter()
-            .copied()
-            .filter(|id| self.has_exit_evidence(&cx.view, cx.locks, *id))
-            .collect();
-        term.is_quorum(&exited, |id| id != cx.view.roster.my_id() && is_away(id))
+    /// Whether the cluster uses atomic updates, and no directory can have one that this member lacks.
+    fn is_current(&self) -> bool {
+        self.cold_start.is_current() && !self.missed.may_need_directories()
     }
 
-    /// Records that the other voters may have declared this member dead, and confirmed updates without it.
-    pub fn record_absence(&mut self, cx: &mut Context<'_>) {
-        let term = cx.locks.term().filter(|_| self.could_continue_without_me(cx, |_| true));
-        let (Some(term), roster) = (term, cx.view.roster) else { return };
-        let has_directories = self.cold_start.has_peer_directories(roster);
-        if has_directories {
-            self.cold_start.record_absence(cx.now, term);
-        }
-        let lacks_storage = |id: &MemberId| roster.profile(*id).is_some() && !has_storage(*id, roster);
-        let reports_loss = !has_directories || term.voters.iter().any(lacks_storage);
-        self.cold_start.catch_up.record_absence(cx.now, term, reports_loss);
-    }
-
-    /// Checks whether this member has been paused or has heard no peer for long enough to be declared dead. It
-    /// cannot rely on being told, because the members that declared it dead may have exited.
-    pub fn detect_absence(&mut self, cx: &mut Context<'_>, pause: Duration, silence: Duration) {
-        let detector = &cx.view.config.detector;
-        if pause >= detector.patience || silence >= detector.patience.max(detector.beat_period * 3 / 2) {
-            self.record_absence(cx);
+    /// Starts to wait for the directories of the saved voters, if those may have the only copy of an update.
+    fn await_lost_sources(&mut self, now: Mono, roster: &Roster) {
+        if let Some(given_up) = self.missed.take_need_for_directories(roster) {
+            self.cold_start.await_directories(now, given_up);
         }
     }
 
-    /// Checks whether a peer still suspects this member long after its refutation, because that peer cannot hear it.
-    pub fn handle_suspicion(&mut self, cx: &mut Context<'_>, incarnation: Incarnation) {
-        if self.cold_start.track_suspicion(cx.now.mono, incarnation) >= cx.view.config.detector.patience / 2 {
-            self.record_absence(cx);
-        }
+    /// Gives up the updates that only missing members have.
+    pub(in crate::membership::forming) fn give_up_updates(&mut self, now: Mono, roster: &Roster) {
+        self.await_lost_sources(now, roster);
+        self.missed.give_up_all();
     }
 
-    /// Checks whether this member is on the minority side of a partition. The other side may have suspected it
-    /// first, so half of the patience counts.
-    pub fn detect_minority(&mut self, cx: &mut Context<'_>) {
-        let is_cut_off = self.could_continue_without_me(cx, |id| !cx.view.roster.is_alive(id));
-        let lasted = self.cold_start.track_cut_off(cx.now.mono, is_cut_off);
-        if lasted.is_some_and(|lasted| lasted >= cx.view.config.detector.patience / 2) {
-            self.record_absence(cx);
-        }
+    /// Records that an operator has removed the member `id`, and with it the updates that only it has.
+    pub(in crate::membership::forming) fn record_removal(&mut self, id: MemberId) {
+        self.missed.record_removal(id, self.cold_start.saved.is_listed(id));
+        self.cold_start.record_removal(id);
+    }
+
+    /// Appends the rows that have changed to `writes`.
+    pub fn save(&mut self, roster: &Roster, writes: &mut Vec<Write>) {
+        self.cold_start.save(roster, writes);
+    }
+
+    /// See [`ColdStart::handle_survivors`](super::ColdStart::handle_survivors).
+    pub fn handle_survivors(&mut self, now: Now, from: MemberId, report: &Survivors, roster: &Roster) {
+        self.cold_start.handle_survivors(now, from, report, roster);
     }
 
     /// Whether atomic updates are blocked because a missing voter or its directory may have newer values. If so,
     /// this member neither completes the reads of its own updates nor responds to those of peers.
     pub fn blocks_updates(&self, view: &View<'_>) -> bool {
-        self.cold_start.blocks_updates(view.roster) && !view.config.locks.lacks(LockRule::SavedVoters)
+        (self.missed.blocks_updates(view.roster) || self.cold_start.blocks_updates(view.roster))
+            && !view.config.locks.lacks(LockRule::SavedVoters)
     }
 
     /// Sends this member's saved voter list to a peer, unless neither member has storage. `is_request` asks the peer
@@ -79,6 +65,7 @@ impl Forming {
         let roster = cx.view.roster;
         if has_storage(to, roster) || has_storage(roster.my_id(), roster) {
             let (report, survivors) = self.cold_start.report(is_request, roster);
+            let report = SavedVoters { is_current: self.is_current(), ..report };
             let messages =
                 [Message::SavedVoters(report)].into_iter().chain(survivors.map(Message::Survivors));
             cx.actions.extend(messages.map(|message| Action::Send { to, message }));
@@ -96,7 +83,7 @@ impl Forming {
     /// Sends the saved voter list to a joining member if this member has all confirmed updates. A member that
     /// restarts into a running cluster thus learns that it need not wait for missing voters.
     pub fn handle_admitted(&mut self, cx: &mut Context<'_>, id: MemberId) {
-        if self.cold_start.is_current() {
+        if self.is_current() {
             self.report_saved_voters(cx, id, false);
         }
     }
@@ -105,8 +92,8 @@ impl Forming {
     /// member may lack confirmed updates, it first sends its saved voter list, so that a requester without storage
     /// also waits for the missing voters.
     pub fn handle_update_read(&mut self, cx: &mut Context<'_>, from: MemberId) -> bool {
-        self.cold_start.catch_up.record_update();
-        if !self.cold_start.is_current() {
+        self.missed.record_update();
+        if !self.is_current() {
             self.report_saved_voters(cx, from, true);
         }
         self.record_participation(&cx.view);
@@ -114,7 +101,7 @@ impl Forming {
     }
 
     fn record_participation(&mut self, view: &View<'_>) {
-        if !view.config.locks.lacks(LockRule::MissedUpdates) {
+        if self.is_current() && !view.config.locks.lacks(LockRule::MissedUpdates) {
             self.cold_start.record_participation(view.roster);
         }
     }
@@ -128,7 +115,10 @@ impl Forming {
     }
 
     pub fn handle_saved_voters(&mut self, cx: &mut Context<'_>, from: MemberId, report: &SavedVoters) {
-        self.cold_start.handle_report(cx.now, from, report, cx.view.roster);
+        self.await_lost_sources(cx.now.mono, cx.view.roster);
+        if !self.missed.may_need_directories() {
+            self.cold_start.handle_report(cx.now, from, report, cx.view.roster);
+        }
         if report.is_request {
             self.report_saved_voters(cx, from, false);
         }
@@ -150,11 +140,21 @@ impl Forming {
     pub(in crate::membership::forming) fn run_cold_start_timer(&mut self, cx: &mut Context<'_>) {
         self.detect_minority(cx);
         let roster = cx.view.roster;
+        // Without a quorum no update runs anyway, and the voters may only be partitioned.
+        if cx.locks.term().is_some_and(|term| term.is_quorum(&BTreeSet::new(), |id| roster.is_live(id))) {
+            self.await_lost_sources(cx.now.mono, roster);
+        }
+        let presume_dead_after = cx.view.config.locks.presume_dead_after.map(Duration::from_micros);
+        if self.cold_start.is_giving_up(cx.now.mono, presume_dead_after, roster) {
+            self.give_up_updates(cx.now.mono, roster);
+        }
+        let catch_up = self.missed.check_saved_voters(cx.now.mono, roster);
         let view = ColdStartView {
             roster,
             term: cx.locks.term(),
             is_synced: cx.view.join.has_all_it_can_store,
-            presume_dead_after: cx.view.config.locks.presume_dead_after.map(Duration::from_micros),
+            presume_dead_after,
+            catch_up: catch_up.as_ref().map(|(age, voters)| (*age, voters.as_slice())),
             has_exited: &|id| cx.locks.counts_as_exited(id),
         };
         let Some(Contacts { unmerged, asked }) = self.cold_start.handle_timeout(cx.now.mono, &view) else {

@@ -131,13 +131,14 @@ impl Hosts {
         let (now, term, presume_dead_after) = (self.now(), self.term.as_ref(), self.presume_dead_after);
         let Process { state, roster } = self.running.get_mut(&host).unwrap();
         let has_exited = &|id| self.exited.contains(&id);
-        let view = ColdStartView { roster, term, is_synced: true, presume_dead_after, has_exited };
+        let view =
+            ColdStartView { roster, term, is_synced: true, presume_dead_after, has_exited, catch_up: None };
         let is_due = state.deadline(term, true, roster) <= now.mono;
         let contacts = if is_due { state.handle_timeout(now.mono, &view) } else { None };
         assert!(state.deadline(term, true, roster) > now.mono, "the timer would spin");
         for peer in contacts.iter().flat_map(|contacts| &contacts.unmerged) {
             if roster.is_live(*peer) && !self.entries_differ {
-                state.record_match(now, *peer, now.wall.second(), now.wall.second());
+                state.record_match(*peer, now.wall.second(), now.wall.second());
             }
         }
         let me = roster.me();

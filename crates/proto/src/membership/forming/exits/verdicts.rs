@@ -80,7 +80,7 @@ impl Forming {
             ExitAction::Report(id) => self.report_verdict(cx, id),
             ExitAction::GiveUp(id) => {
                 cx.locks.remove_by_operator(cx.at(), id);
-                self.cold_start.record_removal(id);
+                self.record_removal(id);
             }
             ExitAction::Contest { address, new_id } => self.contest_address(cx, address, new_id),
             ExitAction::Displaced(id) => {

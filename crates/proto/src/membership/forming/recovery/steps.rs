@@ -125,6 +125,7 @@ impl Forming {
 
     /// Stops waiting for missing storage directories and seeds, after [`Action::GiveUp`].
     pub fn give_up_missing(&mut self, cx: &mut Context<'_>) {
+        self.give_up_updates(cx.now.mono, cx.view.roster);
         self.cold_start.give_up_all(cx.now.mono, cx.view.roster);
         self.founding.has_found_cluster = true;
         self.objections.record_cluster();

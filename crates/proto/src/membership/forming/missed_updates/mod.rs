@@ -4,13 +4,17 @@
 //! (`L27`). Where they cannot, updates also need a quorum of the voters from the absence, or a current voter that is
 //! not stale. If those have exited, and no directory can be awaited, this member reports a possible loss.
 
+mod absence;
+mod steps;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use hearsay_locks::types::Term;
 
-use super::absence::Absence;
-use crate::shared::member::MemberId;
+use self::absence::Absence;
+use crate::shared::member::{Incarnation, MemberId};
+use crate::shared::moment::Moment;
 use crate::shared::roster::Roster;
 use crate::time::{Mono, Now, Second};
 
@@ -19,8 +23,16 @@ const REPORT_TTL: Duration = Duration::from_secs(3_600);
 
 #[derive(Default)]
 #[cfg_attr(feature = "explore", derive(Clone))]
-pub struct CatchUp {
+pub struct MissedUpdates {
     pending: Option<Box<Pending>>,
+    /// Follows the voters' directories after an absence, whereas `pending` follows their processes.
+    saved_absence: Option<Absence>,
+    /// The snapshot in which this member must match a voter before it becomes one (`U8`).
+    votes_from: Option<Moment>,
+    /// Since when voters that could continue without this member have been suspect or dead.
+    cut_off_since: Option<Mono>,
+    /// The newest incarnation of this member that a peer has suspected, and when this member first heard of that.
+    suspected: Option<(Incarnation, Mono)>,
     /// Whether this member is copying a stale peer. That becomes an absence once it is synced and knows the voters.
     has_stale_source: bool,
     has_seen_update: bool,
@@ -57,7 +69,7 @@ impl Pending {
     }
 }
 
-impl CatchUp {
+impl MissedUpdates {
     /// Records that the voters of `term` may have confirmed updates without this member, up to now.
     pub(super) fn record_absence(&mut self, now: Now, term: &Term, reports_loss: bool) {
         let pending = self.pending.get_or_insert_with(|| {
@@ -74,6 +86,55 @@ impl CatchUp {
         });
         pending.absence.extend(now);
         pending.reports_loss |= reports_loss;
+    }
+
+    /// Records whether voters that could continue without this member are unreachable. Returns for how long they
+    /// had been until now.
+    fn track_cut_off(&mut self, now: Mono, is_cut_off: bool) -> Option<Duration> {
+        let before = self.cut_off_since;
+        self.cut_off_since = is_cut_off.then(|| before.unwrap_or(now));
+        before.map(|since| now.since(since))
+    }
+
+    /// Records a peer's suspicion of this member. Returns for how long that suspicion has been known.
+    fn track_suspicion(&mut self, now: Mono, incarnation: Incarnation) -> Duration {
+        self.suspected.take_if(|(known, _)| *known < incarnation);
+        now.since(self.suspected.get_or_insert((incarnation, now)).1)
+    }
+
+    /// Whether this member may accept an invitation to vote (`U8`).
+    pub fn may_vote(&self) -> bool {
+        self.votes_from.is_none()
+    }
+
+    fn record_absence_from_saved_voters(&mut self, now: Now, term: &Term) {
+        self.saved_absence.get_or_insert_with(|| Absence::new(now, term)).extend(now);
+    }
+
+    /// Whether this member would have to wait for the directories of the saved voters if those exited now.
+    pub(super) fn may_need_directories(&self) -> bool {
+        self.saved_absence.is_some()
+    }
+
+    /// Once only directories may have the missed updates, returns the voters that an operator has given up.
+    pub(super) fn take_need_for_directories(&mut self, roster: &Roster) -> Option<Vec<MemberId>> {
+        self.saved_absence.take_if(|absence| !absence.is_covered(roster)).map(|absence| absence.given_up)
+    }
+
+    /// While this member may need directories: the time since its return, and the voters that it has yet to match.
+    pub(super) fn check_saved_voters(
+        &mut self,
+        now: Mono,
+        roster: &Roster,
+    ) -> Option<(Duration, Vec<MemberId>)> {
+        self.saved_absence.take_if(|absence| absence.is_over(roster));
+        self.saved_absence.as_ref().map(|absence| (absence.age(now), absence.unmerged(roster)))
+    }
+
+    /// Whether this member may have missed updates that no reachable member has.
+    pub(super) fn blocks_updates(&self, roster: &Roster) -> bool {
+        self.awaited().is_some()
+            || self.saved_absence.as_ref().is_some_and(|absence| !absence.is_covered(roster))
     }
 
     pub fn record_stale_source(&mut self) {
@@ -136,6 +197,9 @@ impl CatchUp {
     }
 
     pub(super) fn record_match(&mut self, now: Now, peer: MemberId, settled: Second) {
+        if let Some(absence) = &mut self.saved_absence {
+            absence.record_match(now, peer, settled);
+        }
         self.pending.take_if(|pending| {
             pending.vouchers.get(&peer) == Some(&true) && pending.absence.precedes(now, settled)
         });
@@ -160,7 +224,12 @@ impl CatchUp {
     }
 
     /// Records that an operator has removed the member `id`, and so knows of the loss.
-    pub(super) fn record_removal(&mut self, id: MemberId) {
+    pub(super) fn record_removal(&mut self, id: MemberId, is_saved: bool) {
+        if let Some(absence) =
+            self.saved_absence.as_mut().filter(|absence| is_saved && !absence.given_up.contains(&id))
+        {
+            absence.given_up.push(id);
+        }
         if let Some(pending) = &mut self.pending {
             pending.reports_loss &= !pending.absence.term.voters.contains(&id);
         }
@@ -252,8 +321,8 @@ mod tests {
     }
 
     /// A member that was absent from the voters 1 to 3.
-    fn returned() -> CatchUp {
-        let mut catch_up = CatchUp::default();
+    fn returned() -> MissedUpdates {
+        let mut catch_up = MissedUpdates::default();
         catch_up.record_absence(RETURN, &term(&[1, 2, 3]), true);
         catch_up
     }
@@ -277,7 +346,7 @@ mod tests {
     }
 
     /// Runs a check on the first of the `alive` members, and returns whom it waits for. Only member 1 has exited.
-    fn check(catch_up: &mut CatchUp, secs: u64, voters: &[u64], alive: &[u64]) -> Vec<u64> {
+    fn check(catch_up: &mut MissedUpdates, secs: u64, voters: &[u64], alive: &[u64]) -> Vec<u64> {
         let roster = roster(alive);
         catch_up.check(Mono(0) + Duration::from_secs(secs), Some(&term(voters)), &roster, |id| id.0 != 1);
         catch_up.awaited().map_or(Vec::new(), |(ids, _)| ids.iter().map(|id| id.0).collect())
@@ -294,7 +363,7 @@ mod tests {
     #[test]
     fn a_copy_of_a_stale_member_awaits_a_voucher_or_reports_a_possible_loss() {
         for (voters, is_voter) in [(&[2][..], false), (&[4], true), (&[2, 4], true)] {
-            let (mut catch_up, roster) = (CatchUp::default(), roster(&[4, 2]));
+            let (mut catch_up, roster) = (MissedUpdates::default(), roster(&[4, 2]));
             catch_up.record_stale_source();
             catch_up.inherit_absence(RETURN, &term(voters), &roster);
             assert_eq!((catch_up.needs_voucher(&roster), catch_up.lost_at.is_some()), (!is_voter, is_voter));

@@ -1,0 +1,123 @@
+//! Feeds [`MissedUpdates`](super::MissedUpdates): detects absences (`U13`), and passes on what the engine observes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hearsay_locks::types::Term;
+
+use crate::membership::forming::cold_start::has_storage;
+use crate::membership::forming::{Context, Forming};
+use crate::shared::member::{Incarnation, Liveness, MemberId};
+use crate::shared::moment::Moment;
+use crate::shared::roster::Roster;
+use crate::time::{Now, Second};
+
+impl Forming {
+    /// Whether the voters for which `is_away` holds could confirm updates on their own.
+    fn could_continue_without_me(&self, cx: &Context<'_>, is_away: impl Fn(MemberId) -> bool) -> bool {
+        let Some(term) = cx.locks.term() else { return false };
+        let exited: BTreeSet<MemberId> = term
+            .voters
+            .iter()
+            .copied()
+            .filter(|id| self.has_exit_evidence(&cx.view, cx.locks, *id))
+            .collect();
+        term.is_quorum(&exited, |id| id != cx.view.roster.my_id() && is_away(id))
+    }
+
+    /// Records that the other voters may have declared this member dead, and confirmed updates without it.
+    pub fn record_absence(&mut self, cx: &mut Context<'_>) {
+        let term = cx.locks.term().filter(|_| self.could_continue_without_me(cx, |_| true));
+        let (Some(term), roster) = (term, cx.view.roster) else { return };
+        let has_directories = self.cold_start.has_peer_directories(roster);
+        if has_directories {
+            self.cold_start.compare_again(cx.now.mono);
+            if !self.cold_start.is_waiting() {
+                self.missed.record_absence_from_saved_voters(cx.now, term);
+            }
+        }
+        let lacks_storage = |id: &MemberId| roster.profile(*id).is_some() && !has_storage(*id, roster);
+        let reports_loss = !has_directories || term.voters.iter().any(lacks_storage);
+        self.missed.record_absence(cx.now, term, reports_loss);
+    }
+
+    /// Checks whether this member has been paused or has heard no peer for long enough to be declared dead. It
+    /// cannot rely on being told, because the members that declared it dead may have exited.
+    pub fn detect_absence(&mut self, cx: &mut Context<'_>, pause: Duration, silence: Duration) {
+        let detector = &cx.view.config.detector;
+        if pause >= detector.patience || silence >= detector.patience.max(detector.beat_period * 3 / 2) {
+            self.record_absence(cx);
+        }
+    }
+
+    /// Checks whether a peer still suspects this member long after its refutation, because that peer cannot hear it.
+    pub fn handle_suspicion(&mut self, cx: &mut Context<'_>, incarnation: Incarnation) {
+        if self.missed.track_suspicion(cx.now.mono, incarnation) >= cx.view.config.detector.patience / 2 {
+            self.record_absence(cx);
+        }
+    }
+
+    /// Checks whether this member is on the minority side of a partition. The other side may have suspected it
+    /// first, so half of the patience counts.
+    pub fn detect_minority(&mut self, cx: &mut Context<'_>) {
+        let is_cut_off = self.could_continue_without_me(cx, |id| !cx.view.roster.is_alive(id));
+        let lasted = self.missed.track_cut_off(cx.now.mono, is_cut_off);
+        if lasted.is_some_and(|lasted| lasted >= cx.view.config.detector.patience / 2) {
+            self.record_absence(cx);
+        }
+    }
+
+    /// Checks whether this member has caught up or lost updates, and whether it has been absent again.
+    pub fn check_missed_updates(&mut self, cx: &mut Context<'_>, pause: Duration, silence: Duration) {
+        let (now, roster, term) = (cx.now, cx.view.roster, cx.locks.term());
+        let may_return = |id| {
+            let after = cx.view.config.locks.presume_dead_after.map(Duration::from_micros);
+            let presumed_at = roster.gone_since(id).zip(after).map(|(since, after)| since + after);
+            roster.liveness(id) == Some(Liveness::Dead)
+                && !cx.locks.counts_as_exited(id)
+                && presumed_at.is_none_or(|at| now.mono < at)
+        };
+        if let Some(term) = term.filter(|_| cx.view.join.is_synced) {
+            self.missed.inherit_absence(now, term, roster);
+        }
+        self.missed.check(now.mono, term, roster, may_return);
+        if term.is_none_or(|term| term.voters == [roster.my_id()]) {
+            return;
+        }
+        // With directories to wait for, the timer of the cold start looks for a minority.
+        if self.missed.take_roster_change(roster) && !self.cold_start.has_peer_directories(roster) {
+            self.detect_minority(cx);
+        }
+        self.detect_absence(cx, pause, silence);
+    }
+
+    /// Records that lock holders may have written without this member before the snapshot `until` (`U8`).
+    pub fn record_missed_writes(&mut self, until: Moment) {
+        self.missed.votes_from = Some(until);
+    }
+
+    /// Records that this member's entries equal those of a voter in the snapshot `settled`.
+    pub fn record_voter_match(&mut self, settled: Moment) {
+        self.missed.votes_from.take_if(|until| settled.has_reached(*until));
+    }
+
+    /// Records that this member may become synced from the state of a stale peer.
+    pub fn record_stale_source(&mut self) {
+        self.missed.record_stale_source();
+    }
+
+    /// Records that this member begins an update.
+    pub fn record_update(&mut self) {
+        self.missed.record_update();
+    }
+
+    /// Records what the header of a peer's datagram says about its updates.
+    pub fn record_sender(&mut self, id: MemberId, is_up_to_date: bool, is_partial: bool, term: &Term) {
+        self.missed.record_sender(id, is_up_to_date, is_partial, term);
+    }
+
+    /// The members to compare entries with, after a match with any peer in the snapshot `settled`.
+    pub fn take_comparisons(&mut self, now: Now, settled: Second, roster: &Roster) -> Vec<MemberId> {
+        self.missed.take_comparisons(now, settled, roster)
+    }
+}
