@@ -624,6 +624,42 @@ fn most_saved_hosts_restart_beside_one_with_a_wrong_clock() {
 }
 
 #[test]
+fn most_saved_hosts_restart_beside_a_wrong_clock_on_one_of_two_seeds() {
+    let mut world = cluster_with_storage();
+    world.power_off(&[0, 1, 2]);
+    world.hosts[2].ahead_ms -= MONTH_MS;
+    world.boot(&[2, 0, 1], &[0, 2]);
+    world.run(secs(15));
+    assert_eq!(world.readiness(), [true, true, false]);
+}
+
+#[test]
+fn most_seeds_start_without_storage_beside_one_with_a_wrong_clock() {
+    let mut world = hosts(3, false);
+    (0..2).for_each(|host| world.hosts[host].ahead_ms = MONTH_MS);
+    world.boot(&[2, 0], &[0, 1, 2]);
+    world.run(secs(12));
+    assert_eq!(world.readiness(), [false; 2], "either clock may be the wrong one");
+    world.boot(&[1], &[0, 1, 2]);
+    world.run(secs(12));
+    assert_eq!(world.readiness(), [true, true, false]);
+    assert!(world.locks(0, secs(20)) && !world.locks(2, secs(20)));
+}
+
+#[test]
+fn half_of_the_seeds_with_a_wrong_clock_form_no_second_group() {
+    let mut world = hosts(6, false);
+    world.boot(&[0, 1], &[0, 1]);
+    assert!(world.locks(0, secs(10)));
+    (2..6).for_each(|host| world.hosts[host].ahead_ms = MONTH_MS);
+    // They are most of the processes, which does not count.
+    world.boot(&[2, 3, 4], &[0, 1, 2, 3]);
+    world.boot_worker(5, 2, config(), &[0, 1, 2, 3]);
+    assert!(!world.locks(2, secs(20)));
+    assert_eq!(world.readiness(), [true, true, false, false, false, false]);
+}
+
+#[test]
 fn most_saved_hosts_that_restart_with_a_wrong_clock_erase_nothing() {
     let write = |world: &mut World, host, key: &[u8]| {
         world.command(host, |g, now| g.set(now, key, b"v"[..].into(), None)).unwrap();

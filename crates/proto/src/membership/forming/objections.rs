@@ -1,14 +1,15 @@
 //! Objections to founding a cluster (`J11`). A member that objects does not become synced by itself and supports
 //! no bootstrap. It says so in each datagram, so that peers with other options or seeds wait too.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use hearsay_locks::types::LockRule;
 
-use super::balancers::shared_seeds;
-use super::{Forming, View};
+use super::balancers::{has_only_shared_seeds, shared_seeds};
+use super::{Census, Forming, View};
 use crate::shared::config::Config;
 use crate::shared::member::{MemberId, Profile, SHARES_PORT};
 use crate::shared::roster::Roster;
@@ -161,8 +162,16 @@ impl Forming {
         if self.objections.option > 1 && !self.objections.remembers_cluster { &[] } else { cluster_ids }
     }
 
-    /// The addresses at which this member has a sign of a cluster that it cannot join. A fault is void once most
-    /// saved hosts are back. A live member at the address voids any sign, and so does the return of all saved hosts,
+    /// Whether a faulty process counts as partitioned, because several members are most of the seeds. Most of the saved
+    /// hosts do too, because a cluster may have only one or two seeds.
+    fn outnumbers_faults(&self, view: &View<'_>) -> bool {
+        let is_majority = |census: Census| census.reached() > 1 && census.has_majority(false);
+        self.objections.remembers_cluster && self.memory.are_most_back(view)
+            || is_majority(self.census(view)) && !has_only_shared_seeds(view)
+    }
+
+    /// The addresses at which this member has a sign of a cluster that it cannot join. A fault is void once it is
+    /// outnumbered. A live member at the address voids any sign, and so does the return of all saved hosts,
     /// unless others may share that address.
     pub fn unjoinable_seeds(&self, view: &View<'_>) -> Vec<SocketAddr> {
         if self.objections.signs.is_empty()
@@ -177,9 +186,9 @@ impl Forming {
                 || self.objections.remembers_cluster && self.memory.is_back_without(view, at)
         };
         let counts = |at: &SocketAddr| shared.contains(at) || !is_void(*at);
-        let are_most_back = self.objections.remembers_cluster && self.memory.are_most_back(view);
+        let is_outnumbered = LazyCell::new(|| self.outnumbers_faults(view));
         let signs =
-            self.objections.signs.keys().filter(|(_, sign)| *sign == Sign::Rejection || !are_most_back);
+            self.objections.signs.keys().filter(|(_, sign)| *sign == Sign::Rejection || !*is_outnumbered);
         let mut addresses = Vec::from_iter(signs.map(|(at, _)| *at).filter(counts));
         addresses.dedup();
         addresses
