@@ -15,9 +15,9 @@ use hearsay_proto::rng::Rng;
 use hearsay_proto::time::{Second, Stamp};
 use hearsay_proto::wire::{
     AckFlags, AnswerStatus, Beat, Cluster, Compared, CoverageRow, CoverageRows, DiffItem, Field, ForcedTerm,
-    Framing, Header, Limits, ListRange, ListTag, LoopStatus, LostProcess, Message, Page, PolledKey,
-    ProcessRecord, QuorumReport, RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors, WalkItem,
-    append_to_batch, begin, encode_message,
+    Framing, GapReport, Header, Limits, ListRange, ListTag, LoopStatus, LostProcess, Message, Page,
+    PolledKey, ProcessRecord, QuorumReport, RelayGroup, Roots, SavedVoter, SavedVoters, Span, Survivors,
+    WalkItem, append_to_batch, begin, encode_message,
 };
 
 /// Makes arbitrary values; equal seeds make equal values.
@@ -144,6 +144,7 @@ made! {
 made_of! {
     RumorId { bucket, tag }
     Version { stamp, writer }
+    GapReport { is_stale, is_partial, term }
     PolledKey { key_hash, version, tag }
     Accuser { id, phi64 }
     Claim { id, incarnation, liveness, accusers }
@@ -188,7 +189,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 57] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 61] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -266,6 +267,10 @@ const MESSAGES: [fn(&mut Maker) -> Message; 57] = [
     |m| Message::GroupsMerged { confirmed: m.any() },
     |m| Message::QuorumPoll { asked: m.number(), forced: m.any::<Option<ForcedTerm>>().map(Box::new) },
     |m| Message::QuorumReport { asked: m.number(), report: Box::new(m.any()) },
+    |_| Message::GapPoll,
+    |m| Message::GapReport(Box::new(m.any())),
+    |m| Message::CatchUpOffer { finished: m.below(3) as u32, report: Box::new(m.any()) },
+    |m| Message::CatchUpWant { gap: m.below(3) as u32 },
     |m| Message::RoundTrip { millis: m.any() },
     |m| {
         let (phase, seen) = (m.below(6) as u32, m.below(2) as u32);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::Gossip;
+use super::inbound::Sender;
 use super::retention::writer_of;
 use crate::replication::handover::HandoverEntries;
 use crate::shared::budget::Class;
@@ -14,7 +15,7 @@ use crate::shared::output::Event;
 use crate::shared::record::{Record, RumorId};
 use crate::shared::replica::Known;
 use crate::shared::roster::Roster;
-use crate::shared::wire::{HOP_COLD, Message};
+use crate::shared::wire::{GapReport, HOP_COLD, Message};
 use crate::state::store::{Retention, Store};
 use crate::time::{Now, Second};
 
@@ -91,6 +92,27 @@ impl Gossip {
         true
     }
 
+    /// Handles a leaving peer's offer to close this member's gap (`U14`).
+    pub(super) fn handle_catch_up_offer(
+        &mut self,
+        now: Now,
+        from: Sender<'_>,
+        finished: u32,
+        mut report: GapReport,
+    ) {
+        if from.is_stale && !report.is_stale {
+            // The peer has noticed an absence of its own since the handover began.
+            report.term = None;
+        }
+        self.with_forming(now, |forming, cx| forming.handle_catch_up_offer(cx, from.id, finished, &report));
+    }
+
+    /// Handles a stale peer's response to that offer.
+    pub(super) fn handle_catch_up_want(&mut self, now: Now, from: MemberId, gap: u32) {
+        let (report, entries) = (self.gap_report(), Entries(&self.store, &self.roster));
+        self.handover.handle_catch_up_want(now.mono, from, gap, report, &entries);
+    }
+
     /// Asks the handover target which entries it has, and offers it the missing ones, as far as the bandwidth
     /// limit allows. These messages count as membership traffic, because the entries themselves use up the
     /// other traffic classes.
@@ -118,12 +140,16 @@ impl Gossip {
         // Require bandwidth for twice the payload, to leave enough for headers and other messages to the same
         // peer.
         let payload = self.config.base_max_payload();
-        while self.handover.target().is_some()
-            && self.budget.allows(now.mono, Class::Members, payload, payload)
+        while self.budget.allows(now.mono, Class::Members, payload, payload)
             && let Some((to, messages)) =
                 self.handover.poll_request(now.mono, wait, &Entries(&self.store, &self.roster))
         {
             self.post_together(now, to, messages, Class::Members);
+        }
+        let (report, wait) = (self.gap_report(), self.detector.response_wait(None));
+        let voters = self.locking.locks.term().map_or(&[][..], |term| &term.voters);
+        for (to, offer) in self.handover.take_catch_up_offers(now.mono, wait, &report, voters, &self.roster) {
+            self.post(to, offer, Class::Detector);
         }
         self.transfer.reserve_for(self.handover.schedule(now.mono));
     }

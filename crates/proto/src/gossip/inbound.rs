@@ -325,6 +325,14 @@ impl Gossip {
             Message::SavedVoters(report) => {
                 self.with_forming(now, |forming, cx| forming.handle_saved_voters(cx, from.id, &report))
             }
+            Message::GapPoll => {
+                self.post(from.id, Message::GapReport(Box::new(self.gap_report())), Class::Detector)
+            }
+            Message::GapReport(report) => self.forming.handle_gap_report(from.id, *report),
+            Message::CatchUpOffer { finished, report } => {
+                self.handle_catch_up_offer(now, from, finished, *report)
+            }
+            Message::CatchUpWant { gap } => self.handle_catch_up_want(now, from.id, gap),
             Message::QuorumPoll { asked, forced } => self.handle_quorum_poll(now, from.id, asked, forced),
             Message::QuorumReport { asked, report } => {
                 self.forming.handle_quorum_report(from.id, Mono(asked), *report)

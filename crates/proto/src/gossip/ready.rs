@@ -74,7 +74,7 @@ impl Gossip {
     /// Records that this member may become synced from the state of `sender`, and would then lack the same updates.
     pub(super) fn record_state_source(&mut self, sender: Sender<'_>) {
         if sender.is_stale && !self.join.is_ready() {
-            self.forming.record_stale_source();
+            self.forming.record_stale_source(sender.id, &self.roster);
         }
     }
 

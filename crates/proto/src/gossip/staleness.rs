@@ -36,7 +36,7 @@ impl Gossip {
             Matched::Session if lacks_entries => Second(0),
             Matched::Beat | Matched::Session => settled.minus(CLOCK_AHEAD_MAX.as_secs() as u32),
         };
-        self.forming.record_match(now, peer, moment.local, proven);
+        self.forming.record_match(now, peer, moment.local, proven, &self.roster);
         if how != Matched::Session || !lacks_entries {
             for voter in self.forming.take_comparisons(now, moment.local, &self.roster) {
                 self.detector.confirm(now, voter);
@@ -46,7 +46,11 @@ impl Gossip {
         // Count the match towards readiness only if its time is not far in the future. A member whose clock
         // is far behind rejects newer entries, so such a match does not prove that it has them all.
         if settled <= now.wall.second().plus(CLOCK_AHEAD_MAX.as_secs() as u32) {
+            let was_ready = self.join.is_ready();
             self.join.handle_match(now, peer, settled, how);
+            if !was_ready && self.join.is_ready() && how == Matched::Ack {
+                self.forming.record_synced_from(&[peer], &self.roster);
+            }
         }
     }
 

@@ -140,7 +140,13 @@ impl Gossip {
             let is_partial = header.flags & HEADER_PARTIAL != 0;
             self.join.record_source(header.sender, is_synced, is_partial, &self.roster);
             let is_stale = header.flags & HEADER_STALE != 0;
-            if let Some(term) = self.locking.locks.term() {
+            self.handover.record_sender(header.sender, is_stale && !is_partial);
+            if let Some(term) = self
+                .locking
+                .locks
+                .term()
+                .filter(|_| self.join.is_ready() || self.forming.missed_updates().is_stale())
+            {
                 self.forming.record_sender(header.sender, is_synced && !is_stale, is_partial, term);
             }
             self.locking.locks.set_stale(

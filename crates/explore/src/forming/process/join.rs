@@ -125,7 +125,7 @@ impl Process {
     pub(super) fn handle_match(&mut self, peer: MemberId, is_peer_synced: bool) {
         let is_synced = self.join.status.is_synced;
         let settled = self.now.wall.second().minus(if is_synced { SETTLE_SECS } else { 0 });
-        self.forming.record_match(self.now, peer, settled, settled);
+        self.forming.record_match(self.now, peer, settled, settled, &self.roster);
         if is_synced || self.is_joining() {
             return;
         }

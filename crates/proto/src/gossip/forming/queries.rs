@@ -9,6 +9,7 @@ use hearsay_locks::types::LockRule;
 use crate::gossip::Gossip;
 use crate::membership::forming::{Census, Forming};
 use crate::shared::member::MemberId;
+use crate::shared::wire::GapReport;
 use crate::time::Now;
 
 /// Why a member that needs a lock has no group of voters.
@@ -92,9 +93,15 @@ impl Gossip {
         self.forming.missed_updates().is_stale() && !self.config.locks.lacks(LockRule::SavedVoters)
     }
 
-    /// Whether this member's own updates wait for a voter that is not stale.
+    /// Whether this member's own updates wait for a peer that can vouch for the missed ones.
     pub(in crate::gossip) fn needs_voucher(&self) -> bool {
         self.is_stale() && self.forming.missed_updates().needs_voucher(&self.roster)
+    }
+
+    /// See [`Forming::gap_report`].
+    pub(in crate::gossip) fn gap_report(&self) -> GapReport {
+        let is_partial = self.health.capacity.lacks_entries();
+        self.with_view(|view| self.forming.gap_report(view, &self.locking.locks, is_partial))
     }
 
     /// See [`Forming::blocks_updates`].

@@ -28,6 +28,7 @@ use hearsay_locks::{Body, LockMessage, Locks};
 
 use crate::shared::config::Config;
 use crate::shared::member::MemberId;
+use crate::shared::roster::Roster;
 use crate::shared::saved_rows::Write;
 use crate::time::{Mono, Now, Second};
 use bootstrap::{BootstrapPolicy, DiskWait};
@@ -126,6 +127,7 @@ impl Forming {
             .min(self.silent_seeds.deadline())
             .min(self.objections.deadline())
             .min(cold_start)
+            .min(self.missed.deadline())
     }
 
     /// Runs the timers that are due, including those of the locks.
@@ -145,6 +147,9 @@ impl Forming {
         self.silent_seeds.ping(cx);
         if self.cold_start_deadline(&cx.view, cx.locks) <= now {
             self.run_cold_start_timer(cx);
+        }
+        if self.missed.deadline() <= now {
+            self.check_gap(cx);
         }
     }
 
@@ -187,9 +192,16 @@ impl Forming {
 
     /// Records that this member's entries match those of `peer` in the snapshot of second `settled`. See
     /// [`ColdStart::record_match`] for `proven`.
-    pub fn record_match(&mut self, now: Now, peer: MemberId, settled: Second, proven: Second) {
+    pub fn record_match(
+        &mut self,
+        now: Now,
+        peer: MemberId,
+        settled: Second,
+        proven: Second,
+        roster: &Roster,
+    ) {
         self.disk_wait.record_match(now.mono, peer, settled);
-        self.missed.record_match(now, peer, proven);
+        self.missed.record_match(now, peer, proven, roster);
         self.cold_start.record_match(peer, settled, proven);
     }
 }

@@ -3,8 +3,10 @@
 //! member asks the target which entries it has (POLL), and offers it the missing ones (IHAVE).
 //!
 //! At each [deadline](Handover::deadline) the engine calls [`Handover::review_target`], sends what
-//! [`Handover::poll_request`] returns while it has bandwidth, and then calls [`Handover::schedule`].
+//! [`Handover::poll_request`] returns while it has bandwidth, sends [`Handover::take_catch_up_offers`], and then
+//! calls [`Handover::schedule`].
 
+mod catch_up;
 mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +14,7 @@ use std::time::Duration;
 
 use hearsay_base::RoundTrips;
 
+use self::catch_up::CatchUps;
 use self::target::HandoverTarget;
 use crate::rng::Rng;
 use crate::shared::config::Config;
@@ -49,6 +52,11 @@ const ID_BYTES: usize = 6;
 /// member's record.
 const POLL_OVERHEAD_BYTES: usize = 16;
 
+/// How long a peer may stay silent before the handover continues without it. `wait` is the response timeout.
+fn silence_max(wait: Duration) -> Duration {
+    wait * OFFER_INTERVAL_FACTOR + TARGET_TIMEOUT
+}
+
 /// Read access to this member's entries for the handover. The engine implements it.
 pub trait HandoverEntries {
     /// The IDs of the entries that pass `filter`, among those written in or after the second `from`. Values
@@ -71,6 +79,8 @@ pub trait HandoverEntries {
 pub struct Handover {
     matches: MatchedPeers,
     inherited: InheritedWrites,
+    /// The peers whose last datagram said that they are stale, and that they have room.
+    stale_peers: BTreeSet<MemberId>,
     /// The handover in progress. `None` unless this member is leaving and the handover has time left.
     active: Option<Box<ActiveHandover>>,
     /// Maximum number of entry IDs that one POLL asks the handover target about.
@@ -144,6 +154,7 @@ struct ActiveHandover {
     mark: RumorId,
     /// The peer that receives the entries. `None` if no member stays.
     target: Option<HandoverTarget>,
+    catch_ups: CatchUps,
     /// Members that have answered that they are leaving too.
     leaving: BTreeSet<MemberId>,
     /// Peers that were chosen as the handover target earlier, but did not answer.
@@ -184,6 +195,7 @@ impl Handover {
         Handover {
             matches: MatchedPeers::default(),
             inherited: InheritedWrites::default(),
+            stale_peers: BTreeSet::new(),
             active: None,
             poll_ids_max: config.base_max_payload().saturating_sub(POLL_OVERHEAD_BYTES) / ID_BYTES,
             offers_max: (config.datagram_rate() / BANDWIDTH_PER_OFFER)
@@ -197,6 +209,7 @@ impl Handover {
         self.active = Some(Box::new(ActiveHandover {
             mark: roster.hasher().member_rumor(&roster.me().profile),
             target: None,
+            catch_ups: CatchUps::default(),
             leaving: BTreeSet::new(),
             silent: BTreeSet::new(),
             gone: BTreeSet::new(),
@@ -215,7 +228,7 @@ impl Handover {
         Some(self.active.as_ref()?.target.as_ref()?.id)
     }
 
-    /// Whether the handover target may still lack some of this member's entries.
+    /// Whether the handover target or a stale peer may still lack some of this member's entries.
     pub fn is_pending(&self) -> bool {
         self.active.as_ref().is_some_and(|active| active.check_at != Mono::FAR)
     }
@@ -287,6 +300,9 @@ impl Handover {
         entries: &impl HandoverEntries,
     ) {
         self.matches.record_entry(now, entry);
+        for target in self.active.iter_mut().flat_map(|active| active.catch_ups.targets()) {
+            target.add_if_replacing(now.mono, id);
+        }
         if let Some(active) = &mut self.active
             && let Some(target) = &mut active.target
             && self.inherited.must_hand_over(entry.version, roster, entries)
@@ -300,6 +316,7 @@ impl Handover {
     /// include that member's entries.
     pub fn handle_gone(&mut self, id: MemberId) {
         self.inherited.0.remove(&id);
+        self.stale_peers.remove(&id);
         if let Some(active) = &mut self.active {
             active.gone.insert(id);
             active.check_at = Mono(0);
@@ -309,11 +326,14 @@ impl Handover {
     /// Handles the confirmation (SEEN) that the peer `from` has the entries with these IDs.
     pub fn handle_seen(&mut self, now: Mono, from: MemberId, ids: &[RumorId]) {
         let Some(active) = &mut self.active else { return };
-        let Some(target) = active.target.as_mut().filter(|target| target.id == from) else { return };
-        target.answered_at = now;
-        ids.iter().for_each(|id| target.remove_unconfirmed(*id));
-        if target.has_confirmed_all() && active.check_at != Mono::FAR {
-            active.check_at = now;
+        for target in
+            active.target.iter_mut().chain(active.catch_ups.targets()).filter(|target| target.id == from)
+        {
+            target.answered_at = now;
+            ids.iter().for_each(|id| target.remove_unconfirmed(*id));
+            if target.has_confirmed_all() && active.check_at != Mono::FAR {
+                active.check_at = now;
+            }
         }
     }
 
@@ -373,8 +393,7 @@ impl Handover {
         let gone = std::mem::take(&mut active.gone);
         active.target.take_if(|target| !roster.is_live(target.id) || active.leaving.contains(&target.id));
         let is_silent = |target: &HandoverTarget| {
-            !target.has_confirmed_all()
-                && target.answered_at + wait * OFFER_INTERVAL_FACTOR + TARGET_TIMEOUT <= now
+            !target.has_confirmed_all() && target.answered_at + silence_max(wait) <= now
         };
         let mut is_new = false;
         if active.target.as_ref().is_none_or(is_silent) {
@@ -398,8 +417,8 @@ impl Handover {
         }
     }
 
-    /// Returns the handover target and the next messages for it. A POLL asks which entries it has, and an
-    /// optional IHAVE offers entries that it lacks.
+    /// Returns the next messages for the handover target, or else for a stale peer. A POLL asks which entries it has,
+    /// and an optional IHAVE offers entries that it lacks.
     pub fn poll_request(
         &mut self,
         now: Mono,
@@ -407,20 +426,20 @@ impl Handover {
         entries: &impl HandoverEntries,
     ) -> Option<(MemberId, Vec<Message>)> {
         let active = self.active.as_deref_mut()?;
-        let target = active.target.as_mut()?;
-        let mut ids = target.take_missing(
-            now,
-            now + wait * OFFER_INTERVAL_FACTOR,
-            self.offers_max,
-            self.poll_ids_max / 2,
-        );
-        let is_offer = !ids.is_empty();
-        if !is_offer {
-            ids = target.take_unpolled(now, wait, self.poll_ids_max);
-        }
-        if ids.is_empty() {
-            return None;
-        }
+        let (target, ids, is_offer) =
+            active.target.iter_mut().chain(active.catch_ups.targets()).find_map(|target| {
+                let mut ids = target.take_missing(
+                    now,
+                    now + wait * OFFER_INTERVAL_FACTOR,
+                    self.offers_max,
+                    self.poll_ids_max / 2,
+                );
+                let is_offer = !ids.is_empty();
+                if !is_offer {
+                    ids = target.take_unpolled(now, wait, self.poll_ids_max);
+                }
+                (!ids.is_empty()).then_some((target, ids, is_offer))
+            })?;
         let (held, replaced): (Vec<_>, Vec<_>) = ids.into_iter().partition(|id| entries.is_current(*id));
         replaced.into_iter().for_each(|id| target.remove_unconfirmed(id));
         let mut messages =
@@ -436,7 +455,8 @@ impl Handover {
         let active = self.active.as_deref_mut()?;
         let lacking =
             active.target.as_ref().filter(|target| !target.has_confirmed_all()).map(|target| target.id);
-        active.check_at = if lacking.is_some() { now + CHECK_INTERVAL } else { Mono::FAR };
+        let is_pending = lacking.is_some() || active.catch_ups.is_pending();
+        active.check_at = if is_pending { now + CHECK_INTERVAL } else { Mono::FAR };
         active.delays_leave_until = active.delays_leave_until.filter(|until| *until > now);
         lacking
     }

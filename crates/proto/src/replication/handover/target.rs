@@ -47,6 +47,14 @@ impl HandoverTarget {
         }
     }
 
+    /// Adds a new entry if it may replace an unconfirmed one, so that the peer confirms one of the two versions.
+    pub fn add_if_replacing(&mut self, now: Mono, id: RumorId) {
+        if self.unconfirmed.range(RumorId { tag: 0, ..id }..=RumorId { tag: u32::MAX, ..id }).next().is_some()
+        {
+            self.add(now, id);
+        }
+    }
+
     /// Stops waiting for the confirmation of an entry, because the peer has it or a newer version has
     /// replaced it locally.
     pub fn remove_unconfirmed(&mut self, id: RumorId) {

@@ -12,6 +12,7 @@ use super::batch::BATCH_BYTES_MAX;
 use super::coverage::CoverageRows;
 use super::event_loop::LoopStatus;
 use super::forms::{Padded, Zeros, name_is_valid};
+use super::gap::GapReport;
 use super::recovery::{ForcedTerm, QuorumReport};
 use crate::shared::entry::{Entry, Version};
 use crate::shared::history::Births;
@@ -669,6 +670,18 @@ messages! {
         /// A part of the sender's coverage at the time `taken` (`S7`). Answers COVERAGE_POLL, and precedes the pages
         /// of a download.
         91 "coverage" Coverage { taken: Second, rows: Box<CoverageRows> },
+        /// Requests a GAP_REPORT, because the sender may have missed updates (`U13`).
+        94 "gap_poll" GapPoll,
+        /// Answers GAP_POLL with the term before which the sender has missed no update.
+        95 "gap_report" GapReport(report: Box<GapReport>),
+        /// A leaving member offers all its entries to a stale one (`U14`); answered by CATCH_UP_WANT.
+        96 "catch_up_offer" CatchUpOffer {
+            /// The gap for which the receiver has confirmed all entries; 0 in the first offer.
+            finished: u32,
+            report: Box<GapReport>,
+        },
+        /// Requests the offered entries for the sender's gap with this number; 0 if it needs none.
+        97 "catch_up_want" CatchUpWant { gap: u32 },
     }
 }
 

@@ -69,12 +69,12 @@ fn update(users: &mut Users, host: usize, time: Duration) -> bool {
     users.update(host, 1, time)
 }
 
-fn reports_loss(deployment: &Deployment, host: usize) -> bool {
+pub(super) fn reports_loss(deployment: &Deployment, host: usize) -> bool {
     let world = &deployment.users.world;
     world.gossip(host).unwrap().updates_lost(world.clock(host)).is_some()
 }
 
-fn is_ready(deployment: &Deployment, host: usize) -> bool {
+pub(super) fn is_ready(deployment: &Deployment, host: usize) -> bool {
     deployment.users.world.gossip(host).unwrap().is_ready()
 }
 

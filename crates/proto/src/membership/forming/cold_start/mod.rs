@@ -128,6 +128,14 @@ impl ColdStart {
         self.wait = Some(Wait::after_absence(now, given_up));
     }
 
+    /// Ends the wait of a running member, because `from` has handed over the updates that it had missed.
+    pub fn record_catch_up(&mut self, now: Now, from: MemberId) {
+        if let Some(wait) = self.wait.as_mut().filter(|wait| wait.is_running) {
+            wait.record_merged_voucher(now, from);
+            self.check_at = now.mono;
+        }
+    }
+
     /// The sorted names of the members that must return before atomic updates may run.
     pub fn missing(&self, roster: &Roster) -> Vec<Arc<str>> {
         let names: BTreeSet<Arc<str>> = self.missing_members(roster).map(|member| member.name).collect();

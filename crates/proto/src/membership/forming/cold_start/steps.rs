@@ -148,7 +148,7 @@ impl Forming {
         if self.cold_start.is_giving_up(cx.now.mono, presume_dead_after, roster) {
             self.give_up_updates(cx.now.mono, roster);
         }
-        let catch_up = self.missed.check_saved_voters(cx.now.mono, roster);
+        let catch_up = self.missed.unmatched_voters(cx.now.mono, roster);
         let view = ColdStartView {
             roster,
             term: cx.locks.term(),

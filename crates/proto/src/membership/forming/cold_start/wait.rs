@@ -240,6 +240,10 @@ impl Wait {
         }
     }
 
+    pub fn record_merged_voucher(&mut self, now: Now, from: MemberId) {
+        self.voucher = Some(Source { is_merged: true, ..Source::new(now, from) });
+    }
+
     pub fn record_match(&mut self, peer: MemberId, settled: Second) {
         for source in self.successors.values_mut().chain(&mut self.voucher) {
             source.is_merged |= source.id == peer && settled >= source.reported;

@@ -20,13 +20,11 @@ pub(super) struct Absence {
     until: Now,
     /// The voters whose entries this member has matched since.
     merged: BTreeSet<MemberId>,
-    /// The voters that an operator has removed.
-    pub given_up: Vec<MemberId>,
 }
 
 impl Absence {
     pub fn new(now: Now, term: &Term) -> Absence {
-        Absence { term: term.clone(), until: now, merged: BTreeSet::new(), given_up: Vec::new() }
+        Absence { term: term.clone(), until: now, merged: BTreeSet::new() }
     }
 
     /// Records that this member is still, or again, out of contact.
@@ -50,8 +48,9 @@ impl Absence {
         now.wall_at(self.until).second() < settled
     }
 
-    pub fn record_match(&mut self, now: Now, peer: MemberId, settled: Second) {
-        if self.term.voters.contains(&peer) && self.precedes(now, settled) {
+    /// Records that this member has all entries that `peer` had after the absence.
+    pub fn record_match(&mut self, peer: MemberId) {
+        if self.term.voters.contains(&peer) {
             self.merged.insert(peer);
         }
     }

@@ -5,12 +5,16 @@ use std::time::Duration;
 
 use hearsay_locks::types::Term;
 
+use super::gap::{Cause, GapView};
 use crate::membership::forming::cold_start::has_storage;
 use crate::membership::forming::{Context, Forming};
 use crate::shared::member::{Incarnation, Liveness, MemberId};
 use crate::shared::moment::Moment;
 use crate::shared::roster::Roster;
 use crate::time::{Now, Second};
+
+/// How long a member searches for a voucher among near peers before it reports a loss.
+const VOUCHER_SEARCH_TIME: Duration = Duration::from_secs(1);
 
 impl Forming {
     /// Whether the voters for which `is_away` holds could confirm updates on their own.
@@ -32,13 +36,11 @@ impl Forming {
         let has_directories = self.cold_start.has_peer_directories(roster);
         if has_directories {
             self.cold_start.compare_again(cx.now.mono);
-            if !self.cold_start.is_waiting() {
-                self.missed.record_absence_from_saved_voters(cx.now, term);
-            }
         }
         let lacks_storage = |id: &MemberId| roster.profile(*id).is_some() && !has_storage(*id, roster);
         let reports_loss = !has_directories || term.voters.iter().any(lacks_storage);
-        self.missed.record_absence(cx.now, term, reports_loss);
+        let has_directories = has_directories && !self.cold_start.is_waiting();
+        self.missed.record_gap(cx.now, term, Cause::Absence { has_directories, reports_loss });
     }
 
     /// Checks whether this member has been paused or has heard no peer for long enough to be declared dead. It
@@ -67,8 +69,8 @@ impl Forming {
         }
     }
 
-    /// Checks whether this member has caught up or lost updates, and whether it has been absent again.
-    pub fn check_missed_updates(&mut self, cx: &mut Context<'_>, pause: Duration, silence: Duration) {
+    /// Checks whether this member has caught up, must search for a voucher, or has lost updates.
+    pub(in crate::membership::forming) fn check_gap(&mut self, cx: &mut Context<'_>) {
         let (now, roster, term) = (cx.now, cx.view.roster, cx.locks.term());
         let may_return = |id| {
             let after = cx.view.config.locks.presume_dead_after.map(Duration::from_micros);
@@ -77,11 +79,22 @@ impl Forming {
                 && !cx.locks.counts_as_exited(id)
                 && presumed_at.is_none_or(|at| now.mono < at)
         };
-        if let Some(term) = term.filter(|_| cx.view.join.is_synced) {
-            self.missed.inherit_absence(now, term, roster);
+        let search_time = cx.view.observed.farthest_round_trip().timeout(VOUCHER_SEARCH_TIME, 4);
+        self.missed.check(now.mono, &GapView { roster, term, may_return: &may_return, search_time });
+        self.poll_for_voucher(cx);
+    }
+
+    /// Checks whether this member has caught up or lost updates, and whether it has been absent again.
+    pub fn check_missed_updates(&mut self, cx: &mut Context<'_>, pause: Duration, silence: Duration) {
+        let roster = cx.view.roster;
+        if let Some(term) = cx.locks.term().filter(|_| cx.view.join.is_synced) {
+            self.missed.inherit_gap(cx.now, term, roster);
+            self.missed.record_up_to_date(roster.my_id(), term);
         }
-        self.missed.check(now.mono, term, roster, may_return);
-        if term.is_none_or(|term| term.voters == [roster.my_id()]) {
+        if self.missed.gap.is_some() {
+            self.check_gap(cx);
+        }
+        if cx.locks.term().is_none_or(|term| term.voters == [roster.my_id()]) {
             return;
         }
         // With directories to wait for, the timer of the cold start looks for a minority.
@@ -102,8 +115,17 @@ impl Forming {
     }
 
     /// Records that this member may become synced from the state of a stale peer.
-    pub fn record_stale_source(&mut self) {
-        self.missed.record_stale_source();
+    pub fn record_stale_source(&mut self, id: MemberId, roster: &Roster) {
+        self.missed.stale_sources.retain(|id| roster.liveness(*id).is_some());
+        self.missed.stale_sources.insert(id);
+    }
+
+    /// Records that this member has become synced from `sources` alone.
+    pub fn record_synced_from(&mut self, sources: &[MemberId], roster: &Roster) {
+        // The record of a stale source is dropped with its member.
+        if sources.iter().all(|id| roster.liveness(*id).is_some()) {
+            self.missed.record_synced_from(sources);
+        }
     }
 
     /// Records that this member begins an update.
@@ -111,13 +133,18 @@ impl Forming {
         self.missed.record_update();
     }
 
-    /// Records what the header of a peer's datagram says about its updates.
+    /// Records what the header of a peer's datagram says about its updates. Call it only while this member is synced
+    /// or stale.
     pub fn record_sender(&mut self, id: MemberId, is_up_to_date: bool, is_partial: bool, term: &Term) {
-        self.missed.record_sender(id, is_up_to_date, is_partial, term);
+        match &mut self.missed.gap {
+            Some(gap) => gap.record_sender(id, is_up_to_date, is_partial, term),
+            None if is_up_to_date => self.missed.record_up_to_date(id, term),
+            None => {}
+        }
     }
 
     /// The members to compare entries with, after a match with any peer in the snapshot `settled`.
     pub fn take_comparisons(&mut self, now: Now, settled: Second, roster: &Roster) -> Vec<MemberId> {
-        self.missed.take_comparisons(now, settled, roster)
+        self.missed.gap.as_mut().map_or_else(Vec::new, |gap| gap.take_comparisons(now, settled, roster))
     }
 }

@@ -60,6 +60,7 @@ fn fields(row: &Row) -> String {
         ("Box<LockMessage>", "LockMessage"),
         ("Box<CoverageRows>", "CoverageRows"),
         ("Box<ForcedTerm>", "ForcedTerm"),
+        ("Box<GapReport>", "GapReport"),
         ("Box<QuorumReport>", "QuorumReport"),
         ("Tags as ", ""),
     ];
@@ -137,6 +138,7 @@ fn wire_format_page_matches_the_message_declarations() {
         part::<Cluster>(),
         part::<SavedVoter>(),
         part::<SavedVoters>(),
+        part::<GapReport>(),
         part::<Survivors>(),
         part::<QuorumReport>(),
         part::<LostProcess>(),

@@ -249,6 +249,14 @@ fn messages() -> Vec<Message> {
                 ..QuorumReport::default()
             }),
         },
+        Message::GapPoll,
+        Message::GapReport(Box::new(GapReport {
+            is_stale: true,
+            is_partial: false,
+            term: Some(term_of(id)),
+        })),
+        Message::CatchUpOffer { finished: 3, report: Box::default() },
+        Message::CatchUpWant { gap: 3 },
         Message::RoundTrip { millis: 400 },
         Message::EventLoop(LoopStatus { wants_ack: true, phase: 3, seen: 2, blocked_ms: 900, features: 5 }),
         Message::PartialList {
