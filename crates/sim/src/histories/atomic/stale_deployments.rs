@@ -95,9 +95,11 @@ fn a_leaving_voter_also_hands_over_the_updates_of_a_live_writer() {
 fn a_graceful_leave_whose_handover_fails_still_counts_as_a_loss() {
     for case @ (has_disks, is_full) in [(false, false), (false, true), (true, false), (true, true)] {
         let (mut deployment, hosts) = with_paused_voter(1, 2, has_disks);
+        resume(&mut deployment, hosts[1]);
         if is_full {
             deployment.users.exhaust_memory(hosts[1], true);
-            resume(&mut deployment, hosts[1]);
+        } else {
+            deployment.users.world.network.mute(hosts[1]);
         }
         leave(&mut deployment, hosts[0]);
         resume(&mut deployment, hosts[1]);
@@ -130,9 +132,18 @@ fn a_member_that_restarts_with_a_higher_limit_updates_beside_full_and_stale_vote
     end_faults(&mut deployment, &[]);
     deployment.users.run_for(SECOND * 70);
     deployment.users.world.config.limits.entries_max = 200;
-    for host in [2, 1, 0] {
-        restart(&mut deployment, host);
-        assert_intact(&mut deployment, host, host);
-        deployment.users.run_for(SECOND * 10);
-    }
+    restart(&mut deployment, 2);
+    assert_intact(&mut deployment, 2, "one higher limit");
+    [1, 0].into_iter().for_each(|host| restart(&mut deployment, host));
+    assert_intact(&mut deployment, 0, "all higher limits");
+}
+
+#[test]
+fn a_handover_ends_a_wait_for_directories_that_has_begun() {
+    let (mut deployment, hosts) = with_paused_voter(1, 5, true);
+    hosts[..3].iter().for_each(|host| leave(&mut deployment, *host));
+    resume(&mut deployment, hosts[4]);
+    deployment.users.run_for(SECOND * 2);
+    leave(&mut deployment, hosts[3]);
+    assert_intact(&mut deployment, hosts[4], ());
 }

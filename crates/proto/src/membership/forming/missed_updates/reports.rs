@@ -21,6 +21,11 @@ impl MissedUpdates {
         (self.followed_group == Some(term.group) && self.stale_sources.is_empty()).then_some(term)
     }
 
+    /// Whether the gap is the only reason why this member waits for directories.
+    fn awaits_directories(&self) -> bool {
+        self.gap.as_ref().is_some_and(|gap| gap.awaits_directories())
+    }
+
     /// Handles a CATCH_UP_OFFER. Returns the number of the gap for which this member needs the entries, or 0.
     pub(super) fn handle_offer(
         &mut self,
@@ -47,7 +52,8 @@ impl MissedUpdates {
 impl Forming {
     /// Describes the updates that this member has. `is_partial` is whether it lacks entries because of its limits.
     pub fn gap_report(&self, view: &View<'_>, locks: &Locks, is_partial: bool) -> GapReport {
-        let current = locks.term().filter(|_| view.join.is_synced && !self.cold_start.is_waiting());
+        let may_lack_more = self.cold_start.is_waiting() && !self.missed.awaits_directories();
+        let current = locks.term().filter(|_| view.join.is_synced && !may_lack_more);
         let term = current.and_then(|current| self.missed.complete_before(current)).cloned();
         GapReport { is_stale: self.missed.is_stale(), is_partial, term }
     }
@@ -78,7 +84,7 @@ impl Forming {
         finished: u32,
         report: &GapReport,
     ) {
-        let awaited_directories = self.missed.gap.as_ref().is_some_and(|gap| gap.awaits_directories());
+        let awaited_directories = self.missed.awaits_directories();
         let gap = self.missed.handle_offer(from, finished, report, cx.view.roster);
         if awaited_directories && self.missed.gap.is_none() {
             self.cold_start.record_catch_up(cx.now, from);

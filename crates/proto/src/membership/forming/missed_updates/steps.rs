@@ -97,8 +97,7 @@ impl Forming {
         if cx.locks.term().is_none_or(|term| term.voters == [roster.my_id()]) {
             return;
         }
-        // With directories to wait for, the timer of the cold start looks for a minority.
-        if self.missed.take_roster_change(roster) && !self.cold_start.has_peer_directories(roster) {
+        if self.missed.take_roster_change(roster) {
             self.detect_minority(cx);
         }
         self.detect_absence(cx, pause, silence);
