@@ -1,0 +1,237 @@
+//! A sweep of rolling updates, in which one host is lost or silent from each second on (`L28`, `U13`).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use hearsay_proto::time::Mono;
+use hearsay_proto::{Config, Gossip};
+
+use super::absences::{SECOND, coordinator_first};
+use super::restarts::Deployment;
+use super::users::{KEYS, Kind, Users};
+use crate::histories::Figures;
+
+const TICKS_PER_SECOND: u32 = 4;
+const SILENCE: Duration = Duration::from_secs(10);
+/// What `shutdown` allows for the leave if the servers close promptly.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A rollout or an update that waits this long needs an operator.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Seconds from one leave to the next: hardly more than a restart takes, and the pace that the manual calls safe.
+const FAST_PACE: u32 = 3;
+const SAFE_PACE: u32 = 20;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Fault {
+    Loss,
+    Partition,
+    Pause,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    members: usize,
+    has_disks: bool,
+    pace: u32,
+    fault: Fault,
+    hits_coordinator: bool,
+    /// When the fault begins. The first member leaves at second 1.
+    second: u32,
+}
+
+struct Rollout {
+    case: Case,
+    deployment: Deployment,
+    ticks: u32,
+    /// The hosts that still run their first process, in the order of their restarts.
+    pending: Vec<usize>,
+    /// The host that has begun to leave, and whose new process is not ready yet.
+    restarting: Option<usize>,
+    /// The host that is lost or silent, and since when.
+    faulty: Option<(usize, Mono)>,
+    /// The other hosts that were voters when the fault began, and have not left since.
+    survivors: BTreeSet<usize>,
+    was_restarting_at_fault: bool,
+    has_reported_loss: bool,
+}
+
+impl Rollout {
+    fn new(seed: u64, case: Case) -> Rollout {
+        let mut users = Users::new(seed, case.members, 0, Config::lan());
+        if case.has_disks {
+            users.world.add_disks(Duration::from_millis(5));
+        }
+        let mut deployment = Deployment::start_all(users, case.members, case.members);
+        let mut pending = coordinator_first(&deployment, case.members);
+        pending.rotate_left(deployment.users.rng.below(case.members));
+        Rollout {
+            case,
+            deployment,
+            ticks: 0,
+            pending,
+            restarting: None,
+            faulty: None,
+            survivors: BTreeSet::new(),
+            was_restarting_at_fault: false,
+            has_reported_loss: false,
+        }
+    }
+
+    fn is_faulty(&self, host: usize) -> bool {
+        self.faulty.is_some_and(|(faulty, _)| faulty == host)
+    }
+
+    fn hosts_in_service(&self) -> Vec<usize> {
+        self.deployment.users.world.up().filter(|host| Some(*host) != self.restarting).collect()
+    }
+
+    fn begin_fault(&mut self) {
+        let mut hosts = self.hosts_in_service();
+        let users = &mut self.deployment.users;
+        let coordinator = users.coordinator().unwrap();
+        let voters = &users.world.gossip(coordinator).unwrap().locks_term().unwrap().voters;
+        let is_voter = |host: &usize| voters.contains(&users.world.gossip(*host).unwrap().id());
+        self.survivors = hosts.iter().copied().filter(is_voter).collect();
+        hosts.retain(|host| *host != coordinator);
+        let host = if self.case.hits_coordinator { coordinator } else { hosts[users.rng.below(hosts.len())] };
+        users.note(|| format!("{:?} of {host}", self.case.fault));
+        match self.case.fault {
+            Fault::Loss => {
+                users.world.vanish(host);
+                self.pending.retain(|other| *other != host);
+            }
+            Fault::Partition => users.world.network.partition(|other| u32::from(other == host)),
+            Fault::Pause => users.world.pause(host),
+        }
+        self.survivors.remove(&host);
+        self.faulty = Some((host, users.world.now));
+        self.was_restarting_at_fault = self.restarting.is_some();
+    }
+
+    /// Begins or ends the fault if that is due, and calls `update` once a second.
+    fn tick(&mut self) {
+        // A fault at the second of a leave follows that leave.
+        if self.ticks == self.case.second * TICKS_PER_SECOND + 1 {
+            self.begin_fault();
+        }
+        let hosts = self.hosts_in_service();
+        let users = &mut self.deployment.users;
+        let is_over = |since: Mono| self.case.fault != Fault::Loss && users.world.now >= since + SILENCE;
+        if let Some((host, _)) = self.faulty.take_if(|(_, since)| is_over(*since)) {
+            users.world.network.heal();
+            users.world.resume(host);
+        }
+        if self.ticks.is_multiple_of(TICKS_PER_SECOND) {
+            let (host, key) = (hosts[users.rng.below(hosts.len())], users.rng.below(KEYS.len()));
+            users.call(host, key, Kind::Change);
+        }
+        users.run_for(SECOND / TICKS_PER_SECOND);
+        let reports_loss =
+            |(host, gossip): (usize, &Gossip)| gossip.updates_lost(users.world.clock(host)).is_some();
+        self.has_reported_loss |= users.world.members().any(reports_loss);
+        self.ticks += 1;
+    }
+
+    /// Runs until the condition holds. Returns `None` if it stalls.
+    fn run_until(&mut self, condition: impl Fn(&Rollout) -> bool) -> Option<()> {
+        let deadline = self.deployment.users.world.now + STALL_TIMEOUT;
+        while !condition(self) {
+            let users = &self.deployment.users;
+            (users.failure.is_none() && users.world.now < deadline).then(|| self.tick())?;
+        }
+        Some(())
+    }
+
+    fn run_to_tick(&mut self, tick: u32) -> Option<()> {
+        self.run_until(|rollout| rollout.ticks >= tick)
+    }
+
+    fn restart(&mut self, host: usize) -> Option<()> {
+        self.restarting = Some(host);
+        self.survivors.remove(&host);
+        self.deployment.users.note(|| format!("{host} leaves"));
+        self.deployment.users.world.leave(host, LEAVE_TIMEOUT);
+        self.run_until(|rollout| !rollout.deployment.users.world.is_up(host))?;
+        self.run_to_tick(self.ticks + TICKS_PER_SECOND)?;
+        self.deployment.start(host);
+        self.run_until(|rollout| rollout.deployment.users.world.gossip(host).is_some_and(Gossip::is_ready))?;
+        self.restarting = None;
+        Some(())
+    }
+
+    /// Restarts each host once it is reachable, and then updates each key on each. Returns `None` if that stalls.
+    fn run(&mut self) -> Option<()> {
+        self.run_to_tick(TICKS_PER_SECOND)?;
+        while !self.pending.is_empty() {
+            let next = |rollout: &Rollout| rollout.pending.iter().position(|host| !rollout.is_faulty(*host));
+            self.run_until(|rollout| next(rollout).is_some())?;
+            let (host, began) = (self.pending.remove(next(self)?), self.ticks);
+            self.restart(host)?;
+            self.run_to_tick(began + self.case.pace * TICKS_PER_SECOND)?;
+        }
+        self.run_until(|rollout| rollout.faulty.is_none() || rollout.case.fault == Fault::Loss)?;
+        for host in self.hosts_in_service() {
+            for key in 0..KEYS.len() {
+                let began = self.deployment.users.world.now;
+                self.deployment.users.call(host, key, Kind::Change);
+                self.run_until(|rollout| {
+                    rollout.deployment.users.resolved_at.get(&(host, key)) > Some(&began)
+                })?;
+            }
+        }
+        // A loss is reported only after the wait for the missing updates.
+        self.run_to_tick(self.ticks + 10 * TICKS_PER_SECOND)
+    }
+
+    /// The limit in `docs/production/quorum.md` that this run has met.
+    fn documented_limit(&self) -> Option<&'static str> {
+        let Case { members, pace, fault, hits_coordinator, .. } = self.case;
+        if fault != Fault::Loss {
+            None
+        } else if members == 3 && hits_coordinator && self.was_restarting_at_fault {
+            Some("lost the coordinator of two voters")
+        } else {
+            (pace < SAFE_PACE && self.survivors.is_empty()).then_some("replaced all other voters too fast")
+        }
+    }
+}
+
+fn run(seed: u64, case: Case) -> (Figures, Option<String>) {
+    let mut rollout = Rollout::new(seed, case);
+    let has_stalled = rollout.run().is_none();
+    let limit = rollout.documented_limit().filter(|_| has_stalled);
+    let Users { mut figures, failure, world, .. } = rollout.deployment.users;
+    limit.into_iter().for_each(|limit| figures.count(limit, 1));
+    let failure = failure
+        .or(world.checker.failures.first().cloned())
+        .or((has_stalled && limit.is_none()).then(|| "needs an operator".to_owned()))
+        .or(rollout.has_reported_loss.then(|| "reports a false loss".to_owned()));
+    (figures, failure.map(|failure| format!("{case:?}: {failure}")))
+}
+
+fn cases() -> Vec<Case> {
+    let mut cases = Vec::new();
+    for (members, pace) in [(3, FAST_PACE), (5, FAST_PACE), (3, SAFE_PACE), (5, SAFE_PACE)] {
+        for second in 0..=(members as u32 - 1) * pace + FAST_PACE {
+            for (has_disks, hits_coordinator) in [(false, false), (false, true), (true, false), (true, true)]
+            {
+                let case = |fault| Case { members, has_disks, pace, fault, hits_coordinator, second };
+                cases.extend([Fault::Loss, Fault::Partition, Fault::Pause].map(case));
+            }
+        }
+    }
+    cases
+}
+
+/// Runs at the safe pace are long, so only every 13th is played: about one for each second, of each kind in turn.
+/// Set `HEARSAY_FULL_SWEEP` to play all.
+#[test]
+fn a_rolling_update_keeps_all_updates_whenever_one_host_is_lost_or_silent() {
+    let (cases, is_full) = (cases(), std::env::var_os("HEARSAY_FULL_SWEEP").is_some());
+    let is_played =
+        |seed: &u64| is_full || cases[*seed as usize].pace == FAST_PACE || seed.is_multiple_of(13);
+    let seeds = (0..cases.len() as u64).filter(is_played);
+    let summary = crate::histories::play(seeds, 1, false, |seed| run(seed, cases[seed as usize]));
+    println!("{summary}");
+    assert_eq!(summary.failures, []);
+}
