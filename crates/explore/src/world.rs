@@ -230,6 +230,7 @@ impl World {
     fn gossip(&mut self, at: usize) {
         let Some(mut process) = self.machines[at].process.take() else { return };
         let (now, side, me) = (self.now, self.machines[at].side, process.id);
+        let is_joining = process.contacts.is_empty();
         let mut live = Vec::new();
         for (machine, other) in self.machines.iter().enumerate().filter(|(_, m)| m.side == side) {
             let Some(other) = other.process.as_ref().filter(|_| self.have_met(at, machine)) else { continue };
@@ -239,6 +240,15 @@ impl World {
                     .extend(process.locks.welcome_piggyback().map(|message| (me, other.id, message)));
                 Contact { machine, presence: Presence::Dead, reached: now }
             });
+            // A joining process receives the records of all live members, even of those that it cannot reach.
+            for (id, contact) in other.contacts.iter().filter(|_| is_joining) {
+                let is_hidden =
+                    self.machines[contact.machine].side != side && self.have_met(at, contact.machine);
+                if is_hidden && contact.presence == Presence::Alive {
+                    process.contacts.insert(*id, *contact);
+                    process.locks.handle_peer(now, *id, Presence::Alive);
+                }
+            }
         }
         for (id, contact) in &mut process.contacts {
             let presence = if self.machines[contact.machine].side == side {
@@ -259,7 +269,12 @@ impl World {
             process.copy_left = process.copy_left.saturating_sub(GOSSIP);
         }
         process.locks.set_synced(process.copy_left == 0);
-        let unseen = self.machines.iter().take(self.seeds).filter(|m| m.side != side).count();
+        // A seed counts only if a process runs there, or has been a member (`J11`).
+        let is_seen = |(seed, machine): &(usize, &Machine)| {
+            let was_member = || process.contacts.values().any(|contact| contact.machine == *seed);
+            machine.side == side && (*seed == at || machine.process.is_some() || was_member())
+        };
+        let unseen = self.machines.iter().enumerate().take(self.seeds).filter(|seed| !is_seen(seed)).count();
         let ready = process.copy_left == 0 && unseen * 2 < self.machines.len().min(self.seeds);
         let awaits_calls =
             now < self.machines[at].started_at + CALLS_AWAITED && !self.config.lacks(LockRule::AwaitCalls);
