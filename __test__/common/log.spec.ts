@@ -248,3 +248,16 @@ for (const place of ['logger', 'child', 'transport']) {
     )
   })
 }
+
+test('a winston format that prints each field as text writes one line, without source code', async (t) => {
+  const stream = new PassThrough()
+  const format = winston.format.printf((info) =>
+    Object.entries(info)
+      .map(([name, value]) => `${name}=${value}`)
+      .join(' '),
+  )
+  const logger = winston.createLogger({ format, transports: [new winston.transports.Stream({ stream })] })
+  new Log(logger, { name: 'api', cluster: '' }).write('warn', {}, 'rejoined')
+  logger.end(() => stream.end())
+  t.regex((await text(stream)).trim(), /^event=rejoined( \w+=\w*)+$/)
+})

@@ -53,6 +53,8 @@ function toLine(fields: Record<string, unknown>, event: string): object {
 /** Wraps a winston logger in a pino-compatible one. */
 export function adaptWinston(logger: object): object {
   const winston = logger as Record<string, ((line: object) => void) | undefined>
+  // A format such as logfmt would otherwise print the function's source code in every line.
+  Object.assign(toJSON, { toString: () => '' })
   let hidesEvent = true
   const write = (method: string, line: object): void => {
     try {
