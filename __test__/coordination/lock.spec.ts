@@ -79,7 +79,7 @@ test.serial('locking a key that the member already holds times out with an expla
     // On a busy machine, the coordinator's answer can miss the timeout.
     let refusal: string
     do refusal = String(await t.throwsAsync(b.lock('key', { timeoutMs: 300 })))
-    while (refusal.includes('no holder is known'))
+    while (/no holder is known|has answered yet/.test(refusal))
     t.regex(refusal, /free: m0 holds it$/)
   })
 })

@@ -6,7 +6,7 @@ import { until } from '../support/until.js'
 
 /** Starts a member, and records its `seedFailed` events and its log lines about seeds. */
 async function start(options: ClusterOptions) {
-  const lines: { level: string; seed?: unknown }[] = []
+  const lines: { level: string; seed?: unknown; reason?: unknown }[] = []
   const at = (level: string) => (fields: Record<string, unknown>, text: string) => {
     if (/seed/.test(`${text} ${fields.code}`)) lines.push({ level, ...fields })
   }
@@ -35,7 +35,10 @@ test('a seed that has left is no problem for the last member, nor for a member t
   a.lines.length = 0
   await b.cluster.leave()
   await until(() => a.cluster.size === 1)
-  t.like(await a.miss(second), { level: 'info', reason: `${second}: no answer`, err: undefined })
+  const line = await a.miss(second)
+  t.like(line, { level: 'info', err: undefined })
+  // The second reason follows a handshake that the seed began before it left.
+  t.regex(String(line?.reason), /^[\d.:]+: (no answer|advertised address unreachable)$/)
   t.deepEqual(a.cluster.health().problems, [])
 
   await using c = await start({ seeds })

@@ -130,11 +130,8 @@ test('health() reports a silent seed and a stop, and recovers after a join', asy
   t.deepEqual(b.health().reasons, [])
   t.is(b.metrics().healthy, 1)
   const { address } = a.self
-  const left = once(b, 'memberLeft')
-  await a.leave()
-  await left
-  t.true(b.health().healthy, 'who is left alone works on')
-  // A seed that is slow to leave can first be diagnosed as reachable only over TCP.
+  // After a graceful leave, a silent seed would be no problem.
+  await a.stop()
   const silentSeed = (): Problem | undefined => b.health().problems.find(({ code }) => code === 'seed-silent')
   await until(() => silentSeed() !== undefined)
   t.is(silentSeed()?.address, address)
