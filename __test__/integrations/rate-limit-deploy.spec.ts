@@ -5,7 +5,7 @@ import { type CountRequest, Counts } from '../../ts/integrations/rate-limit/coun
 import type { TransferredCount } from '../../ts/integrations/rate-limit/wire.js'
 import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
-import { roundTripsOf } from '../../ts/internals.js'
+import { responsivenessOf, roundTripsOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { until } from '../support/until.js'
@@ -313,4 +313,25 @@ test.serial('a refund or reset during a long handover is not undone by a later b
     changed?.map((key) => counts.find(key)?.hits),
     [1, undefined],
   )
+})
+
+test.serial('hits and refunds counted locally reach a slow owner without a further request', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [sender] = tc.clusters as [Cluster]
+  const [store, ownerStore] = tc.clusters.map(storeOf) as [HearsayStore, HearsayStore]
+  const key = keyOwnedBy(sender, 'm1')
+  roundTripsOf(sender).timeoutMs = () => PATIENT.timeoutMs
+  for (const _ of [1, 2, 3]) await store.increment(key)
+  const hits = async () => (await ownerStore.get(key))?.totalHits
+  for (const [call, expected] of [
+    ['increment', 5],
+    ['decrement', 3],
+  ] as const) {
+    const before = await hits()
+    responsivenessOf(sender).markOverdue('rateLimit', 'm1')
+    await Promise.all([store[call](key), store[call](key)])
+    await until(async () => (await hits()) !== before)
+    t.is(await hits(), expected)
+    t.is((await store.get(key))?.totalHits, expected)
+  }
 })

@@ -189,14 +189,14 @@ async function connectedToOwner(clusters: readonly Cluster[]) {
 for (const isLateFirst of [true, false])
   test(`hits that time out count once if they arrive ${isLateFirst ? 'before' : 'after'} later hits`, async (t) => {
     await using tc = await createPatientCluster(2)
-    const { caller, a, b, key, probe } = await connectedToOwner(tc.clusters)
+    const { caller, a, b, key } = await connectedToOwner(tc.clusters)
     const late = []
     // The second request also carries the hit that was counted locally after the first.
     for (const count of [1, 3]) {
       late.push(holdNextRequest(caller))
       t.deepEqual([await hits(a, key), await hits(a, key)], [count, count + 1])
-      const latest = await hits(b, probe)
-      await until(async () => (await a.get?.(probe))?.totalHits === latest)
+      // Waiting for the owner would let the background report take that hit first.
+      responsivenessOf(caller).clearOverdue('rateLimit', 'm1')
     }
     if (!isLateFirst) await hits(a, key)
     for (const deliver of late.reverse()) await deliver()

@@ -73,6 +73,8 @@ const TRANSFER_TIMEOUT_MS = 1_000
 const TRANSFER_BATCH_MAX = 200
 /** While searching for counts to hand over, how many keys are checked before yielding to the event loop. */
 const SCAN_BATCH_SIZE = 1_000
+/** How often a server with locally counted hits checks whether their owner responds again. */
+const OWNER_CHECK_INTERVAL_MS = 250
 
 /** How long `health()` reports `limiter-full` after an unexpired count was evicted. */
 const EVICTION_WARNING_TTL_MS = 60_000
@@ -114,6 +116,8 @@ export class Counters {
    * By key: the request for the hit count of the key's previous owner, or `FETCHED` once it has completed.
    */
   readonly #formerCounts = new BoundedMap<string, Promise<Count | undefined>>(0)
+  /** By unresponsive owner: up to `keysMax` keys whose hits were counted locally instead. */
+  readonly #unreported = new Map<string, Set<string>>()
   /** Whether this member is leaving, and therefore hands over all its counts. */
   #isLeaving = false
   #transferring: Promise<void> | undefined
@@ -272,6 +276,7 @@ export class Counters {
         // An insurance limiter would reset only its own count.
         if (requiresOwner && hit.act === 'reset') this.#applyLocally(hit, true)
         if (requiresOwner) throw new HearsayError('ERR_HEARSAY_TIMEOUT', `${owner} is not responding`)
+        this.#reportLater(owner, key)
         break
       }
       const request = this.#attachLocalCount(hit, owner)
@@ -303,6 +308,7 @@ export class Counters {
         this.#view.markOverdue('rateLimit', owner)
         if (requiresOwner) throw error
         if (mayHaveRun) return this.#applyTimedOut(hit)
+        this.#reportLater(owner, key)
         break
       }
     }
@@ -517,14 +523,39 @@ export class Counters {
         return
       }
       for (const [key, hits] of batch) this.#counts.markTransferred(key, hits, owner)
-      // Only a request adds the locally counted hits, and the client's next one may go to another server.
-      const unreported = batch.filter(([key]) => this.#counts.find(key)?.alone)
-      const read = { act: 'read', windowMs: 0, max: 0, over: 'nothing' } as const
-      await Promise.all(
-        unreported.map(([key, , , limiter, limit]) =>
-          this.#requestCount({ ...read, key, limiter, limit }, undefined),
-        ),
-      )
+      await this.#reportLocalHits(batch.map(([key]) => key))
+    }
+  }
+
+  /** Only a request adds the locally counted hits, and the client's next one may go to another server. */
+  async #reportLocalHits(keys: readonly string[]): Promise<void> {
+    const read = { act: 'read', windowMs: 0, max: 0, over: 'nothing' } as const
+    await Promise.all(
+      keys.map(async (key) => {
+        const { alone, limiter, limit } = this.#counts.find(key) ?? {}
+        if (alone) await this.#requestCount({ ...read, key, limiter, limit }, undefined)
+      }),
+    )
+  }
+
+  #reportLater(owner: string, key: string): void {
+    const keys = getOrMake(this.#unreported, owner, () => new Set<string>())
+    if (keys.size === 0) void this.#reportWhenResponsive(owner, keys)
+    if (keys.size < this.keysMax) keys.add(key)
+  }
+
+  async #reportWhenResponsive(owner: string, keys: ReadonlySet<string>): Promise<void> {
+    const isLive = (): boolean => ['alive', 'suspect'].includes(this.#cluster.member(owner)?.liveness ?? '')
+    try {
+      do await sleep(OWNER_CHECK_INTERVAL_MS, { ref: false })
+      while (isLive() && this.#isUnresponsive(owner, undefined))
+      this.#unreported.delete(owner)
+      // Otherwise the change of the hash ring hands the counts over.
+      const all = isLive() ? [...keys] : []
+      for (let from = 0; from < all.length; from += TRANSFER_BATCH_MAX)
+        await this.#reportLocalHits(all.slice(from, from + TRANSFER_BATCH_MAX))
+    } catch {
+      // The cluster has stopped.
     }
   }
 }
