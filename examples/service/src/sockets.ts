@@ -19,6 +19,10 @@ export function attachSockets(
     pingTimeout: 5_000,
   })
   io.engine.use(sessions)
+  // Socket.IO replays missed messages before 'connection', so a check there would be too late after a logout.
+  io.engine.use((request: Request, _response: unknown, next: (error?: Error) => void) =>
+    next(request.session.user === undefined ? new Error('not logged in') : undefined),
+  )
 
   io.on('connection', (socket) => {
     const { user, id } = (socket.request as Request).session

@@ -23,6 +23,7 @@ import { startPostgres } from './postgres.js'
 import { missingPrograms } from './programs.js'
 import { startRedis } from './sentinel.js'
 import { FIRST_HOSTS, Servers } from './servers.js'
+import { rejectsAnonymousTab } from './tab.js'
 import { settle, Users } from './users.js'
 
 const { values, positionals } = parseArgs({
@@ -83,6 +84,7 @@ async function measure(event: ServiceEvent, system: string, counts: Counts, logF
 
   servers.counts = counts
   const users = await Users.connect(new Api(haproxy.url, counts, patience))
+  if (!(await rejectsAnonymousTab(haproxy.url))) counts.fault('undone logouts', 'a tab without a login connected')
   const from = Date.now()
   users.start()
   // The event begins at a random point of the job's schedule.

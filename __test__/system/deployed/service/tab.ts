@@ -2,6 +2,20 @@ import { io, type Socket } from 'socket.io-client'
 import type { Api } from './api.js'
 import { timeOfDay } from './counts.js'
 
+/** Whether the service's own middleware has rejected the handshake. */
+const isRejection = (error: Error & { description?: { message?: string } }): boolean =>
+  error.description?.message === 'Unexpected server response: 400'
+
+/** Whether a browser without a login is rejected before Socket.IO can send it anything. */
+export async function rejectsAnonymousTab(url: string): Promise<boolean> {
+  const socket = io(url, { transports: ['websocket'], forceNew: true, timeout: 100_000 })
+  const isRejected = await new Promise<boolean>((resolve) =>
+    socket.on('connect', () => resolve(false)).on('connect_error', (error) => resolve(isRejection(error))),
+  )
+  socket.disconnect()
+  return isRejected
+}
+
 /** A user's browser tab, with Socket.IO's default reconnection. */
 export class Tab {
   readonly name: string
@@ -41,6 +55,9 @@ export class Tab {
       .on('disconnect', (reason) => {
         if (reason === 'io server disconnect')
           api.counts.fault('lost logins', `${name}: the socket was rejected`)
+      })
+      .on('connect_error', (error) => {
+        if (isRejection(error)) api.counts.fault('lost logins', `${name}: the handshake was rejected`)
       })
       .on('connect', () => {
         this.#connectedAt.push(timeOfDay())
