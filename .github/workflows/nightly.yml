@@ -392,7 +392,7 @@ jobs:
       - name: Benchmarks
         run: |
           set -o pipefail
-          npm run bench | tee "bench-$(date +%F)-$GITHUB_SHA.txt"
+          npm run bench -- micro | tee "bench-$(date +%F)-$GITHUB_SHA.txt"
       # One file a night, named by day and commit: laid side by side they are the trend.
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
@@ -412,4 +412,4 @@ jobs:
           package-manager-cache: false
       - uses: ./.github/actions/rust
       - name: 1,000 members on real sockets
-        run: npm run bench:scale
+        run: npm run bench -- scale

@@ -12,5 +12,4 @@ await dispatch('test:system', import.meta.url, {
   netns: ['./netns/main.mjs', 'processes in network namespaces (Linux, root)'],
   kubernetes: ['./kubernetes/main.ts', 'both example manifests on a real control plane (Linux, root)'],
   soak: ['./soak.mjs', 'leaks of memory, descriptors and threads over a million events'],
-  loopback: ['./loopback.mjs', 'how 200 members in one process join and restart'],
 })

@@ -1,4 +1,4 @@
-// The faults of one process in `npm run bench:apps`, and the calls that are timed beside them.
+// The faults of one process in `npm run bench -- apps`, and the calls that are timed beside them.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now } from '../processes.mjs'
 

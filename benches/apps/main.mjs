@@ -1,4 +1,4 @@
-// `npm run bench:apps`: runs the workloads of a web application in three processes, on hearsay and on Redis. It
+// `npm run bench -- apps`: runs the workloads of a web application in three processes, on hearsay and on Redis. It
 // prints one table for each workload alone, one for calls beside other load, and one for calls beside a faulty
 // process. Options, after `--`:
 //   --only lock,mixed  these workloads; `mixed` is the second table, and `faults` the third
@@ -224,11 +224,11 @@ const faultsTable = markdown(
 )
 const sections = [
   ['apps', '', [Object.keys(alone).length > 0 && aloneTable, mixed.length > 0 && mixedTable].filter(Boolean)],
-  ['faults', ' -- --only faults', faults.length > 0 ? [faultsTable] : []],
+  ['faults', ' --only faults', faults.length > 0 ? [faultsTable] : []],
 ]
 for (const [section, args, tables] of sections) {
   if (tables.length === 0) continue
-  const source = `\`npm run bench:apps${args}\`. ${about}; ${new Date().toISOString().slice(0, 10)}.`
+  const source = `\`npm run bench -- apps${args}\`. ${about}; ${new Date().toISOString().slice(0, 10)}.`
   const report = `\n${[...tables, source].join('\n\n')}\n`
   console.log(report)
   const page = join(ROOT, 'docs/performance/peers.md')

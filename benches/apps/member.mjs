@@ -1,4 +1,4 @@
-// One application process of `npm run bench:apps`. Arguments: `hearsay` or `redis`, its name, where to connect,
+// One application process of `npm run bench -- apps`. Arguments: `hearsay` or `redis`, its name, where to connect,
 // and the directory of hearsay's build.
 import { join } from 'node:path'
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'

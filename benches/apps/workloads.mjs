@@ -1,4 +1,4 @@
-// The workloads of `npm run bench:apps`, each written once for hearsay and once as a Redis user would write it.
+// The workloads of `npm run bench -- apps`, each written once for hearsay and once as a Redis user would write it.
 import { randomUUID } from 'node:crypto'
 import { EventEmitter, on, once } from 'node:events'
 import { createServer } from 'node:http'

@@ -1,5 +1,5 @@
-// `npm run bench:cache`: compares the cache of hearsay with Redis and ioredis, in turns in one run. `-- --processes 2,8,24` picks how many
-// processes read and write, `-- --small` makes a quick run, `-- --json` prints one object per row, `-- --built` uses the library as it is
+// `npm run bench -- cache`: compares the cache of hearsay with Redis and ioredis, in turns in one run. `--processes 2,8,24` picks how many
+// processes read and write, `--small` makes a quick run, `--json` prints one object per row, `--built` uses the library as it is
 // built.
 
 import { setTimeout as sleep } from 'node:timers/promises'

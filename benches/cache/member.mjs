@@ -1,4 +1,4 @@
-// One process of `npm run bench:cache`: a member of hearsay with a cache, or a client of Redis. Arguments: kind, name, where to join. It
+// One process of `npm run bench -- cache`: a member of hearsay with a cache, or a client of Redis. Arguments: kind, name, where to join. It
 // carries out the orders of its parent, and answers with the measured times.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { answer } from '../../__test__/support/calls.mjs'

@@ -1,8 +1,8 @@
-// `npm run bench:cluster`: measures members on loopback in a few processes, and prints tables. `-- --json` prints one
-// object per row and nothing else, `-- --small` is a quick run, `-- --members 8,32` picks the sizes, `-- --keys 1000000` sets the keys of
-// `state`, `scattered` and `bulk`, `-- --rates 2000` sets the writes a second of `busy`, `-- --only state,scattered,busy,bulk,cost,crash,waits`
-// runs these parts, `-- --library DIR` measures `waits` with another built version.
-// Other libraries: `npm run bench:peers`.
+// `npm run bench -- cluster`: measures members on loopback in a few processes, and prints tables. `--json` prints one
+// object per row and nothing else, `--small` is a quick run, `--members 8,32` picks the sizes, `--keys 1000000` sets the keys of
+// `state`, `scattered` and `bulk`, `--rates 2000` sets the writes a second of `busy`, `--only state,scattered,busy,bulk,cost,crash,waits`
+// runs these parts, `--library DIR` measures `waits` with another built version.
+// Other libraries: `npm run bench -- peers`.
 
 import { resolve } from 'node:path'
 import { choose, machine, ROOT } from '../../scripts/build/tools.mjs'

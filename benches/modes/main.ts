@@ -1,7 +1,7 @@
 // Simulates writes in each gossip mode and cluster size, prints the figures, and draws docs/images/rounds.svg and
 // docs/images/modes.svg.
 //
-//   npm run bench:modes -- [--built]
+//   npm run bench -- modes [--built]
 import { writeFileSync } from 'node:fs'
 import { type SimulatedSpread, simulate } from '../../ts/index.js'
 import { setUp, startTable } from '../runner.mjs'

@@ -145,7 +145,7 @@ const common = {
   deathReports: () => ({ count: deathReports }),
 }
 
-/** The calls that only `npm run bench:cluster` needs. */
+/** The calls that only `npm run bench -- cluster` needs. */
 const own = {
   /** What the members of this process have sent so far, and the resources that the process has used. */
   spent() {

@@ -1,4 +1,4 @@
-// `npm run bench:peers`: measures hearsay and other libraries, and prints one table per question. It builds the other libraries and starts
+// `npm run bench -- peers`: measures hearsay and other libraries, and prints one table per question. It builds the other libraries and starts
 // clusters on loopback. What cannot be measured on this machine is listed with the reason. Options, after `--`:
 //   --quick             some minutes: 8 members, one run of each
 //   --only idle,split   these questions: join, idle, update, rate, crash, loss, split, messages, tools
@@ -82,7 +82,7 @@ const about = {
   node: process.version.slice(1),
   versions: Object.fromEntries(['hearsay', ...needed].map((name) => [name, versionOf(name)])),
   load: [load],
-  command: ['npm run bench:peers', ...(chosen.length > 0 ? ['--', ...chosen] : [])].join(' '),
+  command: ['npm run bench -- peers', ...chosen].join(' '),
   plan: { sizes, processes, runs, ...plan },
   skipped,
   /** Measurements that failed. The others go on. */

@@ -1,5 +1,5 @@
-// `npm run bench:presence`: people come and go on five servers, one is killed, one comes, and four are replaced. Prints what that costs.
-// `-- --people 20000` makes a smaller run, `-- --json` prints an object, `-- --built` uses the library as it is built.
+// `npm run bench -- presence`: people come and go on five servers, one is killed, one comes, and four are replaced. Prints what that costs.
+// `--people 20000` makes a smaller run, `--json` prints an object, `--built` uses the library as it is built.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MemberProcess, nodeCommand } from '../../__test__/support/member-process.mjs'

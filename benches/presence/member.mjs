@@ -1,4 +1,4 @@
-// A server of `npm run bench:presence`: opens and closes tabs, and says what it sees. Its parent calls it as it calls a member of the demo.
+// A server of `npm run bench -- presence`: opens and closes tabs, and says what it sees. Its parent calls it as it calls a member of the demo.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Cluster } from 'hearsay'
 import { presence } from 'hearsay/presence'

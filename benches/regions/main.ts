@@ -1,7 +1,7 @@
 // Measures each feature in three regions with real delay, and prints its latency and traffic.
 // Needs root on Linux, iproute2, nftables, vde-switch and vde-wirefilter.
 //
-//   npm run bench:regions -- [--wan] [--loss PERCENT] [--built]
+//   npm run bench -- regions [--wan] [--loss PERCENT] [--built]
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../../__test__/support/until.js'
 import { Deployment } from '../../__test__/system/regions/deployment.js'

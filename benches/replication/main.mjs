@@ -1,4 +1,4 @@
-// `npm run bench:replication [-- KEYS]`: compares the replicated state with Redis and two replicas, in one run. Default: 300,000 keys.
+// `npm run bench -- replication [KEYS]`: compares the replicated state with Redis and two replicas, in one run. Default: 300,000 keys.
 // `--only hearsay,redis` selects columns: hearsay (default options), redis (`MSET`), redis-set (pipelined `SET`) and encrypted.
 // `--runs` defaults to 3.
 import { machine } from '../../scripts/build/tools.mjs'
@@ -56,5 +56,5 @@ const callRows = ['set', 'get'].map((call) => ({
 }))
 console.log(`\nOne member without peers\n\n${table(callRows, ['hearsay', FLOOR])}`)
 console.log(`
-Repair after a partition: npm run bench:cluster -- --only scattered
-A value watched in ten processes: npm run bench:peers -- --only messages --parts watch`)
+Repair after a partition: npm run bench -- cluster --only scattered
+A value watched in ten processes: npm run bench -- peers --only messages --parts watch`)

@@ -1,7 +1,7 @@
 // Runs a large cluster on real sockets through workloads and faults, and prints the tables of
 // docs/performance/benchmarks.md. Each step checks its result, and the first failure exits with code 1. Needs Linux.
 //
-//   npm run bench:scale -- [--members 1000] [--pairs 100] [--only large,pairs] [--built]
+//   npm run bench -- scale [--members 1000] [--pairs 100] [--only large,pairs] [--built]
 import { ok } from 'node:assert/strict'
 import { readdirSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'

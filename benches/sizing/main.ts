@@ -1,7 +1,7 @@
 // Counts the packets, bytes, connections, descriptors and memory of each feature by cluster size, and prints the
 // tables of docs/production/sizing.md. Needs root on Linux, iproute2 and nftables.
 //
-//   npm run bench:sizing -- [--members 5,20,100] [--built]
+//   npm run bench -- sizing [--members 5,20,100] [--built]
 import { setTimeout as sleep } from 'node:timers/promises'
 import { obstacle } from '../../__test__/system/netns/lab.mjs'
 import { MeteredCluster, nameOf, SETTLE_MS, type Traffic } from '../../__test__/system/sizing/metered.js'

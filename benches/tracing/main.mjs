@@ -1,4 +1,4 @@
-// `npm run bench:tracing [-- FOLDER]`: the CPU time that tracing adds to a call, summed over three processes on loopback that run the
+// `npm run bench -- tracing [FOLDER]`: the CPU time that tracing adds to a call, summed over three processes on loopback that run the
 // OpenTelemetry SDK without an exporter. The cases take turns, and each ratio is the median over the rounds. With FOLDER (an older package
 // with `dist/` and `native/`), it also compares uninstrumented calls with that version. Takes about 50 s.
 

@@ -1,4 +1,4 @@
-// One process of `npm run bench:tracing`. It answers each command of its parent.
+// One process of `npm run bench -- tracing`. It answers each command of its parent.
 
 import { setImmediate } from 'node:timers/promises'
 import { context, ROOT_CONTEXT, TraceFlags, trace } from '@opentelemetry/api'

@@ -1,4 +1,4 @@
-// `npm run bench:update [-- --members 3,10,30 --runs 3 --peers etcd,redis]`: compares `state.update` as a
+// `npm run bench -- update [--members 3,10,30 --runs 3 --peers etcd,redis]`: compares `state.update` as a
 // counter with `txn` on three etcd servers, and with `INCR` on one Redis server without a replica.
 // Each member or client is a process on loopback with default options. Exits with 1 if a number was returned
 // twice.

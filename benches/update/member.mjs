@@ -1,4 +1,4 @@
-// One process of `npm run bench:update`. Arguments: `hearsay`, `redis` or `etcd`, its name, where to connect,
+// One process of `npm run bench -- update`. Arguments: `hearsay`, `redis` or `etcd`, its name, where to connect,
 // and for etcd optionally `batched`.
 import { once } from 'node:events'
 import { connect } from 'node:net'

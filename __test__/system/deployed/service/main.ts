@@ -84,7 +84,8 @@ async function measure(event: ServiceEvent, system: string, counts: Counts, logF
 
   servers.counts = counts
   const users = await Users.connect(new Api(haproxy.url, counts, patience))
-  if (!(await rejectsAnonymousTab(haproxy.url))) counts.fault('undone logouts', 'a tab without a login connected')
+  if (!(await rejectsAnonymousTab(haproxy.url)))
+    counts.fault('undone logouts', 'a tab without a login connected')
   const from = Date.now()
   users.start()
   // The event begins at a random point of the job's schedule.
