@@ -188,7 +188,7 @@ test('scripts run when they are called through a symbolic link, as under /var on
   const folder = mkdtempSync(join(tmpdir(), 'hearsay-link-'))
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))
   const [clone, link] = [join(folder, 'clone'), join(folder, 'link')]
-  for (const part of ['scripts', 'package.json'])
+  for (const part of ['scripts', 'package.json', 'docs/.vitepress/pages.mjs'])
     cpSync(join(scripts, '..', part), join(clone, part), { recursive: true })
   mkdirSync(join(clone, 'native'))
   symlinkSync(clone, link, 'junction')
