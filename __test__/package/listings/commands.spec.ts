@@ -64,7 +64,10 @@ function check(words: string[], { page, language }: Listing): void {
   if (program === 'npm' && (first === 'run' || first === 'test')) {
     const script: string | undefined = scripts[first === 'run' ? second : first]
     if (script === undefined) throw new Error('no such script')
-    const [, file] = /^node (\S+)/.exec(script) ?? []
+    // npm passes the arguments to the script's last command.
+    const [, file] = /.*\bnode (?:--\S+ )*(\S+)/.exec(script) ?? []
+    const benchmark = `benches/${passed[0]}`
+    if (second === 'bench' && existsSync(join(root, benchmark))) checkArguments(benchmark, passed)
     if (file !== undefined && passed.length > 0) checkArguments(posix.dirname(file), passed)
   }
   if (program === 'cargo' && words.includes('-p')) {
@@ -94,6 +97,8 @@ test('the scripts, commands, flags and files that the manual names exist', (t) =
   t.deepEqual(listingsIn('sh', 'console', 'inline').flatMap(faultsOf), [])
   for (const code of [
     'npm run gone',
+    'npm run bench -- no-such-benchmark',
+    'npm run bench -- modes --rates 1',
     'npm run test:system -- no-such-program',
     'A=1 npx hearsay gone',
     'cd app && hearsay members --gone',
