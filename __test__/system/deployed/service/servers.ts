@@ -102,7 +102,7 @@ export class Servers {
     this.#running.get(host)?.child.kill(signal)
   }
 
-  /** Pauses all processes of a host for good. Like a lost host, they neither answer nor close connections. */
+  /** Pauses all processes of a host forever. Like a lost host, they neither answer nor close connections. */
   loseHost(host: Host): void {
     this.signal(host, 'SIGSTOP')
     for (const { child } of this.#setup.redis?.hosts[host] ?? []) child.kill('SIGSTOP')

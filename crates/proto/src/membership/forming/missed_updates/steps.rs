@@ -1,4 +1,4 @@
-//! Feeds [`MissedUpdates`](super::MissedUpdates): detects absences (`U13`), and passes on what the engine observes.
+//! Feeds [`MissedUpdates`](super::MissedUpdates): detects absences (`U13`), and forwards what the engine observes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
