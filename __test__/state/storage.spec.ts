@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import anyTest, { type TestFn } from 'ava'
 import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
 import { child } from '../support/child.js'
-import { freePort } from '../support/ports.mjs'
+import { freeAddress, freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -117,6 +117,23 @@ test('writes of a process that overlapped with its predecessor on one path survi
   await next.leave()
   const last = await start(t, 'api', options)
   t.is(last.state.get('version'), 2)
+})
+
+test('a replacement starts although it gets the port before the process that has its directory', async (t) => {
+  // Without liveness connections, a process notices the free port only after up to 2 s.
+  const options = { bind: await freeAddress(), failureDetector: { lines: false } }
+  const owner = await start(t, 'owner', options)
+  const running = await start(t, 'api', options)
+  running.state.set('kept', true)
+  await owner.stop()
+  const replacement = await start(t, 'api', options)
+  await until(() => replacement.state.has('kept'))
+  t.regex(replacement.self.name, /^api-[0-9a-f]{8}$/)
+})
+
+test('start() rejects a directory that a member with another fixed port uses', async (t) => {
+  await start(t, 'api', { bind: await freeAddress() })
+  await t.throwsAsync(start(t, 'api', { bind: await freeAddress() }), { message: /in use/ })
 })
 
 test('start() rejects a store that is in use, damaged or from another cluster, and leaves it intact', async (t) => {

@@ -7,7 +7,7 @@ import { warnOnce } from '../common/check.js'
 import { codeOf, type HearsayError } from '../common/errors.js'
 import type { Log } from '../common/log.js'
 import { perProcess } from '../common/per-process.js'
-import { after } from '../common/timers.js'
+import { after, sleep } from '../common/timers.js'
 import type { CheckedOptions } from '../options/check.js'
 import type { Waiters } from './ready.js'
 
@@ -22,6 +22,12 @@ const NAME_CHECK_TIMEOUT_MS = 10_000
  * A member name is truncated to this many bytes before a random suffix (a dash and eight digits) is appended.
  */
 const BASE_NAME_BYTES_MAX = 119
+
+/**
+ * How long a starting member leaves the port free for a running process with the same configuration, which
+ * tries to bind it at least every 2 s.
+ */
+const PORT_TAKE_OVER_MS = 2_500
 
 /** How long a worker without seeds has to call `join`, or to be joined, before it warns. */
 const LONE_WORKER_GRACE_MS = 3_000
@@ -66,6 +72,29 @@ export async function startNamed<T>(name: string, start: (name: string) => Start
     }
   }
 }
+
+/**
+ * Repeats a start once if it got a fixed port, but found its storage directory locked. The process that has
+ * the directory may be late in taking over the port. Once it has done so, the two share the storage path.
+ */
+export async function retryAfterPortTakeOver<T>(
+  { bind, signal }: CheckedOptions,
+  start: () => Promise<T>,
+): Promise<T> {
+  try {
+    return await start()
+  } catch (error) {
+    if (portOf(bind) === '0' || !isDirectoryLocked(error)) throw error
+    // After an abort, `start` throws the error.
+    await sleep(PORT_TAKE_OVER_MS, signal && { signal }).catch(() => {})
+    return start()
+  }
+}
+
+/** Matches `IN_USE` of `crates/runtime/src/storage/files.rs`. */
+const isDirectoryLocked = (error: unknown): boolean =>
+  codeOf(error) === 'ERR_HEARSAY_STORAGE' &&
+  (error as Error).message.endsWith('is in use by another member or process')
 
 /**
  * Lets several processes on one machine start with the same configuration, and therefore the same port and

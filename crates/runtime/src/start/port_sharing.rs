@@ -31,9 +31,12 @@ const HELLO_INTERVAL: Duration = Duration::from_millis(100);
 /// exited.
 const BIND_RETRIES: u32 = 6;
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval between attempts to bind the configured port while another member owns it. Used only if no
-/// liveness connection can report that member's exit.
+/// Interval between attempts to open a liveness connection to the port's owner. If those connections are
+/// turned off, it is the interval between attempts to bind the port.
 const TAKE_OVER_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between attempts to bind the configured port while the liveness connection to its owner is down.
+/// It must be shorter than the start of a process.
+const UNWATCHED_BIND_INTERVAL: Duration = Duration::from_millis(10);
 
 /// First ID for streams that are accepted on the configured port, after this member has taken it over. The ID
 /// is large so that it cannot collide with IDs on this member's original port, which start at 1.
@@ -168,29 +171,39 @@ fn is_challenge(datagram: &mut [u8], sealer: &Sealer) -> bool {
 /// replacement process starts. Otherwise the replacement would get the port, consider itself the first
 /// process, and could use a name that is already taken.
 pub(crate) async fn take_over_port(acceptor: Acceptor, port: SocketAddr, has_liveness_connections: bool) {
-    let sockets = 'free: loop {
-        let shared = &acceptor.streams.shared;
-        let has_exited = has_liveness_connections
-            && liveness::connect_and_wait_for_close(shared, local_connect_address(port)).await.is_some();
-        let pauses = if has_exited {
-            &liveness::PORT_CHECK_DELAYS[..]
-        } else {
-            &[TAKE_OVER_INTERVAL.as_millis() as u64]
-        };
-        for pause in pauses {
-            sleep(Duration::from_millis(*pause)).await;
-            if let Ok(sockets) = bind(port) {
-                break 'free sockets;
-            }
-        }
-    };
+    let shared = &acceptor.streams.shared;
+    let watch_owner = || liveness::connect_and_wait_for_close(shared, local_connect_address(port));
+    let sockets = bind_when_free(|| bind(port).ok(), has_liveness_connections.then_some(watch_owner)).await;
     let (Ok(udp), Ok(tcp)) = (UdpSocket::from_std(sockets.udp), TcpListener::from_std(sockets.tcp)) else {
         return;
     };
     let (_running, stop) = watch::channel(false);
     tokio::select! {
-        () = receive(&acceptor.streams.shared, &acceptor.messages, &udp, port.port()) => {}
+        () = receive(shared, &acceptor.messages, &udp, port.port()) => {}
         () = acceptor.clone().run(tcp, stop, FIRST_STREAM_ID) => {}
+    }
+}
+
+/// Calls `try_bind` until it succeeds, except while `watch_owner` has a connection to the port's owner.
+///
+/// The attempts do not back off, because the owner can exit at any time after a close: it also closes the
+/// connection if it does not know this member yet, and before it saves its last writes.
+async fn bind_when_free<T, F: Future>(
+    try_bind: impl Fn() -> Option<T>,
+    watch_owner: Option<impl Fn() -> F>,
+) -> T {
+    let interval = if watch_owner.is_some() { UNWATCHED_BIND_INTERVAL } else { TAKE_OVER_INTERVAL };
+    loop {
+        if let Some(watch_owner) = &watch_owner {
+            watch_owner().await;
+        }
+        let reconnect_at = Instant::now() + TAKE_OVER_INTERVAL;
+        while Instant::now() < reconnect_at {
+            if let Some(bound) = try_bind() {
+                return bound;
+            }
+            sleep(interval).await;
+        }
     }
 }
 
@@ -227,5 +240,42 @@ async fn receive(shared: &Shared, messages: &Messages, udp: &UdpSocket, port: u1
             }
             Err(cause) => shared.counters.dropped(cause),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    /// Whether this member binds the port before a process that starts 50 ms after the owner's exit. Both run
+    /// in one task, so that a stall cannot change their order.
+    async fn binds_first<F: Future>(exit_after_ms: u64, watch_owner: impl Fn() -> F) -> bool {
+        let is_free = Cell::new(false);
+        let replacement = async {
+            sleep(Duration::from_millis(exit_after_ms)).await;
+            is_free.set(true);
+            sleep(Duration::from_millis(50)).await;
+        };
+        tokio::select! {
+            biased;
+            () = bind_when_free(|| is_free.get().then_some(()), Some(watch_owner)) => true,
+            () = replacement => false,
+        }
+    }
+
+    #[tokio::test]
+    async fn the_port_is_taken_over_first_if_the_owner_exits_long_after_closing_the_connection() {
+        let closed = || ready(());
+        let results =
+            tokio::join!(binds_first(0, closed), binds_first(400, closed), binds_first(800, closed));
+        assert_eq!(results, (true, true, true));
+    }
+
+    #[tokio::test]
+    async fn the_port_is_not_polled_while_the_connection_is_open() {
+        assert!(!binds_first(0, pending::<()>).await);
     }
 }

@@ -49,7 +49,7 @@ const CONNECTION_REPLACE_INTERVAL: Duration = Duration::from_secs(180);
 const INCOMING_CONNECTION_TTL: Duration = Duration::from_secs(600);
 /// Delays in ms before successive checks of whether a peer's ports have closed. Checks are repeated because
 /// the kernel closes an exiting process's sockets one by one, and packets can be lost.
-pub(crate) const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
+const PORT_CHECK_DELAYS: [u64; 8] = [0, 2, 10, 30, 100, 200, 400, 800];
 /// Minimum timeout of one TCP port check.
 const PORT_CHECK_TIMEOUT: Duration = Duration::from_millis(250);
 /// Timeouts in ms for successive UDP probes, each of which waits for the ICMP error that shows a closed port.
@@ -164,12 +164,10 @@ async fn open(shared: &Shared, to: SocketAddr) -> Result<(PeerIdentity, ByeOnDro
     opened.await.unwrap_or(Err(ErrorKind::TimedOut))
 }
 
-/// Connects to the member at `port`, and waits until the connection closes. Returns `None` if no member
-/// responds.
-pub(crate) async fn connect_and_wait_for_close(shared: &Shared, port: SocketAddr) -> Option<()> {
-    let ((end, key), connection) = open(shared, port).await.ok()?;
+/// Connects to the member at `port`, and waits until the connection closes or fails.
+pub(crate) async fn connect_and_wait_for_close(shared: &Shared, port: SocketAddr) {
+    let Ok(((end, key), connection)) = open(shared, port).await else { return };
     LivenessConnection::new(end, connection).with_key(key).closed_within(INCOMING_CONNECTION_TTL).await;
-    Some(())
 }
 
 /// The member's current address, unless an injected fault partitions it.
