@@ -206,17 +206,22 @@ test('a winston logger with syslog levels gets warnings, with their fields and c
   t.is(lines.length, 2)
 })
 
-/** Logs two events to a real winston logger that has `step` in this place, and parses its output. */
-async function winstonLines(place: string, step: winston.Logform.TransformFunction) {
+/** Logs two events to a real winston logger that has `format` in this place, and returns its output. */
+async function winstonOutput(place: string, format: winston.Logform.Format): Promise<string> {
   const stream = new PassThrough()
-  const format = winston.format.combine(winston.format(step)(), winston.format.json())
   const transport = new winston.transports.Stream({ stream, ...(place === 'transport' && { format }) })
   const logger = winston.createLogger({ transports: [transport], ...(place !== 'transport' && { format }) })
   await new Promise(setImmediate)
   const log = new Log(place === 'child' ? logger.child({}) : logger, { name: 'api', cluster: '' })
   for (const event of ['memberSuspected', 'memberDied']) log.write('warn', { member: 'b' }, event)
   logger.end(() => stream.end())
-  return (await text(stream))
+  return text(stream)
+}
+
+/** The parsed lines of a JSON logger that has `step` in this place. */
+async function winstonLines(place: string, step: winston.Logform.TransformFunction) {
+  const format = winston.format.combine(winston.format(step)(), winston.format.json())
+  return (await winstonOutput(place, format))
     .trim()
     .split('\n')
     .map((line) => JSON.parse(line))
@@ -234,6 +239,14 @@ for (const place of ['logger', 'child', 'transport']) {
         message: 'memberDied member="b"',
       },
     ])
+  })
+
+  test(`prettyPrint and metadata of a winston ${place} have the field event, and no method`, async (t) => {
+    const pretty = await winstonOutput(place, winston.format.prettyPrint())
+    t.regex(pretty, /event: 'memberDied'/)
+    t.notRegex(pretty, /toJSON|Function/)
+    const nested = await winstonLines(place, (info) => winston.format.metadata().transform(info, {}))
+    t.like(nested[1], { event: undefined, metadata: { event: 'memberDied', toJSON: undefined } })
   })
 
   test(`a format of a winston ${place} can set its own event, or clone the line`, async (t) => {

@@ -1,3 +1,4 @@
+import { inspect } from 'node:util'
 import { attempt, isError } from './errors.js'
 import { plainJson } from './plain.js'
 
@@ -33,9 +34,17 @@ function describeError(error: unknown, depth = 0): string {
  * Omits the text in `event` from a line's JSON, because the Elastic Common Schema reserves that name for an
  * object. A non-enumerable `event` would not reach filters, because child loggers and transports copy each line.
  */
-function toJSON(this: Record<string, unknown>): object {
+function toJSON(this: Record<string, unknown>, parentKey = ''): object {
   const { event, toJSON: _, ...others } = this
-  return event === this.eventName ? others : { event, ...others }
+  // The name is free inside another field, such as `metadata`. An index means a batch of lines.
+  const isTopLevel = /^\d*$/.test(parentKey)
+  return isTopLevel && event === this.eventName ? others : { event, ...others }
+}
+
+/** Hides a line's methods from `prettyPrint` and `console.log`. */
+function withoutMethods(this: Record<PropertyKey, unknown>): object {
+  const { toJSON: _, [inspect.custom]: __, ...fields } = this
+  return fields
 }
 
 /** Builds one object for a line, so that winston does not treat `%` in its message as a placeholder. */
@@ -58,7 +67,7 @@ export function adaptWinston(logger: object): object {
   let hidesEvent = true
   const write = (method: string, line: object): void => {
     try {
-      winston[method]?.(hidesEvent ? { ...line, toJSON } : line)
+      winston[method]?.(hidesEvent ? { ...line, toJSON, [inspect.custom]: withoutMethods } : line)
     } catch (error) {
       // A format that calls `structuredClone` cannot copy a function.
       if (!hidesEvent || (error as Error | undefined)?.name !== 'DataCloneError') throw error
