@@ -53,8 +53,7 @@ export interface ClusterInternals {
   readonly caches: Map<string, AttachedCache>
   /** Callbacks that `leave` awaits before the member leaves. */
   readonly handOvers: HandOver[]
-  /** Callbacks that wait for scheduled jobs during a `shutdown`, for at most `timeoutMs`. They never reject. */
-  readonly jobDrains: ((timeoutMs: number) => Promise<void>)[]
+  readonly schedulers: JobScheduler[]
   /** Aborting it withdraws this member from all leader elections. */
   readonly elections: AbortController
   readonly writeBuffers: WriteBuffer[]
@@ -111,6 +110,14 @@ export interface AttachedCache {
  */
 export type HandOver = (timeoutMs: number, isFinal: boolean) => Promise<void>
 
+/** A source of scheduled jobs that a `shutdown` waits for. */
+export interface JobScheduler {
+  /** Waits for the running jobs, for at most `timeoutMs`. Never rejects. */
+  drain(timeoutMs: number): Promise<void>
+  /** When the oldest running job started, by `performance.now()`. Infinity if there is none. */
+  busySince(): number
+}
+
 /** A module that batches its writes to the shared state, and caches what it reads there. */
 export interface WriteBuffer {
   /** Writes everything that is buffered. Throws as `state.set`, and keeps what it could not write. */
@@ -129,7 +136,7 @@ export function internalsOf(cluster: object): ClusterInternals {
   return getOrMake(internalsByCluster, cluster, () => ({
     caches: new Map(),
     handOvers: [],
-    jobDrains: [],
+    schedulers: [],
     elections: new AbortController(),
     writeBuffers: [],
     healthProbes: [],

@@ -1,8 +1,9 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import type { Cluster } from '../../ts/index.js'
+import type { Cluster, ShutdownOptions } from '../../ts/index.js'
 import { runCoordinator } from '../../ts/integrations/node-cron.js'
+import { internalsOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { gate } from '../support/gate.js'
@@ -183,6 +184,50 @@ test('a leader steps down after the last request, while the shutdown still waits
   await coordinator.onComplete(runOf('backup'))
   await done
   t.deepEqual(steps, ['ERR_HEARSAY_LOCK_LOST', 'checkpoint', 'successor'])
+})
+
+test('a shutdown aborts the locks from before a running job, and spares those of the job', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.running as [Cluster, Cluster]
+  const granted = gate()
+  const consumer = a.lock('consumer', async ({ signal }) => {
+    granted.open()
+    await once(signal, 'abort')
+    return signal.reason.code
+  })
+  await granted.opened
+  const earlier = await a.lock('earlier')
+  const coordinator = runCoordinator(a, { noOverlap: true })
+  t.true(await coordinator.shouldRun(runOf('backup'), 0))
+  const ofJob = await a.lock('of the job')
+  const { done } = shutDown(a)
+  await until(() => earlier.signal.aborted)
+  t.is(await consumer, 'ERR_HEARSAY_LOCK_LOST')
+  await b.lock('consumer', () => {})
+  t.false(ofJob.signal.aborted)
+  t.false(await runCoordinator(b, { noOverlap: true }).shouldRun(runOf('backup', 1), 0))
+  await coordinator.onComplete(runOf('backup'))
+  await done
+})
+
+test.serial('in a container with a grace period of 10 s, jobs get 8 s unless timeoutMs is set', async (t) => {
+  const { env } = process
+  t.teardown(() => {
+    process.env = env
+  })
+  const jobTimeoutMs = async (variables: object, options?: ShutdownOptions): Promise<number[]> => {
+    await using tc = await createPatientCluster(1)
+    const [a] = tc.running as [Cluster]
+    const timeouts: number[] = []
+    internalsOf(a).schedulers.push({ drain: async (ms) => void timeouts.push(ms), busySince: () => 0 })
+    process.env = { container: 'podman', ...variables }
+    await a.shutdown({ delayMs: 10, ...options })
+    process.env = env
+    return timeouts
+  }
+  t.deepEqual(await jobTimeoutMs({}), [7_990])
+  t.deepEqual(await jobTimeoutMs({}, { timeoutMs: 10_000 }), [10_000])
+  t.deepEqual(await jobTimeoutMs({ KUBERNETES_SERVICE_HOST: '127.0.0.1' }), [10_000])
 })
 
 test('a server whose leave waits for a leader claims no run', async (t) => {

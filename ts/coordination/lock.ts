@@ -169,6 +169,10 @@ class Lease implements Held {
     return !this.#ended && this.#locks.holds(this.#request)
   }
 
+  wasGrantedBefore(time: number): boolean {
+    return this.#grantedAt < time
+  }
+
   get description(): HeldLock {
     const leads = this.#space.startsWith(LEAD_SPACE)
     const namespace = leads ? this.#space.slice(LEAD_SPACE.length) : this.#space
@@ -340,6 +344,15 @@ export class Locks {
   }
 
   /**
+   * Aborts the signals of the locks that were granted before this value of `performance.now()`, so that their
+   * holders can finish. The locks stay held.
+   */
+  abortGrantedBefore(time: number): void {
+    for (const held of [...this.#held.values()])
+      if (!held.isInternal && held.wasGrantedBefore(time)) held.abortSignal(leavingError(held.key))
+  }
+
+  /**
    * Prepares this member to leave: rejects all lock requests, and aborts the signals of held locks. Then
    * waits up to `timeoutMs` for the callbacks that run under locks, so that they do not overlap with the next
    * holders.
@@ -352,8 +365,7 @@ export class Locks {
       this.release(request)
     }
     for (const [request, held] of [...this.#held]) {
-      const text = `the lock '${held.key}' is being released because this member is leaving`
-      const reason = new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
+      const reason = leavingError(held.key)
       if (held.hasWork) held.abortSignal(reason)
       else {
         held.markLost(reason)
@@ -573,4 +585,9 @@ function lockRefusedError(key: string, code: string, message: string): HearsayEr
     ? `the lock '${key}' is not free: ${message}`
     : `no lock '${key}': ${message}`
   return fromNative(Object.assign(new Error(text), { code }))
+}
+
+function leavingError(key: string): HearsayError {
+  const text = `the lock '${key}' is being released because this member is leaving`
+  return new HearsayError('ERR_HEARSAY_LOCK_LOST', text)
 }

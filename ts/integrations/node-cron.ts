@@ -99,11 +99,12 @@ function createCoordinator<S extends SchemaShape>(
   const runs = cluster.namespace('node-cron')
   /** The locks held for the tasks that are running on this server, by task name and scheduled time. */
   const locks = new Map<string, Held>()
-  const running = new BoundedMap<string, true>(TRACKED_RUNS_MAX)
+  /** When each run started, by `performance.now()`. */
+  const running = new BoundedMap<string, number>(TRACKED_RUNS_MAX)
   let undecidedRuns = 0
   const internals = internalsOf(cluster)
 
-  internals.jobDrains.push(async (timeoutMs) => {
+  const drain = async (timeoutMs: number): Promise<void> => {
     await pollUntil(() => running.size + undecidedRuns === 0 || !isRunning(cluster), timeoutMs)
     if (running.size === 0 || !isRunning(cluster)) return
     internals.log?.advise(
@@ -111,7 +112,8 @@ function createCoordinator<S extends SchemaShape>(
       'the shutdown stopped waiting for scheduled jobs that are still running',
       'No other server repeats them. Raise `timeoutMs` of `shutdown`, and the grace period of the process.',
     )
-  })
+  }
+  internals.schedulers.push({ drain, busySince: () => running.oldest()?.[1] ?? Number.POSITIVE_INFINITY })
 
   /** Lets other servers claim a run first. Declining it would skip the run if no other server schedules it. */
   const yieldToOthers = async (key: string): Promise<void> => {
@@ -142,7 +144,7 @@ function createCoordinator<S extends SchemaShape>(
         if (wasRunning && internals.locks?.haveEnded) return false
         const isClaimed = await runs.claim(key, { ...options, ttlMs: Math.max(ttlMs, CLAIM_TTL_MS) })
         if (!isClaimed || (noOverlap && !(await lock(key)))) return false
-        running.set(key, true)
+        running.set(key, performance.now())
         return true
       } catch (error) {
         // This member began to leave the cluster while it was claiming the run, so leave the run to another

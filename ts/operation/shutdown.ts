@@ -13,6 +13,7 @@ import { isManagedWorker } from '../members/port-sharing.js'
 import { isLoopback } from '../options/check.js'
 import { destroyConnections, hasNoHttpConnections, isServingRequest, socketsOf } from './connections.js'
 import { http2SessionsOf } from './http2-sessions.js'
+import { dockerJobTimeoutMs, stepDownBesideJobs } from './job-drain.js'
 import type { OperatedCluster } from './operated.js'
 
 /**
@@ -61,6 +62,8 @@ export interface ShutdownOptions {
    *
    * HTTP requests and node-cron jobs come first. Functions that hold locks, responders and replication get
    * the remaining time, in addition to the default timeout of `leave`.
+   *
+   * If you omit it in a Docker container, node-cron jobs have only until 8 s after the call.
    */
   timeoutMs?: number | undefined
 }
@@ -248,8 +251,9 @@ export function shutDown(
   const {
     server = [],
     delayMs = defaultDelayMs(cluster),
-    timeoutMs = 10_000,
+    timeoutMs: chosenMs,
   } = checkShutdownOptions(options, '')
+  const timeoutMs = chosenMs ?? 10_000
   const internals = internalsOf(cluster)
   const end = async (): Promise<void> => {
     announceDraining(cluster)
@@ -262,7 +266,9 @@ export function shutDown(
     })
     void internals.stopped?.then(() => early.cancel())
     internals.isClosing = true
-    const jobs = Promise.all(internals.jobDrains.map((drain) => drain(timeoutMs)))
+    const jobs = Promise.all(
+      internals.schedulers.map(({ drain }) => drain(chosenMs ?? dockerJobTimeoutMs(delayMs) ?? timeoutMs)),
+    )
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
     const othersClosed = others.map((closable) => close(closable, timeoutMs, Promise.resolve()))
@@ -271,8 +277,7 @@ export function shutDown(
       Promise.race([closing, sleep(WEBSOCKET_CLOSE_TIMEOUT_MS, { ref: false })])
     const gracefulClose = closeApplication ? jobs.then(waitForWebSockets) : waitForWebSockets()
     await Promise.all([...othersClosed, ...http.map((closable) => close(closable, timeoutMs, gracefulClose))])
-    // A long job must not use up the time that leaders have to finish.
-    if (internals.jobDrains.length > 0) internals.elections.abort()
+    stepDownBesideJobs(internals)
     await Promise.all([jobs, closing])
     internals.shutdownDeadline = deadline
     await cluster.leave()

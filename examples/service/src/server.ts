@@ -60,6 +60,6 @@ cron.schedule(env('REPORT_SCHEDULE'), ({ date }) => database.writeReport(date), 
 
 await stopRequested
 // Fails the readiness probe, finishes requests and jobs, and hands this server's data over to the others.
-await cluster.shutdown({ server: [http, io] })
+await cluster.shutdown({ server: [http, io], timeoutMs: 10_000 })
 await database.close()
 process.exit(0)
