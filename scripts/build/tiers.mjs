@@ -56,6 +56,14 @@ export const FULL_FILES = [
 ]
 export const QUICK_FILES = ['__test__/**/*.spec.ts', ...FULL_FILES.map((pattern) => `!${pattern}`)]
 
+/**
+ * The files of the full tier that run one at a time. Each saturates the CPUs for seconds, and fails if its members stall. Those that raise
+ * their priority for that reason would starve the members of other tests.
+ */
+export const SOLO_FILES = ['sizing/idle', 'deployed/service/deployment', 'lock-queue'].map(
+  (name) => `__test__/system/${name}.spec.ts`,
+)
+
 /** Whether an argument of ava names a file or directory whose tests need the shipped addon. */
 export const needsShippedAddon = (path) => SHIPPED.includes(/^[^!]*__test__[\\/](\w+)/.exec(path)?.[1])
 

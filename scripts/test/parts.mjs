@@ -8,6 +8,7 @@ import {
   QUICK_FILES,
   SIM_CRATES,
   SIM_FILES,
+  SOLO_FILES,
 } from '../build/tiers.mjs'
 import { run, tools } from '../build/tools.mjs'
 import { avaResults } from './ava-results.mjs'
@@ -33,12 +34,12 @@ const git = ['git', '-c', 'safe.directory=*']
  * @property {string} [component] the cargo subcommand, if a minimal Rust installation lacks it; rustup then adds it
  */
 
-/** @type {(summary: string, needs: NonNullable<Part['needs']>, files: string[]) => Part} */
-const avaPart = (summary, needs, files) => ({
+/** @type {(summary: string, needs: NonNullable<Part['needs']>, files: string[], flags?: string[]) => Part} */
+const avaPart = (summary, needs, files, flags = []) => ({
   summary,
   needs,
   isForeground: true,
-  line: [...tools.ava, '--config=scripts/test/ava-compiled.config.mjs', ...files.map(compiledPath)],
+  line: [...tools.ava, '--config=scripts/test/ava-compiled.config.mjs', ...flags, ...files.map(compiledPath)],
   results: (_output, records) => avaResults(records),
 })
 
@@ -133,11 +134,13 @@ const REST = {
     select: async () => ((await succeeds([...git, 'rev-parse', '--is-inside-work-tree'])) ? [] : undefined),
     hint: 'the build wrote another loader or other types: git add native, and commit it',
   },
-  system: avaPart(
-    'system, package, simulation and edge-case tests, with the shipped addon',
-    setup,
-    FULL_FILES,
-  ),
+  system: avaPart('system, package, simulation and edge-case tests, with the shipped addon', setup, [
+    ...FULL_FILES,
+    ...SOLO_FILES.map((file) => `!${file}`),
+  ]),
+  solo: avaPart('system tests that need the CPUs to themselves, one file at a time', setup, SOLO_FILES, [
+    '--concurrency=1',
+  ]),
   demo: {
     summary: 'every step of `npm run demo`',
     isForeground: true,
