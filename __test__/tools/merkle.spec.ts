@@ -145,6 +145,23 @@ test('questions and answers can be the ArrayBuffers of fetch', async (t) => {
   t.throws(() => b.answer(detached), { code: 'ERR_HEARSAY_CODEC' })
 })
 
+test.serial('an unhashed tree answers a distant peer in as few round trips as a hashed one', async (t) => {
+  const [ours, theirs] = [numbered(150_000), numbered(150_000)]
+  theirs.delete('k7')
+  async function countRoundTrips() {
+    let count = 0
+    const keys = await ours.diffRemote(async (question) => {
+      const answer = theirs.answer(question)
+      count++
+      for (let turn = 0; turn < 100; turn++) await new Promise(setImmediate)
+      return answer
+    })
+    t.deepEqual(keys, ['k7'])
+    return count
+  }
+  t.is(await countRoundTrips(), await countRoundTrips())
+})
+
 test.serial('diffRemote() yields to the event loop while it hashes, asks and lists', async (t) => {
   const [full, empty] = [numbered(20_000), new MerkleTree()]
   const sorted = Array.from({ length: full.size }, (_, i) => `k${i}`).sort()
@@ -166,6 +183,7 @@ test.serial('diffRemote() yields to the event loop while it hashes, asks and lis
   }
   const [asked = 0] = await compare(full, empty)
   t.true(asked > 0 && turn - asked >= 8, `asked in turn ${asked} of ${turn}`)
-  const turns = await compare(empty, full)
+  // Only the answer about the root is small enough to share its turn with the next question.
+  const [, ...turns] = await compare(empty, full)
   t.true(turns.length > 2 && new Set(turns).size === turns.length)
 })

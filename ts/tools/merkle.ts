@@ -1,15 +1,26 @@
 import { types } from 'node:util'
 import { checkKey, wrongArgument } from '../common/check.js'
 import { callAddon } from '../common/errors.js'
-import { setImmediate } from '../common/timers.js'
+import { performance, setImmediate } from '../common/timers.js'
 import { binding, type NativeMerkle, type NativeMerkleComparison } from '../native.js'
 
 /** The work that `diffRemote` does in one turn of the event loop, in hashed entries. */
 const STEP_WORK = 16_384
 /** The same for `answer`. It is higher, because each further step costs a round trip. */
 const ANSWER_WORK = 65_536
+/** A comparison that has run for less time than this does not yield, which would slow down small ones. */
+const TURN_MS_MIN = 0.2
 
 const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+
+/** Returns a function that yields to the event loop, unless it has just done so. */
+function createPacer(): () => Promise<void> | undefined {
+  let resumedAt = performance.now()
+  const resume = (): void => {
+    resumedAt = performance.now()
+  }
+  return () => (performance.now() - resumedAt < TURN_MS_MIN ? undefined : nextTurn().then(resume))
+}
 
 // This means `Uint8Array<ArrayBuffer>`, which `fetch` requires and TypeScript before 5.7 rejects.
 /** A question or answer of {@link MerkleTree.diffRemote}: a `Uint8Array` of opaque bytes. */
@@ -32,6 +43,7 @@ export type MerkleMessage = ReturnType<Uint8Array['slice']>
  */
 export class MerkleTree {
   readonly #native: NativeMerkle
+  #isHashing = false
 
   /**
    * Creates a tree from a `Map` or other `[key, value]` pairs. The tree does not follow later changes of the map.
@@ -117,15 +129,16 @@ export class MerkleTree {
   async diffRemote(request: (question: MerkleMessage) => unknown): Promise<string[]> {
     if (typeof request !== 'function') throw wrongArgument('request', 'a function', request)
     const comparison = binding().NativeMerkleComparison.create()
+    const pace = createPacer()
     try {
       for (;;) {
         while (!comparison.prepare(this.#native, STEP_WORK)) await nextTurn()
         const question = comparison.question()
-        if (question === null) return await takeKeys(comparison)
+        if (question === null) return await takeKeys(comparison, pace)
         const answer = checkMessage(await request(question as MerkleMessage), 'the result of request')
         callAddon(comparison, (native) => native.handleAnswer(answer))
         // `request` may have answered without any I/O.
-        await nextTurn()
+        await pace()
       }
     } finally {
       comparison.close()
@@ -140,17 +153,30 @@ export class MerkleTree {
    */
   answer(question: unknown): MerkleMessage {
     const bytes = checkMessage(question, 'question')
-    return callAddon(this.#native, (native) => native.answer(bytes, ANSWER_WORK)) as MerkleMessage
+    const answer = callAddon(this.#native, (native) => native.answer(bytes, ANSWER_WORK))
+    if (!this.#isHashing && this.size > STEP_WORK) void this.#hashInBackground()
+    return answer as MerkleMessage
+  }
+
+  /** Computes the missing digests while an answer travels, so that later questions need no extra round trips. */
+  async #hashInBackground(): Promise<void> {
+    this.#isHashing = true
+    // Preparing a comparison's first question hashes the whole tree, and stops if writes keep undoing that.
+    const comparison = binding().NativeMerkleComparison.create()
+    do await nextTurn()
+    while (!comparison.prepare(this.#native, STEP_WORK))
+    comparison.close()
+    this.#isHashing = false
   }
 }
 
-async function takeKeys(comparison: NativeMerkleComparison): Promise<string[]> {
+async function takeKeys(comparison: NativeMerkleComparison, pace: () => unknown): Promise<string[]> {
   const keys: string[] = []
   for (;;) {
     const slice = callAddon(comparison, (native) => native.takeKeys(STEP_WORK))
     if (slice.length === 0) return keys
     for (const key of slice) keys.push(key)
-    await nextTurn()
+    await pace()
   }
 }
 
