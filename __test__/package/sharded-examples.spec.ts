@@ -117,6 +117,26 @@ test.serial(
   },
 )
 
+test('the store reports a missing key without waiting for a silent replica', async (t) => {
+  const { clusters, stores } = await startFilledStore(t, keysUpTo(20), 3, 3)
+  const [reader, , silent] = clusters as [Cluster, Cluster, Cluster]
+  const request = reader.request.bind(reader)
+  reader.request = ((...args: Parameters<typeof request>) =>
+    args[0] === silent.self.name && args[1] === 'read' ? gate().opened : request(...args)) as typeof request
+  const results: unknown[] = []
+  // Reads wait for all replicas until those have compared their trees.
+  await until(
+    () => {
+      if (results.length > 0) return true
+      stores[0].get('unknown').then((value: unknown) => results.push(value), t.log)
+      return false
+    },
+    { everyMs: 200 },
+  )
+  t.is(results[0], undefined)
+  t.is(await stores[0].get('k1'), 'k1')
+})
+
 test('a drain of the store retries a transfer that fails after a long time', async (t) => {
   const keys = keysUpTo(20)
   const { clusters, stores, grow } = await startFilledStore(t, keys, 1, 2)

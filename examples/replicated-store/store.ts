@@ -5,9 +5,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Cluster } from 'hearsay'
 import { byAge, type Item, SHARDS, Shard, shardOf } from './shard.ts'
 
+/** A replica that lacks a key answers `'absent'`, or `null` while it may still be receiving the key's shard. */
+type Answer = Item | 'absent' | null
+
 export interface Schema {
   queries: {
-    read: (key: string) => Item | null
+    read: (key: string) => Answer
     write: (items: Item[]) => null
     /** The Merkle root of each shard, or `null` where the member is not an owner. */
     roots: (request: null) => (string | null)[]
@@ -37,9 +40,9 @@ function quorum<T>(calls: Promise<T>[]): Promise<T[]> {
   })
 }
 
-const newest = (found: (Item | null)[]): Item | undefined =>
+const newest = (found: Answer[]): Item | undefined =>
   found
-    .filter((item) => item !== null)
+    .filter((item) => item !== null && item !== 'absent')
     .sort(byAge)
     .at(-1)
 
@@ -50,36 +53,41 @@ export async function startStore(cluster: Cluster<Schema>) {
   const shards = new Map<number, Shard>()
   const owners = (id: number) => ring.owners(`shard/${id}`, REPLICAS)
   const isMine = (id: number) => owners(id).includes(self)
+  const isHeld = (id: number) => shards.has(id) || isMine(id)
   const treeOf = (id: number) => (shards.get(id) ?? EMPTY).tree
   const items = () => [...shards.values()].flatMap((shard) => [...shard.items.values()])
+  /** Has `shard/peer` for each replica that has been equal to this member's since the ring last changed. */
+  let matches = new Set<string>()
   let isDraining = false
 
   /** Publishes which shards this member may have keys of, so that reads find them until they are handed over. */
   async function announceShards(): Promise<void> {
     const { tags } = cluster.self
-    const held = SHARD_IDS.map((id) => Number(shards.has(id) || isMine(id))).join('')
+    const held = SHARD_IDS.map((id) => Number(isHeld(id))).join('')
     if (held !== tags.shards) await cluster.updateTags({ ...tags, shards: held })
   }
 
   const holders = (id: number) =>
     cluster.members().flatMap(({ name, tags }) => (tags.shards?.[id] === '1' ? name : []))
+  const isComplete = (id: number) =>
+    holders(id).every((peer) => peer === self || matches.has(`${id}/${peer}`))
   const readFrom = (peers: string[], key: string) =>
     Promise.all(peers.map((peer) => cluster.request(peer, 'read', key).catch(() => null)))
 
-  async function read(key: string): Promise<Item | undefined> {
+  async function read(key: string): Promise<Answer[]> {
     const id = shardOf(key)
     // New owners may still be empty. Former owners go first, because they drop a shard only once all new owners have it.
     const formerOwners = holders(id).filter((peer) => !owners(id).includes(peer))
     const moving = await readFrom(formerOwners, key)
-    return newest([
-      ...moving,
-      ...(await quorum(owners(id).map((peer) => cluster.request(peer, 'read', key)))),
-    ])
+    return [...moving, ...(await quorum(owners(id).map((peer) => cluster.request(peer, 'read', key))))]
   }
 
   /** Sends a peer this member's side of each difference, and returns the shards that it has confirmed. */
   async function repair(peer: string): Promise<number[]> {
+    // An answer from before a ring change must not count after it.
+    const currentMatches = matches
     const roots = await cluster.request(peer, 'roots', null)
+    for (const id of SHARD_IDS) if (treeOf(id).root() === roots[id]) currentMatches.add(`${id}/${peer}`)
     const common = [...shards].filter(([id]) => roots[id] !== null)
     const differing = common.filter(([id, { tree }]) => tree.root() !== roots[id])
     const repairShard = async ([id, shard]: [number, Shard]) => {
@@ -95,7 +103,7 @@ export async function startStore(cluster: Cluster<Schema>) {
   /** Repairs all peers, and drops each shard that has moved to other owners. The next round retries failures. */
   async function repairAll(): Promise<void> {
     const roots = new Map([...shards].map(([id, { tree }]) => [id, tree.root()]))
-    const peers = [...new Set([...shards.keys()].flatMap(owners))].filter((peer) => peer !== self)
+    const peers = [...new Set(SHARD_IDS.filter(isHeld).flatMap(owners))].filter((peer) => peer !== self)
     const confirmed = new Map<string, number[]>()
     await Promise.allSettled(peers.map(async (peer) => confirmed.set(peer, await repair(peer))))
     for (const [id, root] of roots) {
@@ -115,7 +123,10 @@ export async function startStore(cluster: Cluster<Schema>) {
 
   repairs.respond('compare', (request) => treeOf(request[0] ?? 0).answer(request.subarray(1)))
   cluster.respond('roots', () => SHARD_IDS.map((id) => (isMine(id) ? treeOf(id).root() : null)))
-  cluster.respond('read', (key) => shards.get(shardOf(key))?.items.get(key) ?? null)
+  cluster.respond('read', (key) => {
+    const id = shardOf(key)
+    return shards.get(id)?.items.get(key) ?? (isComplete(id) ? 'absent' : null)
+  })
   const rejectWrites = cluster.respond('write', (batch) => {
     for (const item of batch) {
       const id = shardOf(item.key)
@@ -124,6 +135,9 @@ export async function startStore(cluster: Cluster<Schema>) {
       shards.set(id, shard)
     }
     return null
+  })
+  ring.on('change', () => {
+    matches = new Set()
   })
   // These two tasks fail only when the member has stopped.
   ring.on('change', () => announceShards().catch(() => {}))
@@ -136,14 +150,16 @@ export async function startStore(cluster: Cluster<Schema>) {
     items,
 
     async get(key: string): Promise<string | undefined> {
-      // Two empty newcomers are a quorum, so "not found" needs the answers of all replicas.
-      return ((await read(key)) ?? newest(await readFrom(holders(shardOf(key)), key)))?.value
+      const answers = await read(key)
+      if (answers.every((answer) => answer === 'absent')) return undefined
+      // Two empty newcomers are a quorum, so their "not found" needs the answers of all replicas.
+      return (newest(answers) ?? newest(await readFrom(holders(shardOf(key)), key)))?.value
     },
 
     /** A write that rejects may still take effect. */
     async set(key: string, value: string): Promise<void> {
       // The previous writer's clock may be ahead.
-      const time = Math.max(Date.now(), ((await read(key))?.time ?? 0) + 1)
+      const time = Math.max(Date.now(), (newest(await read(key))?.time ?? 0) + 1)
       const item = { key, value, time, id: randomUUID() }
       await quorum(owners(shardOf(key)).map((peer) => cluster.request(peer, 'write', [item])))
     },
