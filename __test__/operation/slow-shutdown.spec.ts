@@ -69,8 +69,11 @@ async function beginShutdown(t: ExecutionContext, holdUp = HOLD_UPS['a leader'],
   const shutdown = holdUp(a.cluster, work.opened)
   await until(() => internalsOf(a.cluster).firstHandOver !== undefined)
   await internalsOf(a.cluster).firstHandOver
-  const gone = ({ cluster }: Server) =>
-    until(() => !c.cluster.members().some(({ name }) => name === cluster.self.name))
+  // `members()` changes before the events that caches and limiters follow, and each member learns separately.
+  const noticed = (event: 'memberLeft' | 'memberDied', { cluster }: Server) =>
+    group.clusters
+      .filter((other) => other !== cluster && other.health().live)
+      .map((other) => new Promise((resolve) => other.once(event, resolve)))
   return {
     a,
     b,
@@ -79,12 +82,10 @@ async function beginShutdown(t: ExecutionContext, holdUp = HOLD_UPS['a leader'],
     bytesOutsideB,
     async finish() {
       work.open()
-      await shutdown
-      await gone(a)
+      await Promise.all([...noticed('memberLeft', a), shutdown])
     },
     async kill(server: Server) {
-      await server.cluster.stop()
-      await gone(server)
+      await Promise.all([...noticed('memberDied', server), server.cluster.stop()])
     },
     async replay() {
       const missed = c.events.subscribe('news', { lastEventId })
