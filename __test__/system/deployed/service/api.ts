@@ -16,10 +16,24 @@ export interface Patience {
   joinMs: number
   /** After this time, a user who left must be gone. It includes the service's grace period of 5 s. */
   leaveMs: number
+  /** No action starts while this many are unfinished. A fixed rate would overload a machine that is short of CPU. */
+  actionsMax: number
 }
 
-export const TIMED: Patience = { slowMs: 500, timeoutMs: 10_000, joinMs: 3_000, leaveMs: 8_000 }
-export const UNTIMED: Patience = { slowMs: Infinity, timeoutMs: 60_000, joinMs: Infinity, leaveMs: Infinity }
+export const TIMED: Patience = {
+  slowMs: 500,
+  timeoutMs: 10_000,
+  joinMs: 3_000,
+  leaveMs: 8_000,
+  actionsMax: Infinity,
+}
+export const UNTIMED: Patience = {
+  slowMs: Infinity,
+  timeoutMs: 60_000,
+  joinMs: Infinity,
+  leaveMs: Infinity,
+  actionsMax: 6,
+}
 
 interface Reply {
   status: number

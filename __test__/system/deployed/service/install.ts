@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict'
-import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { must, ROOT, tools } from '../../../../scripts/build/tools.mjs'
 
@@ -28,8 +28,20 @@ const PATIENT: Edit[] = [
   ['src/server.ts', /HearsayStore\(cluster, \{/, '$& timeoutMs: 30_000,'],
   ['src/server.ts', /createAdapter\(cluster/, '$&, { requestsTimeout: 30_000 }'],
   ['src/server.ts', /presence\(cluster/, '$&, { graceMs: 15_000 }'],
+  ['src/server.ts', /shutdown\(\{/, '$& delayMs: 10_000,'],
   ['src/server.ts', /distributed: true,/, '$& suppressMissedWarning: true,'],
 ]
+
+/** A new server waits only 100 ms for a key's former owner, and no option raises that timeout. */
+function raiseFormerOwnerTimeout(dist: string): void {
+  const pattern = /(FORMER_OWNER_TIMEOUT_MS\d* =) \d+/g
+  const files = readdirSync(dist)
+    .filter((name) => name.endsWith('.cjs'))
+    .map((name) => join(dist, name))
+    .filter((file) => readFileSync(file, 'utf8').search(pattern) !== -1)
+  assert.notEqual(files.length, 0, `the package has no ${pattern}`)
+  for (const file of files) writeFileSync(file, readFileSync(file, 'utf8').replace(pattern, '$1 10000'))
+}
 
 /** Installs and compiles a copy of the example as its page says, together with its Redis twin. */
 export async function installService(directory: string, tarball: string, isTimed: boolean): Promise<void> {
@@ -47,5 +59,6 @@ export async function installService(directory: string, tarball: string, isTimed
   rmSync(join(directory, 'node_modules/hearsay'), { recursive: true, force: true })
   const flags = ['--no-audit', '--no-fund', '--no-package-lock', '--prefer-offline', '--ignore-scripts']
   await must([...tools.npm, 'install', ...flags, tarball, ...TWIN_PACKAGES], { cwd: directory })
+  if (!isTimed) raiseFormerOwnerTimeout(join(directory, 'node_modules/hearsay/dist'))
   await must([...tools.npm, 'run', 'build'], { cwd: directory })
 }

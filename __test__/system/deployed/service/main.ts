@@ -3,7 +3,7 @@
 //   --only hearsay|redis   runs one system
 //   --deployments N        rolling deployments in `deploy` (10)
 //   --runs N               adds up this many runs of each event (1)
-//   --no-timings           for a busy machine: counts nothing for being slow, and raises the service's timeouts
+//   --no-timings           for a busy machine: counts nothing for being slow, raises the service's timeouts, and limits concurrency
 //   --package FILE         tests this tarball; otherwise it needs `npm run setup` first
 //   --directory DIRECTORY  keeps the installed packages and the servers' logs
 // It needs haproxy, Redis 7 and PostgreSQL, and downloads the example's dependencies from npm.

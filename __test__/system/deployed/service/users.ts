@@ -60,11 +60,14 @@ export class Users {
     for (const tab of this.#quiet) tab.socket.on('disconnect', () => this.#track(this.#send([tab], tab.name)))
   }
 
-  /** Starts each action at a fixed rate, however long earlier ones take. */
+  /** Starts each action at a fixed rate, up to `actionsMax` at a time. */
   start(): void {
     const every = (ms: number, action: (turn: number) => unknown) => {
       let turn = 0
-      this.#timers.push(setInterval(() => this.#track(Promise.resolve(action(turn++))), ms))
+      const act = () => {
+        if (this.#pending.size < this.#api.patience.actionsMax) this.#track(Promise.resolve(action(turn++)))
+      }
+      this.#timers.push(setInterval(act, ms))
     }
     // The intervals are primes, so that no action keeps meeting the same server of the round robin.
     every(101, () => this.sendToLobby())
