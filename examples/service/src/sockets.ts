@@ -11,7 +11,7 @@ export function attachSockets(
 ): Server {
   const io = new Server(http, {
     adapter,
-    connectionStateRecovery: {},
+    connectionStateRecovery: { skipMiddlewares: false },
     // Long-polling would need sticky sessions.
     transports: ['websocket'],
     // Browsers leave a frozen server after 10 s, instead of 45 s.
@@ -23,6 +23,11 @@ export function attachSockets(
   io.engine.use((request: Request, _response: unknown, next: (error?: Error) => void) =>
     next(request.session.user === undefined ? new Error('not logged in') : undefined),
   )
+  // A tab recovers its rooms, even if another user has since logged in with the same browser.
+  io.use((socket, next) => {
+    const room = `user:${(socket.request as Request).session.user?.name}`
+    next(socket.recovered && !socket.rooms.has(room) ? new Error('another user has logged in') : undefined)
+  })
 
   io.on('connection', (socket) => {
     const { user, id } = (socket.request as Request).session
