@@ -1,5 +1,5 @@
 // Opens storage directories and backups that earlier releases wrote with `__test__/system/upgrade/write-fixtures.ts`:
-// commit 391822dd in format 1, and commits 32f04763 and 696b889f in format 2. Never replace them by files of a later release.
+// commit 391822dd in format 1, and commits 32f04763, 696b889f and db5e3373 in format 2. Never replace them by files of a later release.
 
 import { cp, mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -14,7 +14,12 @@ import { hearsay } from '../support/cli.js'
 import { until } from '../support/until.js'
 
 const FIXTURES = fileURLToPath(new URL('fixtures', import.meta.url))
-const RELEASES = { 'format 1': 'format-1', 'format 2': 'format-2', '696b889f': '696b889f' }
+const RELEASES = {
+  'format 1': 'format-1',
+  'format 2': 'format-2',
+  '696b889f': '696b889f',
+  db5e3373: 'db5e3373',
+}
 type Release = keyof typeof RELEASES
 const fixtureOf = (release: Release, name: string): string => join(FIXTURES, RELEASES[release], name)
 
@@ -90,6 +95,19 @@ for (const release of Object.keys(RELEASES) as Release[]) {
     await assertData(t, member, 7)
   })
 }
+
+test('a directory of db5e3373 keeps its record of deletes, also after a restart', async (t) => {
+  const path = await copyOf(t, 'db5e3373', 'c')
+  await (await start('c', path)).stop()
+  await using spare = await start('a', await copyOf(t, 'db5e3373', 'a-before-deletes'))
+  const withdrawn = (member: Cluster) => [...member.state.keys({ prefix: 'withdrawn' })]
+  t.deepEqual(withdrawn(spare), ['withdrawn', 'withdrawn-default'])
+  await using c = await start('c', path, [spare.self.address])
+  await until(() => withdrawn(spare).length === 0)
+  // A tombstone would have removed the values without this report.
+  await until(() => spare.health().problems.some(({ code }) => code === 'entries-discarded'))
+  await assertData(t, c, 7)
+})
 
 test('storage downgrade converts all directories of a path, and none while one is in use', async (t) => {
   const path = await copyOf(t, 'format 1', 'a')

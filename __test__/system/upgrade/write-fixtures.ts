@@ -1,8 +1,9 @@
 // `node --import @oxc-node/core/register __test__/system/upgrade/write-fixtures.ts PACKAGE OUTPUT`: lets the release in the directory PACKAGE write
-// the storage directories of three members and a backup. `__test__/state/stored-data.spec.ts` opens them.
+// the storage directories of three members, an earlier copy of one, and a backup. `__test__/state/stored-data.spec.ts` opens them,
+// and needs their tombstones to have expired: run this under `faketime -f -2d`.
 
 import { execFile } from 'node:child_process'
-import { rm } from 'node:fs/promises'
+import { cp, rm } from 'node:fs/promises'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
@@ -40,13 +41,19 @@ const startAll = (): Promise<Cluster[]> =>
   )
 
 // A restart leaves the votes and IDs of two processes in each directory.
-await Promise.all((await startAll()).map((member) => member.stop()))
+const first = await startAll()
+// A writer's row covers the first of these values, and a key's row covers the second.
+first[0]?.state.set('withdrawn', 1)
+first[0]?.state.setDefault('withdrawn-default', 1)
+await sleep(2 * SAVED_WITHIN_MS)
+await Promise.all(first.map((member) => member.stop()))
+await cp(join(output, 'a/hearsay.log'), join(output, 'a-before-deletes/hearsay.log'))
 const [a, b, c] = (await startAll()) as [Cluster, Cluster, Cluster]
 
 a.state.set('config', { limit: 10, text: 'größe' })
 a.state.set('expiring', true, { ttlMs: FIFTY_YEARS_MS })
 a.state.set('deleted', 1)
-a.state.delete('deleted')
+for (const key of ['deleted', 'withdrawn', 'withdrawn-default']) a.state.delete(key)
 b.namespace('files', { codec: 'bytes' }).state.set('logo', Uint8Array.of(0, 255, 7))
 const sessions = new HearsaySessions(c)
 const cookie = { expires: new Date(Date.now() + FIFTY_YEARS_MS) }
