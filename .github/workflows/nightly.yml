@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  PREVIOUS_RELEASE: 696b889f1c35081e4ab35cd0333ca1d4eaec07a9
+  PREVIOUS_RELEASE: db5e3373dae063fe3bf9dd21a73e089e553cdd04
 
 jobs:
   advisories:

@@ -94,9 +94,7 @@ export async function trial(
     await Promise.all(fleet.all.map(({ process }) => process.call('rest')))
     // A load is checked once the last member has returned to the core, and the others have noticed that.
     await meter.until(Math.max(leaseMs(topology) + QUIET_MS, 2 * contactMs(topology)), async () => false)
-    // Members of 696b889f repeat a running load after any `deleteTag`.
-    const invalidate = fleet.all.some(({ run }) => run.isOlder) ? 'delete' : 'deleteTag'
-    await Promise.all(fleet.all.map(({ process }) => process.call('stampede', invalidate)))
+    await Promise.all(fleet.all.map(({ process }) => process.call('stampede')))
     if (!(await awaitEqualRoots(fleet, meter)))
       verdict.fail('Convergence', now(), 'the Merkle roots differ although no member writes', 'recovery')
     hasRecovered(await recordAdditions(fleet, meter))

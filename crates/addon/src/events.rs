@@ -63,7 +63,7 @@ kinds! {
     /// `joined`: whether a seed answered.
     12 JoinEnded(joined: flag) control;
     13 NameConflict(member: member) control;
-    /// This member was absent for so long that it dropped old entries. `dropped` is their number.
+    /// This member has removed values that were deleted during its long absence. `dropped` is their number.
     14 Rejoined(dropped: number);
     /// The clock of this member minus the median of all clocks.
     15 ClockOff(offMs: number);

@@ -15,8 +15,8 @@ const TAGS = 8
 const [STAMPEDE_KEYS, STAMPEDE_ROUNDS] = [10, 3]
 
 export interface CacheCalls {
-  /** Reads new keys that load slowly, and meanwhile invalidates unrelated values with this method. */
-  stampede(invalidate: 'delete' | 'deleteTag'): Promise<void>
+  /** Reads new keys that load slowly, and meanwhile deletes an unrelated tag. */
+  stampede(): Promise<void>
 }
 
 /** Starts the loops. */
@@ -69,12 +69,12 @@ export function startCache(work: Workload, open: typeof cache): CacheCalls {
   work.every(1_000, () => read(String(Math.floor(now() / 2_000))))
 
   return {
-    async stampede(invalidate) {
+    async stampede() {
       const reads: Promise<Call>[] = []
       for (let round = 0; round < STAMPEDE_ROUNDS; round++) {
         for (let n = 0; n < STAMPEDE_KEYS; n++) reads.push(read(`slow/${n}`))
         await sleep(100)
-        await journal.record({ op: 'cache unrelated' }, () => reports[invalidate]('unrelated'))
+        await journal.record({ op: 'cache unrelated' }, () => reports.deleteTag('unrelated'))
       }
       await Promise.all(reads)
     },

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hearsay_proto::member::{
-    Generation, HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_STORAGE, MemberId, OFFERS_TO_VOTE, Profile, Tags,
+    Generation, HAS_LIVENESS_CONNECTIONS, HAS_LOCKS, HAS_STORAGE, MemberId, Profile, Tags,
 };
 use hearsay_proto::time::{Mono, Now, Wall};
 use hearsay_proto::{Config, Seed};
@@ -212,7 +212,7 @@ impl Cluster {
             // Two starts of one host in the same round must still have an order.
             generation: Generation(now.wall.0 + starts as u64),
             id,
-            revision: HAS_LOCKS | HAS_LIVENESS_CONNECTIONS | OFFERS_TO_VOTE | storage,
+            revision: HAS_LOCKS | HAS_LIVENESS_CONNECTIONS | storage,
             address: self.deployment.address(at, starts as u8),
             tags: Tags::new(),
         };

@@ -40,10 +40,6 @@ impl PendingBeats {
         self.0.retain(|(to, _), _| *to != id);
     }
 
-    pub(super) fn clear(&mut self) {
-        self.0.clear();
-    }
-
     pub(super) fn size(&self) -> (&'static str, usize, usize) {
         ("heartbeats", self.0.len(), PENDING_BEATS_MAX)
     }

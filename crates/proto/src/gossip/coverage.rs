@@ -25,6 +25,11 @@ impl Gossip {
         self.staleness.merge.unverified(now.mono)
     }
 
+    /// Whether `id` runs a release that reuses and backdates versions, so that its new values can look deleted.
+    pub(super) fn is_unsupported_writer(&self, id: MemberId) -> bool {
+        self.roster.profile(id).is_some_and(|of| of.revision & MERGES_HISTORIES == 0)
+    }
+
     /// Records the result of merging a peer's entry.
     pub(super) fn record_merged_entry(
         &mut self,
@@ -63,20 +68,20 @@ impl Gossip {
 
     /// Records that this member has all entries that `peer` had in the second `settled`.
     pub(super) fn extend_coverage(&mut self, now: Now, peer: MemberId, settled: Second, how: Matched) {
-        let (coverage, exchange) = (&mut self.store.coverage, &mut self.staleness.exchange);
         if self.health.capacity.lacks_entries()
-            || how == Matched::Session && !exchange.trusts_session(now, settled)
+            || self.is_unsupported_writer(peer)
+            || how == Matched::Session && !self.staleness.exchange.trusts_session(now, settled)
         {
             return;
         }
+        let (coverage, exchange) = (&mut self.store.coverage, &mut self.staleness.exchange);
         coverage.record_match(peer, settled);
         if let Some(rows) = exchange.take_matched(peer, settled) {
             coverage.merge(now.wall.second(), &rows);
         }
-        let has_coverage = || self.roster.profile(peer).is_some_and(|of| of.revision & MERGES_HISTORIES != 0);
-        if let Some(peer) = exchange.take_comparison(settled) {
-            self.detector.confirm(now, peer);
-        } else if has_coverage() && exchange.take_poll(now.mono, peer) {
+        if let Some(sender) = exchange.take_comparison(settled) {
+            self.detector.confirm(now, sender);
+        } else if exchange.take_poll(now.mono, peer) {
             let rows = coverage.rows(now.wall.second());
             let poll = Message::CoveragePoll { writers: digest(&rows.writers), keys: digest(&rows.keys) };
             self.post(peer, poll, Class::Members);

@@ -7,7 +7,7 @@ use crate::health::Discarded;
 use crate::shared::budget::Class;
 use crate::shared::entry::Version;
 use crate::shared::history::{Birth, Births, DiscardReason, is_marked};
-use crate::shared::member::{MERGES_HISTORIES, MemberId};
+use crate::shared::member::MemberId;
 use crate::shared::wire::Message;
 use crate::time::Now;
 
@@ -32,12 +32,6 @@ impl Gossip {
         if let Some(group) = self.lock_group() {
             self.store.ranking.continue_from(Birth::of_group(group));
         }
-    }
-
-    /// Call it when a member's liveness changes, or the member is removed.
-    pub(super) fn update_unranking_member(&mut self, id: MemberId) {
-        let is_older = self.roster.profile(id).is_some_and(|peer| peer.revision & MERGES_HISTORIES == 0);
-        self.store.ranking.set_unranking(id, is_older && self.roster.is_live(id));
     }
 
     pub(super) fn send_births(&mut self, to: MemberId) {

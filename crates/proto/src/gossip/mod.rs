@@ -45,7 +45,7 @@ mod tests;
 mod updates;
 mod voters;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -72,11 +72,10 @@ use crate::shared::address::{OBSERVED_MAX, ObservedAddresses, OwnAddress};
 use crate::shared::budget::Budget;
 use crate::shared::config::Config;
 pub use crate::shared::config::Seed;
-use crate::shared::entry::{Key, Version};
 pub use crate::shared::history::DiscardReason;
 use crate::shared::member::{
-    EXTENDS_AGREEMENTS, FOLLOWS_RECOVERY, Generation, Incarnation, Liveness, MERGES_HISTORIES, Member,
-    MemberId, Profile, REPORTS_BLOCKED_LOOP, TAGS_BYTES_MAX, Tags, tags_bytes,
+    Generation, Incarnation, Liveness, MERGES_HISTORIES, Member, MemberId, Profile, TAGS_BYTES_MAX, Tags,
+    tags_bytes,
 };
 use crate::shared::metrics::{DetectorMetrics, MessageCounts, RumorMetrics, SyncMetrics, Traffic};
 use crate::shared::mtu::MtuDiscovery;
@@ -157,9 +156,6 @@ pub struct Gossip {
     sync: Sync,
     index: MemberIndex,
     staleness: Staleness,
-    /// The keys and versions of old entries that this member dropped after a long absence (`S7`), and has not
-    /// downloaded again yet.
-    dropped: BTreeMap<Key, Version>,
     discards: Discards,
     join: Join,
     forming: Forming,
@@ -223,10 +219,7 @@ impl Gossip {
             name: Arc::from(identity.name),
             generation: Generation(stored.max(now.wall.0).min(Generation::MAX.0)),
             id: voters::generate_member_id_with_host(&config, &mut rng),
-            revision: EXTENDS_AGREEMENTS
-                | FOLLOWS_RECOVERY
-                | REPORTS_BLOCKED_LOOP
-                | MERGES_HISTORIES
+            revision: MERGES_HISTORIES
                 | config.gossip.capabilities()
                 | voters::capabilities(&config)
                 | bulk::capabilities(&config),
@@ -252,7 +245,6 @@ impl Gossip {
             sync: Sync::new(&config, &mut rng),
             index: MemberIndex::default(),
             staleness: Staleness::new(&config, now),
-            dropped: BTreeMap::new(),
             discards: Discards::default(),
             join: Join::new(&config, now, &mut rng),
             own_address: OwnAddress::default(),

@@ -93,7 +93,6 @@ impl Gossip {
                     let address = persistence::restored_address(row.address, self.roster.me().address());
                     self.join.remember(address, row.id, name, &mut self.rng);
                     self.forming.restore_peer(row.id, row.liveness, address);
-                    self.staleness.restore_peer(row.id);
                 }
             }
             Write::Clusters(ids) => {
@@ -108,7 +107,7 @@ impl Gossip {
             Write::Voters(_) | Write::FormerIds(_) | Write::Survivor(_) => {
                 self.forming.restore(now.mono, row)
             }
-            Write::History(table) => self.staleness.restore(now, table, &self.roster),
+            Write::History(table) => self.staleness.restore(table, &self.roster),
             Write::Births(births) => self.store.ranking.restore(*births),
             Write::Coverage(saved) => {
                 if self.locking.previous_instance.is_some_and(|id| id.0 == saved.process) {

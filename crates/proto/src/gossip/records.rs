@@ -247,7 +247,6 @@ impl Gossip {
         self.forget(now, old);
         self.staleness.handle_forgotten(old);
         self.store.coverage.record_gone(old);
-        self.update_unranking_member(old);
         self.rumors.drop_claim(old);
         self.health.heal.forget(old);
         self.relay.forget(old);
@@ -323,7 +322,9 @@ impl Gossip {
             self.traffic.dropped_records_refused += 1;
             return false;
         }
-        if let Some(delete) = self.store.repeated_delete(now, hash.key_hash, entry) {
+        if let Some(delete) = self.store.repeated_delete(now, hash.key_hash, entry)
+            && !self.is_unsupported_writer(entry.version.writer)
+        {
             self.record_arrived(now, rumor, MergeOutcome::Known);
             if self.merge_entry(now, from, &delete, self.hasher().entry(&delete), Source::Quiet) {
                 self.spread_own(now, delete);
@@ -372,13 +373,9 @@ impl Gossip {
                     }
                     _ => {}
                 }
-                let dropped_version = self.dropped.remove(&entry.key);
                 let renewed = before.is_some_and(|b| b.live && b.renewed);
-                if !renewed && (dropped_version != Some(entry.version) || entry.tombstone) {
-                    self.emit_stored_entry(
-                        &entry,
-                        dropped_version.is_some() || before.is_some_and(|b| b.live),
-                    );
+                if !renewed {
+                    self.emit_stored_entry(&entry, before.is_some_and(|b| b.live));
                 }
                 self.join.record_entry(entry.version.stamp);
                 // Defaults and renewed ephemeral values have old stamps, but were not missed.
@@ -446,17 +443,8 @@ impl Gossip {
             return;
         }
         let origin = self.origin_of(entry.version);
-        self.emit_state_changed(kind, entry.clone(), origin);
-    }
-
-    pub(super) fn emit_state_changed(
-        &mut self,
-        kind: ChangeKind,
-        entry: Arc<Entry>,
-        origin: Option<Arc<str>>,
-    ) {
         self.changes += 1;
-        self.emit(Event::StateChanged(Change { number: self.changes, kind, entry, origin }));
+        self.emit(Event::StateChanged(Change { number: self.changes, kind, entry: entry.clone(), origin }));
     }
 
     /// Turns [`Event::StateChanged`] on or off. It is on by default; a host without watchers can turn it off

@@ -1,17 +1,10 @@
-//! Compares histories with peers that may have been away for long (`S7`). Beside a member of commit `696b889f`, the
-//! smaller side drops its old entries and rejoins.
-
-use std::collections::BTreeSet;
-use std::sync::Arc;
+//! Compares histories with peers that may have been away for long (`S7`).
 
 use super::Gossip;
-use crate::membership::join::{JoinAction, Matched};
+use crate::membership::join::Matched;
 use crate::replication::staleness::{HistorySummary, Reconciliation};
-use crate::shared::entry::Entry;
-use crate::shared::history::DiscardReason;
-use crate::shared::member::{Generation, MemberId};
+use crate::shared::member::MemberId;
 use crate::shared::moment::Moment;
-use crate::shared::output::{ChangeKind, Event};
 use crate::shared::wire::Message;
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second};
 
@@ -74,8 +67,7 @@ impl Gossip {
         }
     }
 
-    /// Handles a peer's synchronization history. Unless one of the two loses a conflict, they can immediately
-    /// exchange entries of any age.
+    /// Handles a peer's synchronization history. The two can then exchange entries of any age.
     pub(super) fn handle_history(&mut self, now: Now, from: MemberId, message: Message) {
         if self.config.anti_entropy.stale_check
             && let Some(theirs) = HistorySummary::from_message(from, message)
@@ -85,57 +77,15 @@ impl Gossip {
     }
 
     pub(super) fn compare_history(&mut self, now: Now, from: MemberId, theirs: HistorySummary) {
-        let side = self.staleness.side_of(from, &theirs);
         let (verdict, reply) = self.staleness.handle_history(now, from, theirs, &self.roster);
         let was_requested = reply.is_none();
         if let Some(message) = reply {
             self.send_births_for_join(now, from);
             self.transfer.answer(now, from, message, &self.roster);
         }
-        match verdict {
-            Reconciliation::Agree if was_requested && !self.join.is_joining() => {
-                self.health.heal.record_contact(now.mono, from, self.config.detector.patience);
-                self.detector.confirm(now, from);
-            }
-            Reconciliation::Later | Reconciliation::Agree | Reconciliation::Win => {}
-            Reconciliation::Lose => self.rejoin(now, from, side),
-        }
-    }
-
-    /// Rejoins the cluster after an absence so long that this member may have missed deletes. Drops the old
-    /// entries, takes a new generation, and downloads all entries from `winner` or another member of its `side`.
-    pub(super) fn rejoin(&mut self, now: Now, winner: MemberId, side: BTreeSet<MemberId>) {
-        let until = self.staleness.newest_old_stamp(now);
-        self.queue_ephemerals_for_rewrite();
-        let gone = self.store.drop_written_until(now, until);
-        self.persistence.invalidate_coverage();
-        self.rumors.drop_entries_until(until);
-        self.relay.drop_entries_until(until);
-        let dropped = gone.len() as u64;
-        self.discards.record(now.mono, DiscardReason::LongAbsence, dropped);
-        self.dropped.extend(gone);
-        self.staleness.handle_pull(now, winner, false, &self.roster);
-        // Cancel pending Merkle root comparisons and anti-entropy sessions, because they refer to the dropped
-        // entries.
-        self.beats.clear();
-        let live: Vec<MemberId> = self.roster.live_ids().collect();
-        live.into_iter().for_each(|id| self.sync.handle_gone(now, id));
-        self.emit(Event::Rejoined { dropped });
-        let Some(member) = self.roster.get(winner) else { return };
-        let known = self.roster.me().profile.generation.0.saturating_add(1);
-        let generation = Generation(known.max(now.wall.0).min(Generation::MAX.0));
-        self.run_join_action(now, JoinAction::Renew { generation });
-        self.join.rejoin_and_pull(now, &member, side, &self.roster);
-    }
-
-    /// Finishes a rejoin once the state has been downloaded again. Keys that were dropped and did not come
-    /// back are reported to watchers as deleted.
-    pub(super) fn end_rejoin(&mut self) {
-        self.staleness.handle_joined();
-        for (key, version) in std::mem::take(&mut self.dropped) {
-            let entry = Entry { key, value: Arc::default(), version, tombstone: true, ttl_ms: None };
-            let origin = self.origin_of(version);
-            self.emit_state_changed(ChangeKind::Delete, Arc::new(entry), origin);
+        if verdict != Reconciliation::Later && was_requested && !self.join.is_joining() {
+            self.health.heal.record_contact(now.mono, from, self.config.detector.patience);
+            self.detector.confirm(now, from);
         }
     }
 }

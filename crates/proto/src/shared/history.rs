@@ -12,7 +12,6 @@
 //! ```
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hearsay_base::codec::Maybe;
@@ -103,8 +102,6 @@ impl Births {
 pub struct Ranking {
     births: Births,
     youth_ms: u64,
-    /// The live members that order versions only by timestamp. While there are any, all members must.
-    unranking_members: BTreeSet<MemberId>,
     /// For simulations only: no version is marked or demoted.
     is_disabled: bool,
 }
@@ -114,7 +111,7 @@ impl Ranking {
         // A key without an entry must prove that this history has never had it, so youth ends before the
         // first tombstone does.
         let youth_ms = millis(YOUTH_MAX.min(tombstone_lifetime / 2));
-        Ranking { births: Births::NONE, youth_ms, unranking_members: BTreeSet::new(), is_disabled }
+        Ranking { births: Births::NONE, youth_ms, is_disabled }
     }
 
     pub fn births(&self) -> Births {
@@ -137,28 +134,11 @@ impl Ranking {
         self.births = self.births.merge(saved);
     }
 
-    /// Records whether `id` is a live member of a release that does not rank histories.
-    pub fn set_unranking(&mut self, id: MemberId, is_unranking: bool) {
-        if is_unranking {
-            self.unranking_members.insert(id);
-        } else {
-            self.unranking_members.remove(&id);
-        }
-    }
-
     /// Whether the ranking still applies to a history with this birth.
     pub fn is_young(&self, wall: Wall, birth: Birth) -> bool {
         let born_ms = birth.ticks.saturating_mul(TICK_MS);
         (born_ms.saturating_sub(BIRTH_AHEAD_MAX_MS)..born_ms.saturating_add(self.youth_ms)).contains(&wall.0)
-            && self.is_on()
-    }
-
-    pub(crate) fn has_older_members(&self) -> bool {
-        !self.unranking_members.is_empty()
-    }
-
-    fn is_on(&self) -> bool {
-        self.unranking_members.is_empty() && !self.is_disabled
+            && !self.is_disabled
     }
 
     /// The version for an update that has reserved `version`, and has read the version `read`.
@@ -203,7 +183,7 @@ impl Ranking {
 /// Why entries were discarded.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum DiscardReason {
-    /// They were old, and this member may have missed their deletes (`S7`).
+    /// They were deleted while this member was absent (`S7`).
     LongAbsence,
     /// They were atomic updates of a young history, and an older history has the same keys.
     YoungHistory,
@@ -252,7 +232,7 @@ mod tests {
 
     #[test]
     fn young_updates_lose_to_an_older_history_for_an_hour() {
-        let (mut old, young) = (born_at(0), born_at(100));
+        let (old, young) = (born_at(0), born_at(100));
         let update = young.mark(plain(200), None);
         let default = Version { stamp: Stamp(1), writer: MemberId(7) };
         for established in [plain(150), old.mark(plain(50), None)] {
@@ -261,9 +241,6 @@ mod tests {
         }
         assert!(old.compare(at(300), default, update).is_lt());
         assert!(young.compare(at(300), plain(150), update).is_lt(), "within one history, timestamps decide");
-        old.set_unranking(MemberId(1), true);
-        assert!(old.compare(at(300), plain(150), update).is_lt());
-        assert_eq!(old.mark(plain(300), None), plain(300));
     }
 
     #[test]

@@ -88,8 +88,7 @@ pub struct Profile {
     pub tags: Tags,
 }
 
-// Capability bits 32, 33, 34, 36, 46, 47, 51, 54, 55, 56 and 58 are reserved. Only members of commit `696b889f`
-// check bits 37, 45, 52 and 62.
+// Earlier releases set capability bits 32 to 34, 36, 37, 45 to 47, 51, 52, 54 to 56, 58 and 62, so they are reserved.
 
 /// Capability bit: the member supports locks (`hearsay_locks`).
 pub const HAS_LOCKS: u64 = 1 << 35;
@@ -111,23 +110,15 @@ pub const REPAIRS_BY_STREAM: u64 = 1 << 50;
 pub const ID_HAS_HOST_HASH: u64 = 1 << 53;
 /// Capability bit: the member votes only while no other member can (`L12`).
 pub const DECLINES_TO_VOTE: u64 = 1 << 57;
-/// Capability bit: the member bootstraps a group of voters for a peer that declines to vote (`L12`).
-pub const OFFERS_TO_VOTE: u64 = 1 << 45;
 /// Capability bit: the member has a storage directory, and reports the list of lock voters that it has saved
 /// there (`U12`).
 pub const HAS_STORAGE: u64 = 1 << 59;
-/// Capability bit: the member takes part in a quorum recovery (`L24`).
-pub const FOLLOWS_RECOVERY: u64 = 1 << 62;
-/// Capability bit: the member can decode the lock messages EXTEND, CALLER and CAUGHT_UP (`L12`, `L17`).
-pub const EXTENDS_AGREEMENTS: u64 = 1 << 52;
-/// Capability bit: the member exchanges reports of blocked event loops (`E2`).
-pub const REPORTS_BLOCKED_LOOP: u64 = 1 << 37;
 /// Capability bit: the member is a worker whose configured port belonged to another member at its start (`J10`).
 pub const SHARES_PORT: u64 = 1 << 38;
 /// Capability bit: the member polls its peers for rumors, and responds to RUMOR_POLL (`R7`).
 pub const POLLS_RUMORS: u64 = 1 << 39;
-/// Capability bit: the member repeats deletes (`S7`) and ranks young histories (`S14`). It replaces bit 56, without
-/// which members of commit `696b889f` decide a conflict by size.
+/// Capability bit: the member repeats deletes (`S7`) and ranks young histories (`S14`). Beside a member without
+/// it, a member of commit `db5e3373` can drop all its old entries.
 pub const MERGES_HISTORIES: u64 = 1 << 61;
 /// Mask of the capability bits in [`Profile::revision`].
 pub const CAPABILITIES: u64 = !((1 << 32) - 1);

@@ -8,11 +8,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use hearsay_proto::Config;
-use hearsay_proto::member::{MERGES_HISTORIES, MemberId};
+use hearsay_proto::member::MemberId;
 use hearsay_proto::wire::{self, Framing, Limits, Message};
 
 use crate::histories::deletes::LIFETIME;
-use crate::network::BRIDGE;
 use crate::world::{Way, World};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -90,63 +89,6 @@ fn the_history_for_a_peer_that_restarts_from_disk_lists_its_previous_process() {
         world.run(SECOND * 10);
         assert_eq!(lists_previous.borrow().first(), Some(&has_disks));
     }
-}
-
-#[test]
-fn a_loser_beside_older_members_downloads_nothing_from_its_own_side() {
-    let mut world = world(5);
-    (0..5).for_each(|host| world.start(host, &[]));
-    (0..3).for_each(|host| _ = world.command(host, |g, _| g.remove_capabilities(MERGES_HISTORIES)));
-    (1..5).for_each(|host| world.join(host, 0));
-    world.write(0, "deleted", [1]);
-    world.run(SECOND * 20);
-    world.network.partition(|host| u32::from(host > 2));
-    world.command(0, |g, now| g.delete(now, b"deleted").unwrap());
-    world.run(LIFETIME * 5 / 4);
-    let (loser, until) = (id(&world, 3), world.now + SECOND * 30);
-    world.network.partition(|host| [0, 0, 0, BRIDGE, 1][host]);
-    world.join(3, 0);
-    while id(&world, 3) == loser {
-        assert!(world.step(until), "member 3 has lost no conflict");
-    }
-    // Only member 4, which still has the value, could answer the download.
-    world.network.partition(|host| u32::from(host > 2));
-    let retries = |world: &World| world.gossip(3).unwrap().metrics(world.clock(3)).join.pulls_repeated;
-    let before = retries(&world);
-    world.run(SECOND * 4);
-    assert_eq!([3, 4].map(|host| world.get(host, "deleted").is_some()), [false, true]);
-    assert!(retries(&world) >= before + 3, "the download has not run out of winners");
-    world.network.heal();
-    assert!(world.run_until(SECOND * 90, SECOND, World::is_whole).is_some());
-    assert!(world.get(0, "deleted").is_none());
-}
-
-/// Peers may count the previous ID as synchronized with the entries that the loser has dropped.
-#[test]
-fn a_member_that_loses_while_it_joins_older_members_takes_a_new_id() {
-    let mut world = world(3);
-    world.add_disks(SECOND / 100);
-    (0..3).for_each(|host| world.start(host, &[]));
-    (0..2).for_each(|host| _ = world.command(host, |g, _| g.remove_capabilities(MERGES_HISTORIES)));
-    (1..3).for_each(|host| world.join(host, 0));
-    // The download of these values outlasts the comparison of the histories.
-    (0..40).for_each(|n| world.write(0, &n.to_string(), [1; 20_000]));
-    world.write(0, "deleted", [1]);
-    world.run(SECOND * 20);
-    world.network.partition(|host| u32::from(host == 2));
-    world.command(0, |g, now| g.delete(now, b"deleted").unwrap());
-    world.run(LIFETIME * 5 / 4);
-    world.crash(2);
-    world.network.heal();
-    (0..2).for_each(|host| world.network.limit_uplink(host, 500_000.0));
-    world.start(2, &[0]);
-    let (loser, until) = (id(&world, 2), world.now + SECOND * 10);
-    while world.get(2, "deleted").is_some() {
-        assert!(world.gossip(2).unwrap().is_joining() && world.step(until), "no conflict during the join");
-    }
-    assert_ne!(id(&world, 2), loser);
-    assert!(world.run_until(SECOND * 30, SECOND, World::is_whole).is_some());
-    assert_eq!((world.gossip(2).unwrap().len(), world.lacking("deleted")), (40, 3));
 }
 
 #[test]

@@ -28,22 +28,6 @@ fn an_old_entry_from_a_stale_member_is_not_forwarded() {
 }
 
 #[test]
-fn a_member_that_drops_its_old_entries_does_not_send_them_in_batches() {
-    let mut world = World::joined(2);
-    let (now, winner) = (world.now_of(0), world.id(1));
-    for number in 0..1_000 {
-        let key = format!("key/{number}");
-        world.hosts[0].gossip.set(now, key.as_bytes(), [7; 100].into(), None).unwrap();
-    }
-    // The monotonic clock does not advance while a host is suspended.
-    world.hosts.iter_mut().for_each(|host| host.ahead_ms = 30 * HOUR_MS);
-    world.command(0, |g, now| g.rejoin(now, winner, [winner].into()));
-    world.run(secs(5));
-    let sent = world.hosts[0].gossip.metrics(world.now_of(0)).messages.sent;
-    assert_eq!((sent[53], world.hosts[1].gossip.len()), (0, 0));
-}
-
-#[test]
 fn writes_are_backlogged_before_the_queue_of_batches_overflows() {
     let mut world = World::joined(2);
     let (now, large): (Now, Arc<[u8]>) = (world.now_of(0), vec![7; 59_000].into());

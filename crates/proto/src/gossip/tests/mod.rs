@@ -29,6 +29,7 @@ use network::{World, address};
 
 use super::*;
 use crate::shared::budget::Class;
+use crate::shared::entry::Version;
 use crate::shared::entry::{Entry, ephemeral_ttl_ms};
 use crate::shared::member::{Accuser, Claim, MemberId};
 use crate::shared::output::{Change, ChangeKind, Healed};
@@ -577,7 +578,8 @@ fn own_ephemeral_values_are_restored_after_a_new_id_as_soon_as_they_fit() {
             g.set_ephemeral(now, key.as_bytes(), value(&"x".repeat(bytes))).unwrap();
         }
         g.queue_ephemerals_for_rewrite();
-        g.store.drop_written_until(now, Stamp(u64::MAX));
+        g.store = Store::new(&g.config, g.hasher().clone());
+        g.store.set_own_id(g.roster.my_id());
         g.set(now, b"other", value(&"x".repeat(1_004)), None).unwrap();
         assert_eq!(g.delete(now, b"deleted").unwrap(), None);
     });

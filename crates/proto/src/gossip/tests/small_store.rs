@@ -26,12 +26,14 @@ fn a_member_whose_store_was_too_small_is_ready_once_it_has_the_whole_state() {
     // With the staleness check (`S7`), the member would soon pull the whole state again.
     let mut usual = config();
     usual.anti_entropy.stale_check = false;
+    usual.tombstone_lifetime = secs(60);
     let mut small = usual.clone();
     small.limits.entries_max = KEYS / 2;
     let mut world = World::new();
     world.add_with(usual, "a", Tags::new(), 0);
     for n in 0..KEYS {
-        world.command(0, |g, now| g.set(now, &key(n), b"v".as_slice().into(), None)).unwrap();
+        let ttl_ms = (n < KEYS / 2).then_some(40_000);
+        world.command(0, |g, now| g.set(now, &key(n), b"v".as_slice().into(), ttl_ms)).unwrap();
     }
     // Join immediately, while the seed's snapshot at the settled second is still empty, like the new
     // member's.
@@ -39,11 +41,8 @@ fn a_member_whose_store_was_too_small_is_ready_once_it_has_the_whole_state() {
     world.join(b, 0);
     world.run(secs(30));
     assert!(!world.hosts[b].gossip.is_ready(), "it has half of the state");
-    // Drop the older half of the keys, so that the state fits in the small store.
-    let last = world.hosts[0].gossip.get(world.now_of(0), &key(KEYS / 2 - 1)).unwrap().version.stamp;
-    for host in [0, b] {
-        world.command(host, |g, now| g.store.drop_written_until(now, last));
-    }
+    // Half of the keys and their tombstones expire, so that the state fits in the small store.
+    world.run(secs(30));
     world.run_until(secs(60), |w| w.hosts[b].gossip.is_ready());
     assert_eq!(held(&world, b), KEYS / 2);
 }

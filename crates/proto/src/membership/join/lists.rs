@@ -1,14 +1,13 @@
 //! Downloads (*pulls*) the member list and the state entries during a join, and chooses the peer to download
 //! them from, the *source* (`J1`).
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use hearsay_base::RoundTrip;
 
 use super::near::NearSearch;
-use super::pull::{Pull, PullSource, Sources, TRIES_PER_SOURCE_MAX};
+use super::pull::{Pull, PullSource, TRIES_PER_SOURCE_MAX};
 use super::ready::PULL_RETRY_INTERVAL;
 use super::{HelloReason, Join, JoinAction, PARTNER_CONTACT_COUNT, Phase, PullProgress, SUGGESTED_PEERS_MAX};
 use crate::rng::Rng;
@@ -87,21 +86,6 @@ impl Join {
             self.begin_pull(now, other, false, &[], roster);
         }
         other.is_some()
-    }
-
-    /// Rejoins under a new ID, and downloads the member list and the entries from `from`. Called after this
-    /// member has dropped its old entries because it was absent for too long (`S7`). Only the members of
-    /// `side` can replace `from`.
-    pub fn rejoin_and_pull(&mut self, now: Now, from: &Member, side: BTreeSet<MemberId>, roster: &Roster) {
-        self.sources = Sources::Only(side);
-        self.pending.clear();
-        self.partner_contacts = [Mono::FAR; PARTNER_CONTACT_COUNT];
-        self.next_hello_at = Mono::FAR;
-        self.metrics.renewals += 1;
-        // Stale entries were dropped, so the state restored from disk is incomplete.
-        self.has_restored_entries = false;
-        self.readiness.reset(now);
-        self.begin_pull(now.mono, from, false, &[], roster);
     }
 
     /// Requests the next pages of the download. If the serving peer has not admitted this member yet, sends
@@ -265,8 +249,7 @@ impl Join {
 
     /// Downloads all entries from `from`, for a member that has joined without them.
     pub(super) fn pull_entries(&mut self, now: Mono, from: MemberId, roster: &Roster) {
-        let is_allowed = self.sources.allows(from) || !roster.live_ids().any(|id| self.sources.allows(id));
-        if let Some(profile) = roster.profile(from).filter(|_| is_allowed && self.pull.is_none()) {
+        if let Some(profile) = roster.profile(from).filter(|_| self.pull.is_none()) {
             let source = PullSource::new((profile.id, profile.address), true);
             self.pull.insert(Pull::new(now, Tree::Entries, source)).is_announced = true;
             self.send_pull(now, roster);
@@ -325,7 +308,7 @@ impl Join {
         // first that responds.
         let silent = !pull.source.admitted;
         if pull.tries >= TRIES_PER_SOURCE_MAX || silent {
-            let fit = |id| id != pull.source.id && !pull.tried.contains(&id) && self.sources.allows(id);
+            let fit = |id| id != pull.source.id && !pull.tried.contains(&id);
             let fallback = self.welcomed_by.filter(|s| fit(s.id));
             let peer = self.peers.iter().find(|p| fit(p.0)).copied();
             let peer = peer.or_else(|| {

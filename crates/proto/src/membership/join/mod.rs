@@ -38,7 +38,7 @@ use identity::ClusterIdentity;
 pub use names::HOP_REFUSED;
 use names::NameProbes;
 use pages::SortedMemberCache;
-use pull::{PAGES_PER_PULL, Pull, PullSource, Sources};
+use pull::{PAGES_PER_PULL, Pull, PullSource};
 pub use ready::Matched;
 use ready::Readiness;
 
@@ -276,7 +276,6 @@ pub struct Join {
     /// When and where to send a diagnostic PING, to a seed that has ignored this member's join requests.
     next_ping: Option<(Mono, SocketAddr)>,
     pull: Option<Pull>,
-    sources: Sources,
     /// The peers that the admitting seed suggested to this member for downloading the state.
     peers: Vec<(MemberId, SocketAddr)>,
     /// The peers that this member currently suggests to joining members for downloading the state. Replaced
@@ -331,7 +330,6 @@ impl Join {
             backoff_resets: 0,
             next_ping: None,
             pull: None,
-            sources: Sources::Any,
             peers: Vec::new(),
             suggested: Vec::new(),
             suggested_until: Mono(0),

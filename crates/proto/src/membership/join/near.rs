@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use hearsay_base::RoundTrip;
 
-use super::pull::{PullSource, Sources};
+use super::pull::PullSource;
 use super::{HelloReason, Join};
 use crate::rng::Rng;
 use crate::shared::member::{Member, MemberId};
@@ -40,8 +40,7 @@ impl Join {
         let (source, spread) = (pull.source, !pull.is_announced);
         let seed = self.welcomed_by.map(|seed| seed.id);
         let is_due = pull.near_search.take() == Some(NearSearch::Due);
-        let addresses =
-            if is_due { candidates(source.id, seed, &self.sources, roster, rng) } else { Vec::new() };
+        let addresses = if is_due { candidates(source.id, seed, roster, rng) } else { Vec::new() };
         if addresses.is_empty() {
             self.metrics.pulls_from_far += 1;
             return self.resend_pull(now, roster);
@@ -57,7 +56,7 @@ impl Join {
     pub fn offer_source(&mut self, now: Mono, member: &Member, round_trip: RoundTrip, roster: &Roster) {
         let Some(pull) = self.pull.as_mut() else { return };
         let is_nearer = round_trip.duration() <= pull.source.round_trip.duration() / 2;
-        if is_nearer && self.sources.allows(member.id()) && pull.near_search.take().is_some() {
+        if is_nearer && pull.near_search.take().is_some() {
             pull.source = PullSource { round_trip, ..PullSource::new((member.id(), member.address()), true) };
             pull.tries = 0;
             self.metrics.pulls_from_far += u64::from(round_trip.is_far());
@@ -67,15 +66,9 @@ impl Join {
 }
 
 /// The addresses to ask. They include the seed that responded first, which is likely to be near.
-fn candidates(
-    source: MemberId,
-    seed: Option<MemberId>,
-    sources: &Sources,
-    roster: &Roster,
-    rng: &mut Rng,
-) -> Vec<SocketAddr> {
+fn candidates(source: MemberId, seed: Option<MemberId>, roster: &Roster, rng: &mut Rng) -> Vec<SocketAddr> {
     let me = roster.me().address();
-    let is_other = |id| id != source && id != roster.my_id() && roster.is_alive(id) && sources.allows(id);
+    let is_other = |id| id != source && id != roster.my_id() && roster.is_alive(id);
     let mut others: Vec<_> = roster.live_profiles().filter(|peer| is_other(peer.id)).collect();
     others.sort_by_key(|peer| Reverse((Some(peer.id) == seed, common_prefix_bits(me, peer.address))));
     let (similar, rest) = others.split_at(others.len().min(CANDIDATES_MAX / 2));

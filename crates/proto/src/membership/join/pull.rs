@@ -1,7 +1,7 @@
 //! Tracks the download (*pull*) of the member list or the entries. Pages may be reordered, duplicated or
 //! lost, so each request resumes at the first missing page.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -44,22 +44,6 @@ pub(super) struct PullSource {
 impl PullSource {
     pub(super) fn new((id, address): (MemberId, SocketAddr), admitted: bool) -> PullSource {
         PullSource { id, address, admitted, stream_failed: false, round_trip: RoundTrip::NEAR }
-    }
-}
-
-/// The members that may serve the downloads of a member that is not synced.
-pub(super) enum Sources {
-    Any,
-    /// The side that won a conflict (`S14`). A fellow loser would return the entries that were just dropped.
-    Only(BTreeSet<MemberId>),
-}
-
-impl Sources {
-    pub(super) fn allows(&self, id: MemberId) -> bool {
-        match self {
-            Sources::Any => true,
-            Sources::Only(side) => side.contains(&id),
-        }
     }
 }
 

@@ -61,12 +61,6 @@ impl Collector {
         (take(&mut self.entries), take(&mut self.count))
     }
 
-    /// Drops the entries, and tells their writers to forward them another way.
-    pub fn refuse_all(&mut self) {
-        self.due_acks.extend(self.waiting_acks.drain(..).map(|stream| (stream, true)));
-        self.take_entries();
-    }
-
     /// Acknowledges a batch that was not collected.
     pub fn acknowledge(&mut self, stream: StreamId, is_refused: bool) {
         self.due_acks.push((stream, is_refused));

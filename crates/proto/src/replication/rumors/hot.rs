@@ -10,7 +10,7 @@ use hashbrown::HashTable;
 use crate::shared::config::Limits;
 use crate::shared::member::{Claim, MemberId};
 use crate::shared::record::{Record, RumorId};
-use crate::time::{Mono, Stamp};
+use crate::time::Mono;
 
 /// The content of a rumor.
 #[derive(Clone, Debug)]
@@ -287,12 +287,6 @@ impl HotList {
     pub fn remove_by_subject(&mut self, subject: Subject<'_>) -> Option<(u64, Rumor)> {
         let number = self.find_by_subject(subject)?;
         self.remove(number).map(|rumor| (number, rumor))
-    }
-
-    /// The sequence numbers of the rumors about entries that were written at or before the timestamp `stamp`.
-    pub fn entry_rumors_until(&self, stamp: Stamp) -> Vec<u64> {
-        let old = |rumor: &Rumor| matches!(&rumor.item, Item::Record(Record::Entry(e), _) if e.version.stamp <= stamp);
-        self.all.iter().filter(|(_, rumor)| old(rumor)).map(|(number, _)| *number).collect()
     }
 
     /// Whether the current rumor about this member or key carries the record version `id`.

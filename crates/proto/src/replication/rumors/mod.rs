@@ -34,7 +34,7 @@ use crate::shared::metrics::RumorMetrics;
 use crate::shared::record::{Record, RumorId};
 use crate::shared::roster::Roster;
 use crate::shared::wire::{HEADER_BYTES, Message, record_message_bytes};
-use crate::time::{Mono, Now, Stamp};
+use crate::time::{Mono, Now};
 
 use content::{PayloadBuilder, PendingPayload};
 use flush::FlushQueue;
@@ -238,13 +238,6 @@ impl Rumors {
     /// Stops gossiping the liveness claim about the member `id`.
     pub fn drop_claim(&mut self, id: MemberId) {
         self.hot.remove_by_subject(Subject::Claim(id));
-    }
-
-    /// Stops gossiping the entries that were written at or before the timestamp `stamp` (`S7`).
-    pub fn drop_entries_until(&mut self, stamp: Stamp) {
-        for number in self.hot.entry_rumors_until(stamp) {
-            self.hot.remove(number);
-        }
     }
 
     /// Stops gossiping `key`, because its entry was replaced by a version that is not gossiped.

@@ -2,7 +2,6 @@
 //!
 //! Entries older than half of the tombstone lifetime are *old*, and replicate only between recently synchronized
 //! members. Other pairs first exchange a [`HistorySummary`]. After a conflict they merge, and repeat their deletes.
-//! Members of commit `696b889f` cannot do that, so beside them [`compare`] picks a side that drops its old entries.
 //!
 //! This module tracks when each peer was *last synchronized*: the time up to which this member has all of
 //! that peer's entries. Peers that stayed live also synchronize with each other, so they share one timestamp
@@ -10,17 +9,16 @@
 
 mod exchange;
 mod merge;
-mod size;
 mod summary;
 mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use self::size::FormerSize;
+use self::summary::conflict;
 use self::takeover::Takeover;
 use crate::shared::config::Config;
-use crate::shared::member::{MERGES_HISTORIES, MemberId};
+use crate::shared::member::MemberId;
 use crate::shared::roster::Roster;
 use crate::shared::wire::Message;
 use crate::tables::{make_room, remove_and_shrink};
@@ -28,7 +26,7 @@ use crate::time::{Mono, Now, Second, Stamp, Wall};
 
 pub use self::exchange::CoverageExchange;
 pub use self::merge::Merge;
-pub use self::summary::{HistorySummary, Reconciliation, compare};
+pub use self::summary::{HistorySummary, Reconciliation};
 
 /// Maximum number of entries in each of the maps `pending_requests`, `postponed` and `cleared`. A full
 /// `pending_requests` defers new requests; the other two evict their oldest entry.
@@ -44,7 +42,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of peers in `histories_sent`. While that map is full, requests to compare histories are not
 /// answered.
 const HISTORIES_SENT_MAX: usize = 256;
-/// After their histories showed no conflict, two members may exchange old entries for this long. To continue
+/// After they have compared their histories, two members may exchange old entries for this long. To continue
 /// beyond that, their entries must have matched.
 const OLD_EXCHANGE_PERMIT_TTL: Duration = Duration::from_secs(60);
 /// Maximum number of peers that have their own last synchronized time. Beyond this, the least recently
@@ -80,7 +78,7 @@ pub struct Staleness {
     began: Second,
     /// Start time of this member, or of the member whose state it copied.
     up: Second,
-    /// When this member started or last rejoined.
+    /// When this member started, or began to copy the state.
     own_history_since: Second,
     /// The last synchronized time of each peer that `last_match` does not cover, because the peer is gone or
     /// its entries have not matched since it returned.
@@ -95,13 +93,12 @@ pub struct Staleness {
     /// Requests to compare histories that must wait until this member has finished copying a peer's state.
     /// Maps the sender to the arrival time and the sender's history.
     postponed: BTreeMap<MemberId, (Mono, HistorySummary)>,
-    /// Peers whose history has no conflict with this member's, so that old entries may be exchanged. Maps
+    /// Peers whose history was compared with this member's, so that old entries may be exchanged. Maps
     /// each peer to the expiry of that permission and to the peer's history.
     cleared: BTreeMap<MemberId, (Mono, HistorySummary)>,
     /// When the last HISTORY message was sent to each peer, for telling responses from requests.
     histories_sent: BTreeMap<MemberId, Mono>,
     takeover: Takeover,
-    former_size: FormerSize,
     pub exchange: CoverageExchange,
     pub merge: Merge,
     /// Whether this member's directory was unused for so long that it may have missed deletes.
@@ -133,7 +130,6 @@ impl Staleness {
             cleared: BTreeMap::new(),
             histories_sent: BTreeMap::new(),
             takeover: Takeover::new(start.plus(secs(config.tombstone_lifetime) / 4)),
-            former_size: FormerSize::default(),
             exchange: CoverageExchange::new(config.tombstone_lifetime, now.mono),
             merge: Merge::default(),
             was_down_long: false,
@@ -170,7 +166,7 @@ impl Staleness {
     }
 
     /// Whether old entries may be exchanged with `id` without the risk of resurrecting deleted values. That
-    /// is so if both members were recently synchronized, or their histories showed no conflict.
+    /// is so if both members were recently synchronized, or have compared their histories.
     pub fn may_exchange_old(&self, now: Now, id: MemberId, roster: &Roster) -> bool {
         !self.enabled
             || self.cleared.get(&id).is_some_and(|(until, _)| now.mono <= *until)
@@ -263,12 +259,6 @@ impl Staleness {
         if !self.enabled || self.never_synced.remove(&id) || self.separated.contains_key(&id) {
             return;
         }
-        // After a long pause, the peer no longer counted towards this member's side.
-        if self.is_within(now, self.last_match, self.old_secs) {
-            let mut size = std::mem::take(&mut self.former_size);
-            size.record(now.wall.second(), self.synced_secs, || self.side(now, roster).count() + 1);
-            self.former_size = size;
-        }
         let before = now.wall.second().minus(self.silence_secs);
         self.track_individually(id, self.last_match.min(before), roster);
     }
@@ -309,7 +299,6 @@ impl Staleness {
         if !old {
             self.separated.clear();
             self.predecessors.clear();
-            self.former_size = FormerSize::default();
             self.pending_requests.clear();
             self.cleared.clear();
             self.never_synced = roster.live_ids().filter(|id| *id != roster.my_id()).collect();
@@ -334,8 +323,7 @@ impl Staleness {
     /// Records that the download from `source` brought no entries. Stops waiting for the history of `source`,
     /// because new members could otherwise wait for each other in a cycle.
     ///
-    /// A member that has dropped its old entries after a history conflict keeps waiting. Its own history is
-    /// old but lists no peers, so it would lose a conflict against every peer.
+    /// A member with an old history keeps waiting. That history lists no peers, so it would conflict with all others.
     pub fn handle_no_entries(&mut self, now: Now, source: MemberId) {
         if self.is_within(now, self.began, self.old_secs) {
             self.takeover.handle_history_lost(source);
@@ -361,8 +349,7 @@ impl Staleness {
     pub fn summary(&self, now: Now, roster: &Roster) -> HistorySummary {
         let mut table: BTreeMap<MemberId, Second> =
             self.side(now, roster).take(self.history_rows_max).collect();
-        let count =
-            self.former_size.at_least(now.wall.second(), u16::try_from(table.len()).unwrap_or(u16::MAX));
+        let count = u16::try_from(table.len()).unwrap_or(u16::MAX);
         table.insert(roster.my_id(), now.wall.second());
         let rest = roster.live_ids().filter_map(|id| Some((id, self.last_synced(now, id, roster)?)));
         for (id, t) in self.separated.iter().map(|(id, t)| (*id, *t)).chain(rest) {
@@ -386,23 +373,9 @@ impl Staleness {
     }
 
     /// Restores the last synchronized time of each peer, as saved to disk before this member restarted.
-    pub fn restore(&mut self, now: Now, table: &[(MemberId, Second)], roster: &Roster) {
-        // The times of the peers that had gone are at least `silence_secs` older than that of the process itself.
-        let saved_at =
-            table.iter().map(|(_, t)| *t).max().filter(|t| self.is_within(now, *t, self.synced_secs));
-        if let Some(since) = saved_at.map(|t| t.minus(self.silence_secs)) {
-            self.former_size.restore(now.wall.second(), self.synced_secs, since);
-        }
+    pub fn restore(&mut self, table: &[(MemberId, Second)], roster: &Roster) {
         for &(id, t) in table.iter().take(INDIVIDUAL_SYNC_TIMES_MAX) {
             self.track_individually(id, t, roster);
-        }
-    }
-
-    /// Counts a saved peer towards the side from before the restart. Call it after [`Staleness::restore`], whose
-    /// table cannot tell the peers from this member's own earlier processes.
-    pub fn restore_peer(&mut self, id: MemberId) {
-        if let Some(synced_at) = self.separated.get(&id) {
-            self.former_size.restore_peer(*synced_at);
         }
     }
 
@@ -440,7 +413,7 @@ impl Staleness {
         self.takeover.handle_history_lost(peer);
     }
 
-    /// Compares a peer's history with this member's. Returns whether they conflict and which side wins. Also
+    /// Compares a peer's history with this member's. Returns whether they conflict. Also
     /// returns the response to send, unless the peer's message was itself a response.
     pub fn handle_history(
         &mut self,
@@ -479,22 +452,13 @@ impl Staleness {
             self.adopt_source_history(now, from, &theirs, roster);
             return (Reconciliation::Agree, reply);
         }
-        let mut result = compare(roster.my_id(), &mine, from, &theirs, self.old_secs);
-        let merges = |id| roster.profile(id).is_some_and(|of| of.revision & MERGES_HISTORIES != 0);
-        if result != Reconciliation::Agree && merges(from) && merges(roster.my_id()) {
+        let is_conflict = conflict(roster.my_id(), &mine, from, &theirs, self.old_secs);
+        if is_conflict {
             self.merge.begin(now.mono);
             self.exchange.poll_soon(now.mono);
-            result = Reconciliation::Agree;
         }
-        if result == Reconciliation::Agree {
-            self.allow_old_entries(now, from, theirs);
-        }
-        (result, reply)
-    }
-
-    /// The members that have the same state as `peer`, according to its history.
-    pub fn side_of(&self, peer: MemberId, theirs: &HistorySummary) -> BTreeSet<MemberId> {
-        theirs.side(peer, self.synced_secs)
+        self.allow_old_entries(now, from, theirs);
+        (if is_conflict { Reconciliation::Merge } else { Reconciliation::Agree }, reply)
     }
 
     /// Takes a peer's history that arrived while this member was copying the state, and can now be compared.

@@ -48,10 +48,12 @@ fn summary(live_count: u16, began: u64, table: &[(u64, u64)]) -> HistorySummary 
     HistorySummary { live_count, began: second(began), up: second(began), table }
 }
 
-/// The verdicts that `a` and `b` each compute.
-fn both(a: u64, mine: &HistorySummary, b: u64, theirs: &HistorySummary) -> (Reconciliation, Reconciliation) {
+/// Whether the histories conflict, on which `a` and `b` must agree.
+fn conflicts(a: u64, mine: &HistorySummary, b: u64, theirs: &HistorySummary) -> bool {
     let (a, b) = (MemberId(a), MemberId(b));
-    (compare(a, mine, b, theirs, HALF), compare(b, theirs, a, mine, HALF))
+    let verdict = conflict(a, mine, b, theirs, HALF);
+    assert_eq!(verdict, conflict(b, theirs, a, mine, HALF));
+    verdict
 }
 
 const LATE: u64 = 200_000;
@@ -61,62 +63,34 @@ fn sync_times_of_a_common_peer_conflict_beyond_half_the_grace_period() {
     let near = u64::from(HALF);
     let mine = summary(2, 0, &[(1, LATE), (3, LATE)]);
     let other = summary(2, 0, &[(2, LATE), (3, LATE - near)]);
-    assert_eq!(both(1, &mine, 2, &other), (Reconciliation::Agree, Reconciliation::Agree));
+    assert!(!conflicts(1, &mine, 2, &other));
     let other = summary(2, 0, &[(2, LATE), (3, LATE - near - 1)]);
-    let (a, b) = both(1, &mine, 2, &other);
-    assert!(a != Reconciliation::Agree && b != Reconciliation::Agree && a != b);
-}
-
-#[test]
-fn side_with_fewer_live_members_loses() {
-    let mine = summary(3, 0, &[(9, LATE), (8, LATE), (7, LATE), (1, 10)]);
-    let other = summary(2, 0, &[(1, LATE), (2, LATE), (9, 10)]);
-    assert_eq!(both(9, &mine, 1, &other), (Reconciliation::Win, Reconciliation::Lose));
-}
-
-#[test]
-fn tie_goes_to_the_side_with_the_smallest_id_for_any_pair() {
-    let mine = |me| summary(2, 0, &[(me, LATE), (1, LATE), (5, LATE), (2, 10), (3, 10)]);
-    let other = |me| summary(2, 0, &[(me, LATE), (2, LATE), (3, LATE), (1, 10), (5, 10)]);
-    for (a, b) in [(1, 2), (1, 3), (5, 2), (5, 3)] {
-        assert_eq!(both(a, &mine(a), b, &other(b)), (Reconciliation::Win, Reconciliation::Lose), "{a} {b}");
-    }
+    assert!(conflicts(1, &mine, 2, &other));
 }
 
 #[test]
 fn unrelated_histories_conflict_only_if_both_are_old() {
     let (old, young) = (0, LATE - 100);
     let mine = summary(1, old, &[(1, LATE)]);
-    assert_eq!(
-        both(1, &mine, 2, &summary(1, old, &[(2, LATE)])),
-        (Reconciliation::Win, Reconciliation::Lose)
-    );
-    assert_eq!(
-        both(1, &mine, 2, &summary(5, young, &[(2, LATE)])),
-        (Reconciliation::Agree, Reconciliation::Agree)
-    );
+    assert!(conflicts(1, &mine, 2, &summary(1, old, &[(2, LATE)])));
+    assert!(!conflicts(1, &mine, 2, &summary(5, young, &[(2, LATE)])));
     let related = summary(1, old, &[(1, LATE), (2, LATE)]);
-    assert_eq!(both(1, &mine, 2, &related), (Reconciliation::Agree, Reconciliation::Agree));
+    assert!(!conflicts(1, &mine, 2, &related));
 }
 
 #[test]
 fn long_gone_common_peer_prevents_a_conflict_only_if_both_were_down() {
     let mine = summary(1, 0, &[(1, LATE), (9, 1_000)]);
     let other = summary(1, 0, &[(2, LATE), (9, 1_500)]);
-    let (a, b) = both(1, &mine, 2, &other);
-    assert!(a != Reconciliation::Agree && b != Reconciliation::Agree && a != b);
+    assert!(conflicts(1, &mine, 2, &other));
     let up_since = |summary: &HistorySummary, secs| HistorySummary { up: second(secs), ..summary.clone() };
     let (mine, other) = (up_since(&mine, LATE - 60), up_since(&other, LATE - 60));
-    assert_eq!(both(1, &mine, 2, &other), (Reconciliation::Agree, Reconciliation::Agree));
+    assert!(!conflicts(1, &mine, 2, &other));
     let later = summary(1, 0, &[(2, LATE), (9, 1_000 + u64::from(HALF) / 4 + 1)]);
     let later = up_since(&later, LATE - 60);
-    assert_ne!(
-        both(1, &mine, 2, &later).0,
-        Reconciliation::Agree,
-        "it went on, and may have deleted, after the other was down"
-    );
+    assert!(conflicts(1, &mine, 2, &later), "it went on, and may have deleted, after the other was down");
     // One side adopted the history of a member that kept running.
-    assert_ne!(both(1, &mine, 2, &up_since(&other, 10)).0, Reconciliation::Agree);
+    assert!(conflicts(1, &mine, 2, &up_since(&other, 10)));
 }
 
 #[test]
@@ -277,7 +251,7 @@ fn postponed_history_is_dropped_when_its_sender_becomes_the_source() {
 }
 
 #[test]
-fn conflict_loser_awaits_the_history_of_a_winner_without_entries() {
+fn an_old_member_awaits_the_history_of_a_source_without_entries() {
     let (mut a, r) = (staleness(), roster(1, &[2, 3]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_joined();
@@ -339,14 +313,14 @@ fn a_restarted_member_judges_its_absence_by_the_stored_table() {
     let met = |stored: &[(MemberId, Second)]| {
         let mut a = Staleness::new(&Config::lan(), at(LATE));
         a.handle_accepted(Stamp::at(Wall(START * 1_000)));
-        a.restore(at(LATE), stored, &roster(1, &[]));
+        a.restore(stored, &roster(1, &[]));
         let r = roster(1, &[2]);
         a.handle_new_member(MemberId(2));
         // Member 11 is this member's previous instance.
         a.handle_history(at(LATE), MemberId(2), summary(2, 0, &[(2, LATE), (3, LATE), (11, LATE - 60)]), &r).0
     };
     let row = |id, secs| (MemberId(id), second(secs));
-    assert_eq!(met(&[row(2, 100), row(11, 100)]), Reconciliation::Lose);
+    assert_eq!(met(&[row(2, 100), row(11, 100)]), Reconciliation::Merge);
     assert_eq!(met(&[row(2, LATE - 100), row(11, LATE - 60)]), Reconciliation::Agree);
 }
 
@@ -395,7 +369,7 @@ fn stalled_pull_stops_accepting_old_entries() {
     let later = at(LATE + u64::from(DAY));
     assert!(a.accepts_old(at(LATE + u64::from(HALF) / 2), MemberId(2), true, &r));
     assert!(!a.accepts_old(later, MemberId(2), true, &r), "what it held has outlived its tombstones");
-    assert_eq!(a.handle_history(later, MemberId(2), other, &r).0, Reconciliation::Lose);
+    assert_eq!(a.handle_history(later, MemberId(2), other, &r).0, Reconciliation::Merge);
 }
 
 #[test]
@@ -412,14 +386,14 @@ fn match_after_a_long_absence_advances_only_that_peer() {
 fn takeover_without_old_entries_discards_the_restored_table() {
     let r = roster(1, &[2, 3]);
     let mut a = Staleness::new(&Config::lan(), at(LATE));
-    a.restore(at(LATE), &[(MemberId(3), second(LATE - 20))], &r);
+    a.restore(&[(MemberId(3), second(LATE - 20))], &r);
     a.handle_pull(at(LATE), MemberId(2), false, &r);
     a.handle_history(at(LATE), MemberId(2), summary(1, 0, &[(2, LATE), (3, 7_000)]), &r);
     assert_eq!(a.last_synced(at(LATE), MemberId(3), &r), Some(second(7_000)));
 }
 
 #[test]
-fn history_is_old_after_half_the_grace_period_until_a_rejoin() {
+fn history_is_old_after_half_the_grace_period_until_a_download() {
     let a = Staleness::new(&Config::lan(), at(100));
     assert!(!a.has_old_history(at(100 + u64::from(HALF))));
     assert!(
@@ -428,14 +402,13 @@ fn history_is_old_after_half_the_grace_period_until_a_rejoin() {
     );
     let (mut a, r) = (a, roster(1, &[2]));
     a.handle_pull(at(LATE), MemberId(2), false, &r);
-    assert!(!a.has_old_history(at(LATE + 1)), "a rejoin begins anew");
+    assert!(!a.has_old_history(at(LATE + 1)), "a download begins anew");
 }
 
 /// A simple reference model of a [`HistorySummary`]. `synced` is indexed by member ID.
 #[derive(Clone, Copy)]
 struct Side {
     id: usize,
-    live_count: u16,
     began: u64,
     up: u64,
     synced: [Option<u64>; 7],
@@ -454,18 +427,17 @@ impl Side {
             }
         }
         synced[id] = Some(LATE);
-        Side { id, live_count: 1 + rng.below(2) as u16, began: oldest.min(up), up, synced }
+        Side { id, began: oldest.min(up), up, synced }
     }
 
     fn summary(&self) -> HistorySummary {
         let table = (1..7).filter_map(|id| Some((id as u64, self.synced[id]?))).collect::<Vec<_>>();
-        HistorySummary { up: second(self.up), ..summary(self.live_count, self.began, &table) }
+        HistorySummary { up: second(self.up), ..summary(1, self.began, &table) }
     }
 }
 
-/// Returns the applicable row of the decision table in `docs/protocol/deletes.md`, and whether `a` would win
-/// a conflict.
-fn decide(a: &Side, b: &Side) -> (usize, bool) {
+/// Returns the applicable row of the decision table in `docs/protocol/deletes.md`.
+fn decide(a: &Side, b: &Side) -> usize {
     let half = u64::from(HALF);
     let is_recent = |t: Option<u64>| t.is_some_and(|t| t + half >= LATE);
     let known_to_both = || (1..7).filter_map(|id| Some((a.synced[id]?, b.synced[id]?)));
@@ -474,7 +446,7 @@ fn decide(a: &Side, b: &Side) -> (usize, bool) {
     let were_down_together = is_recent(Some(a.up))
         && is_recent(Some(b.up))
         && known_to_both().all(|(x, y)| x.abs_diff(y) <= half / 4);
-    let row = if known_to_both().any(|(x, y)| x.abs_diff(y) > half) {
+    if known_to_both().any(|(x, y)| x.abs_diff(y) > half) {
         0
     } else if are_old && known_to_both().next().is_none() {
         1
@@ -482,40 +454,23 @@ fn decide(a: &Side, b: &Side) -> (usize, bool) {
         2
     } else {
         3
-    };
-    let seen_only_by_one = |id: &usize| is_recent(a.synced[*id]) != is_recent(b.synced[*id]);
-    let newest = |of: &Side, with: &Side| (1..7).filter_map(|id| with.synced[id].and(of.synced[id])).max();
-    let kept_running =
-        |of, other| newest(of, other).unwrap_or(0).saturating_sub(newest(other, of).unwrap_or(0)) > half / 4;
-    let wins = match (a.live_count, kept_running(a, b)).cmp(&(b.live_count, kept_running(b, a))) {
-        std::cmp::Ordering::Equal => match (1..7).find(seen_only_by_one) {
-            Some(id) => is_recent(a.synced[id]),
-            None => a.id < b.id,
-        },
-        order => order.is_gt(),
-    };
-    (row, wins)
+    }
 }
 
 #[test]
 fn compare_matches_the_reference_model_for_every_row() {
-    let (mut rng, mut rows) = (Rng::from_number(1), [[0; 2]; 4]);
+    let (mut rng, mut rows) = (Rng::from_number(1), [0; 4]);
     for _ in 0..50_000 {
         let a = 1 + rng.below(6);
         let b = 1 + (a + rng.below(5)) % 6;
         let (a, b) = (Side::draw(&mut rng, a), Side::draw(&mut rng, b));
-        let (row, wins) = decide(&a, &b);
-        let expected = match (row, wins) {
-            (3, _) => (Reconciliation::Agree, Reconciliation::Agree),
-            (_, true) => (Reconciliation::Win, Reconciliation::Lose),
-            (_, false) => (Reconciliation::Lose, Reconciliation::Win),
-        };
+        let row = decide(&a, &b);
         let (mine, theirs) = (a.summary(), b.summary());
-        let found = both(a.id as u64, &mine, b.id as u64, &theirs);
-        assert_eq!(found, expected, "row {row} of {mine:?} and {theirs:?}");
-        rows[row][usize::from(wins)] += 1;
+        let found = conflicts(a.id as u64, &mine, b.id as u64, &theirs);
+        assert_eq!(found, row < 3, "row {row} of {mine:?} and {theirs:?}");
+        rows[row] += 1;
     }
-    assert!(rows.iter().flatten().all(|&count| count > 50), "each row in both directions: {rows:?}");
+    assert!(rows.iter().all(|&count| count > 50), "each row: {rows:?}");
 }
 
 /// A reference model of [`Takeover`], with independent flags instead of states.
@@ -579,26 +534,5 @@ fn takeover_matches_the_reference_model() {
         assert_eq!(takeover.accepts_old_pages(second(100)), model.accepts_old_pages, "step {step}");
         assert_eq!(takeover.awaits_history(second(100)), model.awaits_history, "step {step}");
         assert!(!takeover.accepts_old_pages(second(101)) && !takeover.awaits_history(second(101)));
-    }
-}
-
-#[test]
-fn a_side_keeps_its_size_for_a_minute_after_a_loss_or_a_restart() {
-    let (mut a, alone) = (staleness(), roster(1, &[]));
-    a.handle_gone(at(100), MemberId(2), &alone);
-    assert_eq!([159, 160].map(|secs| a.summary(at(secs), &alone).live_count), [2, 1]);
-
-    let mut resumed = staleness();
-    resumed.handle_gone(at(LATE), MemberId(2), &alone);
-    assert_eq!(resumed.summary(at(LATE), &alone).live_count, 1);
-
-    // 6 and 7 are this member's own earlier processes.
-    let saved = [(6, 998), (7, 1_000), (8, 996), (9, 996), (10, 980)];
-    let saved = saved.map(|(id, t)| (MemberId(id), second(t)));
-    for (restart, expected) in [(1_005, [3, 1]), (LATE, [1, 1])] {
-        let mut a = Staleness::new(&Config::lan(), at(restart));
-        a.restore(at(restart), &saved, &alone);
-        [8, 9, 10].into_iter().for_each(|id| a.restore_peer(MemberId(id)));
-        assert_eq!([59, 60].map(|secs| a.summary(at(restart + secs), &alone).live_count), expected);
     }
 }

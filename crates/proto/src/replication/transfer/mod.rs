@@ -45,7 +45,7 @@ pub trait StreamSource {
         Vec::new()
     }
     /// The COVERAGE messages for a peer that downloads the entries (`S7`).
-    fn coverage(&self, _peer: MemberId) -> Vec<Message> {
+    fn coverage(&self) -> Vec<Message> {
         Vec::new()
     }
     /// The page of members or entries that starts at the key hash `from`. It has up to `bytes_max` bytes, but

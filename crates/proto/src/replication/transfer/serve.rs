@@ -445,8 +445,8 @@ impl Transfer {
 
     fn next_page(&mut self, s: &mut Stream, tree: Tree, from: u64, source: &mut dyn StreamSource) -> Message {
         // The coverage must be older than every page, or it could cover an entry that the pages lack.
-        if let (Tree::Entries, 0, Some(peer)) = (tree, from, s.peer)
-            && let Some(message) = s.coverage.get_or_insert_with(|| source.coverage(peer)).pop()
+        if (tree, from) == (Tree::Entries, 0)
+            && let Some(message) = s.coverage.get_or_insert_with(|| source.coverage()).pop()
         {
             return message;
         }

@@ -161,11 +161,6 @@ impl Persistence {
         self.is_coverage_due
     }
 
-    /// Makes the next batch replace the saved coverage, because the store has dropped entries.
-    pub fn invalidate_coverage(&mut self) {
-        (self.coverage_process, self.is_coverage_due) = (None, true);
-    }
-
     /// Lets the next batch save the coverage without a pause.
     pub fn hurry_coverage(&mut self) {
         self.coverage_at = Mono(0);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::lifecycle::tombstone_of;
 use super::*;
 use crate::shared::entry::Entry;
 use crate::time::Wall;

@@ -19,10 +19,6 @@ impl Store {
             return None;
         }
         let (held, stamp) = (self.pages.get(key_hash), entry.version.ranked_stamp());
-        // An older member sets a default again under the version of its deleted one.
-        if stamp.is_default() && self.ranking.has_older_members() {
-            return None;
-        }
         let hides_delete = |held: Version| {
             (held.stamp.is_default() || held.is_repeated())
                 && self.ranking.outranks(now.wall, Some(entry.version), Some(held))
@@ -37,7 +33,7 @@ impl Store {
             .as_ref()
             .map_or(0, |value| self.hasher.key_hash(value) % (self.tombstone_lifetime_ms / 8).max(1));
         let deleted = Wall(stamp.wall().0 + u64::from(default.is_some()));
-        // Older members order the tombstone by this date, so it precedes their recent writes.
+        // The date lies before all recent writes, but is not so old that peers would reject the entry.
         let dated = Wall(now.wall.0.saturating_sub(self.tombstone_lifetime_ms / 4) / 1_000 * 1_000 + salt_ms);
         Some(Arc::new(Entry {
             key: entry.key.clone(),

@@ -152,20 +152,6 @@ impl EphemeralIndex {
         }
         changes
     }
-
-    /// Forgets all entries, but keeps each writer's liveness. Returns the key hashes that watchers know of,
-    /// by writer.
-    pub fn clear(&mut self) -> BTreeMap<MemberId, BTreeSet<u64>> {
-        let visible = self.writers.iter_mut().map(|(&id, of)| {
-            of.invisible.clear();
-            (id, std::mem::take(&mut of.visible))
-        });
-        let visible = visible.collect();
-        self.hidden = 0;
-        self.own.clear();
-        self.to_announce.clear();
-        visible
-    }
 }
 
 impl Store {

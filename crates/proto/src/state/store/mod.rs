@@ -54,7 +54,6 @@ use std::time::Duration;
 use self::early::PrematureExpiries;
 use self::ephemeral::EphemeralIndex;
 use self::filling::FillForecast;
-use self::lifecycle::tombstone_of;
 use self::memory::MemoryAccounting;
 use self::quotas::Quotas;
 use self::retention::ShortTombstones;
@@ -64,7 +63,7 @@ use self::timeline::Timeline;
 use crate::algorithms::merkle::MerkleTree;
 use crate::shared::config::{Config, Limits, RepairRule};
 use crate::shared::coverage::Coverage;
-use crate::shared::entry::{Entry, KEY_BYTES_MAX, Key, Version, is_ephemeral_ttl, is_reserved};
+use crate::shared::entry::{Entry, KEY_BYTES_MAX, Version, is_ephemeral_ttl, is_reserved};
 use crate::shared::history::Ranking;
 use crate::shared::member::MemberId;
 use crate::shared::output::CallError;
@@ -107,7 +106,6 @@ pub struct Store {
     hasher: RecordHasher,
     limits: Limits,
     tombstone_lifetime_ms: u64,
-    settle_secs: u8,
     datagram_entry_bytes_max: usize,
     /// Issues the timestamps of local writes.
     pub clock: HybridClock,
@@ -162,7 +160,6 @@ impl Store {
             hasher,
             limits: config.limits,
             tombstone_lifetime_ms: millis(config.tombstone_lifetime),
-            settle_secs,
             datagram_entry_bytes_max: config.max_payload().saturating_sub(RECORD_OVERHEAD_BYTES),
             clock: HybridClock::default(),
             ranking: Ranking::new(config.tombstone_lifetime, config.anti_entropy.lacks(RepairRule::Ranking)),
@@ -450,59 +447,6 @@ impl Store {
             || self.lacks_memory()
             || self.pages.rows >= self.limits.entries_max
             || self.bytes >= self.limits.store_bytes_max
-    }
-
-    /// Drops every entry written at or before the timestamp `stamp`, because the cluster may have deleted it
-    /// while this member was away (`S7`). Resets the change log, but not the clock.
-    ///
-    /// Returns the key and version of each dropped value that watchers knew of.
-    pub fn drop_written_until(&mut self, now: Now, stamp: Stamp) -> Vec<(Key, Version)> {
-        let mut dropped = Vec::new();
-        let mut kept = Vec::new();
-        let mut unsaved = self.pages.unsaved.take();
-        for row in self.pages.range(0, u64::MAX) {
-            if row.version.stamp > stamp {
-                kept.push((row.key_hash, row.entry()));
-            } else {
-                if let Some(unsaved) = &mut unsaved {
-                    // Queue the key for saving as a change, not as a removal. A long queue skips removals,
-                    // and a restart would then resurrect this entry from disk.
-                    unsaved.record(row.key_hash, false);
-                }
-                if self.is_visible(&row) {
-                    dropped.push((Arc::from(row.key), row.version));
-                    if unsaved.is_some() && self.discarded.len() < self.limits.entries_max {
-                        self.discarded.push(row.entry());
-                    }
-                }
-            }
-        }
-        self.coverage.clear(now.wall.second());
-        self.snapshots.clear();
-        self.pages = Pages::default();
-        self.keys = Keys::default();
-        self.tree = MerkleTree::new();
-        self.timeline = Timeline::new(self.limits.change_log_max, self.settle_secs);
-        self.expiries.clear();
-        self.quotas.clear_usage();
-        self.fill = FillForecast::default();
-        self.early = PrematureExpiries::default();
-        let announced = self.ephemerals.clear();
-        (self.bytes, self.tombstones, self.rejected_remote, self.rejected_local) = (0, 0, false, false);
-        self.advance_to(now);
-        for (key_hash, entry) in &kept {
-            self.store_entry(&self.hasher.version(*key_hash, &entry.key, entry.version), entry);
-            let was_announced =
-                announced.get(&entry.version.writer).is_some_and(|announced| announced.contains(key_hash));
-            if entry.is_ephemeral()
-                && was_announced != self.ephemerals.is_visible(entry.version.writer, *key_hash)
-            {
-                // The writer's liveness has just changed, and watchers have not been notified yet.
-                self.expired.push(if was_announced { tombstone_of(entry) } else { entry.clone() });
-            }
-        }
-        self.pages.unsaved = unsaved;
-        dropped
     }
 
     /// When [`Store::handle_timeout`] must next be called, to expire entries or to notify watchers about

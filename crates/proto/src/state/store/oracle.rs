@@ -155,7 +155,7 @@ fn run(seed: u64, steps: u64) {
                 // A peer may have expired the entry before it arrives.
                 let over = entry.ttl_ms.map(|ttl| entry.version.stamp.wall().0 + ttl);
                 if over.is_some_and(|over| over <= START_MS + ms + late + 500) && rng.chance(0.5) {
-                    form = super::tombstone_of(&entry);
+                    form = super::lifecycle::tombstone_of(&entry);
                 }
                 replica.waiting.insert((ms + late, number), form);
             }
@@ -203,7 +203,7 @@ proptest! {
         }).collect();
         // An entry with a TTL can arrive as a value or as its tombstone, with the same version.
         if let Some(entry) = entries.iter().find(|e| e.ttl_ms.is_some()).cloned() {
-            entries.push(super::tombstone_of(&entry));
+            entries.push(super::lifecycle::tombstone_of(&entry));
         }
         let now = at(7_100);
         let dump = |store: &mut Store| {

@@ -73,16 +73,6 @@ fn tombstones_count_toward_the_byte_quota_until_removed() {
 }
 
 #[test]
-fn quota_survives_drop_until() {
-    let mut s = store(1, usize::MAX);
-    let stale = s.set(at(0), &key("a", "1"), bytes(1), None, ME).unwrap();
-    s.drop_written_until(at(1), stale.version.stamp);
-    s.set(at(1), &key("a", "2"), bytes(1), None, ME).unwrap();
-    assert_eq!(s.set(at(1), &key("a", "3"), bytes(1), None, ME).err(), rejected("entriesMax", 1));
-    s.audit().unwrap();
-}
-
-#[test]
 fn a_claim_counts_for_the_namespace_that_made_it() {
     let mut s = store(1, usize::MAX);
     for claim in ["a\0job", "b\0job", "\0a\0job"] {

@@ -134,14 +134,6 @@ impl Quotas {
         }
     }
 
-    /// Sets all usage to zero, and keeps the quotas.
-    pub fn clear_usage(&mut self) {
-        self.accounts.retain(|_, account| {
-            *account = NamespaceAccount { quota: account.quota, ..NamespaceAccount::default() };
-            account.quota.is_some()
-        });
-    }
-
     /// Checks a local write against its namespace's quota. `bytes` is the size of the new key and value.
     /// `held` returns whether the key already has a value, and the size of its stored entry.
     pub fn check(

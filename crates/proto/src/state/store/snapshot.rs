@@ -46,12 +46,7 @@ struct Snapshot {
     preserved_bytes: usize,
 }
 
-impl Snapshots {
-    /// Abandons all snapshots.
-    pub fn clear(&mut self) {
-        self.open.clear();
-    }
-}
+impl Snapshots {}
 
 fn preserved_bytes(key: &[u8], entry: Option<&Arc<Entry>>) -> usize {
     PRESERVED_OVERHEAD_BYTES + key.len() + entry.map_or(0, |entry| entry.value.len())
@@ -153,7 +148,7 @@ mod tests {
     use crate::shared::entry::{NAMESPACED, Version, ephemeral_ttl_ms};
     use crate::shared::member::MemberId;
     use crate::shared::record::RecordHasher;
-    use crate::time::{Mono, Stamp, Wall};
+    use crate::time::{Mono, Wall};
 
     const ME: MemberId = MemberId(1);
 
@@ -230,14 +225,5 @@ mod tests {
         assert_eq!(store.read_snapshot(ids[0]).unwrap().entries[0].value, large);
         store.close_snapshot(ids[0]);
         assert!(store.read_snapshot(ids[0]).is_none());
-    }
-
-    #[test]
-    fn dropping_stale_entries_abandons_snapshots() {
-        let mut store = store();
-        store.set(at(0), b"a", Arc::default(), None, ME).unwrap();
-        let id = store.open_snapshot(at(1)).unwrap();
-        store.drop_written_until(at(2), Stamp::at(at(1).wall));
-        assert!(store.read_snapshot(id).is_none());
     }
 }

@@ -432,33 +432,6 @@ fn audit_detects_corrupt_counters_and_indexes() {
 }
 
 #[test]
-fn drop_until_also_removes_entries_from_disk() {
-    let mut s = store();
-    s.track_unsaved();
-    for (key, ms) in [("old", 1), ("older", 0), ("young", 9)] {
-        assert!(matches!(s.merge(at(10), &entry(key.as_bytes(), ms, "v")), MergedEntry::Accepted { .. }));
-    }
-    assert!(matches!(s.merge(at(10), &tombstone(b"deleted", 2)), MergedEntry::Accepted { .. }));
-    let mut writes = Vec::new();
-    s.take_unsaved(&mut writes, 100, 1 << 20);
-    assert_eq!(writes.len(), 4);
-    let dropped = s.drop_written_until(at(20), Stamp::at(Wall(START_MS + 5)));
-    let mut keys: Vec<_> = dropped.iter().map(|(key, _)| key.to_vec()).collect();
-    keys.sort();
-    assert_eq!(keys, [b"old".to_vec(), b"older".to_vec()]);
-    assert_eq!((s.len(), s.tombstones(), s.rows()), (1, 0, 1));
-    writes.clear();
-    s.take_unsaved(&mut writes, 100, 1 << 20);
-    assert_eq!(writes.len(), 3);
-    assert!(writes.iter().all(|w| matches!(w, crate::shared::saved_rows::Write::NoEntry { .. })));
-    // Later writes are still tracked.
-    s.set(at(30), b"new", value("n"), None, ME).unwrap();
-    writes.clear();
-    s.take_unsaved(&mut writes, 100, 1 << 20);
-    assert_eq!(writes.len(), 1);
-}
-
-#[test]
 fn roots_and_digests_recover_after_a_brief_clock_jump() {
     let mut s = store();
     s.set(at(0), b"k", value("v"), None, ME).unwrap();
@@ -523,26 +496,6 @@ fn simultaneous_expiries_are_processed_in_batches() {
     }
     assert_eq!(s.settled_root(at(24_000), at(21_000).wall.second()), None);
     assert!((1..n / 2).contains(&(n - s.len())));
-}
-
-#[test]
-fn drop_until_removes_entries_from_disk_even_if_the_unsaved_queue_is_full() {
-    let mut s = store_with(|c| c.limits.entries_max = 2);
-    s.track_unsaved();
-    assert!(matches!(s.merge(at(10), &entry(b"old", 1, "v")), MergedEntry::Accepted { .. }));
-    let mut writes = Vec::new();
-    s.take_unsaved(&mut writes, 100, 1 << 20);
-    // Fill the unsaved queue to `entries_max` with entries that have expired since, as a slow disk would.
-    for key in [b"x", b"y"] {
-        let passing = Arc::new(Entry { ttl_ms: Some(20), ..(*entry(key, 10, "v")).clone() });
-        assert!(matches!(s.merge(at(11), &passing), MergedEntry::Accepted { .. }));
-        s.handle_timeout(at(86_400_010));
-    }
-    assert_eq!(s.unsaved_counts(), (3, 1));
-    assert_eq!(s.drop_written_until(at(86_400_020), Stamp::at(Wall(START_MS + 5))).len(), 1);
-    writes.clear();
-    s.take_unsaved(&mut writes, 100, 1 << 20);
-    assert_eq!(writes.len(), 3);
 }
 
 #[test]

@@ -51,8 +51,6 @@ pub enum Matched {
 pub(super) struct Readiness {
     /// Whether this member has the full state, or bootstrapped the cluster and needed none.
     pub(super) ready: bool,
-    /// Whether [`JoinAction::Ready`](super::JoinAction::Ready) has been emitted.
-    is_reported: bool,
     /// Whether the latest census kept this member from becoming synced with its peers.
     is_held: bool,
     /// Whether any peer has been able to compare entries with this member, which requires similar clocks.
@@ -85,7 +83,6 @@ impl Readiness {
     pub(super) fn new(now: Now, bytes_per_second_max: u64) -> Readiness {
         Readiness {
             ready: false,
-            is_reported: false,
             is_held: false,
             comparable: false,
             pull_at: Mono::FAR,
@@ -108,18 +105,12 @@ impl Readiness {
 
     /// Marks this member as synced without emitting an event, for simulations.
     pub(super) fn adopt(&mut self) {
-        (self.ready, self.is_reported) = (true, true);
+        self.ready = true;
     }
 
     /// Whether entries are missing that were rejected because the local clock was behind.
     pub(super) fn lacks_entries(&self) -> bool {
         self.refused_until > Second(0)
-    }
-
-    /// Marks this member as not synced, because its entries are incomplete and will be downloaded again.
-    pub(super) fn reset(&mut self, now: Now) {
-        (self.ready, self.is_store_full) = (false, false);
-        self.incomplete_at = now;
     }
 }
 
@@ -430,7 +421,7 @@ impl Join {
     /// this member synced; its entries must first match a peer's.
     pub fn handle_store_full(&mut self, now: Now) {
         self.readiness.incomplete_at = now;
-        (self.readiness.ready, self.readiness.is_reported) = (false, false);
+        self.readiness.ready = false;
         self.readiness.is_store_full = true;
     }
 
@@ -442,11 +433,10 @@ impl Join {
 
     /// Marks this member as synced, and emits `Ready` unless it already has.
     pub fn become_ready(&mut self) {
-        (self.readiness.ready, self.readiness.is_held) = (true, false);
+        self.readiness.is_held = false;
         self.readiness.is_store_full = false;
         self.readiness.peers = PeerSyncStatus::default();
-        self.sources = super::Sources::Any;
-        if !std::mem::replace(&mut self.readiness.is_reported, true) {
+        if !std::mem::replace(&mut self.readiness.ready, true) {
             self.actions.push_back(JoinAction::Ready);
         }
     }

@@ -19,7 +19,7 @@ use crate::shared::output::StreamId;
 use crate::shared::record::Record;
 use crate::shared::roster::{Roster, ring_position};
 use crate::shared::wire::{Span, decode_batch};
-use crate::time::{Mono, Stamp};
+use crate::time::Mono;
 
 /// Maximum bytes of batches queued, across all peers. Beyond this, the oldest batch is dropped, and
 /// anti-entropy delivers its entries.
@@ -285,20 +285,6 @@ impl Relay {
         oldest.is_some_and(|batch| self.batches.total_bytes - batch.total_bytes >= BACKLOG_BYTES)
     }
 
-    /// Drops all batches, and the queued local writes with a timestamp at or before `until`, because the
-    /// cluster may have deleted those keys since (`S7`). Anti-entropy delivers the newer entries of the
-    /// dropped batches.
-    pub fn drop_entries_until(&mut self, until: Stamp) {
-        let queued: Vec<RelayRecord> = from_fn(|| self.own_entries.take_fitting(usize::MAX)).collect();
-        for RelayRecord { record, id, since, .. } in queued {
-            if matches!(&record, Record::Entry(entry) if entry.version.stamp > until) {
-                self.put_entry(since, record, id);
-            }
-        }
-        self.batches = Batches::default();
-        self.collector.refuse_all();
-    }
-
     fn trim_batches(&mut self, now: Mono) {
         let (dropped, unsent) = self.batches.trim(now);
         self.metrics.batched_dropped += dropped as u64;
@@ -520,12 +506,8 @@ mod tests {
     }
 
     #[test]
-    fn a_collector_refuses_batches_that_it_drops_or_cannot_send() {
+    fn a_collector_refuses_batches_that_it_cannot_send() {
         let ((mut relay, roster, task), stream) = (collector(100), StreamId(1));
-        relay.handle_batch(Mono(0), &roster, stream, task());
-        relay.drop_entries_until(Stamp(0));
-        assert_eq!(relay.take_due_batch_acks(), [(stream, true)]);
-
         relay.handle_batch(Mono(0), &roster, stream, task());
         relay.make_partial_batch(Mono(0), &roster);
         relay.handle_batch(Mono(0) + COLLECTOR_BACKLOG_MAX, &roster, stream, task());
