@@ -25,6 +25,6 @@ pub use output::{CallError, Event, Output};
 pub use replication::{relay, rumors};
 pub use shared::{
     address, budget, bulk, config, coverage, entry, history, join_status, log_record, member,
-    messenger_interface, metrics, output, record, roster, saved_rows, seeds, wire,
+    messenger_interface, metrics, output, record, roster, saved_rows, seeds, wire, writer,
 };
 pub use state::{persistence, store};

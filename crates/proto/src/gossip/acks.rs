@@ -12,7 +12,6 @@ use crate::shared::member::MemberId;
 use crate::shared::output::CallError;
 use crate::shared::record::{Record, RumorId};
 use crate::shared::wire::{Message, PolledKey};
-use crate::state::store::Retention;
 use crate::time::Now;
 
 /// An older write has passed or bypassed its collector.
@@ -57,7 +56,7 @@ impl Gossip {
         // The write may be in a batch already, so queue it again.
         if self.relay.awaits_collector()
             && let Some(entry) = self.store.entry_at(key_hash)
-            && Retention::is_written_by(entry.version, self.roster.my_id())
+            && entry.version.is_written_by(self.roster.my_id())
             && age(now, entry.version) < EXPEDITED_WRITE_AGE_MAX
         {
             let (id, record) = (self.roster.hasher().entry_rumor(&entry), Record::Entry(entry));

@@ -16,7 +16,7 @@ use crate::shared::record::{Record, RumorId};
 use crate::shared::replica::Known;
 use crate::shared::roster::Roster;
 use crate::shared::wire::{GapReport, HOP_COLD, Message};
-use crate::state::store::{Retention, Store};
+use crate::state::store::Store;
 use crate::time::{Now, Second};
 
 /// The store, together with the member table that resolves the writers of its entries.
@@ -40,7 +40,7 @@ impl HandoverEntries for Entries<'_> {
     }
 
     fn is_written_by(&self, version: Version, id: MemberId) -> bool {
-        Retention::is_written_by(version, id)
+        version.is_written_by(id)
     }
 }
 

@@ -6,9 +6,10 @@ use super::notice_limiter::Notice;
 use crate::health::Discarded;
 use crate::shared::budget::Class;
 use crate::shared::entry::Version;
-use crate::shared::history::{Birth, Births, DiscardReason, is_marked};
+use crate::shared::history::{Birth, Births, DiscardReason};
 use crate::shared::member::MemberId;
 use crate::shared::wire::Message;
+use crate::shared::writer::Writer;
 use crate::time::Now;
 
 impl Gossip {
@@ -68,7 +69,7 @@ impl Gossip {
     /// know yet that the group continues an older history, and would mark or rank their updates wrongly.
     pub(super) fn send_births_for_update(&mut self, now: Now, to: MemberId, held: Option<Version>) {
         let is_misleading = |birth| self.is_misleading(now, birth);
-        if held.is_none_or(|held| held.stamp.is_default() || is_marked(held.writer))
+        if held.is_none_or(|held| held.stamp.is_default() || Writer::of(held).is_update())
             && self.lock_group().map(Birth::of_group).is_some_and(is_misleading)
             || held.and_then(Birth::of_version).is_some_and(is_misleading)
         {

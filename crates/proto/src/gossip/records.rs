@@ -9,13 +9,14 @@ use crate::replication::sync::members::MemberIndex;
 use crate::replication::sync::{Arrived, Divergence, Found, MergeOutcome};
 use crate::shared::budget::Class;
 use crate::shared::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
-use crate::shared::history::{DiscardReason, is_marked};
+use crate::shared::history::DiscardReason;
 use crate::shared::member::{Claim, HAS_STORAGE, Liveness, Member, MemberId};
 use crate::shared::output::{Change, ChangeKind, Event};
 use crate::shared::record::{EntryHash, Record, RumorId, Tree};
 use crate::shared::replica::{Replica, Replicas};
 use crate::shared::roster::{Merged, Roster};
 use crate::shared::wire::{Compared, HOP_COLD, Message, Span};
+use crate::shared::writer::Writer;
 use crate::state::store::{MergedEntry, PREFETCHED_ENTRIES, RefusedEntry, Retention, Store, is_discard};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
 
@@ -402,7 +403,7 @@ impl Gossip {
                 if arrived.wanted || matches!(source, Source::Repair(_)) {
                     self.sync.handle_stale(now, from, newer);
                 }
-                if is_marked(version.writer) && self.store.version_of(key) < Some(version) {
+                if Writer::of(version).is_update() && self.store.version_of(key) < Some(version) {
                     self.remind_of_births(now, from);
                 }
                 self.inherit_retention(now, key, version);
@@ -410,7 +411,8 @@ impl Gossip {
             MergedEntry::Known => {}
             // Entries that are kept only briefly (`S10`) often expire while a member is paused or
             // partitioned. Their late arrival is normal, so it is not counted as a rejection.
-            MergedEntry::Refused(RefusedEntry::Old) if Retention::is_marked(version.writer) => {}
+            MergedEntry::Refused(RefusedEntry::Old)
+                if matches!(Writer::of(version), Writer::Retained { .. }) => {}
             MergedEntry::Refused(why) => {
                 self.traffic.dropped_records_refused += 1;
                 let writer = self.writer_of(version);

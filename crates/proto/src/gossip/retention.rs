@@ -6,23 +6,23 @@ use std::sync::Arc;
 use super::Gossip;
 use crate::rng::Rng;
 use crate::shared::entry::Version;
-use crate::shared::history::is_marked;
 use crate::shared::member::MemberId;
 use crate::shared::roster::{Roster, ring_position};
-use crate::state::store::Retention;
+use crate::shared::writer::Writer;
 use crate::time::Now;
 
 /// Generates a random member ID. The ID is never 0, and avoids the bit patterns that mark a short
 /// tombstone (`S10`) or an update (`S14`) in the writer field of a version.
 pub(super) fn generate_member_id(rng: &mut Rng) -> MemberId {
     let id = MemberId(rng.u64().max(1));
-    if Retention::is_marked(id) || is_marked(id) { MemberId(id.0 ^ 1 << 20) } else { id }
+    let is_plain = Writer::of(Version { writer: id, ..Version::default() }).is_member();
+    if is_plain { id } else { MemberId(id.0 ^ 1 << 20) }
 }
 
 /// The member that wrote this version. A marked version (`S10`, `S14`) stores only the writer's ring
 /// position, so its writer can be found only while that member is live.
 pub(super) fn writer_of(version: Version, roster: &Roster) -> MemberId {
-    let Some(place) = Retention::writer_id_low_bits(version) else { return version.writer };
+    let Some(place) = Writer::of(version).id_low() else { return version.writer };
     let found = roster.live_at(roster.live_count_below(place));
     found.filter(|id| ring_position(*id) == place).unwrap_or(version.writer)
 }
@@ -53,8 +53,8 @@ impl Gossip {
     /// The name of the member that wrote this version, if the roster still has that member.
     pub(super) fn origin_of(&self, version: Version) -> Option<Arc<str>> {
         let departed = || {
-            let mut gone = is_marked(version.writer).then(|| self.roster.gone())?;
-            self.roster.profile(gone.find(|(id, _)| Retention::is_written_by(version, *id))?.0)
+            let mut gone = Writer::of(version).is_update().then(|| self.roster.gone())?;
+            self.roster.profile(gone.find(|(id, _)| version.is_written_by(*id))?.0)
         };
         self.roster.profile(self.writer_of(version)).or_else(departed).map(|profile| profile.name.clone())
     }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::shared::member::MemberId;
+use crate::shared::writer::{REPEATED_COUNTER, Writer};
 use crate::time::{Stamp, Wall};
 
 /// Maximum key size in bytes.
@@ -40,13 +41,13 @@ pub fn is_ephemeral_ttl(ttl_ms: Option<u64>) -> bool {
 /// A state key of 1..=512 bytes. Keys are ordered bytewise.
 pub type Key = Arc<[u8]>;
 
-/// The version of an entry, ordered by timestamp and then by writer. When writes conflict, every member keeps
-/// the greater version.
+/// The version of an entry, ordered by timestamp and then by writer. The greater version usually wins a conflict.
+/// [`crate::history::Ranking`] decides, because repeated deletes and the updates of a young history rank lower.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Version {
     /// Hybrid logical time of the write.
     pub stamp: Stamp,
-    /// ID of the member that wrote the entry.
+    /// The ID of the member that wrote the entry, or another meaning that [`Writer::of`] decodes.
     pub writer: MemberId,
 }
 
@@ -56,32 +57,34 @@ impl fmt::Debug for Version {
     }
 }
 
-/// The counter of a repeated delete's stamp, and the low bits of its writer field. The other bits of that field hold
-/// the millisecond of the deleted value.
-const REPEATED_COUNTER: u64 = 0xfff0;
-const REPEATED_MARKER: u64 = 0x0d_e1e7;
-const REPEATED_MARKER_BITS: u32 = 20;
-
 impl Version {
     /// The version of a repeated delete (`S7`). Its tombstone lasts as if written at `dated`, but wins only against
     /// the values that were written up to `deleted`.
     pub(crate) fn repeated(dated: Wall, deleted: Wall) -> Version {
-        let writer = MemberId(deleted.0 << REPEATED_MARKER_BITS | REPEATED_MARKER);
+        let writer = Writer::RepeatedDelete { deleted }.encode();
         Version { stamp: Stamp(Stamp::at(dated).0 | REPEATED_COUNTER), writer }
     }
 
     /// Whether this is the version of a repeated delete.
     pub fn is_repeated(self) -> bool {
-        self.stamp.0 & 0xffff == REPEATED_COUNTER
-            && self.writer.0 & ((1 << REPEATED_MARKER_BITS) - 1) == REPEATED_MARKER
+        matches!(Writer::of(self), Writer::RepeatedDelete { .. })
     }
 
     /// The timestamp by which this version is ordered.
     pub fn ranked_stamp(self) -> Stamp {
-        if !self.is_repeated() {
-            return self.stamp;
-        }
-        self.stamp.min(Stamp(Stamp::at(Wall(self.writer.0 >> REPEATED_MARKER_BITS)).0 | 0xffff))
+        let Writer::RepeatedDelete { deleted } = Writer::of(self) else { return self.stamp };
+        self.stamp.min(Stamp(Stamp::at(deleted).0 | 0xffff))
+    }
+
+    /// Whether the member `id` wrote this version.
+    pub fn is_written_by(self, id: MemberId) -> bool {
+        Writer::of(self).id_low().map_or(self.writer == id, |id_low| id_low == id.0 as u32)
+    }
+
+    /// This version with another retention, if it states one (`S10`).
+    pub fn with_retention(self, retention: u8) -> Version {
+        let Writer::Retained { id_low, .. } = Writer::of(self) else { return self };
+        Version { writer: Writer::Retained { id_low, retention }.encode(), ..self }
     }
 
     /// Formats the version as 32 hex digits, which sort in the same order as the versions.

@@ -6,10 +6,6 @@
 //! are *demoted*: they lose to the other versions of their key, whatever the timestamps.
 //!
 //! The mark is part of the version, so it reaches every member and disk together with the entry.
-//!
-//! ```text
-//! writer of a marked version: low half of the member's id u32 | marker u18 | low bits of the birth u14
-//! ```
 
 use std::cmp::{Ordering, Reverse};
 use std::time::Duration;
@@ -18,23 +14,15 @@ use hearsay_base::codec::Maybe;
 use hearsay_base::layout;
 
 use crate::shared::entry::Version;
-use crate::shared::member::MemberId;
+use crate::shared::writer::{BIRTH_MASK, Writer};
 use crate::time::{Wall, millis};
 
 /// How long a history gives up its updates. A member that returns later must not roll it back.
 const YOUTH_MAX: Duration = Duration::from_secs(3_600);
-/// The resolution of births. With [`BIRTH_BITS`], a mark covers 70 minutes.
+/// The resolution of births. With [`BIRTH_MASK`], a mark covers 70 minutes.
 const TICK_MS: u64 = 256;
-const BIRTH_BITS: u32 = 14;
-const BIRTH_MASK: u64 = (1 << BIRTH_BITS) - 1;
 /// A mark's birth may be this far after its timestamp, because another clock has dated the birth.
 const BIRTH_AHEAD_MAX_MS: u64 = 60_000;
-/// The marker of a young history's update. New members avoid IDs that contain any marker.
-const YOUNG: u32 = 0x1_6c38;
-/// What an earlier release wrote in place of [`YOUNG`].
-const LEGACY_YOUNG: u32 = 0x1_6c39;
-/// The whole mark of that release's other updates. It has no effect on the order.
-const LEGACY_UPDATE: u32 = 0x1_6c3a << BIRTH_BITS;
 
 /// When a history began, in ticks since the Unix epoch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -57,20 +45,10 @@ impl Birth {
 
     /// The birth with which a version is marked.
     pub fn of_version(version: Version) -> Option<Birth> {
-        has_birth(version.writer).then(|| {
-            let latest = (version.stamp.wall().0 + BIRTH_AHEAD_MAX_MS) / TICK_MS;
-            Birth { ticks: latest.saturating_sub(latest.wrapping_sub(version.writer.0) & BIRTH_MASK) }
-        })
+        let Writer::Update { birth_low: Some(birth_low), .. } = Writer::of(version) else { return None };
+        let latest = (version.stamp.wall().0 + BIRTH_AHEAD_MAX_MS) / TICK_MS;
+        Some(Birth { ticks: latest.saturating_sub(latest.wrapping_sub(birth_low.into()) & BIRTH_MASK) })
     }
-}
-
-/// Whether the writer field of a version holds a mark instead of a plain member ID.
-pub fn is_marked(writer: MemberId) -> bool {
-    has_birth(writer) || writer.0 as u32 == LEGACY_UPDATE
-}
-
-fn has_birth(writer: MemberId) -> bool {
-    matches!(writer.0 as u32 >> BIRTH_BITS, YOUNG | LEGACY_YOUNG)
 }
 
 /// The births that a member knows. `own` and `oldest` only ever decrease.
@@ -148,8 +126,8 @@ impl Ranking {
         let Some(birth) = birth.filter(|birth| self.is_young(version.stamp.wall(), *birth)) else {
             return version;
         };
-        let mark = YOUNG << BIRTH_BITS | (birth.ticks & BIRTH_MASK) as u32;
-        Version { writer: MemberId(version.writer.0 << 32 | u64::from(mark)), ..version }
+        let (id_low, birth_low) = (version.writer.0 as u32, Some((birth.ticks & BIRTH_MASK) as u16));
+        Version { writer: Writer::Update { id_low, birth_low }.encode(), ..version }
     }
 
     /// Learns of an older history from two versions of one key. A version with a birth descends from no entry,
@@ -202,6 +180,7 @@ impl DiscardReason {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::shared::member::MemberId;
     use crate::time::Stamp;
 
     fn at(secs: u64) -> Wall {
@@ -249,7 +228,7 @@ mod tests {
         let birth = born_at(100).births.own;
         assert_eq!(Birth::of_version(marked(0x1_6c39 << 14 | birth.ticks & BIRTH_MASK)), Some(birth));
         let update = marked(0x1_6c3a << 14);
-        assert!(crate::state::store::Retention::is_written_by(update, MemberId(7)));
+        assert!(update.is_written_by(MemberId(7)));
         assert!(born_at(0).compare(at(300), update, plain(150)).is_gt());
     }
 

@@ -22,3 +22,4 @@ pub(crate) mod rows_read;
 pub mod saved_rows;
 pub mod seeds;
 pub mod wire;
+pub mod writer;

@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use hearsay_proto::coverage::Coverage;
 use hearsay_proto::entry::{Entry, Version};
-use hearsay_proto::history::{Births, Ranking, is_marked};
+use hearsay_proto::history::{Births, Ranking};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::saved_rows::{Own, RowKey, SavedCoverage, SavedPeer, VoterList, Write};
 use hearsay_proto::time::{Second, Wall};
 use hearsay_proto::wire::SavedVoter;
+use hearsay_proto::writer::Writer;
 
 use super::{DiskStore, Failure, rows};
 use crate::error::Error;
@@ -133,7 +134,8 @@ impl DiskStore {
                     theirs.index_row(row);
                     continue;
                 };
-                let needs_ranking = |version: Version| is_marked(version.writer) || version.is_repeated();
+                let needs_ranking =
+                    |version: Version| Writer::of(version).is_update() || version.is_repeated();
                 let is_newer = match mine.entries.remove(key_hash) {
                     Some(version) if version == entry.version => false,
                     // A default may have been set after a delete, so it counts as no version.

@@ -13,10 +13,8 @@ use std::time::Duration;
 
 use hearsay_proto::config::RepairRule;
 use hearsay_proto::entry::{Key, NAMESPACED, Version};
-use hearsay_proto::member::MemberId;
 use hearsay_proto::output::{Change, ChangeKind};
 use hearsay_proto::rng::Rng;
-use hearsay_proto::store::Retention;
 use hearsay_proto::{Config, Event};
 
 use crate::fault::{Fault, Lasts, Schedule, Timed, value_bytes};
@@ -64,11 +62,7 @@ fn has_mixed_ttls(key: &[u8]) -> bool {
 
 /// A version without its retention, which can grow while the write stays the same.
 fn write_of(version: Version) -> Version {
-    let is_marked = Retention::is_marked(version.writer);
-    Version {
-        stamp: version.ranked_stamp(),
-        writer: MemberId(version.writer.0 & !(u64::from(is_marked) * 0xff)),
-    }
+    Version { stamp: version.ranked_stamp(), ..version.with_retention(0) }
 }
 
 impl Seen {

@@ -2,12 +2,7 @@
 //! until the last of these values has expired.
 //!
 //! An entry's *retention* is how long after the write its tombstone is kept. A short retention is encoded in
-//! the writer field of the entry's version. Older releases treat the version as opaque, so the wire format
-//! and the file format stay the same.
-//!
-//! ```text
-//! writer of a short entry: low half of the member's id u32 | RETENTION_MARKER u24 | retention u8
-//! ```
+//! the writer field of the entry's version.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,14 +12,10 @@ use super::lifecycle::EntryMeta;
 use super::quotas::namespace_of;
 use crate::shared::config::{Config, RepairRule};
 use crate::shared::entry::{Entry, Version, is_ephemeral_ttl};
-use crate::shared::history;
 use crate::shared::member::MemberId;
+use crate::shared::writer::Writer;
 use crate::time::Now;
 
-/// The pattern in bits 8 to 31 of a version's writer field which shows that the field encodes a short
-/// tombstone retention. One member ID in 16 million has this pattern by chance, so new members avoid such
-/// IDs.
-const RETENTION_MARKER: u64 = 0xb5_e7d3;
 /// A short-lived tombstone outlasts the value's TTL by an eighth of the TTL plus this margin, to tolerate a
 /// clock that steps back.
 const RETENTION_MARGIN_MS: u64 = 2_000;
@@ -42,11 +33,14 @@ impl Retention {
 
     /// Decodes from a version how long its tombstone is kept.
     pub fn of(version: Version) -> Retention {
-        if Retention::is_marked(version.writer) { Retention(version.writer.0 as u8) } else { Retention::FULL }
+        match Writer::of(version) {
+            Writer::Retained { retention, .. } => Retention(retention),
+            _ => Retention::FULL,
+        }
     }
 
     /// How long this entry's tombstone is kept. Only entries in a namespace that have a TTL or are tombstones
-    /// can have a short retention (`S10`). On other entries [`RETENTION_MARKER`] is ignored, because the ID
+    /// can have a short retention (`S10`). On other entries the marker is ignored, because the ID
     /// in an entry that an earlier release stored can contain it by chance.
     pub(super) fn of_entry(key: &[u8], tombstone: bool, version: Version, ttl_ms: Option<u64>) -> Retention {
         let stated = Retention::of(version);
@@ -56,32 +50,14 @@ impl Retention {
         if is_short { stated } else { Retention::FULL }
     }
 
-    /// Whether this writer field of a version encodes a short tombstone retention, instead of being a plain
-    /// member ID.
-    pub fn is_marked(writer: MemberId) -> bool {
-        (writer.0 >> 8) & 0xff_ffff == RETENTION_MARKER
-    }
-
     /// The writer field of a version with this retention.
     pub(super) fn mark(self, id: MemberId) -> MemberId {
-        MemberId(id.0 << 32 | RETENTION_MARKER << 8 | u64::from(self.0))
-    }
-
-    /// The low 32 bits of the writer's member ID, which are all that a version with a short tombstone
-    /// retention or a young history's mark keeps of the ID. `None` for an ordinary version.
-    pub fn writer_id_low_bits(version: Version) -> Option<u32> {
-        (Retention::is_marked(version.writer) || history::is_marked(version.writer))
-            .then_some((version.writer.0 >> 32) as u32)
-    }
-
-    /// Whether the member `id` wrote this version.
-    pub fn is_written_by(version: Version, id: MemberId) -> bool {
-        Retention::writer_id_low_bits(version).map_or(version.writer == id, |place| place == id.0 as u32)
+        Writer::Retained { id_low: id.0 as u32, retention: self.0 }.encode()
     }
 
     /// Whether two versions belong to the same write, and differ at most in how long their tombstone is kept.
     pub fn is_same_write(a: Version, b: Version) -> bool {
-        a == b || (a.stamp == b.stamp && Retention::is_marked(a.writer) && a.writer.0 >> 8 == b.writer.0 >> 8)
+        a.with_retention(0) == b.with_retention(0)
     }
 
     /// The shortest tombstone retention that is at least this TTL plus a safety margin.
@@ -167,8 +143,7 @@ impl Store {
         }
         let wanted = Retention::of(loser);
         let held = self.row_of(key).filter(|row| EntryMeta::of_row(row).retention < wanted)?.entry();
-        let writer = MemberId(held.version.writer.0 & !0xff | u64::from(wanted.0));
-        let entry = Arc::new(Entry { version: Version { writer, ..held.version }, ..Entry::clone(&held) });
+        let entry = Arc::new(Entry { version: held.version.with_retention(wanted.0), ..Entry::clone(&held) });
         self.advance_to(now);
         self.store_entry(&self.hasher.entry(&entry), &entry);
         Some(entry)

@@ -9,7 +9,6 @@ use hearsay_locks::types::{LockKey, key_of};
 use hearsay_proto::entry::Version;
 use hearsay_proto::gossip::{UpdateObstacle, UpdateRule, UpdateTtl, UpdateWrite, UpdateWritten};
 use hearsay_proto::rng::Rng;
-use hearsay_proto::store::Retention;
 use hearsay_proto::time::{Mono, Now};
 use hearsay_proto::{CallError, Config, Event, Gossip};
 
@@ -444,8 +443,8 @@ impl Users {
         let mut verdict = self.registers[call.key].resolve(call.head, call.read, call.result);
         let Some(writer) = self.world.gossip(call.host) else { return };
         let of_key = self.states.range((call.key, Version::default())..).rev();
-        let mut own = of_key
-            .filter(|((of, version), _)| *of == call.key && Retention::is_written_by(*version, writer.id()));
+        let mut own =
+            of_key.filter(|((of, version), _)| *of == call.key && version.is_written_by(writer.id()));
         let version = own.find(|(_, state)| **state == call.result).map(|((_, version), _)| *version);
         self.confirmed[call.key] = self.confirmed[call.key].max(version);
         // A caller that was paused resolves late, and its member may have met others since.
