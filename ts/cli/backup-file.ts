@@ -91,6 +91,16 @@ export async function* readBackup(
 export const isCounterEntry = ({ namespace, key }: BackupEntry): boolean =>
   namespace?.startsWith(COUNTERS_NAMESPACE_PREFIX) === true && key.includes('\0')
 
+/** Moves the entries of counters to the end, in key order and with the last line of each key. Holds them in memory. */
+export async function* sortCounters(lines: AsyncIterable<BackupLine>): AsyncGenerator<BackupLine> {
+  const counters = new Map<string, BackupLine>()
+  for await (const line of lines) {
+    if (isCounterEntry(line.entry)) counters.set(`${line.entry.namespace}\0${line.entry.key}`, line)
+    else yield line
+  }
+  for (const [, line] of [...counters].sort(([a], [b]) => (a < b ? -1 : 1))) yield line
+}
+
 interface OpenCounter {
   readonly namespace: string
   readonly key: string

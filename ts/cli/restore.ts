@@ -7,7 +7,7 @@ import type {
   StoreSpace,
 } from '../operation/http/backup-format.js'
 import { CommandFailed } from './args.js'
-import { addUpCounters, type RestoreUnit, readBackup, readHeader } from './backup-file.js'
+import { addUpCounters, type RestoreUnit, readBackup, readHeader, sortCounters } from './backup-file.js'
 import type { Command, Context } from './command.js'
 import { type InputFile, withInputFile } from './data-file.js'
 import { warn } from './input.js'
@@ -97,7 +97,9 @@ class Restore {
   }
 
   async *#selectedUnits(): AsyncGenerator<RestoreUnit> {
-    for await (const unit of addUpCounters(readBackup(this.#source())))
+    const { order } = await readHeader(this.#source())
+    const lines = readBackup(this.#source())
+    for await (const unit of addUpCounters(order === 'time' ? sortCounters(lines) : lines))
       if (this.#selection.includes(unit.entry)) yield unit
     this.#selection.checkAllMatched()
   }

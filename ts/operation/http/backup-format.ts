@@ -14,6 +14,8 @@ export interface BackupHeader {
   readonly takenAt: string
   /** Reasons why the backup may lack some writes, such as a network partition at the time. */
   readonly warnings: readonly string[]
+  /** Set in a file of discarded values, whose entries are not in key order and can repeat a key. */
+  readonly order?: 'time'
 }
 
 export interface BackupEntry {

@@ -1,187 +1,192 @@
-//! Saves the values that a member has discarded to a file that `hearsay restore` reads. `docs/production/backup.md` has
-//! the format.
+//! Saves the values that a member has discarded, to one backup file for each merge.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use hearsay_proto::entry::{Entry, Key, NAMESPACED};
-use hearsay_proto::log_record::{Fact, to_json};
+use hearsay_proto::entry::Entry;
 use hearsay_proto::saved_rows::Own;
 use hearsay_proto::time::Wall;
-use ring::digest::{Context, SHA256};
 
 use super::DiskStore;
-use super::files::{Files, OpenFile};
+use super::backup_file::BackupFile;
+use super::files::Files;
 
 /// The files that are kept, newest first.
 const FILES: [&str; 3] = ["discarded-1.backup", "discarded-2.backup", "discarded-3.backup"];
 const PARTIAL_FILE: &str = "discarded.partial";
-/// A merge discards its values in several batches. Those within this time of the first share a file.
-const SHARED_FILE_MS: u64 = 600_000;
-/// The values of a shared file stay in memory, so a file above this size is not extended.
-const SHARED_BYTES_MAX: u64 = 16 << 20;
-const WRITE_BYTES: usize = 256 << 10;
+const WARNING: &str =
+    "the file has only the values that this member discarded, which may be outdated or deleted";
+/// A merge discards its values in several batches, and is over after this time without one.
+const MERGE_PAUSE_MS: u64 = 600_000;
+/// A file grows beyond this size only while the disk keeps room for a compaction of the log.
+const UNCHECKED_BYTES_MAX: u64 = 64 << 20;
 
 /// Writes and rotates the files of discarded values.
 #[derive(Default)]
 pub(super) struct DiscardFiles {
-    /// When the newest file was begun, and its values, while it can be extended.
-    newest: Option<(Wall, BTreeMap<Key, Arc<Entry>>)>,
+    last_at: Wall,
+    /// The file of the current merge.
+    newest: Option<BackupFile>,
+    /// Why that file lacks some values of the merge.
+    failure: Option<String>,
 }
 
 impl DiscardFiles {
-    /// Durably adds `entries` to the first of [`FILES`]. After an error, the earlier files still exist.
-    fn save(
-        &mut self,
-        files: &dyn Files,
-        label: &str,
-        own: &Own,
-        entries: Vec<Arc<Entry>>,
-    ) -> io::Result<()> {
-        let shared = self.newest.take().filter(|(since, _)| own.seen.0.abs_diff(since.0) < SHARED_FILE_MS);
-        let is_new = shared.is_none();
-        let (since, mut values) = shared.unwrap_or((own.seen, BTreeMap::new()));
-        values.extend(entries.into_iter().map(|entry| (entry.key.clone(), entry)));
-        let written =
-            files.create(PARTIAL_FILE).and_then(|mut file| write_backup(&mut *file, label, own, &values));
-        let bytes = written.inspect_err(|_| drop(files.remove(PARTIAL_FILE)))?;
+    /// Completes the newest file after a crash. If that fails, `hearsay restore` reports it as incomplete.
+    pub(super) fn repair(files: &dyn Files) {
+        if let Ok(Some(mut file)) = files.open(FILES[0]) {
+            drop(BackupFile::repair(&mut *file));
+        }
+    }
+
+    /// Durably adds `entries` to the first of [`FILES`], unless that needs the last `reserved` bytes of the disk.
+    fn save(&mut self, files: &dyn Files, label: &str, own: &Own, entries: &[Arc<Entry>], reserved: u64) {
+        if own.seen.0.abs_diff(self.last_at.0) >= MERGE_PAUSE_MS {
+            *self = DiscardFiles::default();
+        }
+        self.last_at = own.seen;
+        let saved = match self.extend(files, entries, reserved) {
+            Ok(false) => self.begin(files, label, own, entries),
+            extended => extended.map(drop),
+        };
+        if let Err(error) = saved {
+            self.failure = Some(error.to_string());
+        }
+    }
+
+    /// Returns false if the merge has no file yet, or an operator has moved or changed it.
+    fn extend(&mut self, files: &dyn Files, entries: &[Arc<Entry>], reserved: u64) -> io::Result<bool> {
+        let Some(backup) = &mut self.newest else { return Ok(false) };
+        let Some(mut file) = files.open(FILES[0])? else { return Ok(false) };
+        if file.len()? != backup.file_bytes() {
+            return Ok(false);
+        }
+        if backup.bytes > UNCHECKED_BYTES_MAX && files.free_bytes().is_some_and(|free| free < reserved) {
+            return Err(io::Error::other("the state needs the remaining disk space"));
+        }
+        backup.append(&mut *file, entries).map(|()| true)
+    }
+
+    /// Starts a new file. After an error, the earlier files still exist.
+    fn begin(&mut self, files: &dyn Files, label: &str, own: &Own, entries: &[Arc<Entry>]) -> io::Result<()> {
+        let written = files.create(PARTIAL_FILE).and_then(|mut file| {
+            let mut backup = BackupFile::create(&mut *file, label, own, WARNING)?;
+            backup.append(&mut *file, entries).map(|()| backup)
+        });
+        let backup = written.inspect_err(|_| drop(files.remove(PARTIAL_FILE)))?;
+        DiscardFiles::repair(files);
         for pair in FILES.windows(2).rev() {
-            if is_new && files.open(pair[0])?.is_some() {
+            if files.open(pair[0])?.is_some() {
                 files.rename(pair[0], pair[1])?;
             }
         }
         files.rename(PARTIAL_FILE, FILES[0])?;
-        self.newest = (bytes <= SHARED_BYTES_MAX).then_some((since, values));
+        self.newest = Some(backup);
         files.sync()
     }
 }
 
 impl DiskStore {
     /// Saves discarded values. A failure is only recorded, because it must not stop later writes.
-    pub(super) fn save_discarded(&mut self, own: &Own, entries: Vec<Arc<Entry>>) {
+    pub(super) fn save_discarded(&mut self, own: &Own, mut entries: Vec<Arc<Entry>>) {
         if !entries.is_empty() {
-            let saved = self.discard_files.save(&*self.files, &self.label, own, entries);
+            entries.sort_by(|a, b| a.key.cmp(&b.key));
+            let log_bytes = self.log.as_ref().map_or(0, |log| log.end);
+            self.discard_files.save(&*self.files, &self.label, own, &entries, log_bytes);
             let path = self.path.with_file_name(FILES[0]).display().to_string();
-            self.discard_file = Some(saved.map(|()| path).map_err(|error| error.to_string()));
+            self.discard_file = Some(self.discard_files.failure.clone().map_or(Ok(path), Err));
         }
     }
-}
-
-/// Writes and syncs a whole backup. Returns its size.
-fn write_backup(
-    file: &mut dyn OpenFile,
-    label: &str,
-    own: &Own,
-    values: &BTreeMap<Key, Arc<Entry>>,
-) -> io::Result<u64> {
-    let warning = "the file has only the values that this member discarded, which may be outdated or deleted";
-    let header = to_json(&[
-        ("format", text("hearsay-backup")),
-        ("version", Fact::Number(1.0)),
-        ("cluster", text(label)),
-        ("member", text(&own.name)),
-        ("takenAt", text(&iso_time(own.seen))),
-        ("warnings", Fact::List(vec![text(warning)])),
-    ]);
-    let (mut hash, mut buffer, mut written) = (Context::new(&SHA256), String::new(), 0);
-    for line in [header].into_iter().chain(values.values().map(|entry| entry_line(entry))) {
-        let line = line + "\n";
-        hash.update(line.as_bytes());
-        buffer += &line;
-        if buffer.len() >= WRITE_BYTES {
-            file.write(written, buffer.as_bytes())?;
-            written += std::mem::take(&mut buffer).len() as u64;
-        }
-    }
-    let sha256 = hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat();
-    buffer += &to_json(&[("keys", Fact::Number(values.len() as f64)), ("sha256", text(&sha256))]);
-    buffer.push('\n');
-    file.write(written, buffer.as_bytes())?;
-    file.sync()?;
-    Ok(written + buffer.len() as u64)
-}
-
-fn text(text: &str) -> Fact {
-    Fact::Text(text.into())
-}
-
-fn entry_line(entry: &Entry) -> String {
-    let namespaced = entry.key.strip_prefix(NAMESPACED).map(String::from_utf8_lossy);
-    let mut fields = match namespaced.as_deref().and_then(|rest| rest.split_once('\0')) {
-        Some((namespace, key)) => vec![("namespace", text(namespace)), ("key", text(key))],
-        None => vec![("key", text(&String::from_utf8_lossy(&entry.key)))],
-    };
-    fields.push(("base64", text(&base64(&entry.value))));
-    fields.extend(entry.expires_at().map(|at| ("expiresAt", Fact::Number(at.0 as f64))));
-    to_json(&fields)
-}
-
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let encode = |chunk: &[u8]| {
-        let bits =
-            chunk.iter().fold(0, |bits, byte| bits << 8 | usize::from(*byte)) << (8 * (3 - chunk.len()));
-        [0, 1, 2, 3]
-            .map(|n| if n <= chunk.len() { char::from(DIGITS[bits >> (18 - 6 * n) & 63]) } else { '=' })
-    };
-    bytes.chunks(3).flat_map(encode).collect()
-}
-
-/// Formats a time in ISO 8601. Years are counted from March, so that the leap day is the last.
-fn iso_time(at: Wall) -> String {
-    let (days, secs) = (at.0 / 86_400_000 + 719_468, at.0 / 1_000 % 86_400);
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year + month / 10, (month + 2) % 12 + 1);
-    let (hour, minute, second, ms) = (secs / 3_600, secs / 60 % 60, secs % 60, at.0 % 1_000);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
 }
 
 #[cfg(test)]
 mod tests {
     use hearsay_proto::entry::Version;
     use hearsay_proto::member::{Generation, Incarnation, MemberId};
+    use hearsay_proto::rng::Rng;
     use hearsay_proto::time::Stamp;
+    use ring::digest::{SHA256, digest};
 
     use super::*;
     use crate::storage::disk::Disk;
 
-    #[test]
-    fn encodings_match_those_of_javascript() {
-        assert_eq!([&b""[..], b"f", b"fo", b"foo\xff"].map(base64), ["", "Zg==", "Zm8=", "Zm9v/w=="]);
-        assert_eq!(iso_time(Wall(1_709_251_199_007)), "2024-02-29T23:59:59.007Z");
-        assert_eq!(iso_time(Wall(1_700_000_000_000)), "2023-11-14T22:13:20.000Z");
-        let (key, value) = ([NAMESPACED, b"drafts\0a\0b"].concat().into(), Arc::from(*b"1"));
-        let entry = Entry { key, value, version: Version::default(), tombstone: false, ttl_ms: Some(9) };
-        assert_eq!(
-            entry_line(&entry),
-            r#"{"namespace":"drafts","key":"a\u0000b","base64":"MQ==","expiresAt":9}"#
-        );
+    /// Saves a value of this size for each letter of `keys`.
+    fn save(discards: &mut DiscardFiles, files: &Disk, minute: u64, keys: &str, bytes: usize) {
+        let (generation, id, incarnation, seen) =
+            (Generation(1), MemberId(1), Incarnation(0), Wall(minute * 60_000));
+        let own = Own { name: "api-1".into(), generation, id, incarnation, clock: Stamp(0), seen };
+        let entry = |key: u8| {
+            let (key, value, version) = ([key].into(), vec![7; bytes].into(), Version::default());
+            Arc::new(Entry { key, value, version, tombstone: false, ttl_ms: None })
+        };
+        discards.save(files, "shop", &own, &keys.bytes().map(entry).collect::<Vec<_>>(), 0);
+    }
+
+    /// Verifies the footer of a file, and returns its keys.
+    fn keys_of(files: &Disk, name: &str) -> String {
+        let mut bytes = vec![0; files.len(name).unwrap()];
+        files.open(name).unwrap().unwrap().read(0, &mut bytes).unwrap();
+        let text = String::from_utf8(bytes).unwrap();
+        let (lines, footer) = text.split_at(text.rfind('{').unwrap());
+        let keys: String =
+            lines.lines().skip(1).map(|line| &line.strip_prefix("{\"key\":\"").unwrap()[..1]).collect();
+        let sum: Vec<String> =
+            digest(&SHA256, lines.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(footer, format!("{{\"keys\":{},\"sha256\":\"{}\"}}\n", keys.len(), sum.concat()));
+        keys
     }
 
     #[test]
-    fn one_merge_shares_a_file_and_only_the_newest_files_are_kept() {
+    fn a_long_merge_shares_a_file_and_only_the_newest_files_are_kept() {
         let (files, mut discards) = (Disk::default(), DiscardFiles::default());
-        for (key, ms) in [(b"a", 0), (b"b", 1), (b"c", 2), (b"d", 3), (b"e", 3)] {
-            let (generation, id, incarnation) = (Generation(1), MemberId(1), Incarnation(0));
-            let seen = Wall(ms * SHARED_FILE_MS);
-            let own = Own { name: "api-1".into(), generation, id, incarnation, clock: Stamp(0), seen };
-            let (key, value, version) = (Arc::from(&key[..]), Arc::default(), Version::default());
-            let entry = Entry { key, value, version, tombstone: false, ttl_ms: None };
-            discards.save(&files, "shop", &own, vec![Arc::new(entry)]).unwrap();
+        for (key, minute) in [("a", 0), ("b", 10), ("c", 20), ("d", 30), ("e", 39), ("f", 48)] {
+            save(&mut discards, &files, minute, key, 1);
         }
-        let keys = FILES.map(|name| {
-            let mut bytes = [0; 1_024];
-            files.open(name).unwrap().unwrap().read(0, &mut bytes).unwrap();
-            let text = String::from_utf8_lossy(&bytes);
-            text.lines()
-                .filter_map(|line| line.strip_prefix("{\"key\":\"")?.chars().next())
-                .collect::<String>()
-        });
-        assert_eq!(keys, ["de", "c", "b"]);
+        assert_eq!(FILES.map(|name| keys_of(&files, name)), ["def", "c", "b"]);
+        files.remove(FILES[0]).unwrap();
+        save(&mut discards, &files, 49, "g", 1);
+        assert_eq!(keys_of(&files, FILES[0]), "g");
+    }
+
+    #[test]
+    fn slow_a_large_merge_shares_a_file() {
+        let (files, mut discards) = (Disk::default(), DiscardFiles::default());
+        save(&mut discards, &files, 0, "abcdefghijklm", 1 << 20);
+        save(&mut discards, &files, 0, "n", 1);
+        assert_eq!(keys_of(&files, FILES[0]), "abcdefghijklmn");
+    }
+
+    #[test]
+    fn a_failed_batch_leaves_the_file_whole_and_is_reported_until_the_next_merge() {
+        for step in 0..6 {
+            let (files, mut discards) = (Disk::default(), DiscardFiles::default());
+            save(&mut discards, &files, 0, "a", 500);
+            files.fail_after(step, false);
+            save(&mut discards, &files, 0, "b", 500);
+            save(&mut discards, &files, 0, "c", 500);
+            assert_eq!(
+                (&*keys_of(&files, FILES[0]), discards.failure.is_some()),
+                ("ac", true),
+                "step {step}"
+            );
+            save(&mut discards, &files, 10, "d", 500);
+            assert_eq!(discards.failure, None);
+        }
+    }
+
+    #[test]
+    fn earlier_values_survive_a_power_failure_at_any_step() {
+        let mut rng = Rng::from_number(1);
+        for step in (0..=6).cycle().take(140) {
+            let (files, mut discards) = (Disk::default(), DiscardFiles::default());
+            save(&mut discards, &files, 0, "ab", 50);
+            files.fail_after(step, true);
+            save(&mut discards, &files, 0, "cde", 50);
+            files.lose_power(|below| rng.below(below));
+            DiskStore::open("hearsay.log".into(), "shop", Box::new(files.clone())).unwrap();
+            let keys = keys_of(&files, FILES[0]);
+            let confirmed = if discards.failure.is_some() { "ab" } else { "abcde" };
+            assert!(keys.starts_with(confirmed) && "abcde".starts_with(&keys), "{keys} at step {step}");
+        }
     }
 }

@@ -194,6 +194,15 @@ impl OpenFile for MemoryFile {
         self.act(|inode| inode.change(Change(at as usize, part[..part.len().min(room)].to_vec())));
         if part.len() > room { Err(ErrorKind::StorageFull.into()) } else { tried }
     }
+    fn truncate(&mut self, len: u64) -> io::Result<()> {
+        self.try_change().0?;
+        self.act(|inode| {
+            inode.contents.truncate(len as usize);
+            inode.synced.truncate(len as usize);
+            inode.unsynced.retain(|Change(at, _)| (*at as u64) < len);
+        });
+        Ok(())
+    }
     fn sync(&mut self) -> io::Result<()> {
         let (tried, is_permanent) = self.try_change();
         self.act(|inode| match (&tried, is_permanent) {

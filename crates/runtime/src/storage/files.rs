@@ -17,6 +17,8 @@ pub(super) trait OpenFile: Send {
     fn read(&mut self, at: u64, out: &mut [u8]) -> io::Result<usize>;
     /// Writes all of `bytes` at offset `at`. After an error, any part of them may have been written.
     fn write(&mut self, at: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Shortens the file to `len` bytes.
+    fn truncate(&mut self, len: u64) -> io::Result<()>;
     /// Makes all earlier writes durable.
     fn sync(&mut self) -> io::Result<()>;
 }
@@ -50,6 +52,9 @@ impl OpenFile for File {
     fn write(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
         self.seek(SeekFrom::Start(at))?;
         self.write_all(bytes)
+    }
+    fn truncate(&mut self, len: u64) -> io::Result<()> {
+        self.set_len(len)
     }
     fn sync(&mut self) -> io::Result<()> {
         fall_back_to_plain_sync(self.sync_data(), || plain_sync(self))

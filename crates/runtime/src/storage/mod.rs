@@ -4,6 +4,7 @@
 //! one sync. When about half of the rows are obsolete, the log is compacted by copying the valid rows to a
 //! new file. A row is *valid* unless a later row replaces or removes it.
 
+mod backup_file;
 mod directories;
 mod discarded;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -117,6 +118,7 @@ impl DiskStore {
     fn open(path: PathBuf, label: &str, files: Box<dyn Files>) -> Result<DiskStore, Error> {
         let mut store = DiskStore::open_in_any_format(path, label, files)?;
         store.migrate().map_err(|failure| failure.at(&store.path))?;
+        DiscardFiles::repair(&*store.files);
         Ok(store)
     }
 
