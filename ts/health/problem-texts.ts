@@ -223,8 +223,8 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     "Check the data that locks and `update` protect. To rule out a split brain, set `locks.bootstrap: 'manual'`.",
   ],
   'entries-discarded': describeDiscards,
-  'deletes-unverified': ({ facts }) => [
-    `deleted keys may have returned in a merge: this member cannot check ${facts.values} of the old values that it accepted`,
+  'deletes-unverified': ({ detail, facts }) => [
+    `deleted keys may have returned in a merge: this member cannot check ${facts.values} of the old values that it accepted, including ${detail}`,
     'Check the keys that were deleted while the members were apart, and delete them again.',
   ],
   'updates-waiting': ({ member, facts }) =>

@@ -189,7 +189,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 61] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 62] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -267,6 +267,11 @@ const MESSAGES: [fn(&mut Maker) -> Message; 61] = [
     |m| Message::GroupsMerged { confirmed: m.any() },
     |m| Message::QuorumPoll { asked: m.number(), forced: m.any::<Option<ForcedTerm>>().map(Box::new) },
     |m| Message::QuorumReport { asked: m.number(), report: Box::new(m.any()) },
+    |m| Message::Covered {
+        member: m.any(),
+        expired: m.any(),
+        writers: (0..m.below(4)).map(|_| (m.any(), m.any())).collect(),
+    },
     |_| Message::GapPoll,
     |m| Message::GapReport(Box::new(m.any())),
     |m| Message::CatchUpOffer { finished: m.below(3) as u32, report: Box::new(m.any()) },

@@ -6,14 +6,15 @@ use super::Gossip;
 use super::notice_limiter::Notice;
 use super::records::Source;
 use crate::membership::join::Matched;
+use crate::replication::staleness::UnverifiedValues;
 use crate::shared::budget::Class;
 use crate::shared::config::RepairRule;
 use crate::shared::coverage::{digest, messages};
 use crate::shared::entry::Entry;
-use crate::shared::member::{MERGES_HISTORIES, MemberId};
-use crate::shared::wire::{CoverageRows, Message};
+use crate::shared::member::{Liveness, MERGES_HISTORIES, MemberId};
+use crate::shared::wire::{COVERED_ROWS_MAX, CoverageRows, Message};
 use crate::state::store::MergedEntry;
-use crate::time::{Now, Second};
+use crate::time::{Now, Second, Stamp};
 
 /// An entry that arrives this long after its write was missed rather than in flight.
 const IN_FLIGHT_SECS_MAX: u32 = 20;
@@ -21,7 +22,7 @@ const IN_FLIGHT_SECS_MAX: u32 = 20;
 impl Gossip {
     /// The old values that this member has accepted in a merge of the last hour, although it cannot rule out that
     /// they were deleted.
-    pub fn unverified_values(&self, now: Now) -> u64 {
+    pub fn unverified_values(&self, now: Now) -> UnverifiedValues {
         self.staleness.merge.unverified(now.mono)
     }
 
@@ -48,17 +49,24 @@ impl Gossip {
                 if self.roster.is_live(entry.version.writer) {
                     coverage.record_entry(entry);
                 }
-                if before.is_some() || stamp.is_default() {
-                    return;
-                }
-                if stamp.second().plus(IN_FLIGHT_SECS_MAX) < now.wall.second() {
+                let was_missed = before.is_none() && !stamp.is_default();
+                if was_missed && stamp.second().plus(IN_FLIGHT_SECS_MAX) < now.wall.second() {
                     exchange.record_repair(now.mono);
                 }
-                if coverage.is_at_risk(now.wall, entry) {
+                if !coverage.is_at_risk(now.wall, entry) {
+                    return;
+                }
+                if was_missed {
                     exchange.poll_soon(now.mono);
-                    if source != Source::Page && coverage.may_have_forgotten(entry) {
-                        self.staleness.merge.record_unverified();
-                    }
+                }
+                // A default or a repeated delete may have followed the delete of this value.
+                let was_vacant = before.is_none_or(|held| {
+                    !stamp.is_default() && (held.version.stamp.is_default() || held.version.is_repeated())
+                });
+                if was_vacant && coverage.may_have_evicted(entry)
+                    || was_missed && source != Source::Page && coverage.may_have_forgotten(entry)
+                {
+                    self.staleness.merge.record_unverified(&entry.key);
                 }
             }
             MergedEntry::Refused(_) => exchange.record_gap(now.mono),
@@ -74,6 +82,11 @@ impl Gossip {
         {
             return;
         }
+        // A session does not show that the peer has this member's entries.
+        if how != Matched::Session {
+            let rows = self.staleness.last_rows.take_proven(settled);
+            self.send_covered(peer, rows);
+        }
         let (coverage, exchange) = (&mut self.store.coverage, &mut self.staleness.exchange);
         coverage.record_match(peer, settled);
         if let Some(rows) = exchange.take_matched(peer, settled) {
@@ -85,6 +98,60 @@ impl Gossip {
             let rows = coverage.rows(now.wall.second());
             let poll = Message::CoveragePoll { writers: digest(&rows.writers), keys: digest(&rows.keys) };
             self.post(peer, poll, Class::Members);
+        }
+    }
+
+    /// Call it when a member has died or left, or is removed.
+    pub(super) fn record_writer_gone(&mut self, now: Now, id: MemberId) {
+        let has_left = self.roster.liveness(id) == Some(Liveness::Left);
+        if let Some(until) = self.store.coverage.record_gone(now.wall.second(), id, has_left) {
+            self.spread_last_row(now, id, until);
+        }
+    }
+
+    fn spread_last_row(&mut self, now: Now, writer: MemberId, until: Stamp) {
+        let second = self.advertised_clock(now).second();
+        self.staleness.last_rows.add(second, writer, until);
+        if self.config.anti_entropy.lacks(RepairRule::ProvenRows) {
+            for peer in self.roster.live_ids().collect::<Vec<_>>() {
+                self.send_covered(peer, vec![(writer, until)]);
+            }
+        }
+    }
+
+    /// Tells the target of a confirmed handover which values it has had. This member must write nothing afterwards.
+    pub(super) fn hand_over_last_rows(&mut self) {
+        let Some(target) = self.handover.confirmed_target() else { return };
+        let inherited =
+            self.staleness.last_rows.pending().filter(|(writer, _)| !self.roster.is_live(*writer));
+        let rows =
+            self.store.coverage.own_writes().into_iter().chain(inherited).take(COVERED_ROWS_MAX).collect();
+        self.send_covered(target, rows);
+    }
+
+    fn send_covered(&mut self, member: MemberId, writers: Vec<(MemberId, Stamp)>) {
+        if !writers.is_empty() && !self.config.anti_entropy.lacks(RepairRule::LastRows) {
+            let expired = self.store.coverage.expired;
+            self.post(member, Message::Covered { member, expired, writers }, Class::Members);
+        }
+    }
+
+    pub(super) fn handle_covered(
+        &mut self,
+        now: Now,
+        member: MemberId,
+        expired: Second,
+        writers: &[(MemberId, Stamp)],
+    ) {
+        // The proof is void for another process at the same address, and for one that has rejected entries.
+        if member != self.roster.my_id() || self.health.capacity.lacks_entries() {
+            return;
+        }
+        self.store.coverage.expired = self.store.coverage.expired.max(expired);
+        for &(writer, until) in writers.iter().filter(|(_, until)| !until.is_ahead(now.wall)) {
+            if self.store.coverage.record_covered(now.wall.second(), writer, until) {
+                self.spread_last_row(now, writer, until);
+            }
         }
     }
 

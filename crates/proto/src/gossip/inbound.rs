@@ -318,6 +318,9 @@ impl Gossip {
             Message::History { .. } => self.handle_history(now, from.id, message),
             Message::CoveragePoll { writers, keys } => self.handle_coverage_poll(now, from.id, writers, keys),
             Message::Coverage { taken, rows } => self.handle_coverage(now, from.id, taken, *rows),
+            Message::Covered { member, expired, writers } => {
+                self.handle_covered(now, member, expired, &writers)
+            }
             Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
             Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
             Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),

@@ -131,6 +131,7 @@ impl Gossip {
     }
 
     fn end_leave(&mut self, now: Now) {
+        self.hand_over_last_rows();
         while self.pack_next_datagrams(now) {}
         self.end_handover();
         self.leave = Leave::Done;

@@ -351,6 +351,7 @@ impl Gossip {
             self.run_actions(now);
             self.update_writers();
             self.continue_group_history();
+            self.store.coverage.end_overdue_waits(now.wall.second());
             if !self.ready.is_empty() || self.pack_next_datagrams(now) || self.queue_storage_batch(now) {
                 continue;
             }

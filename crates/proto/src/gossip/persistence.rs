@@ -82,6 +82,7 @@ impl Gossip {
         match row {
             Write::Own(own) => {
                 self.store.clock.adopt(own.clock);
+                self.persistence.coverage.restore(now, row, &mut self.store.coverage);
                 self.staleness.was_down_long = self.staleness.is_old(now, Stamp::at(own.seen));
                 self.staleness.exchange.poll_soon(now.mono);
                 self.locking.previous_instance = Some(own.id);
@@ -109,10 +110,8 @@ impl Gossip {
             }
             Write::History(table) => self.staleness.restore(table, &self.roster),
             Write::Births(births) => self.store.ranking.restore(*births),
-            Write::Coverage(saved) => {
-                if self.locking.previous_instance.is_some_and(|id| id.0 == saved.process) {
-                    self.store.coverage.merge(now.wall.second(), &saved.rows);
-                }
+            Write::Coverage(_) | Write::CoveragePart { .. } => {
+                self.persistence.coverage.restore(now, row, &mut self.store.coverage)
             }
             Write::Entry { key_hash, entry } => {
                 self.staleness.handle_accepted(entry.version.stamp);
@@ -121,7 +120,11 @@ impl Gossip {
                     self.health.capacity.count_refused();
                 }
             }
-            Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_) => {}
+            Write::NoMember(_)
+            | Write::NoEntry { .. }
+            | Write::NoVote { .. }
+            | Write::NoSurvivor(_)
+            | Write::NoCoveragePart(_) => {}
         }
     }
 
@@ -177,8 +180,7 @@ impl Gossip {
             return Some(batch);
         }
         let (recorded, taken) = self.store.unsaved_counts();
-        self.persistence.hurry_coverage();
-        let has_unsaved = self.persistence.track_coverage(&mut self.store.coverage)
+        let has_unsaved = self.persistence.coverage.stop(now, &mut self.store.coverage)
             || recorded > taken
             || self.forming.cold_start().has_unsaved(&self.roster);
         (self.persistence.is_on() && has_unsaved).then(|| self.persist_own(now))
@@ -213,7 +215,7 @@ impl Gossip {
         let (recorded, taken) = self.store.unsaved_counts();
         let clusters = self.forming.ids_to_save(self.join.cluster_ids());
         self.persistence.record_changes(now.mono, recorded, taken, &self.roster, clusters);
-        self.persistence.track_coverage(&mut self.store.coverage);
+        self.persistence.coverage.track(now.mono, &mut self.store.coverage);
         let has_voters = self.persistence.is_on() && self.forming.cold_start().has_unsaved(&self.roster);
         self.persistence.await_votes(self.locking.locks.unsaved_votes().0 || has_voters);
         let due = self.persistence.deadline(taken) <= now.mono;

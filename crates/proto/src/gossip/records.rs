@@ -247,7 +247,7 @@ impl Gossip {
         self.detector.handle_member(now, old, &self.roster, &mut self.rng);
         self.forget(now, old);
         self.staleness.handle_forgotten(old);
-        self.store.coverage.record_gone(old);
+        self.record_writer_gone(now, old);
         self.rumors.drop_claim(old);
         self.health.heal.forget(old);
         self.relay.forget(old);

@@ -83,7 +83,12 @@ pub enum Write {
     Own(Own),
     /// For each peer, the second up to which this member has all of that peer's entries (`S7`).
     History(Vec<(MemberId, Second)>),
+    /// The head of the coverage. It has all rows if they are few, and after a graceful stop.
     Coverage(SavedCoverage),
+    /// Further rows of the coverage.
+    CoveragePart { number: u32, saved: SavedCoverage },
+    /// Removes the part with this number.
+    NoCoveragePart(u32),
     /// When this member's history began (`S14`).
     Births(Births),
     /// A peer's row.
@@ -91,27 +96,16 @@ pub enum Write {
     /// Removes the row of the member with this name.
     NoMember(Arc<str>),
     /// The newest version of a key, by the hash of the key ([`crate::shared::record::RecordHasher::key_hash`]).
-    Entry {
-        key_hash: u64,
-        entry: Arc<Entry>,
-    },
+    Entry { key_hash: u64, entry: Arc<Entry> },
     /// Removes the row of the key with this hash.
-    NoEntry {
-        key_hash: u64,
-    },
+    NoEntry { key_hash: u64 },
     /// The cluster's IDs. It has several if other clusters have merged into it.
     Clusters(Vec<u64>),
     /// The last lock vote of one process (`L22`). It counts only in the storage directory with the ID
     /// `directory`, so that a process with a copy of the directory cannot report it.
-    Vote {
-        directory: u64,
-        saved: Box<SavedVote>,
-    },
+    Vote { directory: u64, saved: Box<SavedVote> },
     /// Removes the vote of the process `id`.
-    NoVote {
-        directory: u64,
-        id: MemberId,
-    },
+    NoVote { directory: u64, id: MemberId },
     /// The voters that atomic updates wait for after a restart of all members.
     Voters(VoterList),
     /// The member IDs of the processes that have used this storage directory, oldest first.
@@ -128,6 +122,7 @@ pub enum RowKey {
     Own,
     History,
     Coverage,
+    CoveragePart(u32),
     Births,
     Clusters,
     Vote { directory: u64, id: MemberId },
@@ -144,6 +139,9 @@ impl Write {
             Write::Own(_) => RowKey::Own,
             Write::History(_) => RowKey::History,
             Write::Coverage(_) => RowKey::Coverage,
+            Write::CoveragePart { number, .. } | Write::NoCoveragePart(number) => {
+                RowKey::CoveragePart(*number)
+            }
             Write::Births(_) => RowKey::Births,
             Write::Member(SavedPeer { name, .. }) | Write::NoMember(name) => RowKey::Member(name.clone()),
             Write::Entry { key_hash, .. } | Write::NoEntry { key_hash } => RowKey::Entry(*key_hash),
@@ -159,7 +157,11 @@ impl Write {
     pub fn is_removal(&self) -> bool {
         matches!(
             self,
-            Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_)
+            Write::NoMember(_)
+                | Write::NoEntry { .. }
+                | Write::NoVote { .. }
+                | Write::NoSurvivor(_)
+                | Write::NoCoveragePart(_)
         )
     }
 

@@ -87,6 +87,8 @@ pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
         Write::Voters(voters) => export_voters(&voters),
         Write::FormerIds(ids) => ids.into_iter().map(|id| id_row(FORMER_ID, id)).collect(),
         Write::Coverage(_)
+        | Write::CoveragePart { .. }
+        | Write::NoCoveragePart(_)
         | Write::Births(_)
         | Write::Survivor(_)
         | Write::NoSurvivor(_)

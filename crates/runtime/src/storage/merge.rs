@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearsay_proto::coverage::Coverage;
+use hearsay_proto::coverage::{Coverage, CoverageLoader};
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::history::{Births, Ranking};
 use hearsay_proto::member::MemberId;
@@ -37,13 +37,14 @@ struct StoreSummary {
     votes: BTreeMap<RowKey, Write>,
     voters: VoterList,
     births: Option<Births>,
-    coverage: Option<SavedCoverage>,
+    coverage: CoverageLoader,
     former_ids: Vec<MemberId>,
     survivors: Vec<SavedVoter>,
 }
 
 impl StoreSummary {
     fn index_row(&mut self, row: &Write) {
+        self.coverage.read(row);
         match row {
             Write::Own(own) => {
                 self.raise_synced_second(own.id, own.seen.second());
@@ -59,10 +60,7 @@ impl StoreSummary {
             Write::Voters(voters) => self.voters.clone_from(voters),
             Write::FormerIds(ids) => self.former_ids.clone_from(ids),
             Write::Survivor(member) => self.survivors.push(member.clone()),
-            Write::Coverage(saved) => {
-                self.coverage =
-                    self.own.as_ref().filter(|own| own.id.0 == saved.process).map(|_| saved.clone());
-            }
+            Write::Coverage(_) | Write::CoveragePart { .. } | Write::NoCoveragePart(_) => {}
             Write::Births(births) => self.births = Some(*births),
             Write::NoMember(_) | Write::NoEntry { .. } | Write::NoVote { .. } | Write::NoSurvivor(_) => {}
         }
@@ -113,12 +111,12 @@ impl DiskStore {
         let last_seen = newer.seen;
         let coverage_of = |stores: &[&StoreSummary]| {
             let mut coverage = Coverage::new(tombstone_lifetime, last_seen.second());
-            let saved = stores.iter().flat_map(|store| &store.coverage);
-            saved.for_each(|saved| coverage.merge(last_seen.second(), &saved.rows));
+            let saved = stores.iter().filter_map(|store| store.coverage.rows()).flatten();
+            saved.for_each(|rows| coverage.merge(last_seen.second(), rows));
             coverage
         };
         let my_coverage = coverage_of(&[&mine]);
-        let synced = mine.synced_with(&theirs).filter(|_| mine.coverage.is_none());
+        let synced = mine.synced_with(&theirs).filter(|_| mine.coverage.rows().is_none());
         let is_outdated = |own: Option<&Own>, entry: &Entry| {
             own.is_some_and(|own| is_stale(own, &newer, tombstone_lifetime))
                 && synced.is_some_and(|synced| entry.version.stamp.second() <= synced)
@@ -173,11 +171,11 @@ impl DiskStore {
         [mine.births, theirs.births].into_iter().flatten().for_each(|births| ranking.restore(births));
         self.rank_rivals(rivals, ranking, last_seen, &their_own, &mut body)?;
         // The row of their coverage can follow their entries, so only now is it known which rule applies.
-        if theirs.coverage.is_some() {
+        if theirs.coverage.rows().is_some() {
             body.extend(rows::body(&outdated));
         }
         let their_coverage = coverage_of(&[&theirs]);
-        let is_deleted = |key_hash: u64, entry: &Entry| match theirs.coverage {
+        let is_deleted = |key_hash: u64, entry: &Entry| match theirs.coverage.rows() {
             Some(_) => their_coverage.proves_delete(last_seen, key_hash, entry),
             None => !their_defaults.contains_key(&key_hash) && is_outdated(mine.own.as_ref(), entry),
         };
@@ -200,9 +198,13 @@ impl DiskStore {
             self.deleted_values += deleted.len() as u64;
             self.save_discarded(&newer, deleted);
         }
-        if mine.coverage.is_some() || theirs.coverage.is_some() {
+        if mine.coverage.rows().is_some() || theirs.coverage.rows().is_some() {
             let rows = coverage_of(&[&mine, &theirs]).rows(last_seen.second());
             rows::put(&Write::Coverage(SavedCoverage { process: newer.id.0, rows }), &mut body);
+            mine.coverage
+                .parts
+                .iter()
+                .for_each(|number| rows::put(&Write::NoCoveragePart(*number), &mut body));
         }
         // Write the member rows last, atomically with the remaining entries. They decide which store counts
         // as stale, so they must not change before a retry of this merge.

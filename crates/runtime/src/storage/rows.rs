@@ -36,8 +36,10 @@ const FIRST_OPTIONAL: u8 = 128;
 // Directories of commit `696b889f` have a row with the tag 129.
 const BIRTHS: u8 = 130;
 const COVERAGE: u8 = 131;
-/// The optional tags that this release knows.
-const KNOWN_OPTIONAL: [u8; 2] = [COVERAGE, BIRTHS];
+const COVERAGE_PART: u8 = 132;
+const NO_COVERAGE_PART: u8 = 133;
+/// The optional tags whose rows this release keeps.
+const KNOWN_OPTIONAL: [u8; 3] = [COVERAGE, COVERAGE_PART, BIRTHS];
 
 /// A row in the body of a batch.
 pub(super) struct Row<'a> {
@@ -79,6 +81,10 @@ impl<'a> Row<'a> {
             (OWN, []) => value(self.value, Own::read).filter(|own| is_name(&own.name)).map(Write::Own),
             (HISTORY, []) => value(self.value, <Rest>::read).map(Write::History),
             (COVERAGE, []) => read_whole(self.value).ok().map(Write::Coverage),
+            (COVERAGE_PART, key) => Some(Write::CoveragePart {
+                number: read_whole(key).ok()?,
+                saved: read_whole(self.value).ok()?,
+            }),
             (BIRTHS, []) => read_whole(self.value).ok().map(Write::Births),
             (MEMBER, key) => {
                 let name: Arc<str> = std::str::from_utf8(key).ok().filter(|name| is_name(name))?.into();
@@ -197,12 +203,13 @@ impl Indexer {
         let previous_at = match row.tag {
             OWN => self.own.replace((at, row.parse()?)).map(|(at, _)| at),
             HISTORY => self.history.replace((at, row.parse()?)).map(|(at, _)| at),
-            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | COVERAGE | BIRTHS => {
+            MEMBER | CLUSTERS | VOTE | VOTERS | FORMER_IDS | SURVIVOR | COVERAGE | COVERAGE_PART | BIRTHS => {
                 self.others.insert((row.tag, row.key.into()), at)
             }
             NO_MEMBER => self.others.remove(&(MEMBER, row.key.into())),
             NO_VOTE => self.others.remove(&(VOTE, row.key.into())),
             NO_SURVIVOR => self.others.remove(&(SURVIVOR, row.key.into())),
+            NO_COVERAGE_PART => self.others.remove(&(COVERAGE_PART, row.key.into())),
             ENTRY => self.entries.insert(key_hash(row.key)?, at),
             NO_ENTRY => self.entries.remove(&key_hash(row.key)?),
             FIRST_OPTIONAL.. => None,
@@ -250,6 +257,12 @@ pub(super) fn put(write: &Write, out: &mut Vec<u8>) {
         Write::Own(own) => put_row(OWN, &[], own, Own::put, out),
         Write::History(table) => put_row(HISTORY, &[], table, <Rest>::put, out),
         Write::Coverage(saved) => put_row(COVERAGE, &[], saved, SavedCoverage::put, out),
+        Write::CoveragePart { number, saved } => {
+            put_row(COVERAGE_PART, &number.to_le_bytes(), saved, SavedCoverage::put, out)
+        }
+        Write::NoCoveragePart(number) => {
+            put_row(NO_COVERAGE_PART, &number.to_le_bytes(), &(), |(), _| {}, out)
+        }
         Write::Births(births) => put_row(BIRTHS, &[], births, Births::put, out),
         Write::Member(member) => put_row(MEMBER, member.name.as_bytes(), member, SavedPeer::put, out),
         Write::NoMember(name) => put_row(NO_MEMBER, name.as_bytes(), &(), |(), _| {}, out),
@@ -344,6 +357,11 @@ mod tests {
                 "8300002c00000009000000000000000100000002000000030000000100\
                  04000000000000000500000000000000060000000000",
             ),
+            (
+                Write::CoveragePart { number: 7, saved: SavedCoverage::default() },
+                "8404001800000007000000000000000000000000000000000000000000000000000000",
+            ),
+            (Write::NoCoveragePart(7), "8504000000000007000000"),
             (Write::Births(Births::NONE), "82000011000000ffffffffffffffffffffffffffffffff00"),
             (Write::NoMember("api-2".into()), "050500000000006170692d32"),
             (Write::NoEntry { key_hash: 9 }, "060800000000000900000000000000"),

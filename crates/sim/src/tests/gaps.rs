@@ -172,6 +172,73 @@ fn a_member_that_rejected_large_values_erases_nothing() {
     assert_eq!(lost(|s| exceed(s, |config| config.limits.value_bytes_max = 2_000), None), [0, 0]);
 }
 
+/// Member 0 writes keys and leaves at once. Then all restart on their sides.
+fn write_and_leave(s: &mut Sides, bytes: usize) {
+    (s.keys..s.keys + 20).for_each(|n| s.world.write(0, &format!("k{n}"), vec![1; bytes]));
+    s.keys += 20;
+    s.world.leave(0, 2 * SECOND);
+    s.world.run(20 * SECOND);
+    s.cut();
+    s.limit(|_| {});
+    s.restart(ALL);
+}
+
+#[test]
+fn a_handover_to_a_member_without_room_erases_nothing() {
+    fn hand_over(s: &mut Sides, limits: fn(&mut Config)) {
+        s.limit(limits);
+        s.restart(ALL);
+        write_and_leave(s, 3_000);
+    }
+    assert_eq!(lost(|s| hand_over(s, |config| config.limits.entries_max = 10), None), [0, 0]);
+    assert_eq!(lost(|s| hand_over(s, |config| config.limits.value_bytes_max = 2_000), None), [0, 0]);
+}
+
+#[test]
+fn a_handover_that_runs_out_of_time_erases_nothing() {
+    let gap = |s: &mut Sides| {
+        s.restart(ALL);
+        s.other.clone().for_each(|host| s.world.network.cut(0, host));
+        s.world.network.cut(1, 2);
+        write_and_leave(s, 1);
+    };
+    assert_eq!(lost(gap, None), [0, 0]);
+}
+
+/// Member 2 is reachable only for a moment after the leave.
+#[test]
+fn the_last_row_of_a_writer_erases_nothing_on_a_member_that_missed_its_writes() {
+    let lost = |without| {
+        let mut s = Sides::running(2, without);
+        s.world.network.cut(0, 2);
+        s.world.network.cut(1, 2);
+        s.world.write(0, "last", [1]);
+        s.world.run(2 * SECOND);
+        s.world.leave(0, 2 * SECOND);
+        s.world.run_until(3 * SECOND, SECOND / 100_000, |world| world.gossip(0).unwrap().has_left()).unwrap();
+        s.world.network.restore(1, 2);
+        s.world.run(SECOND / 200);
+        s.cut();
+        s.restart(0..1);
+        s.world.run(LIFETIME * 5 / 4);
+        assert!(s.world.get(2, "last").is_none(), "there is no gap");
+        s.meet();
+        s.read("last").is_none()
+    };
+    assert_eq!([None, Some(RepairRule::ProvenRows)].map(lost), [false, true]);
+}
+
+#[test]
+fn the_last_row_of_a_writer_that_was_only_cut_off_spares_its_later_writes() {
+    let gap = |s: &mut Sides| {
+        s.restart(ALL);
+        s.write(10, 1, None);
+        s.cut();
+        s.write(10, 1, None);
+    };
+    assert_eq!(lost(gap, None), [0, 0]);
+}
+
 #[test]
 fn a_member_that_restarts_with_lower_limits_erases_nothing() {
     let lost = |split, without| {
@@ -336,7 +403,7 @@ fn a_member_without_coverage_reports_the_values_that_it_cannot_verify() {
         s.world.network.heal();
         s.world.join(0, 2);
         s.world.run(30 * SECOND);
-        assert_eq!(s.world.command(2, |g, now| g.unverified_values(now)), Some(expected));
+        assert_eq!(s.world.command(2, |g, now| g.unverified_values(now).count), Some(expected));
     }
 }
 

@@ -3,6 +3,7 @@
 mod budget;
 mod bulk;
 mod busy;
+mod busy_deletes;
 mod comparisons;
 mod distance;
 mod ephemeral;

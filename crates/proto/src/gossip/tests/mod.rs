@@ -738,3 +738,27 @@ fn outbox_packs_messages_by_address_in_order_and_counts_unsendable_ones() {
     assert_eq!(g.traffic.dropped_overload, before.dropped_overload + 1);
     g.audit().unwrap();
 }
+
+#[test]
+fn a_last_row_counts_only_for_its_complete_receiver_and_for_no_value_that_expired_early() {
+    const DAY_MS: u64 = 86_400_000;
+    for flaw in ["none", "other process", "rejected entries", "early expiry"] {
+        World::joined(1).command(0, |g, now| {
+            let version = Version { stamp: Stamp::at(Wall(now.wall.0 - DAY_MS)), writer: MemberId(9) };
+            let entry = Entry {
+                key: value("k"),
+                value: value(""),
+                version,
+                tombstone: false,
+                ttl_ms: Some(2 * DAY_MS),
+            };
+            let member = if flaw == "other process" { MemberId(8) } else { g.roster.my_id() };
+            let expired = Wall(now.wall.0 + u64::from(flaw == "early expiry") * DAY_MS).second();
+            if flaw == "rejected entries" {
+                g.health.capacity.record_missing_entry(now);
+            }
+            g.handle_covered(now, member, expired, &[(version.writer, version.stamp)]);
+            assert_eq!(g.store.coverage.proves_delete(now.wall, 7, &entry), flaw == "none", "{flaw}");
+        });
+    }
+}

@@ -228,6 +228,12 @@ impl Handover {
         Some(self.active.as_ref()?.target.as_ref()?.id)
     }
 
+    /// The target, if it has confirmed all entries of this member and of the writers that are gone.
+    pub fn confirmed_target(&self) -> Option<MemberId> {
+        let active = self.active.as_ref().filter(|active| active.gone.is_empty())?;
+        active.target.as_ref().filter(|target| target.has_confirmed_all()).map(|target| target.id)
+    }
+
     /// Whether the handover target or a stale peer may still lack some of this member's entries.
     pub fn is_pending(&self) -> bool {
         self.active.as_ref().is_some_and(|active| active.check_at != Mono::FAR)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::shared::entry::Key;
 use crate::time::Mono;
 
 /// A session only sends the deleted values, and the peer repeats their deletes afterwards. For this long after a
@@ -11,12 +12,22 @@ const SETTLE_TIME: Duration = Duration::from_secs(5);
 const SAME_MERGE_TIME: Duration = Duration::from_secs(60);
 /// How long `health()` reports unverified values.
 const REPORT_TTL: Duration = Duration::from_secs(3_600);
+/// How many keys of unverified values are reported.
+const NAMED_KEYS_MAX: usize = 10;
+
+/// Accepted values that may have been deleted.
+#[derive(Clone, Default, Debug)]
+pub struct UnverifiedValues {
+    pub count: u64,
+    /// The keys of the first few.
+    pub keys: Vec<Key>,
+}
 
 #[derive(Default)]
 pub struct Merge {
     began: Option<Mono>,
     pub settles_at: Mono,
-    unverified: u64,
+    unverified: UnverifiedValues,
 }
 
 impl Merge {
@@ -34,12 +45,19 @@ impl Merge {
     }
 
     /// Counts an accepted value whose delete the coverage may have forgotten.
-    pub fn record_unverified(&mut self) {
-        self.unverified += 1;
+    pub fn record_unverified(&mut self, key: &Key) {
+        self.unverified.count += 1;
+        if self.unverified.keys.len() < NAMED_KEYS_MAX {
+            self.unverified.keys.push(key.clone());
+        }
     }
 
-    /// The number of unverified values, if this member has merged within the last hour.
-    pub fn unverified(&self, now: Mono) -> u64 {
-        if self.began.is_some_and(|began| now < began + REPORT_TTL) { self.unverified } else { 0 }
+    /// The unverified values, if this member has merged within the last hour.
+    pub fn unverified(&self, now: Mono) -> UnverifiedValues {
+        if self.began.is_some_and(|began| now < began + REPORT_TTL) {
+            self.unverified.clone()
+        } else {
+            UnverifiedValues::default()
+        }
     }
 }

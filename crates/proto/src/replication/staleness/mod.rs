@@ -8,6 +8,7 @@
 //! (`last_match`). Only new, departed and returned peers are tracked individually.
 
 mod exchange;
+mod last_rows;
 mod merge;
 mod summary;
 mod takeover;
@@ -25,7 +26,8 @@ use crate::tables::{make_room, remove_and_shrink};
 use crate::time::{Mono, Now, Second, Stamp, Wall};
 
 pub use self::exchange::CoverageExchange;
-pub use self::merge::Merge;
+pub use self::last_rows::LastRows;
+pub use self::merge::{Merge, UnverifiedValues};
 pub use self::summary::{HistorySummary, Reconciliation};
 
 /// Maximum number of entries in each of the maps `pending_requests`, `postponed` and `cleared`. A full
@@ -100,6 +102,7 @@ pub struct Staleness {
     histories_sent: BTreeMap<MemberId, Mono>,
     takeover: Takeover,
     pub exchange: CoverageExchange,
+    pub last_rows: LastRows,
     pub merge: Merge,
     /// Whether this member's directory was unused for so long that it may have missed deletes.
     pub was_down_long: bool,
@@ -131,6 +134,7 @@ impl Staleness {
             histories_sent: BTreeMap::new(),
             takeover: Takeover::new(start.plus(secs(config.tombstone_lifetime) / 4)),
             exchange: CoverageExchange::new(config.tombstone_lifetime, now.mono),
+            last_rows: LastRows::default(),
             merge: Merge::default(),
             was_down_long: false,
         }

@@ -204,6 +204,9 @@ options! {
         /// that the values would come back.
         #[doc(hidden)]
         pub stale_check: bool = true,
+        /// The size of the coverage's tables (`S7`). Simulations lower it to make them overflow.
+        #[doc(hidden)]
+        pub coverage_rows: usize = crate::shared::coverage::KEY_ROWS_KEPT,
         /// The rule that an experiment disables.
         #[doc(hidden)]
         pub without: Option<RepairRule> = None,
@@ -248,6 +251,10 @@ pub enum RepairRule {
     EarlyExpiry,
     /// `S7`: a write with an outdated timestamp is not covered by its writer's row.
     Backdating,
+    /// `S7`: members pass on the last row of a departed writer.
+    LastRows,
+    /// `S7`: such a row goes only to a peer that is known to have the entries.
+    ProvenRows,
 }
 
 impl AntiEntropy {

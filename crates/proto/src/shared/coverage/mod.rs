@@ -4,45 +4,61 @@
 //! the key was deleted. A wrong row would erase data on all members, so rows come only from evidence:
 //!
 //! - The store was compared with the writer itself, and lacked nothing.
+//! - The store has confirmed all entries that the writer handed over when it left.
 //! - The store has replaced the value.
 //! - The store has all entries of a peer that had the row.
 
+mod loader;
 mod table;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use self::table::Table;
+pub use self::loader::CoverageLoader;
+use self::table::{Table, rows_max};
+use self::waiting::{Waiting, WaitingValues};
 use crate::shared::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::shared::member::MemberId;
 use crate::shared::wire::{CoverageRow, CoverageRows, Message};
-use crate::time::{Second, Stamp, Wall, millis};
+use crate::shared::writer::Writer;
+use crate::time::{CLOCK_AHEAD_MAX, Second, Stamp, Wall, millis};
 
-type Writers = Table<4_096>;
-type Keys = Table<32_768>;
-
+/// The rows that the table of keys keeps. The table of writers keeps an eighth as many, and half as many can wait.
+pub(crate) const KEY_ROWS_KEPT: usize = 32_768;
 /// Maximum number of rows in both tables.
-pub(crate) const ROWS_MAX: usize = Writers::ROWS_MAX + Keys::ROWS_MAX;
-/// Maximum number of replaced values that wait for a comparison with their writer. The oldest is dropped.
-const UNCOMPARED_MAX: usize = 256;
+pub(crate) const ROWS_MAX: usize = rows_max(KEY_ROWS_KEPT / 8) + rows_max(KEY_ROWS_KEPT);
+/// The time in which the last row of a departed writer reaches all members.
+const LAST_ROW_SECS: u32 = 60;
+/// A member that stops saves up to this many waiting values of each departed writer. More could flush the table of
+/// keys in every deployment.
+const SAVED_WAITING_MAX: usize = 1_024;
 /// Rows in one COVERAGE, which then fits in a frame under any limits.
 const ROWS_PER_MESSAGE: usize = 2_048;
 
-/// The values that a store has had.
 #[derive(Default)]
+struct LiveWriter {
+    /// The newest stored timestamp. A comparison with the writer turns it into a row.
+    newest: Stamp,
+    compared: Option<Second>,
+}
+
+/// The values that a store has had.
 pub struct Coverage {
     tombstone_lifetime_ms: u64,
     me: Option<MemberId>,
-    /// The newest stored timestamp of each live writer. A comparison with the writer turns it into a row.
-    live_writers: BTreeMap<MemberId, Stamp>,
+    /// The newest of this process's values that was replaced.
+    own_replaced: Stamp,
+    live_writers: BTreeMap<MemberId, LiveWriter>,
     /// A version vector.
-    writers: Writers,
+    writers: Table,
     /// The replaced values that the version vector will never cover, such as the last writes of a process.
-    keys: Keys,
-    /// The last replaced values of live writers. They need rows only if their writer goes before a comparison.
-    uncompared: VecDeque<(MemberId, CoverageRow)>,
+    keys: Table,
+    waiting: Waiting,
+    /// When the waits were last checked for a timeout.
+    checked: Second,
     began: Second,
     /// The latest expiry that the store has processed. It is in the future after a fast clock was corrected.
     pub(crate) expired: Second,
@@ -83,12 +99,29 @@ pub(crate) fn messages(taken: Second, rows: &CoverageRows) -> Vec<Message> {
 impl Coverage {
     /// An empty coverage, which knows of no delete from before `began`.
     pub fn new(tombstone_lifetime: Duration, began: Second) -> Coverage {
-        Coverage { tombstone_lifetime_ms: millis(tombstone_lifetime), began, ..Coverage::default() }
+        Coverage::with_key_rows(tombstone_lifetime, began, KEY_ROWS_KEPT)
+    }
+
+    pub(crate) fn with_key_rows(tombstone_lifetime: Duration, began: Second, kept: usize) -> Coverage {
+        Coverage {
+            tombstone_lifetime_ms: millis(tombstone_lifetime),
+            me: None,
+            own_replaced: Stamp(0),
+            live_writers: BTreeMap::new(),
+            writers: Table::new(kept / 8),
+            keys: Table::new(kept),
+            waiting: Waiting::new(kept / 2),
+            checked: Second(0),
+            began,
+            expired: Second(0),
+            is_unsaved: false,
+        }
     }
 
     /// Forgets all rows, because the store lacks entries that it has had.
     pub(crate) fn clear(&mut self, now: Second) {
-        *self = Coverage::new(Duration::from_millis(self.tombstone_lifetime_ms), now);
+        *self =
+            Coverage::with_key_rows(Duration::from_millis(self.tombstone_lifetime_ms), now, self.keys.kept);
     }
 
     /// Whether a value with this TTL can outlive the tombstone that deletes it.
@@ -120,15 +153,20 @@ impl Coverage {
 
     /// Whether the store has a value of this live writer with the same or a later timestamp.
     pub(crate) fn has_reached(&self, version: Version) -> bool {
-        self.live_writers.get(&version.writer).is_some_and(|newest| version.stamp <= *newest)
+        self.live_writers.get(&version.writer).is_some_and(|of| version.stamp <= of.newest)
     }
 
     /// Whether a delete of this value may precede the coverage, have been evicted, or look like an early expiry.
     pub(crate) fn may_have_forgotten(&self, entry: &Entry) -> bool {
         let written = entry.version.stamp.second();
         written < self.began
-            || written <= self.evicted()
+            || self.may_have_evicted(entry)
             || entry.ttl_ms.is_some_and(|ttl| expiry(entry.version, ttl) <= self.expired)
+    }
+
+    /// Whether a full table may have lost the evidence that this value was deleted.
+    pub(crate) fn may_have_evicted(&self, entry: &Entry) -> bool {
+        self.evicted() > Second(0) && entry.version.stamp.second() <= self.evicted()
     }
 
     /// The stamp for a default of an unknown key. It exceeds that of the writer's deleted defaults.
@@ -145,7 +183,7 @@ impl Coverage {
     pub(crate) fn record_entry(&mut self, entry: &Entry) {
         let Version { stamp, writer } = entry.version;
         if !entry.tombstone && !stamp.is_default() && self.lasts(entry.ttl_ms) {
-            let newest = self.live_writers.entry(writer).or_default();
+            let newest = &mut self.live_writers.entry(writer).or_default().newest;
             *newest = stamp.max(*newest);
         }
     }
@@ -154,7 +192,7 @@ impl Coverage {
     pub(crate) fn record_own_entry(&mut self, me: MemberId, entry: &Entry) {
         if let Some(former) = self.me.replace(me).filter(|former| *former != me) {
             self.record_match(former, Second(u32::MAX));
-            self.record_gone(former);
+            self.live_writers.remove(&former);
         }
         if entry.version.writer == me {
             self.record_entry(entry);
@@ -164,19 +202,68 @@ impl Coverage {
     /// Records that the store has all entries that `peer` had in the second `settled`. That second itself does not
     /// count, because a starting member compares it before it is over.
     pub(crate) fn record_match(&mut self, peer: MemberId, settled: Second) {
-        if let Some(newest) = self.live_writers.get(&peer) {
-            self.writers.raise(writer_row(peer, *newest, settled));
+        if let Some(writer) = self.live_writers.get_mut(&peer) {
+            writer.compared = Some(settled);
+            let row = writer_row(peer, writer.newest, settled);
+            self.raise_writer(row);
         }
     }
 
-    pub(crate) fn record_gone(&mut self, writer: MemberId) {
-        if self.live_writers.remove(&writer).is_none() {
-            return;
+    /// Records that the store has had all values of `writer` up to `until`. Returns whether that is new.
+    pub(crate) fn record_covered(&mut self, now: Second, writer: MemberId, until: Stamp) -> bool {
+        let is_new = self.raise_writer(CoverageRow { id: writer.0, until, used: now });
+        self.is_unsaved |= is_new;
+        is_new
+    }
+
+    fn raise_writer(&mut self, row: CoverageRow) -> bool {
+        let covers_more = self.writers.raise(row);
+        self.is_unsaved |= covers_more && self.waiting.cover(MemberId(row.id), row.until);
+        covers_more
+    }
+
+    /// Records that a member has died or left. If the two have just compared their entries, returns how far its values
+    /// are covered, which most members of a large cluster do not know.
+    pub(crate) fn record_gone(&mut self, now: Second, writer: MemberId, has_left: bool) -> Option<Stamp> {
+        let compared = self.live_writers.remove(&writer)?.compared;
+        let was_partner = compared.is_some_and(|at| self.is_recent(now, at));
+        // After a crash, no member has a much later row than a heartbeat partner.
+        let is_final = was_partner && !has_left;
+        if is_final {
+            self.end_waits(now, |id, _| id == writer);
         }
-        for (_, row) in self.uncompared.iter().filter(|(of, _)| *of == writer) {
-            if !self.writers.covers(writer.0, row.until) {
-                self.keys.raise(*row);
-                self.is_unsaved = true;
+        self.waiting.set_state(writer, Some(now), is_final);
+        self.writers.until(writer.0).filter(|_| was_partner)
+    }
+
+    /// Half a tombstone's lifetime bounds the wait, because a row must exist before the tombstone expires.
+    fn wait_secs(&self) -> u32 {
+        (self.tombstone_lifetime_ms / 2_000).min(LAST_ROW_SECS.into()) as u32
+    }
+
+    fn is_recent(&self, now: Second, at: Second) -> bool {
+        now.0.abs_diff(at.0) < self.wait_secs()
+    }
+
+    /// Gives rows to the values whose writer's last row is overdue, or does not cover them.
+    pub(crate) fn end_overdue_waits(&mut self, now: Second) {
+        if std::mem::replace(&mut self.checked, now) != now {
+            let secs = self.wait_secs();
+            self.end_waits(now, |_, values| values.gone_at.is_some_and(|at| now.0.abs_diff(at.0) >= secs));
+        }
+    }
+
+    /// Gives rows to the values of departed writers, so that they are saved before this member stops.
+    pub(crate) fn end_waits_for_stop(&mut self, now: Second) {
+        self.end_waits(now, |_, values| values.gone_at.is_some() && values.rows.len() <= SAVED_WAITING_MAX);
+    }
+
+    fn end_waits(&mut self, now: Second, is_over: impl Fn(MemberId, &WaitingValues) -> bool) {
+        for WaitingValues { rows, dropped, .. } in self.waiting.take(is_over) {
+            self.is_unsaved |= !rows.is_empty() || dropped.is_some();
+            self.keys.evicted = self.keys.evicted.max(dropped.map_or(Second(0), Stamp::second));
+            for (id, until) in rows {
+                self.keys.raise(CoverageRow { id, until, used: now });
             }
         }
     }
@@ -184,17 +271,30 @@ impl Coverage {
     /// Records that a lasting value was overwritten or deleted.
     pub(crate) fn record_replaced(&mut self, now: Second, key_hash: u64, version: Version) {
         self.is_unsaved = true;
-        let row = CoverageRow { id: key_id(key_hash, version), until: version.stamp, used: now };
-        if self.covers_writer(version) {
-            self.writers.touch(version.writer.0, now);
-        } else if version.stamp.is_default() || !self.has_reached(version) {
-            self.keys.raise(row);
-        } else {
-            if self.uncompared.len() == UNCOMPARED_MAX {
-                self.uncompared.pop_front();
-            }
-            self.uncompared.push_back((version.writer, row));
+        let (Version { stamp, writer }, id) = (version, key_id(key_hash, version));
+        if self.me == Some(writer) {
+            self.own_replaced = self.own_replaced.max(stamp);
         }
+        if self.covers_writer(version) {
+            self.writers.touch(writer.0, now);
+        } else if !self.try_wait(now, id, version) {
+            self.keys.raise(CoverageRow { id, until: stamp, used: now });
+        }
+    }
+
+    /// Lets a replaced value wait for its writer's row. Returns false if no such row is expected.
+    fn try_wait(&mut self, now: Second, id: u64, version: Version) -> bool {
+        let Version { stamp, writer } = version;
+        if stamp.is_default() || !Writer::of(version).is_member() {
+            return false;
+        }
+        if self.has_reached(version) {
+            self.waiting.set_state(writer, None, false);
+        } else if !self.waiting.has(writer) && self.is_recent(now, stamp.second()) {
+            // In a deployment, the writer has left just before this member started.
+            self.waiting.set_state(writer, Some(stamp.second()), false);
+        }
+        self.waiting.add(writer, id, stamp)
     }
 
     /// Records that a value has expired. If the clock is ahead, the store will lack it although it was not deleted.
@@ -207,25 +307,48 @@ impl Coverage {
     /// Adds the rows of another store. Call it only if this store has all entries that the other had at that time.
     pub fn merge(&mut self, now: Second, theirs: &CoverageRows) {
         let dated = |row: &CoverageRow| CoverageRow { used: row.used.min(now), ..*row };
-        theirs.writers.iter().for_each(|row| self.writers.raise(dated(row)));
-        theirs.keys.iter().for_each(|row| self.keys.raise(dated(row)));
+        for row in &theirs.writers {
+            self.raise_writer(dated(row));
+        }
+        for row in &theirs.keys {
+            self.keys.raise(dated(row));
+        }
         self.began = self.began.min(theirs.began);
         self.keys.evicted = self.keys.evicted.max(theirs.evicted.min(now));
         self.expired = self.expired.max(theirs.expired);
         self.is_unsaved = true;
     }
 
+    /// This process and the timestamp of its newest lasting value, if it has written any.
+    pub(crate) fn own_writes(&self) -> Option<(MemberId, Stamp)> {
+        self.me.and_then(|me| Some((me, self.live_writers.get(&me)?.newest)))
+    }
+
     /// All rows, including one for this member's own writes before the second `now`.
     pub fn rows(&self, now: Second) -> CoverageRows {
-        let own = self.me.and_then(|me| Some(writer_row(me, *self.live_writers.get(&me)?, now)));
-        let own = own.map(|row| CoverageRow { used: now, ..row });
+        let own =
+            self.own_writes().map(|(me, newest)| CoverageRow { used: now, ..writer_row(me, newest, now) });
         let others = self.writers.rows().filter(|row| own.is_none_or(|own| own.id != row.id));
-        CoverageRows {
-            began: self.began,
-            evicted: self.evicted(),
-            expired: self.expired,
-            writers: others.chain(own).collect(),
-            keys: self.keys.rows().collect(),
+        self.with_limits(others.chain(own).collect(), self.keys.rows().collect())
+    }
+
+    pub(crate) fn row_count(&self) -> usize {
+        self.writers.len() + self.keys.len()
+    }
+
+    /// The rows that have changed since the last call. The first call only starts to track them.
+    pub(crate) fn take_changes(&mut self, now: Second) -> CoverageRows {
+        if let Some((me, newest)) = self.own_writes() {
+            self.writers.raise(writer_row(me, newest, now));
+            // That row omits the current second, so a value that was replaced at once needs a later one.
+            let soon = now..=now.plus(CLOCK_AHEAD_MAX.as_secs() as u32);
+            self.is_unsaved |= soon.contains(&self.own_replaced.second());
         }
+        let (writers, keys) = (self.writers.take_changes(), self.keys.take_changes());
+        self.with_limits(writers, keys)
+    }
+
+    fn with_limits(&self, writers: Vec<CoverageRow>, keys: Vec<CoverageRow>) -> CoverageRows {
+        CoverageRows { began: self.began, evicted: self.evicted(), expired: self.expired, writers, keys }
     }
 }

@@ -44,7 +44,7 @@ fn overwrites_take_rows_only_if_their_writer_goes_before_a_comparison() {
     }
     assert_eq!(messages(Second(0), &coverage.rows(Second(1_000))), []);
     coverage.record_match(MemberId(1), Second(997));
-    coverage.record_gone(MemberId(1));
+    coverage.record_gone(Second(1_000), MemberId(1), false);
     assert_eq!(coverage.rows(Second(1_000)).keys.len(), 3);
     assert!(coverage.proves_delete(LATE, 999, &value(1, 999)));
 }
@@ -55,7 +55,8 @@ fn a_full_coverage_keeps_the_rows_of_recent_deletes_and_admits_what_it_forgot() 
     for n in 1..=5_000 {
         coverage.record_entry(&value(n, n));
         coverage.record_match(MemberId(n), Second(n as u32 + 1));
-        coverage.record_gone(MemberId(n));
+        coverage.record_gone(Second(n as u32), MemberId(n), false);
+        coverage.end_overdue_waits(Second(n as u32));
         if n == 4_000 {
             coverage.record_replaced(Second(4_000), 7, value(1, 1).version);
         }
@@ -69,4 +70,23 @@ fn a_full_coverage_keeps_the_rows_of_recent_deletes_and_admits_what_it_forgot() 
     let mut smallest = Config::lan();
     smallest.limits.value_bytes_max = 0;
     assert!(messages(Second(0), &rows).iter().all(|of| message_bytes(of) < smallest.frame_bytes_max()));
+}
+
+#[test]
+fn the_values_of_a_writer_that_has_left_wait_for_its_last_row() {
+    for (covered, rows, is_forgotten) in [(100, 0, false), (97, 3, false), (1, 25, true)] {
+        let mut coverage = Coverage::with_key_rows(DAY, Second(0), 58);
+        for n in 1..=100 {
+            coverage.record_entry(&value(1, n));
+            coverage.record_replaced(Second(100), n, value(1, n).version);
+        }
+        coverage.record_gone(Second(100), MemberId(1), true);
+        coverage.end_overdue_waits(Second(159));
+        coverage.record_covered(Second(159), MemberId(1), value(1, covered).version.stamp);
+        coverage.end_overdue_waits(Second(160));
+        assert_eq!((coverage.keys.len(), coverage.may_have_evicted(&value(1, 2))), (rows, is_forgotten));
+        assert!((1..=100).all(
+            |n| coverage.proves_delete(LATE, n, &value(1, n)) || coverage.may_have_evicted(&value(1, n))
+        ));
+    }
 }

@@ -5,6 +5,9 @@ use hearsay_base::layout;
 
 use crate::time::{Second, Stamp};
 
+/// Maximum number of rows in one COVERED.
+pub const COVERED_ROWS_MAX: usize = 32;
+
 /// States that a store has had the values of `id` up to a timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CoverageRow {

@@ -9,7 +9,7 @@ use hearsay_locks::LockMessage;
 
 use super::PageRecords;
 use super::batch::BATCH_BYTES_MAX;
-use super::coverage::CoverageRows;
+use super::coverage::{COVERED_ROWS_MAX, CoverageRows};
 use super::event_loop::LoopStatus;
 use super::forms::{Padded, Zeros, name_is_valid};
 use super::gap::GapReport;
@@ -682,6 +682,13 @@ messages! {
         },
         /// Requests the offered entries for the sender's gap with this number; 0 if it needs none.
         97 "catch_up_want" CatchUpWant { gap: u32 },
+        /// The sender has verified that `member` has had the values of these writers up to these stamps (`S7`).
+        98 "covered" Covered {
+            member: MemberId,
+            /// The latest expiry that the sender has processed.
+            expired: Second,
+            writers: Vec<(MemberId, Stamp)> as Rest<COVERED_ROWS_MAX>,
+        },
     }
 }
 

@@ -25,7 +25,7 @@ pub use hearsay_base::codec::{
 
 pub use batch::{BATCH_BYTES_MAX, append_to_batch, decode_batch};
 pub use count::{count_kinds, kind_name};
-pub use coverage::{CoverageRow, CoverageRows};
+pub use coverage::{COVERED_ROWS_MAX, CoverageRow, CoverageRows};
 pub use datagram::*;
 pub use event_loop::LoopStatus;
 pub use forms::name_is_valid;

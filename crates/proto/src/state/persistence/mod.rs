@@ -4,19 +4,21 @@
 //! A change waits up to [`BATCH_DELAY`] for others to share its batch, or not at all if a caller is waiting
 //! for it to be saved. If the disk cannot keep up, each key is queued once and saved with its newest value.
 
+mod coverage;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::coverage::CoverageSaver;
 use crate::shared::config::Config;
 use crate::shared::coverage::Coverage;
 use crate::shared::history::Births;
 use crate::shared::member::{Liveness, MemberId};
 use crate::shared::roster::Roster;
-use crate::shared::saved_rows::{Batch, Own, SavedCoverage, SavedPeer, Write};
-use crate::shared::wire::CoverageRows;
-use crate::time::{Mono, Now, Second, Stamp};
+use crate::shared::saved_rows::{Batch, Own, SavedPeer, Write};
+use crate::time::{Mono, Now, Stamp};
 
 /// How long changes accumulate before a batch is written, unless a caller is waiting for them.
 pub const BATCH_DELAY: Duration = Duration::from_millis(100);
@@ -30,8 +32,6 @@ const SAVE_MEMBERS_DELAY: Duration = Duration::from_secs(2);
 /// long the member was absent (`S7`). The interval is shorter if tombstones are kept for less than a few
 /// hours.
 const SAVE_SYNC_TIMES_INTERVAL: Duration = Duration::from_secs(600);
-/// The pause after saving the coverage, for each of its rows. This limits it to 20 kB a second.
-const COVERAGE_DELAY_PER_ROW: Duration = Duration::from_millis(1);
 
 /// Stands for this member's own IP address in a peer's row, because the host may return at another one.
 const OWN_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
@@ -82,13 +82,7 @@ pub struct Persistence {
     clusters: Vec<u64>,
     /// The births that are on disk or being written.
     births: Option<Births>,
-    /// The process that the coverage on disk names. `None` if the next batch must replace that coverage.
-    coverage_process: Option<MemberId>,
-    /// The saved coverage allows for expiries up to this time. A later one must not reach the disk without it.
-    coverage_expired: Second,
-    is_coverage_due: bool,
-    /// The earliest time to save the coverage again.
-    coverage_at: Mono,
+    pub coverage: CoverageSaver,
     started: Mono,
     forget_after: Duration,
     members_max: usize,
@@ -155,19 +149,7 @@ impl Persistence {
         }
     }
 
-    /// Schedules the coverage for saving if it has changed. Returns whether it is unsaved.
-    pub fn track_coverage(&mut self, coverage: &mut Coverage) -> bool {
-        self.is_coverage_due |= std::mem::take(&mut coverage.is_unsaved);
-        self.is_coverage_due
-    }
-
-    /// Lets the next batch save the coverage without a pause.
-    pub fn hurry_coverage(&mut self) {
-        self.coverage_at = Mono(0);
-    }
-
-    /// Appends the row of the coverage, if it is due. It must never cover an entry that is not on disk, so it waits
-    /// for a batch that `has_all_entries`. The first batch has all that the restored coverage needs.
+    /// Appends the rows of the coverage that are due.
     pub fn save_coverage(
         &mut self,
         now: Now,
@@ -176,21 +158,10 @@ impl Persistence {
         has_all_entries: bool,
         writes: &mut Vec<Write>,
     ) {
-        let is_due = self.track_coverage(coverage) && self.coverage_at <= now.mono;
-        let is_invalid = self.coverage_process.replace(process) != Some(process)
-            || coverage.expired > self.coverage_expired;
-        let is_safe = has_all_entries || self.seq == 0;
-        if is_invalid || is_due && is_safe {
-            let step = (self.history_every.as_secs() as u32).max(1);
-            self.coverage_expired = Second(coverage.expired.0.div_ceil(step).saturating_mul(step));
-            let empty = || CoverageRows { began: now.wall.second(), ..CoverageRows::default() };
-            let rows = if is_safe { coverage.rows(now.wall.second()) } else { empty() };
-            let rows = CoverageRows { expired: self.coverage_expired, ..rows };
-            self.is_coverage_due = !is_safe;
-            self.coverage_at =
-                now.mono + COVERAGE_DELAY_PER_ROW * (rows.writers.len() + rows.keys.len()) as u32;
-            writes.push(Write::Coverage(SavedCoverage { process: process.0, rows }));
-        }
+        // The disk already has all entries that the restored coverage needs.
+        let has_all_entries = has_all_entries || self.seq == 0;
+        let expiry_step = (self.history_every.as_secs() as u32).max(1);
+        self.coverage.save(now, process, coverage, has_all_entries, expiry_step, writes);
     }
 
     /// Records that a caller is waiting for the first `changes_made` entry changes to reach the disk.
@@ -239,8 +210,7 @@ impl Persistence {
         }
         let entries = self.waiting_since.map_or(Mono::FAR, |since| since + BATCH_DELAY);
         let members = self.members_since.map_or(Mono::FAR, |since| since + SAVE_MEMBERS_DELAY);
-        let is_pending = self.is_coverage_due && self.waiting_since.is_none();
-        let coverage = if is_pending { self.coverage_at + BATCH_DELAY } else { Mono::FAR };
+        let coverage = if self.waiting_since.is_none() { self.coverage.deadline() } else { Mono::FAR };
         entries.min(members).min(coverage).min(self.history_at + self.history_every)
     }
 
@@ -268,7 +238,7 @@ impl Persistence {
             self.members_since = None;
             self.history_at = now.mono;
             writes.push(history());
-            self.is_coverage_due = true;
+            self.coverage.refresh(now.mono);
             self.add_changed_members(now.mono, roster, &mut writes);
         }
         writes

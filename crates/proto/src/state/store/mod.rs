@@ -163,7 +163,11 @@ impl Store {
             datagram_entry_bytes_max: config.max_payload().saturating_sub(RECORD_OVERHEAD_BYTES),
             clock: HybridClock::default(),
             ranking: Ranking::new(config.tombstone_lifetime, config.anti_entropy.lacks(RepairRule::Ranking)),
-            coverage: Coverage::new(config.tombstone_lifetime, Second(0)),
+            coverage: Coverage::with_key_rows(
+                config.tombstone_lifetime,
+                Second(0),
+                config.anti_entropy.coverage_rows,
+            ),
             without: config.anti_entropy.without.filter(|rule| config.anti_entropy.lacks(*rule)),
             pages: Pages::default(),
             keys: Keys::default(),

@@ -341,16 +341,18 @@ fn leave(
 fn merging_stores_removes_and_saves_only_the_values_that_one_has_had() {
     let old = 100 * 24 * HOUR;
     let (deleted, missed) = (entry(1, old - 2 * HOUR, 1, 10), entry(2, old - HOUR, 1, 10));
-    for left in [1, 2] {
+    for (left, is_in_part) in [(1, false), (2, false), (1, true), (2, true)] {
         let directories = MemoryDirectories::default();
         leave(&directories, left, 1, old, &[], &[Arc::clone(&deleted), Arc::clone(&missed)]);
         leave(&directories, 3 - left, 2, 2 * old, &[(1, old)], &[]);
         let writers = vec![CoverageRow { id: 1, until: deleted.version.stamp, used: Second(0) }];
         let saved = SavedCoverage { process: 2, rows: CoverageRows { writers, ..Default::default() } };
+        let empty = SavedCoverage { process: 2, ..Default::default() };
+        let (head, saved) = if is_in_part { (empty, saved) } else { (saved, empty) };
         let disk = Box::new(directories.disk(3 - left));
         DiskStore::open(PathBuf::from("disk"), "test", disk)
             .unwrap()
-            .write(&[Write::Coverage(saved)])
+            .write(&[Write::CoveragePart { number: 0, saved }, Write::Coverage(head)])
             .unwrap();
         let mut store = open_in(&directories, "test", false, DAY).unwrap();
         assert_eq!(state_of(&mut store).into_keys().collect::<Vec<_>>(), [2], "stale directory {left}");

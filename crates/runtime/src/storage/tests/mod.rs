@@ -1,5 +1,6 @@
 //! Tests of the store: round trips, rejected files and disk failures.
 
+mod coverage;
 mod crashes;
 mod formats;
 mod full_disk;

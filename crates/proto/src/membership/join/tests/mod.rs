@@ -411,7 +411,7 @@ fn member_becomes_ready_after_its_clock_is_set_back() {
     let ahead = Now { wall: Wall(w.now.wall.0 + 3_600_000), ..w.now };
     let right = w.now.wall.second();
     w.peers[1].join.set_restored_entries(true);
-    w.peers[1].join.readiness = Readiness::new(ahead, Config::lan().limits.bytes_per_second_max);
+    w.peers[1].join.readiness = Readiness::new(ahead, Config::lan().datagram_rate());
     w.start(1, vec![seed(address(0))]);
     w.run_for(2 * S);
     let (now, p) = (w.now, &mut w.peers[1]);

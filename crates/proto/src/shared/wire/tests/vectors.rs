@@ -257,6 +257,7 @@ fn messages() -> Vec<Message> {
         })),
         Message::CatchUpOffer { finished: 3, report: Box::default() },
         Message::CatchUpWant { gap: 3 },
+        Message::Covered { member: MemberId(1), expired: Second(2), writers: vec![(MemberId(3), Stamp(4))] },
         Message::RoundTrip { millis: 400 },
         Message::EventLoop(LoopStatus { wants_ack: true, phase: 3, seen: 2, blocked_ms: 900, features: 5 }),
         Message::PartialList {

@@ -1,7 +1,12 @@
 //! Randomized test of merges after long absences (`S7`). The result is compared with a store that keeps its
-//! tombstones forever. The only difference allowed is a write that survives a delete which never saw it.
+//! tombstones forever. A write may survive a delete that never saw it. With small tables, a deleted value may also
+//! return, if a member reports that when it accepts the value.
 
+mod load;
+
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::time::Duration;
 
 use hearsay_proto::config::RepairRule;
@@ -9,13 +14,14 @@ use hearsay_proto::output::ChangeKind;
 use hearsay_proto::rng::Rng;
 use hearsay_proto::{Config, Event};
 
+use self::load::Load;
 use super::Figures;
 use crate::world::World;
 
 /// The tombstone lifetime.
 const LIFETIME: Duration = Duration::from_secs(160);
 const SECOND: Duration = Duration::from_secs(1);
-/// The time without writes around each change of the network.
+/// The time around each change of the network in which only jobs are written.
 const QUIET: Duration = Duration::from_secs(20);
 const WRITES_PER_PHASE: u32 = 30;
 
@@ -55,6 +61,14 @@ enum Work {
     WritesAndDeletes,
 }
 
+/// What watchers have seen.
+#[derive(Default)]
+struct Changes {
+    vanished: BTreeSet<String>,
+    /// The values that each host has accepted in the current step.
+    accepted: BTreeMap<usize, Vec<u32>>,
+}
+
 /// Each write has a value of its own, so a value identifies its write.
 struct Ledger {
     world: World,
@@ -66,6 +80,10 @@ struct Ledger {
     replaced: BTreeSet<u32>,
     deleted_keys: BTreeSet<String>,
     writes: u32,
+    load: Load,
+    changes: Rc<RefCell<Changes>>,
+    /// The values at whose arrival a member has reported `deletes-unverified`.
+    reported: BTreeSet<u32>,
     trace: bool,
 }
 
@@ -80,14 +98,45 @@ impl Ledger {
         }
     }
 
+    /// Lets time pass, and records which values the members report.
+    fn run(&mut self, time: Duration) {
+        let until = self.world.now + time;
+        while self.world.now < until {
+            let count = |world: &World, host| {
+                world.gossip(host).map(|of| of.unverified_values(world.clock(host)).count)
+            };
+            let before: Vec<_> = (0..=self.hosts.len()).map(|host| count(&self.world, host)).collect();
+            self.world.run(until.since(self.world.now).min(SECOND / 10));
+            for (host, values) in std::mem::take(&mut self.changes.borrow_mut().accepted) {
+                if count(&self.world, host) > before[host] {
+                    self.reported.extend(values);
+                }
+            }
+        }
+    }
+
+    /// Returns whether `is_done` became true within `seconds`.
+    fn run_until(&mut self, seconds: u32, is_done: impl Fn(&World) -> bool) -> bool {
+        (0..seconds * 10).any(|_| {
+            self.run(SECOND / 10);
+            is_done(&self.world)
+        })
+    }
+
     fn work(&mut self, host: usize, work: Work) {
-        self.writes += 1;
         let (kind, any) = (self.rng.below(10), self.rng.below(self.ideal.len().max(1)));
         let deletes = work == Work::WritesAndDeletes && kind < 4;
         let known = self.ideal.keys().nth(any).filter(|_| deletes || kind == 9);
         let key = known.cloned().unwrap_or_else(|| format!("k{}", self.writes));
+        if !matches!(work, Work::Down | Work::Idle) {
+            self.change(host, key, deletes);
+        }
+    }
+
+    fn change(&mut self, host: usize, key: String, deletes: bool) {
+        self.writes += 1;
         let held = self.read(host, &key);
-        if matches!(work, Work::Down | Work::Idle) || deletes && held.is_none() {
+        if deletes && held.is_none() {
             return;
         }
         if deletes {
@@ -105,7 +154,7 @@ impl Ledger {
     /// Partitions the hosts into `sides`, and lets each side do its `work` for up to about a tombstone lifetime.
     fn run_phase(&mut self, sides: &[usize], work: [Work; 3]) {
         self.log(|| format!("the sides {sides:?} do {work:?}"));
-        self.world.network.partition(|host| sides[host] as u32);
+        self.world.network.partition(|host| sides.get(host).map_or(0, |side| *side as u32));
         for (host, side) in sides.iter().enumerate() {
             match (work[*side] == Work::Down, self.world.is_up(host)) {
                 (true, true) => self.world.crash(host),
@@ -113,14 +162,17 @@ impl Ledger {
                 _ => {}
             }
         }
-        self.world.run(QUIET);
+        let workers: Vec<usize> =
+            (0..sides.len()).filter(|host| work[sides[*host]] == Work::WritesAndDeletes).collect();
+        self.finish_jobs(&workers);
         let length = LIFETIME / 8 + self.rng.up_to(LIFETIME);
         for _ in 0..WRITES_PER_PHASE {
             let host = self.rng.below(sides.len());
             self.work(host, work[sides[host]]);
-            self.world.run(length / WRITES_PER_PHASE);
+            self.maybe_import(host, sides);
+            self.run(length / WRITES_PER_PHASE);
         }
-        self.world.run(QUIET);
+        self.queue_jobs(&workers);
     }
 
     fn restart_any(&mut self) {
@@ -128,9 +180,9 @@ impl Ledger {
         if self.world.is_up(host) {
             self.log(|| format!("host {host} restarts"));
             self.world.crash(host);
-            self.world.run(3 * SECOND);
+            self.run(3 * SECOND);
             self.world.start(host, &self.hosts);
-            self.world.run(10 * SECOND);
+            self.run(10 * SECOND);
         }
     }
 
@@ -158,7 +210,8 @@ impl Ledger {
             if situation == Situation::BriefContacts && self.world.is_up(0) {
                 self.world.network.heal();
                 self.world.join(0, hosts - 1);
-                self.world.run(self.rng.up_to(4 * SECOND));
+                let time = self.rng.up_to(4 * SECOND);
+                self.run(time);
             }
         }
     }
@@ -172,8 +225,13 @@ impl Ledger {
             let is_undone = ideal.is_none() && found.is_some_and(|value| self.replaced.contains(&value));
             figures.count(if ideal.is_some() { "values" } else { "deletes" }, 1);
             figures.count("lost writes", usize::from(is_lost));
-            figures.count("undone deletes", usize::from(is_undone));
-            if is_lost || is_undone {
+            let is_excused = is_undone
+                && self.load.has_small_tables()
+                && found.is_some_and(|value| self.reported.contains(&value));
+            figures.count("undone deletes", usize::from(is_undone && !is_excused));
+            if is_excused {
+                figures.count("reported returns after an overflow", 1);
+            } else if is_lost || is_undone {
                 failures.push(format!("{key} is {found:?}, not {ideal:?}"));
             } else if found != *ideal {
                 figures.count("unseen writes that survive a delete", 1);
@@ -191,15 +249,22 @@ pub fn run(
     trace: bool,
 ) -> (Figures, Option<String>) {
     let mut rng = Rng::from_number(seed ^ 0x1e_d9e7);
-    let hosts: Vec<usize> = (0..3 + rng.below(3)).collect();
+    let load = Load::draw(&mut rng, situation);
+    let hosts: Vec<usize> = (0..load.members).collect();
     let mut config = Config::lan();
     (config.tombstone_lifetime, config.forget_dead_after) = (LIFETIME, LIFETIME);
     config.anti_entropy.without = without;
-    let mut world = World::new(seed, hosts.len(), config.clone());
+    load.configure(&mut config);
+    // The last host runs the importers.
+    let mut world = World::new(seed, hosts.len() + 1, config.clone());
     world.add_disks(Duration::from_millis(10));
-    let vanished = world.collect_events(BTreeSet::new(), |keys, _, _, event| match event {
-        Event::StateChanged(change) if change.kind != ChangeKind::Set => {
-            keys.insert(String::from_utf8_lossy(&change.entry.key).into_owned());
+    let changes = world.collect_events(Changes::default(), |changes, _, host, event| match event {
+        Event::StateChanged(change) if change.kind == ChangeKind::Set => {
+            let value = (*change.entry.value).try_into().map(u32::from_le_bytes);
+            changes.accepted.entry(host).or_default().extend(value);
+        }
+        Event::StateChanged(change) => {
+            changes.vanished.insert(String::from_utf8_lossy(&change.entry.key).into_owned());
         }
         _ => {}
     });
@@ -212,18 +277,30 @@ pub fn run(
     let joins_late = is_partial && rng.chance(0.5);
     hosts.iter().skip(usize::from(joins_late)).for_each(|host| world.start(*host, &hosts));
     world.run(15 * SECOND);
-    let (ideal, replaced, deleted_keys) = Default::default();
-    let mut ledger =
-        Ledger { world, rng, hosts: hosts.clone(), ideal, replaced, deleted_keys, writes: 0, trace };
+    let (ideal, replaced, deleted_keys, reported) = Default::default();
+    let mut ledger = Ledger {
+        world,
+        rng,
+        hosts: hosts.clone(),
+        ideal,
+        replaced,
+        deleted_keys,
+        writes: 0,
+        load,
+        changes,
+        reported,
+        trace,
+    };
     for _ in 0..WRITES_PER_PHASE {
         let host = ledger.rng.below(hosts.len());
         ledger.work(host, Work::Writes);
-        ledger.world.run(SECOND);
+        ledger.run(SECOND);
     }
     if joins_late {
         ledger.world.start(0, &hosts);
     }
-    ledger.world.run(QUIET);
+    ledger.maybe_import_to_all();
+    ledger.queue_jobs(&hosts);
     ledger.run_apart(situation);
 
     ledger.log(|| "all members meet".to_owned());
@@ -238,12 +315,16 @@ pub fn run(
             world.start(host, &hosts);
         }
     }
-    world.expect(180 * SECOND, SECOND, "equal replicas after the merge", World::is_whole);
-    world.run(10 * SECOND);
-    let (figures, mut failures) = ledger.judge();
-    failures.extend(vanished.take().difference(&ledger.deleted_keys).map(|key| format!("{key} vanished")));
+    let has_converged = ledger.run_until(180, World::is_whole);
+    ledger.run(10 * SECOND);
+    let (mut figures, mut failures) = ledger.judge();
+    load.count(&mut figures);
+    failures.extend((!has_converged).then(|| "the replicas differ after the merge".to_owned()));
+    failures.extend(
+        ledger.changes.take().vanished.difference(&ledger.deleted_keys).map(|key| format!("{key} vanished")),
+    );
     failures.extend(ledger.world.checker.failures);
-    (figures, (!failures.is_empty()).then(|| format!("{situation:?}: {}", failures.join("; "))))
+    (figures, (!failures.is_empty()).then(|| format!("{situation:?}, {load:?}: {}", failures.join("; "))))
 }
 
 #[cfg(test)]
