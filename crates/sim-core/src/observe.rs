@@ -50,8 +50,9 @@ impl Meter {
     /// Bytes and datagrams that each member has sent since for each of `count` things.
     pub fn per(&self, world: &World, count: usize) -> (f64, f64) {
         let (members, seconds) = (world.up().count() as f64, world.now.since(self.since).as_secs_f64());
-        let beyond =
-            |sent: u64, idle: f64| (sent as f64 - idle * seconds * members) / (members * count.max(1) as f64);
+        let beyond = |sent: u64, idle: f64| {
+            (sent as f64 - idle * seconds * members).max(0.0) / (members * count.max(1) as f64)
+        };
         let (bytes, datagrams) = (world.bytes_sent() - self.from.0, world.datagrams_sent() - self.from.1);
         (beyond(bytes, self.idle.0), beyond(datagrams, self.idle.1))
     }

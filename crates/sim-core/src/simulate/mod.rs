@@ -27,6 +27,12 @@ const AT_MOST: Duration = Duration::from_secs(60);
 /// The duration of something that did not finish in time. It sorts last, and is `null` in JSON.
 const NEVER: f64 = f64::INFINITY;
 
+/// Distant members first measure their round trips to 32 peers every 5 s, which is not idle traffic.
+fn rest(request: &Request) -> Duration {
+    let is_distant = request.delay >= Duration::from_millis(15);
+    REST + Duration::from_secs(if is_distant { 25 + 5 * request.members.div_ceil(32) as u64 } else { 0 })
+}
+
 /// Lets something happen to the members, and measures it.
 pub type Scenario = fn(&mut Bench) -> Figures;
 
@@ -151,7 +157,7 @@ impl Bench {
         let equal_roots_ms =
             world.expect(AT_MOST, every, "equal roots", World::roots_equal).map(|_| ms(world));
         let (seed_bytes, all) = (world.hosts[0].sent_bytes(), world.bytes_sent());
-        world.run(REST);
+        world.run(rest(&self.request));
         let idle = load(world.load(IDLE));
         let bytes_per_member = all as f64 / self.request.members as f64;
         vec![
@@ -171,7 +177,7 @@ pub fn run(request: &Request, stop: Arc<AtomicBool>) -> Option<String> {
     let mut bench = Bench::new(request, stop);
     if kind != JOIN {
         bench.world.start_whole(members);
-        bench.world.run(REST);
+        bench.world.run(rest(request));
     }
     let figures = scenario(&mut bench);
     let world = bench.world;
