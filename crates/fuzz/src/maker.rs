@@ -189,7 +189,7 @@ impl<A: Any, B: Any> Any for (A, B) {
 }
 
 /// All kinds of messages.
-const MESSAGES: [fn(&mut Maker) -> Message; 62] = [
+const MESSAGES: [fn(&mut Maker) -> Message; 63] = [
     |m| Message::Beat(m.any()),
     |m| Message::Ack { seq: m.any(), flags: m.any(), origin: m.any() },
     |m| Message::Ping { seq: m.any(), origin: m.any() },
@@ -272,6 +272,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 62] = [
         expired: m.any(),
         writers: (0..m.below(4)).map(|_| (m.any(), m.any())).collect(),
     },
+    |_| Message::SeedMinority,
     |_| Message::GapPoll,
     |m| Message::GapReport(Box::new(m.any())),
     |m| Message::CatchUpOffer { finished: m.below(3) as u32, report: Box::new(m.any()) },

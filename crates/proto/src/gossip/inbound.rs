@@ -321,6 +321,7 @@ impl Gossip {
             Message::Covered { member, expired, writers } => {
                 self.handle_covered(now, member, expired, &writers)
             }
+            Message::SeedMinority => self.join.seeds_mut().record_minority(),
             Message::Awaits(members) => self.join.handle_awaits(now.mono, &members, &self.roster),
             Message::NoStream => self.health.reports.record_no_stream(now.mono, from.id),
             Message::StoreFull => self.health.capacity.record_full_member(now.mono, from.id),
@@ -453,6 +454,7 @@ impl Gossip {
         let flags = AckFlags { to_beat: true, watched, members, entries };
         self.post(from, Message::Ack { seq: beat.seq, flags, origin: None }, Class::Detector);
         self.send_awaited_members(now, from);
+        self.report_seed_minority(from);
         if !beat.once {
             self.record_clock(now, from, beat.clock.wall().0);
             self.send_clock(now, from);

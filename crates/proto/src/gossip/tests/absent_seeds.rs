@@ -96,6 +96,21 @@ fn a_minority_of_the_seeds_that_starts_without_the_others_warns() {
 }
 
 #[test]
+fn a_rolling_update_keeps_a_minority_warning_and_a_scaled_down_cluster_quiet() {
+    for started in [2, 3] {
+        let mut world = cluster(started);
+        (2..started).for_each(|host| leave(&mut world, host));
+        for host in 0..2 {
+            leave(&mut world, host);
+            world.restart(host, &format!("new{host}"));
+            join(&mut world, host);
+            world.run(secs(5));
+        }
+        assert_eq!([0, 1].map(|host| is_quiet(&world, host)), [started == 3; 2], "{started} members");
+    }
+}
+
+#[test]
 fn a_failed_lookup_is_a_fault_only_while_the_seed_is_live() {
     let (mut world, mut seeds) = (cluster(3), seeds());
     seeds[2].addresses = Err("temporary failure".to_owned());

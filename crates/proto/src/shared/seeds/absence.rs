@@ -13,9 +13,14 @@ impl Seeds {
             member.liveness == Liveness::Left && roster.live_count() == 1 && !self.has_dead_member(roster);
     }
 
-    /// Whether this member has had a peer that started before it.
-    pub fn has_met_older_peer(&self) -> bool {
-        self.has_met_older_peer
+    /// Records that an older peer has never seen a majority of the seeds.
+    pub fn record_minority(&mut self) {
+        self.is_minority_reported = true;
+    }
+
+    /// Whether this member has had a peer that started before it, and no such peer has missed the cluster.
+    pub fn has_joined_established_peer(&self) -> bool {
+        self.has_met_older_peer && !self.is_minority_reported
     }
 
     /// Whether the last peer left gracefully while no seed was dead. It stays true after the roster has forgotten

@@ -138,6 +138,7 @@ pub struct Seeds {
     /// See [`Seeds::have_peers_left`].
     have_peers_left: bool,
     has_met_older_peer: bool,
+    is_minority_reported: bool,
 }
 
 impl Seeds {

@@ -689,6 +689,8 @@ messages! {
             expired: Second,
             writers: Vec<(MemberId, Stamp)> as Rest<COVERED_ROWS_MAX>,
         },
+        /// Neither the sender nor its predecessors have seen a majority of the seeds. It affects only logs and health.
+        99 "seed_minority" SeedMinority,
     }
 }
 

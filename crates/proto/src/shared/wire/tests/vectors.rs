@@ -256,6 +256,7 @@ fn messages() -> Vec<Message> {
             term: Some(term_of(id)),
         })),
         Message::CatchUpOffer { finished: 3, report: Box::default() },
+        Message::SeedMinority,
         Message::CatchUpWant { gap: 3 },
         Message::Covered { member: MemberId(1), expired: Second(2), writers: vec![(MemberId(3), Stamp(4))] },
         Message::RoundTrip { millis: 400 },
