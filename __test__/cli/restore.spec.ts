@@ -1,3 +1,4 @@
+import { createHash } from 'node:crypto'
 import test from 'ava'
 import { ClusterCounters } from '../../ts/counters/counters.js'
 import { counters } from '../../ts/counters/index.js'
@@ -28,6 +29,36 @@ async function backUp(source: Cluster) {
 }
 
 staggerTests()
+
+test('a file of discarded values restores the last line of each key, and whole counters', async (t) => {
+  await using member = await Cluster.start()
+  const period = Math.floor(Date.now() / (DAY_MS / 2))
+  const part = (run: string, sum: number) => ({
+    namespace: 'counters/usage',
+    key: `calls\0${period}\0${run}`,
+    base64: btoa(`"${sum}"`),
+  })
+  const header = {
+    format: 'hearsay-backup',
+    version: 1,
+    member: 'a',
+    takenAt: '',
+    warnings: [],
+    order: 'time',
+  }
+  const entries = [
+    part('b', 1),
+    { key: 'flag', base64: btoa('1') },
+    part('a', 20),
+    { key: 'flag', base64: btoa('2') },
+    part('b', 3),
+  ]
+  const lines = [header, ...entries].map((line) => `${JSON.stringify(line)}\n`).join('')
+  const footer = { keys: entries.length, sha256: createHash('sha256').update(lines).digest('hex') }
+  const { code, stderr } = await (await commandsOn(member))(['restore', '-'], lines + JSON.stringify(footer))
+  t.is(code, 0, stderr)
+  t.deepEqual([member.state.get('flag'), counters(member, 'usage').get('calls')], [2, 23])
+})
 
 test('counters get their saved sums after additions, deletes and folds', async (t) => {
   await using tc = await createPatientCluster(2)
