@@ -351,7 +351,8 @@ impl Gossip {
             self.run_actions(now);
             self.update_writers();
             self.continue_group_history();
-            self.store.coverage.end_overdue_waits(now.wall.second());
+            let is_isolated = || self.detector.isolated_for(now).is_some();
+            self.store.coverage.end_overdue_waits(now.wall.second(), is_isolated);
             if !self.ready.is_empty() || self.pack_next_datagrams(now) || self.queue_storage_batch(now) {
                 continue;
             }

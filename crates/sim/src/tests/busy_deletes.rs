@@ -118,6 +118,19 @@ fn finished_jobs_stay_deleted_after_a_power_failure() {
     }
 }
 
+/// A member that has lost all its peers is slow to declare them dead.
+#[test]
+fn finished_jobs_stay_deleted_if_the_only_survivor_soon_restarts() {
+    let mut shop = Shop::new(3, None, None);
+    shop.work(0..3, 10);
+    [ABSENT, 2].into_iter().for_each(|host| shop.world.vanish(host));
+    shop.delete(1, "job/");
+    shop.world.run(15 * SECOND);
+    shop.world.crash(1);
+    shop.world.start(1, &[]);
+    assert_eq!(shop.return_later("job/").0, 0);
+}
+
 #[test]
 fn jobs_that_return_through_a_full_table_are_reported_by_name() {
     let mut shop = Shop::new(3, Some(64), None);

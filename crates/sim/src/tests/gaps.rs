@@ -197,10 +197,13 @@ fn a_handover_to_a_member_without_room_erases_nothing() {
 #[test]
 fn a_handover_that_runs_out_of_time_erases_nothing() {
     let gap = |s: &mut Sides| {
+        // The limit leaves room for datagrams, but not for all values.
+        let mut slow = s.config.clone();
+        slow.bytes_per_second_max = 100_000;
+        s.world.configure(0, slow);
         s.restart(ALL);
-        s.other.clone().for_each(|host| s.world.network.cut(0, host));
-        s.world.network.cut(1, 2);
-        write_and_leave(s, 1);
+        s.world.configure(0, s.config.clone());
+        write_and_leave(s, 100_000);
     };
     assert_eq!(lost(gap, None), [0, 0]);
 }

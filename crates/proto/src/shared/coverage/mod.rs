@@ -45,6 +45,13 @@ struct LiveWriter {
     compared: Option<Second>,
 }
 
+impl LiveWriter {
+    /// Whether comparisons have kept up with its writes, as between heartbeat partners.
+    fn is_partner(&self) -> bool {
+        self.compared.is_some_and(|at| self.newest.second() < at.plus(LAST_ROW_SECS))
+    }
+}
+
 /// The values that a store has had.
 pub struct Coverage {
     tombstone_lifetime_ms: u64,
@@ -222,15 +229,15 @@ impl Coverage {
         covers_more
     }
 
-    /// Records that a member has died or left. If the two have just compared their entries, returns how far its values
+    /// Records that a member has died or left. If it was a heartbeat partner, returns how far its values
     /// are covered, which most members of a large cluster do not know.
     pub(crate) fn record_gone(&mut self, now: Second, writer: MemberId, has_left: bool) -> Option<Stamp> {
-        let compared = self.live_writers.remove(&writer)?.compared;
-        let was_partner = compared.is_some_and(|at| self.is_recent(now, at));
+        let was_partner = self.live_writers.remove(&writer)?.is_partner();
         // After a crash, no member has a much later row than a heartbeat partner.
         let is_final = was_partner && !has_left;
         if is_final {
-            self.end_waits(now, |id, _| id == writer);
+            let ended = self.waiting.take(|id, _| id == writer);
+            self.add_rows(now, ended);
         }
         self.waiting.set_state(writer, Some(now), is_final);
         self.writers.until(writer.0).filter(|_| was_partner)
@@ -241,25 +248,29 @@ impl Coverage {
         (self.tombstone_lifetime_ms / 2_000).min(LAST_ROW_SECS.into()) as u32
     }
 
-    fn is_recent(&self, now: Second, at: Second) -> bool {
-        now.0.abs_diff(at.0) < self.wait_secs()
-    }
-
-    /// Gives rows to the values whose writer's last row is overdue, or does not cover them.
-    pub(crate) fn end_overdue_waits(&mut self, now: Second) {
+    /// Gives rows to the values whose writer's last row is overdue, or does not cover them. An isolated member does not
+    /// wait for the deaths of its partners, because it declares them only after a minute (`D14`).
+    pub(crate) fn end_overdue_waits(&mut self, now: Second, is_isolated: impl Fn() -> bool) {
         if std::mem::replace(&mut self.checked, now) != now {
             let secs = self.wait_secs();
-            self.end_waits(now, |_, values| values.gone_at.is_some_and(|at| now.0.abs_diff(at.0) >= secs));
+            let is_partner = |id| self.live_writers.get(&id).is_some_and(LiveWriter::is_partner);
+            let ended = self.waiting.take(|id, values| match values.gone_at {
+                Some(at) => now.0.abs_diff(at.0) >= secs,
+                None => !values.rows.is_empty() && is_isolated() && is_partner(id),
+            });
+            self.add_rows(now, ended);
         }
     }
 
     /// Gives rows to the values of departed writers, so that they are saved before this member stops.
     pub(crate) fn end_waits_for_stop(&mut self, now: Second) {
-        self.end_waits(now, |_, values| values.gone_at.is_some() && values.rows.len() <= SAVED_WAITING_MAX);
+        let ended =
+            self.waiting.take(|_, values| values.gone_at.is_some() && values.rows.len() <= SAVED_WAITING_MAX);
+        self.add_rows(now, ended);
     }
 
-    fn end_waits(&mut self, now: Second, is_over: impl Fn(MemberId, &WaitingValues) -> bool) {
-        for WaitingValues { rows, dropped, .. } in self.waiting.take(is_over) {
+    fn add_rows(&mut self, now: Second, ended: Vec<WaitingValues>) {
+        for WaitingValues { rows, dropped, .. } in ended {
             self.is_unsaved |= !rows.is_empty() || dropped.is_some();
             self.keys.evicted = self.keys.evicted.max(dropped.map_or(Second(0), Stamp::second));
             for (id, until) in rows {
@@ -290,7 +301,7 @@ impl Coverage {
         }
         if self.has_reached(version) {
             self.waiting.set_state(writer, None, false);
-        } else if !self.waiting.has(writer) && self.is_recent(now, stamp.second()) {
+        } else if !self.waiting.has(writer) && now < stamp.second().plus(self.wait_secs()) {
             // In a deployment, the writer has left just before this member started.
             self.waiting.set_state(writer, Some(stamp.second()), false);
         }

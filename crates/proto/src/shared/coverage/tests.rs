@@ -56,7 +56,7 @@ fn a_full_coverage_keeps_the_rows_of_recent_deletes_and_admits_what_it_forgot() 
         coverage.record_entry(&value(n, n));
         coverage.record_match(MemberId(n), Second(n as u32 + 1));
         coverage.record_gone(Second(n as u32), MemberId(n), false);
-        coverage.end_overdue_waits(Second(n as u32));
+        coverage.end_overdue_waits(Second(n as u32), || false);
         if n == 4_000 {
             coverage.record_replaced(Second(4_000), 7, value(1, 1).version);
         }
@@ -81,9 +81,9 @@ fn the_values_of_a_writer_that_has_left_wait_for_its_last_row() {
             coverage.record_replaced(Second(100), n, value(1, n).version);
         }
         coverage.record_gone(Second(100), MemberId(1), true);
-        coverage.end_overdue_waits(Second(159));
+        coverage.end_overdue_waits(Second(159), || false);
         coverage.record_covered(Second(159), MemberId(1), value(1, covered).version.stamp);
-        coverage.end_overdue_waits(Second(160));
+        coverage.end_overdue_waits(Second(160), || false);
         assert_eq!((coverage.keys.len(), coverage.may_have_evicted(&value(1, 2))), (rows, is_forgotten));
         assert!((1..=100).all(
             |n| coverage.proves_delete(LATE, n, &value(1, n)) || coverage.may_have_evicted(&value(1, n))
