@@ -269,19 +269,16 @@ for (const reports of [true, false]) {
   )
 }
 
-test.serial(
-  'hidden values are dropped if a peer of the previous release may still be reporting',
-  async (t) => {
-    const { world, a, b, blocked, readAll, deleteApart } = await start(t)
-    await deleteApart(KEYS)
-    blocked.intercept = async (request, answer) =>
-      request.ask === 'missed' ? { is: 'neverLost' } : answer(request)
-    blocked.block(1_200)
-    for (const host of [a, b]) host.findsAgain(blocked)
-    await world.run(1_500)
-    t.deepEqual(await readAll(a), Array(KEYS.length).fill(2))
-  },
-)
+test.serial('hidden values are dropped if a peer may still be reporting', async (t) => {
+  const { world, a, b, blocked, readAll, deleteApart } = await start(t)
+  await deleteApart(KEYS)
+  blocked.intercept = async (request, answer) =>
+    request.ask === 'missed' ? { is: 'neverLost', isComplete: false } : answer(request)
+  blocked.block(1_200)
+  for (const host of [a, b]) host.findsAgain(blocked)
+  await world.run(1_500)
+  t.deepEqual(await readAll(a), Array(KEYS.length).fill(2))
+})
 
 for (const reason of ['rejected', 'hidden']) {
   test.serial(`a new owner still fetches values that were ${reason} during the handover`, async (t) => {

@@ -873,12 +873,6 @@ test.serial('a deleted prefix is logged for returning members, and is never read
       run: 'r',
       number: 2,
     })
-    // Release 696b889f always sets `all` beside prefixes.
-    const flagged = Buffer.from(
-      Buffer.from(bytes).toString('latin1').replace('"all":false', '"all": true'),
-      'latin1',
-    )
-    t.deepEqual(readRequest(flagged), readRequest(bytes))
     t.like(readRequest(bytes), { drop: { all, prefixes: all ? undefined : ['a:'] } })
   }
 })

@@ -101,19 +101,6 @@ test.serial('a new owner stops querying a former owner that has handed over its 
   for (const host of world.hosts) host.cache.close()
 })
 
-test.serial(
-  'a requester of the previous release does not wait for a load from before a tag delete',
-  async (t) => {
-    const { loads, reads } = await readSlowValue((hosts, turn) => {
-      for (const host of hosts)
-        host.intercept = (request, answer) =>
-          answer(request.ask === 'get' ? { ...request, canWait: undefined } : request)
-      return turn === 3 && hosts[0]?.cache.deleteTag('other')
-    })
-    t.deepEqual({ loads, reads }, { loads: 2, reads: 60 })
-  },
-)
-
 test.serial('misses avoid an owner after a timeout, and return to it with its first answer', async (t) => {
   const world = new World(1)
   const [reader, owner] = [1, 2].map(() => world.join({}, async () => 1)) as [Host, Host]

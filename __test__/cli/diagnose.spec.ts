@@ -140,7 +140,7 @@ test('a measurement of topics stops with its client, its member or its caller', 
   const untilTaps = (count: number, ...members: Cluster[]) =>
     until(() => members.every((member) => routerOf(member).taps.size === count))
   // This measurement must outlast the later ones, which shows that they did not simply expire.
-  const minute = { ask: 'topics', durationMs: 60_000, exposed: [] }
+  const minute = { ask: 'topics', id: 'minute', durationMs: 60_000, exposed: [] }
   let hasExpired = false
   c.request('m2', INSPECT_TOPIC, minute, { timeoutMs: 100_000 }).then(
     () => {

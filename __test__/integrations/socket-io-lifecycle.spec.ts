@@ -207,20 +207,6 @@ test('a pending request settles when its member stops', async (t) => {
   t.deepEqual(await answers, [])
 })
 
-test('servers announce that they are quiet, so that release 696b889f expects no heartbeats', async (t) => {
-  await using tc = await createPatientCluster(2)
-  const [a, b] = tc.clusters as [Cluster, Cluster]
-  await server(t, createAdapter(a, PATIENT))
-  const space = b.namespace('socket.io', { codec: values })
-  const servers = (await space.request(a.self.name, 'servers', [
-    ['/', 'other', 'rooms', true],
-  ])) as unknown[][]
-  t.deepEqual(
-    servers.map(([, , , isQuiet]) => isQuiet),
-    [true],
-  )
-})
-
 test('a request stops waiting for a server whose close was missed', async (t) => {
   await using tc = await createPatientCluster(2)
   const [a, b] = tc.clusters as [Cluster, Cluster]

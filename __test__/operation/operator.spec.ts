@@ -128,7 +128,6 @@ test('a holder is not listed as blocked if its list is too long, or if it answer
   const answers = []
   for await (const answer of queryAllMembers(a, { ask: 'locks' }, 60_000)) answers.push('value' in answer)
   t.deepEqual(answers, [true, true])
-  // Earlier releases do not shorten their lists.
   Object.assign(a, {
     async *query() {
       yield { from: 'm1', error: new HearsayError('ERR_HEARSAY_RESPONDER', 'the answer cannot be sent') }

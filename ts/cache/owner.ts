@@ -57,12 +57,11 @@ export class Owner {
    * Answers a member's request for a value. The request is never forwarded, because two members that each
    * consider the other the key's owner would deadlock.
    */
-  serve({ key, canLoad, token, canWait }: CacheRequest & { ask: 'get' }): Reply | Promise<Reply> {
+  serve({ key, canLoad, token }: CacheRequest & { ask: 'get' }): Reply | Promise<Reply> {
     const load = token === undefined ? undefined : this.#loadsByToken.get(token)
     if (load !== undefined) return this.#awaitLoad(load)
     const earlier = token === undefined ? undefined : this.#loadsByToken.get(token - 1)
-    if (earlier?.key !== key) return this.#serveKey(key, canLoad, false)
-    return canWait ? this.#serveAfter(earlier) : this.#serveKey(key, canLoad, true)
+    return earlier?.key === key ? this.#serveAfter(earlier) : this.#serveKey(key, canLoad, false)
   }
 
   /**

@@ -72,7 +72,7 @@ export interface Puts {
 export type CacheRequest =
   /**
    * Requests a value, or permission to load it. With `token`, polls for the result of that running load. Only
-   * polls carry `canWait`, which means that the requester's timeout allows for two loads in turn.
+   * polls carry `canWait`, without which release db5e3373 does not let them wait for two loads in turn.
    */
   | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined; canWait?: boolean | undefined }
   /** Requests a value only if it is cached. The reply `done` says that all values have been handed over. */
@@ -263,7 +263,7 @@ export function toBytes(
   return bytes
 }
 
-/** A clear is sent without prefixes, because receivers ignore `all` beside them. */
+/** A clear is sent without prefixes, because release db5e3373 ignores `all` beside them. */
 function toWireDrop({ prefixes = [], ...drop }: Drop): Drop {
   return drop.all || prefixes.length === 0 ? drop : { ...drop, prefixes }
 }
@@ -287,11 +287,7 @@ function encodeUntaggedValue(text: string, { leftMs, staleMs }: Value): Uint8Arr
 
 /** Decodes a request. Throws if it is malformed. */
 export function readRequest(data: unknown): CacheRequest {
-  const request = decodeMessage(data, 'ask', REQUEST_FIELDS) as unknown as CacheRequest
-  // Release 696b889f sets `all` on every delete of prefixes.
-  if ((request.ask === 'drop' || request.ask === 'missed') && request.drop.prefixes?.length)
-    request.drop.all = false
-  return request
+  return decodeMessage(data, 'ask', REQUEST_FIELDS) as unknown as CacheRequest
 }
 
 /** Decodes a reply. Throws if it is malformed. */

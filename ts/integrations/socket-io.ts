@@ -643,7 +643,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const sent: AdapterMessage = {
       ...message,
       ...(number !== undefined && { number }),
-      ...(isHeartbeat && { takes: this.#roomInterest, isQuiet: true, status: this.#status }),
+      ...(isHeartbeat && { takes: this.#roomInterest, status: this.#status }),
       ...(topics.length > 1 && { copy: ++this.#lastCopyId }),
     }
     for (const topic of topics) this.#hub.space.broadcast(topic, sent)

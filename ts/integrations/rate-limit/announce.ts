@@ -9,8 +9,6 @@ import type { CountRequest } from './counts.js'
 
 /** The topic of the operations on a count, and of announcements. */
 export const COUNT_TOPIC = 'count'
-/** The answer to an announcement. Release 696b889f checks its text. */
-export const ANNOUNCEMENT_ACK = 'noted'
 
 /** It has the fields of a read, because receivers validate it like any other request. */
 const ANNOUNCEMENT: CountRequest = {

@@ -18,7 +18,7 @@ import { peerFeedOf } from '../../members/peer-feed.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
-import { ANNOUNCEMENT_ACK, announceLimiter, COUNT_TOPIC } from './announce.js'
+import { announceLimiter, COUNT_TOPIC } from './announce.js'
 import { type Count, type CountRequest, Counts, type Hit, mergeKnown } from './counts.js'
 import {
   checkRequest,
@@ -141,7 +141,7 @@ export class Counters {
       const request = this.#inbound.decode(() => checkRequest(payload))
       if (request.isOpening) {
         this.#handleAnnouncement(from)
-        return ANNOUNCEMENT_ACK
+        return true
       }
       const isFromNewOwner = request.isPassedOn && request.act === 'read' && request.windowMs === 0
       if (isFromNewOwner) return this.#counts.handOver(request.key, this.#isLeaving)

@@ -23,12 +23,12 @@ import { isTooLarge } from '../common/parts.js'
  */
 export type RoomInterest = 'rooms' | 'all'
 
-/** Announces an adapter to other members. Without `isQuiet`, release 696b889f would expect heartbeats. */
+/** Announces an adapter to other members. Release db5e3373 accepts only a boolean as `reserved`. */
 export type Announcement = [
   namespace: string,
   uid: string,
   takes: RoomInterest,
-  isQuiet?: boolean | undefined,
+  reserved?: boolean | undefined,
   status?: ServerStatus | undefined,
 ]
 
@@ -50,8 +50,6 @@ export type AdapterMessage = ClusterMessage & {
   number?: number
   /** In a heartbeat: whether the sender needs all packets, or only those for its own rooms. */
   takes?: RoomInterest
-  /** In a heartbeat: as in an {@link Announcement}. */
-  isQuiet?: boolean
   /** In a heartbeat: as in an {@link Announcement}. */
   status?: ServerStatus
   /** Identifies a packet that is sent on several room topics, so that receivers can drop duplicates. */
@@ -122,7 +120,6 @@ const isEnvelope = recordOf<Fields>({
   number: optional(isCount),
   copy: optional(isCount),
   takes: optional(isRoomInterest),
-  isQuiet: optional(isBoolean),
   status: optional(isStatus),
 })
 

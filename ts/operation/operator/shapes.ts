@@ -112,7 +112,7 @@ const isFollowedMessage = recordOf<FollowedMessage>({
 
 const INSPECT_VALIDATORS: Readonly<Record<InspectRequest['ask'], Shape<object>>> = {
   slow: recordOf({}),
-  topics: recordOf({ id: optional(isString), durationMs: isCount, exposed: isNameList }),
+  topics: recordOf({ id: isString, durationMs: isCount, exposed: isNameList }),
   listens: recordOf({ topics: listOf(recordOf<TopicName>(TOPIC_NAME)) }),
   follow: recordOf<FollowRequest>({
     id: isString,

@@ -65,8 +65,8 @@ function busiest(all: readonly TopicCount[], count: number): TopicCount[] {
 /** Asks a member to count the messages that it sends. */
 export interface MeasureRequest {
   readonly ask: 'topics'
-  /** A second request with this ID cancels the measurement. Release 696b889f neither sends nor reads it. */
-  readonly id?: string | undefined
+  /** A second request with this ID cancels the measurement. */
+  readonly id: string
   readonly durationMs: number
   /** The namespaces that are counted by topic. */
   readonly exposed: string[]
@@ -98,7 +98,7 @@ export function abortOnDeparture(
 export async function countSentMessages(
   cluster: OperatedCluster,
   caller: string,
-  { id = crypto.randomUUID(), durationMs, exposed }: MeasureRequest,
+  { id, durationMs, exposed }: MeasureRequest,
 ): Promise<TopicCounts> {
   const running = getOrMake(measurements, cluster, () => new Map<string, AbortController>())
   running.get(id)?.abort()

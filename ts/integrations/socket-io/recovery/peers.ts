@@ -35,7 +35,7 @@ const NOT_RECOVERABLE_WARNING = 'the session of a client could not be handed ove
 export interface RecoveryPeer {
   uid: string
   member: string
-  /** Whether it runs release db5e3373 or earlier, which restores sessions without announcing that. */
+  /** Whether it runs release db5e3373, which restores sessions without announcing that. */
   isLegacy: boolean
   /** When it started or, if it is a legacy server, when it was discovered. */
   startedAt: number

@@ -1,5 +1,5 @@
 /**
- * The messages of connection state recovery. A "legacy" server runs release db5e3373 or earlier: it sends
+ * The messages of connection state recovery. A "legacy" server runs release db5e3373: it sends
  * none of the optional fields but `missedMs`, and ignores them.
  */
 
