@@ -5,6 +5,8 @@ import { io as connect } from 'socket.io-client'
 import { performance } from '../../ts/common/timers.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
+import type { HubAdapter } from '../../ts/integrations/socket-io/hub.js'
+import { Poller } from '../../ts/integrations/socket-io/recovery/polls.js'
 import type { Recovery } from '../../ts/integrations/socket-io/recovery/recovery.js'
 import type { DisconnectedSession, SessionHandover } from '../../ts/integrations/socket-io/recovery/wire.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -194,34 +196,119 @@ test('a copy is not used while a server that may have restored the session is pa
   tc.heal()
 })
 
-test('after a handover and a partition, only the majority restores, and only untouched sessions', async (t) => {
-  const { tc, start } = await fleet(t, 4)
+const recoveryOf = ({ io }: ChatServer): Recovery =>
+  (io.sockets.adapter as unknown as { recovery: Recovery }).recovery
+
+async function untilCount(count: number, ...servers: ChatServer[]): Promise<void> {
+  for (const { io } of servers) await until(async () => (await io.sockets.adapter.serverCount()) === count)
+}
+
+for (const isDead of [false, true]) {
+  test(`beside a ${isDead ? 'dead' : 'silent'} server, a handed-over session is restored on only one side`, async (t) => {
+    const { tc, start } = await fleet(t, 3)
+    const [a, b, c] = [await start(), await start(), await start()]
+    const join = (room?: string): Promise<ChatUser> => ChatUser.connect(t, a, room)
+    const [quiet, busy, mirror, early, late] = await Promise.all([
+      join(),
+      join('busy'),
+      join(),
+      join(),
+      join(),
+    ])
+    const events: unknown[] = []
+    for (const [name, { socket }] of Object.entries({ quiet, busy, early, late }))
+      socket.onAny((event) => events.push([name, event]))
+    // No server learns of the restores on the server that is lost.
+    for (const recovery of [a, b].map(recoveryOf)) {
+      const receive = recovery.receive.bind(recovery)
+      recovery.receive = (message) => receive({ ...message, restored: undefined })
+    }
+    t.true(await early.move(c))
+    await a.close()
+    await untilCount(2, b, c)
+    t.true(await late.move(c))
+    tc.partition([0, 1], [2])
+    for (const [index, { io }] of isDead ? [c, b].entries() : []) {
+      const adapter = io.sockets.adapter as unknown as HubAdapter
+      adapter.recordFailure(tc.clusters[index + 1]?.self.id ?? '', performance.now())
+      adapter.removeServers(() => true)
+    }
+    b.io.to('busy').emit('mail', 1)
+    t.deepEqual(await Promise.all([quiet.move(b), busy.move(b), mirror.move(c)]), [true, true, true])
+    t.deepEqual(events.toSorted(), [
+      ['busy', 'mail'],
+      ['quiet', 'hearsay:offset'],
+    ])
+    const doubtful = [early.move(b), late.move(b)]
+    t.deepEqual(
+      await Promise.all(
+        [quiet.move(c), busy.move(c), mirror.move(b)].map((moved) =>
+          Promise.race([moved, sleep(600, false)]),
+        ),
+      ),
+      [false, false, false],
+    )
+    t.false([early, late].some(({ socket }) => socket.connected && socket.recovered))
+    tc.heal()
+    await Promise.all(doubtful)
+  })
+}
+
+test('a server that starts during a partition changes the offset of a forwarded session', async (t) => {
+  const { tc, start, next } = await fleet(t, 4)
   const [a, b, c] = [await start(), await start(), await start()]
-  const lost = await start()
-  const join = (): Promise<ChatUser> => ChatUser.connect(t, a)
-  const [untouched, early, late, minority] = await Promise.all([join(), join(), join(), join()])
-  // No server learns of the restores on the server that is lost.
-  for (const { io } of [a, b, c]) {
-    const { recovery } = io.sockets.adapter as unknown as { recovery: Recovery }
-    const receive = recovery.receive.bind(recovery)
-    recovery.receive = (message) => receive({ ...message, restored: undefined })
-  }
-  t.true(await early.move(lost))
+  const user = await ChatUser.connect(t, a)
+  const { pid } = user.remote as unknown as { pid: string }
   await a.close()
-  for (const { io } of [b, c, lost]) await until(async () => (await io.sockets.adapter.serverCount()) === 3)
-  t.true(await late.move(lost))
-  tc.partition([0, 1, 2], [3])
-  // An isolated member is slow to suspect all others, unlike a larger minority.
-  const isolated = tc.clusters[3] as Cluster
-  const member = isolated.member.bind(isolated)
-  Object.assign(isolated, { member: (name: string) => ({ ...member(name), liveness: 'suspect' }) })
-  const doubtful = [early.move(b), late.move(b), minority.move(lost)]
-  t.true(await untouched.move(b))
-  // Longer than the adapter needs to notice a suspicion.
-  await sleep(600)
-  t.false([early, late, minority].some(({ socket }) => socket.connected && socket.recovered))
+  await untilCount(2, b, c)
+  tc.partition([0, 1, 3], [2])
+  const newcomer = await chatServer(t, next())
+  await until(() => recoveryOf(newcomer).has(pid))
+  t.deepEqual([await user.move(newcomer), await user.move(c)], [true, false])
   tc.heal()
-  await Promise.all(doubtful)
+})
+
+test('a client waits for a silent server only if that server has restored its session', async (t) => {
+  const { tc, start } = await fleet(t, 2)
+  const [a, b] = [await start({ requestsTimeout: 600_000 }), await start()]
+  const [moved, expired] = [await ChatUser.connect(t, a), await ChatUser.connect(t, a)]
+  t.true(await moved.move(b))
+  await settle(b)
+  await moved.disconnect()
+  tc.partition([0], [1])
+  const waiting = moved.move(a)
+  for (const _pid of ['expired', 'also expired']) {
+    Object.assign(expired.socket, { _pid })
+    t.false(await expired.move(a))
+  }
+  tc.heal()
+  t.true(await waiting)
+})
+
+test('the polls of all namespaces share one request per member, and stop waiting for a silent one', async (t) => {
+  const queried: string[] = []
+  const poller = new Poller({
+    query: async (member) => {
+      queried.push(member)
+      return member === 'silent' ? new Promise(() => {}) : ['7']
+    },
+    silenceOf: (_, waitedMs) => ({ unresponsiveMs: 0, overdueMs: waitedMs }),
+  })
+  const results = await Promise.all(
+    range(100).map((n) =>
+      poller.poll({
+        namespace: `/${n}`,
+        id: `${n}`,
+        members: () => ['live', 'silent'],
+        maySkip: (_, { overdueMs }) => overdueMs >= 100,
+      }),
+    ),
+  )
+  t.deepEqual(queried, ['live', 'silent'])
+  t.deepEqual(
+    results.map(({ holder, outcome }) => holder ?? outcome),
+    range(100).map((n) => (n === 7 ? 'live' : 'skipped')),
+  )
 })
 
 test('a server that lags neither repeats packets nor uses its outdated session', async (t) => {

@@ -82,7 +82,7 @@ export class Owner {
     const mayWait = canLoad && !hasWaited && isOpen && loads.findShareable(key) === undefined
     const earlier = mayWait ? loads.findCacheable(key) : undefined
     if (earlier === undefined) return this.#serveMiss(key, canLoad, entry, now)
-    // Answer immediately, because only the requester's poll says whether it can wait.
+    // Answer immediately, so that the requester's poll has its whole timeout for the earlier load.
     return entry === undefined ? { is: 'wait', token: earlier.token + 1 } : replyWith(entry, now)
   }
 

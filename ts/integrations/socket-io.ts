@@ -217,6 +217,10 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         [...this.#servers].flatMap(([uid, { from, recovery }]) =>
           recovery ? { uid, member: from, ...recovery } : [],
         ),
+      emit: (room, event) => {
+        const packet = { type: EVENT_PACKET_TYPE, data: [event] }
+        return this.broadcast(packet, { rooms: new Set([room]), except: new Set() })
+      },
       warn: (error, what) => this.#warn(error, what),
     }
     const recovery = new Recovery(host, { server: this.uid, keepMs, bytesMax, rooms: this.rooms })

@@ -1,4 +1,5 @@
 import type { AnyCluster } from '../../any-cluster.js'
+import { BoundedMap } from '../../common/bounded.js'
 import { attempt, codeOf, type Deferred, deferred } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
@@ -12,18 +13,27 @@ import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
+import { Poller } from './recovery/polls.js'
 import {
   type DisconnectedSession,
   isCopyRequest,
   isRecoveryMessage,
   isResumeRequest,
   isSessionQuery,
+  isStrings,
   type PacketNumbers,
   type RecoveryMessage,
   type ResumeRequest,
+  type SessionQuery,
 } from './recovery/wire.js'
 import { EventLoopPacer } from './turns.js'
-import { type AddressedResponse, type Announcement, isAddressedResponse, isAnnouncements } from './wire.js'
+import {
+  type AddressedResponse,
+  type Announcement,
+  isAddressedResponse,
+  isAnnouncements,
+  isUnsendable,
+} from './wire.js'
 
 /** Topic for responses to Socket.IO requests. */
 export const RESPONSES_TOPIC = 'answers'
@@ -46,6 +56,8 @@ const SERVERS_PER_MESSAGE = 1_000
 const DISCOVERY_CHECK_INTERVAL_MS = 50
 /** A member that dies after a shorter suspicion has exited. After a longer one it may be partitioned. */
 const EXIT_SUSPICION_MAX_MS = 1_500
+/** Maximum number of sessions whose last restore is remembered; the oldest are forgotten first. */
+const RESTORERS_MAX = 100_000
 
 /** The announcement of the adapters that opened in one turn of the event loop. */
 export interface Discovery {
@@ -109,8 +121,12 @@ export class Hub {
    * Admits one reconnecting client per turn of the event loop, so that a mass reconnect does not block it.
    */
   readonly turns: EventLoopPacer = new EventLoopPacer()
+  /** By session ID: the member that last announced a restore, and probably has the session. */
+  readonly lastRestorers: BoundedMap<string, string> = new BoundedMap(RESTORERS_MAX)
   /** The local adapters, by Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
+  /** By topic and timeout. */
+  readonly #pollers = new Map<string, Poller>()
   /** When each member was last suspected. */
   readonly #suspectedAt = new Map<string, number>()
   /** By member name: the local adapters that are waiting to be announced to that member. */
@@ -185,8 +201,11 @@ export class Hub {
 
   /** Whether a member is suspected, reports a blocked event loop, or is gone and its event is still queued. */
   isKnownSilent(member: string): boolean {
-    const liveness = attempt(() => this.#cluster.member(member))?.liveness ?? 'alive'
-    return liveness !== 'alive' || this.#view.report(member) !== undefined
+    return !this.#isAlive(member) || this.#view.report(member) !== undefined
+  }
+
+  #isAlive(member: string): boolean {
+    return (attempt(() => this.#cluster.member(member))?.liveness ?? 'alive') === 'alive'
   }
 
   /** Reveals a paused process without any traffic, if the failure detector waits longer than the adapter. */
@@ -204,6 +223,43 @@ export class Hub {
   /** Probes a member that is slow to respond. Only a blocked event loop is reported without that. */
   probe(member: string): void {
     if (member !== this.#cluster.self.name) this.#view.probe(member)
+  }
+
+  /** Returns the poller that all namespaces share for `LOCATE_TOPIC` or `RESTORED_TOPIC`. */
+  pollerOf(topic: string, timeoutMs: number): Poller {
+    const create = (): Poller =>
+      new Poller({
+        query: (member, query) => this.#querySessions(member, topic, query, timeoutMs),
+        silenceOf: (member, waitedMs) => {
+          const unresponsiveMs = this.unresponsiveMs(member)
+          const lateMs = Math.max(
+            unresponsiveMs,
+            waitedMs - this.roundTrips.timeoutMs(0, { member, trips: 3 }),
+          )
+          return { unresponsiveMs, overdueMs: this.#isAlive(member) ? lateMs : Number.POSITIVE_INFINITY }
+        },
+      })
+    return getOrMake(this.#pollers, `${topic} ${timeoutMs}`, create)
+  }
+
+  async #querySessions(
+    member: string,
+    topic: string,
+    query: SessionQuery,
+    timeoutMs: number,
+  ): Promise<string[] | undefined> {
+    // Session IDs are secrets, and need the forward secrecy of a stream.
+    const options = topic === LOCATE_TOPIC ? { timeoutMs } : connectionless({ timeoutMs })
+    try {
+      return await this.inbound.request(member, topic, query, isStrings, options)
+    } catch (error) {
+      const isUnanswered =
+        isUnsendable(error) || ['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))
+      // Otherwise the server has closed or exited.
+      if (!isUnanswered && this.unreachableAt(member) === undefined) return []
+      this.recordFallback(member)
+      return undefined
+    }
   }
 
   /** Resolves with whether a member denies that it runs the server `uid` in the namespace of `adapter`. */
@@ -373,20 +429,24 @@ export class Hub {
   }
 
   #listenForRecovery(): (() => void)[] {
-    const receive = (message: RecoveryMessage): void => {
+    const receive = (message: RecoveryMessage, { from }: { from: string }): void => {
+      if (message.restored !== undefined) this.lastRestorers.set(message.restored[0], from)
       for (const { recovery } of this.#adaptersOf(message.namespace)) recovery?.receive(message)
     }
+    const answerPolls = (
+      topic: string,
+      knows: (recovery: HubRecovery, id: string) => boolean,
+    ): (() => void) =>
+      this.inbound.respond(topic, isSessionQuery, (query) =>
+        query.flatMap(([namespace, id]) =>
+          this.#adaptersOf(namespace).flatMap(({ recovery }) => (recovery && knows(recovery, id) ? id : [])),
+        ),
+      )
     return [
       this.inbound.subscribe(RECOVERY_TOPIC, isRecoveryMessage, receive),
       this.inbound.respond(RECOVERY_TOPIC, isRecoveryMessage, receive),
-      this.inbound.respond(LOCATE_TOPIC, isSessionQuery, ({ namespace, ids }) =>
-        this.#adaptersOf(namespace).flatMap(({ recovery }) => ids.filter((pid) => recovery?.has(pid))),
-      ),
-      this.inbound.respond(RESTORED_TOPIC, isSessionQuery, ({ namespace, ids }) =>
-        this.#adaptersOf(namespace).flatMap(({ recovery }) =>
-          ids.filter((id) => recovery?.checkRestored(id)),
-        ),
-      ),
+      answerPolls(LOCATE_TOPIC, (recovery, pid) => recovery.has(pid)),
+      answerPolls(RESTORED_TOPIC, (recovery, version) => recovery.checkRestored(version)),
       this.inbound.respond(COPY_TOPIC, isCopyRequest, ({ namespace, to, after }, { from }) => {
         const adapter = this.#adaptersOf(namespace).find(({ announcement }) => announcement[1] === to)
         return adapter?.recovery?.sendCopies(from, after) ?? false

@@ -42,7 +42,7 @@ export function createLegacyHandover(
     if (packet.previous !== packet.number - 1) from = position
     else if (isUnheard(packet)) unheard.push(packet)
   }
-  const sessions = all.flatMap(({ trail, version: _, ...session }) => {
+  const sessions = all.flatMap(({ trail, version: _, isUnconfirmed: __, ...session }) => {
     if (trail === undefined || trail.ahead.length > 0) return []
     // An offset of this server proves that the client has its first packet. It may lack any later one.
     const doubtful = trail.positions

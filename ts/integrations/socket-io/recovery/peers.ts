@@ -1,16 +1,15 @@
-import { attempt, codeOf, within } from '../../../common/errors.js'
+import { attempt, codeOf } from '../../../common/errors.js'
 import { BULK_TRIPS } from '../../../common/round-trips.js'
-import { performance, sleep } from '../../../common/timers.js'
-import { connectionless } from '../../../messages/connectionless.js'
+import { performance } from '../../../common/timers.js'
 import type { Sent } from '../../../messages/publisher.js'
 import { COPY_TOPIC, type Hub, LOCATE_TOPIC, RECOVERY_TOPIC, RESTORED_TOPIC, SESSIONS_TOPIC } from '../hub.js'
 import { isUnsendable } from '../wire.js'
 import type { LoggedPacket } from './packet-log.js'
+import type { Poll, PollResult } from './polls.js'
 import {
   type CopyRequest,
   type DisconnectedSession,
   isSessionOrNull,
-  isStrings,
   type LastPacket,
   type PacketCopy,
   type PacketNumbers,
@@ -23,11 +22,11 @@ import {
 const HANDOVER_TIMEOUT_MS = 1_000
 const SESSIONS_PER_MESSAGE = 100
 const PACKETS_PER_MESSAGE = 1_000
-/** How long look-ups of sessions are collected, so that a mass reconnect sends few requests to each server. */
-const QUERY_DELAY_MS = 10
-const IDS_PER_QUERY = 200
-/** How often a restore checks whether it can continue without the servers that have not answered. */
-const SILENCE_CHECK_INTERVAL_MS = 250
+/**
+ * How long a reconnect waits for a server that it can skip, as shares of `requestsTimeout`. A client that has moved
+ * waits longest, because its last server may be busy closing many connections.
+ */
+const PATIENCE = { locate: 0.05, check: 0.1, locateMoved: 0.4 }
 
 const NOT_RECOVERABLE_WARNING = 'the session of a client could not be handed over to other servers'
 
@@ -53,17 +52,14 @@ export interface RecoveryHost {
   /** Whether Socket.IO has removed the namespace, as `cleanupEmptyChildNamespaces` does. */
   isRemoved(): boolean
   peers(): RecoveryPeer[]
+  /** Broadcasts an event without arguments to a room, and resolves when it is in the log. */
+  emit(room: string, event: string): Promise<void>
   warn(error: unknown, what?: string): void
 }
-
-/** Each member's answer to a query: the IDs that it knows, or undefined if it is unreachable. */
-type Answers = [member: string, ids: Promise<Set<string> | undefined>][]
 
 /** Sends the messages and requests of recovery to the other servers of a namespace. */
 export class Peers {
   readonly #host: RecoveryHost
-  /** By topic: the query that is collecting IDs. */
-  readonly #queries = new Map<string, { ids: string[]; answers: Promise<Answers> }>()
 
   constructor(host: RecoveryHost) {
     this.#host = host
@@ -101,87 +97,46 @@ export class Peers {
     }
   }
 
-  /** Resolves with the first member that reports a session, or with undefined if none does. */
-  async locate(pid: string): Promise<string | undefined> {
-    const answers = await this.#query(LOCATE_TOPIC, pid)
-    return new Promise((resolve) => {
-      const checks = answers
-        .filter(([member]) => this.#hub.unresponsiveMs(member) < this.#host.timeoutMs)
-        .map(async ([member, ids]) => (await ids)?.has(pid) && resolve(member))
-      void Promise.all(checks).then(() => resolve(undefined))
-    })
+  /**
+   * Resolves with the first member that reports a session, or with undefined if none does. It waits for a silent
+   * member only if that member has announced a restore of the session. `hasMoved` means that the client has
+   * probably moved since its last packet, perhaps before this server could hear of that.
+   */
+  async locate(pid: string, hasMoved: boolean): Promise<string | undefined> {
+    const { timeoutMs } = this.#host
+    const maySkip: Poll['maySkip'] = (member, { unresponsiveMs, overdueMs }) =>
+      this.#hub.lastRestorers.get(pid) === member
+        ? unresponsiveMs >= timeoutMs
+        : overdueMs >= timeoutMs * (hasMoved ? PATIENCE.locateMoved : PATIENCE.locate)
+    return (await this.#poll(LOCATE_TOPIC, pid, maySkip)).holder
   }
 
   /**
-   * Resolves with whether another server has restored a version of a session that was shared at the time `at`.
-   * Rejects if a server that may have restored it does not answer. `isUntouched` returns whether no other server
-   * has checked that version here.
+   * Checks whether another server has restored a version of a session that was shared at the time `at`. Resolves
+   * with `unconfirmed` if it has skipped a silent server, and rejects if a server that it cannot skip does not
+   * answer. `isUntouched` returns whether no other server has checked that version here.
    */
-  async isRestored(version: string, at: number, isUntouched: () => boolean): Promise<boolean> {
-    const answers = await this.#query(RESTORED_TOPIC, version)
-    const awaited = new Set(answers.map(([member]) => member))
-    const skipped = new Set(
-      [...awaited].filter((member) => this.#hub.unresponsiveMs(member) > performance.now() - at),
-    )
-    let isRestored = false
-    let isSettled = false
-    const settled = Promise.all(
-      answers.map(async ([member, answer]) => {
-        if (skipped.has(member)) return
-        const versions = await answer
-        if (versions !== undefined) awaited.delete(member)
-        if (versions?.has(version)) isRestored = true
-      }),
-    ).then(() => (isSettled = true))
-    for (;;) {
-      await within(settled, SILENCE_CHECK_INTERVAL_MS, 'a server has not answered').catch(() => {})
-      if (isRestored || [...awaited].every((member) => skipped.has(member))) return isRestored
-      if (isUntouched() && this.#isSilentMinority(awaited, at)) return false
-      if (isSettled) throw new Error(`${[...awaited]} may have restored the session, and did not answer`)
-    }
+  async checkVersion(
+    version: string,
+    at: number,
+    isUntouched: () => boolean,
+  ): Promise<'restored' | 'unused' | 'unconfirmed'> {
+    // A server that knew this one has either checked here before a restore, or changed the client's offset.
+    const maySkip: Poll['maySkip'] = (member, { unresponsiveMs, overdueMs }) =>
+      unresponsiveMs > performance.now() - at ||
+      (overdueMs >= this.#host.timeoutMs * PATIENCE.check &&
+        isUntouched() &&
+        this.all().every((peer) => peer.member !== member || peer.discoveredAt < at))
+    const { holder, outcome } = await this.#poll(RESTORED_TOPIC, version, maySkip)
+    if (holder !== undefined) return 'restored'
+    if (outcome === 'failed') throw new Error('a server that may have restored the session did not answer')
+    return outcome === 'skipped' ? 'unconfirmed' : 'unused'
   }
 
-  /**
-   * Whether these members are silent, and could not have restored a session from the time `at` without a check
-   * here. They must have known this server, and be a minority, or both sides of a partition would restore it.
-   */
-  #isSilentMinority(members: Set<string>, at: number): boolean {
-    const known = this.all().filter(({ isLegacy, discoveredAt }) => !isLegacy && discoveredAt < at)
-    const silent = known.filter(({ member }) => members.has(member) && this.#hub.isKnownSilent(member))
-    return (
-      new Set(silent.map(({ member }) => member)).size === members.size && 2 * silent.length <= known.length
-    )
-  }
-
-  #query(topic: string, id: string): Promise<Answers> {
-    let query = this.#queries.get(topic)
-    if (query === undefined || query.ids.length >= IDS_PER_QUERY) {
-      const ids: string[] = []
-      const answers = sleep(QUERY_DELAY_MS).then((): Answers => {
-        if (this.#queries.get(topic)?.ids === ids) this.#queries.delete(topic)
-        const peers = this.all().filter(({ isLegacy }) => !isLegacy)
-        return peers.map(({ member }) => [member, this.#queryMember(member, topic, ids)])
-      })
-      query = { ids, answers }
-      this.#queries.set(topic, query)
-    }
-    query.ids.push(id)
-    return query.answers
-  }
-
-  async #queryMember(member: string, topic: string, ids: string[]): Promise<Set<string> | undefined> {
+  #poll(topic: string, id: string, maySkip: Poll['maySkip']): Promise<PollResult> {
     const { namespace, timeoutMs } = this.#host
-    // Session IDs are secrets, and need the forward secrecy of a stream.
-    const options = topic === LOCATE_TOPIC ? { timeoutMs } : connectionless({ timeoutMs })
-    try {
-      return new Set(await this.#hub.inbound.request(member, topic, { namespace, ids }, isStrings, options))
-    } catch (error) {
-      const isLate = ['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))
-      // Otherwise the server has closed or exited.
-      if (!isLate && this.#hub.unreachableAt(member) === undefined) return new Set()
-      this.#hub.recordFallback(member)
-      return undefined
-    }
+    const members = (): string[] => this.all().flatMap(({ isLegacy, member }) => (isLegacy ? [] : member))
+    return this.#hub.pollerOf(topic, timeoutMs).poll({ namespace, id, members, maySkip })
   }
 
   /** Has a server send copies of its packets. Resolves when they have arrived, with whether it sent them. */

@@ -23,6 +23,8 @@ import {
 
 /** How often expired packets and sessions are removed. */
 const SWEEP_INTERVAL_MS = 5_000
+/** An event that only gives a client a new offset. */
+const OFFSET_EVENT = 'hearsay:offset'
 
 export interface RecoveryOptions {
   /** The ID of this server. */
@@ -55,6 +57,7 @@ export class Recovery implements HubRecovery {
   /** The transfers to other servers that are in progress. */
   readonly #transfers = new Set<Promise<unknown>>()
   #history: Promise<void> | undefined
+  #knowsAllServers = false
   #sweepTimer: Timer | undefined
   #state: 'open' | 'closing' | 'closed' = 'open'
 
@@ -80,6 +83,7 @@ export class Recovery implements HubRecovery {
 
   /** Call it when all members have announced their servers. */
   recordDiscovery(): void {
+    this.#knowsAllServers = true
     if (this.#history === undefined) this.log.knowsEarlierSenders = true
   }
 
@@ -179,9 +183,16 @@ export class Recovery implements HubRecovery {
   async #find(resume: ResumeRequest): Promise<FoundSession | undefined> {
     const request = { ...resume, by: this.log.server, namespace: this.#host.namespace }
     const disconnected = await this.#finder.findAnywhere(request).catch(() => undefined)
+    if (disconnected === undefined) return undefined
     const at = performance.now()
-    const replay = disconnected && (await this.#backfill.replay(disconnected))
-    return disconnected && replay && { disconnected, replay, at }
+    let replay = await this.#backfill.replay(disconnected)
+    if (disconnected.isUnconfirmed && replay?.packets.length === 0) {
+      // Any packet changes the client's offset, which then no longer matches the copy on an unreachable server.
+      await this.#host.emit(disconnected.session.sid, OFFSET_EVENT)
+      replay = this.log.replay(disconnected, at)
+      if (replay?.lacking.length !== 0 || replay.packets.length === 0) return undefined
+    }
+    return replay && { disconnected, replay, at }
   }
 
   has(pid: string): boolean {
@@ -207,6 +218,9 @@ export class Recovery implements HubRecovery {
 
   receive({ handover, senders = [], packets = [], restored }: Omit<RecoveryMessage, 'namespace'>): void {
     if (this.#state === 'closed') return
+    // A member that has never answered this new server gets no checks from it, but may have these sessions.
+    if (handover?.ageMs !== undefined && !this.#knowsAllServers)
+      for (const session of handover.sessions) session.isUnconfirmed = true
     if (handover && !handover.isForLegacy && handover.server !== this.log.server)
       this.#store.acceptHandover(handover)
     for (const sender of senders) this.log.recordSent(sender)
@@ -236,10 +250,11 @@ export class Recovery implements HubRecovery {
    * Drops the sessions that a failed server may have restored unnoticed. `unreachableAt` is undefined if its
    * process exited, in which case its announcements have arrived.
    */
-  recordFailure({ uid, isLegacy }: RecoveryPeer, unreachableAt: number | undefined): void {
+  recordFailure({ uid, isLegacy, discoveredAt }: RecoveryPeer, unreachableAt: number | undefined): void {
     this.#store.dropRequestedBy(uid)
-    const time = unreachableAt ?? (isLegacy ? performance.now() : undefined)
-    if (time !== undefined) this.#store.dropHandoversUntil(time)
+    this.#finder.failedServers.set(uid, true)
+    if (isLegacy) this.#store.dropHandoversUntil(unreachableAt ?? performance.now())
+    else if (unreachableAt !== undefined) this.#store.recordUnreachable(discoveredAt, unreachableAt)
   }
 
   /** Broadcasts this server's sessions, and resolves when the other servers have them. Never rejects. */

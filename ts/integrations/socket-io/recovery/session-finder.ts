@@ -8,11 +8,14 @@ import type { DisconnectedSession, ResumeRequest } from './wire.js'
 
 /** Maximum number of sessions for which the legacy server that took them is remembered. */
 const LEGACY_TAKERS_MAX = 100_000
+const FAILED_SERVERS_MAX = 100
 
 /** Finds the newest version of a reconnecting client's session. Its methods reject if a server times out. */
 export class SessionFinder {
   /** By session ID: the legacy member that took the session. Legacy members answer no look-ups. */
   readonly legacyTakers: BoundedMap<string, string> = new BoundedMap(LEGACY_TAKERS_MAX)
+  /** The IDs of the last servers that died without a handover. */
+  readonly failedServers: BoundedMap<string, true> = new BoundedMap(FAILED_SERVERS_MAX)
   /** Whether this server has handed its own sessions over, so that other servers have copies. */
   hasHandedOver = false
   readonly #store: SessionStore
@@ -35,10 +38,13 @@ export class SessionFinder {
     const findAt = async (member: string | undefined): Promise<DisconnectedSession | undefined> =>
       (member === undefined ? undefined : await this.#peers.fetchSession(member, request)) ??
       this.findHere(request)
+    const { pid, server, by } = request
+    const hasClosed = (): boolean =>
+      server !== by && this.#peers.memberOf(server) === undefined && !this.failedServers.has(server)
     return (
       (await this.findHere(request)) ??
-      (await findAt(this.#peers.memberOf(request.server))) ??
-      findAt(await this.#peers.locate(request.pid))
+      (await findAt(this.#peers.memberOf(server))) ??
+      findAt(await this.#peers.locate(pid, hasClosed()))
     )
   }
 
@@ -73,7 +79,9 @@ export class SessionFinder {
     if (this.#store.describe(stored, request) === undefined) return false
     // Other servers send no checks to a server that has closed.
     const isUntouched = (): boolean => !this.hasHandedOver && this.#store.isUntouched(stored)
-    if (await this.#peers.isRestored(stored.session.version, stored.at, isUntouched)) {
+    const verdict = await this.#peers.checkVersion(stored.session.version, stored.at, isUntouched)
+    if (verdict === 'unconfirmed') stored.session.isUnconfirmed = true
+    if (verdict === 'restored') {
       this.#store.recordRestored(request.pid, stored.session.version)
       return false
     }

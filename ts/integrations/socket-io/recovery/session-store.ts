@@ -180,6 +180,15 @@ export class SessionStore {
     return this.#copies.size < size
   }
 
+  /** Drops the copies that an unreachable server may have restored unnoticed, and marks the rest as unconfirmed. */
+  recordUnreachable(discoveredAt: number, unreachableAt: number): void {
+    for (const [pid, stored] of this.#copies) {
+      if (stored.at > unreachableAt || (discoveredAt < stored.at && this.isUntouched(stored)))
+        stored.session.isUnconfirmed = true
+      else this.#copies.delete(pid)
+    }
+  }
+
   /** Drops the sessions that a failed server may have restored without an announcement that arrived. */
   dropRequestedBy(server: string): void {
     for (const [pid, { requestedBy }] of [...this.#own, ...this.#copies])

@@ -109,7 +109,7 @@ export function resumePointOf(
  */
 export function describeSession(
   order: DeliveryOrder,
-  { trail, version, wasRequested: _, ...session }: SavedSession,
+  { trail, version, isUnconfirmed, wasRequested: _, ...session }: SavedSession,
   { lost: positions, from }: ResumePoint,
 ): DisconnectedSession | undefined {
   if (from < order.first || from > order.end) return undefined
@@ -128,6 +128,7 @@ export function describeSession(
   return {
     session,
     version,
+    isUnconfirmed,
     lost,
     had: [...had],
     latest: order.latest(),

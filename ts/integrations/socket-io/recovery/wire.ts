@@ -72,6 +72,8 @@ export interface SavedSession extends ClientSession {
   version?: string | undefined
   /** Whether another server requested it before the handover, and may have restored it. */
   wasRequested?: boolean | undefined
+  /** Whether an unreachable server may have a copy, and will not learn of a restore. */
+  isUnconfirmed?: boolean | undefined
 }
 
 /** The session of a reconnecting client, and which packets the client has received. */
@@ -88,6 +90,8 @@ export interface DisconnectedSession {
   /** The last packet of each server that has sent one recently. */
   latest?: PacketNumbers | undefined
   version?: string | undefined
+  /** As in a {@link SavedSession}. */
+  isUnconfirmed?: boolean | undefined
 }
 
 /** One message of the handover with which other servers can restore a closed server's sessions. */
@@ -128,10 +132,7 @@ export interface CopyRequest {
 }
 
 /** Queries which of these sessions a member has, or which of these versions it knows to be restored. */
-export interface SessionQuery {
-  namespace: string
-  ids: string[]
-}
+export type SessionQuery = [namespace: string, id: string][]
 
 /** Formats the recovery offset that a client receives with a packet. */
 export const offsetOf = (server: string, position: number): string => `${server} ${position}`
@@ -163,6 +164,7 @@ const isSession = recordOf<SavedSession>({
   rooms: isRooms,
   version: optional(isString),
   wasRequested: optional(isBoolean),
+  isUnconfirmed: optional(isBoolean),
   trail: optional(
     recordOf<SavedTrail>({
       start: optional(isString),
@@ -183,6 +185,7 @@ export const isSessionOrNull: Shape<DisconnectedSession | null> = either(
     missedMs: optional(listOf(tupleOf<[string, number]>(isString, isNumber))),
     lost: optional(isPacketNumbers),
     latest: optional(isPacketNumbers),
+    isUnconfirmed: optional(isBoolean),
     version: optional(isString),
   }),
   oneOf(null),
@@ -223,7 +226,4 @@ export const isCopyRequest: Shape<CopyRequest> = recordOf<CopyRequest>({
   after: optional(isPacketNumbers),
 })
 
-export const isSessionQuery: Shape<SessionQuery> = recordOf<SessionQuery>({
-  namespace: isString,
-  ids: isStrings,
-})
+export const isSessionQuery: Shape<SessionQuery> = listOf(tupleOf<SessionQuery[number]>(isString, isString))
