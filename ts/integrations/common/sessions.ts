@@ -57,6 +57,8 @@ const CHANGE_CACHE_CHARS_MAX = 16_000_000
 const NO_SERVER_ERRORS = ['ERR_HEARSAY_NO_ANSWER', 'ERR_HEARSAY_UNKNOWN_MEMBER', 'ERR_HEARSAY_STOPPED']
 /** Maximum number of sessions destroyed by one message. */
 const CLEAR_BATCH_MAX = 1_000
+/** A smaller difference between the two clocks can be the time between their readings. */
+const FAKE_DATE_MIN_MS = 100
 const TTL_MAX_MS = 31_536_000_000_000
 
 /** The fields of a session's JSON form that this module reads. */
@@ -117,6 +119,9 @@ interface Now {
 }
 
 const readClocks = (): Now => ({ real: epochMs(), application: applicationEpochMs() })
+
+/** Under a fake date, a stored cookie does not show how much of the session's TTL has passed. */
+const isFakeDate = ({ real, application }: Now): boolean => Math.abs(real - application) > FAKE_DATE_MIN_MS
 
 /** Returns a session's remaining lifetime in milliseconds. `ttlMs` applies if the cookie has no expiry. */
 function lifetimeOf({ at, data }: StoredSession, ttlMs: number, now: Now): number {
@@ -221,7 +226,7 @@ export class Sessions {
     // With `rolling`, @fastify/session calls `set` for every request. As in `touch`, skip writes that barely
     // extend the expiry.
     const found = this.#newestVersion(sid)
-    if (found !== undefined) {
+    if (found !== undefined && !isFakeDate(now)) {
       const extendedMs = lifetimeMs - lifetimeOf(found, ttlMs, now)
       if (extendedMs >= 0 && extendedMs < remaining / 10 && isSameExceptExpiry(found.data, data)) return
     }
@@ -245,7 +250,7 @@ export class Sessions {
     const now = readClocks()
     const lifetimeMs = lifetimeOf({ at: now.real, data: session }, ttlMs, now)
     const extendedMs = Math.abs(lifetimeMs - lifetimeOf(found, ttlMs, now))
-    if (lifetimeMs <= 0 || extendedMs < lifetimeMs / 10) return
+    if (lifetimeMs <= 0 || (extendedMs < lifetimeMs / 10 && !isFakeDate(now))) return
     const text = toJson({
       ...found.data,
       cookie: session.cookie === undefined ? found.data.cookie : session.cookie,
