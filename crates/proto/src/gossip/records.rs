@@ -381,7 +381,7 @@ impl Gossip {
                 self.join.record_entry(entry.version.stamp);
                 // Defaults and renewed ephemeral values have old stamps, but were not missed.
                 if !entry.version.stamp.is_default() && !entry.is_ephemeral() {
-                    self.health.heal.record_entry(now.mono, entry.version.stamp.second());
+                    self.locking.missed_writes.record_entry(now.mono, entry.version.stamp.second());
                 }
                 self.acknowledge_entry(now, &entry);
                 self.notify_handover_of_entry(now, &entry, rumor);

@@ -1,4 +1,4 @@
-//! Tracks the recovery from a partition, and whether this member may have missed writes during it.
+//! Tracks the recovery from a partition.
 //!
 //! A *heal* starts when the first dead member returns, and finishes when the Merkle roots are equal, or after
 //! 30 s. Its summary counts what anti-entropy exchanged in that time.
@@ -9,19 +9,18 @@ use std::time::Duration;
 
 use crate::shared::member::MemberId;
 use crate::shared::metrics::SyncMetrics;
-use crate::shared::moment::Moment;
 use crate::shared::output::Healed;
 use crate::shared::roster::Roster;
 use crate::tables::Recent;
-use crate::time::{Mono, Now, Second};
+use crate::time::Mono;
 
 /// The recovery from a partition counts as finished after this time, even if the replicas still differ.
-const HEAL_DURATION_MAX: Duration = Duration::from_secs(30);
+pub const HEAL_DURATION_MAX: Duration = Duration::from_secs(30);
 
 /// How long after a partition a match with a peer from this member's own side counts as proof of recovery. It
 /// is longer than [`QUIET_DELAY`], because two members of one side can match while both lack the same
 /// entries.
-const SAME_SIDE_QUIET_DELAY: Duration = Duration::from_secs(5);
+pub const SAME_SIDE_QUIET_DELAY: Duration = Duration::from_secs(5);
 
 /// For this long after a dead member returns, anti-entropy starts at the first Merkle root mismatch, without
 /// rechecking it (`S2`).
@@ -40,10 +39,9 @@ const REVIVED_MAX: usize = 1_024;
 
 /// Equal Merkle roots complete the recovery from a partition only if no dead member has returned for this
 /// long.
-const QUIET_DELAY: Duration = Duration::from_secs(1);
+pub const QUIET_DELAY: Duration = Duration::from_secs(1);
 
-/// Tracks the recovery from a partition: which members have returned, and whether this member has missed
-/// writes.
+/// Tracks the recovery from a partition: which members have returned, and when.
 pub struct Heal {
     current: Option<CurrentHeal>,
     /// Members from the other side of a recent partition, each with the time until which its reports of dead
@@ -54,18 +52,6 @@ pub struct Heal {
     joined_at: Option<Mono>,
     /// When this member last seemed partitioned from the majority, which may have declared it dead.
     partitioned_at: Option<Mono>,
-    /// Set while this member may lack writes, because lock holders could not reach it.
-    missed: Option<MissedWrites>,
-}
-
-struct MissedWrites {
-    /// When one of the missed writes last arrived, or else `since`.
-    progress_at: Mono,
-    /// Whether a missed write did not fit in the store, so that this member cannot catch up.
-    lacks_room: bool,
-    since: Mono,
-    /// This member has caught up once its entries match a peer's as of this second or later.
-    until: Moment,
 }
 
 struct CurrentHeal {
@@ -80,14 +66,7 @@ struct CurrentHeal {
 impl Heal {
     pub(super) fn new() -> Heal {
         let revived = Recent::new(REVIVED_MAX, REVIVAL_FAST_SYNC_TTL);
-        Heal {
-            current: None,
-            revived,
-            returned_at: None,
-            joined_at: None,
-            partitioned_at: None,
-            missed: None,
-        }
+        Heal { current: None, revived, returned_at: None, joined_at: None, partitioned_at: None }
     }
 
     /// Records that a dead member has returned.
@@ -124,68 +103,20 @@ impl Heal {
         self.returned_at.is_some_and(|at| at > time)
     }
 
-    /// Records that this member may have missed writes by lock holders, up to the current second `clock`.
-    pub fn record_missed_writes(&mut self, now: Now, clock: Second) {
-        let until = Moment::after(now, clock);
-        self.missed = Some(MissedWrites { since: now.mono, progress_at: now.mono, lacks_room: false, until });
-    }
-
-    /// Records that this member may have missed writes, because the peer `id` considered it dead or did not
-    /// know it. Ignored if that peer was the one that was cut off and has only just returned, because an
-    /// isolated member declares all others dead. Returns false if it was ignored.
-    pub fn record_considered_absent_by(&mut self, now: Now, clock: Second, id: MemberId) -> bool {
-        let counts =
-            self.verdicts_outdated_until(now.mono, id) <= now.mono || self.was_recently_partitioned(now.mono);
+    /// Records that the peer `id` considered this member dead or did not know it. Ignored if that peer was the
+    /// one that was cut off and has only just returned, because an isolated member declares all others dead.
+    /// Returns false if it was ignored.
+    pub fn record_considered_absent_by(&mut self, now: Mono, id: MemberId) -> bool {
+        let counts = self.verdicts_outdated_until(now, id) <= now || self.was_recently_partitioned(now);
         if counts {
-            self.revived.insert(now.mono, id, now.mono);
-            self.record_missed_writes(now, clock);
+            self.revived.insert(now, id, now);
         }
         counts
     }
 
-    /// Records that this member's entries equal those of `peer` as of the second `settled`.
-    pub fn record_match(&mut self, now: Mono, peer: MemberId, settled: Moment) {
-        let quiet = |missed: &MissedWrites| missed.since + SAME_SIDE_QUIET_DELAY <= now;
-        let is_from_other_side = self.revived.contains(now, &peer);
-        self.missed
-            .take_if(|missed| settled.has_reached(missed.until) && (is_from_other_side || quiet(missed)));
-    }
-
-    /// Records a complete download of the entries from `sources`. Under overload, a download can finish
-    /// although no comparison does. It must start late enough that lock holders have heard of this member.
-    pub fn record_copy(&mut self, now: Mono, started_at: Mono, sources: &[MemberId]) {
-        let is_from_other_side = sources.iter().all(|source| self.revived.contains(now, source));
-        let delay = if is_from_other_side { QUIET_DELAY } else { SAME_SIDE_QUIET_DELAY };
-        self.missed.take_if(|missed| missed.since + delay <= started_at);
-    }
-
-    /// Whether this member may lack writes that lock holders made while they could not reach it.
-    pub fn may_lack_lock_writes(&self, now: Mono) -> bool {
-        self.missed.as_ref().is_some_and(|missed| missed.progress_at + HEAL_DURATION_MAX > now)
-    }
-
-    /// Records the arrival of an entry that was written in the second `written`. Locks keep waiting while
-    /// missed writes arrive, however slow the link is, unless this member lacks the room for all of them.
-    pub fn record_entry(&mut self, now: Mono, written: Second) {
-        if self.may_lack_lock_writes(now)
-            && let Some(missed) = self.missed.as_mut().filter(|missed| written < missed.until.stamped)
-            && !missed.lacks_room
-        {
-            missed.progress_at = now;
-        }
-    }
-
-    /// Records that a repaired entry did not fit in the store. Each later delete makes room for one more
-    /// missed write, which would prolong the wait for as long as the store is full.
-    pub fn record_lack_of_room(&mut self) {
-        if let Some(missed) = &mut self.missed {
-            missed.lacks_room = true;
-        }
-    }
-
-    /// Whether locks have stopped waiting for missed writes, although no comparison has confirmed them.
-    pub fn has_abandoned_catch_up(&self, now: Mono) -> bool {
-        self.missed.is_some() && !self.may_lack_lock_writes(now)
+    /// Whether `peer` was on the other side of a recent partition.
+    pub fn is_from_other_side(&self, now: Mono, peer: MemberId) -> bool {
+        self.revived.contains(now, &peer)
     }
 
     pub fn record_joined(&mut self, now: Mono) {
@@ -238,7 +169,7 @@ impl Heal {
 
     /// Whether having the same Merkle roots as `peer` completes the current recovery from a partition.
     pub fn is_completed_by(&self, now: Mono, peer: MemberId) -> bool {
-        let quiet = if self.revived.contains(now, &peer) { QUIET_DELAY } else { SAME_SIDE_QUIET_DELAY };
+        let quiet = if self.is_from_other_side(now, peer) { QUIET_DELAY } else { SAME_SIDE_QUIET_DELAY };
         self.current.as_ref().is_some_and(|heal| heal.last_return_at + quiet <= now)
     }
 
@@ -253,47 +184,5 @@ impl Heal {
             bytes: after.bytes_sent + after.bytes_received - before.bytes_sent - before.bytes_received,
             duration_ms: now.since(since).as_millis() as u64,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn locks_wait_for_as_long_as_missed_writes_arrive() {
-        let at = |seconds| Mono(0) + Duration::from_secs(seconds);
-        let mut heal = crate::health::Health::new(&crate::Config::lan()).heal;
-        heal.record_missed_writes(Now { mono: at(0), wall: crate::time::Wall(100_000) }, Second(100));
-        heal.record_entry(at(25), Second(90));
-        heal.record_entry(at(50), Second(150));
-        assert!(heal.may_lack_lock_writes(at(54)));
-        assert!(heal.has_abandoned_catch_up(at(55)), "a new write is no progress");
-    }
-
-    #[test]
-    fn writes_that_trickle_into_a_full_store_do_not_prolong_the_wait() {
-        let at = |seconds| Mono(0) + Duration::from_secs(seconds);
-        let mut heal = Heal::new();
-        heal.record_missed_writes(Now { mono: at(0), wall: crate::time::Wall(100_000) }, Second(100));
-        heal.record_lack_of_room();
-        heal.record_entry(at(25), Second(90));
-        assert!(heal.may_lack_lock_writes(at(29)));
-        assert!(heal.has_abandoned_catch_up(at(30)));
-    }
-
-    #[test]
-    fn copy_counts_only_if_it_must_include_the_missed_writes() {
-        let at = |seconds| Mono(0) + Duration::from_secs(seconds);
-        let (other_side, same_side) = (MemberId(1), MemberId(2));
-        let counts = |started, sources: &[MemberId]| {
-            let mut heal = Heal::new();
-            let now = Now { mono: at(10), wall: crate::time::Wall(100_000) };
-            heal.record_considered_absent_by(now, Second(100), other_side);
-            heal.record_copy(at(20), at(started), sources);
-            !heal.may_lack_lock_writes(at(20))
-        };
-        assert!(counts(11, &[other_side]) && counts(15, &[same_side]));
-        assert!(!counts(10, &[other_side]) && !counts(14, &[same_side, other_side]));
     }
 }

@@ -7,7 +7,7 @@
 mod capacity;
 mod clock;
 mod discards;
-mod heal;
+pub mod heal;
 pub mod logging;
 mod replaced;
 mod reports;

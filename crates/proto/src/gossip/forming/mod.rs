@@ -164,15 +164,14 @@ impl Gossip {
     /// Records that lock holders may have written without this member, up to now.
     pub(super) fn record_missed_writes(&mut self, now: Now) {
         let clock = self.advertised_clock(now).second();
-        self.health.heal.record_missed_writes(now, clock);
+        self.locking.missed_writes.begin(now, clock);
         self.forming.record_missed_writes(Moment::after(now, clock));
     }
 
     /// Records that the peer `id` considered this member dead, or did not know it.
     pub(super) fn record_considered_absent_by(&mut self, now: Now, id: MemberId) {
-        let clock = self.advertised_clock(now).second();
-        if self.health.heal.record_considered_absent_by(now, clock, id) {
-            self.forming.record_missed_writes(Moment::after(now, clock));
+        if self.health.heal.record_considered_absent_by(now.mono, id) {
+            self.record_missed_writes(now);
         }
     }
 

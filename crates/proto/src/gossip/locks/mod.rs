@@ -1,6 +1,7 @@
 //! Connects the locks to the engine: sends their messages, passes their events to the user, and reports
 //! exits, pauses and sleep to them.
 
+mod missed_writes;
 mod split_brain;
 mod waits;
 
@@ -20,6 +21,7 @@ use crate::shared::output::{CallError, Event, LockRefusal};
 use crate::shared::saved_rows::Write;
 use crate::shared::wire::{self, Message};
 use crate::time::{Mono, Now};
+use missed_writes::MissedWrites;
 use split_brain::SplitBrain;
 
 /// The initial value of the clock that the locks use, in microseconds. It starts at one hour, so that times
@@ -53,6 +55,7 @@ pub(super) struct Locking {
     /// When this process last resumed, and how long it had been paused or asleep.
     pause: Option<(Mono, Duration)>,
     split_brain: SplitBrain,
+    pub(super) missed_writes: MissedWrites,
     /// Whether this member was invited to vote while it lacked writes (`U8`).
     has_ignored_invitation: bool,
     /// The ID of the storage directory in which this member saves its lock votes (`L22`).
@@ -72,6 +75,7 @@ impl Locking {
             slept: 0,
             pause: None,
             split_brain: SplitBrain::default(),
+            missed_writes: MissedWrites::default(),
             has_ignored_invitation: false,
             directory: None,
             previous_instance: None,
@@ -491,7 +495,7 @@ impl Gossip {
             Some(LockEvent::Granted { request, token }) => {
                 self.record_group_has_granted(now);
                 self.join.metrics.locks_before_catch_up +=
-                    u64::from(self.health.heal.has_abandoned_catch_up(now.mono));
+                    u64::from(self.locking.missed_writes.has_abandoned_catch_up(now.mono));
                 self.emit(Event::LockGranted { request, token });
             }
             Some(LockEvent::Lost { request }) => self.emit(Event::LockLost { request }),
