@@ -291,7 +291,7 @@ const MESSAGES: [fn(&mut Maker) -> Message; 63] = [
 ];
 
 /// Most kinds of messages about locks.
-const LOCKS: [fn(&mut Maker) -> Body; 20] = [
+const LOCKS: [fn(&mut Maker) -> Body; 21] = [
     |m| Body::Ask { urgent: m.any(), bootstrap_at: m.one_in(2).then(|| m.time()) },
     |m| Body::Nothing { agrees: m.one_in(2).then(|| m.time()) },
     |m| Body::Term(m.any()),
@@ -324,6 +324,7 @@ const LOCKS: [fn(&mut Maker) -> Body; 20] = [
     |m| Body::NeedsGroup { permitted: m.any() },
     |m| Body::Caller { id: m.any() },
     |_| Body::CaughtUp,
+    |m| Body::Silent { voter: m.any(), duration: m.time() },
     |_| Body::Leaves,
 ];
 

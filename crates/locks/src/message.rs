@@ -158,6 +158,8 @@ pub enum Body {
         /// Member to coordinator: the sender ignored an invitation to vote while it lacked writes, and has caught
         /// up (`L12`).
         41 CaughtUp,
+        /// Leaving coordinator to its successor: `voter` has not answered for `duration` microseconds (`L13`).
+        42 Silent { voter: MemberId, duration: Time as Number },
     }
 }
 

@@ -56,6 +56,14 @@ impl Coordinator {
         }
     }
 
+    /// Continues the previous coordinator's wait for a silent voter (`L13`). The report is outdated if the voter
+    /// has answered in this term, which renews its certainty.
+    pub fn handle_silent(&mut self, now: Time, voter: MemberId, duration: Time) {
+        if let Some(progress) = self.progress.get_mut(&voter).filter(|s| s.acked_sent_at == 0) {
+            progress.ack_received_at = progress.ack_received_at.min(now.saturating_sub(duration));
+        }
+    }
+
     /// The desired set of voters, if it differs from the current one.
     fn wanted_voters(&mut self, context: &Context<'_>) -> Option<Vec<MemberId>> {
         let Context { now, term, eligibility, .. } = *context;

@@ -17,7 +17,8 @@ use crate::types::*;
 pub struct VoterProgress {
     /// Send time of the newest RENEW that the voter has acknowledged.
     pub acked_sent_at: Time,
-    /// When the voter's last ack arrived.
+    /// When the voter's last ack arrived. Before the first, the latest time at which it can have answered an
+    /// earlier coordinator.
     pub ack_received_at: Time,
     /// The newest timestamp in the voter's acks, on the voter's clock.
     pub voter_time: Time,

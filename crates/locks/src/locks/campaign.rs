@@ -415,8 +415,13 @@ impl Locks {
             let others = next.voters.iter().copied().filter(|id| *id != self.id).collect();
             self.send_all(others, &Body::Term(next.clone()));
         }
+        let silent_voters = if hands_over { self.silent_voters() } else { Vec::new() };
         self.adopt_term(next, start);
         self.announce_term();
+        // Sent only in this term, because the successor forgets who has answered when the next one begins.
+        for (voter, duration) in silent_voters {
+            self.send(to, Body::Silent { voter, duration });
+        }
         if let Some(recovery) =
             self.coordinator.as_mut().and_then(|c| c.recovery.as_mut()).filter(|_| !had_role)
         {

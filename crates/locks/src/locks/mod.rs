@@ -337,6 +337,9 @@ impl Locks {
             Body::Renewed { sent, at, steady, list } => self.with_coordinator(|coordinator, context| {
                 coordinator.handle_renewed(context.now, from, (sent, at), steady, list);
             }),
+            Body::Silent { voter, duration } => self.with_coordinator(|coordinator, context| {
+                coordinator.handle_silent(context.now, voter, duration);
+            }),
             Body::Prepare { ballot, gone } => {
                 self.vote_for(from, |locks| locks.handle_prepare(from, ballot, &gone))
             }

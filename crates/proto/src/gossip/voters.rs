@@ -13,7 +13,7 @@ use super::retention::generate_member_id;
 use crate::health::scan_interval;
 use crate::rng::Rng;
 use crate::shared::config::Config;
-use crate::shared::member::{DECLINES_TO_VOTE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, Profile};
+use crate::shared::member::{DECLINES_TO_VOTE, HAS_LOCKS, ID_HAS_HOST_HASH, MemberId, Profile, READS_SILENT};
 use crate::shared::wire::{
     HEADER_CLUSTER, HEADER_OBJECTS, HEADER_PARTIAL, HEADER_STALE, HEADER_UNREADY, Header,
 };
@@ -42,7 +42,7 @@ pub(super) fn generate_member_id_with_host(config: &Config, rng: &mut Rng) -> Me
 /// The capability bits that peers use when they choose lock voters.
 pub(super) fn capabilities(config: &Config) -> u64 {
     let voting = if config.locks.declines_to_vote { DECLINES_TO_VOTE } else { 0 };
-    voting | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
+    READS_SILENT | voting | if config.host_hash.is_some() { ID_HAS_HOST_HASH } else { 0 }
 }
 
 /// Identifies the machine on which a member runs.

@@ -16,7 +16,7 @@ const SAVED_WITHIN: Duration = Duration::from_millis(400);
 /// Members that can restart. The first `seeds` hosts are the seeds of all.
 pub struct Deployment {
     pub users: Users,
-    seeds: Vec<usize>,
+    pub seeds: Vec<usize>,
 }
 
 impl Deployment {

@@ -20,6 +20,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Seconds from one leave to the next: hardly more than a restart takes, and the pace that the manual calls safe.
 const FAST_PACE: u32 = 3;
 const SAFE_PACE: u32 = 20;
+/// At this pace, five members change their coordinator while they wait for a lost voter, and outlast that wait.
+const MEDIUM_PACE: u32 = 7;
+/// The 15.75 s of `L13`, and the time until the coordinator acts.
+const REPLACEMENT_TIME: Duration = Duration::from_secs(17);
+/// What the loss of the coordinator adds to [`REPLACEMENT_TIME`].
+const ELECTION_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fault {
@@ -51,7 +57,10 @@ struct Rollout {
     faulty: Option<(usize, Mono)>,
     /// The other hosts that were voters when the fault began, and have not left since.
     survivors: BTreeSet<usize>,
-    was_restarting_at_fault: bool,
+    /// How long after the fault the last of those voters began to leave.
+    voters_lasted: Option<Duration>,
+    /// The fault began during a restart that had left only two voters.
+    had_two_voters: bool,
     has_reported_loss: bool,
 }
 
@@ -72,7 +81,8 @@ impl Rollout {
             restarting: None,
             faulty: None,
             survivors: BTreeSet::new(),
-            was_restarting_at_fault: false,
+            voters_lasted: None,
+            had_two_voters: false,
             has_reported_loss: false,
         }
     }
@@ -92,6 +102,7 @@ impl Rollout {
         let voters = &users.world.gossip(coordinator).unwrap().locks_term().unwrap().voters;
         let is_voter = |host: &usize| voters.contains(&users.world.gossip(*host).unwrap().id());
         self.survivors = hosts.iter().copied().filter(is_voter).collect();
+        self.had_two_voters = self.restarting.is_some() && voters.len() == 2;
         hosts.retain(|host| *host != coordinator);
         let host = if self.case.hits_coordinator { coordinator } else { hosts[users.rng.below(hosts.len())] };
         users.note(|| format!("{:?} of {host}", self.case.fault));
@@ -105,7 +116,6 @@ impl Rollout {
         }
         self.survivors.remove(&host);
         self.faulty = Some((host, users.world.now));
-        self.was_restarting_at_fault = self.restarting.is_some();
     }
 
     /// Begins or ends the fault if that is due, and calls `update` once a second.
@@ -148,7 +158,9 @@ impl Rollout {
 
     fn restart(&mut self, host: usize) -> Option<()> {
         self.restarting = Some(host);
-        self.survivors.remove(&host);
+        if self.survivors.remove(&host) && self.survivors.is_empty() {
+            self.voters_lasted = self.faulty.map(|(_, at)| self.deployment.users.world.now.since(at));
+        }
         self.deployment.users.note(|| format!("{host} leaves"));
         self.deployment.users.world.leave(host, LEAVE_TIMEOUT);
         self.run_until(|rollout| !rollout.deployment.users.world.is_up(host))?;
@@ -188,10 +200,12 @@ impl Rollout {
         let Case { members, pace, fault, hits_coordinator, .. } = self.case;
         if fault != Fault::Loss {
             None
-        } else if members == 3 && hits_coordinator && self.was_restarting_at_fault {
+        } else if members == 3 && hits_coordinator && self.had_two_voters {
             Some("lost the coordinator of two voters")
         } else {
-            (pace < SAFE_PACE && self.survivors.is_empty()).then_some("replaced all other voters too fast")
+            let needed = REPLACEMENT_TIME + ELECTION_TIME * u32::from(hits_coordinator);
+            let is_too_fast = pace < SAFE_PACE && self.voters_lasted.is_some_and(|time| time < needed);
+            is_too_fast.then_some("replaced all other voters too fast")
         }
     }
 }
@@ -211,7 +225,8 @@ fn run(seed: u64, case: Case) -> (Figures, Option<String>) {
 
 fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
-    for (members, pace) in [(3, FAST_PACE), (5, FAST_PACE), (3, SAFE_PACE), (5, SAFE_PACE)] {
+    for (members, pace) in [(3, FAST_PACE), (5, FAST_PACE), (3, SAFE_PACE), (5, SAFE_PACE), (5, MEDIUM_PACE)]
+    {
         for second in 0..=(members as u32 - 1) * pace + FAST_PACE {
             for (has_disks, hits_coordinator) in [(false, false), (false, true), (true, false), (true, true)]
             {
@@ -223,7 +238,7 @@ fn cases() -> Vec<Case> {
     cases
 }
 
-/// Runs at the safe pace are long, so only every 13th is played: about one for each second, of each kind in turn.
+/// Runs at the slower paces are long, so only every 13th is played: about one for each second, of each kind in turn.
 /// Set `HEARSAY_FULL_SWEEP` to play all.
 #[test]
 fn a_rolling_update_keeps_all_updates_whenever_one_host_is_lost_or_silent() {

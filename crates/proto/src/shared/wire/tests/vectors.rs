@@ -73,6 +73,7 @@ fn lock_bodies() -> Vec<Body> {
         Body::NeedsGroup { permitted: true },
         Body::Caller { id: MemberId(5) },
         Body::CaughtUp,
+        Body::Silent { voter: MemberId(5), duration: 1_200 },
     ]
 }
 
