@@ -52,6 +52,13 @@ test('the pods are spread over nodes and zones', (t) => {
   ])
 })
 
+test('both manifests roll out at the pace that the manual calls safe', (t) => {
+  const manual = readFileSync(new URL('../../docs/production/quorum.md', import.meta.url), 'utf8')
+  const seconds = Number(/one member at a time, at least (\d+) s apart/.exec(manual)?.[1])
+  t.is(specOf('Deployment').minReadySeconds, seconds)
+  t.is(statefulSet.template.spec.containers[0].readinessProbe.initialDelaySeconds, seconds)
+})
+
 test('the disruption budget allows one eviction of these pods at a time', (t) => {
   t.deepEqual(specOf('PodDisruptionBudget'), {
     maxUnavailable: 1,
@@ -99,7 +106,8 @@ test("the StatefulSet's pods start together, store on their volumes and answer t
   t.is(securityContext.fsGroup, securityContext.runAsGroup)
   t.is(volumeMounts[0].name, statefulSet.volumeClaimTemplates[0].metadata.name)
   t.true(path.startsWith(`${volumeMounts[0].mountPath}/`))
-  t.like(pod.spec.containers[0], { livenessProbe, readinessProbe })
+  t.deepEqual(livenessProbe, pod.spec.containers[0].livenessProbe)
+  t.like(readinessProbe, pod.spec.containers[0].readinessProbe)
 
   const STORAGE_PATH = join(scratch(t), path)
   const server = spawn(process.execPath, [fileURLToPath(new URL('server.mjs', example))], {

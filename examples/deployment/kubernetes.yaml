@@ -39,6 +39,8 @@ metadata:
   name: api
 spec:
   replicas: 3
+  # Paces a rollout, so that locks keep their quorum if a node is lost during it.
+  minReadySeconds: 20
   # No old pod stops before a new one is ready, so a pod with a wrong key or seed stops the rollout.
   strategy:
     rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }

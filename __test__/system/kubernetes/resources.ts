@@ -12,6 +12,7 @@ export interface Resource {
 
 export interface Probe {
   httpGet: { path: string; port: string | number }
+  initialDelaySeconds?: number
   periodSeconds: number
   timeoutSeconds: number
   failureThreshold: number
