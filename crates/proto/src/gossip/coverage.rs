@@ -125,7 +125,7 @@ impl Gossip {
         let inherited =
             self.staleness.last_rows.pending().filter(|(writer, _)| !self.roster.is_live(*writer));
         let rows =
-            self.store.coverage.own_writes().into_iter().chain(inherited).take(COVERED_ROWS_MAX).collect();
+            self.store.coverage.own_last_row().into_iter().chain(inherited).take(COVERED_ROWS_MAX).collect();
         self.send_covered(target, rows);
     }
 

@@ -172,6 +172,20 @@ fn importers_that_leave_at_once_do_not_flush_the_deletes() {
 }
 
 #[test]
+fn scripts_that_write_one_key_do_not_flush_the_rows_of_other_writers() {
+    let mut shop = Shop::new(3, Some(64), None);
+    shop.import("withdrawn/", 20);
+    shop.world.run(10 * SECOND);
+    shop.leave(ABSENT);
+    shop.delete(1, "withdrawn/");
+    for _ in 0..30 {
+        shop.import("last-run/", 1);
+        shop.world.run(SECOND);
+    }
+    assert_eq!(shop.return_later("withdrawn/").0, 0);
+}
+
+#[test]
 fn deployments_of_busy_writers_do_not_flush_the_deletes() {
     for (members, keeps_disks) in [(4, true), (4, false), (12, false)] {
         let mut shop = Shop::new(members, Some(2_048), None);

@@ -215,7 +215,7 @@ fn the_last_row_of_a_writer_erases_nothing_on_a_member_that_missed_its_writes() 
         let mut s = Sides::running(2, without);
         s.world.network.cut(0, 2);
         s.world.network.cut(1, 2);
-        s.world.write(0, "last", [1]);
+        (0..10).for_each(|_| s.world.write(0, "last", [1]));
         s.world.run(2 * SECOND);
         s.world.leave(0, 2 * SECOND);
         s.world.run_until(3 * SECOND, SECOND / 100_000, |world| world.gossip(0).unwrap().has_left()).unwrap();

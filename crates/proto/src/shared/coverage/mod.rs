@@ -26,29 +26,34 @@ use crate::shared::wire::{CoverageRow, CoverageRows, Message};
 use crate::shared::writer::Writer;
 use crate::time::{CLOCK_AHEAD_MAX, Second, Stamp, Wall, millis};
 
-/// The rows that the table of keys keeps. The table of writers keeps an eighth as many, and half as many can wait.
+/// The rows that the table of keys keeps. Half as many values can wait.
 pub(crate) const KEY_ROWS_KEPT: usize = 32_768;
+/// The table of writers is smaller by this factor.
+const KEY_ROWS_PER_WRITER_ROW: usize = 8;
 /// Maximum number of rows in both tables.
-pub(crate) const ROWS_MAX: usize = rows_max(KEY_ROWS_KEPT / 8) + rows_max(KEY_ROWS_KEPT);
+pub(crate) const ROWS_MAX: usize =
+    rows_max(KEY_ROWS_KEPT / KEY_ROWS_PER_WRITER_ROW) + rows_max(KEY_ROWS_KEPT);
 /// The time in which the last row of a departed writer reaches all members.
 const LAST_ROW_SECS: u32 = 60;
-/// A member that stops saves up to this many waiting values of each departed writer. More could flush the table of
-/// keys in every deployment.
+/// A member that stops saves more waiting values of a departed writer only if they were written in one burst. A longer
+/// backlog counts as evicted: the writer's partners cover it, and it could flush the table of keys in every deployment.
 const SAVED_WAITING_MAX: usize = 1_024;
 /// Rows in one COVERAGE, which then fits in a frame under any limits.
 const ROWS_PER_MESSAGE: usize = 2_048;
 
-#[derive(Default)]
 struct LiveWriter {
+    /// The second of the first stored value.
+    first: Second,
     /// The newest stored timestamp. A comparison with the writer turns it into a row.
     newest: Stamp,
     compared: Option<Second>,
+    values: usize,
 }
 
 impl LiveWriter {
-    /// Whether comparisons have kept up with its writes, as between heartbeat partners.
-    fn is_partner(&self) -> bool {
-        self.compared.is_some_and(|at| self.newest.second() < at.plus(LAST_ROW_SECS))
+    /// Whether no member can have a much later row, because this is a heartbeat partner or has written only briefly.
+    fn is_nearly_covered(&self) -> bool {
+        self.newest.second() < self.compared.unwrap_or(self.first).plus(LAST_ROW_SECS)
     }
 }
 
@@ -115,7 +120,7 @@ impl Coverage {
             me: None,
             own_replaced: Stamp(0),
             live_writers: BTreeMap::new(),
-            writers: Table::new(kept / 8),
+            writers: Table::new(kept / KEY_ROWS_PER_WRITER_ROW),
             keys: Table::new(kept),
             waiting: Waiting::new(kept / 2),
             checked: Second(0),
@@ -190,8 +195,9 @@ impl Coverage {
     pub(crate) fn record_entry(&mut self, entry: &Entry) {
         let Version { stamp, writer } = entry.version;
         if !entry.tombstone && !stamp.is_default() && self.lasts(entry.ttl_ms) {
-            let newest = &mut self.live_writers.entry(writer).or_default().newest;
-            *newest = stamp.max(*newest);
+            let unknown = LiveWriter { first: stamp.second(), newest: stamp, compared: None, values: 0 };
+            let of = self.live_writers.entry(writer).or_insert(unknown);
+            (of.newest, of.values) = (stamp.max(of.newest), of.values.saturating_add(1));
         }
     }
 
@@ -232,15 +238,14 @@ impl Coverage {
     /// Records that a member has died or left. If it was a heartbeat partner, returns how far its values
     /// are covered, which most members of a large cluster do not know.
     pub(crate) fn record_gone(&mut self, now: Second, writer: MemberId, has_left: bool) -> Option<Stamp> {
-        let was_partner = self.live_writers.remove(&writer)?.is_partner();
-        // After a crash, no member has a much later row than a heartbeat partner.
-        let is_final = was_partner && !has_left;
+        let gone = self.live_writers.remove(&writer)?;
+        let is_final = gone.is_nearly_covered() && !has_left;
         if is_final {
             let ended = self.waiting.take(|id, _| id == writer);
             self.add_rows(now, ended);
         }
         self.waiting.set_state(writer, Some(now), is_final);
-        self.writers.until(writer.0).filter(|_| was_partner)
+        self.writers.until(writer.0).filter(|_| gone.compared.is_some() && gone.is_nearly_covered())
     }
 
     /// Half a tombstone's lifetime bounds the wait, because a row must exist before the tombstone expires.
@@ -249,14 +254,15 @@ impl Coverage {
     }
 
     /// Gives rows to the values whose writer's last row is overdue, or does not cover them. An isolated member does not
-    /// wait for the deaths of its partners, because it declares them only after a minute (`D14`).
+    /// wait for the deaths of its peers, because it declares them only after a minute (`D14`).
     pub(crate) fn end_overdue_waits(&mut self, now: Second, is_isolated: impl Fn() -> bool) {
         if std::mem::replace(&mut self.checked, now) != now {
             let secs = self.wait_secs();
-            let is_partner = |id| self.live_writers.get(&id).is_some_and(LiveWriter::is_partner);
+            let is_nearly_covered =
+                |id| self.live_writers.get(&id).is_some_and(LiveWriter::is_nearly_covered);
             let ended = self.waiting.take(|id, values| match values.gone_at {
                 Some(at) => now.0.abs_diff(at.0) >= secs,
-                None => !values.rows.is_empty() && is_isolated() && is_partner(id),
+                None => !values.rows.is_empty() && is_isolated() && is_nearly_covered(id),
             });
             self.add_rows(now, ended);
         }
@@ -264,8 +270,14 @@ impl Coverage {
 
     /// Gives rows to the values of departed writers, so that they are saved before this member stops.
     pub(crate) fn end_waits_for_stop(&mut self, now: Second) {
-        let ended =
-            self.waiting.take(|_, values| values.gone_at.is_some() && values.rows.len() <= SAVED_WAITING_MAX);
+        let mut ended = self.waiting.take(|_, values| values.gone_at.is_some());
+        for values in ended.iter_mut().filter(|values| values.rows.len() > SAVED_WAITING_MAX) {
+            let (oldest, newest) = (values.rows.values().min().copied(), values.rows.values().max().copied());
+            if oldest.map(|stamp| stamp.second().plus(LAST_ROW_SECS)) < newest.map(Stamp::second) {
+                values.rows.clear();
+                values.dropped = values.dropped.max(newest);
+            }
+        }
         self.add_rows(now, ended);
     }
 
@@ -330,8 +342,14 @@ impl Coverage {
         self.is_unsaved = true;
     }
 
+    /// The row for all values of this process, unless rows of their own would take a smaller share of the tables.
+    pub(crate) fn own_last_row(&self) -> Option<(MemberId, Stamp)> {
+        self.own_writes()
+            .filter(|(me, _)| self.live_writers.get(me).is_some_and(|of| of.values > KEY_ROWS_PER_WRITER_ROW))
+    }
+
     /// This process and the timestamp of its newest lasting value, if it has written any.
-    pub(crate) fn own_writes(&self) -> Option<(MemberId, Stamp)> {
+    fn own_writes(&self) -> Option<(MemberId, Stamp)> {
         self.me.and_then(|me| Some((me, self.live_writers.get(&me)?.newest)))
     }
 

@@ -90,3 +90,28 @@ fn the_values_of_a_writer_that_has_left_wait_for_its_last_row() {
         ));
     }
 }
+
+#[test]
+fn a_stop_saves_the_deletes_of_a_departed_writer_or_admits_their_loss() {
+    for (keys, seconds, expected) in
+        [(2_000, 5, (2_000, false)), (1_000, 90, (1_000, false)), (2_000, 90, (0, true))]
+    {
+        let mut coverage = Coverage::new(DAY, Second(0));
+        coverage.record_entry(&value(1, 100));
+        coverage.record_gone(Second(100), MemberId(1), true);
+        (0..keys).for_each(|key| {
+            coverage.record_replaced(Second(101), key, value(1, 100 - key % seconds).version)
+        });
+        coverage.end_waits_for_stop(Second(102));
+        assert_eq!((coverage.keys.len(), coverage.may_have_evicted(&value(1, 100))), expected);
+    }
+}
+
+#[test]
+fn the_values_of_a_script_that_exits_without_leaving_do_not_wait() {
+    let mut coverage = Coverage::new(DAY, Second(0));
+    coverage.record_entry(&value(1, 100));
+    coverage.record_gone(Second(100), MemberId(1), false);
+    coverage.record_replaced(Second(101), 7, value(1, 100).version);
+    assert!(coverage.proves_delete(LATE, 7, &value(1, 100)));
+}

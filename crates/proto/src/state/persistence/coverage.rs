@@ -82,7 +82,7 @@ impl CoverageSaver {
         if self.head.process != process.0 {
             self.parts.append(&mut std::mem::take(&mut self.loader).parts);
             (self.head.process, self.limits) = (process.0, None);
-            self.set_head(empty(now.wall.second()));
+            self.set_head(empty());
             self.refresh(now.mono);
         }
         if has_all_entries && self.due_at.take().is_some() {
@@ -111,7 +111,7 @@ impl CoverageSaver {
             writes.extend(self.parts.drain(..).filter(|number| *number != 0).map(Write::NoCoveragePart));
             self.parts_size = 0;
             self.add_part(coverage.rows(now), writes);
-            self.set_head(empty(now));
+            self.set_head(empty());
         }
     }
 
@@ -128,9 +128,9 @@ impl CoverageSaver {
     }
 }
 
-/// A head that, without the parts, admits to knowing no earlier delete.
-fn empty(now: Second) -> CoverageRows {
-    CoverageRows { began: now, ..CoverageRows::default() }
+/// A head that, without the parts, admits to knowing no delete.
+fn empty() -> CoverageRows {
+    CoverageRows { began: Second(u32::MAX), ..CoverageRows::default() }
 }
 
 fn size(rows: &CoverageRows) -> usize {
