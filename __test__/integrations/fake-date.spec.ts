@@ -22,13 +22,16 @@ for (const date of ['2024-03-01', '2124-03-01']) {
     t.deepEqual(sessions.get('id'), lasting(HOUR_MS))
     sessions.touch('id', lasting(2 * HOUR_MS), 1)
     t.deepEqual(sessions.get('id'), lasting(2 * HOUR_MS))
-    // The cookie's expiry stands still while the TTL runs, so an unchanged session must be renewed too.
-    const writtenAt = () =>
-      (cluster.namespace('sessions', { codec: 'json' }).state.get('+id') as { at: number }).at
+    // The cookie's expiry stands still while the TTL runs, so the session's age decides whether it is renewed.
+    const { state } = cluster.namespace('sessions', { codec: 'json' })
+    const stored = () => state.get('+id') as { at: number }
     for (const renew of ['touch', 'set'] as const) {
-      const before = writtenAt()
-      await sessions[renew]('id', lasting(2 * HOUR_MS), 1)
-      t.true(writtenAt() > before, renew)
+      for (const ageMs of [0, HOUR_MS / 4]) {
+        const at = stored().at - ageMs
+        state.set('+id', { ...stored(), at })
+        await sessions[renew]('id', lasting(2 * HOUR_MS), 1)
+        t.is(stored().at > at, ageMs > 0, `${renew} after ${ageMs} ms`)
+      }
     }
     await sessions.set('id', lasting(-1), 1)
     t.is(sessions.get('id'), undefined)

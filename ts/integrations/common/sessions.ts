@@ -120,8 +120,9 @@ interface Now {
 
 const readClocks = (): Now => ({ real: epochMs(), application: applicationEpochMs() })
 
-/** Under a fake date, a stored cookie does not show how much of the session's TTL has passed. */
-const isFakeDate = ({ real, application }: Now): boolean => Math.abs(real - application) > FAKE_DATE_MIN_MS
+/** Whether a tenth of a session's TTL has passed under a fake date, in which case its cookie does not show that. */
+const isDueUnderFakeDate = ({ at }: StoredSession, lifetimeMs: number, { real, application }: Now): boolean =>
+  Math.abs(real - application) > FAKE_DATE_MIN_MS && real - at >= lifetimeMs / 10
 
 /** Returns a session's remaining lifetime in milliseconds. `ttlMs` applies if the cookie has no expiry. */
 function lifetimeOf({ at, data }: StoredSession, ttlMs: number, now: Now): number {
@@ -226,7 +227,7 @@ export class Sessions {
     // With `rolling`, @fastify/session calls `set` for every request. As in `touch`, skip writes that barely
     // extend the expiry.
     const found = this.#newestVersion(sid)
-    if (found !== undefined && !isFakeDate(now)) {
+    if (found !== undefined && !isDueUnderFakeDate(found, lifetimeMs, now)) {
       const extendedMs = lifetimeMs - lifetimeOf(found, ttlMs, now)
       if (extendedMs >= 0 && extendedMs < remaining / 10 && isSameExceptExpiry(found.data, data)) return
     }
@@ -250,7 +251,8 @@ export class Sessions {
     const now = readClocks()
     const lifetimeMs = lifetimeOf({ at: now.real, data: session }, ttlMs, now)
     const extendedMs = Math.abs(lifetimeMs - lifetimeOf(found, ttlMs, now))
-    if (lifetimeMs <= 0 || (extendedMs < lifetimeMs / 10 && !isFakeDate(now))) return
+    if (lifetimeMs <= 0 || (extendedMs < lifetimeMs / 10 && !isDueUnderFakeDate(found, lifetimeMs, now)))
+      return
     const text = toJson({
       ...found.data,
       cookie: session.cookie === undefined ? found.data.cookie : session.cookie,
