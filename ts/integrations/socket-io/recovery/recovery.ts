@@ -161,15 +161,20 @@ export class Recovery implements HubRecovery {
     const found = this.#connecting.get(socket.id)
     if (found === undefined) return false
     this.#connecting.delete(socket.id)
-    const { session, uptimeMs, latest, version } = found.disconnected
+    const { session, latest, version } = found.disconnected
     // More packets may have arrived while the client waited for its turn and for middlewares.
-    const rest = this.log.replay({ session, uptimeMs, had: [...found.replay.covered] }, found.at)
+    const rest = this.#replayAfter(found)
     if (rest?.lacking.length !== 0) return false
     const packets = [...found.replay.packets, ...rest.packets]
     this.#markRestored(session.pid, version)
     for (const { data } of packets) socket.packet({ type: EVENT_PACKET_TYPE, data })
     this.connections.add(socket, { ...rest, packets }, latest ?? found.disconnected.had)
     return true
+  }
+
+  /** Collects the packets that have arrived since a replay was collected. */
+  #replayAfter({ disconnected: { session, uptimeMs }, replay, at }: FoundSession): Replay | undefined {
+    return this.log.replay({ session, uptimeMs, had: [...replay.covered] }, at)
   }
 
   #markRestored(pid: string, version: string | undefined): void {
@@ -189,7 +194,7 @@ export class Recovery implements HubRecovery {
     if (disconnected.isUnconfirmed && replay?.packets.length === 0) {
       // Any packet changes the client's offset, which then no longer matches the copy on an unreachable server.
       await this.#host.emit(disconnected.session.sid, OFFSET_EVENT)
-      replay = this.log.replay(disconnected, at)
+      replay = this.#replayAfter({ disconnected, replay, at })
       if (replay?.lacking.length !== 0 || replay.packets.length === 0) return undefined
     }
     return replay && { disconnected, replay, at }
