@@ -249,6 +249,11 @@ for (const place of ['logger', 'child', 'transport']) {
     t.like(nested[1], { event: undefined, metadata: { event: 'memberDied', toJSON: undefined } })
   })
 
+  test(`a format of a winston ${place} can add a circular reference to the line`, async (t) => {
+    const lines = await winstonLines(place, (info) => Object.assign(info, { raw: info }))
+    t.like(lines[1], { event: undefined, raw: { event: 'memberDied', raw: '[Circular]', toJSON: undefined } })
+  })
+
   test(`a format of a winston ${place} can set its own event, or clone the line`, async (t) => {
     const mapped = await winstonLines(place, (info) => ({ ...info, event: { action: info.event } }))
     t.deepEqual(mapped[1].event, { action: 'memberDied' })

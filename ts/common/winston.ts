@@ -38,7 +38,9 @@ function toJSON(this: Record<string, unknown>, parentKey = ''): object {
   const { event, toJSON: _, ...others } = this
   // The name is free inside another field, such as `metadata`. An index means a batch of lines.
   const isTopLevel = /^\d*$/.test(parentKey)
-  return isTopLevel && event === this.eventName ? others : { event, ...others }
+  // A copy would hide a circular reference from winston.
+  if (!isTopLevel) return this
+  return event === this.eventName ? others : { event, ...others }
 }
 
 /** Hides a line's methods from `prettyPrint` and `console.log`. */
