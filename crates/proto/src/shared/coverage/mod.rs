@@ -237,9 +237,14 @@ impl Coverage {
 
     /// Records that a member has died or left. If it was a heartbeat partner, returns how far its values
     /// are covered, which most members of a large cluster do not know.
-    pub(crate) fn record_gone(&mut self, now: Second, writer: MemberId, has_left: bool) -> Option<Stamp> {
+    pub(crate) fn record_gone(
+        &mut self,
+        now: Second,
+        writer: MemberId,
+        sends_last_row: bool,
+    ) -> Option<Stamp> {
         let gone = self.live_writers.remove(&writer)?;
-        let is_final = gone.is_nearly_covered() && !has_left;
+        let is_final = gone.is_nearly_covered() && !sends_last_row;
         if is_final {
             let ended = self.waiting.take(|id, _| id == writer);
             self.add_rows(now, ended);
