@@ -252,6 +252,9 @@ for (const place of ['logger', 'child', 'transport']) {
   test(`a format of a winston ${place} can add a circular reference to the line`, async (t) => {
     const lines = await winstonLines(place, (info) => Object.assign(info, { raw: info }))
     t.like(lines[1], { event: undefined, raw: { event: 'memberDied', raw: '[Circular]', toJSON: undefined } })
+    const { combine, prettyPrint } = winston.format
+    const addSelf = winston.format((info) => Object.assign(info, { raw: info }))
+    t.true((await winstonOutput(place, combine(addSelf(), prettyPrint()))).includes('[Circular'))
   })
 
   test(`a format of a winston ${place} can set its own event, or clone the line`, async (t) => {

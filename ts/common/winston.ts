@@ -46,6 +46,8 @@ function toJSON(this: Record<string, unknown>, parentKey = ''): object {
 /** Hides a line's methods from `prettyPrint` and `console.log`. */
 function withoutMethods(this: Record<PropertyKey, unknown>): object {
   const { toJSON: _, [inspect.custom]: __, ...fields } = this
+  // A reference to the line itself must stay circular, or each level would be printed anew.
+  for (const [name, value] of Object.entries(fields)) if (value === this) fields[name] = fields
   return fields
 }
 
