@@ -1,4 +1,5 @@
 // A browser's cookie can change while one of its tabs is disconnected.
+import '@oxc-node/core/register'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -8,7 +9,7 @@ import { createAdapter } from '../../../../ts/integrations/socket-io.js'
 import { createTestCluster } from '../../../../ts/testing.js'
 import { until } from '../../../support/until.js'
 
-// The example has its own type check, against the installed package.
+// The example has its own type check, against the installed package. The test tiers do not compile it, hence the loader.
 const { attachSockets } = await import(
   new URL('../../../../examples/service/src/sockets.ts', import.meta.url).href
 )
