@@ -26,6 +26,6 @@ pub use replication::staleness::UnverifiedValues;
 pub use replication::{relay, rumors};
 pub use shared::{
     address, budget, bulk, config, coverage, entry, history, join_status, log_record, member,
-    messenger_interface, metrics, output, record, roster, saved_rows, seeds, wire, writer,
+    messenger_interface, metrics, output, record, roster, saved_rows, seeds, wire,
 };
 pub use state::{persistence, store};

@@ -6,10 +6,10 @@ use super::notice_limiter::Notice;
 use crate::health::Discarded;
 use crate::shared::budget::Class;
 use crate::shared::entry::Version;
+use crate::shared::entry::writer::Writer;
 use crate::shared::history::{Birth, Births, DiscardReason};
 use crate::shared::member::MemberId;
 use crate::shared::wire::Message;
-use crate::shared::writer::Writer;
 use crate::time::Now;
 
 impl Gossip {

@@ -8,6 +8,7 @@ use crate::replication::rumors::HOP_REQUESTED;
 use crate::replication::sync::members::MemberIndex;
 use crate::replication::sync::{Arrived, Divergence, Found, MergeOutcome};
 use crate::shared::budget::Class;
+use crate::shared::entry::writer::Writer;
 use crate::shared::entry::{Entry, EntryRef, Version, is_ephemeral_ttl};
 use crate::shared::history::DiscardReason;
 use crate::shared::member::{Claim, HAS_STORAGE, Liveness, Member, MemberId};
@@ -16,7 +17,6 @@ use crate::shared::record::{EntryHash, Record, RumorId, Tree};
 use crate::shared::replica::{Replica, Replicas};
 use crate::shared::roster::{Merged, Roster};
 use crate::shared::wire::{Compared, HOP_COLD, Message, Span};
-use crate::shared::writer::Writer;
 use crate::state::store::{MergedEntry, PREFETCHED_ENTRIES, RefusedEntry, Retention, Store, is_discard};
 use crate::time::{CLOCK_AHEAD_MAX, Now, Second, Stamp};
 

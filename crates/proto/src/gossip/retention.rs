@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::Gossip;
 use crate::rng::Rng;
 use crate::shared::entry::Version;
+use crate::shared::entry::writer::Writer;
 use crate::shared::member::MemberId;
 use crate::shared::roster::{Roster, ring_position};
-use crate::shared::writer::Writer;
 use crate::time::Now;
 
 /// Generates a random member ID. The ID is never 0, and avoids the bit patterns that mark a short

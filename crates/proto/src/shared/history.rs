@@ -14,7 +14,7 @@ use hearsay_base::codec::Maybe;
 use hearsay_base::layout;
 
 use crate::shared::entry::Version;
-use crate::shared::writer::{BIRTH_MASK, Writer};
+use crate::shared::entry::writer::{BIRTH_MASK, Writer};
 use crate::time::{Wall, millis};
 
 /// How long a history gives up its updates. A member that returns later must not roll it back.

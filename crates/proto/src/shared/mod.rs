@@ -22,4 +22,3 @@ pub(crate) mod rows_read;
 pub mod saved_rows;
 pub mod seeds;
 pub mod wire;
-pub mod writer;

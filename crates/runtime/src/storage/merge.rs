@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearsay_proto::coverage::{Coverage, CoverageLoader};
+use hearsay_proto::entry::writer::Writer;
 use hearsay_proto::entry::{Entry, Version};
 use hearsay_proto::history::{Births, Ranking};
 use hearsay_proto::member::MemberId;
 use hearsay_proto::saved_rows::{Own, RowKey, SavedCoverage, SavedPeer, VoterList, Write};
 use hearsay_proto::time::{Second, Wall};
 use hearsay_proto::wire::SavedVoter;
-use hearsay_proto::writer::Writer;
 
 use super::{DiskStore, Failure, rows};
 use crate::error::Error;

@@ -20,10 +20,10 @@ use std::time::Duration;
 pub use self::loader::CoverageLoader;
 use self::table::{Table, rows_max};
 use self::waiting::{Waiting, WaitingValues};
+use crate::shared::entry::writer::Writer;
 use crate::shared::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::shared::member::MemberId;
 use crate::shared::wire::{CoverageRow, CoverageRows, Message};
-use crate::shared::writer::Writer;
 use crate::time::{CLOCK_AHEAD_MAX, Second, Stamp, Wall, millis};
 
 /// The rows that the table of keys keeps. Half as many values can wait.

@@ -11,9 +11,9 @@ use super::Store;
 use super::lifecycle::EntryMeta;
 use super::quotas::namespace_of;
 use crate::shared::config::{Config, RepairRule};
+use crate::shared::entry::writer::Writer;
 use crate::shared::entry::{Entry, Version, is_ephemeral_ttl};
 use crate::shared::member::MemberId;
-use crate::shared::writer::Writer;
 use crate::time::Now;
 
 /// A short-lived tombstone outlasts the value's TTL by an eighth of the TTL plus this margin, to tolerate a

@@ -1,10 +1,12 @@
 //! Entries of the shared state, and the versions that resolve conflicts between writes.
 
+pub mod writer;
+
 use std::fmt;
 use std::sync::Arc;
 
+use self::writer::{REPEATED_COUNTER, Writer};
 use crate::shared::member::MemberId;
-use crate::shared::writer::{REPEATED_COUNTER, Writer};
 use crate::time::{Stamp, Wall};
 
 /// Maximum key size in bytes.

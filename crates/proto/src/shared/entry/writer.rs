@@ -7,7 +7,7 @@
 //! RepeatedDelete   millisecond of the deleted value u44           | 0xde1e7 u20
 //! ```
 
-use crate::shared::entry::Version;
+use super::Version;
 use crate::shared::member::MemberId;
 use crate::time::Wall;
 
