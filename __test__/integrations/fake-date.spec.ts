@@ -22,7 +22,7 @@ for (const date of ['2024-03-01', '2124-03-01']) {
     t.deepEqual(sessions.get('id'), lasting(HOUR_MS))
     sessions.touch('id', lasting(2 * HOUR_MS), 1)
     t.deepEqual(sessions.get('id'), lasting(2 * HOUR_MS))
-    // The cookie's expiry stands still while the TTL runs, so the session's age decides whether it is renewed.
+    // The cookie's expiry is constant while the TTL runs, so the session's age decides whether it is renewed.
     const { state } = cluster.namespace('sessions', { codec: 'json' })
     const stored = () => state.get('+id') as { at: number }
     for (const renew of ['touch', 'set'] as const) {
