@@ -10,6 +10,7 @@ use napi_derive::napi;
 
 use crate::convert::{Copied, JsError, PhiSettings, model};
 use crate::external_memory::{ExternalMemory, release_on_finalize};
+use crate::text::Text;
 
 release_on_finalize!(NativePhi, NativeMerkle, NativeRing);
 
@@ -123,13 +124,23 @@ impl NativeMerkle {
 
     /// Sets a key to a string, encoded as UTF-8. Returns false if the value is unchanged.
     #[napi]
-    pub fn set_text(&mut self, env: &Env, key: String, value: String) -> bool {
+    pub fn set_text(
+        &mut self,
+        env: &Env,
+        #[napi(ts_arg_type = "string")] key: Text<128>,
+        #[napi(ts_arg_type = "string")] value: Text<256>,
+    ) -> bool {
         self.write(env, |map| map.set(key.as_bytes(), value.as_bytes()))
     }
 
     /// Sets a key to bytes. Returns false if the value is unchanged.
     #[napi]
-    pub fn set_bytes(&mut self, env: &Env, key: String, value: Uint8Array) -> bool {
+    pub fn set_bytes(
+        &mut self,
+        env: &Env,
+        #[napi(ts_arg_type = "string")] key: Text<128>,
+        value: Uint8Array,
+    ) -> bool {
         self.write(env, |map| map.set(key.as_bytes(), value.as_ref()))
     }
 
