@@ -12,11 +12,10 @@ impl Gossip {
     }
 
     /// Whether this member has its cluster, and its failing seeds are probably just not running.
-    ///
-    /// A new member does not learn which members left before it joined, so it cannot require a known leave.
     pub fn tolerates_absent_seeds(&self) -> bool {
         let has_cluster = !self.lacks_cluster() && self.has_found_cluster();
-        (has_cluster || self.is_last_member()) && !self.join.seeds().has_fault(&self.roster)
+        let seeds = self.join.seeds();
+        (has_cluster || self.is_last_member()) && seeds.may_have_had_leave() && !seeds.has_fault(&self.roster)
     }
 
     /// Tells a younger peer that the cluster is still missing, so that the warning outlasts a rolling update.

@@ -6,7 +6,6 @@ use crate::shared::member::{HAS_LOCKS, Tags};
 use crate::shared::output::Event;
 use crate::{Config, Seed};
 
-/// The fourth seed never runs.
 fn seeds() -> Vec<Seed> {
     (0..4).map(|host| Seed { name: format!("m{host}"), addresses: Ok(vec![address(host)]) }).collect()
 }
@@ -38,16 +37,30 @@ fn leave(world: &mut World, host: usize) {
     world.hosts[host].up = false;
 }
 
+/// Three members that tolerate absent seeds, because a fourth has left.
+fn scaled_down_cluster() -> World {
+    let mut world = cluster(4);
+    leave(&mut world, 3);
+    assert!(is_quiet(&world, 0));
+    world
+}
+
 fn is_quiet(world: &World, host: usize) -> bool {
     world.hosts[host].gossip.tolerates_absent_seeds()
+}
+
+#[test]
+fn the_oldest_member_of_a_new_cluster_warns_of_a_seed_that_never_ran() {
+    assert!(!is_quiet(&cluster(3), 0));
 }
 
 #[test]
 fn a_scale_down_stays_quiet_after_the_peers_are_forgotten_and_on_a_new_member() {
     let mut world = cluster(3);
     for host in [2, 1] {
-        assert!(is_quiet(&world, 0) && !world.hosts[0].gossip.is_last_member());
+        assert!(!world.hosts[0].gossip.is_last_member());
         leave(&mut world, host);
+        assert!(is_quiet(&world, 0));
     }
     world.run(secs(70));
     assert!(is_quiet(&world, 0) && world.hosts[0].gossip.is_last_member());
@@ -66,7 +79,7 @@ fn a_scale_down_stays_quiet_after_the_peers_are_forgotten_and_on_a_new_member() 
 
 #[test]
 fn a_leave_does_not_hide_a_partitioned_seed() {
-    let mut world = cluster(3);
+    let mut world = scaled_down_cluster();
     world.isolate(2);
     world.run(secs(15));
     assert!(!is_quiet(&world, 0));
@@ -112,7 +125,7 @@ fn a_rolling_update_keeps_a_minority_warning_and_a_scaled_down_cluster_quiet() {
 
 #[test]
 fn a_failed_lookup_is_a_fault_only_while_the_seed_is_live() {
-    let (mut world, mut seeds) = (cluster(3), seeds());
+    let (mut world, mut seeds) = (scaled_down_cluster(), seeds());
     seeds[2].addresses = Err("temporary failure".to_owned());
     world.command(0, |g, now| g.refresh_seeds(now, seeds));
     assert!(!is_quiet(&world, 0));

@@ -137,6 +137,8 @@ pub struct Seeds {
     unlisted_since: Option<Mono>,
     /// See [`Seeds::have_peers_left`].
     have_peers_left: bool,
+    /// See [`Seeds::may_have_had_leave`].
+    has_seen_leave: bool,
     has_met_older_peer: bool,
     is_minority_reported: bool,
 }
