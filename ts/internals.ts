@@ -72,6 +72,8 @@ export interface ClusterInternals {
   isClosing?: boolean
   /** When the `timeoutMs` of `shutdown` expires, by `performance.now()`. Set once its servers have closed. */
   shutdownDeadline?: number
+  /** When a `shutdown` without `timeoutMs` must stop waiting, to end within Docker's default grace period. */
+  dockerDeadline?: number
   /** The handover that began first, which is the final one unless a `shutdown` is slow. */
   firstHandOver?: Promise<unknown>
   /**

@@ -18,6 +18,7 @@ import { IS_NODE } from './common/runtime.js'
 import { performance, setImmediate } from './common/timers.js'
 import { outsideTrace } from './common/untraced.js'
 import { type ClusterFacade, type ComponentHost, Components, type Phase } from './components.js'
+import { postponeLeave, shouldPostponeLeave } from './coordination/last-voter.js'
 import { warnOfReadableStore } from './health/store-mode.js'
 import { internalsOf, limitReporterOf, roundTripsOf } from './internals.js'
 import type { Published } from './members/announcer.js'
@@ -199,7 +200,8 @@ export class Lifecycle implements ComponentHost {
   async leave(chosenMs: number | undefined): Promise<void> {
     const phaseMs = chosenMs ?? roundTripsOf(this.#cluster).timeoutMs(LEAVE_TIMEOUT_MS, { trips: BULK_TRIPS })
     const { claiming, joining, locks, waiters } = this.components
-    if (this.#phase === 'running' && (handOversOf(this.#cluster).length > 0 || locks.haveWork)) {
+    const hasWork = this.#handingOver !== undefined || handOversOf(this.#cluster).length > 0 || locks.haveWork
+    if (this.#phase === 'running' && (hasWork || shouldPostponeLeave(this, this.#voterDeadline(phaseMs)))) {
       this.#handingOver ??= this.#handOver(phaseMs)
       await this.#handingOver
     }
@@ -226,18 +228,29 @@ export class Lifecycle implements ComponentHost {
     return Math.max(0, Math.floor((internalsOf(this.#cluster).shutdownDeadline ?? 0) - performance.now()))
   }
 
-  /** Waits for the functions that hold locks, and transfers caches and rate limits to other members. */
+  /** Until when the last voter may wait. If it were killed, not even a voter that returns would get the quorum. */
+  #voterDeadline(phaseMs: number): number {
+    const { dockerDeadline = Number.POSITIVE_INFINITY } = internalsOf(this.#cluster)
+    return Math.min(performance.now() + phaseMs + this.#unusedShutdownMs, dockerDeadline)
+  }
+
+  /** Waits for the functions that hold locks and for another voter, and transfers caches and rate limits. */
   async #handOver(phaseMs: number): Promise<void> {
     const { locks } = this.components
     // Wait for long jobs first, because data that changes after its transfer would be lost.
     if (this.#unusedShutdownMs > 0) {
       await locks.stepDown(stoppedError(), this.#unusedShutdownMs)
+      await postponeLeave(this, this.#voterDeadline(phaseMs), internalsOf(this.#cluster).shutdownDeadline)
       // Concurrent handovers would send the same data twice.
       await internalsOf(this.#cluster).firstHandOver
     }
     if (this.#phase !== 'running') return
     const timeoutMs = phaseMs + this.#unusedShutdownMs
-    await Promise.all([locks.stepDown(stoppedError(), timeoutMs), handOverFinally(this.#cluster, timeoutMs)])
+    await Promise.all([
+      locks.stepDown(stoppedError(), timeoutMs),
+      handOverFinally(this.#cluster, timeoutMs),
+      postponeLeave(this, this.#voterDeadline(phaseMs)),
+    ])
   }
 
   /** Stops the driver without notifying other members, and rejects all pending calls. */

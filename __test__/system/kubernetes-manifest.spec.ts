@@ -52,11 +52,10 @@ test('the pods are spread over nodes and zones', (t) => {
   ])
 })
 
-test('both manifests roll out at the pace that the manual calls safe', (t) => {
+test('the Deployment rolls out at the pace that the manual calls safe', (t) => {
   const manual = readFileSync(new URL('../../docs/production/quorum.md', import.meta.url), 'utf8')
-  const seconds = Number(/one member at a time, at least (\d+) s apart/.exec(manual)?.[1])
+  const seconds = Number(/pause for at least (\d+) s after each replacement/.exec(manual)?.[1])
   t.is(specOf('Deployment').minReadySeconds, seconds)
-  t.is(statefulSet.template.spec.containers[0].readinessProbe.initialDelaySeconds, seconds)
 })
 
 test('the disruption budget allows one eviction of these pods at a time', (t) => {

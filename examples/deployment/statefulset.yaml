@@ -114,8 +114,6 @@ spec:
             - { name: gossip-tcp, containerPort: 7946, protocol: TCP }
           readinessProbe:
             httpGet: { path: /readyz, port: http }
-            # Paces a rollout, so that a lost node's voter is replaced in time. With `Parallel`, minReadySeconds can be ignored.
-            initialDelaySeconds: 20
             periodSeconds: 2
           livenessProbe:
             httpGet: { path: /healthz, port: http }

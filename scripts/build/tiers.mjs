@@ -28,6 +28,7 @@ const EDGE_CASES = [
   'cli/restore',
   'common/abort',
   'coordination/claim-routes',
+  'coordination/last-voter',
   'counters/ledger',
   'health/problems',
   'health/reached-limits',

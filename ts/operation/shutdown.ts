@@ -266,9 +266,9 @@ export function shutDown(
     })
     void internals.stopped?.then(() => early.cancel())
     internals.isClosing = true
-    const jobs = Promise.all(
-      internals.schedulers.map(({ drain }) => drain(chosenMs ?? dockerJobTimeoutMs(delayMs) ?? timeoutMs)),
-    )
+    const dockerMs = chosenMs === undefined ? dockerJobTimeoutMs(delayMs) : undefined
+    if (dockerMs !== undefined) internals.dockerDeadline = performance.now() + dockerMs
+    const jobs = Promise.all(internals.schedulers.map(({ drain }) => drain(dockerMs ?? timeoutMs)))
     const http = server.filter((closable) => closable instanceof NetServer)
     const others = server.filter((closable) => !(closable instanceof NetServer))
     const othersClosed = others.map((closable) => close(closable, timeoutMs, Promise.resolve()))

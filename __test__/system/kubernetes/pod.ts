@@ -182,7 +182,6 @@ export class Pod {
     const child = this.#child
     const { path, port } = probe.httpGet
     const named = this.resource.spec.containers[0].ports.find(({ name }) => name === port)
-    await sleep((probe.initialDelaySeconds ?? 0) * 1000)
     for (let failures = 0; this.#child === child; await sleep(probe.periodSeconds * 1000)) {
       const url = `http://${this.ip}:${named?.containerPort ?? port}${path}`
       failures = await get(url, probe.timeoutSeconds * 1000).then(

@@ -12,7 +12,6 @@ export interface Resource {
 
 export interface Probe {
   httpGet: { path: string; port: string | number }
-  initialDelaySeconds?: number
   periodSeconds: number
   timeoutSeconds: number
   failureThreshold: number

@@ -62,6 +62,12 @@ impl NativeCluster {
         Ok(again.as_secs_f64() * 1e3)
     }
 
+    /// Whether this is the last reachable voter, and can replace the unreachable one within `wait_max_ms`.
+    #[napi]
+    pub fn should_postpone_leave(&self, wait_max_ms: f64) -> Result<bool, JsError> {
+        self.read(|gossip, now| gossip.should_postpone_leave(now, millis(wait_max_ms)))
+    }
+
     /// The voters that this member knows, the coordinator first.
     #[napi]
     pub fn voters(&self) -> Result<Vec<NativeVoter>, JsError> {

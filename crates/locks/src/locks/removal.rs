@@ -93,6 +93,16 @@ impl Locks {
         }
     }
 
+    /// If this member is the coordinator of two voters, returns the other one, and the time from which it can be
+    /// replaced if it stays silent (`L13`). `None` if no third member could take the vote.
+    pub fn sole_successor(&self) -> Option<(MemberId, Time)> {
+        let term = self.term.as_ref().filter(|term| term.voters.len() == 2)?;
+        let other = *term.voters.iter().find(|id| **id != self.id && !self.counts_as_exited(**id))?;
+        let answered_at = self.coordinator.as_ref()?.progress.get(&other)?.ack_received_at;
+        let has_candidate = self.live_peers().into_iter().any(|id| id != other && !self.is_leaving(id));
+        has_candidate.then_some((other, answered_at + with_drift_margin(self.config.hold)))
+    }
+
     pub(super) fn removal_deadline(&self) -> Time {
         if self.awaits_removal() { self.removal.retry_at.min(self.removal.until) } else { Time::MAX }
     }

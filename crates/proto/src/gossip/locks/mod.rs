@@ -1,6 +1,7 @@
 //! Connects the locks to the engine: sends their messages, passes their events to the user, and reports
 //! exits, pauses and sleep to them.
 
+mod last_voter;
 mod missed_writes;
 mod split_brain;
 mod waits;

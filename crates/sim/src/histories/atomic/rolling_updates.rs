@@ -1,4 +1,4 @@
-//! A sweep of rolling updates, in which one host is lost or silent from each second on (`L28`, `U13`).
+//! A sweep of rolling updates, in which one host is lost or silent from each second on (`L28`, `L29`, `U13`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,18 +13,19 @@ use crate::histories::Figures;
 
 const TICKS_PER_SECOND: u32 = 4;
 const SILENCE: Duration = Duration::from_secs(10);
-/// What `shutdown` allows for the leave if the servers close promptly.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The defaults of `shutdown`: its `delayMs`, its `timeoutMs`, and the timeout of each phase of the leave.
+const SHUTDOWN_DELAY_SECONDS: u32 = 5;
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+const PHASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A rollout or an update that waits this long needs an operator.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Seconds from one leave to the next: hardly more than a restart takes, and the pace that the manual calls safe.
+/// Least seconds from one leave to the next: with `delayMs: 0`, with the default delay, and with a further pause.
 const FAST_PACE: u32 = 3;
-const SAFE_PACE: u32 = 20;
-/// At this pace, five members change their coordinator while they wait for a lost voter, and outlast that wait.
-const MEDIUM_PACE: u32 = 7;
-/// The 15.75 s of `L13`, and the time until the coordinator acts.
-const REPLACEMENT_TIME: Duration = Duration::from_secs(17);
-/// What the loss of the coordinator adds to [`REPLACEMENT_TIME`].
+const DEFAULT_PACE: u32 = 7;
+const SLOW_PACE: u32 = 20;
+/// The part of the wait of `L13` that the last voter cannot spend in its shutdown (`L29`).
+const UNCOVERED_WAIT: Duration = Duration::from_secs(5);
+/// What the loss of the coordinator adds to [`UNCOVERED_WAIT`].
 const ELECTION_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,6 +40,8 @@ struct Case {
     members: usize,
     has_disks: bool,
     pace: u32,
+    /// Each replacement starts on a new host, before the old member leaves.
+    has_surge: bool,
     fault: Fault,
     hits_coordinator: bool,
     /// When the fault begins. The first member leaves at second 1.
@@ -66,7 +69,7 @@ struct Rollout {
 
 impl Rollout {
     fn new(seed: u64, case: Case) -> Rollout {
-        let mut users = Users::new(seed, case.members, 0, Config::lan());
+        let mut users = Users::new(seed, case.members * if case.has_surge { 2 } else { 1 }, 0, Config::lan());
         if case.has_disks {
             users.world.add_disks(Duration::from_millis(5));
         }
@@ -161,26 +164,62 @@ impl Rollout {
         if self.survivors.remove(&host) && self.survivors.is_empty() {
             self.voters_lasted = self.faulty.map(|(_, at)| self.deployment.users.world.now.since(at));
         }
-        self.deployment.users.note(|| format!("{host} leaves"));
-        self.deployment.users.world.leave(host, LEAVE_TIMEOUT);
-        self.run_until(|rollout| !rollout.deployment.users.world.is_up(host))?;
-        self.run_to_tick(self.ticks + TICKS_PER_SECOND)?;
-        self.deployment.start(host);
-        self.run_until(|rollout| rollout.deployment.users.world.gossip(host).is_some_and(Gossip::is_ready))?;
+        self.shut_down(host)?;
+        if !self.case.has_surge {
+            self.run_to_tick(self.ticks + TICKS_PER_SECOND)?;
+            self.start(host)?;
+        }
         self.restarting = None;
         Some(())
+    }
+
+    /// Leaves as `ts/lifecycle.ts` does in a `shutdown` whose servers have closed promptly.
+    fn shut_down(&mut self, host: usize) -> Option<()> {
+        let deadline = self.deployment.users.world.now + SHUTDOWN_TIMEOUT;
+        self.run_until(|rollout| {
+            let world = &rollout.deployment.users.world;
+            let wait_max = (deadline + PHASE_TIMEOUT).since(world.now);
+            !world
+                .gossip(host)
+                .is_some_and(|gossip| gossip.should_postpone_leave(world.clock(host), wait_max))
+        })?;
+        let users = &mut self.deployment.users;
+        users.note(|| format!("{host} leaves"));
+        if users.world.is_up(host) {
+            users.world.leave(host, deadline.since(users.world.now) + PHASE_TIMEOUT);
+        }
+        self.run_until(|rollout| !rollout.deployment.users.world.is_up(host))
+    }
+
+    /// Starts a member, and waits until it is ready or lost.
+    fn start(&mut self, host: usize) -> Option<()> {
+        self.deployment.start(host);
+        self.run_until(|rollout| rollout.deployment.users.world.gossip(host).is_none_or(Gossip::is_ready))
     }
 
     /// Restarts each host once it is reachable, and then updates each key on each. Returns `None` if that stalls.
     fn run(&mut self) -> Option<()> {
         self.run_to_tick(TICKS_PER_SECOND)?;
+        let delay = if self.case.pace == FAST_PACE { 0 } else { SHUTDOWN_DELAY_SECONDS * TICKS_PER_SECOND };
+        let mut new_hosts = self.case.members..;
         while !self.pending.is_empty() {
+            if self.case.has_surge {
+                self.deployment.seeds = self.hosts_in_service();
+                self.start(new_hosts.next()?)?;
+                self.run_to_tick(self.ticks + delay)?;
+                if self.pending.is_empty() {
+                    break;
+                }
+            }
             let next = |rollout: &Rollout| rollout.pending.iter().position(|host| !rollout.is_faulty(*host));
             self.run_until(|rollout| next(rollout).is_some())?;
             let (host, began) = (self.pending.remove(next(self)?), self.ticks);
             self.restart(host)?;
-            self.run_to_tick(began + self.case.pace * TICKS_PER_SECOND)?;
+            if !self.case.has_surge {
+                self.run_to_tick((began + self.case.pace * TICKS_PER_SECOND).max(self.ticks + delay))?;
+            }
         }
+        self.run_to_tick(self.case.second * TICKS_PER_SECOND + 2)?;
         self.run_until(|rollout| rollout.faulty.is_none() || rollout.case.fault == Fault::Loss)?;
         for host in self.hosts_in_service() {
             for key in 0..KEYS.len() {
@@ -197,14 +236,14 @@ impl Rollout {
 
     /// The limit in `docs/production/quorum.md` that this run has met.
     fn documented_limit(&self) -> Option<&'static str> {
-        let Case { members, pace, fault, hits_coordinator, .. } = self.case;
-        if fault != Fault::Loss {
+        let Case { members, pace, has_surge, fault, hits_coordinator, .. } = self.case;
+        if fault != Fault::Loss || has_surge {
             None
         } else if members == 3 && hits_coordinator && self.had_two_voters {
             Some("lost the coordinator of two voters")
         } else {
-            let needed = REPLACEMENT_TIME + ELECTION_TIME * u32::from(hits_coordinator);
-            let is_too_fast = pace < SAFE_PACE && self.voters_lasted.is_some_and(|time| time < needed);
+            let needed = UNCOVERED_WAIT + ELECTION_TIME * u32::from(hits_coordinator);
+            let is_too_fast = pace == FAST_PACE && self.voters_lasted.is_some_and(|time| time < needed);
             is_too_fast.then_some("replaced all other voters too fast")
         }
     }
@@ -225,12 +264,14 @@ fn run(seed: u64, case: Case) -> (Figures, Option<String>) {
 
 fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
-    for (members, pace) in [(3, FAST_PACE), (5, FAST_PACE), (3, SAFE_PACE), (5, SAFE_PACE), (5, MEDIUM_PACE)]
-    {
+    let in_place = [FAST_PACE, SLOW_PACE].map(|pace| [(3, pace, false), (5, pace, false)]).concat();
+    let by_default = [(5, DEFAULT_PACE, false), (3, DEFAULT_PACE, false), (3, DEFAULT_PACE, true)];
+    for (members, pace, has_surge) in in_place.into_iter().chain(by_default) {
         for second in 0..=(members as u32 - 1) * pace + FAST_PACE {
             for (has_disks, hits_coordinator) in [(false, false), (false, true), (true, false), (true, true)]
             {
-                let case = |fault| Case { members, has_disks, pace, fault, hits_coordinator, second };
+                let case =
+                    |fault| Case { members, has_disks, pace, has_surge, fault, hits_coordinator, second };
                 cases.extend([Fault::Loss, Fault::Partition, Fault::Pause].map(case));
             }
         }
