@@ -6,6 +6,7 @@ import { performance } from '../../ts/common/timers.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
 import type { HubAdapter } from '../../ts/integrations/socket-io/hub.js'
+import { Batcher } from '../../ts/integrations/socket-io/recovery/batcher.js'
 import { Poller } from '../../ts/integrations/socket-io/recovery/polls.js'
 import type { Recovery } from '../../ts/integrations/socket-io/recovery/recovery.js'
 import type { DisconnectedSession, SessionHandover } from '../../ts/integrations/socket-io/recovery/wire.js'
@@ -219,10 +220,7 @@ for (const isDead of [false, true]) {
     for (const [name, { socket }] of Object.entries({ quiet, busy, early, late }))
       socket.onAny((event) => events.push([name, event]))
     // No server learns of the restores on the server that is lost.
-    for (const recovery of [a, b].map(recoveryOf)) {
-      const receive = recovery.receive.bind(recovery)
-      recovery.receive = (message) => receive({ ...message, restored: undefined })
-    }
+    for (const server of [a, b]) recoveryOf(server).recordRestored = () => {}
     t.true(await early.move(c))
     await a.close()
     await untilCount(2, b, c)
@@ -250,6 +248,107 @@ for (const isDead of [false, true]) {
     await Promise.all(doubtful)
   })
 }
+
+for (const handover of ['timely', 'late']) {
+  test(`after a ${handover} handover, a client with a missed packet needs ${handover === 'late' ? 'a' : 'no'} check`, async (t) => {
+    const { start } = await fleet(t, 3)
+    const [a, b, c] = [await start(), await start(), await start()]
+    const [busy, quiet] = [await ChatUser.connect(t, a, 'busy'), await ChatUser.connect(t, a)]
+    // The closing server has declared the others dead, so its handover may reach them at any time.
+    if (handover === 'late') (a.io.sockets.adapter as unknown as HubAdapter).removeServers(() => true)
+    await a.close()
+    await untilCount(2, b, c)
+    await mail(b, 'busy', 1)
+    let checks = 0
+    recoveryOf(c).checkRestored = () => {
+      checks++
+      return false
+    }
+    c.lag()
+    t.deepEqual([await quiet.move(b), checks], [true, 1])
+    t.deepEqual([await busy.move(b), checks], [true, handover === 'late' ? 2 : 1])
+    busy.remote.join('new')
+    t.true(await busy.move(c))
+    t.true(busy.remote.rooms.has('new'))
+    t.deepEqual(await busy.received(), [1])
+  })
+}
+
+test.serial('clients share an offset event, but no client gets the same one twice', async (t) => {
+  const { start } = await fleet(t, 3)
+  const [a, b, c] = [await start(), await start(), await start()]
+  const users = await Promise.all(range(5).map(() => ChatUser.connect(t, a)))
+  const [first] = users as [ChatUser]
+  first.remote.leave(first.remote.id)
+  const offsets: string[] = []
+  for (const { socket } of users) socket.on('hearsay:offset', (offset) => offsets.push(offset))
+  const [{ now }, frozen] = [performance, performance.now()]
+  t.teardown(() => Object.assign(performance, { now }))
+  performance.now = () => frozen
+  const lost = { uid: 'lost', member: 'lost', isLegacy: false, startedAt: 0, discoveredAt: 0 }
+  await a.close()
+  await untilCount(2, b, c)
+  recoveryOf(b).recordFailure(lost, 0)
+  for (const user of users) t.true(await user.move(b))
+  t.deepEqual([offsets.length, new Set(offsets).size], [5, 1])
+  t.true(await first.move(c))
+  await c.close()
+  await untilCount(1, b)
+  recoveryOf(b).recordFailure(lost, 0)
+  t.true(await first.move(b))
+  t.deepEqual([offsets.length, new Set(offsets).size], [6, 2])
+})
+
+test('a single item is sent without a timer, and those that follow it share bounded batches', async (t) => {
+  const sizes: number[] = []
+  const batcher = new Batcher<number>(10, ({ length }) => sizes.push(length))
+  for (const n of range(151)) {
+    batcher.add(n, 40)
+    await Promise.resolve()
+  }
+  t.deepEqual(sizes, [1, 100])
+  await until(() => sizes.length === 3)
+  t.deepEqual(sizes, [1, 100, 50])
+})
+
+test('restores share an announcement, which a room change does not wait for', async (t) => {
+  const { tc, start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start({ skipMiddlewares: false })]
+  const users = await Promise.all(range(5).map(() => ChatUser.connect(t, a)))
+  const sizes: number[] = []
+  const space = tc.clusters[0]?.namespace('socket.io', { codec: values })
+  space?.subscribe('restored', (restores) => void sizes.push((restores as unknown[]).length))
+  const waiting: (() => void)[] = []
+  b.io.use((_, next) => {
+    if (waiting.push(next) === users.length) for (const admit of waiting) admit()
+  })
+  b.io.on('connection', (socket) => void (b.io.sockets.sockets.size === 3 && socket.join('new')))
+  await Promise.all(users.map((user) => user.move(b)))
+  await until(() => sizes.reduce((sum, size) => sum + size, 0) === users.length)
+  t.deepEqual(sizes, [3, 2])
+})
+
+test.serial('namespaces that open in quick succession share a request, unless a call needs it', async (t) => {
+  const { next, start } = await fleet(t, 2)
+  const sizes: number[] = []
+  next()
+    .namespace('socket.io', { codec: values })
+    .respond('servers', (servers) => {
+      const { length } = (servers as string[][]).filter(([name]) => name !== '/')
+      if (length > 0) sizes.push(length)
+      return []
+    })
+  const [{ now }, frozen] = [performance, performance.now()]
+  t.teardown(() => Object.assign(performance, { now }))
+  performance.now = () => frozen
+  const { io } = await start()
+  for (const n of range(20)) {
+    const { adapter } = io.of(`/${n}`)
+    await (n === 4 ? adapter.serverCount() : Promise.resolve())
+  }
+  await until(() => sizes.reduce((sum, size) => sum + size, 0) === 20)
+  t.deepEqual(sizes, [5, 15])
+})
 
 test('a server that starts during a partition changes the offset of a forwarded session', async (t) => {
   const { tc, start, next } = await fleet(t, 4)
@@ -488,6 +587,27 @@ test('a copy gets the rooms that its client has joined on a server of release db
   t.true(await user.move(b))
   t.deepEqual(await user.received(), [1])
 })
+
+for (const when of ['before', 'after']) {
+  test(`a server of release db5e3373 that fell silent ${when} a handover is ${when === 'before' ? '' : 'not '}skipped`, async (t) => {
+    const { tc, next, start } = await fleet(t, 3)
+    const [a, b] = [await start(), await chatServer(t, next(), { requestsTimeout: 1_000 })]
+    await untilCount(2, a, b)
+    const user = await ChatUser.connect(t, a)
+    await legacyServer(next())
+    const close = (): Promise<void> => a.close().then(() => untilCount(2, b))
+    if (when === 'after') await close()
+    let isSuspected = false
+    tc.clusters[1]?.on('memberSuspected', ({ name }) => {
+      isSuspected ||= name === 'm2'
+    })
+    tc.partition([0, 1], [2])
+    await until(() => isSuspected)
+    if (when === 'before') await close()
+    t.is(await user.move(b), when === 'before')
+    tc.heal()
+  })
+}
 
 test('release db5e3373 gets no session whose missed packets it would overlook', async (t) => {
   const { next, start } = await fleet(t, 2)

@@ -213,18 +213,21 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       timeoutMs: this.#requestsTimeoutMs,
       hub: () => this.#hub,
       isRemoved: () => this.nsp.server._nsps.get(this.nsp.name) !== this.nsp,
-      peers: () =>
-        [...this.#servers].flatMap(([uid, { from, recovery }]) =>
-          recovery ? { uid, member: from, ...recovery } : [],
-        ),
-      emit: (room, event) => {
-        const packet = { type: EVENT_PACKET_TYPE, data: [event] }
+      peers: () => {
+        const peers: RecoveryPeer[] = []
+        this.#servers.forEach(({ from, recovery }, uid) => {
+          if (recovery) peers.push({ uid, member: from, ...recovery })
+        })
+        return peers
+      },
+      emit: (room, data) => {
+        const packet = { type: EVENT_PACKET_TYPE, data }
         return this.broadcast(packet, { rooms: new Set([room]), except: new Set() })
       },
       warn: (error, what) => this.#warn(error, what),
     }
     const recovery = new Recovery(host, { server: this.uid, keepMs, bytesMax, rooms: this.rooms })
-    const onChange = (_: Room, id: string): void => recovery.connections.trailOf(id)?.recordRoomChange()
+    const onChange = (_: Room, id: string): void => recovery.recordRoomChange(id)
     this.on('join-room', onChange).on('leave-room', onChange)
     return recovery
   }
@@ -255,20 +258,23 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     if (this.recovery) {
       this.#roomInterest = 'all'
       cleanups.push(
-        hub.inbound.subscribe(LEGACY_HANDOVER_TOPIC_PREFIX + this.#topic, isSessionHandover, (handover) =>
-          this.recovery?.receive({ handover }),
+        hub.inbound.subscribe(
+          LEGACY_HANDOVER_TOPIC_PREFIX + this.#topic,
+          isSessionHandover,
+          (handover, { from }) => this.recovery?.receive({ handover }, from),
         ),
       )
     } else this.on('create-room', enter).on('delete-room', leave)
     for (const room of this.rooms.keys()) enter(room)
     this.startJoinGrace()
     hub.add(this)
+    // A server that needs all packets misses some until the others know that, so it must not wait for a batch.
+    const mustBroadcast = this.#roomInterest === 'all' && hub.isAnnouncing && !this.isClosed
     // Announce this server here instead of in `init`, because Socket.IO before 4.8.2 does not call `init`.
     this.#discovery = hub.announceOpened(this)
     if (this.recovery) void this.#discovery.answered.then(() => this.recovery?.recordDiscovery())
-    // A server that needs all packets misses some until the others know that, so it must not wait for a batch.
-    if (this.#roomInterest === 'all' && hub.isAnnouncing && !this.isClosed)
-      this.publish({ type: MessageType.INITIAL_HEARTBEAT })
+    if (mustBroadcast) this.publish({ type: MessageType.INITIAL_HEARTBEAT })
+    else this.#discovery.start()
     return () => {
       for (const cleanup of cleanups) cleanup()
       this.off('create-room', enter).off('delete-room', leave)

@@ -6,23 +6,26 @@ import type { Member } from '../../common/member.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
-import { clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
+import { after, clearInterval, performance, setInterval, sleep } from '../../common/timers.js'
 import { fallbacksOf, internalsOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { peerFeedOf } from '../../members/peer-feed.js'
 import { connectionless } from '../../messages/connectionless.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
+import { Batcher } from './recovery/batcher.js'
 import { Poller } from './recovery/polls.js'
 import {
   type DisconnectedSession,
   isCopyRequest,
   isRecoveryMessage,
+  isRestores,
   isResumeRequest,
   isSessionQuery,
   isStrings,
   type PacketNumbers,
   type RecoveryMessage,
+  type Restore,
   type ResumeRequest,
   type SessionQuery,
 } from './recovery/wire.js'
@@ -41,30 +44,36 @@ export const RESPONSES_TOPIC = 'answers'
 export const SESSIONS_TOPIC = 'sessions'
 /** Topic on which a server queries which member has a session. */
 export const LOCATE_TOPIC = 'locate'
-/** Topic on which a server checks that no other has restored a handed-over session. */
+/** Topic on which a server announces restores, and checks that no other has restored a handed-over session. */
 export const RESTORED_TOPIC = 'restored'
 /** Topic on which a server requests the packets that it lacks. */
 export const COPY_TOPIC = 'copy'
-/** Topic for handovers, copies of packets and announcements of restored sessions. */
+/** Topic for handovers and copies of packets. */
 export const RECOVERY_TOPIC = 'recovery'
 const ANNOUNCE_TOPIC = 'servers'
 /** Delay before an unanswered announcement is retried. */
 const ANNOUNCE_RETRY_DELAY_MS = 1_000
 /** Maximum number of servers in one announcement. */
 const SERVERS_PER_MESSAGE = 1_000
+/** The interval between discoveries that no call waits for, while namespaces open in quick succession. */
+const DISCOVERY_INTERVAL_MS = 100
 /** How often a discovery checks whether the members that have not answered are known to be silent. */
 const DISCOVERY_CHECK_INTERVAL_MS = 50
 /** A member that dies after a shorter suspicion has exited. After a longer one it may be partitioned. */
 const EXIT_SUSPICION_MAX_MS = 1_500
 /** Maximum number of sessions whose last restore is remembered; the oldest are forgotten first. */
 const RESTORERS_MAX = 100_000
+/** The interval between the broadcasts that announce the restores of a mass reconnect. */
+const RESTORES_INTERVAL_MS = 25
 
-/** The announcement of the adapters that opened in one turn of the event loop. */
+/** The announcement of the adapters that opened together. */
 export interface Discovery {
   readonly startedAt: number
   /** The members that have not answered with their servers. */
   readonly awaited: Set<string>
   readonly answered: Promise<unknown>
+  /** Sends the announcement in this turn of the event loop, instead of within `DISCOVERY_INTERVAL_MS`. */
+  start(): void
 }
 
 /** Adapters that wait to be announced to one member. */
@@ -78,9 +87,10 @@ export interface HubRecovery {
   has(pid: string): boolean
   /** Answers a server that is about to restore this version of a session. */
   checkRestored(version: string): boolean
+  recordRestored(pid: string, version: string): void
   /** Returns the session of a client that has reconnected elsewhere; undefined if it is not here. */
   describeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | undefined>
-  receive(message: RecoveryMessage): void
+  receive(message: RecoveryMessage, from: string): void
   /** Answers a request for packets. Resolves with false if this server has closed. */
   sendCopies(member: string, after: PacketNumbers | undefined): Promise<boolean>
 }
@@ -123,6 +133,10 @@ export class Hub {
   readonly turns: EventLoopPacer = new EventLoopPacer()
   /** By session ID: the member that last announced a restore, and probably has the session. */
   readonly lastRestorers: BoundedMap<string, string> = new BoundedMap(RESTORERS_MAX)
+  /** Announces the restores of all namespaces. */
+  readonly restores: Batcher<Restore> = new Batcher(RESTORES_INTERVAL_MS, (restores) =>
+    attempt(() => this.space.broadcast(RESTORED_TOPIC, restores)),
+  )
   /** The local adapters, by Socket.IO namespace. */
   readonly #adapters = new Map<string, Set<HubAdapter>>()
   /** By topic and timeout. */
@@ -131,8 +145,9 @@ export class Hub {
   readonly #suspectedAt = new Map<string, number>()
   /** By member name: the local adapters that are waiting to be announced to that member. */
   readonly #pendingAnnouncements = new Map<string, Batch>()
-  /** The adapters that have opened in this turn of the event loop. */
+  /** The adapters whose discovery has not started. */
   #opened: { adapters: HubAdapter[]; discovery: Discovery } | undefined
+  #lastDiscoveryAt = Number.NEGATIVE_INFINITY
   #unsubscribe: (() => void) | undefined
   #unsubscribeRecovery: (() => void)[] | undefined
 
@@ -168,9 +183,11 @@ export class Hub {
     this.#unsubscribeRecovery = undefined
   }
 
-  /** Whether a new announcement may have to wait for the answer to an earlier one. */
+  /** Whether a new announcement may have to wait for an earlier one. */
   get isAnnouncing(): boolean {
-    return this.#pendingAnnouncements.size > 0
+    return (
+      this.#pendingAnnouncements.size > 0 || performance.now() - this.#lastDiscoveryAt < DISCOVERY_INTERVAL_MS
+    )
   }
 
   /** Whether `cluster.shutdown` has been called. */
@@ -279,20 +296,26 @@ export class Hub {
       const adapters: HubAdapter[] = []
       // After the member has stopped, the server continues alone.
       const awaited = new Set(attempt(() => this.#cluster.members())?.map(({ name }) => name))
-      const answered = Promise.resolve().then(() => {
+      const started = deferred<void>()
+      const start = (): void => started.resolve()
+      const timer = after(DISCOVERY_INTERVAL_MS, start).unref()
+      const answered = started.promise.then(() => {
+        timer.cancel()
+        this.#lastDiscoveryAt = performance.now()
         this.#opened = undefined
         return Promise.all(
           [...awaited].map((name) => this.announce(name, adapters).then(() => awaited.delete(name))),
         )
       })
-      this.#opened = { adapters, discovery: { startedAt: performance.now(), awaited, answered } }
+      this.#opened = { adapters, discovery: { startedAt: performance.now(), awaited, answered, start } }
     }
     this.#opened.adapters.push(adapter)
     return this.#opened.discovery
   }
 
   /** Resolves when all members have answered or are known to be silent, or `timeoutMs` after the announcement. */
-  async awaitDiscovery({ startedAt, awaited, answered }: Discovery, timeoutMs: number): Promise<void> {
+  async awaitDiscovery({ startedAt, awaited, answered, start }: Discovery, timeoutMs: number): Promise<void> {
+    start()
     if (awaited.size === 0) return
     const givenUp = deferred<void>()
     const timer = setInterval(() => {
@@ -401,6 +424,7 @@ export class Hub {
         adapter.removeServers((instanceId, from) => from === name && instanceId !== id)
         adapter.startJoinGrace()
       }
+      this.#opened?.discovery.awaited.add(name)
       void this.announce(name, this.#allAdapters())
     }
     const onSuspected = ({ name }: Member): void => void this.#suspectedAt.set(name, performance.now())
@@ -430,8 +454,7 @@ export class Hub {
 
   #listenForRecovery(): (() => void)[] {
     const receive = (message: RecoveryMessage, { from }: { from: string }): void => {
-      if (message.restored !== undefined) this.lastRestorers.set(message.restored[0], from)
-      for (const { recovery } of this.#adaptersOf(message.namespace)) recovery?.receive(message)
+      for (const { recovery } of this.#adaptersOf(message.namespace)) recovery?.receive(message, from)
     }
     const answerPolls = (
       topic: string,
@@ -445,6 +468,12 @@ export class Hub {
     return [
       this.inbound.subscribe(RECOVERY_TOPIC, isRecoveryMessage, receive),
       this.inbound.respond(RECOVERY_TOPIC, isRecoveryMessage, receive),
+      this.inbound.subscribe(RESTORED_TOPIC, isRestores, (restores, { from }) => {
+        for (const [namespace, pid, version] of restores) {
+          this.lastRestorers.set(pid, from)
+          for (const { recovery } of this.#adaptersOf(namespace)) recovery?.recordRestored(pid, version)
+        }
+      }),
       answerPolls(LOCATE_TOPIC, (recovery, pid) => recovery.has(pid)),
       answerPolls(RESTORED_TOPIC, (recovery, version) => recovery.checkRestored(version)),
       this.inbound.respond(COPY_TOPIC, isCopyRequest, ({ namespace, to, after }, { from }) => {

@@ -29,18 +29,21 @@ export class ClosedServer implements DeliveryOrder {
   readonly server: string
   readonly heardSince: number
   readonly closedAt: number
+  /** Whether the handover came directly, so that no other server has had it for much longer. */
+  readonly isTimely: boolean
   readonly first: number
   readonly end: number
   readonly #heard: PacketNumbers
   readonly #latest: PacketNumbers
   readonly #order: SessionHandover['order']
 
-  constructor({ server, heard, order, first, uptimeMs, ageMs = 0 }: SessionHandover) {
+  constructor({ server, heard, order, first, uptimeMs, ageMs = 0 }: SessionHandover, isTimely: boolean) {
     const now = performance.now()
     const senders = new Set(order.map(([index]) => index))
     this.server = server
     this.heardSince = now - uptimeMs
     this.closedAt = now - ageMs
+    this.isTimely = isTimely
     this.first = first
     this.end = first + order.length
     this.#heard = heard

@@ -79,6 +79,8 @@ export interface Replay {
   covered: Map<string, number>
   /** By sender: the number after which this server lacks a packet that the client may need. */
   lacking: PacketNumbers
+  /** The log's `revision` when the replay was collected. */
+  revision: number
 }
 
 /**
@@ -95,6 +97,8 @@ export class PacketLog implements DeliveryOrder {
   /** Whether this server has learned of all senders that were active shortly before it started. */
   knowsEarlierSenders = false
   hasHadClients = false
+  /** Increases whenever this server learns of a packet. */
+  revision = 0
   /** Total size of the retained packets. */
   bytes = 0
   readonly #bytesMax: number
@@ -143,9 +147,12 @@ export class PacketLog implements DeliveryOrder {
   /** Lists the senders whose last packet has not expired, even if it is not retained here. */
   recentSenders(): LastPacket[] {
     const now = performance.now()
-    return [...this.#senders]
-      .map(([server, { last }]): LastPacket => [server, last, Math.floor(now - this.lastSentAt(server))])
-      .filter(([, , ageMs]) => ageMs < this.keepMs)
+    const recent: LastPacket[] = []
+    for (const server of this.#senders.keys()) {
+      const { last, lastAt } = this.#senders.get(server) as Sender
+      if (now - lastAt < this.keepMs) recent.push([server, last, Math.floor(now - lastAt)])
+    }
+    return recent
   }
 
   knows(server: string): boolean {
@@ -254,6 +261,7 @@ export class PacketLog implements DeliveryOrder {
       packets: packets.filter(({ data }) => !this.#discarded.has(data)),
       covered,
       lacking: [...lacking],
+      revision: this.revision,
     }
   }
 
@@ -295,6 +303,7 @@ export class PacketLog implements DeliveryOrder {
     }
     sender.last = Math.max(sender.last, number)
     this.#senders.set(server, sender)
+    this.revision++
     return sender
   }
 

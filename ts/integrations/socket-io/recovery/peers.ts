@@ -1,4 +1,4 @@
-import { attempt, codeOf } from '../../../common/errors.js'
+import { codeOf } from '../../../common/errors.js'
 import { BULK_TRIPS } from '../../../common/round-trips.js'
 import { performance } from '../../../common/timers.js'
 import type { Sent } from '../../../messages/publisher.js'
@@ -52,8 +52,8 @@ export interface RecoveryHost {
   /** Whether Socket.IO has removed the namespace, as `cleanupEmptyChildNamespaces` does. */
   isRemoved(): boolean
   peers(): RecoveryPeer[]
-  /** Broadcasts an event without arguments to a room, and resolves when it is in the log. */
-  emit(room: string, event: string): Promise<void>
+  /** Broadcasts an event to a room, and resolves when it is in the log. */
+  emit(room: string, data: unknown[]): Promise<void>
   warn(error: unknown, what?: string): void
 }
 
@@ -76,6 +76,11 @@ export class Peers {
   /** The servers that are expected to answer requests for packets. */
   responsive(): RecoveryPeer[] {
     return this.all().filter(({ isLegacy, member }) => !isLegacy && !this.#hub.isKnownSilent(member))
+  }
+
+  /** Whether a member has been suspected or blocked since before the time `at`. */
+  isSilentSince(member: string, at: number): boolean {
+    return this.#hub.isKnownSilent(member) && this.#hub.unresponsiveMs(member) > performance.now() - at
   }
 
   memberOf(server: string | undefined): string | undefined {
@@ -174,7 +179,7 @@ export class Peers {
     const broadcast = (handover: SessionHandover): void => {
       last = handover.isForLegacy
         ? hub.space.broadcast(this.#host.legacyTopic, handover)
-        : this.#broadcast({ handover })
+        : hub.space.broadcast(RECOVERY_TOPIC, { handover, namespace: this.#host.namespace })
     }
     await Promise.all(handovers.map((whole) => this.#sendHandover(whole, broadcast)))
     const timeoutMs = hub.roundTrips.timeoutMs(HANDOVER_TIMEOUT_MS, { trips: BULK_TRIPS })
@@ -183,14 +188,15 @@ export class Peers {
   }
 
   announceRestored(pid: string, version: string): void {
-    attempt(() => this.#broadcast({ restored: [pid, version] }))
+    const { namespace } = this.#host
+    this.#hub.restores.add([namespace, pid, version], namespace.length + pid.length + version.length)
   }
 
   #sendHandover(whole: SessionHandover, send: (part: SessionHandover) => unknown): Promise<void> {
     let common = whole
     const sendPart = (sessions: SessionHandover['sessions']): unknown => {
       const omitOrder = (): void => {
-        common = { ...whole, heard: [], order: [], first: whole.first + whole.order.length + 1 }
+        common = { ...whole, peers: [], heard: [], order: [], first: whole.first + whole.order.length + 1 }
       }
       const sending = send({ ...common, sessions })
       return sending instanceof Promise ? sending.then(omitOrder) : omitOrder()
@@ -198,10 +204,6 @@ export class Peers {
     return sendInBatches(whole.sessions, SESSIONS_PER_MESSAGE, sendPart, (error) =>
       this.#host.warn(error, NOT_RECOVERABLE_WARNING),
     )
-  }
-
-  #broadcast(message: Omit<RecoveryMessage, 'namespace'>): Sent {
-    return this.#hub.space.broadcast(RECOVERY_TOPIC, { ...message, namespace: this.#host.namespace })
   }
 
   async #send(member: string, message: Omit<RecoveryMessage, 'namespace'>): Promise<void> {

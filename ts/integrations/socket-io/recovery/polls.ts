@@ -1,11 +1,10 @@
 import { getOrMake } from '../../../common/maps.js'
-import { after, clearInterval, setInterval } from '../../../common/timers.js'
+import { clearInterval, setInterval } from '../../../common/timers.js'
+import { Batcher } from './batcher.js'
 import type { SessionQuery } from './wire.js'
 
-/** How long polls are collected, so that a mass reconnect sends few requests to each member. */
-const BATCH_DELAY_MS = 10
-/** Maximum size of a batch, in characters of namespaces and IDs. */
-const BATCH_CHARS_MAX = 4_000
+/** The interval between the requests that a mass reconnect sends to each member. */
+const BATCH_INTERVAL_MS = 10
 /** How often polls check whether they can finish without the members that have not answered. */
 const CHECK_INTERVAL_MS = 50
 
@@ -46,7 +45,7 @@ interface PendingPoll extends Poll {
 /** Runs the polls of all namespaces in batches, each with one request per member and one timer. */
 export class Poller {
   readonly #host: PollHost
-  #next: { polls: Set<PendingPoll>; chars: number } | undefined
+  readonly #batcher = new Batcher<PendingPoll>(BATCH_INTERVAL_MS, (polls) => this.#run(new Set(polls)))
 
   constructor(host: PollHost) {
     this.#host = host
@@ -55,17 +54,7 @@ export class Poller {
   /** Resolves when a member knows the ID, or when each has answered, has timed out or may be skipped. */
   poll(poll: Poll): Promise<PollResult> {
     const chars = poll.namespace.length + poll.id.length
-    if (this.#next === undefined || this.#next.chars + chars > BATCH_CHARS_MAX) {
-      const polls = new Set<PendingPoll>()
-      this.#next = { polls, chars: 0 }
-      after(BATCH_DELAY_MS, () => {
-        if (this.#next?.polls === polls) this.#next = undefined
-        this.#run(polls)
-      })
-    }
-    const batch = this.#next
-    batch.chars += chars
-    return new Promise((resolve) => batch.polls.add({ ...poll, silent: new Set(), resolve }))
+    return new Promise((resolve) => this.#batcher.add({ ...poll, silent: new Set(), resolve }, chars))
   }
 
   #run(polls: Set<PendingPoll>): void {

@@ -8,6 +8,7 @@ import { Backfill } from './backfill.js'
 import { Connections, type ServerSocket } from './connections.js'
 import { createHandover } from './handover.js'
 import { createLegacyHandover, describeForLegacy } from './legacy.js'
+import { OffsetEvents } from './offset-events.js'
 import { PacketLog, type Replay, type ReplayablePacket } from './packet-log.js'
 import { Peers, type RecoveryHost, type RecoveryPeer } from './peers.js'
 import { SessionFinder } from './session-finder.js'
@@ -19,12 +20,11 @@ import {
   type PacketNumbers,
   type RecoveryMessage,
   type ResumeRequest,
+  type SessionHandover,
 } from './wire.js'
 
 /** How often expired packets and sessions are removed. */
 const SWEEP_INTERVAL_MS = 5_000
-/** An event that only gives a client a new offset. */
-const OFFSET_EVENT = 'hearsay:offset'
 
 export interface RecoveryOptions {
   /** The ID of this server. */
@@ -52,6 +52,7 @@ export class Recovery implements HubRecovery {
   readonly #store: SessionStore
   readonly #finder: SessionFinder
   readonly #backfill: Backfill
+  readonly #offsetEvents: OffsetEvents
   /** By socket ID: the restored sessions whose clients are passing the application's middlewares. */
   readonly #connecting = new Map<string, FoundSession>()
   /** The transfers to other servers that are in progress. */
@@ -69,6 +70,7 @@ export class Recovery implements HubRecovery {
     this.#peers = new Peers(host)
     this.#store = new SessionStore(this.log, limitReached)
     this.#finder = new SessionFinder(this.#store, this.connections, this.#peers)
+    this.#offsetEvents = new OffsetEvents(this.log, host)
     this.#backfill = new Backfill(this.log, this.#peers, host.timeoutMs)
   }
 
@@ -110,6 +112,15 @@ export class Recovery implements HubRecovery {
     this.connections.record(position, delivered)
     this.#scheduleSweep()
     return { offset: offsetOf(this.log.server, position), except: delivered.except }
+  }
+
+  /** Call it when a socket joins or leaves a room. */
+  recordRoomChange(id: string): void {
+    const trail = this.connections.trailOf(id)
+    if (trail === undefined) return
+    trail.recordRoomChange()
+    // If this process crashed with a restore unannounced, another server would replay the client's former rooms.
+    this.#host.hub()?.restores.flush()
   }
 
   /** Retains the session of a client that has disconnected from this server. */
@@ -155,6 +166,8 @@ export class Recovery implements HubRecovery {
   disconnect(id: string): void {
     this.#connecting.delete(id)
     this.connections.delete(id)
+    // The client's next server should know where the session is.
+    this.#host.hub()?.restores.flush()
   }
 
   #resume(socket: ServerSocket): boolean {
@@ -174,30 +187,41 @@ export class Recovery implements HubRecovery {
 
   /** Collects the packets that have arrived since a replay was collected. */
   #replayAfter({ disconnected: { session, uptimeMs }, replay, at }: FoundSession): Replay | undefined {
+    if (replay.revision === this.log.revision) return { ...replay, packets: [] }
     return this.log.replay({ session, uptimeMs, had: [...replay.covered] }, at)
   }
 
   #markRestored(pid: string, version: string | undefined): void {
     this.#store.delete(pid)
     if (version === undefined) return
-    this.#store.recordRestored(pid, version)
+    this.recordRestored(pid, version)
     this.#peers.announceRestored(pid, version)
+  }
+
+  recordRestored(pid: string, version: string): void {
+    if (this.#state === 'closed') return
+    this.#store.recordRestored(pid, version)
     this.#scheduleSweep()
   }
 
-  async #find(resume: ResumeRequest): Promise<FoundSession | undefined> {
+  async #find(resume: ResumeRequest, isForLegacy = false): Promise<FoundSession | undefined> {
     const request = { ...resume, by: this.log.server, namespace: this.#host.namespace }
     const disconnected = await this.#finder.findAnywhere(request).catch(() => undefined)
     if (disconnected === undefined) return undefined
     const at = performance.now()
-    let replay = await this.#backfill.replay(disconnected)
-    if (disconnected.isUnconfirmed && replay?.packets.length === 0) {
-      // Any packet changes the client's offset, which then no longer matches the copy on an unreachable server.
-      await this.#host.emit(disconnected.session.sid, OFFSET_EVENT)
-      replay = this.#replayAfter({ disconnected, replay, at })
-      if (replay?.lacking.length !== 0 || replay.packets.length === 0) return undefined
+    const replay = await this.#backfill.replay(disconnected)
+    if (replay === undefined) return undefined
+    const found = { disconnected, replay, at }
+    if (!disconnected.isUnconfirmed || replay.packets.length > 0) return found
+    // Any packet changes the client's offset, which then no longer matches the copy on an unreachable server.
+    if (isForLegacy) {
+      // A legacy server replays only the packets for the client's rooms.
+      await this.#offsetEvents.emit(disconnected.session.sid)
+      const rest = this.#replayAfter(found)
+      return rest?.lacking.length === 0 && rest.packets.length > 0 ? { ...found, replay: rest } : undefined
     }
-    return replay && { disconnected, replay, at }
+    const packet = await this.#offsetEvents.sharedFor(resume.pid)
+    return packet && { ...found, replay: { ...replay, packets: [packet] } }
   }
 
   has(pid: string): boolean {
@@ -214,24 +238,29 @@ export class Recovery implements HubRecovery {
     if (request.by !== undefined) return this.#finder.findHere(request)
     // A legacy server queries only the server that the offset names, and does not announce the restore.
     if (request.server !== this.log.server && !this.has(request.pid)) return undefined
-    const found = await this.#find(request)
+    const found = await this.#find(request, true)
     if (found === undefined) return undefined
     this.#markRestored(request.pid, found.disconnected.version)
     this.#finder.legacyTakers.set(request.pid, from)
     return describeForLegacy(this.log, found.disconnected, found.replay)
   }
 
-  receive({ handover, senders = [], packets = [], restored }: Omit<RecoveryMessage, 'namespace'>): void {
+  receive({ handover, senders = [], packets = [] }: Omit<RecoveryMessage, 'namespace'>, from: string): void {
     if (this.#state === 'closed') return
     // A member that has never answered this new server gets no checks from it, but may have these sessions.
     if (handover?.ageMs !== undefined && !this.#knowsAllServers)
       for (const session of handover.sessions) session.isUnconfirmed = true
     if (handover && !handover.isForLegacy && handover.server !== this.log.server)
-      this.#store.acceptHandover(handover)
+      this.#store.acceptHandover(handover, this.#isTimely(handover, from))
     for (const sender of senders) this.log.recordSent(sender)
     for (const packet of packets) if (packet[0] !== this.log.server) this.log.addCopy(packet)
-    if (restored !== undefined) this.#store.recordRestored(...restored)
     this.#scheduleSweep()
+  }
+
+  /** A handover is late if it was forwarded, or was repaired after a partition or a long pause of this server. */
+  #isTimely({ ageMs, peers }: SessionHandover, from: string): boolean {
+    if (ageMs !== undefined || peers?.includes(this.log.server) === false) return false
+    return this.#host.hub()?.isKnownSilent(from) === false
   }
 
   async sendCopies(member: string, after: PacketNumbers | undefined): Promise<boolean> {
@@ -266,10 +295,12 @@ export class Recovery implements HubRecovery {
   async handOver(): Promise<void> {
     this.#state = 'closing'
     this.#finder.hasHandedOver = true
+    this.#host.hub()?.restores.flush()
     const sessions = this.#store.ownSessions()
     const starts = this.#peers.all().flatMap(({ isLegacy, startedAt }) => (isLegacy ? [startedAt] : []))
     if (sessions.length > 0) {
-      const handovers = [createHandover(this.log, sessions)]
+      const peers = this.#peers.all().map(({ uid }) => uid)
+      const handovers: SessionHandover[] = [{ ...createHandover(this.log, sessions), peers }]
       if (starts.length > 0) handovers.push(createLegacyHandover(this.log, sessions, Math.max(...starts)))
       await this.#peers.broadcastHandovers(handovers).catch((error) => this.#host.warn(error))
     }

@@ -75,21 +75,40 @@ export class SessionFinder {
 
   /** Checks that no server has restored and changed a handed-over session without this server's knowledge. */
   async #confirmCopy(stored: StoredSession, request: ResumeRequest): Promise<boolean> {
-    // The client has connected elsewhere since, or its offset is too old.
-    if (this.#store.describe(stored, request) === undefined) return false
+    // The client has connected elsewhere since.
+    if (!this.#store.matchesOffset(stored, request)) return false
     // Other servers send no checks to a server that has closed.
     const isUntouched = (): boolean => !this.hasHandedOver && this.#store.isUntouched(stored)
-    const verdict = await this.#peers.checkVersion(stored.session.version, stored.at, isUntouched)
+    const isTimely = stored.order instanceof ClosedServer && stored.order.isTimely
+    // Skipping servers only requires a new offset, which a client with a missed packet gets anyway.
+    const maySkipAll =
+      isTimely &&
+      isUntouched() &&
+      this.#store.hasNewPacket(stored) &&
+      this.#peers.all().every(({ discoveredAt }) => discoveredAt < stored.at)
+    const verdict = maySkipAll
+      ? 'unconfirmed'
+      : await this.#peers.checkVersion(stored.session.version, stored.at, isUntouched)
     if (verdict === 'unconfirmed') stored.session.isUnconfirmed = true
     if (verdict === 'restored') {
       this.#store.recordRestored(request.pid, stored.session.version)
       return false
     }
-    // A request also deletes a legacy server's copy, which would become stale.
+    const legacy = this.#peers.all().flatMap(({ isLegacy, member }) => (isLegacy ? member : []))
+    // A server that was silent before the session was first shared cannot have restored it.
+    const queried = legacy.filter(
+      (member) => !(isTimely && stored.earlier === undefined && this.#peers.isSilentSince(member, stored.at)),
+    )
+    if (queried.length < legacy.length) stored.session.isUnconfirmed = true
+    if (queried.length > 0) await this.#mergeLegacyCopies(stored, request, queried)
+    return true
+  }
+
+  /** Adopts the changes that a legacy server has made to a session. The requests also delete the members' copies. */
+  async #mergeLegacyCopies(stored: StoredSession, request: ResumeRequest, members: string[]): Promise<void> {
     const known = [...(request.known ?? []), stored.session.version]
-    const legacy = this.#peers.all().filter(({ isLegacy }) => isLegacy)
     const answers = await Promise.all(
-      legacy.map(({ member }) => this.#peers.fetchSession(member, { ...request, known })),
+      members.map((member) => this.#peers.fetchSession(member, { ...request, known })),
     )
     const versions = [stored, stored.earlier].map((one) => one && [one.session.rooms, one.session.data])
     const changed = answers.filter(
@@ -102,6 +121,5 @@ export class SessionFinder {
       throw new Error('legacy servers have different versions of the session')
     }
     stored.session = { ...stored.session, ...changed[0]?.session }
-    return true
   }
 }

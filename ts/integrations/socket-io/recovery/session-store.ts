@@ -3,7 +3,7 @@ import { getOrMake } from '../../../common/maps.js'
 import type { LimitReached } from '../../../common/reached-limits.js'
 import { performance } from '../../../common/timers.js'
 import { ClosedServer, createHandover } from './handover.js'
-import type { DeliveryOrder, PacketLog } from './packet-log.js'
+import { type DeliveryOrder, isAddressedTo, type LoggedPacket, type PacketLog } from './packet-log.js'
 import { describeSession, HANDOVER_PACKETS_MAX, resumePointOf } from './trail.js'
 import type {
   ClientSession,
@@ -131,6 +131,24 @@ export class SessionStore {
     return described
   }
 
+  /** Whether a client's offset belongs to this version of its session. */
+  matchesOffset({ session, order, earlier }: StoredSession, request: ResumeRequest): boolean {
+    if (resumePointOf(order, session, request) !== undefined) return true
+    return earlier !== undefined && this.matchesOffset(earlier, request)
+  }
+
+  /** Whether a packet for a handed-over session has arrived that the closed server never received. */
+  hasNewPacket({ session, order, at }: StoredSession): boolean {
+    if (session.trail?.ahead.length !== 0) return false
+    const heard = new Map(order.heard())
+    for (let position = this.#log.end - 1; position >= this.#log.first; position--) {
+      const packet = this.#log.entryAt(position) as LoggedPacket
+      if (packet.at < at) break
+      if (packet.number > (heard.get(packet.server) ?? 0) && isAddressedTo(session, packet)) return true
+    }
+    return false
+  }
+
   ownSessions(): SavedSession[] {
     return [...this.#own.values()].map(({ session, requestedBy }) =>
       requestedBy === undefined ? session : { ...session, wasRequested: true },
@@ -150,12 +168,12 @@ export class SessionStore {
   }
 
   /** Stores one message of a handover. */
-  acceptHandover(handover: SessionHandover): void {
+  acceptHandover(handover: SessionHandover, isTimely = false): void {
     const { server } = handover
     if (!this.#closedServers.has(server)) {
       // Only the first message has the delivery order, and a server that is starting can miss it.
       if (handover.heard.length === 0 && handover.first > 0) return
-      this.#closedServers.set(server, new ClosedServer(handover))
+      this.#closedServers.set(server, new ClosedServer(handover, isTimely))
     }
     const order = this.#closedServers.get(server) as ClosedServer
     for (const saved of handover.sessions) {

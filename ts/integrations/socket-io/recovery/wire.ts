@@ -108,6 +108,8 @@ export interface SessionHandover {
   uptimeMs: number
   /** The time since the server closed, if another server forwards its handover. */
   ageMs?: number | undefined
+  /** The other servers that the closing server knew. Only the first message of its own broadcast has them. */
+  peers?: string[] | undefined
   /** Marks the second, reduced handover that is sent while legacy servers run. */
   isForLegacy?: boolean | undefined
 }
@@ -199,6 +201,7 @@ export const isSessionHandover: Shape<SessionHandover> = recordOf<SessionHandove
   uptimeMs: isNumber,
   sessions: listOf(isSession),
   ageMs: optional(isCount),
+  peers: optional(isStrings),
   isForLegacy: optional(isBoolean),
 })
 
@@ -208,8 +211,6 @@ export interface RecoveryMessage {
   handover?: SessionHandover | undefined
   senders?: LastPacket[] | undefined
   packets?: PacketCopy[] | undefined
-  /** A server has restored this session, which makes the copies of that version stale. */
-  restored?: [pid: string, version: string] | undefined
 }
 
 export const isRecoveryMessage: Shape<RecoveryMessage> = recordOf<RecoveryMessage>({
@@ -217,8 +218,12 @@ export const isRecoveryMessage: Shape<RecoveryMessage> = recordOf<RecoveryMessag
   handover: optional(isSessionHandover),
   senders: optional(listOf(tupleOf<LastPacket>(isString, isCount, isNumber))),
   packets: optional(listOf(tupleOf<PacketCopy>(isString, isCount, isNumber, isRooms, isRooms, isList))),
-  restored: optional(tupleOf<[string, string]>(isString, isString)),
 })
+
+/** Announces that a server has restored a session, which makes the copies of that version stale. */
+export type Restore = [namespace: string, pid: string, version: string]
+
+export const isRestores: Shape<Restore[]> = listOf(tupleOf<Restore>(isString, isString, isString))
 
 export const isCopyRequest: Shape<CopyRequest> = recordOf<CopyRequest>({
   namespace: isString,
