@@ -1,6 +1,7 @@
 import { EventEmitter, once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
+import { setImmediate } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 // @ts-expect-error: its types are in a separate package
@@ -10,6 +11,7 @@ import session from 'express-session'
 import type { Cluster } from '../../ts/index.js'
 import { sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
+import { hostOf } from '../../ts/state/state.js'
 import { createTestCluster } from '../../ts/testing.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
@@ -239,6 +241,54 @@ test('replicas confirm a write whose direct message is not answered', async (t) 
   t.is(web.metrics().fallbacks.sessions, 0)
 })
 
+test.serial('a busy server reads the waiting answers before it polls the replicas', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [web] = tc.clusters as [Cluster]
+  const sessions = sessionsOf(web, 'express-session')
+  const space = web.namespace('express-session', { codec: 'json' })
+  let polls = 0
+  hostOf(space.state).durability.acknowledgements = async () => {
+    polls++
+    return { count: 1, of: 1, missing: [] }
+  }
+  // As with a socket, the answer is read after the timers of the next turn.
+  space.request = () => setImmediate(true)
+  await setImmediate()
+  const written = sessions.set('id', inDays(1), 1_000, 20)
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30)
+  await written
+  for (let turn = 0; turn < 3; turn++) await setImmediate()
+  t.is(polls, 0)
+})
+
+test('a late direct write replaces no newer version, and revives no expired or destroyed session', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [web] = tc.clusters as [Cluster]
+  const store = new HearsaySessions(web, PATIENT)
+  const space = web.namespace('express-session', { codec: 'json' })
+  const deliver = (sid: string, at: number) =>
+    space.request('m0', 'written', { sid, ttlMs: 600_000, at, data: { at, user: 'zoë' } }, PATIENT)
+  for (const at of [20, 10]) t.is(await deliver('reordered', at), true)
+  t.deepEqual(await invoke(store, 'get', 'reordered'), { at: 20, user: 'zoë' })
+  await invoke(store, 'destroy', 'reordered')
+  await deliver('reordered', 30)
+  t.is(await invoke(store, 'get', 'reordered'), null)
+
+  for (const [sid, stored] of Object.entries({
+    usual: { at: 20, data: { at: 1 } },
+    reversed: { data: { at: 1, data: {} }, at: 20 },
+  })) {
+    space.state.set(`+${sid}`, stored)
+    await deliver(sid, 10)
+    space.state.set(`+${sid}`, stored, { ttlMs: 1 })
+    await until(() => !space.state.has(`+${sid}`))
+    t.is(await invoke(store, 'get', sid), null)
+  }
+  space.state.set('+malformed', { at: 20, data: null })
+  await deliver('malformed', 10)
+  t.like(await invoke(store, 'get', 'malformed'), { at: 10 })
+})
+
 test.serial('every write over a version that has not replicated is sent directly', async (t) => {
   await using tc = await createPatientCluster(2)
   const [web, peer] = tc.clusters as [Cluster, Cluster]
@@ -387,8 +437,7 @@ test.serial(
     }
     t.teardown(() => Object.assign(JSON, { stringify }))
     await invoke(writer, 'set', 's"', { cookie, roles: ['counted', 'new'] })
-    // Each of the other two servers may serialize it for its cache.
-    t.true(serialized >= 1 && serialized <= 3, `${serialized}`)
+    t.is(serialized, 1)
     JSON.stringify = stringify
 
     const stored = () => tc.clusters[0]?.namespace('express-session').state.get('+s"')

@@ -35,9 +35,16 @@ export const isJsonCodec = (codec: unknown): codec is 'json' | 'json-lenient' =>
 /** @internal A value that is already encoded as JSON. The codec `json` passes its text on unchanged. */
 export class JsonText {
   readonly text: string
+  #bytes: Buffer | undefined
 
   constructor(text: string) {
     this.text = text
+  }
+
+  /** The text as UTF-8, which all messages with this payload share. */
+  get bytes(): Buffer {
+    this.#bytes ??= Buffer.from(this.text)
+    return this.#bytes
   }
 
   /** Serves the codecs of another bundled copy of hearsay, which do not recognize this class. */
@@ -192,6 +199,7 @@ export function encode(codec: Codec, what: string, value: unknown): string | Uin
 
 /** Encodes a value like {@link encode}, but returns JSON as UTF-8 bytes instead of a string. */
 export function encodeBytes(codec: Codec, what: string, value: unknown): Uint8Array {
+  if (codec === 'json' && value instanceof JsonText) return value.bytes
   const encoded = encode(codec, what, value)
   return typeof encoded === 'string' ? Buffer.from(encoded) : encoded
 }

@@ -47,6 +47,8 @@ interface Responder extends Topic {
   /** Enforces `concurrency` and `queueMax`. */
   semaphore: Semaphore
   responder: BoundHandler
+  /** Whether the responder also gets the encoded payload. */
+  wantsBytes: boolean
 }
 
 interface ResponderReply extends Reply {
@@ -89,7 +91,7 @@ export class Responders {
   }
 
   /** Adds the responder of a topic; returns a function that removes it. */
-  add(topic: Topic, responder: Handler, semaphore: Semaphore): () => void {
+  add(topic: Topic, responder: Handler, semaphore: Semaphore, wantsBytes = false): () => void {
     const { full, short } = topic
     if (this.#responders.has(full)) {
       throw new HearsayError('ERR_HEARSAY_ARGUMENT', `this member already has a responder for '${short}'`)
@@ -100,7 +102,7 @@ export class Responders {
       const answer = responder(payload, sender)
       return isThenable(answer) ? Promise.resolve(answer) : answer
     }
-    const added = { ...topic, responder: bindHandler(promising, this.#tracing), semaphore }
+    const added = { ...topic, responder: bindHandler(promising, this.#tracing), semaphore, wantsBytes }
     this.#responders.set(full, added)
     return () => {
       if (this.#responders.get(full) !== added) return
@@ -138,7 +140,8 @@ export class Responders {
       const traced = this.#tracing.tracesHandlers
         ? { operation, self: this.#host.name, namespace, topic: short, peer: from }
         : undefined
-      const result = responder(payload, { from }, traced, context)
+      const sender = registered.wantsBytes ? { from, bytes } : { from }
+      const result = responder(payload, sender, traced, context)
       // Awaiting a plain value would cost a microtask.
       const answer = isThenable(result) ? await result : result
       const encoded = encodePayload(codec, `the answer to '${short}'`, answer)

@@ -22,6 +22,7 @@ import { isConnectionless } from './connectionless.js'
 import { CONTEXT_TOPIC, type Incoming, unwrap } from './envelope.js'
 import { checkHandler, type Handler } from './handlers.js'
 import { isResponderOptional } from './optional-responder.js'
+import { wantsPayloadBytes } from './payload-bytes.js'
 import { Publisher, type PublisherHost, type Sent } from './publisher.js'
 import { type Answers, checkQueryOptions, Queries, type QueryOptions } from './queries.js'
 import { readReply } from './replies.js'
@@ -219,7 +220,12 @@ export class MessageRouter {
   respond(name: string, responder: Handler, options?: RespondOptions, space?: Space): () => void {
     checkHandler(responder)
     const semaphore = new Semaphore(checkRespondOptions(options))
-    return this.#responders.add(resolveTopic(name, space, this.#host), responder, semaphore)
+    return this.#responders.add(
+      resolveTopic(name, space, this.#host),
+      responder,
+      semaphore,
+      wantsPayloadBytes(options),
+    )
   }
 
   /** The topics that have subscribers and those that have a responder, by their names on the wire. */

@@ -3,20 +3,30 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
 import { checkKey, show } from '../../common/check.js'
 import { JsonText } from '../../common/codec.js'
-import { attempt, codeOf, deferred, HearsayError } from '../../common/errors.js'
+import { attempt, callAddon, codeOf, deferred, HearsayError } from '../../common/errors.js'
 import type { Member } from '../../common/member.js'
 import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import { isAnything, isString, listOf } from '../../common/shapes.js'
-import { after, applicationEpochMs, epochMs, performance, type Timer } from '../../common/timers.js'
+import {
+  after,
+  afterPendingReads,
+  applicationEpochMs,
+  epochMs,
+  performance,
+  type Timer,
+} from '../../common/timers.js'
 import { fallbacksOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { peerFeedOf } from '../../members/peer-feed.js'
 import { Inbound } from '../../messages/inbound.js'
 import { optionalResponder } from '../../messages/optional-responder.js'
+import { type SenderWithBytes, WITH_PAYLOAD_BYTES } from '../../messages/payload-bytes.js'
 import type { Namespace } from '../../namespace.js'
 import { hostOf } from '../../state/state.js'
 import { shared } from './shared.js'
 
 const CHANGE_TOPIC = 'written'
+/** Matches the start of a `StoredSession` as `#write` encodes it, and captures its `at`. */
+const STORED_AT = /^\{"at":(\d+),"data":\{/
 /** State key prefixes for sessions, and for the markers of destroyed sessions. */
 const SESSION_PREFIX = '+'
 const DESTROYED_PREFIX = '-'
@@ -72,22 +82,28 @@ interface StoredSession {
   data: SessionContent
 }
 
-/**
- * The message that tells other servers of a written session, or of destroyed ones (`gone`). `unmarked` means
- * that the sender did not have the session, and so has not recorded its destruction in the shared state.
- * `replaces` is the `at` of the version that the sender overwrote, or 0.
- */
-type SessionChange =
-  | { gone: string[]; unmarked?: boolean }
-  | (StoredSession & { sid: string; ttlMs: number; replaces?: number })
+/** The message that notifies other servers of destroyed sessions. */
+interface Logout {
+  gone: string[]
+  /** The sender did not have the session, and so has not recorded its destruction in the shared state. */
+  unmarked?: boolean
+}
 
-/** A written session is encoded once for all servers. */
-type OutgoingChange = SessionChange | JsonText
+/** The message that notifies other servers of a written session. */
+interface SessionWrite extends StoredSession {
+  sid: string
+  ttlMs: number
+  /** The `at` of the version that the sender overwrote, or 0. */
+  replaces?: unknown
+}
+
+/** A `SessionWrite` is encoded once for all servers. */
+type OutgoingChange = Logout | JsonText
 
 /** A cached session change. `expiresAt` and `checkAt` are times of `performance.now()`. */
 interface RecentWrite {
   at: number
-  /** The session as JSON; undefined if it was destroyed. */
+  /** The message as JSON, with the session in `data`; undefined if the session was destroyed. */
   text: string | undefined
   /** The replica lacks this write while its own version has at most this `at`. */
   replaces: number
@@ -111,6 +127,14 @@ function isStoredSession(value: unknown): value is StoredSession {
   const { at, data } = (value ?? {}) as Partial<StoredSession>
   return Number.isFinite(at) && isObject(data)
 }
+
+function isSessionWrite(value: unknown): value is SessionWrite {
+  const { sid, ttlMs } = (value ?? {}) as Partial<SessionWrite>
+  return isStoredSession(value) && typeof sid === 'string' && typeof ttlMs === 'number'
+}
+
+const isLogout = (value: unknown): value is Logout =>
+  isObject(value) && 'gone' in value && listOf(isString)(value.gone)
 
 /** The current time on both clocks. They differ in a test with a fake date, which only cookies follow. */
 interface Now {
@@ -189,7 +213,7 @@ export class Sessions {
     this.#space = cluster.namespace(name, { codec: 'json' })
     shortenTombstones(cluster, name)
     this.#inbound = new Inbound(this.#space)
-    this.#inbound.respond(CHANGE_TOPIC, isAnything, (change) => this.#applyChange(change as SessionChange))
+    this.#inbound.respond(CHANGE_TOPIC, isAnything, this.#receive.bind(this), WITH_PAYLOAD_BYTES)
     this.#view = responsivenessOf(cluster)
     this.#view.use('sessions')
     this.#view.onChange(() => {
@@ -267,7 +291,7 @@ export class Sessions {
     // There is nothing to delete. The call only validates the session ID, and throws if it is too long.
     this.#space.state.delete(SESSION_PREFIX + sid)
     const change = { gone: [sid], unmarked: true }
-    this.#applyChange(change)
+    this.#applyLogout(change)
     await this.#notifyAll(change, timeoutMs)
   }
 
@@ -325,21 +349,32 @@ export class Sessions {
     const stored = this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)
     const recent = this.#recentWrites.get(sid)
     if (recent?.text === undefined || (stored !== undefined && stored.at >= recent.at)) return stored
-    return recent.expiresAt > performance.now() ? { at: recent.at, data: JSON.parse(recent.text) } : undefined
+    return recent.expiresAt > performance.now()
+      ? { at: recent.at, data: JSON.parse(recent.text).data }
+      : undefined
+  }
+
+  /** Returns the `at` of the replica's version, or 0. Avoids parsing, because each server calls it for each write. */
+  #storedAt(sid: string): number {
+    const host = hostOf(this.#space.state)
+    const key = SESSION_PREFIX + sid
+    const text = callAddon(host.native(), (native) => native.getText(host.space + key))
+    if (text === null) return 0
+    return Number(STORED_AT.exec(text)?.[1] ?? this.#inbound.get(key, isStoredSession)?.at ?? 0)
   }
 
   /** Whether this server has a version of the session that was written at `at` or later. */
   #hasVersion(sid: string, at: number): boolean {
     const recent = this.#recentWrites.get(sid)
     if (recent?.text !== undefined && recent.at >= at && recent.expiresAt > performance.now()) return true
-    return (this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at ?? 0) >= at
+    return this.#storedAt(sid) >= at
   }
 
   /** Drops a cached write if the replica has that version, or a later one that cannot be this server's own. */
   #forgetIfStored(sid: string): void {
     const recent = this.#recentWrites.get(sid)
     if (recent === undefined) return
-    const at = this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at ?? 0
+    const at = this.#storedAt(sid)
     if (at === recent.at || (at > recent.at && !recent.isOverwritten)) this.#recentWrites.delete(sid)
   }
 
@@ -389,7 +424,7 @@ export class Sessions {
       }
     }
     const change = { gone: ids }
-    this.#applyChange(change)
+    this.#applyLogout(change)
     const marker = ids.length === 1 && firstError === undefined ? DESTROYED_PREFIX + ids[0] : undefined
     await this.#notifyAll(change, timeoutMs, marker)
     if (firstError !== undefined) throw firstError
@@ -409,16 +444,20 @@ export class Sessions {
     // A blocked event loop answers no message, but its replica can still confirm.
     const replicated = deferred<void>()
     let polling: AbortController | undefined
-    const timer = after(headStartMs, async () => {
-      if (key === undefined) return
+    let isDone = false
+    const poll = async (): Promise<void> => {
+      if (isDone || key === undefined) return
       polling = new AbortController()
       const { durability, space } = hostOf(this.#space.state)
       const acks = await durability
         .acknowledgements(space + key, waitMs, polling.signal)
         .catch(() => undefined)
       if (acks?.missing.length === 0) replicated.resolve()
-    })
+    }
+    // On a busy server, the head start passes while the answers wait to be read.
+    const timer = after(headStartMs, () => afterPendingReads(poll))
     await Promise.all(servers.map((server) => this.#notify(server, change, replicated.promise, timeoutMs)))
+    isDone = true
     timer.cancel()
     polling?.abort()
   }
@@ -474,34 +513,33 @@ export class Sessions {
     this.#space.request(name, CHANGE_TOPIC, change, optionalResponder({ timeoutMs })).then(release, release)
   }
 
-  /**
-   * Caches a session write or destruction, usually from another server. Returns `true` as the
-   * acknowledgement.
-   */
-  #applyChange(change: SessionChange): true {
-    const now = performance.now()
-    const checkAt = now + REPLICA_CHECK_INTERVAL_MS
-    if (isObject(change) && 'gone' in change && listOf(isString)(change.gone)) {
-      const expiresAt = now + LOGOUT_TAKEOVER_MS
-      for (const sid of change.gone) {
-        if (change.unmarked === true) this.#takeOverLogout(sid)
-        this.#cacheChange(sid, { at: 0, text: undefined, replaces: 0, expiresAt, checkAt })
-      }
-      return true
-    }
-    const { sid, ttlMs, replaces } = (change ?? {}) as { sid?: unknown; ttlMs?: unknown; replaces?: unknown }
-    if (!isStoredSession(change) || typeof sid !== 'string' || typeof ttlMs !== 'number')
-      throw this.#inbound.drop()
-    const { at, data } = change
-    if (!this.#isDestroyed(sid) && !this.#hasVersion(sid, at))
-      this.#cacheChange(sid, {
-        at,
-        text: JSON.stringify(data),
-        replaces: typeof replaces === 'number' ? replaces : at - 1,
-        expiresAt: now + ttlMs,
-        checkAt,
-      })
+  /** Caches a change from another server, and returns `true` as the acknowledgement. */
+  #receive(change: unknown, { bytes }: SenderWithBytes): true {
+    if (isLogout(change)) this.#applyLogout(change)
+    else if (isSessionWrite(change)) this.#applyWrite(change, bytes?.toString() ?? JSON.stringify(change))
+    else throw this.#inbound.drop()
     return true
+  }
+
+  #applyLogout({ gone, unmarked }: Logout): void {
+    const now = performance.now()
+    const [expiresAt, checkAt] = [now + LOGOUT_TAKEOVER_MS, now + REPLICA_CHECK_INTERVAL_MS]
+    for (const sid of gone) {
+      if (unmarked === true) this.#takeOverLogout(sid)
+      this.#cacheChange(sid, { at: 0, text: undefined, replaces: 0, expiresAt, checkAt })
+    }
+  }
+
+  #applyWrite({ sid, at, ttlMs, replaces }: SessionWrite, text: string): void {
+    if (this.#isDestroyed(sid) || this.#hasVersion(sid, at)) return
+    const now = performance.now()
+    this.#cacheChange(sid, {
+      at,
+      text,
+      replaces: typeof replaces === 'number' ? replaces : at - 1,
+      expiresAt: now + ttlMs,
+      checkAt: now + REPLICA_CHECK_INTERVAL_MS,
+    })
   }
 
   /** Records a logout in the shared state on behalf of its sender, now or when the session arrives. */
@@ -516,9 +554,8 @@ export class Sessions {
   #hasReplicated(sid: string, { text, replaces }: RecentWrite): boolean {
     const hasReplicated = attempt(
       () =>
-        this.#space.state.has(DESTROYED_PREFIX + sid) ||
-        (text !== undefined &&
-          (this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)?.at ?? 0) > replaces),
+        (text !== undefined && this.#storedAt(sid) > replaces) ||
+        this.#space.state.has(DESTROYED_PREFIX + sid),
     )
     // Reading throws if the cluster has stopped or the ID is invalid. Neither leaves anything to wait for.
     return hasReplicated ?? true
@@ -566,8 +603,8 @@ export class Sessions {
   }
 }
 
-/** Size of a cache entry in characters, plus 100 for its overhead. */
-const sizeOf = (sid: string, { text = '' }: RecentWrite): number => sid.length + text.length + 100
+/** Size of a cache entry in characters, plus 100 for its overhead. A message's text includes the ID. */
+const sizeOf = (sid: string, { text }: RecentWrite): number => (text ?? sid).length + 100
 
 /** Returns the session storage with this name. All session stores in the process share one instance. */
 export const sessionsOf: (cluster: AnyCluster, name: string) => Sessions = shared(
