@@ -8,6 +8,7 @@ import test, { type ExecutionContext } from 'ava'
 import express from 'express'
 // @ts-expect-error: its types are in a separate package
 import session from 'express-session'
+import { deferred } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
 import { sessionsOf } from '../../ts/integrations/common/sessions.js'
 import { HearsaySessions, type SessionData } from '../../ts/integrations/express-session.js'
@@ -241,16 +242,22 @@ test('replicas confirm a write whose direct message is not answered', async (t) 
   t.is(web.metrics().fallbacks.sessions, 0)
 })
 
+/** Makes a member's polls of the replicas succeed, and returns a function that counts them. */
+function countPolls(cluster: Cluster): () => number {
+  let polls = 0
+  hostOf(cluster.state).durability.acknowledgements = async () => {
+    polls++
+    return { count: 1, of: 1, missing: [] }
+  }
+  return () => polls
+}
+
 test.serial('a busy server reads the waiting answers before it polls the replicas', async (t) => {
   await using tc = await createPatientCluster(2)
   const [web] = tc.clusters as [Cluster]
   const sessions = sessionsOf(web, 'express-session')
   const space = web.namespace('express-session', { codec: 'json' })
-  let polls = 0
-  hostOf(space.state).durability.acknowledgements = async () => {
-    polls++
-    return { count: 1, of: 1, missing: [] }
-  }
+  const polls = countPolls(web)
   // As with a socket, the answer is read after the timers of the next turn.
   space.request = () => setImmediate(true)
   await setImmediate()
@@ -258,8 +265,33 @@ test.serial('a busy server reads the waiting answers before it polls the replica
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 30)
   await written
   for (let turn = 0; turn < 3; turn++) await setImmediate()
-  t.is(polls, 0)
+  t.is(polls(), 0)
 })
+
+for (const outcome of ['resolve', 'reject'] as const) {
+  test(`writes poll the replicas immediately until an overtaken request ${outcome}s`, async (t) => {
+    await using tc = await createPatientCluster(2)
+    const [web] = tc.clusters as [Cluster]
+    const sessions = sessionsOf(web, 'express-session')
+    const space = web.namespace('express-session', { codec: 'json' })
+    const polls = countPolls(web)
+    const pollsImmediately = async (sid: string, answer = deferred<unknown>()) => {
+      space.request = () => answer.promise
+      const before = polls()
+      const written = sessions.set(sid, inDays(1), 1_000)
+      const hasPolled = polls() > before
+      await written
+      return hasPolled
+    }
+    const overtaken = deferred<unknown>()
+    t.false(await pollsImmediately('first', overtaken))
+    t.true(await pollsImmediately('second'))
+    overtaken[outcome](new Error('late'))
+    await setImmediate()
+    // The second request is still open, but it had no head start.
+    t.false(await pollsImmediately('third'))
+  })
+}
 
 test('a late direct write replaces no newer version, and revives no expired or destroyed session', async (t) => {
   await using tc = await createPatientCluster(1)

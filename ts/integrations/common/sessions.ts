@@ -53,6 +53,8 @@ const BACKGROUND_TIMEOUT_MS = 5_000
  */
 const BACKGROUND_CHANGES_MAX = 1_024
 const SKIPPED = Symbol('skipped')
+/** The replicas have confirmed a change before a server answered, despite the direct message's head start. */
+const OVERTAKEN = Symbol('overtaken')
 /** How often a cached session change is compared with the replica. It is dropped once it has replicated. */
 const REPLICA_CHECK_INTERVAL_MS = 5_000
 /**
@@ -206,6 +208,8 @@ export class Sessions {
   /** The changes that wait for a server's acknowledgement. */
   readonly #waits = new Set<{ name: string; timeoutMs: number | undefined; skip(): void }>()
   #backgroundCount = 0
+  /** Number of `OVERTAKEN` requests that are still open. Their servers are probably blocked. */
+  #overtakenCount = 0
   #sweepTimer: Timer | undefined
 
   constructor(cluster: AnyCluster, name: string) {
@@ -439,10 +443,12 @@ export class Sessions {
     if (servers.length === 0) return
     const roundTrips = roundTripsOf(this.#cluster)
     const waitMs = timeoutMs ?? roundTrips.timeoutMs(ACK_TIMEOUT_MS, { trips: 3 })
-    const lanMs = servers.length <= FEW_PEERS_MAX ? HEAD_START_MS.fewPeers : HEAD_START_MS.manyPeers
+    const hasFewPeers = servers.length <= FEW_PEERS_MAX
+    const hasHeadStart = !hasFewPeers || this.#overtakenCount === 0
+    const lanMs = hasFewPeers ? HEAD_START_MS.fewPeers : HEAD_START_MS.manyPeers
     const headStartMs = Math.min(waitMs, roundTrips.timeoutMs(lanMs))
     // A blocked event loop answers no message, but its replica can still confirm.
-    const replicated = deferred<void>()
+    const replicated = deferred<typeof OVERTAKEN | undefined>()
     let polling: AbortController | undefined
     let isDone = false
     const poll = async (): Promise<void> => {
@@ -452,20 +458,21 @@ export class Sessions {
       const acks = await durability
         .acknowledgements(space + key, waitMs, polling.signal)
         .catch(() => undefined)
-      if (acks?.missing.length === 0) replicated.resolve()
+      if (acks?.missing.length === 0) replicated.resolve(hasHeadStart ? OVERTAKEN : undefined)
     }
     // On a busy server, the head start passes while the answers wait to be read.
-    const timer = after(headStartMs, () => afterPendingReads(poll))
+    const timer = hasHeadStart ? after(headStartMs, () => afterPendingReads(poll)) : undefined
+    if (!hasHeadStart) void poll()
     await Promise.all(servers.map((server) => this.#notify(server, change, replicated.promise, timeoutMs)))
     isDone = true
-    timer.cancel()
+    timer?.cancel()
     polling?.abort()
   }
 
   async #notify(
     { name, liveness }: Member,
     change: OutgoingChange,
-    replicated: Promise<void>,
+    replicated: Promise<typeof OVERTAKEN | undefined>,
     timeoutMs?: number,
   ): Promise<void> {
     const fallbacks = fallbacksOf(this.#cluster)
@@ -487,7 +494,12 @@ export class Sessions {
         change,
         optionalResponder({ timeoutMs: waitMs }),
       )
-      if ((await Promise.race([acknowledged, replicated, skipped.promise])) !== SKIPPED) return
+      const outcome = await Promise.race([acknowledged, replicated, skipped.promise])
+      if (outcome === OVERTAKEN) {
+        this.#overtakenCount++
+        void Promise.allSettled([acknowledged]).then(() => this.#overtakenCount--)
+      }
+      if (outcome !== SKIPPED) return
     } catch (error) {
       const code = codeOf(error)
       if (NO_SERVER_ERRORS.includes(code)) return
