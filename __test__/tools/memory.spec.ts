@@ -10,8 +10,10 @@ test('trees, rings and detectors report their native memory to the garbage colle
     const held = []
     const steps = [
       () => held.push(new MerkleTree([['k'.repeat(1_000_000), 'value']])),
+      // Growth of less than double is not worth a collection.
+      () => held[0].set('k'.repeat(600_000), 'value'),
       () => held[0].clear(),
-      () => { for (let i = 0; i < 3_000; i++) held[0].set(String(i), 'value') },
+      () => { for (let i = 0; i < 6_000; i++) held[0].set(String(i), 'value') },
       () => held.push(new HashRing(Array.from({ length: 50 }, (_, i) => ({ name: 'n' + i })), { virtualNodes: 1_000 })),
       () => {
         held.push(new PhiAccrualDetector({ windowSize: 65_536 }))
@@ -31,7 +33,7 @@ test('trees, rings and detectors report their native memory to the garbage colle
   const reports = [...stdout.matchAll(/ testing;.*?External memory reported: +(-?\d+) KB/gs)]
   const kilobytes = reports.filter((_, i) => i % 2 === 1).map(([, size]) => Number(size))
   const changes = kilobytes.slice(1).map((size, i) => size - Number(kilobytes[i]))
-  const directions = changes.map((change) => (Math.abs(change) < 300 ? 0 : Math.sign(change)))
-  t.deepEqual(directions, [1, -1, 1, 1, 1, -1], `${kilobytes} ${stderr}`)
-  t.true(changes.reduce((sum, change) => sum + change) < 300, `${kilobytes}`)
+  const directions = changes.map((change) => (Math.abs(change) < 200 ? 0 : Math.sign(change)))
+  t.deepEqual(directions, [1, 0, -1, 1, 1, 1, -1], `${kilobytes} ${stderr}`)
+  t.true(changes.reduce((sum, change) => sum + change) < 200, `${kilobytes}`)
 })

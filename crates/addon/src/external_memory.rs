@@ -8,9 +8,10 @@ use napi::Env;
 pub struct ExternalMemory(usize);
 
 impl ExternalMemory {
-    /// Reports the object's current size. Skips changes of up to a sixteenth, so that most writes cost no call.
+    /// Reports the object's size once it has doubled or halved. V8 collects the whole heap after each 64 MB of
+    /// reported growth, so smaller steps would make a large object cost many useless collections.
     pub fn report(&mut self, env: &Env, bytes: usize) {
-        if bytes.abs_diff(self.0) > self.0 / 16
+        if bytes.abs_diff(self.0) > bytes.min(self.0)
             && env.adjust_external_memory(bytes as i64 - self.0 as i64).is_ok()
         {
             self.0 = bytes;
