@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test, { type ExecutionContext } from 'ava'
 import { io as connect } from 'socket.io-client'
+import { deferred } from '../../ts/common/errors.js'
 import { performance } from '../../ts/common/timers.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
@@ -249,30 +250,69 @@ for (const isDead of [false, true]) {
   })
 }
 
+test('a client that never reads its replay keeps the rooms of that unannounced connection', async (t) => {
+  const { start } = await fleet(t, 3)
+  const [a, b, c] = [await start(), await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  await a.close()
+  await untilCount(2, b, c)
+  await mail(b, 'room', 1)
+  const { _lastOffset } = user.socket as unknown as Record<string, string>
+  recoveryOf(c).recordRestored = () => {}
+  t.true(await user.move(b))
+  user.remote.join('new')
+  await user.disconnect()
+  Object.assign(user.socket, { _lastOffset })
+  user.mail.length = 0
+  await mail(b, 'new', 2)
+  t.true(await user.move(c))
+  t.deepEqual(await user.received(), [1, 2])
+})
+
 for (const handover of ['timely', 'late']) {
-  test(`after a ${handover} handover, a client with a missed packet needs ${handover === 'late' ? 'a' : 'no'} check`, async (t) => {
-    const { start } = await fleet(t, 3)
-    const [a, b, c] = [await start(), await start(), await start()]
+  test(`after a ${handover} handover, a client with a missed packet ${handover === 'late' ? 'waits for' : 'skips'} a slow server`, async (t) => {
+    const { next, start } = await fleet(t, 3)
+    const [a, b] = [await start(), await chatServer(t, next(), { requestsTimeout: 3_000_000 })]
+    await untilCount(2, a, b)
     const [busy, quiet] = [await ChatUser.connect(t, a, 'busy'), await ChatUser.connect(t, a)]
+    const slow = next().namespace('socket.io', { codec: values })
+    const answer = deferred<string[]>()
+    slow.respond('restored', () => answer.promise)
+    await slow.request('m1', 'servers', [['/', 'ab', 'all', true, [0, 0, 0, false]]])
     // The closing server has declared the others dead, so its handover may reach them at any time.
     if (handover === 'late') (a.io.sockets.adapter as unknown as HubAdapter).removeServers(() => true)
     await a.close()
-    await untilCount(2, b, c)
-    await mail(b, 'busy', 1)
-    let checks = 0
-    recoveryOf(c).checkRestored = () => {
-      checks++
-      return false
-    }
-    c.lag()
-    t.deepEqual([await quiet.move(b), checks], [true, 1])
-    t.deepEqual([await busy.move(b), checks], [true, handover === 'late' ? 2 : 1])
-    busy.remote.join('new')
-    t.true(await busy.move(c))
-    t.true(busy.remote.rooms.has('new'))
-    t.deepEqual(await busy.received(), [1])
+    await untilCount(2, b)
+    b.io.to('busy').emit('mail', 1)
+    const moves = [busy.move(b), quiet.move(b)]
+    if (handover === 'timely') await moves[0]
+    await sleep(300)
+    t.is(b.io.sockets.sockets.size, handover === 'timely' ? 1 : 0)
+    answer.resolve([])
+    t.deepEqual([await Promise.all(moves), busy.mail], [[true, true], [1]])
   })
 }
+
+test.serial('a shared offset event never precedes a packet that its client has', async (t) => {
+  const { start } = await fleet(t, 3)
+  const [a, b, c] = [await start(), await start(), await start()]
+  const [{ now }, frozen] = [performance, performance.now()]
+  t.teardown(() => Object.assign(performance, { now }))
+  performance.now = () => frozen
+  const offsets = new Set<string>()
+  for (const [n, server] of [a, c].entries()) {
+    const user = await ChatUser.connect(t, server)
+    user.socket.on('hearsay:offset', (offset) => offsets.add(offset))
+    await server.close()
+    await untilCount(2 - n, b)
+    recoveryOf(b).recordFailure(
+      { uid: 'lost', member: 'lost', isLegacy: false, startedAt: 0, discoveredAt: 0 },
+      0,
+    )
+    t.true(await user.move(b))
+  }
+  t.is(offsets.size, 2)
+})
 
 test.serial('clients share an offset event, but no client gets the same one twice', async (t) => {
   const { start } = await fleet(t, 3)

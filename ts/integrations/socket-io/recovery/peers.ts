@@ -119,17 +119,19 @@ export class Peers {
   /**
    * Checks whether another server has restored a version of a session that was shared at the time `at`. Resolves
    * with `unconfirmed` if it has skipped a silent server, and rejects if a server that it cannot skip does not
-   * answer. `isUntouched` returns whether no other server has checked that version here.
+   * answer. `isUntouched` returns whether no other server has checked that version here, and `maySkipEarly` whether
+   * a server counts as silent as soon as its answer is overdue.
    */
   async checkVersion(
     version: string,
     at: number,
     isUntouched: () => boolean,
+    maySkipEarly: () => boolean,
   ): Promise<'restored' | 'unused' | 'unconfirmed'> {
     // A server that knew this one has either checked here before a restore, or changed the client's offset.
     const maySkip: Poll['maySkip'] = (member, { unresponsiveMs, overdueMs }) =>
       unresponsiveMs > performance.now() - at ||
-      (overdueMs >= this.#host.timeoutMs * PATIENCE.check &&
+      ((overdueMs >= this.#host.timeoutMs * PATIENCE.check || (overdueMs > 0 && maySkipEarly())) &&
         isUntouched() &&
         this.all().every((peer) => peer.member !== member || peer.discoveredAt < at))
     const { holder, outcome } = await this.#poll(RESTORED_TOPIC, version, maySkip)

@@ -220,7 +220,7 @@ export class Recovery implements HubRecovery {
       const rest = this.#replayAfter(found)
       return rest?.lacking.length === 0 && rest.packets.length > 0 ? { ...found, replay: rest } : undefined
     }
-    const packet = await this.#offsetEvents.sharedFor(resume.pid)
+    const packet = await this.#offsetEvents.sharedFor(disconnected.session)
     return packet && { ...found, replay: { ...replay, packets: [packet] } }
   }
 

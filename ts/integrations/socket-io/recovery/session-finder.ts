@@ -80,15 +80,19 @@ export class SessionFinder {
     // Other servers send no checks to a server that has closed.
     const isUntouched = (): boolean => !this.hasHandedOver && this.#store.isUntouched(stored)
     const isTimely = stored.order instanceof ClosedServer && stored.order.isTimely
-    // Skipping servers only requires a new offset, which a client with a missed packet gets anyway.
-    const maySkipAll =
-      isTimely &&
-      isUntouched() &&
-      this.#store.hasNewPacket(stored) &&
-      this.#peers.all().every(({ discoveredAt }) => discoveredAt < stored.at)
-    const verdict = maySkipAll
-      ? 'unconfirmed'
-      : await this.#peers.checkVersion(stored.session.version, stored.at, isUntouched)
+    let hasNewPacket: boolean | undefined
+    // Skipping a server only requires a new offset, which a client with a missed packet gets anyway.
+    const maySkipEarly = (): boolean => {
+      hasNewPacket ??= this.#store.hasNewPacket(stored)
+      return isTimely && hasNewPacket
+    }
+    // The check also notifies the other servers, in case this one stalls before the client has its new offset.
+    const verdict = await this.#peers.checkVersion(
+      stored.session.version,
+      stored.at,
+      isUntouched,
+      maySkipEarly,
+    )
     if (verdict === 'unconfirmed') stored.session.isUnconfirmed = true
     if (verdict === 'restored') {
       this.#store.recordRestored(request.pid, stored.session.version)
