@@ -321,6 +321,31 @@ test('a late direct write replaces no newer version, and revives no expired or d
   t.like(await invoke(store, 'get', 'malformed'), { at: 10 })
 })
 
+for (const method of ['set', 'touch'] as const) {
+  test(`no cached version outlives the expiry that ${method} has shortened`, async (t) => {
+    await using tc = await createPatientCluster(2)
+    const [web] = tc.clusters as [Cluster]
+    const stores = tc.clusters.map((cluster) => sessionsOf(cluster, 'express-session'))
+    const space = web.namespace('express-session', { codec: 'json' })
+    const first = { sid: 'id', ttlMs: 600_000, at: 10, data: inDays(1) }
+    for (const name of ['m0', 'm1']) await space.request(name, 'written', first, PATIENT)
+    await stores[0]?.[method]('id', {}, 1)
+    await t.notThrowsAsync(until(() => stores.every((store) => store.get('id') === undefined)))
+  })
+}
+
+test('no cached version outlives a later one that replicated before its direct message', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [web] = tc.clusters as [Cluster]
+  const sessions = sessionsOf(web, 'express-session')
+  const space = web.namespace('express-session', { codec: 'json' })
+  await space.request('m0', 'written', { sid: 'id', ttlMs: 600_000, at: 10, data: {} }, PATIENT)
+  space.state.set('+id', { at: 20, data: {} })
+  await space.request('m0', 'written', { sid: 'id', ttlMs: 1, at: 20, data: {} }, PATIENT)
+  space.state.set('+id', { at: 20, data: {} }, { ttlMs: 1 })
+  await t.notThrowsAsync(until(() => sessions.get('id') === undefined))
+})
+
 test.serial('every write over a version that has not replicated is sent directly', async (t) => {
   await using tc = await createPatientCluster(2)
   const [web, peer] = tc.clusters as [Cluster, Cluster]

@@ -264,9 +264,8 @@ export class Sessions {
     this.#forgetIfStored(sid)
     const mayBeOutranked = this.#recentWrites.has(sid) || (found?.at ?? 0) > now.real + 1
     const key = mayBeOutranked ? undefined : SESSION_PREFIX + sid
-    const at = this.#write(sid, text, remaining, found)
-    const head = `"sid":${JSON.stringify(sid)},"ttlMs":${remaining},"replaces":${found?.at ?? 0}`
-    await this.#notifyAll(new JsonText(`{${head},"at":${at},"data":${text}}`), timeoutMs, key)
+    const change = this.#write(sid, text, remaining, found)
+    await this.#notifyAll(change, timeoutMs, key)
   }
 
   /**
@@ -278,14 +277,16 @@ export class Sessions {
     if (found === undefined) return
     const now = readClocks()
     const lifetimeMs = lifetimeOf({ at: now.real, data: session }, ttlMs, now)
-    const extendedMs = Math.abs(lifetimeMs - lifetimeOf(found, ttlMs, now))
-    if (lifetimeMs <= 0 || (extendedMs < lifetimeMs / 10 && !isDueUnderFakeDate(found, lifetimeMs, now)))
-      return
+    const extendedMs = lifetimeMs - lifetimeOf(found, ttlMs, now)
+    const isDue = Math.abs(extendedMs) >= lifetimeMs / 10 || isDueUnderFakeDate(found, lifetimeMs, now)
+    if (lifetimeMs <= 0 || !isDue) return
     const text = toJson({
       ...found.data,
       cookie: session.cookie === undefined ? found.data.cookie : session.cookie,
     })
-    this.#write(sid, text, Math.min(Math.ceil(lifetimeMs), TTL_MAX_MS), found)
+    const change = this.#write(sid, text, Math.min(Math.ceil(lifetimeMs), TTL_MAX_MS), found)
+    // Other servers may have cached the previous version, which must not outlive this one.
+    if (extendedMs < 0) this.#notifyAll(change, undefined, SESSION_PREFIX + sid).catch(() => {})
   }
 
   /** Destroys a session, so that requests still in progress cannot write it back. */
@@ -382,13 +383,22 @@ export class Sessions {
     if (at === recent.at || (at > recent.at && !recent.isOverwritten)) this.#recentWrites.delete(sid)
   }
 
-  /** Stores the session with this JSON text in place of the version `found`. Returns the new version's `at`. */
-  #write(sid: string, text: string, ttlMs: number, found: StoredSession | undefined): number {
+  /** Stores the session with this JSON text in place of the version `found`. Returns the `SessionWrite`. */
+  #write(sid: string, text: string, ttlMs: number, found: StoredSession | undefined): JsonText {
     const at = Math.max(epochMs(), (found?.at ?? 0) + 1)
     this.#space.state.set(SESSION_PREFIX + sid, new JsonText(`{"at":${at},"data":${text}}`), { ttlMs })
     const recent = this.#recentWrites.get(sid)
     if (recent !== undefined) recent.isOverwritten = true
-    return at
+    this.#capCachedTtl(sid, at, ttlMs)
+    const head = `"sid":${JSON.stringify(sid)},"ttlMs":${ttlMs},"replaces":${found?.at ?? 0}`
+    return new JsonText(`{${head},"at":${at},"data":${text}}`)
+  }
+
+  /** Keeps a cached write from reappearing when the later version `at` expires in the replica. */
+  #capCachedTtl(sid: string, at: number, ttlMs: number): void {
+    const recent = this.#recentWrites.get(sid)
+    if (recent?.text !== undefined && recent.at < at)
+      recent.expiresAt = Math.min(recent.expiresAt, performance.now() + ttlMs)
   }
 
   /**
@@ -543,6 +553,7 @@ export class Sessions {
   }
 
   #applyWrite({ sid, at, ttlMs, replaces }: SessionWrite, text: string): void {
+    this.#capCachedTtl(sid, at, ttlMs)
     if (this.#isDestroyed(sid) || this.#hasVersion(sid, at)) return
     const now = performance.now()
     this.#cacheChange(sid, {
