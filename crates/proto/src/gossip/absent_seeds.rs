@@ -15,7 +15,7 @@ impl Gossip {
     pub fn tolerates_absent_seeds(&self) -> bool {
         let has_cluster = !self.lacks_cluster() && self.has_found_cluster();
         let seeds = self.join.seeds();
-        (has_cluster || self.is_last_member()) && seeds.may_have_had_leave() && !seeds.has_fault(&self.roster)
+        (has_cluster || self.is_last_member()) && seeds.may_have_changed() && !seeds.has_fault(&self.roster)
     }
 
     /// Tells a younger peer that the cluster is still missing, so that the warning outlasts a rolling update.
