@@ -8,6 +8,7 @@ import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
 import type { HubAdapter } from '../../ts/integrations/socket-io/hub.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
+import { Inbound } from '../../ts/messages/inbound.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
@@ -107,6 +108,23 @@ test('an announcement that arrives after its server has closed does not bring th
   await b.namespace('socket.io', { codec: values }).request(a.self.name, 'servers', [announcement])
   t.is(await countOf(stays.io), 1)
   t.deepEqual(await stays.io.fetchSockets(), [])
+})
+
+test.serial('close cancels an unanswered announcement, for which a leave would wait', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  b.namespace('socket.io', { codec: values }).respond('servers', () => new Promise(() => {}))
+  const signals: (AbortSignal | undefined)[] = []
+  const { request } = Inbound.prototype
+  t.teardown(() => Object.assign(Inbound.prototype, { request }))
+  Inbound.prototype.request = function (this: Inbound, ...args: Parameters<typeof request>) {
+    signals.push(args[4]?.signal)
+    return request.apply(this, args)
+  } as typeof request
+  const { io } = await server(t, createAdapter(a, PATIENT))
+  await until(() => signals.length > 0)
+  await io.close()
+  t.true(signals.every((signal) => signal?.aborted))
 })
 
 test('the first client starts a lazy cluster, and receives broadcasts to its room', async (t) => {

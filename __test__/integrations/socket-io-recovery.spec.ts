@@ -118,6 +118,26 @@ for (const closes of [false, true]) {
     t.deepEqual(await Promise.all(users.map((user) => user.received())), counts.map(range))
   })
 
+  test(`a client recovers after it has lost a replay and many later packets, on ${where}`, async (t) => {
+    const { start } = await fleet(t, 3)
+    const [a, b, c] = [await start(), await start(), await start()]
+    const user = await ChatUser.connect(t, a)
+    await user.disconnect()
+    const { _lastOffset } = user.socket as unknown as Record<string, string>
+    await mail(a, 'room', 'replayed')
+    await mail(a, 'new', 'before the join')
+    t.true(await user.move(b))
+    user.remote.join('new')
+    await mail(a, 'new', ...range(100))
+    await user.received()
+    await user.disconnect()
+    Object.assign(user.socket, { _lastOffset })
+    user.mail.length = 0
+    if (closes) await b.close()
+    t.true(await user.move(c))
+    t.deepEqual(await user.received(), ['replayed', ...range(100)])
+  })
+
   test(`a replay follows the rooms that the client was in at each packet, on ${where}`, async (t) => {
     const { start } = await fleet(t, 2)
     const [a, b] = [await start(), await start()]
@@ -267,6 +287,23 @@ test('a client that never reads its replay keeps the rooms of that unannounced c
   await mail(b, 'new', 2)
   t.true(await user.move(c))
   t.deepEqual(await user.received(), [1, 2])
+})
+
+test('a search continues if the first server to report a session has dropped its copy', async (t) => {
+  const { start } = await fleet(t, 4)
+  const [a, b, stale, c] = [await start(), await start(), await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  t.true(await user.move(b))
+  await settle(b)
+  await a.close()
+  await untilCount(3, b, stale, c)
+  const answerOnce = (server: ChatServer, answer: boolean): void => {
+    const recovery = recoveryOf(server)
+    recovery.has = () => Reflect.deleteProperty(recovery, 'has') && answer
+  }
+  answerOnce(stale, true)
+  answerOnce(b, false)
+  t.true(await user.move(c))
 })
 
 for (const handover of ['timely', 'late']) {

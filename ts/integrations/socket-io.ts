@@ -357,6 +357,7 @@ class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     this.isClosed = true
     const hub = this.#hubs.running
     if (hub !== undefined) this.publish({ type: MessageType.ADAPTER_CLOSE })
+    hub?.recordClosed(this)
     // Handlers of disconnected clients, or of HTTP requests that are being drained, may still be running.
     if (hub !== undefined && (this.#hasHadClients || hub.isShuttingDown)) {
       after(CLOSE_LINGER_MS, () => void this.#drainRequests().then(() => this.#detach())).unref()

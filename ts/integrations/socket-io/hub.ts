@@ -148,6 +148,9 @@ export class Hub {
   /** The adapters whose discovery has not started. */
   #opened: { adapters: HubAdapter[]; discovery: Discovery } | undefined
   #lastDiscoveryAt = Number.NEGATIVE_INFINITY
+  /** The adapters that have not closed. A closed one can stay in `#adapters` to finish its requests. */
+  readonly #open = new Set<HubAdapter>()
+  #closing = new AbortController()
   #unsubscribe: (() => void) | undefined
   #unsubscribeRecovery: (() => void)[] | undefined
 
@@ -168,11 +171,20 @@ export class Hub {
   add(adapter: HubAdapter): void {
     const [namespace] = adapter.announcement
     getOrMake(this.#adapters, namespace, () => new Set()).add(adapter)
+    if (!adapter.isClosed) this.#open.add(adapter)
     this.#unsubscribe ??= this.#listen()
     if (adapter.recovery !== undefined) this.#unsubscribeRecovery ??= this.#listenForRecovery()
   }
 
+  /** Cancels the announcements once all adapters have closed, because an open request would delay the leave. */
+  recordClosed(adapter: HubAdapter): void {
+    if (!this.#open.delete(adapter) || this.#open.size > 0) return
+    this.#closing.abort()
+    this.#closing = new AbortController()
+  }
+
   remove(adapter: HubAdapter): void {
+    this.recordClosed(adapter)
     const [namespace] = adapter.announcement
     const adapters = this.#adapters.get(namespace)
     if (adapters?.delete(adapter) && adapters.size === 0) this.#adapters.delete(namespace)
@@ -369,13 +381,13 @@ export class Hub {
       this.#addServers([...announcements, ...this.#localAnnouncements(announcements)], member)
       return
     }
-    for (let sent = 0; sent < adapters.length; ) {
+    for (let sent = 0; sent < adapters.length && this.#open.size > 0; ) {
       try {
         const batch = this.#announcementsOf(adapters.slice(sent, sent + SERVERS_PER_MESSAGE))
         await this.#exchangeAnnouncements(member, batch)
         sent += SERVERS_PER_MESSAGE
       } catch (error) {
-        // Any other error means that the member is gone, or has no Socket.IO server.
+        // Any other error means that the member is gone, or that one side has no Socket.IO server.
         if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
         // The other member is unresponsive, or this one is overloaded.
         await sleep(ANNOUNCE_RETRY_DELAY_MS)
@@ -385,7 +397,8 @@ export class Hub {
 
   /** Sends announcements to a member, and records and returns those in its response. */
   async #exchangeAnnouncements(member: string, own: Announcement[]): Promise<Announcement[]> {
-    const servers = await this.inbound.request(member, ANNOUNCE_TOPIC, own, isAnnouncements, connectionless())
+    const options = connectionless({ signal: this.#closing.signal })
+    const servers = await this.inbound.request(member, ANNOUNCE_TOPIC, own, isAnnouncements, options)
     this.#addServers(servers, member)
     return servers
   }

@@ -9,6 +9,8 @@ import type { DisconnectedSession, ResumeRequest } from './wire.js'
 /** Maximum number of sessions for which the legacy server that took them is remembered. */
 const LEGACY_TAKERS_MAX = 100_000
 const FAILED_SERVERS_MAX = 100
+/** Maximum number of searches on all servers for one reconnect. */
+const SEARCHES_MAX = 3
 
 /** Finds the newest version of a reconnecting client's session. Its methods reject if a server times out. */
 export class SessionFinder {
@@ -41,11 +43,16 @@ export class SessionFinder {
     const { pid, server, by } = request
     const hasClosed = (): boolean =>
       server !== by && this.#peers.memberOf(server) === undefined && !this.failedServers.has(server)
-    return (
-      (await this.findHere(request)) ??
-      (await findAt(this.#peers.memberOf(server))) ??
-      findAt(await this.#peers.locate(pid, hasClosed()))
-    )
+    let found = (await this.findHere(request)) ?? (await findAt(this.#peers.memberOf(server)))
+    // The first member to report the session may have a stale copy, which it has dropped when it answers the fetch.
+    const tried = new Set<string | undefined>()
+    while (found === undefined && tried.size < SEARCHES_MAX && !tried.has(undefined)) {
+      const holder = await this.#peers.locate(pid, hasClosed())
+      if (tried.has(holder)) break
+      tried.add(holder)
+      found = await findAt(holder)
+    }
+    return found
   }
 
   /** Searches this server, and the servers to which it has passed the session. */

@@ -7,10 +7,13 @@ import {
   type ResumeRequest,
   type SavedSession,
   type SavedTrail,
+  type TrailSection,
 } from './wire.js'
 
 /** Minimum number of packets that a trail remembers. It is trimmed at twice this length. */
 const TRAIL_LENGTH = 16
+/** Maximum length of a replay that a trail remembers after it was trimmed. Handovers include these positions. */
+const EARLIER_POSITIONS_MAX = 256
 /** Maximum number of recent packets whose delivery order a closing server sends to the other servers. */
 export const HANDOVER_PACKETS_MAX = 20_000
 
@@ -28,6 +31,7 @@ export class Trail {
   #start: string | undefined
   #stableFrom = 0
   #stableOffset: string | undefined
+  #earlier: TrailSection | undefined
 
   /** `start` is the offset with which the client connected, and `replayed` has the packets that it missed. */
   constructor(log: PacketLog, start?: string, replayed: number[] = [], ahead?: ReadonlyMap<string, number>) {
@@ -41,6 +45,7 @@ export class Trail {
 
   recordRoomChange(): void {
     const last = this.#positions.at(-1)
+    this.#earlier = undefined
     this.#stableFrom = this.#log.end
     this.#stableOffset = last === undefined ? this.#start : offsetOf(this.#log.server, last)
   }
@@ -59,11 +64,22 @@ export class Trail {
       if (next < this.#stableFrom || (before === undefined && this.#start === undefined)) continue
       if (before !== undefined && before >= this.#log.first && 2 * (next - before) < HANDOVER_PACKETS_MAX)
         continue
+      this.#earlier = undefined
       this.#stableFrom = next
       this.#stableOffset = before === undefined ? this.#start : offsetOf(this.#log.server, before)
     }
+    this.#keepEarlier()
     this.#positions = positions.slice(count)
     this.#start = undefined
+  }
+
+  /** Keeps the packets before `#stableFrom` while the log has those after it. The client's rooms do not show them. */
+  #keepEarlier(): void {
+    if (this.#stableFrom < this.#log.first) this.#earlier = undefined
+    else if (this.#earlier === undefined && (this.#positions[0] as number) < this.#stableFrom) {
+      const positions = this.#positions.filter((position) => position < this.#stableFrom)
+      if (positions.length <= EARLIER_POSITIONS_MAX) this.#earlier = { start: this.#start, positions }
+    }
   }
 
   /** Call it when the client disconnects. */
@@ -73,6 +89,7 @@ export class Trail {
       positions: [...this.#positions],
       stableFrom: this.#stableFrom,
       stableOffset: this.#stableOffset,
+      earlier: this.#earlier,
       end: this.#log.end,
       ahead: [...(this.ahead ?? [])].filter(([server, number]) => number > this.#log.heardFrom(server)),
     }
@@ -94,9 +111,12 @@ export function resumePointOf(
   const isOwn = server === order.server && Number.isInteger(position)
   if (trail !== undefined) {
     const offset = offsetOf(server, position)
-    const index = isOwn ? trail.positions.indexOf(position) : -1
-    if (index >= 0 || offset === trail.start)
-      return { lost: trail.positions.slice(index + 1), from: trail.end }
+    const pointIn = ({ start, positions }: TrailSection, from: number): ResumePoint | undefined => {
+      const index = isOwn ? positions.indexOf(position) : -1
+      return index >= 0 || offset === start ? { lost: positions.slice(index + 1), from } : undefined
+    }
+    const point = pointIn(trail, trail.end) ?? (trail.earlier && pointIn(trail.earlier, trail.stableFrom))
+    if (point !== undefined) return point
     if (offset === trail.stableOffset) return { lost: [], from: trail.stableFrom }
   }
   const { stableFrom, end } = trail ?? { stableFrom: 0, end: order.end }

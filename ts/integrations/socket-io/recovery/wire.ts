@@ -59,11 +59,16 @@ export interface SavedTrail {
   stableFrom: number
   /** The offset of a client that has all its packets before `stableFrom`, and none after. */
   stableOffset?: string | undefined
+  /** The last packets before `stableFrom`, once `positions` has been trimmed. */
+  earlier?: TrailSection | undefined
   /** The position of the first packet after the disconnect. */
   end: number
   /** The last packets that the client had from elsewhere, and that had not reached this server. */
   ahead: PacketNumbers
 }
+
+/** Consecutive packets of one connection. */
+export type TrailSection = Pick<SavedTrail, 'start' | 'positions'>
 
 /** A session as its last server saved it. */
 export interface SavedSession extends ClientSession {
@@ -173,6 +178,7 @@ const isSession = recordOf<SavedSession>({
       positions: listOf(isCount),
       stableFrom: isCount,
       stableOffset: optional(isString),
+      earlier: optional(recordOf<TrailSection>({ start: optional(isString), positions: listOf(isCount) })),
       end: isCount,
       ahead: isPacketNumbers,
     }),
