@@ -670,7 +670,16 @@ mod tests {
     #[cfg_attr(not(target_os = "linux"), ignore = "relies on how Linux refuses a connection")]
     #[tokio::test]
     async fn a_successor_shows_an_exit_while_the_udp_port_sends_no_error() {
-        let theirs = sockets();
+        // The TCP port refuses the first check. It is never released, because binding it again can fail.
+        let (tcp, theirs) = loop {
+            let tcp = tokio::net::TcpSocket::new_v4().unwrap();
+            tcp.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
+            let local = tcp.local_addr().unwrap();
+            match std::net::UdpSocket::bind(local) {
+                Ok(udp) => break (tcp, Sockets { udp, local, ..sockets() }),
+                Err(error) => assert_eq!(error.kind(), ErrorKind::AddrInUse),
+            }
+        };
         let (successor, at) = (without_driver(&theirs, &keys()), theirs.local);
         let mut record = successor.with(|gossip, _| gossip.me().unwrap()).unwrap();
         let successor_id = record.id();
@@ -679,10 +688,6 @@ mod tests {
         let checker = without_driver(&sockets(), &keys());
         checker.with(|gossip, now| gossip.adopt(now, &[record])).unwrap();
         checker.with(|gossip, now| gossip.handle_connection_broken(now, OTHER)).unwrap();
-        // The TCP port stays bound but refuses the first check. The UDP port stays open.
-        drop(theirs.tcp);
-        let tcp = tokio::net::TcpSocket::new_v4().unwrap();
-        tcp.bind(at).unwrap();
         let answering = tokio::spawn(async move {
             sleep(Duration::from_millis(50)).await;
             listening(&successor, tcp.listen(8).unwrap().into_std().unwrap()).await;
