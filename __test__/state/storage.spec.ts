@@ -3,6 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import anyTest, { type TestFn } from 'ava'
 import { Cluster, type ClusterOptions, HearsayError } from '../../ts/index.js'
+import { retryAfterPortTakeOver } from '../../ts/members/port-sharing.js'
+import { checkClusterOptions } from '../../ts/options/check.js'
 import { child } from '../support/child.js'
 import { freeAddress, freePort } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
@@ -122,7 +124,8 @@ test('writes of a process that overlapped with its predecessor on one path survi
 test('a replacement starts although it gets the port before the process that has its directory', async (t) => {
   // Without liveness connections, a process notices the free port only after up to 2 s.
   const options = { bind: await freeAddress(), failureDetector: { lines: false } }
-  const owner = await start(t, 'owner', options)
+  const path = join(t.context.directory, 'api', '2')
+  const owner = await start(t, 'owner', { ...options, storage: { path } })
   const running = await start(t, 'api', options)
   running.state.set('kept', true)
   await owner.stop()
@@ -134,6 +137,18 @@ test('a replacement starts although it gets the port before the process that has
 test('start() rejects a directory that a member with another fixed port uses', async (t) => {
   await start(t, 'api', { bind: await freeAddress() })
   await t.throwsAsync(start(t, 'api', { bind: await freeAddress() }), { message: /in use/ })
+})
+
+test('a start is not repeated for a locked directory that processes with one port have never shared', async (t) => {
+  await start(t, 'api')
+  const options = { bind: await freeAddress(), storage: { path: join(t.context.directory, 'api') } }
+  let attempts = 0
+  const started = retryAfterPortTakeOver(checkClusterOptions(options), () => {
+    attempts++
+    return start(t, 'api')
+  })
+  await t.throwsAsync(started, { message: /in use/ })
+  t.is(attempts, 1)
 })
 
 test('start() rejects a store that is in use, damaged or from another cluster, and leaves it intact', async (t) => {

@@ -1,8 +1,10 @@
 import type cluster from 'node:cluster'
+import { existsSync } from 'node:fs'
 // Import the whole module, because webpack replaces a `createRequire` that is imported by name.
 import Module from 'node:module'
 import { isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { join } from 'node:path'
 import { warnOnce } from '../common/check.js'
 import { codeOf, type HearsayError } from '../common/errors.js'
 import type { Log } from '../common/log.js'
@@ -78,18 +80,25 @@ export async function startNamed<T>(name: string, start: (name: string) => Start
  * the directory may be late in taking over the port. Once it has done so, the two share the storage path.
  */
 export async function retryAfterPortTakeOver<T>(
-  { bind, signal }: CheckedOptions,
+  { bind, signal, storage }: CheckedOptions,
   start: () => Promise<T>,
 ): Promise<T> {
   try {
     return await start()
   } catch (error) {
-    if (portOf(bind) === '0' || !isDirectoryLocked(error)) throw error
+    if (portOf(bind) === '0' || !isDirectoryLocked(error) || !wasShared(storage)) throw error
     // After an abort, `start` throws the error.
     await sleep(PORT_TAKE_OVER_MS, signal && { signal }).catch(() => {})
     return start()
   }
 }
+
+/**
+ * Whether processes with one port have used this storage path together. Otherwise the locked directory is a
+ * mistake in the configuration, and waiting would only delay the error.
+ */
+const wasShared = (storage: CheckedOptions['storage']): boolean =>
+  storage !== undefined && existsSync(join(storage.path, '2'))
 
 /** Matches `IN_USE` of `crates/runtime/src/storage/files.rs`. */
 const isDirectoryLocked = (error: unknown): boolean =>
