@@ -88,6 +88,8 @@ export class Joining {
    * The addresses in the option `seeds`. If the option is a function, the addresses that it last returned.
    */
   #optionSeeds: readonly string[]
+  /** The addresses in the option `seeds`, or the seed function's first result. */
+  #firstSeeds: readonly string[]
   /** Seeds of the latest call of `Cluster.join`. */
   #joinSeeds: readonly string[] = []
   /** Whether the addon has received a seed list, even an empty one. */
@@ -108,6 +110,7 @@ export class Joining {
   constructor(host: JoinHost) {
     this.#host = host
     this.#optionSeeds = host.seeds
+    this.#firstSeeds = host.seeds
   }
 
   /** Called when the addon reports that a join has finished. Wakes the caller that has waited longest. */
@@ -207,6 +210,7 @@ export class Joining {
     if (this.#host.size() === undefined || !isNeeded) return
     await this.#enqueueJoin(async () => {
       this.#optionSeeds = list
+      if (!this.#hasStartedJoin) this.#firstSeeds = list
       if (!this.#hasStartedJoin) return await this.#join(list, this.#joinSeeds)
       this.#host.refresh([...new Set([...list, ...this.#joinSeeds])].slice(0, SEEDS_MAX))
     })
@@ -214,7 +218,11 @@ export class Joining {
 
   /** Whether a failing seed is probably just not running, and this member does not need it. */
   isHarmlessFailure(seed: string): boolean {
-    return seed !== 'seeds()' && this.#host.census()?.toleratesAbsentSeeds === true
+    const census = this.#host.census()
+    if (seed === 'seeds()' || !census?.toleratesAbsentSeeds) return false
+    // Service discovery can list a new member before it listens, but a list without any live member is wrong.
+    const isAdded = this.#optionSeeds.includes(seed) && !this.#firstSeeds.includes(seed)
+    return isAdded ? !census.hasLostSeeds : census.mayHaveHadLeave
   }
 
   #isAlone(): boolean {

@@ -20,6 +20,8 @@ pub struct SeedCensus {
     pub is_last_member: bool,
     /// Whether the member has its cluster, and its failing seeds are probably just not running.
     pub tolerates_absent_seeds: bool,
+    /// Whether any member may have left. Otherwise an absent seed has never run.
+    pub may_have_had_leave: bool,
     /// Whether the member has been in a cluster, and none of its seeds is live.
     pub has_lost_seeds: bool,
     /// Whether this is the one member that looks up lost seeds at the highest rate.
@@ -40,6 +42,7 @@ impl NativeCluster {
                 is_alone: gossip.lacks_cluster(),
                 is_last_member: gossip.is_last_member(),
                 tolerates_absent_seeds: gossip.tolerates_absent_seeds(),
+                may_have_had_leave: gossip.may_have_had_leave(),
                 has_lost_seeds: gossip.has_lost_seeds(),
                 is_first_caller: gossip.is_first_caller(),
             }

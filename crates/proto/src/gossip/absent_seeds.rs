@@ -14,8 +14,12 @@ impl Gossip {
     /// Whether this member has its cluster, and its failing seeds are probably just not running.
     pub fn tolerates_absent_seeds(&self) -> bool {
         let has_cluster = !self.lacks_cluster() && self.has_found_cluster();
-        let seeds = self.join.seeds();
-        (has_cluster || self.is_last_member()) && seeds.may_have_changed() && !seeds.has_fault(&self.roster)
+        (has_cluster || self.is_last_member()) && !self.join.seeds().has_fault(&self.roster)
+    }
+
+    /// Whether any member may have left. Otherwise an absent seed has never run, and may be misspelled.
+    pub fn may_have_had_leave(&self) -> bool {
+        self.join.seeds().may_have_had_leave()
     }
 
     /// Tells a younger peer that the cluster is still missing, so that the warning outlasts a rolling update.

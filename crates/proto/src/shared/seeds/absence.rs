@@ -9,7 +9,7 @@ impl Seeds {
     /// Records that a member's liveness has changed.
     pub fn record_liveness(&mut self, member: &Member, roster: &Roster) {
         self.has_met_older_peer |= member.profile.generation < roster.me().profile.generation;
-        self.has_seen_change |= member.liveness == Liveness::Left;
+        self.has_seen_leave |= member.liveness == Liveness::Left;
         self.have_peers_left =
             member.liveness == Liveness::Left && roster.live_count() == 1 && !self.has_dead_member(roster);
     }
@@ -24,10 +24,9 @@ impl Seeds {
         self.has_met_older_peer && !self.is_minority_reported
     }
 
-    /// Whether a member may have left, or a seed been added, since the cluster started. Only the oldest member can rule
-    /// that out.
-    pub fn may_have_changed(&self) -> bool {
-        self.has_seen_change || self.has_met_older_peer
+    /// Whether any member may have left. The oldest member has seen all leaves, but a younger one has not.
+    pub fn may_have_had_leave(&self) -> bool {
+        self.has_seen_leave || self.has_met_older_peer
     }
 
     /// Whether the last peer left gracefully while no seed was dead. It stays true after the roster has forgotten

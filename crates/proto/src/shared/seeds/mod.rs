@@ -137,8 +137,8 @@ pub struct Seeds {
     unlisted_since: Option<Mono>,
     /// See [`Seeds::have_peers_left`].
     have_peers_left: bool,
-    /// See [`Seeds::may_have_changed`].
-    has_seen_change: bool,
+    /// See [`Seeds::may_have_had_leave`].
+    has_seen_leave: bool,
     has_met_older_peer: bool,
     is_minority_reported: bool,
 }
@@ -221,8 +221,6 @@ impl Seeds {
             tried.extend(host.tried_at.map(|at| (host.name, at)));
             old_targets.extend(host.targets.into_iter().map(|t| (t.address, t)));
         }
-        self.has_seen_change |=
-            !former.is_empty() && seeds.iter().any(|seed| !former.contains_key(&seed.name));
         let known: BTreeSet<SocketAddr> = old_targets.keys().copied().collect();
         let (mut failures, mut fresh, mut remaining) = (Vec::new(), false, SEED_ADDRESSES_MAX);
         for seed in seeds.into_iter().take(SEED_ADDRESSES_MAX) {
