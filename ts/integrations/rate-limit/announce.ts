@@ -1,24 +1,20 @@
 import type { AnyCluster } from '../../any-cluster.js'
 import { attempt, codeOf } from '../../common/errors.js'
-import { epochMs, sleep } from '../../common/timers.js'
+import { epochMs, performance, setImmediate, sleep } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
 import { roundTripsOf } from '../../internals.js'
 import { connectionless } from '../../messages/connectionless.js'
 import type { Namespace } from '../../namespace.js'
 import type { CountRequest } from './counts.js'
+import type { Owners } from './owners.js'
 
 /** The topic of the operations on a count, and of announcements. */
 export const COUNT_TOPIC = 'count'
 
+/** Changes nothing, and only a limiter answers it. */
+const PROBE: CountRequest = { act: 'read', key: '', windowMs: 0, max: 0, over: 'nothing', isPassedOn: true }
 /** It has the fields of a read, because receivers validate it like any other request. */
-const ANNOUNCEMENT: CountRequest = {
-  act: 'read',
-  key: '',
-  windowMs: 0,
-  max: 0,
-  over: 'nothing',
-  isOpening: true,
-}
+const ANNOUNCEMENT: CountRequest = { ...PROBE, isOpening: true }
 const TIMEOUT_MS = 2_000
 const RETRY_DELAY_MS = 1_000
 /** Allowance for clock skew when this member compares a peer's start with its own clock. */
@@ -26,32 +22,58 @@ const CLOCK_SKEW_MAX_MS = 10_000
 
 /**
  * Tells all members that this one now runs a limiter. They then stop passing it over as an owner, and hand over
- * its counts. The announcements travel by datagram, because streams would connect all pairs of members.
+ * its counts. It also asks the members that start later whether they run one. These requests travel by datagram,
+ * because streams would connect all pairs of members.
  */
-export function announceLimiter(cluster: AnyCluster, space: Namespace, ring: ClusterRing): void {
+export function announceLimiter(
+  cluster: AnyCluster,
+  space: Namespace,
+  ring: ClusterRing,
+  owners: Owners,
+  onOwnerAdded: () => void,
+): void {
   const own = cluster.self.name
-  for (const { name } of cluster.members()) if (name !== own) void announce(cluster, space, name)
-  // A member that appears later needs the announcement only if it was already running, for example behind a
-  // partition. A generation is a start time.
-  const generationMax = epochMs() + CLOCK_SKEW_MAX_MS
-  ring.on('change', ({ added }) => {
-    for (const name of added) {
-      const generation = attempt(() => cluster.member(name)?.generation) ?? 0
-      if (name !== own && generation <= generationMax) void announce(cluster, space, name)
-    }
-  })
-}
+  const startedAt = epochMs()
 
-/** Retries until the member has the announcement, runs no limiter, or is gone. */
-async function announce(cluster: AnyCluster, space: Namespace, member: string): Promise<void> {
-  for (;;) {
+  /** Resolves with false if the member is too slow or too busy to answer. */
+  async function send(member: string, request: CountRequest): Promise<boolean> {
+    const sentAt = performance.now()
     try {
       const timeoutMs = roundTripsOf(cluster).timeoutMs(TIMEOUT_MS, { member })
-      await space.request(member, COUNT_TOPIC, ANNOUNCEMENT, connectionless({ timeoutMs }))
-      return
+      await space.request(member, COUNT_TOPIC, request, connectionless({ timeoutMs }))
+      if (owners.confirm(member)) onOwnerAdded()
+      return true
     } catch (error) {
-      if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
-      await sleep(RETRY_DELAY_MS, { ref: false })
+      if (codeOf(error) === 'ERR_HEARSAY_NO_ANSWER' && request === PROBE) owners.deny(member, sentAt)
+      return !['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))
     }
   }
+
+  /** Retries until the member has the announcement, runs no limiter, or is gone. */
+  async function announce(member: string): Promise<void> {
+    while (!(await send(member, ANNOUNCEMENT))) await sleep(RETRY_DELAY_MS, { ref: false })
+  }
+
+  async function passOverUntilStarted(member: string): Promise<void> {
+    owners.markStarting(member)
+    await send(member, PROBE)
+    // Without an answer, it counts as an unresponsive owner, so that `health()` reports a failed link.
+    if (owners.markStarted(member)) onOwnerAdded()
+  }
+
+  const peers = cluster.members().filter(({ name }) => name !== own)
+  // Hits would time out during the rest of the application's synchronous setup.
+  setImmediate(() => {
+    if (!owners.isSelfLeaving) for (const { name } of peers) void announce(name)
+  })
+  ring.on('change', ({ added }) => {
+    for (const name of added) {
+      if (name === own) continue
+      // A generation is a start time.
+      const generation = attempt(() => cluster.member(name)?.generation) ?? 0
+      if (generation > startedAt) void passOverUntilStarted(name)
+      // A member needs the announcement only if it was already running, for example behind a partition.
+      if (generation <= startedAt + CLOCK_SKEW_MAX_MS) void announce(name)
+    }
+  })
 }

@@ -10,7 +10,6 @@ import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything, isString } from '../../common/shapes.js'
 import { performance, setImmediate, sleep } from '../../common/timers.js'
-import type { ClusterRing } from '../../coordination/ring.js'
 import { FirstUse } from '../../first-use.js'
 import { addProbe } from '../../health/probes.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
@@ -20,6 +19,7 @@ import type { Namespace } from '../../namespace.js'
 import { shared } from '../common/shared.js'
 import { announceLimiter, COUNT_TOPIC } from './announce.js'
 import { type Count, type CountRequest, Counts, type Hit, mergeKnown } from './counts.js'
+import { Owners } from './owners.js'
 import {
   checkRequest,
   checkTransferred,
@@ -52,11 +52,6 @@ const LEAVING_TOPIC = 'gone'
 const CLEAR_TOPIC = 'clear'
 const RESET_TOPIC = 'reset'
 const TRANSFER_TOPIC = 'take'
-/**
- * Maximum number of members on the hash ring that are tried as a key's owner. Members that are known to run
- * no rate limiter do not count.
- */
-const OWNER_CANDIDATES_MAX = 16
 /** How long a hit waits on a LAN for its key's owner, unless the caller sets a timeout. */
 const OWNER_TIMEOUT_MS = 250
 /** How long a server that has taken over a key waits for the key's previous owner to report its hit count. */
@@ -91,22 +86,11 @@ export class Counters {
   readonly #cluster: AnyCluster
   readonly #space: Namespace
   readonly #inbound: Inbound
-  readonly #ring: ClusterRing
+  readonly #owners: Owners
   readonly #roundTrips: RoundTrips
   readonly #fallbacks: Fallbacks
   readonly #view: Responsiveness
   readonly #counts = new Counts()
-  /** Members that run no limiter. */
-  readonly #withoutLimiter = new Set<string>()
-  /** Members that have announced a limiter. The report of a block during their start may still deny it. */
-  readonly #announced = new Set<string>()
-  /** Members that are handing over their counts. They take over no key, but still forward hits. */
-  readonly #leaving = new Set<string>()
-  /**
-   * How many times a member has announced that it runs a rate limiter. If this number changes during a
-   * request, an error saying that the recipient has no limiter may be out of date.
-   */
-  #announcementCount = 0
   /**
    * When this server started counting. During the first rate limit window after that, a key's previous owner
    * may have hits that this server lacks.
@@ -118,8 +102,6 @@ export class Counters {
   readonly #formerCounts = new BoundedMap<string, Promise<Count | undefined>>(0)
   /** By unresponsive owner: up to `keysMax` keys whose hits were counted locally instead. */
   readonly #unreported = new Map<string, Set<string>>()
-  /** Whether this member is leaving, and therefore hands over all its counts. */
-  #isLeaving = false
   #transferring: Promise<void> | undefined
   #mustTransfer = false
 
@@ -132,9 +114,12 @@ export class Counters {
     this.#fallbacks = fallbacksOf(cluster)
     this.#view = responsivenessOf(cluster)
     this.#view.use('rateLimit')
-    this.#ring = cluster.ring()
-    this.#ring.on('change', ({ removed }) => {
-      for (const name of removed) this.#forget(name)
+    const ring = cluster.ring()
+    this.#owners = new Owners(cluster, ring, this.#view)
+    // Called first, so that the handover after a join passes over a member that is still starting.
+    announceLimiter(cluster, this.#space, ring, this.#owners, () => void this.#transferCounts())
+    ring.on('change', ({ removed }) => {
+      for (const name of removed) this.#owners.forget(name)
       void this.#transferCounts()
     })
     this.#inbound.respond(COUNT_TOPIC, isAnything, (payload, { from }) => {
@@ -143,27 +128,24 @@ export class Counters {
         this.#handleAnnouncement(from)
         return true
       }
+      // A new owner's first request can overtake its announcement.
+      if (this.#owners.confirm(from)) void this.#transferCounts()
       const isFromNewOwner = request.isPassedOn && request.act === 'read' && request.windowMs === 0
-      if (isFromNewOwner) return this.#counts.handOver(request.key, this.#isLeaving)
-      // While this member is leaving, forward each request to the key's next owner. The request carries
-      // the count, so it need not wait for the handover.
-      return this.#isLeaving
-        ? this.#requestCount(
-            { ...request, isPassedOn: true },
-            this.#roundTrips.timeoutMs(TRANSFER_TIMEOUT_MS),
-          )
+      if (isFromNewOwner) return this.#counts.handOver(request.key, this.#owners.isSelfLeaving)
+      // While this member is leaving, forward each request to the key's next owner.
+      return this.#owners.isSelfLeaving || this.#hasMoved(request)
+        ? this.#forward(request)
         : this.#applyAsOwner(request)
     })
     this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch, { from }) => this.#acceptTransfer(batch, from))
     this.#inbound.subscribe(LEAVING_TOPIC, isString, (id, { from }) => {
       // A partition can delay the notice until a new process has the name.
-      if (peerFeedOf(cluster).isLive(from, id)) this.#leaving.add(from)
+      if (peerFeedOf(cluster).isLive(from, id)) this.#owners.markLeaving(from)
     })
     this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix) => this.#deletePrefix(prefix))
     this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {
       if (from !== this.#selfName) this.#counts.delete(key)
     })
-    announceLimiter(cluster, this.#space, this.#ring)
     addProbe(cluster, () => {
       const { windows, blocks, at } = this.#counts.evicted
       if (performance.now() - at > EVICTION_WARNING_TTL_MS) return undefined
@@ -177,18 +159,11 @@ export class Counters {
   }
 
   #handleAnnouncement(from: string): void {
-    this.#announcementCount++
-    this.#forget(from)
-    this.#announced.add(from)
+    this.#owners.forget(from)
+    this.#owners.confirm(from)
     // A limiter that starts during a slow shutdown has missed the notice.
-    if (this.#isLeaving) this.#announceLeaving()
+    if (this.#owners.isSelfLeaving) this.#announceLeaving()
     void this.#transferCounts()
-  }
-
-  #forget(name: string): void {
-    this.#withoutLimiter.delete(name)
-    this.#announced.delete(name)
-    this.#leaving.delete(name)
   }
 
   /** Maximum number of counts in this process. */
@@ -239,21 +214,6 @@ export class Counters {
     return this.#requestCount({ ...hit, key, limiter, limit }, timeoutMs, requiresOwner)
   }
 
-  /** Lists the candidates for a key's owner, in ring order. */
-  #ownerCandidates(key: string): string[] {
-    return this.#ring.owners(key, OWNER_CANDIDATES_MAX + this.#withoutLimiter.size + this.#leaving.size)
-  }
-
-  /** Whether a member is known to run no limiter. A blocked member cannot answer, but says so in its report. */
-  #lacksLimiter(name: string): boolean {
-    if (this.#withoutLimiter.has(name)) return true
-    return this.#view.report(name)?.uses('rateLimit') === false && !this.#announced.has(name)
-  }
-
-  #mayOwn(name: string): boolean {
-    return name === this.#selfName ? !this.#isLeaving : !this.#leaving.has(name) && !this.#lacksLimiter(name)
-  }
-
   #isUnresponsive(name: string, timeoutMs: number | undefined): boolean {
     return maySkip(this.#view.report(name), timeoutMs) || this.#view.isOverdue('rateLimit', name)
   }
@@ -266,11 +226,11 @@ export class Counters {
     const { key } = hit
     // This lookup only serves to throw if the cluster has stopped.
     if (requiresOwner) this.#cluster.member(this.#selfName)
-    for (const owner of this.#ownerCandidates(key)) {
-      if (owner === this.#selfName && !this.#isLeaving) return this.#applyAsOwner(hit)
-      if (owner === this.#selfName || this.#lacksLimiter(owner)) continue
+    for (const owner of this.#owners.candidates(key)) {
+      if (owner === this.#selfName && !this.#owners.isSelfLeaving) return this.#applyAsOwner(hit, timeoutMs)
+      if (owner === this.#selfName || this.#owners.lacksLimiter(owner)) continue
       const isUnresponsive = this.#isUnresponsive(owner, timeoutMs)
-      if (this.#leaving.has(owner) && (hit.isPassedOn || isUnresponsive)) continue
+      if (this.#owners.isLeaving(owner) && (hit.isPassedOn || isUnresponsive)) continue
       if (isUnresponsive) {
         this.#fallbacks.record('rateLimit', owner)
         // An insurance limiter would reset only its own count.
@@ -280,7 +240,7 @@ export class Counters {
         break
       }
       const request = this.#attachLocalCount(hit, owner)
-      const announcements = this.#announcementCount
+      const sentAt = performance.now()
       try {
         const count = await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
           // Even a near owner may first have to query the key's former owner, which can be any member.
@@ -298,8 +258,7 @@ export class Counters {
           codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER' && mayHaveRun && mayBePaused(this.#cluster, owner)
         const code = isLate ? 'ERR_HEARSAY_TIMEOUT' : codeOf(error)
         if (!mayHaveRun) this.#counts.markUnsent(key, (request.alone ?? 0) - (hit.alone ?? 0))
-        if (code === 'ERR_HEARSAY_NO_ANSWER' && announcements === this.#announcementCount)
-          this.#withoutLimiter.add(owner)
+        if (code === 'ERR_HEARSAY_NO_ANSWER') this.#owners.deny(owner, sentAt)
         // The member has no limiter, has left or has died, so try the next candidate.
         if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_UNKNOWN_MEMBER') continue
         if (code !== 'ERR_HEARSAY_STOPPED') this.#fallbacks.record('rateLimit', owner)
@@ -315,13 +274,29 @@ export class Counters {
     return this.#applyLocally(hit, true)
   }
 
+  /**
+   * Whether a request must follow its key to a new owner. That owner keeps the higher of two counts, so a hit that
+   * is counted here could be lost. Forwarded requests stay, so that none can circle.
+   */
+  #hasMoved({ key, isPassedOn }: CountRequest): boolean {
+    return !isPassedOn && this.#owners.hasNewOwner(key)
+  }
+
+  /** The forwarded request carries the count, so it need not wait for the handover. */
+  #forward(
+    request: CountRequest,
+    timeoutMs = this.#roundTrips.timeoutMs(TRANSFER_TIMEOUT_MS),
+  ): Promise<Count> {
+    return this.#requestCount({ ...request, isPassedOn: true }, timeoutMs)
+  }
+
   /** Adds this server's count to a request, unless the count came from `owner`. */
   #attachLocalCount(hit: CountRequest, owner: string): CountRequest {
     const local = this.#counts.find(hit.key)
     if (local === undefined || local.by === owner) return hit
     const { hits, leftMs, alone, revision, isCopy } = local
     this.#counts.markSent(hit.key, alone)
-    if (this.#isLeaving) this.#counts.markForwarded(hit.key)
+    if (this.#owners.isSelfLeaving) this.#counts.markForwarded(hit.key)
     // A forwarded request already carries the count and the unreported hits of its first sender.
     const known = mergeKnown(hit, { hits: hits - alone, leftMs, revision, isCopy })
     return { ...hit, known: { ...known, hits: known.hits + alone }, alone: alone + (hit.alone ?? 0) }
@@ -332,8 +307,8 @@ export class Counters {
    * local count can have further hits, and must stay marked as this server's to be handed over later.
    */
   #mayCache(key: string, from: string): boolean {
-    const owner = this.#nextOwner(key)
-    return owner === from || (owner !== this.#selfName && !this.#isLeaving)
+    const owner = this.#owners.ownerOf(key)
+    return owner === from || (owner !== this.#selfName && !this.#owners.isSelfLeaving)
   }
 
   /** Counts a hit locally that its owner may still process when it resumes. */
@@ -349,17 +324,16 @@ export class Counters {
    * Applies a request for a key that this server owns. During the first rate limit window after this server
    * started, it first fetches the count of the key's previous owner, once per key.
    */
-  #applyAsOwner(request: CountRequest): Count | Promise<Count> {
+  #applyAsOwner(request: CountRequest, timeoutMs?: number): Count | Promise<Count> {
     const { key, windowMs } = request
     if (performance.now() - this.#startedAt >= windowMs) return this.#applyLocally(request)
     const fetched = this.#formerCounts.get(key) ?? this.#fetchFromFormerOwner(request)
     if (fetched === FETCHED) return this.#applyLocally(request)
     return fetched.then((former) => {
-      if (former === undefined) return this.#applyLocally(request)
-      const known = mergeKnown(request, former)
+      const merged = former === undefined ? request : { ...request, known: mergeKnown(request, former) }
       // Further requests that wait for this count must not undo a refund by this one.
-      former.isCopy = true
-      return this.#applyLocally({ ...request, known })
+      if (former !== undefined) former.isCopy = true
+      return this.#hasMoved(request) ? this.#forward(merged, timeoutMs) : this.#applyLocally(merged)
     })
   }
 
@@ -367,16 +341,19 @@ export class Counters {
     // `windowMs: 0` stops the previous owner from fetching the count from yet another member.
     const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
     const fetchCount = async (): Promise<Count | undefined> => {
-      const answers: Promise<FormerCount>[] = []
-      for (const owner of this.#ownerCandidates(key)) {
-        if (owner === this.#selfName || this.#lacksLimiter(owner)) continue
-        const answer = this.#fetchFrom(owner, request)
-        answers.push(answer)
+      const answers = new Map<string, Promise<FormerCount>>()
+      const ask = (owner: string): Promise<FormerCount> =>
+        getOrMake(answers, owner, () => this.#fetchFrom(owner, request))
+      const established = this.#owners.ownerBeforeScaleUp(key)
+      if (established !== undefined) void ask(established)
+      for (const owner of this.#owners.candidates(key)) {
+        if (owner === this.#selfName || this.#owners.lacksLimiter(owner)) continue
+        const answer = ask(owner)
         // A leaving member either still has the count, or has handed it to the next candidate.
-        if (!this.#leaving.has(owner) && (await answer) !== NO_LIMITER) break
+        if (!this.#owners.isLeaving(owner) && (await answer) !== NO_LIMITER) break
       }
       let known: Count | undefined
-      for (const count of await Promise.all(answers)) {
+      for (const count of await Promise.all(answers.values())) {
         if (count === undefined || count === NO_LIMITER || count.leftMs === 0) continue
         known = known === undefined ? count : mergeKnown({ ...request, known }, count)
       }
@@ -393,7 +370,7 @@ export class Counters {
       this.#fallbacks.record('rateLimit', owner)
       return undefined
     }
-    const announcements = this.#announcementCount
+    const sentAt = performance.now()
     try {
       return await this.#inbound.request(owner, COUNT_TOPIC, request, isCount, {
         timeoutMs: this.#roundTrips.timeoutMs(FORMER_OWNER_TIMEOUT_MS, { member: owner }),
@@ -401,7 +378,7 @@ export class Counters {
     } catch (error) {
       if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#fallbacks.record('rateLimit', owner)
       if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
-      if (announcements === this.#announcementCount) this.#withoutLimiter.add(owner)
+      this.#owners.deny(owner, sentAt)
       return NO_LIMITER
     }
   }
@@ -422,10 +399,10 @@ export class Counters {
     // The sender may not know yet that another member has joined, or that this one is leaving. If the sender
     // itself seems to own a key, it is leaving, and would only return the count.
     const isMisplaced = ([key]: TransferredCount): boolean => {
-      const owner = this.#nextOwner(key)
+      const owner = this.#owners.ownerOf(key)
       return owner !== this.#selfName && owner !== from
     }
-    if (this.#isLeaving || counts.some(isMisplaced)) void this.#transferCounts()
+    if (this.#owners.isSelfLeaving || counts.some(isMisplaced)) void this.#transferCounts()
     return true
   }
 
@@ -434,7 +411,7 @@ export class Counters {
   }
 
   async #leave(timeoutMs: number): Promise<void> {
-    this.#isLeaving = true
+    this.#owners.markSelfLeaving()
     this.#announceLeaving()
     await Promise.race([this.#transferCounts(), sleep(timeoutMs, { ref: false })])
   }
@@ -476,18 +453,11 @@ export class Counters {
       if (count === undefined) continue
       const { by } = count
       if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
-      const owner = needsTransfer.get(by) ? this.#nextOwner(key) : undefined
+      const owner = needsTransfer.get(by) ? this.#owners.ownerOf(key) : undefined
       if (owner === undefined || owner === this.#selfName) continue
       getOrMake(byOwner, owner, () => []).push(key)
     }
     return byOwner
-  }
-
-  /** Returns the member that should take over a key, or undefined if there is none. */
-  #nextOwner(key: string): string | undefined {
-    const first = this.#ring.owner(key)
-    if (first === undefined || this.#mayOwn(first)) return first
-    return this.#ownerCandidates(key).find((name) => this.#mayOwn(name))
   }
 
   /** Call it just before sending, because an earlier snapshot would undo the refunds and resets since. */
@@ -495,7 +465,7 @@ export class Counters {
     return keys.flatMap((key): TransferredCount[] => {
       const count = this.#counts.find(key)
       if (count === undefined) return []
-      const { hits, leftMs } = this.#counts.handOver(key, this.#isLeaving)
+      const { hits, leftMs } = this.#counts.handOver(key, this.#owners.isSelfLeaving)
       return [[key, hits, leftMs, count.limiter, count.limit, count.revision, count.isCopy]]
     })
   }
@@ -503,7 +473,7 @@ export class Counters {
   async #transferTo(owner: string, keys: readonly string[]): Promise<void> {
     for (let from = 0; from < keys.length; from += TRANSFER_BATCH_MAX) {
       const batch = this.#readBatch(keys.slice(from, from + TRANSFER_BATCH_MAX))
-      const announcements = this.#announcementCount
+      const sentAt = performance.now()
       try {
         const timeoutMs = this.#roundTrips.timeoutMs(TRANSFER_TIMEOUT_MS, { member: owner })
         await this.#space.request(owner, TRANSFER_TOPIC, batch, { timeoutMs })
@@ -513,12 +483,12 @@ export class Counters {
         // other error the member is gone or unresponsive, and the next change of the hash ring restarts the
         // transfer.
         if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return
-        if (announcements === this.#announcementCount) this.#withoutLimiter.add(owner)
+        this.#owners.deny(owner, sentAt)
         this.#mustTransfer = true
         return
       }
       // The recipient has begun to leave, and may have returned the counts already.
-      if (this.#leaving.has(owner)) {
+      if (this.#owners.isLeaving(owner)) {
         this.#mustTransfer = true
         return
       }
@@ -545,13 +515,12 @@ export class Counters {
   }
 
   async #reportWhenResponsive(owner: string, keys: ReadonlySet<string>): Promise<void> {
-    const isLive = (): boolean => ['alive', 'suspect'].includes(this.#cluster.member(owner)?.liveness ?? '')
     try {
       do await sleep(OWNER_CHECK_INTERVAL_MS, { ref: false })
-      while (isLive() && this.#isUnresponsive(owner, undefined))
+      while (this.#owners.isLive(owner) && this.#isUnresponsive(owner, undefined))
       this.#unreported.delete(owner)
       // Otherwise the change of the hash ring hands the counts over.
-      const all = isLive() ? [...keys] : []
+      const all = this.#owners.isLive(owner) ? [...keys] : []
       for (let from = 0; from < all.length; from += TRANSFER_BATCH_MAX)
         await this.#reportLocalHits(all.slice(from, from + TRANSFER_BATCH_MAX))
     } catch {

@@ -77,7 +77,7 @@ export interface CountRequest extends Hit {
   /** How many of the `known` hits were counted locally, and never reported to an owner. */
   alone?: number
   /**
-   * Set when a leaving owner has forwarded the request, and when a new owner queries the previous one. Such a
+   * Set when a former owner has forwarded the request, and when a new owner queries the previous one. Such a
    * request skips the members that are known to be leaving.
    */
   isPassedOn?: boolean

@@ -1,0 +1,131 @@
+import test, { type ExecutionContext } from 'ava'
+import { performance } from '../../ts/common/timers.js'
+import { type Cluster, HearsayError } from '../../ts/index.js'
+import type { Count, CountRequest } from '../../ts/integrations/rate-limit/counts.js'
+import { HearsayStore } from '../../ts/integrations/rate-limit.js'
+import { responsivenessOf, roundTripsOf } from '../../ts/internals.js'
+import type { TestCluster } from '../../ts/testing.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { until } from '../support/until.js'
+
+/** A long timeout, because busy machines respond slowly. */
+const PATIENT = { timeoutMs: 60_000 }
+const HIT = { act: 'add', windowMs: 600_000, max: 0, over: 'nothing' }
+
+const spaceOf = (cluster: Cluster) => cluster.namespace('rate-limit', { codec: 'json' })
+
+function storeOf(cluster: Cluster): HearsayStore {
+  roundTripsOf(cluster).timeoutMs = () => PATIENT.timeoutMs
+  // On a busy machine, the shared event loop can be reported as blocked.
+  responsivenessOf(cluster).report = () => undefined
+  const store = new HearsayStore(cluster)
+  store.init({ windowMs: HIT.windowMs })
+  return store
+}
+
+function keyOwnedBy(cluster: Cluster, ...owners: string[]): string {
+  const ring = cluster.ring()
+  for (let n = 0; ; n++) if (`${ring.owners(`key ${n}`, owners.length)}` === `${owners}`) return `key ${n}`
+}
+
+/** Keeps limiters new, however slowly the test runs. Returns a function that skips a minute. */
+function slowClock(t: ExecutionContext): () => void {
+  const { now } = performance
+  const start = now()
+  let skippedMs = 0
+  performance.now = () => start + skippedMs + (now() - start) / 100
+  t.teardown(() => {
+    performance.now = now
+  })
+  return () => {
+    skippedMs += 60_000
+  }
+}
+
+/** Adds a server whose event loop seems busy: hits time out, and probes and announcements stay unanswered. */
+async function addBusyServer(tc: TestCluster) {
+  const [old] = tc.clusters as [Cluster]
+  const space = spaceOf(old)
+  const request = space.request.bind(space)
+  const timeout = new HearsayError('ERR_HEARSAY_TIMEOUT', 'no answer', { mayHaveRun: true })
+  const link = { isBusy: true, timedOutHits: 0, timeOutProbe() {} }
+  space.request = ((member: string, topic: string, payload: CountRequest, options: object) => {
+    if (!link.isBusy) return request(member, topic, payload, options)
+    if (payload.act === 'add') link.timedOutHits++
+    return new Promise((_, reject) => {
+      if (payload.key !== '') reject(timeout)
+      else if (!payload.isOpening) link.timeOutProbe = () => reject(timeout)
+    })
+  }) as typeof request
+  const store = storeOf(old)
+  const createdAt = Date.now()
+  await until(() => Date.now() > createdAt + 1)
+  const joined = new Promise((resolve) => old.ring().once('change', resolve))
+  const added = await tc.add()
+  await joined
+  return { old, added, store, link, key: keyOwnedBy(old, 'm1') }
+}
+
+test.serial('hits neither wait for a server that is loading its application, nor get lost', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const { added, store, link, key } = await addBusyServer(tc)
+  for (const count of [1, 2]) t.is((await store.increment(key)).totalHits, count)
+  t.is(link.timedOutHits, 0)
+  link.isBusy = false
+  const addedStore = storeOf(added)
+  for (const [n, one] of [addedStore, store, addedStore].entries())
+    t.is((await one.increment(key)).totalHits, 3 + n)
+})
+
+test.serial('a new server that never answers counts as an unresponsive owner', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const { store, link, key } = await addBusyServer(tc)
+  link.timeOutProbe()
+  await new Promise(setImmediate)
+  await store.increment(key)
+  t.is(link.timedOutHits, 1)
+})
+
+test.serial('the last limiter hands its counts to a server that has not answered yet', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const { old, added, store, link, key } = await addBusyServer(tc)
+  await store.increment(key)
+  const taken: unknown[] = []
+  spaceOf(added).respond('take', (batch) => taken.push(...(batch as unknown[])))
+  link.isBusy = false
+  await old.leave(PATIENT)
+  t.like(taken[0], [key, 1])
+})
+
+test.serial('hits from a server that is unaware of the new owner follow their key', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [former, owner, unaware] = tc.clusters as [Cluster, Cluster, Cluster]
+  const key = keyOwnedBy(former, 'm1')
+  const skipMinute = slowClock(t)
+  storeOf(former)
+  const store = storeOf(owner)
+  for (const count of [1, 3]) {
+    t.is((await store.increment(key)).totalHits, count)
+    const answer = (await spaceOf(unaware).request('m0', 'count', { ...HIT, key }, PATIENT)) as Count
+    t.is(answer.hits, count + 1)
+  }
+  // Much later, a peer passes over the owner only if that has failed.
+  skipMinute()
+  await spaceOf(unaware).request('m0', 'count', { ...HIT, key }, PATIENT)
+  t.is((await store.get(key))?.totalHits, 4)
+})
+
+test.serial(
+  'one of two new servers fetches a count that the old server has not handed over yet',
+  async (t) => {
+    await using tc = await createPatientCluster(3)
+    const [old, owner, other] = tc.clusters as [Cluster, Cluster, Cluster]
+    slowClock(t)
+    spaceOf(old).respond('count', () => ({ hits: 4, leftMs: HIT.windowMs }))
+    const member = owner.member.bind(owner)
+    owner.member = ((name: string) =>
+      name === 'm0' ? { ...member(name), generation: 1 } : member(name)) as typeof member
+    storeOf(other)
+    t.is((await storeOf(owner).increment(keyOwnedBy(owner, 'm1', 'm2'))).totalHits, 5)
+  },
+)

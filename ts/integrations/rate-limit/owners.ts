@@ -1,0 +1,146 @@
+import type { AnyCluster } from '../../any-cluster.js'
+import { attempt } from '../../common/errors.js'
+import type { Responsiveness } from '../../common/responsiveness.js'
+import { performance } from '../../common/timers.js'
+import type { ClusterRing } from '../../coordination/ring.js'
+
+/**
+ * Maximum number of members on the hash ring that are tried as a key's owner. Members that are known to run
+ * no rate limiter do not count.
+ */
+const CANDIDATES_MAX = 16
+/** How long a limiter counts as new: other servers may be unaware of it, and its counts may not have arrived. */
+const NEW_LIMITER_MS = 5_000
+
+/** Tracks which members run a limiter, and thus which of them owns a key. */
+export class Owners {
+  readonly #cluster: AnyCluster
+  readonly #selfName: string
+  readonly #ring: ClusterRing
+  readonly #view: Responsiveness
+  /** Members that run no limiter. */
+  readonly #withoutLimiter = new Set<string>()
+  /** New members whose event loop has not answered yet. Hits would wait while they load their application. */
+  readonly #starting = new Set<string>()
+  /** When each member confirmed that it runs a limiter. The report of a block during its start may still deny it. */
+  readonly #confirmedAt = new Map<string, number>()
+  /** Members that are handing over their counts. They take over no key, but still forward hits. */
+  readonly #leaving = new Set<string>()
+  readonly #startedAt = performance.now()
+  #isSelfLeaving = false
+
+  constructor(cluster: AnyCluster, ring: ClusterRing, view: Responsiveness) {
+    this.#cluster = cluster
+    this.#selfName = cluster.self.name
+    this.#ring = ring
+    this.#view = view
+  }
+
+  /** Whether this member is leaving, and therefore hands over all its counts. */
+  get isSelfLeaving(): boolean {
+    return this.#isSelfLeaving
+  }
+
+  markSelfLeaving(): void {
+    this.#isSelfLeaving = true
+    // They may be the only members that can take the counts.
+    this.#starting.clear()
+  }
+
+  isLive(name: string): boolean {
+    const liveness = attempt(() => this.#cluster.member(name)?.liveness)
+    return liveness === 'alive' || liveness === 'suspect'
+  }
+
+  markLeaving(name: string): void {
+    this.#leaving.add(name)
+  }
+
+  isLeaving(name: string): boolean {
+    return this.#leaving.has(name)
+  }
+
+  /** Passes over a new member until `markStarted` or `confirm`. */
+  markStarting(name: string): void {
+    if (!this.#isSelfLeaving && !this.#confirmedAt.has(name)) this.#starting.add(name)
+  }
+
+  /** Returns whether the member has become an owner. */
+  markStarted(name: string): boolean {
+    return this.#starting.delete(name) && !this.lacksLimiter(name)
+  }
+
+  /** Records that a member runs a limiter. Returns whether it was passed over until now. */
+  confirm(name: string): boolean {
+    // A request can arrive after its sender has left, and nothing would remove the entry.
+    if (this.#confirmedAt.has(name) || !this.isLive(name)) return false
+    const wasPassedOver = this.lacksLimiter(name)
+    this.#withoutLimiter.delete(name)
+    this.#starting.delete(name)
+    this.#confirmedAt.set(name, performance.now())
+    return wasPassedOver
+  }
+
+  /**
+   * Records that a member had no limiter for a request that was sent at `sentAt`, unless it has confirmed one
+   * since.
+   */
+  deny(name: string, sentAt: number): void {
+    if ((this.#confirmedAt.get(name) ?? 0) >= sentAt) return
+    this.#confirmedAt.delete(name)
+    this.#withoutLimiter.add(name)
+  }
+
+  forget(name: string): void {
+    this.#withoutLimiter.delete(name)
+    this.#starting.delete(name)
+    this.#confirmedAt.delete(name)
+    this.#leaving.delete(name)
+  }
+
+  /** Whether a member counts as having no limiter. A blocked member cannot answer, but says so in its report. */
+  lacksLimiter(name: string): boolean {
+    if (this.#withoutLimiter.has(name) || this.#starting.has(name)) return true
+    return this.#view.report(name)?.uses('rateLimit') === false && !this.#confirmedAt.has(name)
+  }
+
+  /** Lists the candidates for a key's owner, in ring order. */
+  candidates(key: string): string[] {
+    const passedOver = this.#withoutLimiter.size + this.#starting.size + this.#leaving.size
+    return this.#ring.owners(key, CANDIDATES_MAX + passedOver)
+  }
+
+  /** Returns the member that should have a key, or undefined if there is none. */
+  ownerOf(key: string): string | undefined {
+    const first = this.#ring.owner(key)
+    if (first === undefined || this.#mayOwn(first)) return first
+    return this.candidates(key).find((name) => this.#mayOwn(name))
+  }
+
+  /**
+   * Whether a key belongs to a limiter that this server has only just learned of. If a peer passes over any other
+   * owner, it has probably detected a failure first.
+   */
+  hasNewOwner(key: string): boolean {
+    const confirmedAt = this.#confirmedAt.get(this.ownerOf(key) ?? this.#selfName)
+    return confirmedAt !== undefined && performance.now() - confirmedAt < NEW_LIMITER_MS
+  }
+
+  /**
+   * While this limiter is new, returns a key's owner from before the scale-up. Members that started together with
+   * this one may not have the count yet.
+   */
+  ownerBeforeScaleUp(key: string): string | undefined {
+    if (performance.now() - this.#startedAt >= NEW_LIMITER_MS) return undefined
+    // A generation is a start time.
+    const startOf = (name: string): number =>
+      attempt(() => this.#cluster.member(name)?.generation) ?? Number.NaN
+    const startMax = startOf(this.#selfName) - NEW_LIMITER_MS
+    return this.candidates(key).find((name) => !this.lacksLimiter(name) && startOf(name) < startMax)
+  }
+
+  #mayOwn(name: string): boolean {
+    if (name === this.#selfName) return !this.#isSelfLeaving
+    return !this.#leaving.has(name) && !this.lacksLimiter(name)
+  }
+}
