@@ -1,5 +1,6 @@
 import type { AnyCluster } from '../../any-cluster.js'
 import { attempt } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import { performance } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
@@ -26,6 +27,7 @@ export class Owners {
   readonly #confirmedAt = new Map<string, number>()
   /** Members that are handing over their counts. They take over no key, but still forward hits. */
   readonly #leaving = new Set<string>()
+  readonly #generations = new Map<string, number>()
   readonly #startedAt = performance.now()
   #isSelfLeaving = false
 
@@ -96,6 +98,7 @@ export class Owners {
     this.#starting.delete(name)
     this.#confirmedAt.delete(name)
     this.#leaving.delete(name)
+    this.#generations.delete(name)
   }
 
   /** Whether a member counts as having no limiter. A blocked member cannot answer, but says so in its report. */
@@ -132,11 +135,14 @@ export class Owners {
    */
   ownerBeforeScaleUp(key: string): string | undefined {
     if (performance.now() - this.#startedAt >= NEW_LIMITER_MS) return undefined
-    // A generation is a start time.
-    const startOf = (name: string): number =>
-      attempt(() => this.#cluster.member(name)?.generation) ?? Number.NaN
-    const startMax = startOf(this.#selfName) - NEW_LIMITER_MS
-    return this.candidates(key).find((name) => !this.lacksLimiter(name) && startOf(name) < startMax)
+    const startMax = this.#startOf(this.#selfName) - NEW_LIMITER_MS
+    return this.candidates(key).find((name) => !this.lacksLimiter(name) && this.#startOf(name) < startMax)
+  }
+
+  /** A member's generation, which is its start time. It is cached, because each new key needs several. */
+  #startOf(name: string): number {
+    const read = (): number => attempt(() => this.#cluster.member(name)?.generation) ?? Number.NaN
+    return getOrMake(this.#generations, name, read)
   }
 
   #mayOwn(name: string): boolean {
