@@ -1,13 +1,14 @@
 import { EventEmitter, once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import type { AddressInfo } from 'node:net'
-import { setImmediate } from 'node:timers/promises'
+import { setImmediate, setTimeout } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 // @ts-expect-error: its types are in a separate package
 import express from 'express'
 // @ts-expect-error: its types are in a separate package
 import session from 'express-session'
+import type { JsonText } from '../../ts/common/codec.js'
 import { deferred } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
 import { sessionsOf } from '../../ts/integrations/common/sessions.js'
@@ -21,6 +22,8 @@ import { until } from '../support/until.js'
 /** A long timeout, because busy machines respond slowly. */
 const PATIENT = { timeoutMs: 20_000 }
 const IDS = Array.from({ length: 30 }, (_, n) => `session ${n}`)
+/** A state version that no tombstone outranks. */
+const HIGHEST_VERSION = 'f'.repeat(32)
 
 type Call = 'get' | 'set' | 'touch' | 'destroy' | 'all' | 'ids' | 'length' | 'clear'
 
@@ -300,7 +303,7 @@ test('a late direct write replaces no newer version, and revives no expired or d
   const space = web.namespace('express-session', { codec: 'json' })
   const deliver = (sid: string, at: number) =>
     space.request('m0', 'written', { sid, ttlMs: 600_000, at, data: { at, user: 'zoë' } }, PATIENT)
-  for (const at of [20, 10]) t.is(await deliver('reordered', at), true)
+  for (const at of [20, 10]) t.is(await deliver('reordered', at), 1)
   t.deepEqual(await invoke(store, 'get', 'reordered'), { at: 20, user: 'zoë' })
   await invoke(store, 'destroy', 'reordered')
   await deliver('reordered', 30)
@@ -327,7 +330,7 @@ for (const method of ['set', 'touch'] as const) {
     const [web] = tc.clusters as [Cluster]
     const stores = tc.clusters.map((cluster) => sessionsOf(cluster, 'express-session'))
     const space = web.namespace('express-session', { codec: 'json' })
-    const first = { sid: 'id', ttlMs: 600_000, at: 10, data: inDays(1) }
+    const first = { sid: 'id', ttlMs: 600_000, at: 10, version: HIGHEST_VERSION, data: inDays(1) }
     for (const name of ['m0', 'm1']) await space.request(name, 'written', first, PATIENT)
     await stores[0]?.[method]('id', {}, 1)
     await t.notThrowsAsync(until(() => stores.every((store) => store.get('id') === undefined)))
@@ -339,11 +342,83 @@ test('no cached version outlives a later one that replicated before its direct m
   const [web] = tc.clusters as [Cluster]
   const sessions = sessionsOf(web, 'express-session')
   const space = web.namespace('express-session', { codec: 'json' })
-  await space.request('m0', 'written', { sid: 'id', ttlMs: 600_000, at: 10, data: {} }, PATIENT)
+  const first = { sid: 'id', ttlMs: 600_000, at: 10, version: HIGHEST_VERSION, data: {} }
+  await space.request('m0', 'written', first, PATIENT)
   space.state.set('+id', { at: 20, data: {} })
   await space.request('m0', 'written', { sid: 'id', ttlMs: 1, at: 20, data: {} }, PATIENT)
   space.state.set('+id', { at: 20, data: {} }, { ttlMs: 1 })
   await t.notThrowsAsync(until(() => sessions.get('id') === undefined))
+})
+
+/** Starts a server, and a writer in another cluster whose writes arrive only as messages that the test delivers. */
+async function withoutReplication(t: ExecutionContext, release: 'current' | 'older') {
+  const [here, there] = await Promise.all([createPatientCluster(1), createPatientCluster(2)])
+  for (const tc of [here, there]) t.teardown(async () => await tc[Symbol.asyncDispose]())
+  const [web, writer] = [here.clusters[0], there.clusters[0]] as [Cluster, Cluster]
+  const space = web.namespace('express-session', { codec: 'json' })
+  let sent: object = {}
+  writer.namespace('express-session', { codec: 'json' }).request = async (_name, _topic, message) => {
+    sent = JSON.parse((message as JsonText).text)
+  }
+  const login = async (sid: string) => {
+    await sessionsOf(writer, 'express-session').set(sid, inDays(1), 1_000)
+    return release === 'older' ? { ...sent, version: undefined } : sent
+  }
+  /** Stores a version that expires or is deleted. It is newer than earlier logins, and older than later ones. */
+  const remove = async (sid: string, fate: string) => {
+    await setTimeout(3)
+    space.state.set(`+${sid}`, { at: Date.now(), data: {} }, { ttlMs: 600_000 })
+    if (fate === 'deleted') space.state.delete(`+${sid}`)
+    else space.state.set(`+${sid}`, { at: Date.now(), data: {} }, { ttlMs: 1 })
+    await setTimeout(3)
+  }
+  const deliver = (write: object) => space.request('m0', 'written', write, PATIENT)
+  return { sessions: sessionsOf(web, 'express-session'), login, remove, deliver }
+}
+
+for (const release of ['current', 'older'] as const) {
+  test(`a tombstone hides only earlier direct writes of the ${release} release`, async (t) => {
+    const { sessions, login, remove, deliver } = await withoutReplication(t, release)
+    for (const fate of ['expired', 'deleted']) {
+      await deliver(await login(`cached, ${fate}`))
+      await remove(`cached, ${fate}`, fate)
+
+      const late = await login(`late, ${fate}`)
+      await remove(`late, ${fate}`, fate)
+      await deliver(late)
+
+      await remove(`fresh, ${fate}`, fate)
+      await deliver(await login(`fresh, ${fate}`))
+    }
+    t.deepEqual(sessions.ids(), ['fresh, expired', 'fresh, deleted'])
+  })
+}
+
+test('a tombstone does not hide a later write from a server whose clock is behind', async (t) => {
+  const { sessions, login, remove, deliver } = await withoutReplication(t, 'current')
+  await remove('id', 'expired')
+  await deliver({ ...(await login('id')), at: 10 })
+  t.truthy(sessions.get('id'))
+})
+
+test('a writer invalidates only expired sessions, and only on older servers', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [web] = tc.clusters as [Cluster]
+  const sessions = sessionsOf(web, 'express-session')
+  const space = web.namespace('express-session', { codec: 'json' })
+  const invalidated: unknown[] = []
+  space.request = async (name, _topic, change) => {
+    if ((change as { ttlMs?: number }).ttlMs === 0) invalidated.push([name, change])
+    return name === 'm1' ? true : 1
+  }
+  for (const sid of ['kept', 'lengthened', 'destroyed', 'shortened'])
+    await sessions.set(sid, inDays(1), 1_000)
+  sessions.touch('lengthened', inDays(2), 1_000)
+  await sessions.destroy('destroyed')
+  const { at } = space.state.get('+shortened') as { at: number }
+  space.state.set('+shortened', { at: at + 5, data: {} }, { ttlMs: 1 })
+  await until(() => invalidated.length > 0)
+  t.deepEqual(invalidated, [['m1', { sid: 'shortened', at: at + 1, ttlMs: 0, data: {} }]])
 })
 
 test.serial('every write over a version that has not replicated is sent directly', async (t) => {

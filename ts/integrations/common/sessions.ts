@@ -22,9 +22,13 @@ import { optionalResponder } from '../../messages/optional-responder.js'
 import { type SenderWithBytes, WITH_PAYLOAD_BYTES } from '../../messages/payload-bytes.js'
 import type { Namespace } from '../../namespace.js'
 import { hostOf } from '../../state/state.js'
+import { LegacySessionCaches } from './legacy-session-caches.js'
 import { shared } from './shared.js'
 
 const CHANGE_TOPIC = 'written'
+/** The answers to a change. They reveal which servers need `LegacySessionCaches`. */
+const ACK = 1
+const LEGACY_ACK = true
 /** Matches the start of a `StoredSession` as `#write` encodes it, and captures its `at`. */
 const STORED_AT = /^\{"at":(\d+),"data":\{/
 /** State key prefixes for sessions, and for the markers of destroyed sessions. */
@@ -97,10 +101,18 @@ interface SessionWrite extends StoredSession {
   ttlMs: number
   /** The `at` of the version that the sender overwrote, or 0. */
   replaces?: unknown
+  /** The write's version in the shared state. Older releases do not send it. */
+  version?: unknown
 }
 
 /** A `SessionWrite` is encoded once for all servers. */
-type OutgoingChange = Logout | JsonText
+interface EncodedWrite {
+  sid: string
+  at: number
+  message: JsonText
+}
+
+type OutgoingChange = Logout | EncodedWrite
 
 /** A cached session change. `expiresAt` and `checkAt` are times of `performance.now()`. */
 interface RecentWrite {
@@ -109,6 +121,8 @@ interface RecentWrite {
   text: string | undefined
   /** The replica lacks this write while its own version has at most this `at`. */
   replaces: number
+  /** The write's version in the shared state, or a lower bound. Empty for a logout. */
+  version: string
   /** When the session expires. For a logout, when this server stops waiting for its replication. */
   expiresAt: number
   /** When to compare the change with the replica next. */
@@ -137,6 +151,9 @@ function isSessionWrite(value: unknown): value is SessionWrite {
 
 const isLogout = (value: unknown): value is Logout =>
   isObject(value) && 'gone' in value && listOf(isString)(value.gone)
+
+/** Returns the lowest state version of a millisecond. Versions sort as text, and start with their time. */
+const firstVersionAt = (at: number): string => at.toString(16).padStart(12, '0')
 
 /** The current time on both clocks. They differ in a test with a fake date, which only cookies follow. */
 interface Now {
@@ -207,6 +224,14 @@ export class Sessions {
   readonly #destroyedUnknown = new BoundedMap<string, number>(UNKNOWN_IDS_MAX)
   /** The changes that wait for a server's acknowledgement. */
   readonly #waits = new Set<{ name: string; timeoutMs: number | undefined; skip(): void }>()
+  readonly #legacyCaches = new LegacySessionCaches({
+    hasExpired: (sid) => !this.#space.state.has(SESSION_PREFIX + sid) && !this.#isDestroyed(sid),
+    invalidate: (name, sid, at) => {
+      const expired: SessionWrite = { sid, at: at + 1, ttlMs: 0, data: {} }
+      const options = optionalResponder({ timeoutMs: BACKGROUND_TIMEOUT_MS })
+      this.#space.request(name, CHANGE_TOPIC, expired, options).catch(() => {})
+    },
+  })
   #backgroundCount = 0
   /** Number of `OVERTAKEN` requests that are still open. Their servers are probably blocked. */
   #overtakenCount = 0
@@ -354,9 +379,16 @@ export class Sessions {
     const stored = this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)
     const recent = this.#recentWrites.get(sid)
     if (recent?.text === undefined || (stored !== undefined && stored.at >= recent.at)) return stored
-    return recent.expiresAt > performance.now()
-      ? { at: recent.at, data: JSON.parse(recent.text).data }
-      : undefined
+    if (recent.expiresAt <= performance.now() || this.#hasTombstone(sid, recent.version)) return undefined
+    return { at: recent.at, data: JSON.parse(recent.text).data }
+  }
+
+  /** Whether this version of a session, or a later one, has expired or was deleted in the replica. */
+  #hasTombstone(sid: string, version: string): boolean {
+    const host = hostOf(this.#space.state)
+    const key = host.space + SESSION_PREFIX + sid
+    const tombstone = callAddon(host.native(), (native) => native.tombstoneVersion(key))
+    return tombstone !== null && tombstone >= version
   }
 
   /** Returns the `at` of the replica's version, or 0. Avoids parsing, because each server calls it for each write. */
@@ -383,18 +415,22 @@ export class Sessions {
     if (at === recent.at || (at > recent.at && !recent.isOverwritten)) this.#recentWrites.delete(sid)
   }
 
-  /** Stores the session with this JSON text in place of the version `found`. Returns the `SessionWrite`. */
-  #write(sid: string, text: string, ttlMs: number, found: StoredSession | undefined): JsonText {
+  /** Stores the session with this JSON text in place of the version `found`. */
+  #write(sid: string, text: string, ttlMs: number, found: StoredSession | undefined): EncodedWrite {
     const at = Math.max(epochMs(), (found?.at ?? 0) + 1)
-    this.#space.state.set(SESSION_PREFIX + sid, new JsonText(`{"at":${at},"data":${text}}`), { ttlMs })
+    const stored = `"at":${at},"data":${text}`
+    const { version } = this.#space.state.set(SESSION_PREFIX + sid, new JsonText(`{${stored}}`), { ttlMs })
     const recent = this.#recentWrites.get(sid)
     if (recent !== undefined) recent.isOverwritten = true
     this.#capCachedTtl(sid, at, ttlMs)
     const head = `"sid":${JSON.stringify(sid)},"ttlMs":${ttlMs},"replaces":${found?.at ?? 0}`
-    return new JsonText(`{${head},"at":${at},"data":${text}}`)
+    return { sid, at, message: new JsonText(`{${head},"version":"${version}",${stored}}`) }
   }
 
-  /** Keeps a cached write from reappearing when the later version `at` expires in the replica. */
+  /**
+   * Makes a cached write expire with the later version `at`. That version's tombstone is not enough while the
+   * cached write has not replicated: it can rank lower, or be removed before the next sweep.
+   */
   #capCachedTtl(sid: string, at: number, ttlMs: number): void {
     const recent = this.#recentWrites.get(sid)
     if (recent?.text !== undefined && recent.at < at)
@@ -498,12 +534,7 @@ export class Sessions {
     const wait = { name, timeoutMs, skip: () => skipped.resolve(SKIPPED) }
     this.#waits.add(wait)
     try {
-      const acknowledged = this.#space.request(
-        name,
-        CHANGE_TOPIC,
-        change,
-        optionalResponder({ timeoutMs: waitMs }),
-      )
+      const acknowledged = this.#send(name, change, waitMs)
       const outcome = await Promise.race([acknowledged, replicated, skipped.promise])
       if (outcome === OVERTAKEN) {
         this.#overtakenCount++
@@ -532,15 +563,24 @@ export class Sessions {
     const release = (): void => {
       if (hasRoom) this.#backgroundCount--
     }
-    this.#space.request(name, CHANGE_TOPIC, change, optionalResponder({ timeoutMs })).then(release, release)
+    this.#send(name, change, timeoutMs).then(release, release)
   }
 
-  /** Caches a change from another server, and returns `true` as the acknowledgement. */
-  #receive(change: unknown, { bytes }: SenderWithBytes): true {
+  #send(name: string, change: OutgoingChange, timeoutMs: number): Promise<unknown> {
+    const options = optionalResponder({ timeoutMs })
+    if ('gone' in change) return this.#space.request(name, CHANGE_TOPIC, change, options)
+    const { sid, at, message } = change
+    return this.#space.request(name, CHANGE_TOPIC, message, options).then((answer) => {
+      if (answer === LEGACY_ACK) this.#legacyCaches.track(name, sid, at)
+    })
+  }
+
+  /** Caches a change from another server, and returns the acknowledgement. */
+  #receive(change: unknown, { bytes }: SenderWithBytes): typeof ACK {
     if (isLogout(change)) this.#applyLogout(change)
     else if (isSessionWrite(change)) this.#applyWrite(change, bytes?.toString() ?? JSON.stringify(change))
     else throw this.#inbound.drop()
-    return true
+    return ACK
   }
 
   #applyLogout({ gone, unmarked }: Logout): void {
@@ -548,11 +588,11 @@ export class Sessions {
     const [expiresAt, checkAt] = [now + LOGOUT_TAKEOVER_MS, now + REPLICA_CHECK_INTERVAL_MS]
     for (const sid of gone) {
       if (unmarked === true) this.#takeOverLogout(sid)
-      this.#cacheChange(sid, { at: 0, text: undefined, replaces: 0, expiresAt, checkAt })
+      this.#cacheChange(sid, { at: 0, text: undefined, replaces: 0, version: '', expiresAt, checkAt })
     }
   }
 
-  #applyWrite({ sid, at, ttlMs, replaces }: SessionWrite, text: string): void {
+  #applyWrite({ sid, at, ttlMs, replaces, version }: SessionWrite, text: string): void {
     this.#capCachedTtl(sid, at, ttlMs)
     if (this.#isDestroyed(sid) || this.#hasVersion(sid, at)) return
     const now = performance.now()
@@ -560,6 +600,7 @@ export class Sessions {
       at,
       text,
       replaces: typeof replaces === 'number' ? replaces : at - 1,
+      version: typeof version === 'string' ? version : firstVersionAt(at),
       expiresAt: now + ttlMs,
       checkAt: now + REPLICA_CHECK_INTERVAL_MS,
     })
@@ -574,10 +615,10 @@ export class Sessions {
    * Whether the replica has caught up with a cached change. A concurrent write counts too, even with a lower
    * `at`: it may have won in the shared state, and then the cached version never arrives.
    */
-  #hasReplicated(sid: string, { text, replaces }: RecentWrite): boolean {
+  #hasReplicated(sid: string, { text, replaces, version }: RecentWrite): boolean {
     const hasReplicated = attempt(
       () =>
-        (text !== undefined && this.#storedAt(sid) > replaces) ||
+        (text !== undefined && (this.#storedAt(sid) > replaces || this.#hasTombstone(sid, version))) ||
         this.#space.state.has(DESTROYED_PREFIX + sid),
     )
     // Reading throws if the cluster has stopped or the ID is invalid. Neither leaves anything to wait for.
