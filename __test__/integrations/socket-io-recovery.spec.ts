@@ -10,7 +10,12 @@ import type { HubAdapter } from '../../ts/integrations/socket-io/hub.js'
 import { Batcher } from '../../ts/integrations/socket-io/recovery/batcher.js'
 import { Poller } from '../../ts/integrations/socket-io/recovery/polls.js'
 import type { Recovery } from '../../ts/integrations/socket-io/recovery/recovery.js'
-import type { DisconnectedSession, SessionHandover } from '../../ts/integrations/socket-io/recovery/wire.js'
+import type {
+  ClientSession,
+  DisconnectedSession,
+  ResumeRequest,
+  SessionHandover,
+} from '../../ts/integrations/socket-io/recovery/wire.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { type ChatServer, ChatUser, chatServer, settle } from '../support/socket-io.js'
 import { staggerTests } from '../support/stagger.js'
@@ -642,12 +647,14 @@ test('clients of busy and quiet rooms get each packet once and in order, while s
 })
 
 /** Imitates the messages of a server of release db5e3373. */
-async function legacyServer(cluster: Cluster) {
+async function legacyServer(cluster: Cluster, uid = 'ab') {
   const space = cluster.namespace('socket.io', { codec: values })
   const handovers: SessionHandover[] = []
   space.subscribe('estate /', (handover) => void handovers.push(handover as SessionHandover))
+  const announcements = [['/', uid, 'all', true]]
+  space.respond('servers', () => announcements)
   for (const { name } of cluster.members())
-    if (name !== cluster.self.name) await space.request(name, 'servers', [['/', 'ab', 'all', true]])
+    if (name !== cluster.self.name) await space.request(name, 'servers', announcements)
   return { space, handovers }
 }
 
@@ -663,6 +670,134 @@ test('a copy gets the rooms that its client has joined on a server of release db
   b.io.to('new').emit('mail', 1)
   t.true(await user.move(b))
   t.deepEqual(await user.received(), [1])
+})
+
+/** Closes the server of a quiet client beside servers of release db5e3373, which delete a copy when it is requested. */
+async function mixedFleet(t: ExecutionContext, current: number, legacy = 1) {
+  const { next, start } = await fleet(t, 1 + current + legacy)
+  const first = await start()
+  const servers: ChatServer[] = []
+  for (const _ of range(current)) servers.push(await start())
+  const user = await ChatUser.connect(t, first)
+  const imitate = async (uid: string) => {
+    const { space } = await legacyServer(next(), uid)
+    const copies = new Map<string, ClientSession>()
+    space.subscribe('estate /', (handover) => {
+      const { server, sessions } = handover as SessionHandover
+      for (const session of sessions) copies.set(server, session)
+    })
+    space.respond('sessions', (request) => {
+      const { server } = request as ResumeRequest
+      const session = copies.get(server)
+      return copies.delete(server) ? { session, had: [], uptimeMs: 0 } : null
+    })
+    /** Resolves with the session that this server would save after the client has recovered there. */
+    const restore = async (change: Partial<ClientSession> = {}): Promise<ClientSession> => {
+      await until(() => copies.size > 0)
+      const [server, { sid, pid, rooms, data }] = [...copies][0] as [string, ClientSession]
+      const session = { sid, pid, rooms, data, ...change }
+      copies.set(server, session)
+      return session
+    }
+    /** Hands a session over in the name of `server`, whose only offset is position 0. */
+    const handOver = (server: string, session: ClientSession): void => {
+      const handover = { server, sessions: [session], heard: [], order: [[-1, 0]], first: 0, uptimeMs: 0 }
+      const recoveries = servers.map(({ io }) => (io.sockets.adapter as unknown as HubAdapter).recovery)
+      for (const recovery of recoveries) (recovery as Recovery).receive({ handover } as never, 'm0')
+    }
+    return { restore, handOver }
+  }
+  const older = await Promise.all(range(legacy).map((index) => imitate(`a${index}`)))
+  await first.close()
+  await untilCount(current + legacy, ...servers)
+  const events: string[] = []
+  user.socket.onAny((event) => events.push(event))
+  const [b, c] = servers as [ChatServer, ChatServer]
+  return { user, events, servers, b, c, older, old: older[0] as (typeof older)[number] }
+}
+
+test('release db5e3373 keeps its copy for a quiet client, until the rooms change', async (t) => {
+  const { user, events, b, c, old } = await mixedFleet(t, 2)
+  t.true(await user.move(b))
+  user.remote.data = 'current'
+  t.true(await user.move(c))
+  t.is(user.remote.data, 'current')
+  await old.restore({ data: 'legacy' })
+  t.true(await user.move(b))
+  t.deepEqual([user.remote.data, events], ['legacy', []])
+  user.remote.join(['new', 'newer'])
+  await user.received()
+  t.deepEqual(events, ['hearsay:offset'])
+})
+
+for (const closes of [false, true]) {
+  test(`a session whose rooms have diverged on ${closes ? 'a closed' : 'a running'} server of release db5e3373 is not restored`, async (t) => {
+    const { user, b, old } = await mixedFleet(t, 1)
+    const session = await old.restore()
+    t.true(await user.move(b))
+    if (closes) old.handOver('cd', { ...session, rooms: ['new'] })
+    else await old.restore({ rooms: ['new'] })
+    t.false(await user.move(b))
+  })
+}
+
+test('the same change on two servers of release db5e3373 is no conflict', async (t) => {
+  const { user, events, b, older } = await mixedFleet(t, 1, 2)
+  for (const old of older) await old.restore({ rooms: ['new'] })
+  t.true(await user.move(b))
+  t.deepEqual([user.remote.rooms.has('new'), events], [true, ['hearsay:offset']])
+})
+
+test('a handover of release db5e3373 supersedes a session that it has restored unannounced', async (t) => {
+  const { user, b, old } = await mixedFleet(t, 1)
+  const session = await old.restore()
+  t.true(await user.move(b))
+  old.handOver('cd', { ...session, data: 'legacy' })
+  Object.assign(user.socket, { _lastOffset: 'cd 0' })
+  t.true(await user.move(b))
+  t.is(user.remote.data, 'legacy')
+})
+
+test('stale copies from release db5e3373 do not hide a session', async (t) => {
+  const { user, b, servers, old } = await mixedFleet(t, 5)
+  const session = await old.restore()
+  const last = servers.at(-1) as ChatServer
+  const recoveryOf = ({ io }: ChatServer) =>
+    (io.sockets.adapter as unknown as HubAdapter).recovery as Recovery
+  t.true(await user.move(last))
+  await until(() => servers.every((one) => one === last || !recoveryOf(one).has(session.pid)))
+  old.handOver('cd', session)
+  // The server with the session is never the first to report it.
+  recoveryOf(last).has = () => false
+  t.true(await user.move(b))
+})
+
+test('a later handover of release db5e3373 cannot remove a room', async (t) => {
+  const { user, b, old } = await mixedFleet(t, 1)
+  const session = await old.restore()
+  old.handOver('cd', { ...session, rooms: [...session.rooms, 'new'] })
+  old.handOver('ef', session)
+  Object.assign(user.socket, { _lastOffset: 'cd 0' })
+  t.false(await user.move(b))
+})
+
+test('a quiet client keeps its data through two more handovers of release db5e3373', async (t) => {
+  const { user, b, old } = await mixedFleet(t, 1)
+  const session = await old.restore()
+  for (const server of ['cd', 'ef']) old.handOver(server, { ...session, data: 'changed' })
+  t.true(await user.move(b))
+  t.is(user.remote.data, 'changed')
+})
+
+test('release db5e3373 gets the session of a quiet client that has reconnected to the same server', async (t) => {
+  const { next, start } = await fleet(t, 2)
+  const a = await start()
+  const users = [await ChatUser.connect(t, a), await ChatUser.connect(t, a)]
+  const { handovers } = await legacyServer(next())
+  t.true(await users[0]?.move(a))
+  await a.close()
+  await until(() => handovers.length > 0)
+  t.is(handovers[0]?.sessions.length, 2)
 })
 
 for (const when of ['before', 'after']) {

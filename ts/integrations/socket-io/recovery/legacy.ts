@@ -6,7 +6,14 @@
 import { performance } from '../../../common/timers.js'
 import { createHandover } from './handover.js'
 import { isAddressedTo, type LoggedPacket, type PacketLog, type Replay } from './packet-log.js'
-import type { ClientSession, DisconnectedSession, SavedSession, SavedTrail, SessionHandover } from './wire.js'
+import {
+  type ClientSession,
+  type DisconnectedSession,
+  parseResumeRequest,
+  type SavedSession,
+  type SavedTrail,
+  type SessionHandover,
+} from './wire.js'
 
 /** Returns a description from which a legacy server builds the same replay, or undefined if there is none. */
 export function describeForLegacy(
@@ -68,9 +75,11 @@ export function createLegacyHandover(
 function hasJoinedAfterPacket(
   log: PacketLog,
   session: ClientSession,
-  { positions, stableFrom }: SavedTrail,
+  { start = '', positions, stableFrom }: SavedTrail,
 ): boolean {
-  for (let position = Math.max((positions.at(-1) ?? -1) + 1, log.first); position < stableFrom; position++) {
+  const resumed = parseResumeRequest(session.pid, start)
+  const last = positions.at(-1) ?? (resumed?.server === log.server ? resumed.position : -1)
+  for (let position = Math.max(last + 1, log.first); position < stableFrom; position++) {
     if (isAddressedTo(session, log.entryAt(position) as LoggedPacket)) return true
   }
   return false

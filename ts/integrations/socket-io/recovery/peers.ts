@@ -15,6 +15,7 @@ import {
   type PacketNumbers,
   type RecoveryMessage,
   type ResumeRequest,
+  type SavedSession,
   type SessionHandover,
 } from './wire.js'
 
@@ -73,6 +74,10 @@ export class Peers {
     return this.#host.peers()
   }
 
+  legacyMembers(): string[] {
+    return this.all().flatMap(({ isLegacy, member }) => (isLegacy ? member : []))
+  }
+
   /** The servers that are expected to answer requests for packets. */
   responsive(): RecoveryPeer[] {
     return this.all().filter(({ isLegacy, member }) => !isLegacy && !this.#hub.isKnownSilent(member))
@@ -85,6 +90,38 @@ export class Peers {
 
   memberOf(server: string | undefined): string | undefined {
     return this.all().find(({ uid }) => uid === server)?.member
+  }
+
+  lastRestorerOf(pid: string): string | undefined {
+    return this.#hub.lastRestorers.get(pid)
+  }
+
+  /**
+   * Reads a legacy member's copy of a session, unless an earlier version than `version` has merged it already.
+   * The request deletes the copy, which the member needs while the client keeps its offset, so it is sent back.
+   */
+  async readLegacyCopy(
+    member: string,
+    request: ResumeRequest,
+    version: string,
+  ): Promise<SavedSession | undefined> {
+    const answer = await this.fetchSession(member, { ...request, known: [...(request.known ?? []), version] })
+    if (answer === undefined) return undefined
+    // The copy keeps its first version until the member restores it.
+    const copy = { version, ...answer.session }
+    // Only add to a handover that the member has. A new, empty one would displace the server's real handover.
+    if (answer.missedMs === undefined && answer.latest === undefined) {
+      const part: SessionHandover = {
+        server: request.server,
+        sessions: [copy],
+        heard: [],
+        order: [],
+        first: 0,
+        uptimeMs: 0,
+      }
+      this.#hub.space.send(member, this.#host.legacyTopic, part).catch(() => {})
+    }
+    return copy.version === version ? copy : undefined
   }
 
   /** Requests a session. Resolves with undefined if the member has none or is gone, and rejects at a timeout. */

@@ -55,6 +55,8 @@ export class Recovery implements HubRecovery {
   readonly #offsetEvents: OffsetEvents
   /** By socket ID: the restored sessions whose clients are passing the application's middlewares. */
   readonly #connecting = new Map<string, FoundSession>()
+  /** The IDs of the sockets that recovered beside legacy servers, and whose rooms have not changed since. */
+  readonly #unchanged = new Set<string>()
   /** The transfers to other servers that are in progress. */
   readonly #transfers = new Set<Promise<unknown>>()
   #history: Promise<void> | undefined
@@ -119,8 +121,15 @@ export class Recovery implements HubRecovery {
     const trail = this.connections.trailOf(id)
     if (trail === undefined) return
     trail.recordRoomChange()
+    if (this.#unchanged.delete(id)) queueMicrotask(() => this.#invalidateLegacyCopies(id))
     // If this process crashed with a restore unannounced, another server would replay the client's former rooms.
     this.#host.hub()?.restores.flush()
+  }
+
+  /** A legacy server would restore a client's former rooms for as long as the client keeps its offset. */
+  #invalidateLegacyCopies(id: string): void {
+    if (this.connections.trailOf(id)?.isEmpty && this.#peers.legacyMembers().length > 0)
+      void this.#offsetEvents.emit(id)
   }
 
   /** Retains the session of a client that has disconnected from this server. */
@@ -165,6 +174,7 @@ export class Recovery implements HubRecovery {
   /** Call it when a client has disconnected, or has failed to connect. */
   disconnect(id: string): void {
     this.#connecting.delete(id)
+    this.#unchanged.delete(id)
     this.connections.delete(id)
     // The client's next server should know where the session is.
     this.#host.hub()?.restores.flush()
@@ -182,6 +192,7 @@ export class Recovery implements HubRecovery {
     this.#markRestored(session.pid, version)
     for (const { data } of packets) socket.packet({ type: EVENT_PACKET_TYPE, data })
     this.connections.add(socket, { ...rest, packets }, latest ?? found.disconnected.had)
+    if (this.#peers.legacyMembers().length > 0) this.#unchanged.add(socket.id)
     return true
   }
 
@@ -213,7 +224,7 @@ export class Recovery implements HubRecovery {
     if (replay === undefined) return undefined
     const found = { disconnected, replay, at }
     if (!disconnected.isUnconfirmed || replay.packets.length > 0) return found
-    // Any packet changes the client's offset, which then no longer matches the copy on an unreachable server.
+    // Any packet changes the client's offset, which then no longer matches the copy on an unreachable or legacy server.
     if (isForLegacy) {
       // A legacy server replays only the packets for the client's rooms.
       await this.#offsetEvents.emit(disconnected.session.sid)

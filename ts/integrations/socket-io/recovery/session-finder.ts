@@ -3,8 +3,8 @@ import { BoundedMap } from '../../../common/bounded.js'
 import type { Connections } from './connections.js'
 import { ClosedServer } from './handover.js'
 import type { Peers } from './peers.js'
-import type { SessionStore, StoredSession } from './session-store.js'
-import type { DisconnectedSession, ResumeRequest } from './wire.js'
+import { type SessionStore, type StoredSession, versionsOf } from './session-store.js'
+import type { DisconnectedSession, ResumeRequest, SavedSession } from './wire.js'
 
 /** Maximum number of sessions for which the legacy server that took them is remembered. */
 const LEGACY_TAKERS_MAX = 100_000
@@ -52,13 +52,17 @@ export class SessionFinder {
       tried.add(holder)
       found = await findAt(holder)
     }
-    return found
+    if (found !== undefined || tried.has(undefined)) return found
+    // Every server reports the session if a legacy server has handed over a stale copy.
+    const restorer = this.#peers.lastRestorerOf(pid)
+    return restorer === undefined || tried.has(restorer) ? undefined : findAt(restorer)
   }
 
   /** Searches this server, and the servers to which it has passed the session. */
   async findHere(request: ResumeRequest): Promise<DisconnectedSession | undefined> {
     const { pid, by, known = [] } = request
     this.#connections.close(pid)
+    this.#store.dropIfSuperseded(request)
     const stored = this.#store.get(pid)
     if (stored === undefined) {
       const taker = this.legacyTakers.get(pid)
@@ -74,6 +78,7 @@ export class SessionFinder {
     }
     const isShared = this.hasHandedOver || stored.order instanceof ClosedServer
     if (isShared && !(await this.#confirmCopy(stored, request))) return undefined
+    if (isShared || this.#mayHaveForked(stored, request)) await this.#mergeLegacyCopies(stored, request)
     if (this.#store.get(pid) !== stored) return undefined
     const described = this.#store.describe(stored, request)
     if (described !== undefined) stored.requestedBy = by
@@ -105,32 +110,49 @@ export class SessionFinder {
       this.#store.recordRestored(request.pid, stored.session.version)
       return false
     }
-    const legacy = this.#peers.all().flatMap(({ isLegacy, member }) => (isLegacy ? member : []))
+    return true
+  }
+
+  /** Whether a client still has the offset of an earlier, closed server, whose handover legacy servers can restore. */
+  #mayHaveForked(stored: StoredSession, request: ResumeRequest): boolean {
+    if (stored.session.trail === undefined || request.server === stored.order.server) return false
+    return this.#peers.memberOf(request.server) === undefined && this.#store.matchesOffset(stored, request)
+  }
+
+  /** Adopts the changes that a legacy server has made to a session. Rejects if the versions have diverged. */
+  async #mergeLegacyCopies(stored: StoredSession, request: ResumeRequest): Promise<void> {
+    const legacy = this.#peers.legacyMembers()
+    const handedOver = this.#store.legacyCopyOf(request.pid)
+    const copies: SavedSession[] = handedOver && handedOver !== stored ? [handedOver.session] : []
+    if (legacy.length + copies.length === 0) return
+    const { version, rooms } = stored.session
+    const isTimely = !(stored.order instanceof ClosedServer) || stored.order.isTimely
     // A server that was silent before the session was first shared cannot have restored it.
     const queried = legacy.filter(
       (member) => !(isTimely && stored.earlier === undefined && this.#peers.isSilentSince(member, stored.at)),
     )
     if (queried.length < legacy.length) stored.session.isUnconfirmed = true
-    if (queried.length > 0) await this.#mergeLegacyCopies(stored, request, queried)
-    return true
-  }
-
-  /** Adopts the changes that a legacy server has made to a session. The requests also delete the members' copies. */
-  async #mergeLegacyCopies(stored: StoredSession, request: ResumeRequest, members: string[]): Promise<void> {
-    const known = [...(request.known ?? []), stored.session.version]
     const answers = await Promise.all(
-      members.map((member) => this.#peers.fetchSession(member, { ...request, known })),
+      queried.map((member) => this.#peers.readLegacyCopy(member, request, version)),
     )
-    const versions = [stored, stored.earlier].map((one) => one && [one.session.rooms, one.session.data])
-    const changed = answers.filter(
-      (answer) =>
-        answer &&
-        !versions.some((one) => isDeepStrictEqual(one, [answer.session.rooms, answer.session.data])),
-    )
-    if (changed.length > 1) {
-      this.#peers.announceRestored(request.pid, stored.session.version)
-      throw new Error('legacy servers have different versions of the session')
+    copies.push(...answers.filter((copy) => copy !== undefined))
+    const known = versionsOf(stored).map(({ session, replaced }) => replaced ?? session)
+    const [changed, ...others] = copies.filter((copy) => !known.some((one) => hasSameState(one, copy)))
+    // The copies with other rooms must no longer match the client's offset.
+    if (copies.some((copy) => !isDeepStrictEqual(copy.rooms, rooms))) stored.session.isUnconfirmed = true
+    if (changed === undefined) return
+    if (
+      others.some((other) => !hasSameState(other, changed)) ||
+      (this.#mayHaveForked(stored, request) && !isDeepStrictEqual(rooms, changed.rooms))
+    ) {
+      this.#peers.announceRestored(request.pid, version)
+      throw new Error('servers have different versions of the session')
     }
-    stored.session = { ...stored.session, ...changed[0]?.session }
+    stored.replaced ??= stored.session
+    stored.session = { ...stored.session, rooms: changed.rooms, data: changed.data }
   }
+}
+
+function hasSameState(a: SavedSession, b: SavedSession): boolean {
+  return isDeepStrictEqual([a.rooms, a.data], [b.rooms, b.data])
 }

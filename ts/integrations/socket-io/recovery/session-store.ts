@@ -29,6 +29,13 @@ export interface StoredSession {
   requestedBy?: string | undefined
   /** The earlier copy of a session from a legacy server. It is valid while the client's offset is unchanged. */
   earlier?: StoredSession | undefined
+  /** The session before it adopted the changes of a legacy server. Other legacy servers still have this state. */
+  replaced?: SavedSession | undefined
+}
+
+/** Lists a session and its earlier copies, newest first. */
+export function versionsOf(stored: StoredSession | undefined): StoredSession[] {
+  return stored === undefined ? [] : [stored, ...versionsOf(stored.earlier)]
 }
 
 /**
@@ -70,6 +77,19 @@ export class SessionStore {
   get(pid: string): StoredSession | undefined {
     const stored = this.#own.get(pid) ?? this.#copies.get(pid)
     return stored !== undefined && stored.at + this.#log.keepMs > performance.now() ? stored : undefined
+  }
+
+  /** Returns the copy of a session if a legacy server has handed it over. */
+  legacyCopyOf(pid: string): StoredSession | undefined {
+    const copy = this.#copies.get(pid)
+    return copy?.session.trail === undefined ? copy : undefined
+  }
+
+  /** Drops this server's own version if the client has since been on a legacy server, which announced no restore. */
+  dropIfSuperseded(request: ResumeRequest): void {
+    const [own, copy] = [this.#own.get(request.pid), this.legacyCopyOf(request.pid)]
+    if (own && copy && !this.matchesOffset(own, request) && this.matchesOffset(copy, request))
+      this.#own.delete(request.pid)
   }
 
   /** Retains the session of a client that has disconnected from this server. */
@@ -118,10 +138,10 @@ export class SessionStore {
   ): DisconnectedSession | undefined {
     const point = resumePointOf(order, session, request)
     if (point === undefined) {
-      return (
-        earlier &&
-        this.describe({ ...earlier, session: { ...session, trail: earlier.session.trail } }, request)
-      )
+      const match = versionsOf(earlier).find((one) => resumePointOf(one.order, one.session, request))
+      // Legacy servers also hand over stale sessions, so a missing room does not prove that the client left it.
+      if (!match?.session.rooms.every((room) => session.rooms.includes(room))) return undefined
+      return this.describe({ ...match, session: { ...session, trail: match.session.trail } }, request)
     }
     const described = describeSession(order, session, point)
     if (described === undefined && order !== this.#log && order.end - order.first >= HANDOVER_PACKETS_MAX)

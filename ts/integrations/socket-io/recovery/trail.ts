@@ -43,6 +43,10 @@ export class Trail {
     this.recordRoomChange()
   }
 
+  get isEmpty(): boolean {
+    return this.#positions.length === 0
+  }
+
   recordRoomChange(): void {
     const last = this.#positions.at(-1)
     this.#earlier = undefined

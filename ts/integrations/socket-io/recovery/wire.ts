@@ -77,7 +77,7 @@ export interface SavedSession extends ClientSession {
   version?: string | undefined
   /** Whether another server requested it before the handover, and may have restored it. */
   wasRequested?: boolean | undefined
-  /** Whether an unreachable server may have a copy, and will not learn of a restore. */
+  /** Whether an unreachable or legacy server may have a copy, and will not learn of a restore. */
   isUnconfirmed?: boolean | undefined
 }
 
