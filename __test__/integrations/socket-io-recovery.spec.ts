@@ -129,7 +129,8 @@ for (const closes of [false, true]) {
     const user = await ChatUser.connect(t, a)
     await user.disconnect()
     const { _lastOffset } = user.socket as unknown as Record<string, string>
-    await mail(a, 'room', 'replayed')
+    const replayed = range(closes ? 256 : 300).map(String)
+    await mail(a, 'room', ...replayed)
     await mail(a, 'new', 'before the join')
     t.true(await user.move(b))
     user.remote.join('new')
@@ -140,7 +141,7 @@ for (const closes of [false, true]) {
     user.mail.length = 0
     if (closes) await b.close()
     t.true(await user.move(c))
-    t.deepEqual(await user.received(), ['replayed', ...range(100)])
+    t.deepEqual(await user.received(), [...replayed, ...range(100)])
   })
 
   test(`a replay follows the rooms that the client was in at each packet, on ${where}`, async (t) => {

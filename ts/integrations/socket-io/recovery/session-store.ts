@@ -4,7 +4,7 @@ import type { LimitReached } from '../../../common/reached-limits.js'
 import { performance } from '../../../common/timers.js'
 import { ClosedServer, createHandover } from './handover.js'
 import { type DeliveryOrder, isAddressedTo, type LoggedPacket, type PacketLog } from './packet-log.js'
-import { describeSession, HANDOVER_PACKETS_MAX, resumePointOf } from './trail.js'
+import { describeSession, HANDOVER_PACKETS_MAX, resumePointOf, trimForHandover } from './trail.js'
 import type {
   ClientSession,
   DisconnectedSession,
@@ -171,7 +171,7 @@ export class SessionStore {
 
   ownSessions(): SavedSession[] {
     return [...this.#own.values()].map(({ session, requestedBy }) =>
-      requestedBy === undefined ? session : { ...session, wasRequested: true },
+      trimForHandover(requestedBy === undefined ? session : { ...session, wasRequested: true }),
     )
   }
 

@@ -12,8 +12,10 @@ import {
 
 /** Minimum number of packets that a trail remembers. It is trimmed at twice this length. */
 const TRAIL_LENGTH = 16
-/** Maximum length of a replay that a trail remembers after it was trimmed. Handovers include these positions. */
-const EARLIER_POSITIONS_MAX = 256
+/** Maximum length of a replay that a trail remembers after it was trimmed. */
+const EARLIER_POSITIONS_MAX = 4_096
+/** The same maximum in a handover, which sends the trails of all clients to all servers. */
+const HANDOVER_EARLIER_POSITIONS_MAX = 256
 /** Maximum number of recent packets whose delivery order a closing server sends to the other servers. */
 export const HANDOVER_PACKETS_MAX = 20_000
 
@@ -98,6 +100,14 @@ export class Trail {
       ahead: [...(this.ahead ?? [])].filter(([server, number]) => number > this.#log.heardFrom(server)),
     }
   }
+}
+
+/** Omits the part of a session's trail that is too long for a handover. */
+export function trimForHandover(session: SavedSession): SavedSession {
+  const { trail } = session
+  if (trail?.earlier === undefined || trail.earlier.positions.length <= HANDOVER_EARLIER_POSITIONS_MAX)
+    return session
+  return { ...session, trail: { ...trail, earlier: undefined } }
 }
 
 /** What a client lacks: the packets at the positions `lost`, and those for its rooms from position `from`. */
