@@ -749,15 +749,17 @@ test('the same change on two servers of release db5e3373 is no conflict', async 
   t.deepEqual([user.remote.rooms.has('new'), events], [true, ['hearsay:offset']])
 })
 
-test('a handover of release db5e3373 supersedes a session that it has restored unannounced', async (t) => {
-  const { user, b, old } = await mixedFleet(t, 1)
-  const session = await old.restore()
-  t.true(await user.move(b))
-  old.handOver('cd', { ...session, data: 'legacy' })
-  Object.assign(user.socket, { _lastOffset: 'cd 0' })
-  t.true(await user.move(b))
-  t.is(user.remote.data, 'legacy')
-})
+for (const trail of [undefined, { positions: [0], stableFrom: 0, end: 1, ahead: [] }]) {
+  test(`a handover ${trail ? 'with' : 'without'} trails supersedes a session that release db5e3373 has restored`, async (t) => {
+    const { user, b, old } = await mixedFleet(t, 1)
+    const newer = { ...(await old.restore()), data: 'newer', trail }
+    t.true(await user.move(b))
+    old.handOver('cd', newer)
+    Object.assign(user.socket, { _lastOffset: 'cd 0' })
+    t.true(await user.move(b))
+    t.is(user.remote.data, 'newer')
+  })
+}
 
 test('stale copies from release db5e3373 do not hide a session', async (t) => {
   const { user, b, servers, old } = await mixedFleet(t, 5)
@@ -767,10 +769,11 @@ test('stale copies from release db5e3373 do not hide a session', async (t) => {
     (io.sockets.adapter as unknown as HubAdapter).recovery as Recovery
   t.true(await user.move(last))
   await until(() => servers.every((one) => one === last || !recoveryOf(one).has(session.pid)))
-  old.handOver('cd', session)
+  old.handOver('cd', { ...session, data: 'stale' })
   // The server with the session is never the first to report it.
   recoveryOf(last).has = () => false
   t.true(await user.move(b))
+  t.deepEqual(user.remote.data, session.data)
 })
 
 test('a later handover of release db5e3373 cannot remove a room', async (t) => {

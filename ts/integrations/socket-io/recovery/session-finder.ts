@@ -123,9 +123,11 @@ export class SessionFinder {
   async #mergeLegacyCopies(stored: StoredSession, request: ResumeRequest): Promise<void> {
     const legacy = this.#peers.legacyMembers()
     const handedOver = this.#store.legacyCopyOf(request.pid)
-    const copies: SavedSession[] = handedOver && handedOver !== stored ? [handedOver.session] : []
+    const { version, rooms, data } = stored.session
+    // A handed-over copy may be older than the client's offset, so it only reveals diverged rooms.
+    const copies: SavedSession[] =
+      handedOver && handedOver !== stored ? [{ ...handedOver.session, data }] : []
     if (legacy.length + copies.length === 0) return
-    const { version, rooms } = stored.session
     const isTimely = !(stored.order instanceof ClosedServer) || stored.order.isTimely
     // A server that was silent before the session was first shared cannot have restored it.
     const queried = legacy.filter(

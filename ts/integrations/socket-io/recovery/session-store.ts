@@ -87,7 +87,7 @@ export class SessionStore {
 
   /** Drops this server's own version if the client has since been on a legacy server, which announced no restore. */
   dropIfSuperseded(request: ResumeRequest): void {
-    const [own, copy] = [this.#own.get(request.pid), this.legacyCopyOf(request.pid)]
+    const [own, copy] = [this.#own.get(request.pid), this.#copies.get(request.pid)]
     if (own && copy && !this.matchesOffset(own, request) && this.matchesOffset(copy, request))
       this.#own.delete(request.pid)
   }
