@@ -78,30 +78,43 @@ test.serial(
   },
 )
 
-test.serial('an added seed is excused only beside a live seed, and excuses no other seed', async (t) => {
-  new Loop(1)
-  const census = { ...NO_LEAVES, isAlone: false, hasLostSeeds: false, isFirstCaller: false }
-  const joining: Joining = new Joining({
-    begin: () => joining.ended(),
-    refresh() {},
-    census: () => census,
-    check() {},
-    size: () => 3,
-    failed() {},
-    troubled() {},
-    joinTimeoutMs: 1_000,
-    seeds: [],
-  })
-  const [first, added, joined] = ['127.0.0.1:1', '127.0.0.1:2', '127.0.0.1:3']
-  await joining.discover(() => [first])
-  await joining.discover(() => [first, added])
-  await joining.join([joined])
-  const excused = () => [first, added, joined].filter((seed) => joining.isHarmlessFailure(seed))
-  t.deepEqual(excused(), [])
-  census.toleratesAbsentSeeds = true
-  t.deepEqual(excused(), [added])
-  census.mayHaveHadLeave = true
-  t.deepEqual(excused(), [first, added, joined])
-  census.hasLostSeeds = true
-  t.deepEqual(excused(), [first, joined])
-})
+test.serial(
+  'an added seed is excused beside a live seed or after a scale-down, and excuses no other seed',
+  async (t) => {
+    new Loop(1)
+    const census = { ...NO_LEAVES, isAlone: false, hasLostSeeds: false, isFirstCaller: false }
+    const joining: Joining = new Joining({
+      begin: () => joining.ended(),
+      refresh() {},
+      census: () => census,
+      check() {},
+      size: () => 3,
+      failed() {},
+      troubled() {},
+      joinTimeoutMs: 1_000,
+      seeds: [],
+    })
+    const [first, added, joined] = ['127.0.0.1:1', '127.0.0.1:2', '127.0.0.1:3']
+    await joining.discover(() => [first])
+    await joining.discover(() => [first, added])
+    await joining.join([joined])
+    const excused = () => [first, added, joined].filter((seed) => joining.isHarmlessFailure(seed))
+    t.deepEqual(excused(), [])
+    census.toleratesAbsentSeeds = true
+    t.deepEqual(excused(), [added])
+    census.mayHaveHadLeave = true
+    t.deepEqual(excused(), [first, added, joined])
+    census.hasLostSeeds = true
+    t.deepEqual(excused(), [first, joined])
+
+    joining.follow(() => [first, added])
+    t.teardown(() => joining.end())
+    joining.departed()
+    t.deepEqual(excused(), [first, joined])
+    census.isLastMember = true
+    joining.departed()
+    t.deepEqual(excused(), [first, added, joined])
+    await joining.discover(() => ['127.0.0.1:4'])
+    t.false(joining.isHarmlessFailure('127.0.0.1:4'))
+  },
+)

@@ -88,8 +88,8 @@ export class Joining {
    * The addresses in the option `seeds`. If the option is a function, the addresses that it last returned.
    */
   #optionSeeds: readonly string[]
-  /** The addresses in the option `seeds`, or the seed function's first result. */
-  #firstSeeds: readonly string[]
+  /** The value of `#optionSeeds` at the first join, or when the last peer left. Other seeds count as added. */
+  #baseSeeds: readonly string[]
   /** Seeds of the latest call of `Cluster.join`. */
   #joinSeeds: readonly string[] = []
   /** Whether the addon has received a seed list, even an empty one. */
@@ -110,7 +110,7 @@ export class Joining {
   constructor(host: JoinHost) {
     this.#host = host
     this.#optionSeeds = host.seeds
-    this.#firstSeeds = host.seeds
+    this.#baseSeeds = host.seeds
   }
 
   /** Called when the addon reports that a join has finished. Wakes the caller that has waited longest. */
@@ -210,7 +210,7 @@ export class Joining {
     if (this.#host.size() === undefined || !isNeeded) return
     await this.#enqueueJoin(async () => {
       this.#optionSeeds = list
-      if (!this.#hasStartedJoin) this.#firstSeeds = list
+      if (!this.#hasStartedJoin) this.#baseSeeds = list
       if (!this.#hasStartedJoin) return await this.#join(list, this.#joinSeeds)
       this.#host.refresh([...new Set([...list, ...this.#joinSeeds])].slice(0, SEEDS_MAX))
     })
@@ -221,7 +221,7 @@ export class Joining {
     const census = this.#host.census()
     if (seed === 'seeds()' || !census?.toleratesAbsentSeeds) return false
     // Service discovery can list a new member before it listens, but a list without any live member is wrong.
-    const isAdded = this.#optionSeeds.includes(seed) && !this.#firstSeeds.includes(seed)
+    const isAdded = this.#optionSeeds.includes(seed) && !this.#baseSeeds.includes(seed)
     return isAdded ? !census.hasLostSeeds : census.mayHaveHadLeave
   }
 
@@ -297,7 +297,10 @@ export class Joining {
   departed(): void {
     if (this.#seedFunction === undefined) return
     const intervalMs = this.#pollIntervalMs()
-    if (!this.#host.census()?.hasLostSeeds) {
+    const census = this.#host.census()
+    // Service discovery can still list the peers that have left.
+    if (census?.isLastMember) this.#baseSeeds = this.#optionSeeds
+    if (!census?.hasLostSeeds) {
       this.#schedulePoll(REDISCOVERY_DELAY_MS + (Math.random() * intervalMs) / 4)
       return
     }
