@@ -413,12 +413,15 @@ test('a writer invalidates only expired sessions, and only on older servers', as
   }
   for (const sid of ['kept', 'lengthened', 'destroyed', 'shortened'])
     await sessions.set(sid, inDays(1), 1_000)
+  await sessions.set('expired by its own TTL', {}, 1)
   sessions.touch('lengthened', inDays(2), 1_000)
   await sessions.destroy('destroyed')
   const { at } = space.state.get('+shortened') as { at: number }
-  space.state.set('+shortened', { at: at + 5, data: {} }, { ttlMs: 1 })
-  await until(() => invalidated.length > 0)
-  t.deepEqual(invalidated, [['m1', { sid: 'shortened', at: at + 1, ttlMs: 0, data: {} }]])
+  await sessions.set('shortened', {}, 1)
+  // A server whose clock is behind ignores the first invalidation.
+  await until(() => invalidated.length > 1)
+  for (const sent of invalidated)
+    t.deepEqual(sent, ['m1', { sid: 'shortened', at: at + 1, ttlMs: 0, data: {} }])
 })
 
 test.serial('every write over a version that has not replicated is sent directly', async (t) => {

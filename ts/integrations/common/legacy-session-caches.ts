@@ -1,12 +1,20 @@
 import { BoundedMap } from '../../common/bounded.js'
 import { attempt } from '../../common/errors.js'
-import { after, type Timer } from '../../common/timers.js'
+import { after, epochMs, type Timer } from '../../common/timers.js'
 
 const CHECK_INTERVAL_MS = 1_000
 /** An older server drops a replicated write from its cache within 6 s. The checks must outlast that. */
 const CHECKS_PER_WRITE = 8
-/** Maximum number of tracked sessions. Beyond it, the oldest ones are not invalidated. */
-const SESSIONS_MAX = 20_000
+/** Maximum number of tracked writes. Beyond it, the oldest ones are not invalidated. */
+const WRITES_MAX = 20_000
+
+/** A session write that was sent directly. */
+export interface SentWrite {
+  sid: string
+  at: number
+  /** When the write's own TTL expires, in epoch milliseconds. */
+  expiresAt: number
+}
 
 interface SessionsHost {
   hasExpired(sid: string): boolean
@@ -20,20 +28,17 @@ interface SessionsHost {
  */
 export class LegacySessionCaches {
   readonly #host: SessionsHost
-  readonly #writes = new BoundedMap<string, { at: number; servers: Set<string>; checksLeft: number }>(
-    SESSIONS_MAX,
-  )
+  readonly #writes = new BoundedMap<SentWrite, { servers: Set<string>; checksLeft: number }>(WRITES_MAX)
   #timer: Timer | undefined
 
   constructor(host: SessionsHost) {
     this.#host = host
   }
 
-  /** Records that an older server may have cached the version `at` of a session. */
-  track(server: string, sid: string, at: number): void {
-    const known = this.#writes.get(sid)
-    const servers = (known?.servers ?? new Set<string>()).add(server)
-    this.#writes.set(sid, { at: Math.max(at, known?.at ?? 0), servers, checksLeft: CHECKS_PER_WRITE })
+  /** Records that an older server may have cached a write. */
+  track(server: string, write: SentWrite): void {
+    const servers = (this.#writes.get(write)?.servers ?? new Set<string>()).add(server)
+    this.#writes.set(write, { servers, checksLeft: CHECKS_PER_WRITE })
     this.#timer ??= this.#scheduleCheck()
   }
 
@@ -42,11 +47,15 @@ export class LegacySessionCaches {
   }
 
   #check(): void {
-    for (const [sid, write] of this.#writes) {
+    for (const [write, tracked] of this.#writes) {
       // Undefined if the cluster has stopped.
-      const hasExpired = attempt(() => this.#host.hasExpired(sid))
-      if (hasExpired) for (const server of write.servers) this.#host.invalidate(server, sid, write.at)
-      if (hasExpired !== false || --write.checksLeft === 0) this.#writes.delete(sid)
+      const hasExpired = attempt(() => this.#host.hasExpired(write.sid))
+      // A cached write expires by itself. Invalidating it could hide a new login on a server whose clock is behind.
+      const isDone = hasExpired === undefined || write.expiresAt <= epochMs()
+      // Each check repeats the message, because a server ignores it until the session has expired by its own clock.
+      if (hasExpired && !isDone)
+        for (const server of tracked.servers) this.#host.invalidate(server, write.sid, write.at)
+      if (isDone || --tracked.checksLeft === 0) this.#writes.delete(write)
     }
     this.#timer = this.#writes.size === 0 ? undefined : this.#scheduleCheck()
   }

@@ -22,7 +22,7 @@ import { optionalResponder } from '../../messages/optional-responder.js'
 import { type SenderWithBytes, WITH_PAYLOAD_BYTES } from '../../messages/payload-bytes.js'
 import type { Namespace } from '../../namespace.js'
 import { hostOf } from '../../state/state.js'
-import { LegacySessionCaches } from './legacy-session-caches.js'
+import { LegacySessionCaches, type SentWrite } from './legacy-session-caches.js'
 import { shared } from './shared.js'
 
 const CHANGE_TOPIC = 'written'
@@ -107,8 +107,7 @@ interface SessionWrite extends StoredSession {
 
 /** A `SessionWrite` is encoded once for all servers. */
 interface EncodedWrite {
-  sid: string
-  at: number
+  write: SentWrite
   message: JsonText
 }
 
@@ -417,14 +416,16 @@ export class Sessions {
 
   /** Stores the session with this JSON text in place of the version `found`. */
   #write(sid: string, text: string, ttlMs: number, found: StoredSession | undefined): EncodedWrite {
-    const at = Math.max(epochMs(), (found?.at ?? 0) + 1)
+    const now = epochMs()
+    const at = Math.max(now, (found?.at ?? 0) + 1)
     const stored = `"at":${at},"data":${text}`
     const { version } = this.#space.state.set(SESSION_PREFIX + sid, new JsonText(`{${stored}}`), { ttlMs })
     const recent = this.#recentWrites.get(sid)
     if (recent !== undefined) recent.isOverwritten = true
     this.#capCachedTtl(sid, at, ttlMs)
     const head = `"sid":${JSON.stringify(sid)},"ttlMs":${ttlMs},"replaces":${found?.at ?? 0}`
-    return { sid, at, message: new JsonText(`{${head},"version":"${version}",${stored}}`) }
+    const write = { sid, at, expiresAt: now + ttlMs }
+    return { write, message: new JsonText(`{${head},"version":"${version}",${stored}}`) }
   }
 
   /**
@@ -569,9 +570,9 @@ export class Sessions {
   #send(name: string, change: OutgoingChange, timeoutMs: number): Promise<unknown> {
     const options = optionalResponder({ timeoutMs })
     if ('gone' in change) return this.#space.request(name, CHANGE_TOPIC, change, options)
-    const { sid, at, message } = change
+    const { write, message } = change
     return this.#space.request(name, CHANGE_TOPIC, message, options).then((answer) => {
-      if (answer === LEGACY_ACK) this.#legacyCaches.track(name, sid, at)
+      if (answer === LEGACY_ACK) this.#legacyCaches.track(name, write)
     })
   }
 
