@@ -63,6 +63,7 @@ async function addBusyServer(tc: TestCluster) {
   const joined = new Promise((resolve) => old.ring().once('change', resolve))
   const added = await tc.add()
   await joined
+  await until(() => added.members().length === 2)
   return { old, added, store, link, key: keyOwnedBy(old, 'm1') }
 }
 
@@ -97,6 +98,18 @@ test.serial('the last limiter hands its counts to a server that has not answered
   t.like(taken[0], [key, 1])
 })
 
+test.serial('the last limiter hands its counts to a limiter that is not announced yet', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [old, , added] = tc.clusters as [Cluster, Cluster, Cluster]
+  const key = keyOwnedBy(old, 'm1', 'm2')
+  // This hit finds no limiter on either peer, and m1 never gets one.
+  await storeOf(old).increment(key)
+  const taken: unknown[] = []
+  spaceOf(added).respond('take', (batch) => taken.push(...(batch as unknown[])))
+  await old.leave(PATIENT)
+  t.like(taken[0], [key, 1])
+})
+
 test.serial('hits from a server that is unaware of the new owner follow their key', async (t) => {
   await using tc = await createPatientCluster(3)
   const [former, owner, unaware] = tc.clusters as [Cluster, Cluster, Cluster]
@@ -115,17 +128,19 @@ test.serial('hits from a server that is unaware of the new owner follow their ke
   t.is((await store.get(key))?.totalHits, 4)
 })
 
-test.serial(
-  'one of two new servers fetches a count that the old server has not handed over yet',
-  async (t) => {
+for (const ageMs of [100, 60_000]) {
+  test.serial(`one of two new servers fetches a count from a server that is ${ageMs} ms older`, async (t) => {
     await using tc = await createPatientCluster(3)
     const [old, owner, other] = tc.clusters as [Cluster, Cluster, Cluster]
     slowClock(t)
     spaceOf(old).respond('count', () => ({ hits: 4, leftMs: HIT.windowMs }))
     const member = owner.member.bind(owner)
-    owner.member = ((name: string) =>
-      name === 'm0' ? { ...member(name), generation: 1 } : member(name)) as typeof member
+    const start = owner.self.generation
+    owner.member = ((name: string) => ({
+      ...member(name),
+      generation: name === 'm0' ? start - ageMs : start,
+    })) as typeof member
     storeOf(other)
     t.is((await storeOf(owner).increment(keyOwnedBy(owner, 'm1', 'm2'))).totalHits, 5)
-  },
-)
+  })
+}

@@ -344,8 +344,7 @@ export class Counters {
       const answers = new Map<string, Promise<FormerCount>>()
       const ask = (owner: string): Promise<FormerCount> =>
         getOrMake(answers, owner, () => this.#fetchFrom(owner, request))
-      const established = this.#owners.ownerBeforeScaleUp(key)
-      if (established !== undefined) void ask(established)
+      for (const owner of this.#owners.recentOwners(key)) void ask(owner)
       for (const owner of this.#owners.candidates(key)) {
         if (owner === this.#selfName || this.#owners.lacksLimiter(owner)) continue
         const answer = ask(owner)
@@ -453,7 +452,7 @@ export class Counters {
       if (count === undefined) continue
       const { by } = count
       if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
-      const owner = needsTransfer.get(by) ? this.#owners.ownerOf(key) : undefined
+      const owner = needsTransfer.get(by) ? this.#owners.recipientOf(key) : undefined
       if (owner === undefined || owner === this.#selfName) continue
       getOrMake(byOwner, owner, () => []).push(key)
     }

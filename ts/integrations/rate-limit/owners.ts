@@ -2,7 +2,7 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { attempt } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
-import { performance } from '../../common/timers.js'
+import { epochMs, performance } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
 
 /**
@@ -12,6 +12,8 @@ import type { ClusterRing } from '../../coordination/ring.js'
 const CANDIDATES_MAX = 16
 /** How long a limiter counts as new: other servers may be unaware of it, and its counts may not have arrived. */
 const NEW_LIMITER_MS = 5_000
+/** How long after its start a member may still be loading its application. */
+const LOADING_MAX_MS = 60_000
 
 /** Tracks which members run a limiter, and thus which of them owns a key. */
 export class Owners {
@@ -27,6 +29,8 @@ export class Owners {
   readonly #confirmedAt = new Map<string, number>()
   /** Members that are handing over their counts. They take over no key, but still forward hits. */
   readonly #leaving = new Set<string>()
+  /** Members that had no limiter even after this member began to leave. */
+  readonly #deniedDuringLeave = new Set<string>()
   readonly #generations = new Map<string, number>()
   readonly #startedAt = performance.now()
   #isSelfLeaving = false
@@ -91,6 +95,7 @@ export class Owners {
     if ((this.#confirmedAt.get(name) ?? 0) >= sentAt) return
     this.#confirmedAt.delete(name)
     this.#withoutLimiter.add(name)
+    if (this.#isSelfLeaving) this.#deniedDuringLeave.add(name)
   }
 
   forget(name: string): void {
@@ -121,6 +126,23 @@ export class Owners {
   }
 
   /**
+   * Returns the member to hand a count over to. The last limiter to leave also tries the new members, because a
+   * limiter is announced only after the application's synchronous setup.
+   */
+  recipientOf(key: string): string | undefined {
+    const owner = this.ownerOf(key)
+    if (owner !== undefined || !this.#isSelfLeaving) return owner
+    const startMin = epochMs() - LOADING_MAX_MS
+    return this.candidates(key).find(
+      (name) =>
+        name !== this.#selfName &&
+        !this.#leaving.has(name) &&
+        !this.#deniedDuringLeave.has(name) &&
+        this.#startOf(name) > startMin,
+    )
+  }
+
+  /**
    * Whether a key belongs to a limiter that this server has only just learned of. If a peer passes over any other
    * owner, it has probably detected a failure first.
    */
@@ -130,13 +152,23 @@ export class Owners {
   }
 
   /**
-   * While this limiter is new, returns a key's owner from before the scale-up. Members that started together with
-   * this one may not have the count yet.
+   * While this limiter is new, lists a key's owners back to before the scale-up. Members that started together
+   * with this one may not have the count yet.
    */
-  ownerBeforeScaleUp(key: string): string | undefined {
-    if (performance.now() - this.#startedAt >= NEW_LIMITER_MS) return undefined
-    const startMax = this.#startOf(this.#selfName) - NEW_LIMITER_MS
-    return this.candidates(key).find((name) => !this.lacksLimiter(name) && this.#startOf(name) < startMax)
+  recentOwners(key: string): string[] {
+    if (performance.now() - this.#startedAt >= NEW_LIMITER_MS) return []
+    const ownStart = this.#startOf(this.#selfName)
+    const owners: string[] = []
+    let earliest = ownStart
+    for (const name of this.candidates(key)) {
+      // A member has owned the key if it started before all the candidates ahead of it.
+      const hasOwned = !this.lacksLimiter(name) && this.#startOf(name) < earliest
+      if (!hasOwned) continue
+      owners.push(name)
+      earliest = this.#startOf(name)
+      if (earliest < ownStart - NEW_LIMITER_MS) break
+    }
+    return owners
   }
 
   /** A member's generation, which is its start time. It is cached, because each new key needs several. */
