@@ -825,6 +825,37 @@ for (const when of ['before', 'after']) {
   })
 }
 
+test('a recovered quiet client recovers again beside a stalled server of release db5e3373', async (t) => {
+  const { next, start } = await fleet(t, 3)
+  const [a, b] = [await start(), await chatServer(t, next(), { requestsTimeout: 3_000 })]
+  await untilCount(2, a, b)
+  const user = await ChatUser.connect(t, a)
+  await a.close()
+  await untilCount(1, b)
+  t.true(await user.move(b))
+  const { space } = await legacyServer(next())
+  const answer = deferred<null>()
+  t.teardown(() => answer.resolve(null))
+  space.respond('sessions', () => answer.promise)
+  const events: string[] = []
+  user.socket.onAny((event) => events.push(event))
+  t.true(await user.move(b))
+  t.deepEqual(events, ['hearsay:offset'])
+})
+
+test('a room change beside release db5e3373 keeps an offset that names a running server', async (t) => {
+  const { next, start } = await fleet(t, 3)
+  const [a, b] = [await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  await legacyServer(next())
+  const events: string[] = []
+  user.socket.onAny((event) => events.push(event))
+  t.true(await user.move(b))
+  user.remote.join('new')
+  await user.received()
+  t.deepEqual(events, [])
+})
+
 test('release db5e3373 gets no session whose missed packets it would overlook', async (t) => {
   const { next, start } = await fleet(t, 2)
   const a = await start()

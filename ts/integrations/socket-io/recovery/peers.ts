@@ -1,6 +1,6 @@
 import { codeOf } from '../../../common/errors.js'
 import { BULK_TRIPS } from '../../../common/round-trips.js'
-import { performance } from '../../../common/timers.js'
+import { after, performance } from '../../../common/timers.js'
 import type { Sent } from '../../../messages/publisher.js'
 import { COPY_TOPIC, type Hub, LOCATE_TOPIC, RECOVERY_TOPIC, RESTORED_TOPIC, SESSIONS_TOPIC } from '../hub.js'
 import { isUnsendable } from '../wire.js'
@@ -122,6 +122,16 @@ export class Peers {
       this.#hub.space.send(member, this.#host.legacyTopic, part).catch(() => {})
     }
     return copy.version === version ? copy : undefined
+  }
+
+  /** Awaits the answer of a server that a reconnect can skip, and rejects if it is overdue. */
+  awaitBriefly<T>(answer: Promise<T>): Promise<T> {
+    const ms = this.#hub.roundTrips.timeoutMs(this.#host.timeoutMs * PATIENCE.check)
+    // `within` creates an abort error for each answer, which is too slow for a mass reconnect.
+    return new Promise((resolve, reject) => {
+      const timer = after(ms, reject)
+      void answer.then(resolve, reject).then(() => timer.cancel())
+    })
   }
 
   /** Requests a session. Resolves with undefined if the member has none or is gone, and rejects at a timeout. */

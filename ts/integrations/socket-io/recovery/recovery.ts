@@ -41,6 +41,8 @@ interface FoundSession {
   disconnected: DisconnectedSession
   replay: Replay
   at: number
+  /** The server that the client's offset names. */
+  server: string
 }
 
 /** Socket.IO's connection state recovery for one namespace of one server; see docs/protocol/socket-io.md. */
@@ -55,8 +57,8 @@ export class Recovery implements HubRecovery {
   readonly #offsetEvents: OffsetEvents
   /** By socket ID: the restored sessions whose clients are passing the application's middlewares. */
   readonly #connecting = new Map<string, FoundSession>()
-  /** The IDs of the sockets that recovered beside legacy servers, and whose rooms have not changed since. */
-  readonly #unchanged = new Set<string>()
+  /** By socket ID: the offset's server, for clients that recovered beside legacy servers and kept their rooms. */
+  readonly #unchanged = new Map<string, string>()
   /** The transfers to other servers that are in progress. */
   readonly #transfers = new Set<Promise<unknown>>()
   #history: Promise<void> | undefined
@@ -121,13 +123,18 @@ export class Recovery implements HubRecovery {
     const trail = this.connections.trailOf(id)
     if (trail === undefined) return
     trail.recordRoomChange()
-    if (this.#unchanged.delete(id)) queueMicrotask(() => this.#invalidateLegacyCopies(id))
+    const server = this.#unchanged.get(id)
+    this.#unchanged.delete(id)
+    if (server !== undefined) queueMicrotask(() => this.#invalidateLegacyCopies(id, server))
     // If this process crashed with a restore unannounced, another server would replay the client's former rooms.
     this.#host.hub()?.restores.flush()
   }
 
   /** A legacy server would restore a client's former rooms for as long as the client keeps its offset. */
-  #invalidateLegacyCopies(id: string): void {
+  #invalidateLegacyCopies(id: string, server: string): void {
+    // Only a handover creates copies. A needless new offset would not match that server's later handover.
+    const isRunning = server === this.log.server || this.#peers.memberOf(server) !== undefined
+    if (isRunning && !this.#store.hasHandoverOf(server)) return
     if (this.connections.trailOf(id)?.isEmpty && this.#peers.legacyMembers().length > 0)
       void this.#offsetEvents.emit(id)
   }
@@ -192,7 +199,7 @@ export class Recovery implements HubRecovery {
     this.#markRestored(session.pid, version)
     for (const { data } of packets) socket.packet({ type: EVENT_PACKET_TYPE, data })
     this.connections.add(socket, { ...rest, packets }, latest ?? found.disconnected.had)
-    if (this.#peers.legacyMembers().length > 0) this.#unchanged.add(socket.id)
+    if (this.#peers.legacyMembers().length > 0) this.#unchanged.set(socket.id, found.server)
     return true
   }
 
@@ -222,7 +229,7 @@ export class Recovery implements HubRecovery {
     const at = performance.now()
     const replay = await this.#backfill.replay(disconnected)
     if (replay === undefined) return undefined
-    const found = { disconnected, replay, at }
+    const found = { disconnected, replay, at, server: resume.server }
     if (!disconnected.isUnconfirmed || replay.packets.length > 0) return found
     // Any packet changes the client's offset, which then no longer matches the copy on an unreachable or legacy server.
     if (isForLegacy) {

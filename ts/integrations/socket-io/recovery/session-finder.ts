@@ -78,7 +78,8 @@ export class SessionFinder {
     }
     const isShared = this.hasHandedOver || stored.order instanceof ClosedServer
     if (isShared && !(await this.#confirmCopy(stored, request))) return undefined
-    if (isShared || this.#mayHaveForked(stored, request)) await this.#mergeLegacyCopies(stored, request)
+    if (isShared || this.#mayHaveForked(stored, request))
+      await this.#mergeLegacyCopies(stored, request, isShared)
     if (this.#store.get(pid) !== stored) return undefined
     const described = this.#store.describe(stored, request)
     if (described !== undefined) stored.requestedBy = by
@@ -120,7 +121,7 @@ export class SessionFinder {
   }
 
   /** Adopts the changes that a legacy server has made to a session. Rejects if the versions have diverged. */
-  async #mergeLegacyCopies(stored: StoredSession, request: ResumeRequest): Promise<void> {
+  async #mergeLegacyCopies(stored: StoredSession, request: ResumeRequest, isShared: boolean): Promise<void> {
     const legacy = this.#peers.legacyMembers()
     const handedOver = this.#store.legacyCopyOf(request.pid)
     const { version, rooms, data } = stored.session
@@ -135,7 +136,15 @@ export class SessionFinder {
     )
     if (queried.length < legacy.length) stored.session.isUnconfirmed = true
     const answers = await Promise.all(
-      queried.map((member) => this.#peers.readLegacyCopy(member, request, version)),
+      queried.map((member) => {
+        const copy = this.#peers.readLegacyCopy(member, request, version)
+        if (isShared) return copy
+        // A stalled legacy server must not cost the clients of running servers their sessions.
+        return this.#peers.awaitBriefly(copy).catch(() => {
+          stored.session.isUnconfirmed = true
+          return undefined
+        })
+      }),
     )
     copies.push(...answers.filter((copy) => copy !== undefined))
     const known = versionsOf(stored).map(({ session, replaced }) => replaced ?? session)

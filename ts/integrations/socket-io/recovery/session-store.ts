@@ -79,6 +79,10 @@ export class SessionStore {
     return stored !== undefined && stored.at + this.#log.keepMs > performance.now() ? stored : undefined
   }
 
+  hasHandoverOf(server: string): boolean {
+    return this.#closedServers.has(server)
+  }
+
   /** Returns the copy of a session if a legacy server has handed it over. */
   legacyCopyOf(pid: string): StoredSession | undefined {
     const copy = this.#copies.get(pid)
