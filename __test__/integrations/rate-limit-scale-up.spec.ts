@@ -87,27 +87,45 @@ test.serial('a new server that never answers counts as an unresponsive owner', a
   t.is(link.timedOutHits, 1)
 })
 
-test.serial('the last limiter hands its counts to a server that has not answered yet', async (t) => {
-  await using tc = await createPatientCluster(1)
-  const { old, added, store, link, key } = await addBusyServer(tc)
-  await store.increment(key)
-  const taken: unknown[] = []
-  spaceOf(added).respond('take', (batch) => taken.push(...(batch as unknown[])))
-  link.isBusy = false
-  await old.leave(PATIENT)
-  t.like(taken[0], [key, 1])
+test.serial('a limiter is announced before the rest of the synchronous setup', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [added] = tc.clusters as [Cluster]
+  const space = spaceOf(added)
+  const sent: unknown[] = []
+  space.request = (async (_member: string, _topic: string, payload: unknown) =>
+    sent.push(payload)) as typeof space.request
+  storeOf(added)
+  t.like(sent[0], { isOpening: true })
 })
 
-test.serial('the last limiter hands its counts to a limiter that is not announced yet', async (t) => {
+test.serial(
+  'a limiter that is announced but still busy gets no hits, but the counts of a leaver',
+  async (t) => {
+    await using tc = await createPatientCluster(1)
+    const { old, added, store, link, key } = await addBusyServer(tc)
+    await spaceOf(added).request('m0', 'count', { ...HIT, key: '', isOpening: true }, PATIENT)
+    await store.increment(key)
+    t.is(link.timedOutHits, 0)
+    const taken: unknown[] = []
+    spaceOf(added).respond('take', (batch) => taken.push(...(batch as unknown[])))
+    link.isBusy = false
+    await old.leave(PATIENT)
+    t.like(taken[0], [key, 1])
+  },
+)
+
+test.serial('a hit for an unresponsive new owner counts once', async (t) => {
   await using tc = await createPatientCluster(3)
-  const [old, , added] = tc.clusters as [Cluster, Cluster, Cluster]
-  const key = keyOwnedBy(old, 'm1', 'm2')
-  // This hit finds no limiter on either peer, and m1 never gets one.
-  await storeOf(old).increment(key)
-  const taken: unknown[] = []
-  spaceOf(added).respond('take', (batch) => taken.push(...(batch as unknown[])))
-  await old.leave(PATIENT)
-  t.like(taken[0], [key, 1])
+  const [former, owner, unaware] = tc.clusters as [Cluster, Cluster, Cluster]
+  const key = keyOwnedBy(former, 'm1')
+  slowClock(t)
+  const store = storeOf(former)
+  await storeOf(owner).get(key)
+  responsivenessOf(former).isOverdue = () => true
+  const known = await spaceOf(unaware).request('m0', 'count', { ...HIT, key }, PATIENT)
+  await spaceOf(unaware).request('m1', 'count', { ...HIT, key, known }, PATIENT)
+  responsivenessOf(former).isOverdue = () => false
+  t.is((await store.get(key))?.totalHits, 2)
 })
 
 test.serial('hits from a server that is unaware of the new owner follow their key', async (t) => {

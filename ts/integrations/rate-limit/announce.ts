@@ -1,6 +1,6 @@
 import type { AnyCluster } from '../../any-cluster.js'
 import { attempt, codeOf } from '../../common/errors.js'
-import { epochMs, performance, setImmediate, sleep } from '../../common/timers.js'
+import { epochMs, performance, sleep } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
 import { roundTripsOf } from '../../internals.js'
 import { connectionless } from '../../messages/connectionless.js'
@@ -24,6 +24,8 @@ const CLOCK_SKEW_MAX_MS = 10_000
  * Tells all members that this one now runs a limiter. They then stop passing it over as an owner, and hand over
  * its counts. It also asks the members that start later whether they run one. These requests travel by datagram,
  * because streams would connect all pairs of members.
+ *
+ * Returns the handler for the announcements of other members.
  */
 export function announceLimiter(
   cluster: AnyCluster,
@@ -31,7 +33,7 @@ export function announceLimiter(
   ring: ClusterRing,
   owners: Owners,
   onOwnerAdded: () => void,
-): void {
+): (from: string) => void {
   const own = cluster.self.name
   const startedAt = epochMs()
 
@@ -61,19 +63,24 @@ export function announceLimiter(
     if (owners.markStarted(member)) onOwnerAdded()
   }
 
-  const peers = cluster.members().filter(({ name }) => name !== own)
-  // Hits would time out during the rest of the application's synchronous setup.
-  setImmediate(() => {
-    if (!owners.isSelfLeaving) for (const { name } of peers) void announce(name)
-  })
+  for (const { name } of cluster.members()) if (name !== own) void announce(name)
   ring.on('change', ({ added }) => {
     for (const name of added) {
       if (name === own) continue
       // A generation is a start time.
       const generation = attempt(() => cluster.member(name)?.generation) ?? 0
-      if (generation > startedAt) void passOverUntilStarted(name)
+      if (generation > startedAt && !owners.isConfirmed(name)) void passOverUntilStarted(name)
       // A member needs the announcement only if it was already running, for example behind a partition.
       if (generation <= startedAt + CLOCK_SKEW_MAX_MS) void announce(name)
     }
   })
+
+  return (from) => {
+    const wasPassedOver = owners.lacksLimiter(from)
+    owners.forget(from)
+    owners.confirm(from)
+    // Hits would time out during the rest of that application's synchronous setup.
+    if (wasPassedOver) void passOverUntilStarted(from)
+    onOwnerAdded()
+  }
 }

@@ -117,7 +117,13 @@ export class Counters {
     const ring = cluster.ring()
     this.#owners = new Owners(cluster, ring, this.#view)
     // Called first, so that the handover after a join passes over a member that is still starting.
-    announceLimiter(cluster, this.#space, ring, this.#owners, () => void this.#transferCounts())
+    const onAnnouncement = announceLimiter(
+      cluster,
+      this.#space,
+      ring,
+      this.#owners,
+      () => void this.#transferCounts(),
+    )
     ring.on('change', ({ removed }) => {
       for (const name of removed) this.#owners.forget(name)
       void this.#transferCounts()
@@ -125,10 +131,12 @@ export class Counters {
     this.#inbound.respond(COUNT_TOPIC, isAnything, (payload, { from }) => {
       const request = this.#inbound.decode(() => checkRequest(payload))
       if (request.isOpening) {
-        this.#handleAnnouncement(from)
+        onAnnouncement(from)
+        // A limiter that starts during a slow shutdown has missed the notice.
+        if (this.#owners.isSelfLeaving) this.#announceLeaving()
         return true
       }
-      // A new owner's first request can overtake its announcement.
+      // A new owner's first request can overtake its announcement, or its answer to the probe.
       if (this.#owners.confirm(from)) void this.#transferCounts()
       const isFromNewOwner = request.isPassedOn && request.act === 'read' && request.windowMs === 0
       if (isFromNewOwner) return this.#counts.handOver(request.key, this.#owners.isSelfLeaving)
@@ -156,14 +164,6 @@ export class Counters {
       }
     })
     beforeLeaving(cluster, (timeoutMs) => this.#leave(timeoutMs))
-  }
-
-  #handleAnnouncement(from: string): void {
-    this.#owners.forget(from)
-    this.#owners.confirm(from)
-    // A limiter that starts during a slow shutdown has missed the notice.
-    if (this.#owners.isSelfLeaving) this.#announceLeaving()
-    void this.#transferCounts()
   }
 
   /** Maximum number of counts in this process. */
@@ -279,7 +279,9 @@ export class Counters {
    * is counted here could be lost. Forwarded requests stay, so that none can circle.
    */
   #hasMoved({ key, isPassedOn }: CountRequest): boolean {
-    return !isPassedOn && this.#owners.hasNewOwner(key)
+    const owner = isPassedOn ? undefined : this.#owners.newOwnerOf(key)
+    // A hit that is counted in place of an unresponsive owner would reach it twice: also in the sender's count.
+    return owner !== undefined && !this.#isUnresponsive(owner, undefined)
   }
 
   /** The forwarded request carries the count, so it need not wait for the handover. */
@@ -452,7 +454,7 @@ export class Counters {
       if (count === undefined) continue
       const { by } = count
       if (!needsTransfer.has(by)) needsTransfer.set(by, this.#cluster.member(by)?.liveness === 'dead')
-      const owner = needsTransfer.get(by) ? this.#owners.recipientOf(key) : undefined
+      const owner = needsTransfer.get(by) ? this.#owners.ownerOf(key) : undefined
       if (owner === undefined || owner === this.#selfName) continue
       getOrMake(byOwner, owner, () => []).push(key)
     }

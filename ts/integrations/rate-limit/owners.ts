@@ -2,7 +2,7 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { attempt } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
-import { epochMs, performance } from '../../common/timers.js'
+import { performance } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
 
 /**
@@ -12,8 +12,6 @@ import type { ClusterRing } from '../../coordination/ring.js'
 const CANDIDATES_MAX = 16
 /** How long a limiter counts as new: other servers may be unaware of it, and its counts may not have arrived. */
 const NEW_LIMITER_MS = 5_000
-/** How long after its start a member may still be loading its application. */
-const LOADING_MAX_MS = 60_000
 
 /** Tracks which members run a limiter, and thus which of them owns a key. */
 export class Owners {
@@ -29,8 +27,6 @@ export class Owners {
   readonly #confirmedAt = new Map<string, number>()
   /** Members that are handing over their counts. They take over no key, but still forward hits. */
   readonly #leaving = new Set<string>()
-  /** Members that had no limiter even after this member began to leave. */
-  readonly #deniedDuringLeave = new Set<string>()
   readonly #generations = new Map<string, number>()
   readonly #startedAt = performance.now()
   #isSelfLeaving = false
@@ -66,9 +62,13 @@ export class Owners {
     return this.#leaving.has(name)
   }
 
+  isConfirmed(name: string): boolean {
+    return this.#confirmedAt.has(name)
+  }
+
   /** Passes over a new member until `markStarted` or `confirm`. */
   markStarting(name: string): void {
-    if (!this.#isSelfLeaving && !this.#confirmedAt.has(name)) this.#starting.add(name)
+    if (!this.#isSelfLeaving) this.#starting.add(name)
   }
 
   /** Returns whether the member has become an owner. */
@@ -78,8 +78,9 @@ export class Owners {
 
   /** Records that a member runs a limiter. Returns whether it was passed over until now. */
   confirm(name: string): boolean {
+    if (this.isConfirmed(name)) return this.markStarted(name)
     // A request can arrive after its sender has left, and nothing would remove the entry.
-    if (this.#confirmedAt.has(name) || !this.isLive(name)) return false
+    if (!this.isLive(name)) return false
     const wasPassedOver = this.lacksLimiter(name)
     this.#withoutLimiter.delete(name)
     this.#starting.delete(name)
@@ -95,7 +96,6 @@ export class Owners {
     if ((this.#confirmedAt.get(name) ?? 0) >= sentAt) return
     this.#confirmedAt.delete(name)
     this.#withoutLimiter.add(name)
-    if (this.#isSelfLeaving) this.#deniedDuringLeave.add(name)
   }
 
   forget(name: string): void {
@@ -126,29 +126,13 @@ export class Owners {
   }
 
   /**
-   * Returns the member to hand a count over to. The last limiter to leave also tries the new members, because a
-   * limiter is announced only after the application's synchronous setup.
-   */
-  recipientOf(key: string): string | undefined {
-    const owner = this.ownerOf(key)
-    if (owner !== undefined || !this.#isSelfLeaving) return owner
-    const startMin = epochMs() - LOADING_MAX_MS
-    return this.candidates(key).find(
-      (name) =>
-        name !== this.#selfName &&
-        !this.#leaving.has(name) &&
-        !this.#deniedDuringLeave.has(name) &&
-        this.#startOf(name) > startMin,
-    )
-  }
-
-  /**
-   * Whether a key belongs to a limiter that this server has only just learned of. If a peer passes over any other
+   * Returns a key's owner if this server has only just learned of its limiter. If a peer passes over any other
    * owner, it has probably detected a failure first.
    */
-  hasNewOwner(key: string): boolean {
-    const confirmedAt = this.#confirmedAt.get(this.ownerOf(key) ?? this.#selfName)
-    return confirmedAt !== undefined && performance.now() - confirmedAt < NEW_LIMITER_MS
+  newOwnerOf(key: string): string | undefined {
+    const owner = this.ownerOf(key) ?? this.#selfName
+    const confirmedAt = this.#confirmedAt.get(owner)
+    return confirmedAt !== undefined && performance.now() - confirmedAt < NEW_LIMITER_MS ? owner : undefined
   }
 
   /**
