@@ -78,13 +78,19 @@ test.serial('hits neither wait for a server that is loading its application, nor
     t.is((await one.increment(key)).totalHits, 3 + n)
 })
 
-test.serial('a new server that never answers counts as an unresponsive owner', async (t) => {
+test.serial('a new server that stays silent is reported, and gets its keys once it answers', async (t) => {
   await using tc = await createPatientCluster(1)
-  const { store, link, key } = await addBusyServer(tc)
+  const { old, added, store, link, key } = await addBusyServer(tc)
   link.timeOutProbe()
   await new Promise(setImmediate)
   await store.increment(key)
-  t.is(link.timedOutHits, 1)
+  t.deepEqual([link.timedOutHits, old.metrics().fallbacks.rateLimit], [0, 1])
+  const taken: unknown[] = []
+  spaceOf(added).respond('count', () => ({ hits: 0, leftMs: 0 }))
+  spaceOf(added).respond('take', (batch) => taken.push(...(batch as unknown[])))
+  link.isBusy = false
+  await until(() => taken.length > 0)
+  t.like(taken[0], [key, 1])
 })
 
 test.serial('a limiter is announced before the rest of the synchronous setup', async (t) => {

@@ -2,7 +2,7 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { attempt, codeOf } from '../../common/errors.js'
 import { epochMs, performance, sleep } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
-import { roundTripsOf } from '../../internals.js'
+import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
 import { connectionless } from '../../messages/connectionless.js'
 import type { Namespace } from '../../namespace.js'
 import type { CountRequest } from './counts.js'
@@ -58,8 +58,12 @@ export function announceLimiter(
 
   async function passOverUntilStarted(member: string): Promise<void> {
     owners.markStarting(member)
-    await send(member, PROBE)
-    // Without an answer, it counts as an unresponsive owner, so that `health()` reports a failed link.
+    while (!(await send(member, PROBE)) && owners.isStarting(member)) {
+      // Behind a failed link, other servers use that member, so `health()` must report the split counts.
+      if (responsivenessOf(cluster).report(member) === undefined)
+        fallbacksOf(cluster).record('rateLimit', member)
+      await sleep(RETRY_DELAY_MS, { ref: false })
+    }
     if (owners.markStarted(member)) onOwnerAdded()
   }
 

@@ -71,6 +71,10 @@ export class Owners {
     if (!this.#isSelfLeaving) this.#starting.add(name)
   }
 
+  isStarting(name: string): boolean {
+    return this.#starting.has(name)
+  }
+
   /** Returns whether the member has become an owner. */
   markStarted(name: string): boolean {
     return this.#starting.delete(name) && !this.lacksLimiter(name)
