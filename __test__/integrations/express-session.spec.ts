@@ -282,6 +282,8 @@ for (const outcome of ['resolve', 'reject'] as const) {
       space.request = () => answer.promise
       const before = polls()
       const written = sessions.set(sid, inDays(1), 1_000)
+      t.is(polls(), before, 'the event loop turns first')
+      await setImmediate()
       const hasPolled = polls() > before
       await written
       return hasPolled

@@ -13,6 +13,7 @@ import {
   applicationEpochMs,
   epochMs,
   performance,
+  setImmediate,
   type Timer,
 } from '../../common/timers.js'
 import { fallbacksOf, limitReporterOf, responsivenessOf, roundTripsOf } from '../../internals.js'
@@ -509,7 +510,8 @@ export class Sessions {
     }
     // On a busy server, the head start passes while the answers wait to be read.
     const timer = hasHeadStart ? after(headStartMs, () => afterPendingReads(poll)) : undefined
-    if (!hasHeadStart) void poll()
+    // Writes that follow each other's confirmations would otherwise never yield to the event loop.
+    if (!hasHeadStart) setImmediate(poll)
     await Promise.all(servers.map((server) => this.#notify(server, change, replicated.promise, timeoutMs)))
     isDone = true
     timer?.cancel()
