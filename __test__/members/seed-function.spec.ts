@@ -114,6 +114,8 @@ test.serial(
     census.isLastMember = true
     joining.departed()
     t.deepEqual(excused(), [first, added, joined])
+    // A member that bootstrapped alone never counts its seeds as lost.
+    census.hasLostSeeds = false
     await joining.discover(() => ['127.0.0.1:4'])
     t.false(joining.isHarmlessFailure('127.0.0.1:4'))
   },

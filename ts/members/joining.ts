@@ -222,7 +222,7 @@ export class Joining {
     if (seed === 'seeds()' || !census?.toleratesAbsentSeeds) return false
     // Service discovery can list a new member before it listens, but a list without any live member is wrong.
     const isAdded = this.#optionSeeds.includes(seed) && !this.#baseSeeds.includes(seed)
-    return isAdded ? !census.hasLostSeeds : census.mayHaveHadLeave
+    return isAdded ? !census.hasLostSeeds && !census.isLastMember : census.mayHaveHadLeave
   }
 
   #isAlone(): boolean {
