@@ -10,12 +10,6 @@ import type { HubAdapter } from '../../ts/integrations/socket-io/hub.js'
 import { Batcher } from '../../ts/integrations/socket-io/recovery/batcher.js'
 import { Poller } from '../../ts/integrations/socket-io/recovery/polls.js'
 import type { Recovery } from '../../ts/integrations/socket-io/recovery/recovery.js'
-import type {
-  ClientSession,
-  DisconnectedSession,
-  ResumeRequest,
-  SessionHandover,
-} from '../../ts/integrations/socket-io/recovery/wire.js'
 import { createPatientCluster } from '../support/cluster.js'
 import { type ChatServer, ChatUser, chatServer, settle } from '../support/socket-io.js'
 import { staggerTests } from '../support/stagger.js'
@@ -348,10 +342,7 @@ test.serial('a shared offset event never precedes a packet that its client has',
     user.socket.on('hearsay:offset', (offset) => offsets.add(offset))
     await server.close()
     await untilCount(2 - n, b)
-    recoveryOf(b).recordFailure(
-      { uid: 'lost', member: 'lost', startedAt: 0, discoveredAt: 0 },
-      0,
-    )
+    recoveryOf(b).recordFailure({ uid: 'lost', member: 'lost', startedAt: 0, discoveredAt: 0 }, 0)
     t.true(await user.move(b))
   }
   t.is(offsets.size, 2)

@@ -1,4 +1,4 @@
-import { codeOf } from '../common/errors.js'
+import { classifyFailure } from '../common/peer-failure.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import type { Namespace } from '../namespace.js'
 
@@ -77,7 +77,7 @@ export class BlockProbe {
     }
     return this.#probe(name, this.#roundTrips.timeoutMs(PAUSE_THRESHOLD_MS, { member: name })).then(
       () => false,
-      (error) => codeOf(error) === 'ERR_HEARSAY_TIMEOUT',
+      (error) => classifyFailure(error) === 'timeout',
     )
   }
 }

@@ -2,7 +2,8 @@ import { attach } from '../common/attached.js'
 import type { CacheMetrics } from '../common/cache-metrics.js'
 import { show } from '../common/check.js'
 import type { Clock } from '../common/clock.js'
-import { codeOf, HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
+import { HearsayError, throwIfAborted, untilAborted } from '../common/errors.js'
+import { classifyFailure } from '../common/peer-failure.js'
 import { brandAcrossCopies } from '../common/per-process.js'
 import type { Responsiveness } from '../common/responsiveness.js'
 import { isAnything } from '../common/shapes.js'
@@ -271,7 +272,7 @@ export class ClusterCache implements Cache<unknown>, AttachedCache {
         } catch (error) {
           // A member that is gone or about to reset has no values.
           if (this.#peers.isSkipped(name)) break
-          if (!this.#peers.instances.has(name) || codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER') break
+          if (!this.#peers.instances.has(name) || classifyFailure(error) === 'gone') break
           throw error
         }
         if (reply.is === 'list') {

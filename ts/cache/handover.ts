@@ -1,6 +1,6 @@
 import type { Clock } from '../common/clock.js'
-import { codeOf } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
+import { classifyFailure } from '../common/peer-failure.js'
 import type { Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { type Entry, entryToValue } from './store.js'
@@ -242,11 +242,11 @@ export class HandOver {
       // request: the owner's announcement (`here`) may have overtaken this reply.
       else if (arrivals === this.#arrivalCount) this.#handshakingMembers.add(owner)
     } catch (error) {
-      const code = codeOf(error)
+      const failure = classifyFailure(error)
       // The message is too large for any member, so a retry is pointless.
-      if (code === 'ERR_HEARSAY_VALUE') return true
-      if (code === 'ERR_HEARSAY_TIMEOUT') this.#hasTimedOut = true
-      if (code !== 'ERR_HEARSAY_BUSY') this.#excludedMembers.add(owner)
+      if (failure === 'too-large') return true
+      if (failure === 'timeout') this.#hasTimedOut = true
+      if (failure !== 'busy') this.#excludedMembers.add(owner)
     }
     return false
   }

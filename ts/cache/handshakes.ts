@@ -1,7 +1,8 @@
 import { untilReady } from '../any-cluster.js'
 import { Backoff } from '../common/backoff.js'
 import type { Clock } from '../common/clock.js'
-import { codeOf } from '../common/errors.js'
+import { isLive } from '../common/member.js'
+import { classifyFailure } from '../common/peer-failure.js'
 import type { Ownership } from './ownership.js'
 import type { PeersHost, PeerTable } from './peer-table.js'
 import type { Repair } from './repair.js'
@@ -199,7 +200,7 @@ export class Handshakes {
   #startHandshakes(): Promise<void> {
     return this.#handshakeAll().catch((error) => {
       // The member has stopped. Waiting calls reject on their own.
-      if (codeOf(error) !== 'ERR_HEARSAY_STOPPED') throw error
+      if (classifyFailure(error) !== 'stopped') throw error
     })
   }
 
@@ -325,7 +326,7 @@ export class Handshakes {
           await this.#requests.pauseBeforeLookup(HELLO_LOOKUP_TIMEOUT_MS)
           continue
         }
-        if (member === undefined || member.liveness === 'dead' || member.liveness === 'left') return undefined
+        if (member === undefined || !isLive(member)) return undefined
         if (
           this.#peers.isInstanceSkipped(
             name,
@@ -357,9 +358,9 @@ export class Handshakes {
         }
         return { names, isSettled: reply.isSettled }
       } catch (error) {
-        const code = codeOf(error)
-        if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_STOPPED') return undefined
-        if (code !== 'ERR_HEARSAY_TIMEOUT') await this.#clock.pause(50)
+        const failure = classifyFailure(error)
+        if (failure === 'no-responder' || failure === 'stopped') return undefined
+        if (failure !== 'timeout') await this.#clock.pause(50)
         else if (!(await this.#requests.hasUnreportedBlock(name))) lanMs = HELLO_RETRY_TIMEOUT_MS
       }
     }

@@ -1,5 +1,6 @@
 import type { Clock } from '../common/clock.js'
-import { codeOf, type Deferred, deferred } from '../common/errors.js'
+import { type Deferred, deferred } from '../common/errors.js'
+import { classifyFailure, isUnanswered } from '../common/peer-failure.js'
 import { GrantedLoad, type Memory } from './memory.js'
 import type { Peers } from './peers.js'
 import { type Entry, entryToValue } from './store.js'
@@ -245,7 +246,7 @@ export class Owner {
     const reply = await this.#peers.requests
       .request(former, { ask: 'peek', key }, timeoutMs)
       .catch((error) => {
-        if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#peers.recordFallback(former)
+        if (isUnanswered(classifyFailure(error))) this.#peers.recordFallback(former)
         return undefined
       })
     if (reply?.is === 'done') this.#peers.ownership.formerOwners.delete(former)

@@ -1,5 +1,6 @@
 import type { Clock } from '../common/clock.js'
-import { codeOf, HearsayError } from '../common/errors.js'
+import { HearsayError } from '../common/errors.js'
+import { classifyFailure, isUnanswered } from '../common/peer-failure.js'
 import { connectionless } from '../messages/connectionless.js'
 import { Inbound } from '../messages/inbound.js'
 import type { Namespace } from '../namespace.js'
@@ -63,10 +64,10 @@ export class PeerRequests {
    * cache.
    */
   handleRequestFailure(name: string, error: unknown): void {
-    const code = codeOf(error)
-    if (code === 'ERR_HEARSAY_NO_ANSWER') this.#peers.removePeer(name)
-    if (code === 'ERR_HEARSAY_TIMEOUT' || code === 'ERR_HEARSAY_BUSY') this.#peers.recordFallback(name)
-    if (code !== 'ERR_HEARSAY_TIMEOUT' && code !== 'ERR_HEARSAY_UNKNOWN_MEMBER') return
+    const failure = classifyFailure(error)
+    if (failure === 'no-responder') this.#peers.removePeer(name)
+    if (isUnanswered(failure)) this.#peers.recordFallback(name)
+    if (failure !== 'timeout' && failure !== 'gone') return
     const run = this.#peers.instances.get(name)
     // Members that disagree on an owner repeat its loads, so return to it with its first answer.
     if (run !== undefined)
@@ -94,16 +95,16 @@ export class PeerRequests {
         this.unansweredSince.delete(name)
         return reply
       } catch (error) {
-        const code = codeOf(error)
-        if (code === 'ERR_HEARSAY_STOPPED' || code === 'ERR_HEARSAY_VALUE') throw error
+        const failure = classifyFailure(error)
+        if (failure === 'stopped' || failure === 'too-large') throw error
         this.#recordUnanswered(name, sentAt)
         // Once this cache is closed, no event reports exits, so an unknown member counts as gone immediately.
         const isGone =
-          code === 'ERR_HEARSAY_NO_ANSWER' ||
-          (code === 'ERR_HEARSAY_UNKNOWN_MEMBER' && (this.#peers.hasEnded || ++unknown >= MEMBER_LOOKUPS_MAX))
+          failure === 'no-responder' ||
+          (failure === 'gone' && (this.#peers.hasEnded || ++unknown >= MEMBER_LOOKUPS_MAX))
         if (isGone) this.#peers.removePeer(name, run)
         // Unlike a timeout, "unknown" and "busy" fail immediately, so pause before the retry.
-        else if (code !== 'ERR_HEARSAY_TIMEOUT') await this.pauseBeforeLookup(NOTIFY_LOOKUP_TIMEOUT_MS)
+        else if (failure !== 'timeout') await this.pauseBeforeLookup(NOTIFY_LOOKUP_TIMEOUT_MS)
         else if (++timeouts >= TIMEOUTS_BEFORE_BLOCK_CHECK && (await this.hasUnreportedBlock(name))) {
           this.#peers.recordFallback(name)
           this.#peers.removePeer(name, run)

@@ -4,6 +4,10 @@ import { HearsayError } from './errors.js'
 /** A member's status. A `suspect` member is not responding, but counts as live until it is declared dead. */
 export type Liveness = 'alive' | 'suspect' | 'dead' | 'left'
 
+/** Whether a member is alive or suspected. An unknown member is not live. */
+export const isLive = (member: { readonly liveness: Liveness } | undefined): boolean =>
+  member?.liveness === 'alive' || member?.liveness === 'suspect'
+
 /** A snapshot of one member (node), as this process sees it. */
 export interface Member {
   /** A random ID of this process instance: 16 hex digits that change with each restart. */

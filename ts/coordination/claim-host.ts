@@ -3,7 +3,7 @@ import { readMember, readMembers } from '../addon/packed.js'
 import { beginWait, endWait } from '../common/alive.js'
 import { integer, object } from '../common/check.js'
 import { attempt, callAddon, throwIfAborted } from '../common/errors.js'
-import type { Member } from '../common/member.js'
+import { isLive } from '../common/member.js'
 import { either, isAnything, isString, listOf, oneOf, recordOf } from '../common/shapes.js'
 import { after, performance, sleep } from '../common/timers.js'
 import { signal, timeoutMs, type WaitOptions } from '../common/wait.js'
@@ -166,7 +166,7 @@ function createClaimsHost(
   const voters = new ClaimVoters({ owners, byAge: liveNames, sinceJoinMs }, view)
   const isLiveNow = (name: string): boolean => {
     const member = readMember(parts.native().member(name))
-    return member !== undefined && isLive(member)
+    return isLive(member)
   }
   return {
     name,
@@ -184,7 +184,7 @@ function createClaimsHost(
     oldest: () => voters.oldest(),
     fate(name) {
       const member = readMember(parts.native().member(name))
-      if (member !== undefined && isLive(member)) return probes.has(name) ? 'dead' : undefined
+      if (isLive(member)) return probes.has(name) ? 'dead' : undefined
       return member?.liveness === 'left' ? 'left' : 'dead'
     },
     request(member, request, timeoutMs, signal) {
@@ -216,8 +216,6 @@ const isVerdict = either(
   oneOf('yes', 'no', 'later'),
   recordOf<Exclude<Verdict, string>>({ code: isString, message: isString }),
 )
-
-const isLive = ({ liveness }: Member): boolean => liveness === 'alive' || liveness === 'suspect'
 
 /** Whether the payload of a request has the form of a {@link ClaimRequest}. */
 function isClaimRequest(value: unknown): value is ClaimRequest {

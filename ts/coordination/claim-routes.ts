@@ -1,4 +1,5 @@
 import { codeOf, deferred } from '../common/errors.js'
+import { classifyFailure, type PeerFailure } from '../common/peer-failure.js'
 import type { RoundTrips } from '../common/round-trips.js'
 import { isAnything, isCount, isString, recordOf, type Shape, tupleOf } from '../common/shapes.js'
 import { after } from '../common/timers.js'
@@ -23,7 +24,7 @@ const RELAY_TIMEOUT_MAX_MS = 20_000
  * Errors that do not count against a relay, because a request that is too large or whose timeout is short
  * fails on every route.
  */
-const CALLER_ERRORS: readonly string[] = ['ERR_HEARSAY_VALUE', 'ERR_HEARSAY_TIMEOUT']
+const CALLER_ERRORS: readonly PeerFailure[] = ['too-large', 'timeout']
 
 interface RequestOptions {
   timeoutMs: number
@@ -97,7 +98,7 @@ export class ClaimRoutes {
     } catch (error) {
       // Stop using the relay, unless the request was aborted, was too large or timed out. Probes detect a
       // relay that does not answer at all.
-      const isCallersFault = options.signal?.aborted || CALLER_ERRORS.includes(codeOf(error))
+      const isCallersFault = options.signal?.aborted || CALLER_ERRORS.includes(classifyFailure(error))
       if (!isCallersFault) this.#dropRelay(member, relay)
       throw error
     } finally {
@@ -131,7 +132,7 @@ export class ClaimRoutes {
       () => settle(true),
       (error) => {
         this.#dropRelay(member, current)
-        settle(current === undefined && codeOf(error) !== 'ERR_HEARSAY_TIMEOUT')
+        settle(current === undefined && classifyFailure(error) !== 'timeout')
       },
     )
     return result.promise.finally(timer.cancel)
@@ -141,7 +142,7 @@ export class ClaimRoutes {
   probeDirectly(member: string): Promise<boolean> {
     return this.#probeVia(member, undefined).then(
       () => true,
-      (error) => codeOf(error) !== 'ERR_HEARSAY_TIMEOUT',
+      (error) => classifyFailure(error) !== 'timeout',
     )
   }
 

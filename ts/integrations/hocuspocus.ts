@@ -20,8 +20,9 @@ import type {
 import type { AnyCluster, ClusterSource } from '../any-cluster.js'
 import { Backoff } from '../common/backoff.js'
 import { notPromise, show } from '../common/check.js'
-import { attempt, codeOf, HearsayError } from '../common/errors.js'
+import { attempt, HearsayError } from '../common/errors.js'
 import { nameOf } from '../common/hashed-names.js'
+import { classifyFailure, isUnanswered } from '../common/peer-failure.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
 import { either, isBuffer, isRecord } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
@@ -329,7 +330,7 @@ export class HearsayDocuments implements Extension {
           await this.#copies.deliver(open.stateTopic, bytes, open.receive)
           // A server responds to the query only after it has sent the missing changes.
           for await (const { from, error } of this.#space.query(open.stateTopic, bytes, { timeoutMs }))
-            if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') fallbacksOf(this.#cluster).record('hocuspocus', from)
+            if (isUnanswered(classifyFailure(error))) fallbacksOf(this.#cluster).record('hocuspocus', from)
         }),
       )
     } catch {

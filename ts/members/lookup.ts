@@ -1,6 +1,6 @@
 import { readMember, readMembers } from '../addon/packed.js'
 import { callAddon } from '../common/errors.js'
-import { type checkMemberFilter, hasTags, type Member } from '../common/member.js'
+import { type checkMemberFilter, hasTags, isLive, type Member } from '../common/member.js'
 import { epochMs } from '../common/timers.js'
 import type { NativeCluster } from '../native.js'
 
@@ -23,6 +23,6 @@ export function findMember(name: string, native: NativeCluster): Member | undefi
 
 /** If a member is dead or has left, adds the time at which that happened (`goneAt`). */
 function withGoneAt(member: Member, native: NativeCluster): Member {
-  const agoMs = member.liveness === 'dead' || member.liveness === 'left' ? native.goneMs(member.name) : null
+  const agoMs = isLive(member) ? null : native.goneMs(member.name)
   return agoMs === null ? member : { ...member, goneAt: epochMs() - agoMs }
 }

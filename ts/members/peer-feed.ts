@@ -2,6 +2,7 @@ import { packedMembers } from '../addon/natives.js'
 import { attempt } from '../common/errors.js'
 import { getOrMake } from '../common/maps.js'
 import type { Member } from '../common/member.js'
+import { isLive } from '../common/member.js'
 import type { Lagged } from './events.js'
 
 /** Receives the process instances that come and go. A change can be reported twice. */
@@ -77,7 +78,7 @@ export class PeerFeed {
   /** Whether a process instance is live. Its messages can arrive after it has exited or was replaced. */
   isLive(name: string, id: string): boolean {
     const member = attempt(() => this.#cluster.member(name))
-    return member?.id === id && member.liveness !== 'dead' && member.liveness !== 'left'
+    return member?.id === id && isLive(member)
   }
 
   /** Reports the peers that have joined or returned, but whose events are still queued. Throws once stopped. */

@@ -3,6 +3,7 @@ import { Backoff } from '../common/backoff.js'
 import { argument, callable } from '../common/check.js'
 import type { Clock } from '../common/clock.js'
 import { attempt, codeOf, throwLater } from '../common/errors.js'
+import { classifyFailure } from '../common/peer-failure.js'
 import { BULK_TRIPS } from '../common/round-trips.js'
 import { isAnything } from '../common/shapes.js'
 import { epochMs, type Timer } from '../common/timers.js'
@@ -396,7 +397,7 @@ export class ClusterPresence<M> implements Presence<M> {
         await this.#readList(name, fetch, fetch.since)
         if (!fetch.isOutdated) break
       } catch (error) {
-        if (codeOf(error) === 'ERR_HEARSAY_STOPPED') break
+        if (classifyFailure(error) === 'stopped') break
         // The member timed out or is busy.
         await this.#clock.pause(backoff.next())
         if (!this.#peers.isLive(name, fetch.run) && this.#fetches.get(name) === fetch)
@@ -456,7 +457,7 @@ export class ClusterPresence<M> implements Presence<M> {
     try {
       return await this.#space.request(name, 'who', fetchId, isFirst ? connectionless(options) : options)
     } catch (error) {
-      if (codeOf(error) === 'ERR_HEARSAY_NO_ANSWER') return undefined
+      if (classifyFailure(error) === 'no-responder') return undefined
       throw error
     }
   }

@@ -2,6 +2,7 @@ import { spreadToAll, untilSynced } from '../../any-cluster.js'
 import type { Cluster } from '../../cluster.js'
 import { attempt, codeOf } from '../../common/errors.js'
 import { nameOf } from '../../common/hashed-names.js'
+import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
 import { isAnything, isNumber, optional, recordOf } from '../../common/shapes.js'
 import { monotonicEpochMs, setImmediate } from '../../common/timers.js'
 import { isNextBuild } from '../../first-use.js'
@@ -115,7 +116,7 @@ async function createHandlerState(parts: NextCacheParts | undefined): Promise<Ha
     const clocks = others.map(({ name }) => {
       const timeoutMs = roundTripsOf(cluster).timeoutMs(CLOCK_TIMEOUT_MS, { member: name })
       return inbound.request(name, CLOCK_TOPIC, null, isNumber, { timeoutMs }).catch((error) => {
-        if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') fallbacksOf(cluster).record('next', name)
+        if (isUnanswered(classifyFailure(error))) fallbacksOf(cluster).record('next', name)
         return 0
       })
     })

@@ -1,6 +1,7 @@
 import { BoundedMap } from '../../common/bounded.js'
-import { attempt, codeOf } from '../../common/errors.js'
+import { attempt } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
+import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import { isString, listOf } from '../../common/shapes.js'
 import { after, performance, type Timer } from '../../common/timers.js'
@@ -116,7 +117,7 @@ export class RetainedPreviews<P extends Retained> {
         obsolete = obsolete.filter(({ key }, i) => ids[i] === idOf(this.#stored(key)))
       } catch (error) {
         // After any other error the sender is gone or cannot answer, so only the replica counts.
-        if (['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
+        if (isUnanswered(classifyFailure(error))) return
         obsolete = obsolete.filter(({ receivedAt }) => performance.now() - receivedAt >= UNVERIFIED_TTL_MS)
       }
       for (const preview of obsolete)

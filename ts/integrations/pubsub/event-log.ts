@@ -3,8 +3,9 @@ import type { AnyCluster } from '../../any-cluster.js'
 import { linkedAbortController } from '../../common/abort.js'
 import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
-import { attempt, codeOf, deferred, HearsayError, stoppedError, within } from '../../common/errors.js'
+import { attempt, deferred, HearsayError, stoppedError, within } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
+import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import { BULK_TRIPS } from '../../common/round-trips.js'
 import {
@@ -468,10 +469,10 @@ export class EventLog {
       }
       return 'complete'
     } catch (error) {
-      const code = codeOf(error)
-      if (code === 'ERR_HEARSAY_UNKNOWN_MEMBER') return 'gone'
+      const failure = classifyFailure(error)
+      if (failure === 'gone') return 'gone'
       // After any other error, treat the server as having no events. Other servers may have the same events.
-      if (code !== 'ERR_HEARSAY_TIMEOUT' && code !== 'ERR_HEARSAY_BUSY') return 'complete'
+      if (!isUnanswered(failure)) return 'complete'
       fallbacksOf(this.#cluster).record('events', server)
       return 'late'
     }
@@ -540,7 +541,7 @@ export class EventLog {
           accepted.resolve()
         },
         (error) => {
-          if (['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) slowServer ??= server
+          if (isUnanswered(classifyFailure(error))) slowServer ??= server
         },
       )
       offers.push(offer)

@@ -1,5 +1,6 @@
 import type { AnyCluster } from '../../any-cluster.js'
-import { attempt, codeOf } from '../../common/errors.js'
+import { attempt } from '../../common/errors.js'
+import { classifyFailure, isUnanswered } from '../../common/peer-failure.js'
 import { epochMs, performance, sleep } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
 import { fallbacksOf, responsivenessOf, roundTripsOf } from '../../internals.js'
@@ -46,8 +47,8 @@ export function announceLimiter(
       if (owners.confirm(member)) onOwnerAdded()
       return true
     } catch (error) {
-      if (codeOf(error) === 'ERR_HEARSAY_NO_ANSWER' && request === PROBE) owners.deny(member, sentAt)
-      return !['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))
+      if (classifyFailure(error) === 'no-responder' && request === PROBE) owners.deny(member, sentAt)
+      return !isUnanswered(classifyFailure(error))
     }
   }
 

@@ -3,9 +3,10 @@ import { mayBePaused } from '../../addon/natives.js'
 import type { AnyCluster, ClusterSource } from '../../any-cluster.js'
 import { beforeLeaving } from '../../common/attached.js'
 import { BoundedMap } from '../../common/bounded.js'
-import { attempt, codeOf, HearsayError } from '../../common/errors.js'
+import { attempt, HearsayError } from '../../common/errors.js'
 import type { Fallbacks } from '../../common/fallbacks.js'
 import { getOrMake } from '../../common/maps.js'
+import { classifyFailure, isAbsent, isUnanswered } from '../../common/peer-failure.js'
 import { maySkip, type Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
 import { isAnything, isString } from '../../common/shapes.js'
@@ -254,16 +255,15 @@ export class Counters {
       } catch (error) {
         const { mayHaveRun } = error as HearsayError
         // A paused owner counts the hit when it resumes, so no other owner may count it too.
-        const isLate =
-          codeOf(error) === 'ERR_HEARSAY_UNKNOWN_MEMBER' && mayHaveRun && mayBePaused(this.#cluster, owner)
-        const code = isLate ? 'ERR_HEARSAY_TIMEOUT' : codeOf(error)
+        const isLate = classifyFailure(error) === 'gone' && mayHaveRun && mayBePaused(this.#cluster, owner)
+        const failure = isLate ? 'timeout' : classifyFailure(error)
         if (!mayHaveRun) this.#counts.markUnsent(key, (request.alone ?? 0) - (hit.alone ?? 0))
-        if (code === 'ERR_HEARSAY_NO_ANSWER') this.#owners.deny(owner, sentAt)
+        if (failure === 'no-responder') this.#owners.deny(owner, sentAt)
         // The member has no limiter, has left or has died, so try the next candidate.
-        if (code === 'ERR_HEARSAY_NO_ANSWER' || code === 'ERR_HEARSAY_UNKNOWN_MEMBER') continue
-        if (code !== 'ERR_HEARSAY_STOPPED') this.#fallbacks.record('rateLimit', owner)
-        if (requiresOwner && code !== 'ERR_HEARSAY_TIMEOUT') throw error
-        if (code !== 'ERR_HEARSAY_TIMEOUT') break
+        if (isAbsent(failure)) continue
+        if (failure !== 'stopped') this.#fallbacks.record('rateLimit', owner)
+        if (requiresOwner && failure !== 'timeout') throw error
+        if (failure !== 'timeout') break
         this.#view.markOverdue('rateLimit', owner)
         if (requiresOwner) throw error
         if (mayHaveRun) return this.#applyTimedOut(hit)
@@ -377,8 +377,8 @@ export class Counters {
         timeoutMs: this.#roundTrips.timeoutMs(FORMER_OWNER_TIMEOUT_MS, { member: owner }),
       })
     } catch (error) {
-      if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#fallbacks.record('rateLimit', owner)
-      if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return undefined
+      if (isUnanswered(classifyFailure(error))) this.#fallbacks.record('rateLimit', owner)
+      if (classifyFailure(error) !== 'no-responder') return undefined
       this.#owners.deny(owner, sentAt)
       return NO_LIMITER
     }
@@ -479,11 +479,11 @@ export class Counters {
         const timeoutMs = this.#roundTrips.timeoutMs(TRANSFER_TIMEOUT_MS, { member: owner })
         await this.#space.request(owner, TRANSFER_TOPIC, batch, { timeoutMs })
       } catch (error) {
-        if (codeOf(error) === 'ERR_HEARSAY_TIMEOUT') this.#fallbacks.record('rateLimit', owner)
-        // `ERR_HEARSAY_NO_ANSWER` means that the member runs no limiter, so try the next owner. After any
+        if (isUnanswered(classifyFailure(error))) this.#fallbacks.record('rateLimit', owner)
+        // If the member runs no limiter, try the next owner. After any
         // other error the member is gone or unresponsive, and the next change of the hash ring restarts the
         // transfer.
-        if (codeOf(error) !== 'ERR_HEARSAY_NO_ANSWER') return
+        if (classifyFailure(error) !== 'no-responder') return
         this.#owners.deny(owner, sentAt)
         this.#mustTransfer = true
         return

@@ -1,6 +1,7 @@
 import type { AnyCluster } from '../../any-cluster.js'
 import { attempt } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
+import { isLive } from '../../common/member.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import { performance } from '../../common/timers.js'
 import type { ClusterRing } from '../../coordination/ring.js'
@@ -50,8 +51,7 @@ export class Owners {
   }
 
   isLive(name: string): boolean {
-    const liveness = attempt(() => this.#cluster.member(name)?.liveness)
-    return liveness === 'alive' || liveness === 'suspect'
+    return isLive(attempt(() => this.#cluster.member(name)))
   }
 
   markLeaving(name: string): void {

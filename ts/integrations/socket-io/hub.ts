@@ -1,8 +1,9 @@
 import type { AnyCluster } from '../../any-cluster.js'
 import { BoundedMap } from '../../common/bounded.js'
-import { attempt, codeOf, type Deferred, deferred } from '../../common/errors.js'
+import { attempt, type Deferred, deferred } from '../../common/errors.js'
 import { getOrMake } from '../../common/maps.js'
 import type { Member } from '../../common/member.js'
+import { classifyFailure, isAbsent, isUnanswered } from '../../common/peer-failure.js'
 import type { LimitReached } from '../../common/reached-limits.js'
 import type { Responsiveness } from '../../common/responsiveness.js'
 import type { RoundTrips } from '../../common/round-trips.js'
@@ -282,10 +283,9 @@ export class Hub {
     try {
       return await this.inbound.request(member, topic, query, isStrings, options)
     } catch (error) {
-      const isUnanswered =
-        isUnsendable(error) || ['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))
+      const isMissed = isUnsendable(error) || isUnanswered(classifyFailure(error))
       // Otherwise the server has closed or exited.
-      if (!isUnanswered && this.unreachableAt(member) === undefined) return []
+      if (!isMissed && this.unreachableAt(member) === undefined) return []
       this.recordFallback(member)
       return undefined
     }
@@ -298,7 +298,7 @@ export class Hub {
       return !servers.some(([, other]) => other === uid)
     } catch (error) {
       // A member that died before this one joined is unknown, so no event removes its servers.
-      return ['ERR_HEARSAY_NO_ANSWER', 'ERR_HEARSAY_UNKNOWN_MEMBER'].includes(codeOf(error))
+      return isAbsent(classifyFailure(error))
     }
   }
 
@@ -388,7 +388,7 @@ export class Hub {
         sent += SERVERS_PER_MESSAGE
       } catch (error) {
         // Any other error means that the member is gone, or that one side has no Socket.IO server.
-        if (!['ERR_HEARSAY_TIMEOUT', 'ERR_HEARSAY_BUSY'].includes(codeOf(error))) return
+        if (!isUnanswered(classifyFailure(error))) return
         // The other member is unresponsive, or this one is overloaded.
         await sleep(ANNOUNCE_RETRY_DELAY_MS)
       }
