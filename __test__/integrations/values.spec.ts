@@ -1,5 +1,6 @@
 import test from 'ava'
 import { decode } from '../../ts/common/codec.js'
+import { hostNumber } from '../../ts/integrations/common/host-number.js'
 import { values } from '../../ts/integrations/common/values.js'
 
 const roundTrip = (value: unknown): unknown => values.decode(values.encode(value))
@@ -65,4 +66,16 @@ test('decoded binary data does not share memory with other messages', (t) => {
   const [bytes] = decode(values, 'a message', received.subarray(0, -4)) as [Buffer]
   t.is(bytes.toString(), 'own')
   t.not(bytes.buffer, received.buffer)
+})
+
+test("a host's number may be a numeric string or Infinity, and anything else is rejected", (t) => {
+  const accepted = [0, 1.5, '60000', ' 6e4\r\n', Number.POSITIVE_INFINITY, 'Infinity']
+  t.deepEqual(
+    accepted.map((value) => hostNumber(value, 'windowMs', { max: 70_000 })),
+    [0, 1.5, 60_000, 60_000, 70_000, 70_000],
+  )
+  for (const value of [Number.NaN, -1, '', ' ', '15m', null, undefined, true, [5]]) {
+    const message = /^windowMs must be a number >= 0, got /
+    t.throws(() => hostNumber(value, 'windowMs'), { code: 'ERR_HEARSAY_OPTION', message })
+  }
 })
