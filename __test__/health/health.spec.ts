@@ -19,9 +19,8 @@ test('the manual documents exactly the existing problem codes', (t) => {
   const source = readFileSync(new URL('../../ts/health/health.ts', import.meta.url), 'utf8')
   const union = /type ProblemCode =([\s\S]*?)\n\n/.exec(source)?.[1] ?? ''
   const codes = [...union.matchAll(/'([\w-]+)'/g)].map(([, code]) => code)
-  const manual = readFileSync(new URL('../../docs/production/health.md', import.meta.url), 'utf8')
-  const problems = /## Problems([\s\S]*?)\n#/.exec(manual)?.[1] ?? ''
-  const lines = [...problems.matchAll(/^\| `([\w-]+)` \|/gm)].map(([, code]) => code)
+  const manual = readFileSync(new URL('../../docs/reference/problems.md', import.meta.url), 'utf8')
+  const lines = [...manual.matchAll(/^\| `([\w-]+)` \|/gm)].map(([, code]) => code)
   t.true(codes.length > 10)
   t.deepEqual(lines.sort(), codes.sort())
 })

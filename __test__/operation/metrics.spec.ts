@@ -72,10 +72,8 @@ test('prometheus() has HELP and TYPE for every family, and counts events', async
 
 test('every documented problem code is a metric, which counts warnings and returns to 0', async (t) => {
   await using a = await Cluster.start({ logger: {} })
-  const section = readFileSync(new URL('production/health.md', docs), 'utf8')
-    .split(/^## Problems$/m)[1]
-    ?.split(/^#/m)[0]
-  const codes = [...(section ?? '').matchAll(/^\| `([a-z-]+)`/gm)].map(([, code]) => code)
+  const page = readFileSync(new URL('reference/problems.md', docs), 'utf8')
+  const codes = [...page.matchAll(/^\| `([a-z-]+)`/gm)].map(([, code]) => code)
   const count = (code?: string) => sampleOf(a.prometheus(), `hearsay_problems{code="${code}"}`)
   t.true(codes.length > 30)
   for (const code of codes) t.is(count(code), 0, code)
@@ -351,7 +349,7 @@ needing('promtool')(
                     summary: 'The leader of bill on a fails repeatedly',
                     description:
                       'Its work is not being done. To see the last error, run: hearsay health --http a',
-                    runbook_url: 'https://hearsay-gossip.github.io/hearsay/production/health.html#problems',
+                    runbook_url: 'https://hearsay-gossip.github.io/hearsay/reference/problems.html#codes',
                   },
                 },
               ],

@@ -69,7 +69,7 @@ test('every link between pages has a target', (t) => {
 
 test('every page and anchor in errors, health texts, alerts, the dashboard and examples exists', (t) => {
   const dead = ['docs/health.md', 'docs/production/health.md#gone', `${SITE}guides/locks.html#gone`]
-  const live = ['docs/production/health.md#problems', `${SITE}guides/locks.html#options`]
+  const live = ['docs/production/health.md#readiness', `${SITE}guides/locks.html#options`]
   t.deepEqual(deadReferences([...dead, ...live].join('. ')), dead)
   const others = ['docs/prometheus', 'docs/grafana', 'examples', 'benches'].flatMap((directory) =>
     files(join(root, directory), /\.([cm]?[jt]sx?|json|ya?ml|html)$|^Dockerfile$/),
@@ -160,22 +160,38 @@ test('one page lists the environment variables that the package reads, and no ot
 })
 
 test('every guarantee is stated once, and names tests that exist', (t) => {
-  const entriesOf = (page: string) =>
-    read(page)
-      .split(/^### /m)
-      .slice(1)
-      .map((text) => ({ title: text.split('\n')[0], text }))
-  const entries = entriesOf('docs/contributors/guarantee-tests.md')
+  const entries = read('__test__/GUARANTEES.md')
+    .split(/^### /m)
+    .slice(1)
+    .map((text) => {
+      const [heading = ''] = text.split('\n')
+      const [, title = heading, place] = /^\[(.+)\]\(\.\.\/(.+)\)$/.exec(heading) ?? []
+      return { title, place, text }
+    })
   t.not(entries.length, 0)
-  t.deepEqual(
-    entries.map(({ title }) => title),
-    entriesOf('docs/concepts/guarantees.md').map(({ title }) => title),
-  )
   t.is(new Set(entries.map(({ title }) => title)).size, entries.length)
+  t.deepEqual(
+    entries.filter(({ place }) => place === undefined).map(({ title }) => title),
+    read('docs/concepts/guarantees.md').match(/(?<=^### ).*/gm),
+  )
+
+  const placesIn = (page: string, headings: RegExp) => {
+    const found = read(page).match(headings) ?? [`${page} states no guarantee`]
+    return found.map((heading) => `${page}#${anchor(heading)}`)
+  }
+  const elsewhere = [
+    ...readdirSync(join(root, 'docs/integrations')).flatMap((page) =>
+      placesIn(`docs/integrations/${page}`, /(?<=^#+ )Guarantees.*/gm),
+    ),
+    ...placesIn('docs/production/security.md', /(?<=^## )HTTP.*|(?<=^## Guarantees\n[\s\S]*^### ).*/gm),
+    ...placesIn('SECURITY.md', /(?<=^## )With.*|(?<=^### ).*/gm),
+  ]
+  t.deepEqual([...new Set(entries.flatMap(({ place }) => place ?? []))].sort(), elsewhere.sort())
+
   const has = (file: string, title: string) =>
-    readFileSync(join(root, file), 'utf8').replaceAll('\\', '').includes(title)
+    read(join('__test__', file)).replaceAll('\\', '').includes(title)
   const faults = entries.flatMap((entry) => {
-    const tests = [...entry.text.matchAll(/^- \[(.+?)\]\(\.\.\/\.\.\/([^)]+)\)$/gm)]
+    const tests = [...entry.text.matchAll(/^- \[(.+?)\]\(([^)]+)\)$/gm)]
     if (tests.length === 0) return [`${entry.title}: no test`]
     return tests
       .filter(([, title = '', file = '']) => !has(file, title))

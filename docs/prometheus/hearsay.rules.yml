@@ -27,7 +27,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not healthy"
           description: "To see why, run: hearsay health --http {{ $labels.instance }}"
-          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/problems.html#codes
       - alert: HearsayNoQuorum
         expr: >-
           max by (job, namespace, cluster, code) (
@@ -75,14 +75,14 @@ groups:
         annotations:
           summary: Members of {{ or $labels.cluster $labels.job }} report {{ $labels.code }}
           description: "For the cause and the remedy, run: hearsay health"
-          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/problems.html#codes
       - alert: HearsayMembersDied
         expr: increase(hearsay_deaths_total[10m]) > 0
         labels:
           severity: info
         annotations:
           summary: "{{ $labels.instance }} has seen members die"
-          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/problems.html#codes
       - alert: HearsayFlapping
         expr: increase(hearsay_revivals_total[30m]) > 3
         labels:
@@ -98,7 +98,7 @@ groups:
         annotations:
           summary: The leader of {{ $labels.name }} on {{ $labels.instance }} fails repeatedly
           description: "Its work is not being done. To see the last error, run: hearsay health --http {{ $labels.instance }}"
-          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/problems.html#codes
       - alert: HearsayNoLeader
         # Work that returns is elected again after a second, so one scrape without a leader is normal.
         expr: sum by (job, namespace, cluster, task) (max_over_time(hearsay_leader{task!=""}[2m])) == 0
@@ -161,7 +161,7 @@ groups:
         annotations:
           summary: The clock of {{ $labels.instance }} is {{ $value | humanizeDuration }} off
           description: Conflicting writes are resolved by timestamp, so clock skew can let an older write win.
-          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/problems.html#codes
       - alert: HearsayBacklog
         expr: hearsay_backlog_age_seconds > 5
         for: 5m
@@ -185,4 +185,4 @@ groups:
           severity: warning
         annotations:
           summary: The event loop of {{ $labels.instance }} is blocked a fifth of the time
-          runbook_url: https://hearsay-gossip.github.io/hearsay/production/health.html#problems
+          runbook_url: https://hearsay-gossip.github.io/hearsay/reference/problems.html#codes

@@ -7,7 +7,7 @@ export interface SeedTrouble {
   alone: boolean
 }
 
-/** The stable code of a {@link Problem}. The manual lists their meanings (docs/production/health.md#problems). */
+/** The stable code of a {@link Problem}. The manual lists their meanings (docs/reference/problems.md). */
 export type ProblemCode =
   | 'not-running'
   | 'stuck'

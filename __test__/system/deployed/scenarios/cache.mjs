@@ -14,7 +14,7 @@ export default {
 import { CACHE_MANAGER, CacheModule } from '@nestjs/cache-manager'
 import { NestFactory } from '@nestjs/core'
 const { cluster } = globalThis
-${listing('guides/cache.md', 'KeyvStore', { 'CacheModule.register': 'const registered = CacheModule.register' })}
+${listing('integrations/keyv.md', 'KeyvStore', { 'CacheModule.register': 'const registered = CacheModule.register' })}
 export const manager = (await NestFactory.createApplicationContext(registered, { logger: ['error'] })).get(CACHE_MANAGER)
 export { keyv }`,
     'server.mjs': `import { Cluster } from 'hearsay'

@@ -34,7 +34,7 @@ export default {
     }),
     'cluster.js': listing(PAGE, '// cluster.js'),
     'instrumentation.js': listing(PAGE, '// instrumentation.js'),
-    'cache-handler.mjs': listing('guides/cache.md', 'nextUseCacheHandler'),
+    'cache-handler.mjs': listing(PAGE, 'nextUseCacheHandler'),
     'auth.js': auth(0),
     'proxy.js': `import { auth } from './auth.js'
 export async function proxy(request) {
