@@ -237,6 +237,8 @@ export class Components {
     internals.keyring = new Keyring(options.keys, (keys) => host.call((addon) => addon.setKeys([...keys])))
     internals.valueBytesMax = options.limits?.valueBytesMax
     internals.label = options.cluster
+    internals.gossipMode = options.gossip?.mode
+    internals.phiThreshold = options.failureDetector?.threshold
     internals.hasStorage = Boolean(options.storage)
   }
 

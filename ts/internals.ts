@@ -46,6 +46,10 @@ export interface ClusterInternals {
   /** The option `cluster`. */
   label?: string
   hasStorage?: boolean
+  /** The option `gossip.mode`. */
+  gossipMode?: string | undefined
+  /** The option `failureDetector.threshold`. */
+  phiThreshold?: number | undefined
 
   // Registered by caches, counters, integrations and HTTP handlers.
 

@@ -301,3 +301,17 @@ test('a lookup of more owners than there are nodes stops at the last node', (t) 
   t.deepEqual(new RingLookup(table).owners('key', 16), ['a', 'b', 'c'])
   t.is(pointsRead, 3)
 })
+
+test('the shares of a ring are the fractions of keys that its nodes own', (t) => {
+  t.deepEqual(new HashRing().shares(), [])
+  t.deepEqual(new HashRing(names(1), { virtualNodes: 1 }).shares(), [['n0', 1]])
+  const ring = new HashRing([...names(4), { name: 'heavy', weight: 3 }], { virtualNodes: 5 })
+  ring.remove('n1')
+  const found = keys(20_000).map((key) => ring.owner(key))
+  t.deepEqual(
+    ring.shares().map(([name]) => name),
+    ['heavy', 'n0', 'n2', 'n3'],
+  )
+  for (const [name, share] of ring.shares())
+    t.true(Math.abs(found.filter((owner) => owner === name).length / found.length - share) < 0.015, name)
+})

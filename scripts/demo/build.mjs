@@ -14,7 +14,7 @@ export const MEMBER = join(ROOT, '.cache', 'demo-member.mjs')
  *
  * @returns {Promise<typeof import('esbuild')>}
  */
-async function loadEsbuild() {
+export async function loadEsbuild() {
   const { packages } = JSON.parse(readFileSync(join(ROOT, 'package-lock.json'), 'utf8'))
   const { version } = packages['node_modules/esbuild']
   const directory = join(ROOT, '.cache', `esbuild-${version}`)

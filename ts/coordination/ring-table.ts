@@ -124,6 +124,20 @@ export class RingLookup {
     return found
   }
 
+  /** Each node's share of the hash space, from 0 to 1, sorted by name. */
+  shares(): [name: string, share: number][] {
+    const { high: points, owners, names } = this.#table
+    const shares = new Map<string, number>()
+    // A point owns the arc that ends at it. The upper 32 bits are precise enough.
+    let previous = (points.at(-1) ?? 0) - 2 ** 32
+    for (const [at, point] of points.entries()) {
+      const name = names[owners[at] as number] as string
+      shares.set(name, (shares.get(name) ?? 0) + (point - previous) / 2 ** 32)
+      previous = point
+    }
+    return [...shares].sort(([a], [b]) => (a < b ? -1 : 1))
+  }
+
   /** Index of the first point at or after the key's hash. */
   #firstPointIndex(key: string): number {
     hashKey(key)

@@ -99,6 +99,11 @@ class Ring {
     return this.#currentLookup().owners(key, n)
   }
 
+  /** @internal Each node's share of the hash space, from 0 to 1, sorted by name. */
+  shares(): [name: string, share: number][] {
+    return this.#currentLookup().shares()
+  }
+
   #currentLookup(): RingLookup {
     this.#lookup ??= new RingLookup(this.#native.table())
     return this.#lookup
@@ -224,6 +229,11 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
   /** Stops following membership changes. Idempotent. */
   close(): void {
     this.#onClose(this)
+  }
+
+  /** @internal Each member's share of the hash space, from 0 to 1, sorted by name. */
+  shares(): [name: string, share: number][] {
+    return this.#ring.shares()
   }
 
   /** @internal Rebuilds the ring for these members. */
