@@ -31,6 +31,9 @@ async function fleet(t: ExecutionContext, size: number) {
 
 const range = (length: number): number[] => [...Array(length).keys()]
 
+/** Socket.IO declares this method private, but applications in JavaScript call it. */
+const leaveAll = (socket: object): void => (socket as { leaveAll(): void }).leaveAll()
+
 async function mail(from: ChatServer, room: string, ...all: unknown[]): Promise<void> {
   for (const one of all) from.io.to(room).emit('mail', one)
   await settle(from)
@@ -539,6 +542,45 @@ test('an abandoned reconnect that is still in a middleware does not cut off the 
   finishFirst?.()
   await user.received()
   await mail(a, 'room', 1)
+  t.deepEqual(await user.received(), [1])
+})
+
+test('a client that leaves all its rooms stays connected, and recovers', async (t) => {
+  const { start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  for (const [index, to] of [b, a].entries()) {
+    const { remote } = user
+    leaveAll(remote)
+    remote.join(`${index}`)
+    t.is(remote.conn.readyState, 'open')
+    await user.disconnect()
+    await mail(a, 'room', 'left')
+    await mail(a, `${index}`, index)
+    t.true(await user.move(to))
+  }
+  t.deepEqual(await user.received(), [0, 1])
+})
+
+test('a middleware can reset the rooms of a recovered client, or reject it once', async (t) => {
+  const { start } = await fleet(t, 1)
+  const a = await start({ skipMiddlewares: false })
+  const user = await ChatUser.connect(t, a)
+  await user.disconnect()
+  await mail(a, 'room', 1)
+  let attempts = 0
+  a.io.use((socket, next) => {
+    leaveAll(socket)
+    socket.join('public')
+    setImmediate(next, ++attempts === 1 ? new Error('rejected') : undefined)
+  })
+  user.dial(a)
+  await once(user.socket as never, 'connect_error')
+  user.socket.disconnect()
+  user.dial(a)
+  await Promise.race([once(user.socket as never, 'connect'), once(user.socket.io as never, 'close')])
+  t.true(user.socket.connected && user.socket.recovered)
+  t.deepEqual([...user.remote.rooms], ['public', user.socket.id])
   t.deepEqual(await user.received(), [1])
 })
 

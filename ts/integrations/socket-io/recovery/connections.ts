@@ -59,8 +59,8 @@ export class Connections {
     this.#byPid.set(socket.pid, socket)
   }
 
-  delete(id: string): void {
-    this.#byPid.delete(this.#byId.get(id)?.socket.pid ?? '')
+  delete({ id, pid }: ServerSocket): void {
+    this.#byPid.delete(pid)
     this.#byId.delete(id)
   }
 
