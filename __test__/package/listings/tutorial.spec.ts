@@ -1,4 +1,4 @@
-// Follows the tutorial: saves its files, types its commands into one shell, and compares their output.
+// Follows the tutorial: saves its files, runs its commands, and compares their output.
 // Only the port numbers differ.
 import { spawn, spawnSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -21,8 +21,19 @@ const PROMPT = '<prompt>'
 const blocks = (language: string): string[] =>
   listingsIn(language).flatMap(({ page, code }) => (page === 'docs/start/getting-started.md' ? code : []))
 
-function createProject(): string {
+/** The first step has three listings in two terminals. All later steps use one shell. */
+const FIRST_STEP_LISTINGS = 3
+
+async function withFreePorts(listings: string[]): Promise<string[]> {
+  const shown = [...new Set(listings.join('').match(PORT))]
+  const ports = new Set<number>()
+  while (ports.size < shown.length) ports.add(await freePort())
+  return listings.map((text) => text.replace(PORT, (port) => String([...ports][shown.indexOf(port)])))
+}
+
+function createProject(t: ExecutionContext): string {
   const directory = mkdtempSync(join(tmpdir(), 'hearsay-tutorial-'))
+  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
   mkdirSync(join(directory, 'node_modules/.bin'), { recursive: true })
   symlinkSync(root, join(directory, 'node_modules/hearsay'))
   const cli = '#!/bin/sh\nexec node node_modules/hearsay/dist/cli.cjs "$@"\n'
@@ -58,16 +69,41 @@ function openShell(t: ExecutionContext, cwd: string): (command: string) => Promi
   }
 }
 
-test('each command of the tutorial prints what the page shows', async (t) => {
+/** Returns a function that follows a listing in one terminal, whose command runs in the foreground until `^C`. */
+function openTerminal(t: ExecutionContext, cwd: string): (listing: string) => Promise<void> {
+  const start = (command: string) => {
+    const child = spawn('bash', ['-c', `exec ${command} 2>&1`], { cwd })
+    t.teardown(() => void child.kill('SIGKILL'))
+    return { child, lines: createInterface(child.stdout)[Symbol.asyncIterator]() }
+  }
+  let running: ReturnType<typeof start> | undefined
+  return async (listing) => {
+    for (const line of listing.trimEnd().split('\n')) {
+      if (line.startsWith('$ ')) {
+        running = start(line.slice(2))
+        continue
+      }
+      if (running === undefined) throw new Error(`no command prints: ${line}`)
+      if (line === '^C') running.child.kill('SIGINT')
+      // After Ctrl+C, the output must close without a further line.
+      t.is((await running.lines.next()).value, line === '^C' ? undefined : line)
+    }
+  }
+}
+
+test('the two terminals of the first step print the join and the death', async (t) => {
   t.timeout(300_000)
-  const directory = createProject()
-  t.teardown(() => rmSync(directory, { recursive: true, force: true }))
-  const type = openShell(t, directory)
-  const transcript = blocks('console').join('')
-  const shownPorts = [...new Set(transcript.match(PORT))]
-  const ports = new Set<number>()
-  while (ports.size < shownPorts.length) ports.add(await freePort())
-  const steps = transcript.replace(PORT, (port) => String([...ports][shownPorts.indexOf(port)]))
+  const directory = createProject(t)
+  const [first, second] = [openTerminal(t, directory), openTerminal(t, directory)]
+  const listings = await withFreePorts(blocks('console').slice(0, FIRST_STEP_LISTINGS))
+  t.regex(listings.join(''), /^b joined\nb died$/m)
+  for (const [i, terminal] of [first, second, first].entries()) await terminal(listings[i] ?? '')
+})
+
+test('each further command of the tutorial prints what the page shows', async (t) => {
+  t.timeout(300_000)
+  const type = openShell(t, createProject(t))
+  const steps = (await withFreePorts(blocks('console').slice(FIRST_STEP_LISTINGS))).join('')
   for (const step of steps.split(/^\$ /m).slice(1)) {
     const [command = '', ...rest] = step.split('\n')
     const shown = rest.join('\n')
