@@ -72,7 +72,7 @@ export interface Puts {
 export type CacheRequest =
   /**
    * Requests a value, or permission to load it. With `token`, polls for the result of that running load. Only
-   * polls carry `canWait`, without which release db5e3373 does not let them wait for two loads in turn.
+   * polls carry `canWait`, without which early releases do not let them wait for two loads in turn.
    */
   | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined; canWait?: boolean | undefined }
   /** Requests a value only if it is cached. The reply `done` says that all values have been handed over. */
@@ -263,7 +263,7 @@ export function toBytes(
   return bytes
 }
 
-/** A clear is sent without prefixes, because release db5e3373 ignores `all` beside them. */
+/** A clear is sent without prefixes, because early releases ignore `all` if both are set. */
 function toWireDrop({ prefixes = [], ...drop }: Drop): Drop {
   return drop.all || prefixes.length === 0 ? drop : { ...drop, prefixes }
 }

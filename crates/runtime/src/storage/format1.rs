@@ -76,8 +76,8 @@ fn import_voters(rows: &[SavedPeer]) -> Option<VoterList> {
     Some(VoterList { group: newest.incarnation.0, base: newest.generation.0, list })
 }
 
-/// Translates the current rows of a file to format 1. Survivors are left out, because commit `391822dd` does
-/// not wait for them.
+/// Translates the current rows of a file to format 1. Survivors are left out, because its readers do not
+/// wait for them.
 pub(super) fn export(rows: Vec<Write>) -> Vec<Write> {
     let id_row = |prefix, id| member_row(id_name(prefix, id), id, [0, 0], Liveness::Left);
     let translate = |row: Write| match row {
@@ -139,7 +139,7 @@ fn part_name(vote_name: &str, part: usize) -> String {
 
 fn member_row(name: String, id: MemberId, [first, second]: [u64; 2], liveness: Liveness) -> Write {
     let (generation, incarnation) = (Generation(first), Incarnation(second));
-    // Commit `391822dd` ignores the address in a row with a reserved name.
+    // A reader of format 1 ignores the address in a row with a reserved name.
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     Write::Member(SavedPeer { name: name.into(), generation, id, incarnation, liveness, address })
 }

@@ -23,7 +23,7 @@ use super::files::OpenFile;
 const MAGIC: &[u8; 8] = b"hearsay\n";
 /// The format that a member writes. Formats differ only in their rows.
 pub(super) const FORMAT: u32 = 2;
-/// The format of commit `391822dd`.
+/// The format of early releases, which `hearsay storage downgrade` writes.
 pub(super) const PREVIOUS_FORMAT: u32 = 1;
 /// Offset of the label's length, which the label follows.
 const LABEL_AT: usize = 20;

@@ -33,7 +33,7 @@ const NO_SURVIVOR: u8 = 13;
 /// Tags from this one on are for data that a member can do without. A reader skips such a row if it does not
 /// know the tag. Any other unknown row makes it reject the file.
 const FIRST_OPTIONAL: u8 = 128;
-// Directories of commit `696b889f` have a row with the tag 129.
+// The tag 129 is taken: directories of early releases have such a row.
 const BIRTHS: u8 = 130;
 const COVERAGE: u8 = 131;
 const COVERAGE_PART: u8 = 132;
