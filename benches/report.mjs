@@ -79,3 +79,37 @@ export function between(page, name, text) {
   if (start < 0 || end < start) return page
   return `${page.slice(0, start + from.length)}\n${text}\n${page.slice(end)}`
 }
+
+/**
+ * Replaces one question's rows in a table that several runs share, and its entry in the list of sources below the table.
+ *
+ * @param {string} page
+ * @param {string} name the markers around the table and the list
+ * @param {{ question: string, rows: Parameters<typeof table>[0], columns: string[], source: string }} answer
+ * @returns {string}
+ */
+export function mergeTable(page, name, { question, rows, columns, source }) {
+  const label = `\`${question}\``
+  const block = page.split(`<!-- ${name} -->`)[1]?.split(`<!-- /${name} -->`)[0] ?? ''
+  const labelled = rows.map((row) => ({ ...row, title: `${label}, ${row.title}` }))
+  const [head, rule, ...fresh] = table(labelled, columns)
+    .replace(/ +/g, ' ')
+    .replace(/-{4,}/g, '---')
+    .split('\n')
+  const old = block.match(/^\| `.*/gm) ?? []
+  const isReplaced = (line) => line.startsWith(`| ${label},`)
+  const place = old.findIndex(isReplaced)
+  const body = old.filter((line) => !isReplaced(line)).toSpliced(place < 0 ? old.length : place, 0, ...fresh)
+
+  const labelsBySource = new Map()
+  for (const [, labels, text] of block.matchAll(/^- (.+?): (.*)/gm))
+    labelsBySource.set(
+      text,
+      labels.split(', ').filter((other) => other !== label),
+    )
+  labelsBySource.set(source, [...(labelsBySource.get(source) ?? []), label])
+  const sources = [...labelsBySource]
+    .filter(([, labels]) => labels.length > 0)
+    .map(([text, labels]) => `- ${labels.join(', ')}: ${text}`)
+  return between(page, name, ['', head, rule, ...body, '', ...sources, ''].join('\n'))
+}

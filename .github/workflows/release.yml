@@ -1,5 +1,5 @@
 # A tag v<version> on main publishes nine packages by npm's trusted publishing: no token is kept anywhere. Started by hand, the workflow
-# stops before that, and its artifact `tarballs` has the packages. CONTRIBUTING.md tells how to publish a first version with them.
+# stops before that, and its artifact `tarballs` has the packages. scripts/release/README.md tells how to publish a first version with them.
 #
 # Every step leaves alone what is published already, so all jobs or only the failed ones can be run again.
 name: release

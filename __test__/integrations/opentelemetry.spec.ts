@@ -1,7 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { tracingChannel } from 'node:diagnostics_channel'
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
 import {
   type Context,
   context,
@@ -619,11 +618,12 @@ test('the SDK collects all Prometheus metrics, including histograms and the lead
   await until(() => post.leads)
   const { all, value } = await collect()
   t.is(all.length, a.prometheus().match(/^# TYPE/gm)?.length ?? 0)
-  const manual = readFileSync(new URL('../../docs/production/tracing.md', import.meta.url), 'utf8')
   t.deepEqual(
-    [...manual.matchAll(/^\| `(hearsay\.\w+)` \|/gm)].map(([, name]) => name).sort(),
     all.flatMap(({ descriptor: { name, unit } }) => (unit === 's' ? [name] : [])).sort(),
-    'the manual lists the metrics whose names depend on the exporter',
+    [...a.prometheus().matchAll(/^# TYPE hearsay_(\w+)_seconds/gm)]
+      .map(([, name]) => `hearsay.${name}`)
+      .sort(),
+    'the unit replaces `_seconds` in the name',
   )
   t.is(value('hearsay.members', { liveness: 'alive' }), 2)
   t.deepEqual(

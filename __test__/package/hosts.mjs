@@ -79,7 +79,6 @@ for (const end of ends) {
     'ts',
     '__test__',
     'docs/integrations',
-    'docs/production/tracing.md',
     'native',
     'dist',
     'package.json',

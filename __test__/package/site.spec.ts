@@ -105,10 +105,10 @@ inBrowser('the guarantees and the reference tables fit the width of a phone', as
   )
   for (const [name, selector] of Object.entries({
     'concepts/guarantees': '.vp-doc ul',
-    'contributors/guarantee-tests': '.vp-doc ul',
+    'integrations/socket.io': '.vp-doc ul',
     'reference/options': 'table',
     'reference/errors': 'table',
-    'production/health': '#problems ~ table.has-prose',
+    'reference/problems': 'table',
   })) {
     await page.goto(`${SITE}${name}.html`, { timeout: 0 })
     const overflows = await page

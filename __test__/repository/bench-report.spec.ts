@@ -1,6 +1,6 @@
 import test from 'ava'
 // @ts-expect-error It has no types of its own.
-import { between, table } from '../../benches/report.mjs'
+import { between, mergeTable, table } from '../../benches/report.mjs'
 
 const row = (runs: Record<string, number[]>, more = false) => ({
   title: 'all see all',
@@ -46,4 +46,31 @@ test('tables go between their markers and leave the rest of the page', (t) => {
   const next = between(page, 'join', 'new')
   t.is(next, 'a\n<!-- join -->\nnew\n<!-- /join -->\nb\n')
   t.is(between(next, 'idle', 'x'), next)
+})
+
+test('a run replaces only its own rows and source in a shared table', (t) => {
+  const merge = (page: string, question: string, value: number, source: string): string =>
+    mergeTable(page, 'all', {
+      question,
+      rows: [row({ hearsay: [value], other: [value] })],
+      columns: ['hearsay', 'other'],
+      source,
+    })
+  const pageWith = (join: number, idle: number, sources: string) => `a
+<!-- all -->
+
+| | hearsay | other | hearsay is |
+| --- | --- | --- | --- |
+| \`join\`, all see all, ms | ${join} | ${join} | equal |
+| \`idle\`, all see all, ms | ${idle} | ${idle} | equal |
+
+${sources}
+
+<!-- /all -->
+b`
+  const first = merge(merge('a\n<!-- all -->\n<!-- /all -->\nb', 'join', 1, 'load: 1'), 'idle', 2, 'load: 1')
+  t.is(first, pageWith(1, 2, '- `join`, `idle`: load: 1'))
+  const second = merge(first, 'join', 3, 'load: 2')
+  t.is(second, pageWith(3, 2, '- `idle`: load: 1\n- `join`: load: 2'))
+  t.is(merge(second, 'idle', 4, 'load: 2'), pageWith(3, 4, '- `join`, `idle`: load: 2'))
 })

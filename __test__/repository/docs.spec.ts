@@ -89,16 +89,24 @@ test('every source path that a page names from the root exists', (t) => {
   t.deepEqual(faults, [])
 })
 
-test('each section of the sidebar lists exactly the pages of the directory with its name', (t) => {
+/** The sections of the sidebar that may list a directory's pages. Other directories have a section of their name. */
+const SECTIONS: Record<string, string[]> = {
+  production: ['start', 'deploy', 'operate'],
+  protocol: ['internals'],
+  contributors: ['internals'],
+}
+
+test('the sidebar lists each page once, in a section for its directory', (t) => {
   const sections: { text: string; items: { link: string }[] }[] = contents()
-  const listed = sections.flatMap(({ text, items }) =>
-    items.map(({ link }) => `${text.toLowerCase()}: ${link}`),
-  )
-  const inDirectories = (PAGES as string[])
-    .filter((page) => !['README.md', 'docs/README.md'].includes(page))
-    .map((page) => `${page.split('/')[1]}: /${placeOf(page)}`)
-  // The repository's README and the generated API reference have no file in `docs/`.
-  t.deepEqual(listed.sort(), [...inDirectories, 'start: /index.md', 'reference: /reference/index.md'].sort())
+  const listed = sections.flatMap(({ text, items }) => items.map(({ link }) => ({ text, link })))
+  const places = (PAGES as string[]).filter((page) => page !== 'docs/README.md').map(placeOf)
+  // The generated API reference has no file in `docs/`.
+  t.deepEqual(listed.map(({ link }) => link.slice(1)).sort(), [...places, 'reference/index.md'].sort())
+  const misplaced = listed.filter(({ text, link }) => {
+    const [, directory = 'start'] = /^\/(\w+)\//.exec(link) ?? []
+    return !(SECTIONS[directory] ?? [directory]).includes(text.toLowerCase())
+  })
+  t.deepEqual(misplaced, [])
   t.is(new Set(sections.map(({ text }) => text)).size, sections.length)
 })
 
@@ -154,7 +162,7 @@ test('one page lists the environment variables that the package reads, and no ot
   // The bundler replaces this name with a constant.
   used.delete('HEARSAY_VERSION')
   if (code.includes('debuglog(')) used.add('NODE_DEBUG')
-  const [page = ''] = read('docs/reference/environment.md').split('## Building and testing')
+  const page = read('docs/reference/environment.md')
   const listed = new Set(page.match(/(?<=`)(HEARSAY_[A-Z_]+(?=`)|(npm_|[A-Z])\w+(?=`(, `\w+`)* \|))/g))
   t.deepEqual([...listed].sort(), [...used].sort())
 })

@@ -15,7 +15,7 @@ import { obstacle } from '../../__test__/system/netns/lab.mjs'
 import { machine, ROOT } from '../../scripts/build/tools.mjs'
 import { ASIDE, compare, parts } from '../messaging/compare.mjs'
 import { within } from '../processes.mjs'
-import { between, table } from '../report.mjs'
+import { between, mergeTable, table } from '../report.mjs'
 import { flag, integer, integers, setUp, someOf, text } from '../runner.mjs'
 import { serverVersion } from '../servers.mjs'
 import { clusters, others, prepare } from './build.mjs'
@@ -243,15 +243,16 @@ for (const name of wanted) {
   const title = questions[name]?.title ?? titles[name]
   console.log(`\n${title}\n\n${shown}`)
   if (!options.docs) continue
-  const written = [shown, `\`${about.command}\`. ${conditions.join(' ')}`]
-  const bars = answered.filter(({ figure }) => figure !== undefined && figure === questions[name]?.plotted)
-  const chart = questions[name]?.chart ?? title
-  const picture = bars.length === 0 ? undefined : plot(chart, bars)
-  if (picture !== undefined) {
-    writeFileSync(join(ROOT, `docs/images/peers-${name}.svg`), picture)
-    written.unshift(`![${chart}](../images/peers-${name}.svg)`)
+  const source = `\`${about.command}\`. ${conditions.join(' ')}`
+  if (!(name in questions)) {
+    docs = between(docs, name, `\n${shown}\n\n${source}\n`)
+    continue
   }
-  docs = between(docs, name, `\n${written.join('\n\n')}\n`)
+  const columnsOfPage = Object.keys(clusters)
+  docs = mergeTable(docs, 'gossip', { question: name, rows: answered, columns: columnsOfPage, source })
+  const bars = answered.filter(({ figure }) => figure === questions[name].plotted)
+  const picture = bars.length === 0 ? undefined : plot(title, bars)
+  if (picture !== undefined) writeFileSync(join(ROOT, `docs/images/peers-${name}.svg`), picture)
 }
 if (options.docs) writeFileSync(page, docs)
 if (options.json !== undefined)

@@ -125,20 +125,17 @@ async function split(fleet, { splitMs, healMs }) {
 /**
  * `alone`: only one cluster runs at a time, because the question is about speed. For the other questions, during which members mostly
  * wait, the clusters of all libraries run together. `isolated`: the cluster needs its own network. `plotted`: the figure that the docs
- * show as bars, under the title `chart` if that differs.
+ * show as bars.
  */
 export const questions = {
   join: {
-    plotted: 'joinMs',
     title: 'Time to form a cluster',
     alone: true,
     figures: { joinMs: { title: 'time to full membership', unit: 'ms' } },
     ask: ({ joinMs }) => ({ joinMs: joinMs ?? Number.POSITIVE_INFINITY }),
   },
   idle: {
-    plotted: 'idleCpu',
     title: 'Cost of an idle member',
-    chart: 'CPU time of an idle member',
     figures: {
       idleBytes: { title: 'traffic per member', unit: 'B/s' },
       idleCpu: { title: 'CPU time per member', unit: 'ms/s' },
@@ -159,7 +156,6 @@ export const questions = {
     ask: update,
   },
   rate: {
-    plotted: 'rateWhole',
     title: 'Highest update rate with full delivery',
     alone: true,
     figures: {
@@ -169,7 +165,6 @@ export const questions = {
     ask: rate,
   },
   crash: {
-    plotted: 'crashLast',
     title: 'Time until all members detect a killed process',
     figures: {
       crashFirst: { title: 'first member detects the crash', unit: 'ms' },
@@ -188,7 +183,6 @@ export const questions = {
     ask: loss,
   },
   split: {
-    plotted: 'healed',
     title: 'Time to recover from a network partition',
     isolated: true,
     figures: { healed: { title: 'time to full membership', unit: 'ms' } },

@@ -152,7 +152,7 @@ const ARGUMENTS = {
   self: 'this member',
   other: 'the other member',
   Member: 'the member',
-  Problem: 'the [problem](../production/health.md#problems)',
+  Problem: 'the [problem](problems.md)',
   Error: 'the error',
 }
 

@@ -1,4 +1,4 @@
-// The steps of a release, in their order. CONTRIBUTING.md tells when a person runs which.
+// The steps of a release, in their order. scripts/release/README.md tells when a person runs which.
 //
 //   node scripts/release/main.mjs version VERSION                 writes a new version into all files that contain it
 //   node scripts/release/main.mjs published                       from now on the documentation installs hearsay from npm

@@ -4,7 +4,13 @@ import { plain } from './plain.js'
 import { epochMs, setImmediate } from './timers.js'
 import { adaptWinston } from './winston.js'
 
-/** A pino-compatible logger, or a winston logger. Levels without a method are not logged. */
+/**
+ * A pino-compatible logger, or a winston logger. Levels without a method are not logged.
+ *
+ * A winston format that loops over all fields, such as logfmt, prints an empty `toJSON`. To omit it, use
+ * `format.printf(({ toJSON, ...info }) => logfmt.stringify(info))`. `prettyPrint` lists the method only after
+ * `metadata`.
+ */
 export interface Logger {
   /** Logs details, such as each member that joins or leaves. */
   debug?(fields: object, message: string): void

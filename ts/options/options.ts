@@ -229,9 +229,9 @@ export interface ClusterOptions {
   /**
    * How many members must meet before they form a new cluster. Until then they are not ready, and grant no
    * lock, update or claim. Workers that share a port count once. A member that finds a running cluster does
-   * not wait. If a member has a cluster in its `storage`, only locks and updates wait, for at most a majority
-   * of the hosts that had not left. Set more than half of your deployment's size on all members. 1..65535;
-   * default 1.
+   * not wait. A member that restarts from `storage` is ready without this wait, but its locks and updates
+   * still wait (docs/production/quorum.md#set-the-expected-size). Set more than half of your deployment's
+   * size on all members. 1..65535; default 1.
    */
   bootstrapExpect?: number | undefined
   /**

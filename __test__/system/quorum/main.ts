@@ -1,5 +1,5 @@
 // `npm run test:system -- restarts PACKAGE [TEXT...]`: compares the restart table of an earlier package with
-// that of this build. See "Compare restarts" in CONTRIBUTING.md.
+// that of this build. See "Compare restarts" in scripts/release/README.md.
 import { resolve } from 'node:path'
 import { obstacle } from '../trials/sandbox.js'
 import {

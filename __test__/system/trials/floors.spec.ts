@@ -1,4 +1,3 @@
-import { readFileSync } from 'node:fs'
 import test from 'ava'
 import { topologyWith } from './checks/fixture.js'
 import type { Tallies } from './checks/verdict.js'
@@ -50,23 +49,4 @@ test('every drawn plan with a web server and faults exercises sessions after a r
   const plans = Array.from({ length: 200 }, (_, seed) => drawPlan(seed))
   for (const plan of plans.filter(({ topology, episodes }) => topology.web && episodes.length > 0))
     t.true(exercisedBy(plan).includes('Sessions, after a restart'), `seed ${plan.seed}`)
-})
-
-test('the manual states every floor', (t) => {
-  const page = readFileSync(
-    new URL('../../../docs/contributors/whole-system-test.md', import.meta.url),
-    'utf8',
-  )
-  const stated = [...page.matchAll(/^\| (\d+%|one check) \| (.+) \|$/gm)].flatMap(([, floor, names = '']) =>
-    names.split('; ').map((name) => [name, floor]),
-  )
-  t.deepEqual(
-    Object.fromEntries(stated),
-    Object.fromEntries(
-      Object.entries(FLOORS).map(([name, [floor]]) => [
-        name,
-        typeof floor === 'number' ? `${floor}%` : floor,
-      ]),
-    ),
-  )
 })

@@ -1,5 +1,5 @@
 //! Macros that declare wire layouts. One field list generates the encoder, the decoder, the validation
-//! ([`Layout`](super::Layout)) and the tables in `docs/protocol/wire-format.md`.
+//! ([`Layout`](super::Layout)) and the tables in `crates/proto/WIRE.md`.
 //!
 //! `messages!` declares an enum of messages together with its layout:
 //!

@@ -375,8 +375,9 @@ options! {
         pub join_timeout: Duration = ms(1_000) => "joinTimeoutMs" in 10..=600_000,
         /// How many members must meet before they form a new cluster. Until then they are not ready, and grant no
         /// lock, update or claim. Workers that share a port count once. A member that finds a running cluster does not
-        /// wait. If a member has a cluster in its `storage`, only locks and updates wait, for at most a majority of the hosts
-        /// that had not left. Set more than half of your deployment's size on all members.
+        /// wait. A member that restarts from `storage` is ready without this wait, but its locks and updates
+        /// still wait (docs/production/quorum.md#set-the-expected-size).
+        /// Set more than half of your deployment's size on all members.
         pub bootstrap_expect: usize = 1 => "bootstrapExpect" in 1..=65_535,
         /// The most members that ever run at the same time, or 0 if that is not fixed. Workers that share a port count
         /// once, and members with `locks.voter: false` not at all. While exactly this many are live, locks resume after a

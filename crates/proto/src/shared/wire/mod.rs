@@ -1,5 +1,5 @@
 //! The messages between members, and their encoding. [`Message`] declares them all in one table, from which
-//! the encoder, the decoder and `docs/protocol/wire-format.md` are generated.
+//! the encoder, the decoder and `crates/proto/WIRE.md` are generated.
 //!
 //! A datagram or frame is either decoded completely or dropped. Messages of unknown kinds, which later
 //! releases may send, are skipped and counted. [`encode_message`] rejects any message that the decoder would

@@ -1,4 +1,4 @@
-//! Generates the tables in `docs/protocol/wire-format.md` from the message declarations.
+//! Generates the tables in `crates/proto/WIRE.md` from the message declarations.
 
 use hearsay_base::codec::Row;
 use hearsay_locks::types::*;
@@ -12,7 +12,7 @@ use crate::shared::member::{Accuser, Generation, Incarnation, Liveness, Member, 
 use crate::shared::record::{RumorId, Tree};
 use crate::time::{Second, Stamp};
 
-const PAGE: &str = "../../docs/protocol/wire-format.md";
+const PAGE: &str = "WIRE.md";
 const MARKS: [&str; 2] = ["<!-- <messages> -->\n", "<!-- </messages> -->"];
 
 /// Converts a variant's name to its name in the manual: `PingVia` to `PING_VIA`, and `IHave` to `IHAVE`.
@@ -159,7 +159,7 @@ fn wire_format_page_matches_the_message_declarations() {
     parts += &custom_encodings("src/shared/wire/parts.rs");
     parts += &custom_encodings("../locks/src/message.rs");
     let tables = format!(
-        "{}\nThe `Body` of LOCKS ([locks](locks.md)):\n\n{}\nField types:\n\n| type | encoding |\n|---|---|\n{parts}",
+        "{}\nThe `Body` of LOCKS:\n\n{}\nField types:\n\n| type | encoding |\n|---|---|\n{parts}",
         messages::<Message>("| kind | fields | purpose |\n|---|---|---|\n"),
         messages::<Body>("| kind | fields | purpose |\n|---|---|---|\n"),
     );

@@ -1,6 +1,6 @@
 //! Swarm runs of the whole system: every member uses the state, updates, locks and messages at once, under
-//! deployments, limits and load. The checks are safety, recovery and no silent failure; `docs/contributors/simulator.md`
-//! describes them.
+//! deployments, limits and load. The checks are safety, recovery and no silent failure; `README.md` in
+//! this directory describes them.
 
 mod assumptions;
 mod availability;
