@@ -1,7 +1,7 @@
 import { after, afterPendingReads, type Timer } from '../../common/timers.js'
 
 /** Callbacks for the responses to one request. */
-interface ResponseHandlers {
+export interface ResponseHandlers {
   onResponse: (response: unknown) => void
   /**
    * Called once per server, when the server has sent all its responses or is gone. Gets the number of

@@ -1,4 +1,9 @@
-import { type ClusterMessage, type ClusterResponse, MessageType } from 'socket.io-adapter'
+import {
+  type BroadcastOptions,
+  type ClusterMessage,
+  type ClusterResponse,
+  MessageType,
+} from 'socket.io-adapter'
 import { codeOf } from '../../common/errors.js'
 import {
   either,
@@ -15,7 +20,12 @@ import {
   type Shape,
   tupleOf,
 } from '../../common/shapes.js'
+import { checkVersion } from '../../common/supported.js'
 import { isTooLarge } from '../common/parts.js'
+
+// This module is the first to use the exports of socket.io-adapter, which an unsupported version lacks.
+checkVersion('socket.io')
+checkVersion('socket.io-adapter')
 
 /**
  * Which packets a server needs: only those for rooms in which it has clients, or all packets. Connection
@@ -23,7 +33,7 @@ import { isTooLarge } from '../common/parts.js'
  */
 export type RoomInterest = 'rooms' | 'all'
 
-/** Announces an adapter to other members. Release db5e3373 accepts only a boolean as `reserved`. */
+/** Announces an adapter to other members. `reserved` is always true. */
 export type Announcement = [
   namespace: string,
   uid: string,
@@ -32,7 +42,7 @@ export type Announcement = [
   status?: ServerStatus | undefined,
 ]
 
-/** What connection state recovery needs to know of a server. Release db5e3373 does not announce it. */
+/** What connection state recovery needs to know of a server. */
 export type ServerStatus = [
   lastPacketNumber: number,
   lastPacketAgeMs: number,
@@ -54,6 +64,22 @@ export type AdapterMessage = ClusterMessage & {
   status?: ServerStatus
   /** Identifies a packet that is sent on several room topics, so that receivers can drop duplicates. */
   copy?: number
+}
+
+type WithoutSender<Message> = Message extends unknown ? Omit<Message, 'uid' | 'nsp'> : never
+
+/** A message before its adapter has added the sender. */
+export type OutgoingMessage = WithoutSender<AdapterMessage>
+
+/** The recipients and flags of a broadcast, as they are sent. */
+export interface WireOptions {
+  rooms: string[]
+  except: string[]
+  flags: NonNullable<BroadcastOptions['flags']>
+}
+
+export function toWireOptions({ rooms, except, flags }: BroadcastOptions): WireOptions {
+  return { rooms: [...rooms], except: [...(except ?? [])], flags: flags ?? {} }
 }
 
 /** A response to one server. */

@@ -1,0 +1,543 @@
+import {
+  Adapter,
+  type BroadcastOptions,
+  ClusterAdapter,
+  type ClusterMessage,
+  type ClusterResponse,
+  MessageType,
+  type Room,
+  type Session,
+} from 'socket.io-adapter'
+import { codeOf } from '../../common/errors.js'
+import { classifyFailure } from '../../common/peer-failure.js'
+import { isList } from '../../common/shapes.js'
+import { after, performance, queueMicrotask, sleep } from '../../common/timers.js'
+import type { FirstUse } from '../../first-use.js'
+import { Channel } from './channel.js'
+import { type ClosableIo, closeAdapterWithServer } from './closing.js'
+import type { Hub } from './hub.js'
+import type { AdapterOptions } from './options.js'
+import { Outbox } from './outbox.js'
+import type { ServerSocket } from './recovery/connections.js'
+import type { ReplayablePacket } from './recovery/packet-log.js'
+import type { RecoveryHost, RecoveryPeer } from './recovery/peers.js'
+import { Recovery } from './recovery/recovery.js'
+import { followSockets } from './recovery/sockets.js'
+import { parseResumeRequest } from './recovery/wire.js'
+import type { HubAdapter } from './registry.js'
+import { ServerRequests } from './requests.js'
+import { sendResponse } from './responses.js'
+import { type RemoteServer, RemoteServers } from './servers.js'
+import {
+  type AdapterMessage,
+  type AddressedResponse,
+  type Announcement,
+  EVENT_PACKET_TYPE,
+  type OutgoingMessage,
+  type ServerStatus,
+  toWireOptions,
+  type WireOptions,
+} from './wire.js'
+
+/** How often a closing adapter checks whether its requests have been answered. */
+const DRAIN_CHECK_INTERVAL_MS = 5
+/**
+ * How long a closed adapter can still make requests. Closing a server runs its `disconnect` handlers, which may
+ * await other work before they call `fetchSockets`.
+ */
+const CLOSE_LINGER_MS = 30_000
+
+const NOT_SENT_WARNING = 'other servers did not get a message'
+const NOT_STARTED_WARNING = 'the cluster failed to start, so other servers get no messages'
+const NOT_ENCODED_WARNING = 'a broadcast could not be encoded and was dropped'
+const SOCKET_STRIPPED_WARNING =
+  'fetchSockets on another server got a socket without its auth or data, which could not be sent'
+
+/** The fields of a Socket.IO namespace that the adapter uses. */
+export interface SocketNamespace {
+  name: string
+  sockets: Map<string, ServerSocket>
+  server: ClosableIo & { opts: { connectionStateRecovery?: { maxDisconnectionDuration: number } } }
+}
+
+/** A Socket.IO packet. The data of an event is its name and its arguments. */
+interface Packet {
+  type?: number
+  data?: unknown
+}
+
+/** Socket.IO's in-memory adapter, whose methods act on the local clients only. */
+const local = Adapter.prototype
+
+/**
+ * The adapter of one Socket.IO namespace on one server.
+ *
+ * Each call acts on the local clients before it returns, as without an adapter. Its message to the other servers is
+ * encoded by then too, so the caller's next statement can change the rooms, the sockets or the payload.
+ */
+export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
+  readonly #hubs: FirstUse<Hub>
+  /** Set once the cluster is running. */
+  #hub!: Hub
+  readonly #servers = new RemoteServers((uid) => this.#requests.pending.removeServer(uid))
+  readonly #requests: ServerRequests
+  readonly #channel: Channel
+  readonly #outbox: Outbox
+  readonly recovery: Recovery | undefined
+  readonly #requestsTimeoutMs: number
+  readonly #cleanups: (() => void)[]
+  #stopRetrying: (() => void) | undefined
+  #closing: Promise<void> | undefined
+  isClosed = false
+  #hasHadClients = false
+  /** Whether Socket.IO has called `init`, as it does from 4.8.2. */
+  #isInitialised = false
+  readonly #warned = new Set<string>()
+  /** A failed start fails all waiting messages with one error, which is reported once. */
+  #lastError: unknown
+  /** The number of the last replayable packet. Other servers may use recovery even if this one does not. */
+  #lastPacketNumber = 0
+  /** The last replayable packet that has left the outbox. */
+  #lastSent = { number: 0, at: 0 }
+
+  constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, options: AdapterOptions) {
+    const { heartbeatTimeout = 10_000, requestsTimeout = 5_000, recoveryBytesMax = 16_000_000 } = options
+    super(namespace)
+    this.#hubs = hubs
+    this.#requestsTimeoutMs = requestsTimeout
+    const recovery = namespace.server.opts.connectionStateRecovery
+    if (recovery) this.recovery = this.#createRecovery(recovery.maxDisconnectionDuration, recoveryBytesMax)
+    this.#requests = new ServerRequests(this, this.#servers, () => this.#hub, heartbeatTimeout)
+    this.#outbox = new Outbox(hubs, requestsTimeout, (error) => this.#warn(error, NOT_STARTED_WARNING))
+    this.#channel = new Channel(
+      {
+        namespace: namespace.name,
+        adapter: this,
+        servers: this.#servers,
+        receive: (message, from) => this.#receive(message, from),
+        onInterestChanged: () => this.#sendHeartbeat(MessageType.HEARTBEAT),
+      },
+      this.recovery ? 'all' : 'rooms',
+    )
+    this.#cleanups = [hubs.listen((hub) => this.#attach(hub), false)]
+    queueMicrotask(() => {
+      if (!this.#isInitialised && this.#closing === undefined)
+        this.#cleanups.push(closeAdapterWithServer(namespace.server, this))
+    })
+  }
+
+  #createRecovery(keepMs: number, bytesMax: number): Recovery {
+    const host: RecoveryHost = {
+      namespace: this.nsp.name,
+      timeoutMs: this.#requestsTimeoutMs,
+      hub: () => this.#hub?.recovery,
+      isRemoved: () => this.nsp.server._nsps.get(this.nsp.name) !== this.nsp,
+      peers: () => {
+        const peers: RecoveryPeer[] = []
+        this.#servers.running.forEach(({ from, recovery }, uid) => {
+          if (recovery) peers.push({ uid, member: from, ...recovery })
+        })
+        return peers
+      },
+      emit: async (room, data) =>
+        this.#broadcast({ type: EVENT_PACKET_TYPE, data }, { rooms: new Set([room]), except: new Set() }),
+      warn: (error, what) => this.#warn(error, what),
+    }
+    const recovery = new Recovery(host, { server: this.uid, keepMs, bytesMax, rooms: this.rooms })
+    const onChange = (_: Room, id: string): void => recovery.recordRoomChange(id)
+    this.on('join-room', onChange).on('leave-room', onChange)
+    followSockets(this.nsp, recovery)
+    return recovery
+  }
+
+  /** Connects this adapter to the other servers. Returns a function that disconnects it. */
+  #attach(hub: Hub): () => void {
+    // If `lazyCluster` has replaced this process's member, some of the known servers may have closed meanwhile.
+    this.#servers.clear()
+    this.#hub = hub
+    const unsubscribe = this.#channel.attach(hub)
+    hub.add(this)
+    // A server that needs all packets misses some until the others know that, so it must not wait for a batch.
+    const mustBroadcast = this.#channel.interest === 'all' && hub.announcer.isAnnouncing && !this.isClosed
+    // Announce this server here instead of in `init`, because Socket.IO before 4.8.2 does not call `init`.
+    const discovery = hub.announcer.announceOpened(this)
+    this.#outbox.discovery = discovery
+    if (this.recovery) void discovery.answered.then(() => this.recovery?.recordDiscovery())
+    if (mustBroadcast) this.#sendHeartbeat(MessageType.INITIAL_HEARTBEAT)
+    else discovery.start()
+    return () => {
+      unsubscribe()
+      hub.remove(this)
+    }
+  }
+
+  /** Called by Socket.IO. */
+  override init(): void {
+    this.#isInitialised = true
+  }
+
+  /**
+   * Called by Socket.IO when a client connects or joins rooms. It starts a lazy cluster, and keeps retrying a
+   * failed start, because a client that only receives would never trigger another attempt.
+   */
+  override addAll(id: string, rooms: Set<Room>): void {
+    if (!this.sids.has(id) && this.#hubs.running === undefined) {
+      this.#stopRetrying?.()
+      this.#stopRetrying = this.#hubs.listen(() => () => {})
+    }
+    this.#hasHadClients = true
+    if (this.recovery !== undefined && this.recovery.connections.trailOf(id) === undefined) {
+      // Socket.IO lists a socket once it has passed the middlewares, and then joins it to its own room.
+      const socket = (this.nsp as SocketNamespace).sockets.get(id)
+      if (socket !== undefined) this.recovery.connect(socket)
+    }
+    super.addAll(id, rooms)
+  }
+
+  override close(): Promise<void> {
+    this.#closing ??= this.#close()
+    return this.#closing
+  }
+
+  async #close(): Promise<void> {
+    this.#stopRetrying?.()
+    const isAttached = this.#hubs.running !== undefined
+    const handedOver = isAttached && this.recovery?.handOver()
+    // The caller may stop the member next, which would cut off the answers to pending requests.
+    if (isAttached) await this.#drainRequests()
+    this.isClosed = true
+    const hub = this.#hubs.running
+    if (hub !== undefined) this.#publish('command', { type: MessageType.ADAPTER_CLOSE })
+    hub?.announcer.recordClosed(this)
+    // Handlers of disconnected clients, or of HTTP requests that are being drained, may still be running.
+    if (hub !== undefined && (this.#hasHadClients || hub.isShuttingDown)) {
+      after(CLOSE_LINGER_MS, () => void this.#drainRequests().then(() => this.#detach())).unref()
+    } else this.#detach()
+    await handedOver
+    this.recovery?.close()
+  }
+
+  /** Waits up to `requestsTimeout` for the answers to pending requests, and to the requests that follow them. */
+  async #drainRequests(): Promise<void> {
+    const deadline = performance.now() + this.#requestsTimeoutMs
+    do await sleep(DRAIN_CHECK_INTERVAL_MS)
+    while ((this.#outbox.isJoining || this.#requests.pending.awaitsServers) && performance.now() < deadline)
+  }
+
+  /** Disconnects from the other servers. Pending and later requests no longer wait for them. */
+  #detach(): void {
+    for (const cleanup of this.#cleanups) cleanup()
+    this.#servers.clear()
+  }
+
+  override async serverCount(): Promise<number> {
+    if (!this.#outbox.isJoined) await this.#outbox.join().catch(() => {})
+    return 1 + this.#requests.liveServers().length
+  }
+
+  override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
+    const own = local.fetchSockets.call(this, opts)
+    if (opts.flags?.local) return own
+    // The default timeout expires just before a lost host is declared dead, which must not fail the call.
+    const limits = { timeoutMs: opts.flags?.timeout || this.#requestsTimeoutMs, skipsSilent: true }
+    const others = await new Promise<unknown[]>((resolve, reject) => {
+      const request = (opts: WireOptions): void =>
+        this.#requests.collect(
+          limits,
+          (requestId) => this.#send({ type: MessageType.FETCH_SOCKETS, data: { opts, requestId } }),
+          (error, sockets) => (error ? reject(error) : resolve(sockets)),
+        )
+      this.#outbox.submit('query', toWireOptions(opts), request, reject)
+    })
+    return (await own).concat(others)
+  }
+
+  /** Lists the rooms on all servers. */
+  async allRooms(): Promise<Set<Room>> {
+    const sockets = await this.fetchSockets({ rooms: new Set(), except: new Set() })
+    return new Set((sockets as { rooms: Iterable<Room> }[]).flatMap(({ rooms }) => [...rooms]))
+  }
+
+  override async serverSideEmit(packet: unknown[]): Promise<void> {
+    const ack = packet.at(-1)
+    if (typeof ack !== 'function') {
+      this.#publish('command', { type: MessageType.SERVER_SIDE_EMIT, data: { packet } })
+      return
+    }
+    const request = (packet: unknown[]): void =>
+      this.#requests.collect(
+        { timeoutMs: this.#requestsTimeoutMs },
+        (requestId) => this.#send({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet } }),
+        (error, answers) => ack(error, answers),
+      )
+    this.#outbox.submit('request', packet.slice(0, -1), request, (error) => ack(error, []))
+  }
+
+  override addSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
+    if (!opts.flags?.local)
+      this.#publish('command', { type: MessageType.SOCKETS_JOIN, data: { opts: toWireOptions(opts), rooms } })
+    return Promise.resolve(local.addSockets.call(this, opts, rooms))
+  }
+
+  override delSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
+    if (!opts.flags?.local)
+      this.#publish('command', {
+        type: MessageType.SOCKETS_LEAVE,
+        data: { opts: toWireOptions(opts), rooms },
+      })
+    return Promise.resolve(local.delSockets.call(this, opts, rooms))
+  }
+
+  override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
+    if (!opts.flags?.local)
+      this.#publish('command', {
+        type: MessageType.DISCONNECT_SOCKETS,
+        data: { opts: toWireOptions(opts), close },
+      })
+    return Promise.resolve(local.disconnectSockets.call(this, opts, close))
+  }
+
+  override async broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
+    // A parent namespace passes one packet to all its children, and recovery appends an offset to the data.
+    this.#broadcast(
+      this.recovery && isList(packet.data) ? { ...packet, data: [...packet.data] } : packet,
+      opts,
+    )
+  }
+
+  /** Reports errors as warnings, because the caller of `emit` could not catch the rejection of `broadcast`. */
+  #broadcast(packet: Packet, opts: BroadcastOptions): void {
+    try {
+      if (!opts.flags?.local) {
+        const message: OutgoingMessage = {
+          type: MessageType.BROADCAST,
+          data: { packet, opts: toWireOptions(opts) },
+        }
+        const replayable = replayablePacketOf(message)
+        if (replayable === undefined) this.#publish('event', message)
+        else {
+          const number = this.#publishNumbered(message)
+          if (this.recovery) replayable.data.push(this.recovery.retain(this.uid, number, replayable).offset)
+        }
+      }
+      local.broadcast.call(this, packet, opts)
+    } catch (error) {
+      this.#discardPacket(packet, error)
+    }
+  }
+
+  #discardPacket({ data }: Packet, error: unknown): void {
+    if (isList(data)) this.recovery?.log.discard(data)
+    this.#warn(error, NOT_ENCODED_WARNING)
+  }
+
+  override broadcastWithAck(
+    packet: unknown,
+    opts: BroadcastOptions,
+    count: (clients: number) => void,
+    ack: (answer: unknown) => void,
+  ): void {
+    const flags: { local?: boolean; timeout?: number; expectSingleResponse?: boolean } = opts.flags ?? {}
+    const handlers = { onResponse: ack, onSettled: count, single: flags.expectSingleResponse === true }
+    let onLocalAck = ack
+    // Socket.IO waits for a client count from every server that `serverCount` includes.
+    const skipOthers = (): void =>
+      void this.serverCount().then((servers) => {
+        for (let skipped = 1; skipped < servers; skipped++) count(0)
+      })
+    const request = (data: { packet: unknown; opts: WireOptions }): void => {
+      const send = (requestId: string): unknown =>
+        this.#send({ type: MessageType.BROADCAST, data: { ...data, requestId } })
+      onLocalAck = this.#requests.collectAcks(flags.timeout ?? 0, send, handlers)
+    }
+    if (flags.local) skipOthers()
+    else
+      this.#outbox.submit('request', { packet, opts: toWireOptions(opts) }, request, (error) =>
+        this.#warn(error),
+      )
+    local.broadcastWithAck.call(this, packet, opts, count, (answer) => onLocalAck(answer))
+  }
+
+  /** Describes this adapter to other members: its namespace, its server ID, and which packets it needs. */
+  get announcement(): Announcement {
+    return [this.nsp.name, this.uid, this.#channel.interest, true, this.#status]
+  }
+
+  get #status(): ServerStatus {
+    const { recovery } = this
+    const { number, at } = this.#lastSent
+    const ageMs = number === 0 ? 0 : Math.floor(performance.now() - at)
+    if (recovery === undefined) return [number, ageMs]
+    return [number, ageMs, Math.floor(performance.now() - recovery.log.startedAt), recovery.hasHistory]
+  }
+
+  addServer([, uid, takes, , status]: Announcement, from: string): void {
+    if (uid === this.uid) return
+    const server = this.#servers.recordSeen(uid, from, this.#hub.members)
+    this.#recordStatus(uid, Object.assign(server, { takes, isConfirmed: true }), status)
+  }
+
+  #recordStatus(uid: string, server: RemoteServer, status: ServerStatus | undefined): void {
+    if (this.recovery === undefined || this.isClosed || status === undefined) return
+    const discoveredAt = performance.now()
+    const [number, ageMs, uptimeMs, hasHistory] = status
+    this.recovery.log.recordSent([uid, number, ageMs])
+    if (uptimeMs === undefined) return
+    server.recovery ??= { startedAt: discoveredAt - uptimeMs, discoveredAt }
+    if (hasHistory) this.recovery.copyHistory(() => this.#outbox.join())
+  }
+
+  recordFailure(failed: string, unreachableAt: number | undefined): void {
+    for (const [uid, { instanceId, from, recovery }] of this.#servers.running) {
+      if (instanceId === failed && recovery)
+        this.recovery?.recordFailure({ uid, member: from, ...recovery }, unreachableAt)
+    }
+  }
+
+  startJoinGrace(): void {
+    this.#channel.startJoinGrace()
+  }
+
+  handleResponse(answer: AddressedResponse): void {
+    if (answer.to === this.uid) this.#requests.handleResponse(answer)
+  }
+
+  removeServers(isGone: (instanceId: string | undefined, from: string) => boolean): void {
+    this.#servers.removeIf(isGone)
+  }
+
+  override persistSession(session: Omit<Session, 'missedPackets'>): void {
+    this.recovery?.persist(session)
+  }
+
+  /** Restores the session of a reconnecting client. Both arguments are untrusted client input. */
+  override async restoreSession(pid: string, offset: string): Promise<Session> {
+    // Socket.IO expects null for a session that cannot be restored.
+    const none = null as never
+    const request = parseResumeRequest(pid, offset)
+    if (request === undefined) return none
+    if (!this.#outbox.isJoined) await this.#outbox.join()
+    return (await this.recovery?.restore(request)) ?? none
+  }
+
+  /** Required by the base class, whose methods that would call it are all overridden. */
+  protected override async doPublish(message: ClusterMessage): Promise<string> {
+    this.#publish('command', message)
+    return ''
+  }
+
+  #sendHeartbeat(type: MessageType.INITIAL_HEARTBEAT | MessageType.HEARTBEAT): void {
+    // It describes the present, so it does not wait behind earlier messages.
+    this.#send({ type, takes: this.#channel.interest, status: this.#status })
+  }
+
+  /** Publishes a replayable packet, and returns its number; 0 if the other servers do not get it. */
+  #publishNumbered(message: OutgoingMessage): number {
+    if (!this.#publish('event', { ...message, number: this.#lastPacketNumber + 1 })) return 0
+    return ++this.#lastPacketNumber
+  }
+
+  /** Sends a message that expects no answers, or leaves it in the outbox. Returns false if it has failed. */
+  #publish(kind: 'event' | 'command', message: OutgoingMessage): boolean {
+    let isAccepted = true
+    const send = (message: OutgoingMessage): void => {
+      isAccepted = this.#send(message)
+    }
+    this.#outbox.submit(kind, message, send, (error) => {
+      isAccepted = false
+      this.#warn(error)
+    })
+    return isAccepted
+  }
+
+  /** Sends a message now, and returns whether that succeeded. */
+  #send(message: OutgoingMessage): boolean {
+    try {
+      this.#channel.send({ ...message, uid: this.uid, nsp: this.nsp.name })
+    } catch (error) {
+      this.#warn(error)
+      return false
+    }
+    if (message.number !== undefined) this.#lastSent = { number: message.number, at: performance.now() }
+    return true
+  }
+
+  protected override async doPublishResponse(to: string, response: ClusterResponse): Promise<void> {
+    const member = this.#servers.memberOf(to)
+    // The requesting server is gone.
+    if (member === undefined) return
+    const onStripped = (error: unknown): void => this.#warn(error, SOCKET_STRIPPED_WARNING)
+    await sendResponse(this.#hub.space, member, { to, response }, onStripped).catch((error) =>
+      this.#warn(error),
+    )
+  }
+
+  #receive(message: AdapterMessage, from: string): void {
+    const { uid, type, copy } = message
+    if (uid === this.uid) return
+    if (type === MessageType.ADAPTER_CLOSE) {
+      this.#servers.recordClosed(uid, from)
+      return
+    }
+    const server = this.#servers.recordSeen(uid, from, this.#hub.members)
+    if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
+      server.takes = message.takes
+      this.#recordStatus(uid, server, message.status)
+      return
+    }
+    if (this.isClosed) return
+    if (copy !== undefined) {
+      if (server.copies.has(copy)) return
+      server.copies.set(copy, true)
+    }
+    try {
+      this.#deliver(message)
+    } catch (error) {
+      // Drop a broadcast that Socket.IO cannot encode, such as one with a BigInt. For other message types the
+      // error comes from the application's listeners, so rethrow it.
+      if (message.type !== MessageType.BROADCAST) throw error
+      this.#discardPacket(message.data.packet as Packet, error)
+    }
+  }
+
+  /** Passes another server's message to Socket.IO, and retains its packet for recovery. */
+  #deliver(message: AdapterMessage): void {
+    const packet = this.recovery && replayablePacketOf(message)
+    if (!this.recovery || !packet || !message.number || message.type !== MessageType.BROADCAST) {
+      this.onMessage(message, '')
+      return
+    }
+    const { offset, except } = this.recovery.retain(message.uid, message.number, packet)
+    const { data } = message
+    const isUnchanged = except === packet.except
+    this.onMessage(
+      isUnchanged ? message : { ...message, data: { ...data, opts: { ...data.opts, except } } },
+      offset,
+    )
+  }
+
+  /** Emits one warning per kind of error, because Socket.IO does not report adapter errors. */
+  #warn(error: unknown, what: string = NOT_SENT_WARNING): void {
+    const failure = classifyFailure(error)
+    if (failure === 'stopped') this.#servers.clear()
+    if (failure === 'stopped' || failure === 'gone' || error === this.#lastError) return
+    this.#lastError = error
+    const kind = codeOf(error) + what
+    if (this.#warned.has(kind)) return
+    this.#warned.add(kind)
+    process.emitWarning(new Error(`Socket.IO namespace ${this.nsp.name}: ${what}`, { cause: error }))
+  }
+}
+
+/**
+ * Returns a message's packet if Socket.IO can replay it: an event that is not volatile and needs no
+ * acknowledgement.
+ */
+function replayablePacketOf(message: OutgoingMessage): ReplayablePacket | undefined {
+  if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return undefined
+  const { rooms, except, flags } = message.data.opts
+  const { type, id, data } = message.data.packet as { type: number; id?: number; data: unknown[] }
+  return type === EVENT_PACKET_TYPE && id === undefined && flags?.volatile === undefined
+    ? { data, rooms, except }
+    : undefined
+}

@@ -1,0 +1,106 @@
+import type { EventEmitter } from 'node:events'
+import { MessageType } from 'socket.io-adapter'
+import { codeOf } from '../../common/errors.js'
+import { nameOf } from '../../common/hashed-names.js'
+import { performance } from '../../common/timers.js'
+import type { Hub } from './hub.js'
+import { RoomTopics } from './rooms.js'
+import type { RemoteServers } from './servers.js'
+import { type AdapterMessage, isMessage, type RoomInterest } from './wire.js'
+
+/** Maximum length in bytes of a Socket.IO namespace's name as a topic. A longer name is hashed. */
+const TOPIC_BYTES_MAX = 128
+/**
+ * After a member joins, how long packets for a room are sent to all servers instead of only the room's
+ * subscribers. The new member's Socket.IO servers may not be known yet.
+ */
+const JOIN_GRACE_MS = 2_000
+
+/** What a channel needs of its adapter. */
+export interface ChannelHost {
+  readonly namespace: string
+  /** The adapter, which emits `create-room` and `delete-room`. */
+  readonly adapter: EventEmitter & { rooms: ReadonlyMap<unknown, unknown> }
+  readonly servers: RemoteServers
+  receive(message: AdapterMessage, from: string): void
+  /** Called when `interest` has changed, which the other servers must learn. */
+  onInterestChanged(): void
+}
+
+/** Chooses the topics on which the servers of one namespace send and receive their messages. */
+export class Channel {
+  readonly #host: ChannelHost
+  /** The topic that all servers of the namespace subscribe to. */
+  readonly #topic: string
+  #attached: { hub: Hub; rooms: RoomTopics } | undefined
+  #interest: RoomInterest
+  #memberJoinedAt = 0
+  #lastCopyId = 0
+
+  constructor(host: ChannelHost, interest: RoomInterest) {
+    this.#host = host
+    this.#topic = nameOf(host.namespace, TOPIC_BYTES_MAX)
+    this.#interest = interest
+  }
+
+  /** Which packets this server needs. It becomes `all` if there are too many rooms to subscribe to each. */
+  get interest(): RoomInterest {
+    return this.#interest
+  }
+
+  /** Subscribes to the topics. Returns a function that unsubscribes, after which messages can still be sent. */
+  attach(hub: Hub): () => void {
+    const { adapter } = this.#host
+    const receive = (message: AdapterMessage, { from }: { from: string }): void =>
+      this.#host.receive(message, from)
+    const rooms = new RoomTopics(hub.space, hub.inbound, this.#topic, receive)
+    const enter = (room: unknown): void => this.#enter(rooms, room)
+    const leave = (room: unknown): void => rooms.leave(room)
+    this.#attached = { hub, rooms }
+    const unsubscribe = hub.inbound.subscribe(this.#topic, isMessage, receive)
+    if (this.#interest === 'rooms') adapter.on('create-room', enter).on('delete-room', leave)
+    for (const room of adapter.rooms.keys()) enter(room)
+    this.startJoinGrace()
+    return () => {
+      unsubscribe()
+      adapter.off('create-room', enter).off('delete-room', leave)
+      rooms.close()
+    }
+  }
+
+  /** Sends all packets to all servers for `JOIN_GRACE_MS`. */
+  startJoinGrace(): void {
+    this.#memberJoinedAt = performance.now()
+  }
+
+  /** Broadcasts a message. Throws like `cluster.broadcast`. */
+  send(message: AdapterMessage): void {
+    // An adapter that closed before its lazy cluster started has no other servers.
+    if (this.#attached === undefined) return
+    const { hub, rooms } = this.#attached
+    if (message.type === MessageType.SOCKETS_JOIN) rooms.startJoinGrace(message.data.rooms, hub.roundTrips)
+    const topics = this.#roomTopicsOf(message, hub, rooms) ?? [this.#topic]
+    const sent = topics.length > 1 ? { ...message, copy: ++this.#lastCopyId } : message
+    for (const topic of topics) hub.space.broadcast(topic, sent)
+  }
+
+  /** Returns the topics of a packet for specific rooms, unless some server may need all packets. */
+  #roomTopicsOf(message: AdapterMessage, hub: Hub, rooms: RoomTopics): string[] | undefined {
+    if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return undefined
+    if (performance.now() - this.#memberJoinedAt < hub.roundTrips.timeoutMs(JOIN_GRACE_MS)) return undefined
+    for (const { takes } of this.#host.servers.running.values()) if (takes !== 'rooms') return undefined
+    return rooms.topics(message.data.opts.rooms)
+  }
+
+  #enter(rooms: RoomTopics, room: unknown): void {
+    if (this.#interest !== 'rooms') return
+    try {
+      rooms.enter(room)
+    } catch (error) {
+      if (codeOf(error) !== 'ERR_HEARSAY_BUSY') return
+      // The member has reached its topic limit, so receive all packets from now on.
+      this.#interest = 'all'
+      this.#host.onInterestChanged()
+    }
+  }
+}

@@ -1,0 +1,194 @@
+import { BoundedMap } from '../../../common/bounded.js'
+import { attempt } from '../../../common/errors.js'
+import { getOrMake } from '../../../common/maps.js'
+import { classifyFailure, isUnanswered } from '../../../common/peer-failure.js'
+import type { LimitReached } from '../../../common/reached-limits.js'
+import type { RoundTrips } from '../../../common/round-trips.js'
+import { connectionless } from '../../../messages/connectionless.js'
+import type { Inbound } from '../../../messages/inbound.js'
+import type { Namespace } from '../../../namespace.js'
+import type { MemberLiveness } from '../liveness.js'
+import { EventLoopPacer } from '../turns.js'
+import { type Announcement, isUnsendable } from '../wire.js'
+import { Batcher } from './batcher.js'
+import { Poller } from './polls.js'
+import {
+  type DisconnectedSession,
+  isCopyRequest,
+  isRecoveryMessage,
+  isRestores,
+  isResumeRequest,
+  isSessionQuery,
+  isStrings,
+  type PacketNumbers,
+  type RecoveryMessage,
+  type Restore,
+  type ResumeRequest,
+  type SessionQuery,
+} from './wire.js'
+
+/** Topic on which a server requests the session of a client that has reconnected from another server. */
+export const SESSIONS_TOPIC = 'sessions'
+/** Topic on which a server queries which member has a session. */
+export const LOCATE_TOPIC = 'locate'
+/** Topic on which a server announces restores, and checks that no other has restored a handed-over session. */
+export const RESTORED_TOPIC = 'restored'
+/** Topic on which a server requests the packets that it lacks. */
+export const COPY_TOPIC = 'copy'
+/** Topic for handovers and copies of packets. */
+export const RECOVERY_TOPIC = 'recovery'
+/** Maximum number of sessions whose last restore is remembered; the oldest are forgotten first. */
+const RESTORERS_MAX = 100_000
+/** The interval between the broadcasts that announce the restores of a mass reconnect. */
+const RESTORES_INTERVAL_MS = 25
+
+/** How an adapter serves the connection state recovery of other servers. */
+export interface HubRecovery {
+  has(pid: string): boolean
+  /** Answers a server that is about to restore this version of a session. */
+  checkRestored(version: string): boolean
+  recordRestored(pid: string, version: string): void
+  /** Returns the session of a client that has reconnected elsewhere; undefined if it is not here. */
+  describeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | undefined>
+  receive(message: RecoveryMessage, from: string): void
+  /** Answers a request for packets. Resolves with false if this server has closed. */
+  sendCopies(member: string, after: PacketNumbers | undefined): Promise<boolean>
+}
+
+interface RecoveringAdapter {
+  readonly announcement: Announcement
+  readonly recovery: HubRecovery | undefined
+}
+
+/** What recovery needs of the hub. */
+interface HubParts {
+  readonly space: Namespace
+  readonly inbound: Inbound
+  readonly roundTrips: RoundTrips
+  readonly members: MemberLiveness
+  readonly adapters: { of(namespace: string): RecoveringAdapter[]; all(): Iterable<RecoveringAdapter> }
+}
+
+/** Routes the messages of connection state recovery for all namespaces of one process. */
+export class RecoveryHub {
+  readonly #hub: HubParts
+  readonly space: Namespace
+  readonly inbound: Inbound
+  readonly roundTrips: RoundTrips
+  readonly limitReached: LimitReached
+  /**
+   * Admits one reconnecting client per turn of the event loop, so that a mass reconnect does not block it.
+   */
+  readonly turns: EventLoopPacer = new EventLoopPacer()
+  /** By session ID: the member that last announced a restore, and probably has the session. */
+  readonly lastRestorers: BoundedMap<string, string> = new BoundedMap(RESTORERS_MAX)
+  /** Announces the restores of all namespaces. */
+  readonly restores: Batcher<Restore> = new Batcher(RESTORES_INTERVAL_MS, (restores) =>
+    attempt(() => this.space.broadcast(RESTORED_TOPIC, restores)),
+  )
+  /** By topic and timeout. */
+  readonly #pollers = new Map<string, Poller>()
+
+  constructor(hub: HubParts, limitReached: LimitReached) {
+    this.#hub = hub
+    this.space = hub.space
+    this.inbound = hub.inbound
+    this.roundTrips = hub.roundTrips
+    this.limitReached = limitReached
+  }
+
+  isKnownSilent(member: string): boolean {
+    return this.#hub.members.isKnownSilent(member)
+  }
+
+  recordFallback(member?: string): void {
+    this.#hub.members.recordFallback(member)
+  }
+
+  /** Returns the poller that all namespaces share for `LOCATE_TOPIC` or `RESTORED_TOPIC`. */
+  pollerOf(topic: string, timeoutMs: number): Poller {
+    const create = (): Poller =>
+      new Poller({
+        query: (member, query) => this.#querySessions(member, topic, query, timeoutMs),
+        silenceOf: (member, waitedMs) => {
+          const unresponsiveMs = this.#hub.members.unresponsiveMs(member)
+          const lateMs = Math.max(
+            unresponsiveMs,
+            waitedMs - this.roundTrips.timeoutMs(0, { member, trips: 3 }),
+          )
+          return {
+            unresponsiveMs,
+            overdueMs: this.#hub.members.isAlive(member) ? lateMs : Number.POSITIVE_INFINITY,
+          }
+        },
+      })
+    return getOrMake(this.#pollers, `${topic} ${timeoutMs}`, create)
+  }
+
+  async #querySessions(
+    member: string,
+    topic: string,
+    query: SessionQuery,
+    timeoutMs: number,
+  ): Promise<string[] | undefined> {
+    // Session IDs are secrets, and need the forward secrecy of a stream.
+    const options = topic === LOCATE_TOPIC ? { timeoutMs } : connectionless({ timeoutMs })
+    try {
+      return await this.inbound.request(member, topic, query, isStrings, options)
+    } catch (error) {
+      const isMissed = isUnsendable(error) || isUnanswered(classifyFailure(error))
+      // Otherwise the server has closed or exited.
+      if (!isMissed && this.#hub.members.unreachableAt(member) === undefined) return []
+      this.recordFallback(member)
+      return undefined
+    }
+  }
+
+  /** Serves the other servers, until the returned functions are called. */
+  listen(): (() => void)[] {
+    const receive = (message: RecoveryMessage, { from }: { from: string }): void => {
+      for (const { recovery } of this.#adaptersOf(message.namespace)) recovery?.receive(message, from)
+    }
+    const answerPolls = (
+      topic: string,
+      knows: (recovery: HubRecovery, id: string) => boolean,
+    ): (() => void) =>
+      this.inbound.respond(topic, isSessionQuery, (query) =>
+        query.flatMap(([namespace, id]) =>
+          this.#adaptersOf(namespace).flatMap(({ recovery }) => (recovery && knows(recovery, id) ? id : [])),
+        ),
+      )
+    return [
+      this.inbound.respond(SESSIONS_TOPIC, isResumeRequest, (request, { from }) =>
+        this.#describeSession(request, from),
+      ),
+      this.inbound.subscribe(RECOVERY_TOPIC, isRecoveryMessage, receive),
+      this.inbound.respond(RECOVERY_TOPIC, isRecoveryMessage, receive),
+      this.inbound.subscribe(RESTORED_TOPIC, isRestores, (restores, { from }) => {
+        for (const [namespace, pid, version] of restores) {
+          this.lastRestorers.set(pid, from)
+          for (const { recovery } of this.#adaptersOf(namespace)) recovery?.recordRestored(pid, version)
+        }
+      }),
+      answerPolls(LOCATE_TOPIC, (recovery, pid) => recovery.has(pid)),
+      answerPolls(RESTORED_TOPIC, (recovery, version) => recovery.checkRestored(version)),
+      this.inbound.respond(COPY_TOPIC, isCopyRequest, ({ namespace, to, after }, { from }) => {
+        const adapter = this.#adaptersOf(namespace).find(({ announcement }) => announcement[1] === to)
+        return adapter?.recovery?.sendCopies(from, after) ?? false
+      }),
+    ]
+  }
+
+  /** Lists the adapters of a namespace, or all adapters for a request that names none. */
+  #adaptersOf(namespace: string | undefined): RecoveringAdapter[] {
+    return namespace === undefined ? [...this.#hub.adapters.all()] : this.#hub.adapters.of(namespace)
+  }
+
+  async #describeSession(request: ResumeRequest, from: string): Promise<DisconnectedSession | null> {
+    for (const { recovery } of this.#adaptersOf(request.namespace)) {
+      const found = await recovery?.describeSession(request, from).catch(() => undefined)
+      if (found !== undefined) return found
+    }
+    return null
+  }
+}
