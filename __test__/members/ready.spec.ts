@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { Cluster, type ClusterOptions } from '../../ts/index.js'
 import { Joining } from '../../ts/members/joining.js'
+import { freeAddress } from '../support/ports.mjs'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -41,6 +42,22 @@ test('a member without seeds is ready immediately, and emits ready once', async 
   const waiting = t.throwsAsync(a.ready({ members: 9 }), { code: 'ERR_HEARSAY_STOPPED' })
   await a.stop()
   await waiting
+})
+
+test('a restarted only seed has the state of its peers once it is ready with them', async (t) => {
+  const bind = await freeAddress()
+  const options = { seeds: [bind], logger: {} }
+  let seed = await Cluster.start({ ...options, name: 'seed', bind })
+  t.teardown(() => seed.stop())
+  await using a = await Cluster.start(options)
+  await using _b = await Cluster.start(options)
+  for (let round = 0; round < 2; round++) {
+    await seed.leave()
+    a.state.set('settings', round)
+    seed = await Cluster.start({ ...options, name: 'seed', bind })
+    await seed.ready({ members: 3, timeoutMs: 60_000 })
+    t.is(seed.state.get('settings'), round)
+  }
 })
 
 test('a first member is ready if its seed function lists no other member', async (t) => {

@@ -34,8 +34,8 @@ export interface Goal {
   /** Minimum number of live members, including this one. */
   members: number
   /**
-   * With `true`, this member must also have joined and received the state. With `synced`, it needs only the
-   * writes of earlier lock holders, and `members` is ignored.
+   * With `true`, this member must also have joined and received the state, including that of its peers if
+   * `members` exceeds 1. With `synced`, it needs only the writes of earlier lock holders, and `members` is ignored.
    */
   ready: boolean | 'synced'
   timeoutMs: number
@@ -57,7 +57,7 @@ export class Waiters {
    * Set when this member begins to leave: the cluster size and readiness at that time. Later waits are judged
    * by these values, and reject with `why` if they are not met.
    */
-  #stateAtLeave: { size: number; ready: boolean; why: Error } | undefined
+  #stateAtLeave: { size: number; ready: boolean; synced: boolean; why: Error } | undefined
 
   constructor(host: WaitHost) {
     this.#host = host
@@ -102,7 +102,12 @@ export class Waiters {
    * with `why` otherwise. Later calls are judged by the cluster size and readiness of this moment.
    */
   leave(why: Error): void {
-    this.#stateAtLeave = { size: this.#host.size(), ready: this.#host.ready(), why }
+    this.#stateAtLeave = {
+      size: this.#host.size(),
+      ready: this.#host.ready(),
+      synced: this.#host.synced(),
+      why,
+    }
     this.check()
     this.end(why)
   }
@@ -111,7 +116,10 @@ export class Waiters {
   reached({ members, ready }: Pick<Goal, 'members' | 'ready'>): boolean {
     if (ready === 'synced') return this.#host.synced()
     const last = this.#stateAtLeave
-    return (last?.size ?? this.#host.size()) >= members && (!ready || (last?.ready ?? this.#host.ready()))
+    if ((last?.size ?? this.#host.size()) < members) return false
+    if (!ready) return true
+    // A member that became ready alone, such as a restarted only seed, lacks the state of the peers that find it.
+    return (last?.ready ?? this.#host.ready()) && (members <= 1 || (last?.synced ?? this.#host.synced()))
   }
 
   #describeTimeout({ members, ready, timeoutMs }: Goal): string {
@@ -124,6 +132,7 @@ export class Waiters {
     // A lock call passes only the remainder of its timeout, which would mislead in the message.
     if (ready === 'synced')
       return this.#host.describeCatchUp() ?? (this.#host.isAlone() ? `${causes}; ${RECOVERY_ADVICE}` : causes)
-    return `waited ${timeoutMs} ms to be ready: ${causes}`
+    const catchUp = this.#host.ready() ? this.#host.describeCatchUp() : null
+    return `waited ${timeoutMs} ms to be ready: ${catchUp ?? causes}`
   }
 }
