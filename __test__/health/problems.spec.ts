@@ -1,10 +1,12 @@
 import { once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { nativeOf } from '../../ts/addon/natives.js'
 import { addProbe } from '../../ts/health/probes.js'
 import { Cluster, type Problem, type ProblemCode } from '../../ts/index.js'
 import { child } from '../support/child.js'
 import { hearsay } from '../support/cli.js'
+import { createPatientCluster } from '../support/cluster.js'
 import { freeAddress } from '../support/ports.mjs'
 import { problemEvent } from '../support/problem-event.js'
 import { staggerTests } from '../support/stagger.js'
@@ -65,6 +67,23 @@ test('after a crash, the command line shows the dead member, the time of death a
   await a.waitFor({ members: 3, timeoutMs: 60_000 })
   await until(() => !codes(a).includes('member-dead'), { everyMs: 50 })
   t.is(a.member(name)?.goneAt, undefined, 'it runs again')
+})
+
+test('an outage without a death causes no report of a closed TCP port', async (t) => {
+  await using members = await createPatientCluster(2, { logger: {} })
+  const reported: string[] = []
+  for (const member of members.clusters) member.on('problem', ({ code }) => reported.push(code))
+  members.cut(0, 1)
+  // An isolated member tries its peer's TCP port after about 6 s, and again 15 s later.
+  await sleep(25_000)
+  members.heal()
+  await until(() => members.clusters.every((member) => !codes(member).includes('isolated')), { everyMs: 50 })
+  await sleep(3_000)
+  t.true(reported.includes('isolated'))
+  t.deepEqual(
+    reported.filter((code) => code.startsWith('tcp-')),
+    [],
+  )
 })
 
 test('member-dead ends when another member takes the address, or after forceLeave()', async (t) => {

@@ -203,6 +203,12 @@ impl Gossip {
         found.and_then(|id| self.roster.get(id))
     }
 
+    /// Whether a live member at this address answers datagrams. Otherwise a failed stream says nothing about its
+    /// TCP port.
+    pub fn answers_at(&self, now: Now, address: SocketAddr) -> bool {
+        self.live_at(address).is_some_and(|member| !self.detector.doubts_link_to(now.mono, member.id()))
+    }
+
     /// The addresses of up to `count` random live peers. The host probes them over streams when no datagrams
     /// arrive.
     pub fn pick_peer_addresses(&mut self, count: usize) -> Vec<SocketAddr> {
@@ -229,8 +235,8 @@ impl Gossip {
     }
 
     /// Notifies the member at this address that this member cannot open a stream to it.
-    pub fn report_no_stream(&mut self, address: SocketAddr) {
-        if self.live_at(address).is_some() {
+    pub fn report_no_stream(&mut self, now: Now, address: SocketAddr) {
+        if self.answers_at(now, address) {
             self.post_to(address, Message::NoStream, Class::Members);
         }
     }
@@ -255,8 +261,9 @@ impl Gossip {
     pub(crate) fn handle_inquiry(&mut self, now: Now, stream: StreamId, name: Arc<str>, address: SocketAddr) {
         // An INQUIRY from a non-member suggests that its datagrams are blocked. A live member's datagrams do
         // arrive; it may be checking because its streams failed earlier.
-        if self.live_at(address).is_none() {
-            self.health.reports.record_no_datagram(now.mono, address, name);
+        match self.live_at(address) {
+            Some(member) => self.health.reports.forget_no_stream(member.id()),
+            None => self.health.reports.record_no_datagram(now.mono, address, name),
         }
         self.send_frame(now, stream, &[Message::ClockReport { wall_ms: now.wall.0 }]);
     }

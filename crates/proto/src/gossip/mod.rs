@@ -51,7 +51,7 @@ use std::sync::Arc;
 
 use hearsay_locks::Locks;
 
-pub use crate::health::{ClockOff, Discarded};
+pub use crate::health::{ClockOff, Discarded, Lost};
 use crate::health::{Discards, Health};
 use crate::membership::blocked::BlockedLoops;
 pub use crate::membership::blocked::{BlockReport, OwnBlocks};

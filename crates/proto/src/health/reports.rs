@@ -25,6 +25,7 @@ const LOST_MEMBERS_MAX: usize = 64;
 /// A dead member that has no replacement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lost {
+    pub id: MemberId,
     pub name: Arc<str>,
     pub address: SocketAddr,
     /// Time since this member learned of the death.
@@ -100,6 +101,16 @@ impl Reports {
         self.no_stream.insert(now, from, ());
     }
 
+    /// Drops the report of a member that has opened a stream to this one, or is gone.
+    pub fn forget_no_stream(&mut self, id: MemberId) {
+        self.no_stream.remove(&id);
+    }
+
+    /// Drops the report about an address from which a member has joined or returned.
+    pub fn forget_no_datagram(&mut self, address: SocketAddr) {
+        self.no_datagram.remove(&address);
+    }
+
     /// Records that the datagrams of a process do not arrive here.
     pub fn record_no_datagram(&mut self, now: Mono, address: SocketAddr, name: Arc<str>) {
         self.no_datagram.insert(now, address, name);
@@ -161,6 +172,7 @@ impl Reports {
         let lost = cache.members.iter().filter_map(|(id, since)| {
             let profile = roster.profile(*id).filter(|_| !roster.is_live(*id))?;
             Some(Lost {
+                id: *id,
                 name: Arc::clone(&profile.name),
                 address: profile.address,
                 lasting: now.mono.since(*since),

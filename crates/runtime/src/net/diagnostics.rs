@@ -17,7 +17,7 @@ const EXAMPLE_ADDRESSES_MAX: usize = 4;
 /// Maximum number of addresses for which connection failures and probe results are kept. The least recently
 /// updated address is evicted.
 const PEER_RECORDS_MAX: usize = 64;
-/// How long streams to an address must fail before that is reported.
+/// How long after a failed stream a probe checks whether the failure lasts.
 const STREAM_FAILURE_THRESHOLD: Duration = Duration::from_secs(4);
 /// The recorded failures and probe result of an address expire after this long without an update.
 const PEER_RECORD_TTL: Duration = Duration::from_secs(120);
@@ -63,17 +63,27 @@ struct Peer {
     /// Time of the first failure since the last successful connection.
     failing_since: Option<Instant>,
     failures: u64,
+    /// When a probe last confirmed these failures.
+    confirmed_at: Option<Instant>,
     /// The latest diagnosis, and when it was first made.
     diagnosis: Option<(Instant, Diagnosis)>,
 }
 
-/// A peer to which no stream can be opened.
+impl Peer {
+    fn clear_failures(&mut self) {
+        (self.failing_since, self.failures, self.confirmed_at) = (None, 0, None);
+    }
+}
+
+/// A peer to which the latest streams failed.
 #[derive(Clone, Debug)]
 pub(crate) struct FailingPeer {
     pub(crate) address: SocketAddr,
     pub(crate) failures: u64,
     /// Time since the first failure.
     pub(crate) lasting: Duration,
+    /// When a probe last failed too. Until then, the cause may be an outage that is already over.
+    pub(crate) confirmed_at: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -112,6 +122,7 @@ impl Inner {
             updated_at: now,
             failing_since: None,
             failures: 0,
+            confirmed_at: None,
             diagnosis: None,
         });
         peer.updated_at = now;
@@ -150,26 +161,26 @@ impl SocketDiagnostics {
         }
         let peer = inner.peer(to, now);
         if connected {
-            (peer.failing_since, peer.failures) = (None, 0);
+            peer.clear_failures();
         } else {
             peer.failing_since.get_or_insert(now);
             peer.failures += 1;
         }
     }
 
-    /// Addresses to which the latest stream failed.
-    pub(crate) fn failing_addresses(&self) -> Vec<SocketAddr> {
+    /// Addresses to which the latest stream failed, each with whether a probe has confirmed that.
+    pub(crate) fn failing_addresses(&self) -> Vec<(SocketAddr, bool)> {
         let inner = lock(&self.0);
-        inner.peers.iter().filter(|(_, peer)| peer.failing_since.is_some()).map(|(at, _)| *at).collect()
+        let failing = inner.peers.iter().filter(|(_, peer)| peer.failing_since.is_some());
+        failing.map(|(at, peer)| (*at, peer.confirmed_at.is_some())).collect()
     }
 
-    /// Clears the failures of addresses without a live member, so that they do not count against a member
-    /// that starts there later.
-    pub(crate) fn forget_failures(&self, vacant: &[SocketAddr]) {
+    /// Clears failures that have another cause than a closed TCP port, so that they do not outlive that cause.
+    pub(crate) fn forget_failures(&self, explained: &[SocketAddr]) {
         let mut inner = lock(&self.0);
-        for at in vacant {
+        for at in explained {
             if let Some(peer) = inner.peers.get_mut(at) {
-                (peer.failing_since, peer.failures) = (None, 0);
+                peer.clear_failures();
             }
         }
     }
@@ -179,12 +190,22 @@ impl SocketDiagnostics {
         let inner = lock(&self.0);
         let failing = inner.peers.iter().filter_map(|(address, peer)| {
             let lasting = now.saturating_duration_since(peer.failing_since?);
-            let is_reported = peer.failures > 1
+            let is_due = peer.failures > 1
                 && lasting >= STREAM_FAILURE_THRESHOLD
                 && peer.updated_at + PEER_RECORD_TTL >= now;
-            is_reported.then_some(FailingPeer { address: *address, failures: peer.failures, lasting })
+            let Peer { failures, confirmed_at, .. } = *peer;
+            is_due.then_some(FailingPeer { address: *address, failures, lasting, confirmed_at })
         });
         failing.collect()
+    }
+
+    /// Confirms the failures of `address` if they have outlasted a probe that started at `began`, and returns
+    /// whether they have. Call it after [`SocketDiagnostics::record_diagnosis`].
+    pub(crate) fn confirm_failures(&self, began: Instant, address: SocketAddr) -> bool {
+        let mut inner = lock(&self.0);
+        let has_lasted = |since| since + STREAM_FAILURE_THRESHOLD <= began;
+        let peer = inner.peers.get_mut(&address).filter(|peer| peer.failing_since.is_some_and(has_lasted));
+        peer.map(|peer| peer.confirmed_at = Some(began)).is_some()
     }
 
     /// Records the result of a diagnostic TCP probe of `address`.
@@ -290,7 +311,7 @@ mod tests {
         assert!(diagnostics.failing_peers(start + STREAM_FAILURE_THRESHOLD).is_empty());
         diagnostics.record_connect(start, address(2), false);
         diagnostics.record_connect(start, address(2), false);
-        assert_eq!(diagnostics.failing_addresses(), [address(2)]);
+        assert_eq!(diagnostics.failing_addresses(), [(address(2), false)]);
         diagnostics.forget_failures(&[address(2)]);
         diagnostics.record_connect(start + STREAM_FAILURE_THRESHOLD, address(2), false);
         assert!(
@@ -301,6 +322,23 @@ mod tests {
             diagnostics.record_connect(start, address(port), false);
         }
         assert_eq!(lock(&diagnostics.0).peers.len(), PEER_RECORDS_MAX);
+    }
+
+    #[test]
+    fn only_a_probe_that_began_after_lasting_failures_confirms_them() {
+        let (diagnostics, start) = (SocketDiagnostics::default(), Instant::now());
+        let later = start + STREAM_FAILURE_THRESHOLD;
+        let probe = |began, diagnosis| {
+            diagnostics.record_diagnosis(later, address(1), diagnosis);
+            diagnostics.confirm_failures(began, address(1))
+        };
+        let refused = || Diagnosis::Unreachable("refused".into());
+        diagnostics.record_connect(start, address(1), false);
+        assert!(!probe(start, refused()), "it began during the same outage");
+        assert!(probe(later, refused()));
+        assert_eq!(diagnostics.failing_peers(later)[0].confirmed_at, Some(later));
+        assert!(!probe(later, Diagnosis::Member));
+        assert!(!probe(later, refused()), "a connection has cleared the failures");
     }
 
     #[test]

@@ -33,6 +33,50 @@ fn no_datagram_report_clears_when_its_sender_joins() {
 }
 
 #[test]
+fn no_datagram_report_from_a_partition_does_not_return_when_its_sender_leaves() {
+    let mut world = World::joined(3);
+    world.isolate(2);
+    world.run(secs(15));
+    world.cut.clear();
+    world.command(0, |g, now| g.handle_inquiry(now, StreamId(1), "m2".into(), address(2)));
+    world.run_until(secs(15), |w| w.hosts[0].gossip.live_count() == 3);
+    world.command(2, |g, now| g.leave(now, secs(5)));
+    world.run_until(secs(15), |w| w.hosts[0].gossip.live_count() == 2);
+    assert_eq!(signals(&world, 0).no_datagram, []);
+}
+
+#[test]
+fn no_stream_report_clears_when_its_sender_connects_or_dies() {
+    let mut world = World::joined(3);
+    world.run(secs(5));
+    for host in [1, 2] {
+        world.command(host, |g, now| g.report_no_stream(now, address(0)));
+    }
+    world.run(secs(1));
+    assert_eq!(signals(&world, 0).no_stream.len(), 2);
+    world.command(0, |g, now| g.handle_inquiry(now, StreamId(1), "m1".into(), address(1)));
+    assert_eq!(signals(&world, 0).no_stream.len(), 1);
+    world.isolate(2);
+    world.run(secs(15));
+    assert_eq!(signals(&world, 0).no_stream, []);
+}
+
+#[test]
+fn no_peer_counts_as_answering_during_an_outage() {
+    let mut world = World::joined(3);
+    let answers =
+        |w: &World| [(0, 2), (2, 0)].map(|(a, b)| w.hosts[a].gossip.answers_at(w.now_of(a), address(b)));
+    world.run(secs(5));
+    assert_eq!(answers(&world), [true; 2]);
+    world.isolate(2);
+    world.run(secs(3));
+    assert_eq!(answers(&world), [false; 2]);
+    world.cut.clear();
+    world.run(secs(4));
+    assert_eq!(answers(&world), [true; 2]);
+}
+
+#[test]
 fn stamps_ahead_is_reported_until_peers_accept_the_members_writes() {
     let mut world = World::new();
     let right = world.add("right", 0);

@@ -59,6 +59,11 @@ impl Detector {
         self.links.get(&id).is_some_and(|link| link.pings > UNREACHABLE_AFTER_PINGS)
     }
 
+    /// Whether this member has a reason to doubt that datagrams pass between it and the live member `id`.
+    pub fn doubts_link_to(&self, now: Mono, id: MemberId) -> bool {
+        self.is_probed_or_suspect(id) || self.links.contains(&id) || self.unanswered_since(now).is_some()
+    }
+
     /// The [unreachable](Detector::is_unreachable) members, with how long each link has been failing.
     pub fn unreachable(&self, now: Now) -> impl Iterator<Item = (MemberId, Duration)> {
         let failed = self.links.iter().filter(|(_, link)| link.pings > UNREACHABLE_AFTER_PINGS);
