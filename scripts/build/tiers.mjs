@@ -21,6 +21,7 @@ const SHIPPED = ['system', 'package']
 /** Files that cost seconds of CPU time for the edge cases of a feature. Another file tests that feature in the quick tier. */
 const EDGE_CASES = [
   'cli/data',
+  'cli/force-leave',
   'cli/input',
   'cli/keys-file',
   'cli/output',

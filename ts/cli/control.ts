@@ -1,7 +1,7 @@
 import { plain } from '../common/plain.js'
 import { CommandFailed, UsageError } from './args.js'
-import { pathWithSegment } from './client.js'
 import type { Command } from './command.js'
+import { forceLeave } from './force-leave.js'
 import { recover } from './recover.js'
 
 /** The answer of `/v1/join`. */
@@ -37,19 +37,6 @@ const leave: Command = {
   async run({ client, output }) {
     const answer = await client.request<{ name: string }>('v1/leave', { method: 'POST' })
     output(answer, `${plain(answer.name)} leaves\n`)
-  },
-}
-
-const forceLeave: Command = {
-  name: 'force-leave',
-  usage: 'NAME',
-  summary: 'marks a dead member as permanently gone',
-  details:
-    'Its status becomes left, and members stop trying to reach it. If it is in fact running, it rejoins automatically.',
-  arguments: [1, 1],
-  async run({ client, words: [name = ''], output }) {
-    const answer = await client.request(pathWithSegment('v1/force-leave/', name), { method: 'POST' })
-    output(answer, `${plain(name)} is marked as left\n`)
   },
 }
 

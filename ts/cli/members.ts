@@ -1,6 +1,7 @@
 import { LEVELS } from '../common/log.js'
 import type { Member } from '../common/member.js'
-import { formatUtc, plain, quoteForShell } from '../common/plain.js'
+import { formatUtc, plain } from '../common/plain.js'
+import { forceLeaveAdvice, PHI_OVERDUE } from '../health/force-leave.js'
 import type { Health } from '../health/health.js'
 import type { DescribedMember as Shown } from '../operation/http/members.js'
 import { CommandFailed, UsageError } from './args.js'
@@ -65,10 +66,7 @@ async function selectMembers(context: Context): Promise<Shown[]> {
   return members.filter(matches)
 }
 
-/** The default phi at which a heartbeat is overdue. */
-const PHI_OVERDUE = 8
-
-/** A member's status and its colour. An overdue member is not green, though an isolated member lists it as alive. */
+/** A member's status and its colour. An overdue member is not green, though it is still listed as alive. */
 export function statusCell({ liveness, replaced, blocked, phi }: Shown): Cell {
   if (replaced) return ['dead (replaced)', 'soft']
   if (blocked) return [`${liveness} (blocked)`, 'warn']
@@ -107,10 +105,16 @@ function deadMemberAdvice(members: readonly Shown[]): string {
   const [first] = dead.sort((a, b) => (b.goneAt ?? 0) - (a.goneAt ?? 0))
   if (first === undefined) return ''
   const since = first.goneAt === undefined ? '' : ` since ${formatUtc(first.goneAt)}`
-  const others = dead.length === 1 ? '' : `, and ${dead.length - 1} more`
+  const [cause, remedy] =
+    dead.length === 1
+      ? [': its process exited or is unreachable', 'Check its log and its machine, then restart it.']
+      : [
+          `, and ${dead.length - 1} more: their processes exited, or are possibly behind a partition`,
+          'Check the network first, then their logs and machines.',
+        ]
   return [
-    `${plain(first.name)} has been dead${since}${others}: its process exited or is unreachable.`,
-    `Check its log and its machine, then restart it. If it will not come back: hearsay force-leave ${quoteForShell(first.name)}\n`,
+    `${plain(first.name)} has been dead${since}${cause}.`,
+    `${remedy} ${forceLeaveAdvice(first.name)}\n`,
   ].join('\n')
 }
 

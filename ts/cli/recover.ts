@@ -1,8 +1,8 @@
-import { createInterface } from 'node:readline'
 import { plain } from '../common/plain.js'
 import type { LostProcess, QuorumRecovery } from '../coordination/recovery.js'
 import { CommandFailed } from './args.js'
 import type { Command } from './command.js'
+import { readsYes } from './confirm.js'
 
 function describeProcess({ id, name, address, voter, exited }: LostProcess): string {
   const who = name === null ? `process ${id}, of which no live member has a record` : `${name} at ${address}`
@@ -27,14 +27,6 @@ function describe({ status, members, lost, seeds, directories, warnings }: Quoru
     ...warnings,
   ]
   return toText(lines)
-}
-
-/** Reads one line from the terminal. The end of input and Ctrl-C count as no. */
-async function readsYes(signal: AbortSignal): Promise<boolean> {
-  const lines = createInterface({ input: process.stdin, terminal: false, signal })
-  const { value = '' } = await lines[Symbol.asyncIterator]().next()
-  lines.close()
-  return value.trim().toLowerCase() === 'yes'
 }
 
 export const recover: Command = {

@@ -2,6 +2,7 @@ import type { Finding } from '../addon/reader.js'
 import { show } from '../common/check.js'
 import { formatUtc, quoteForShell } from '../common/plain.js'
 import { epochMs } from '../common/timers.js'
+import { forceLeaveAdvice } from './force-leave.js'
 import type { Problem, ProblemCode } from './health.js'
 import { quotaRemedy, storeFillingText } from './limits.js'
 
@@ -148,10 +149,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
     `the wall clock is ${describeClockOffset(facts.aheadMs)} that of ${member}; there are too few members to tell which is right`,
     'Compare both with a reference clock, and synchronize the wrong one with NTP.',
   ],
-  'member-dead': ({ member, address, facts }) => [
-    `${member} at ${address} has been dead since ${formatUtc(epochMs() - (facts.deadMs ?? 0))}: its process exited or is unreachable`,
-    `Check the log and the machine of ${member}, then restart it. If it will not come back: hearsay force-leave ${quoteForShell(member)}`,
-  ],
+  'member-dead': describeDeath,
   'member-blocked': ({ member, facts }) => [
     `the event loop of ${member} has been blocked for ${formatDuration(facts.blockedMs)}: it answers no requests, and keeps its locks for \`locks.blockedMaxMs\` (30 s by default)`,
     `Look for an endless loop or a long synchronous call in ${member}, or restart it. To see the locks that it holds: hearsay locks`,
@@ -212,7 +210,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
   ],
   'state-incomplete': ({ member, address }) => [
     `this member has not received the whole state, and ${member} at ${address}, which may have more of it, is unreachable; \`ready()\`, locks and updates wait`,
-    `Bring ${member} back. If it has exited, continue without the keys that only it had: hearsay force-leave ${quoteForShell(member)}`,
+    `Bring ${member} back, or continue without the keys that only it had. ${forceLeaveAdvice(member)}`,
   ],
   'locks-not-bootstrapped': () => [
     "no lock can be granted: `locks.bootstrap` is 'manual', and this member knows no voters that are running",
@@ -235,7 +233,7 @@ const PROBLEM_TEXTS: Readonly<Record<ProblemCode, (found: Finding) => ProblemTex
         ]
       : [
           `updates have waited ${formatDuration(facts.waitedMs)} for ${member}, which may have newer values`,
-          `Reconnect ${member}, or start it with its storage directory. If it is lost, its last updates are too: hearsay force-leave ${quoteForShell(member)}`,
+          `Reconnect ${member}, or start it with its storage directory. If it is lost, its last updates are too. ${forceLeaveAdvice(member)}`,
         ],
   'updates-lost': ({ facts }) => [
     `this member may have missed writes and updates before ${formatUtc(epochMs() - (facts.agoMs ?? 0))}: the voters exited while it or the member that it copied was paused or unreachable, and it cannot tell whether they wrote anything in that time`,
@@ -305,6 +303,23 @@ export function countByCode(problems: readonly Problem[]): Record<ProblemCode, n
   const counts = Object.fromEntries(zeros) as Record<ProblemCode, number>
   for (const { code } of problems) counts[code]++
   return counts
+}
+
+/** `vanished` counts the members that died at about that time without a known exit. It is unset after a known exit. */
+function describeDeath({ member, address, facts }: Finding): ProblemText {
+  const dead = `${member} at ${address} has been dead since ${formatUtc(epochMs() - (facts.deadMs ?? 0))}`
+  const restart = `Check the log and the machine of ${member}, then restart it.`
+  if (facts.vanished === undefined)
+    return [
+      `${dead}: its process exited`,
+      `${restart} If it will not come back: hearsay force-leave ${quoteForShell(member)}`,
+    ]
+  return facts.vanished > 1
+    ? [
+        `${dead}: ${facts.vanished} members vanished together, possibly in a partition`,
+        `Restore the network first: ${member} may be running on the other side. ${forceLeaveAdvice(member)}`,
+      ]
+    : [`${dead}: its process exited or is unreachable`, `${restart} ${forceLeaveAdvice(member)}`]
 }
 
 function describeDiscards({ detail, facts }: Finding): [message: string, remedy: string] {

@@ -3,6 +3,7 @@ import { attempt, HearsayError } from '../../common/errors.js'
 import type { Liveness } from '../../common/member.js'
 import { version } from '../../common/version.js'
 import type { WaitOptions } from '../../common/wait.js'
+import { forceLeaveWarning } from '../../health/force-leave.js'
 import { internalsOf } from '../../internals.js'
 import type { SeedFailed } from '../../members/events.js'
 import type { Answer } from '../../messages/replies.js'
@@ -249,9 +250,15 @@ async function join({ cluster, body: { seeds } }: RouteCall): Promise<object> {
   }
 }
 
+function previewForceLeave({ cluster, rest }: RouteCall): object {
+  const warning = forceLeaveWarning(cluster, rest)
+  return { name: rest, liveness: cluster.member(rest)?.liveness ?? null, warning }
+}
+
 async function forceLeave({ cluster, rest }: RouteCall): Promise<object> {
+  const warning = forceLeaveWarning(cluster, rest)
   await cluster.forceLeave(rest)
-  return { name: rest, liveness: cluster.member(rest)?.liveness ?? null }
+  return { name: rest, liveness: cluster.member(rest)?.liveness ?? null, warning }
 }
 
 async function bootstrapLocks({ cluster, query }: RouteCall): Promise<object> {
@@ -385,6 +392,7 @@ export const routes: readonly Route[] = [
     answer: streamAnswers,
   },
   { method: 'POST', at: '/v1/bootstrap-locks', query: ['timeoutMs'], answer: bootstrapLocks },
+  { method: 'GET', at: '/v1/force-leave/', answer: previewForceLeave },
   { method: 'POST', at: '/v1/force-leave/', answer: forceLeave },
   {
     method: 'POST',

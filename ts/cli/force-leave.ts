@@ -1,0 +1,39 @@
+import { plain } from '../common/plain.js'
+import { describeForceLeaveRisk } from '../health/force-leave.js'
+import { CommandFailed } from './args.js'
+import { type Client, ErrorResponse, pathWithSegment } from './client.js'
+import type { Command } from './command.js'
+import { readsYes } from './confirm.js'
+
+async function fetchWarning(client: Client, path: string, name: string): Promise<string | null> {
+  try {
+    return (await client.request<{ warning: string | null }>(path)).warning
+  } catch (error) {
+    // A member of the previous release has no preview, and a custom `authorize` may allow only the POST.
+    if (error instanceof ErrorResponse && [403, 405].includes(error.status))
+      return describeForceLeaveRisk(name)
+    throw error
+  }
+}
+
+export const forceLeave: Command = {
+  name: 'force-leave',
+  usage: 'NAME',
+  summary: 'marks a dead member as permanently gone',
+  details:
+    'Its status becomes left, its locks are freed, and members stop trying to reach it. Use it only for a process that has stopped: if it still runs behind a partition, a lock can have two holders. On a terminal, it asks before it removes a voter whose exit no member saw. In a script, it only warns.',
+  options: { yes: { help: 'do not ask' } },
+  arguments: [1, 1],
+  async run({ args, client, words: [name = ''], output, signal }) {
+    const path = pathWithSegment('v1/force-leave/', name)
+    const warning = await fetchWarning(client, path, name)
+    if (warning !== null) {
+      process.stderr.write(`warning: ${plain(warning)}\n`)
+      if (process.stdin.isTTY && process.stderr.isTTY && !args.flag('yes')) {
+        process.stderr.write(`Has the process of ${plain(name)} stopped? Type 'yes' to remove it: `)
+        if (!(await readsYes(signal))) throw new CommandFailed('nothing was changed')
+      }
+    }
+    output(await client.request(path, { method: 'POST' }), `${plain(name)} is marked as left\n`)
+  },
+}

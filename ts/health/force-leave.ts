@@ -1,0 +1,38 @@
+// Removing a member that only seems dead can give both sides of a partition a quorum. These texts warn of that.
+import type { Member } from '../common/member.js'
+import { quoteForShell } from '../common/plain.js'
+import type { Health } from './health.js'
+
+/** The default phi at which a heartbeat is overdue. */
+export const PHI_OVERDUE = 8
+
+interface ClusterView {
+  health(): Health
+  member(name: string): Member | undefined
+  phi(name: string): number | null
+  voters(): readonly { name: string | null; status: string }[]
+}
+
+/** The last sentence of a remedy for a member whose exit is not known. */
+export const forceLeaveAdvice = (name: string): string =>
+  `Only if its process has stopped, because a lock can otherwise have two holders: hearsay force-leave ${quoteForShell(name)}`
+
+export const describeForceLeaveRisk = (name: string): string =>
+  `no member saw ${name} exit, and locks may depend on it: if it still runs, for example behind a partition, a lock can have two holders`
+
+/** Returns a warning if `forceLeave(name)` would remove a voter that may still be running, and otherwise `null`. */
+export function forceLeaveWarning(cluster: ClusterView, name: string): string | null {
+  const [member, voters] = [cluster.member(name), cluster.voters()]
+  const responds = member?.liveness === 'alive' && (cluster.phi(name) ?? 0) < PHI_OVERDUE
+  const isSilentVoter = voters.some(
+    (voter) => voter.name === name && (voter.status === 'dead' || (voter.status === 'alive' && !responds)),
+  )
+  // After a restart or before the first lock, this member does not know who votes.
+  const mayVote = ({ code, member: subject, evidence }: Health['problems'][number]): boolean =>
+    subject === name
+      ? code === 'updates-waiting' ||
+        code === 'state-incomplete' ||
+        (voters.length === 0 && 'vanished' in evidence)
+      : code === 'no-lock-quorum' && member === undefined && voters.length === 0
+  return isSilentVoter || cluster.health().problems.some(mayVote) ? describeForceLeaveRisk(name) : null
+}
