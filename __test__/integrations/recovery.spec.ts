@@ -181,6 +181,26 @@ test('a delayed handover of a young server does not hide the packets of a later 
   t.deepEqual(b.restore(take(b, 'p', offset) as DisconnectedSession)?.missedPackets, [['b1']])
 })
 
+test('closed senders are forgotten, and servers that still remember them recover the same sessions', (t) => {
+  const [a, b] = [new Server('a', 1_000), new Server('b', 1_000)]
+  for (const { log } of [a, b]) {
+    for (const sender of ['closed', 'quiet']) log.append(sender, 1, { data: [0], ...ALL })
+    // The sender's second packet never arrived.
+    log.recordSent(['closed', 2, 0])
+  }
+  const forget = (): boolean => a.log.forgetSenders(now, (server) => server === 'quiet')
+  now += 2_999
+  t.true(forget())
+  now += 1
+  t.false(forget())
+  const [offset = ''] = [a, b].map((server) => server.retain('a', 1, [1], ALL))
+  a.persist(session('p'))
+  for (const server of [a, b]) server.retain('quiet', 2, [2], ALL)
+  const disconnected = take(a, 'p', offset) as DisconnectedSession
+  t.deepEqual(Object.fromEntries(disconnected.had), { a: 1, quiet: 1 })
+  for (const server of [a, b]) t.deepEqual(server.restore(disconnected)?.missedPackets, [[2]])
+})
+
 test('retained packets stay within the byte limit, and are freed when they expire', async (t) => {
   const a = new Server('a', 60_000, 1_000_000)
   const offsets = [...Array(40).keys()].map((n) => a.retain('a', n + 1, ['\u6f22'.repeat(20_000)], ALL))
@@ -189,7 +209,7 @@ test('retained packets stay within the byte limit, and are freed when they expir
   t.is(take(a, 'p', offsets[10] ?? ''), undefined)
   t.is(a.restore(take(a, 'p', offsets[35] ?? '') as DisconnectedSession)?.missedPackets.length, 4)
   const short = new Recovery({} as never, { server: 'a', keepMs: 10, bytesMax: 1e6, rooms: new Map() })
-  short.retain('a', 1, { data: ['x'.repeat(1_000)], ...ALL })
+  short.deliver('a', 1, { data: ['x'.repeat(1_000)], ...ALL }, () => {})
   t.true(short.log.bytes > 1_000)
   // No further packet arrives, so only the sweep timer can free the memory.
   now += 10

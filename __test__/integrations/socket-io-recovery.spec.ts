@@ -333,24 +333,6 @@ for (const handover of ['timely', 'late']) {
   })
 }
 
-test.serial('a shared offset event never precedes a packet that its client has', async (t) => {
-  const { start } = await fleet(t, 3)
-  const [a, b, c] = [await start(), await start(), await start()]
-  const [{ now }, frozen] = [performance, performance.now()]
-  t.teardown(() => Object.assign(performance, { now }))
-  performance.now = () => frozen
-  const offsets = new Set<string>()
-  for (const [n, server] of [a, c].entries()) {
-    const user = await ChatUser.connect(t, server)
-    user.socket.on('hearsay:offset', (offset) => offsets.add(offset))
-    await server.close()
-    await untilCount(2 - n, b)
-    recoveryOf(b).recordFailure({ uid: 'lost', member: 'lost', startedAt: 0, discoveredAt: 0 }, 0)
-    t.true(await user.move(b))
-  }
-  t.is(offsets.size, 2)
-})
-
 test.serial('clients share an offset event, but no client gets the same one twice', async (t) => {
   const { start } = await fleet(t, 3)
   const [a, b, c] = [await start(), await start(), await start()]
@@ -544,6 +526,77 @@ test('an abandoned reconnect that is still in a middleware does not cut off the 
   await mail(a, 'room', 1)
   t.deepEqual(await user.received(), [1])
 })
+
+test('a replay has the arguments of each emit, even if the application changes them afterwards', async (t) => {
+  const { start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start()]
+  const users = [await ChatUser.connect(t, a), await ChatUser.connect(t, b)]
+  for (const user of users) await user.disconnect()
+  const state = { scores: [0], bytes: Buffer.alloc(1) }
+  for (const n of [1, 2, 3]) {
+    state.scores[0] = n
+    a.io.emit('mail', Object.assign(state, { bytes: state.bytes.fill(n) }))
+  }
+  const sent = [1, 2, 3].map((n) => ({ scores: [n], bytes: Buffer.of(n) }))
+  await settle(a)
+  for (const user of users) t.deepEqual([await user.move(user.at), await user.received()], [true, sent])
+})
+
+test("the replay of a parent namespace's emit has only the offset of its own namespace", async (t) => {
+  const { start } = await fleet(t, 1)
+  const a = await start()
+  const parent = a.io.of(/^\/team/).on('connection', (socket) => {
+    if (!socket.recovered) socket.join('news') ?? socket.emit('welcome')
+  })
+  for (const name of ['/team1', '/team2']) a.io.of(name)
+  const socket = connect(`${a.url}/team1`, { transports: ['websocket'], forceNew: true, reconnection: false })
+  t.teardown(() => socket.disconnect())
+  const counts: number[] = []
+  socket.on('mail', (...all) => counts.push(all.length))
+  await once(socket as never, 'welcome')
+  for (const _ of range(2)) {
+    socket.io.engine.close()
+    await until(() => a.io.of('/team1').sockets.size === 0)
+    parent.to('news').emit('mail', 1)
+    await once(socket.connect() as never, 'connect')
+    t.true(socket.recovered)
+  }
+  t.deepEqual(counts, [2, 2])
+})
+
+test('a lagging server repeats no packet to a client that has left the room of its own ID', async (t) => {
+  const { start } = await fleet(t, 2)
+  const [a, b] = [await start(), await start()]
+  const user = await ChatUser.connect(t, a)
+  const catchUp = b.lag()
+  a.io.to('room').emit('mail', 1)
+  await user.received()
+  t.true(await user.move(b))
+  user.remote.leave(user.remote.id)
+  catchUp()
+  await mail(a, 'room', 2)
+  t.deepEqual(await user.received(), [1, 2])
+})
+
+for (const isNew of [false, true]) {
+  test(`a server that closes during a middleware does not take a ${isNew ? 'new' : 'restored'} session`, async (t) => {
+    const { start } = await fleet(t, 3)
+    const [a, b, c] = [await start(), await start({ skipMiddlewares: false }), await start()]
+    const user = await ChatUser.connect(t, a)
+    await user.disconnect()
+    if (isNew) Object.assign(user.socket, { _pid: undefined })
+    b.io.use((_, next) => {
+      void b.close()
+      next()
+    })
+    let connects = 0
+    user.socket.on('connect', () => connects++)
+    user.dial(b)
+    await once(user.socket.io as never, 'close')
+    await mail(a, 'room', 1)
+    t.deepEqual([connects, await user.move(c), await user.received()], [0, !isNew, isNew ? [] : [1]])
+  })
+}
 
 test('a client that leaves all its rooms stays connected, and recovers', async (t) => {
   const { start } = await fleet(t, 2)

@@ -10,7 +10,6 @@ import {
 } from 'socket.io-adapter'
 import { codeOf } from '../../common/errors.js'
 import { classifyFailure } from '../../common/peer-failure.js'
-import { isList } from '../../common/shapes.js'
 import { after, performance, queueMicrotask, sleep } from '../../common/timers.js'
 import type { FirstUse } from '../../first-use.js'
 import { Channel } from './channel.js'
@@ -132,6 +131,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       timeoutMs: this.#requestsTimeoutMs,
       hub: () => this.#hub?.recovery,
       isRemoved: () => this.nsp.server._nsps.get(this.nsp.name) !== this.nsp,
+      isRunning: (uid) => this.#servers.running.has(uid),
       peers: () => {
         const peers: RecoveryPeer[] = []
         this.#servers.running.forEach(({ from, recovery }, uid) => {
@@ -139,7 +139,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         })
         return peers
       },
-      emit: async (room, data) =>
+      emit: (room, data) =>
         this.#broadcast({ type: EVENT_PACKET_TYPE, data }, { rooms: new Set([room]), except: new Set() }),
       warn: (error, what) => this.#warn(error, what),
     }
@@ -298,11 +298,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   }
 
   override async broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
-    // A parent namespace passes one packet to all its children, and recovery appends an offset to the data.
-    this.#broadcast(
-      this.recovery && isList(packet.data) ? { ...packet, data: [...packet.data] } : packet,
-      opts,
-    )
+    this.#broadcast(packet, opts)
   }
 
   /** Reports errors as warnings, because the caller of `emit` could not catch the rejection of `broadcast`. */
@@ -317,18 +313,18 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         if (replayable === undefined) this.#publish('event', message)
         else {
           const number = this.#publishNumbered(message)
-          if (this.recovery) replayable.data.push(this.recovery.retain(this.uid, number, replayable).offset)
+          if (this.recovery) {
+            this.recovery.deliver(this.uid, number, replayable, (data) =>
+              local.broadcast.call(this, { ...packet, data }, opts),
+            )
+            return
+          }
         }
       }
       local.broadcast.call(this, packet, opts)
     } catch (error) {
-      this.#discardPacket(packet, error)
+      this.#warn(error, NOT_ENCODED_WARNING)
     }
-  }
-
-  #discardPacket({ data }: Packet, error: unknown): void {
-    if (isList(data)) this.recovery?.log.discard(data)
-    this.#warn(error, NOT_ENCODED_WARNING)
   }
 
   override broadcastWithAck(
@@ -496,7 +492,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       // Drop a broadcast that Socket.IO cannot encode, such as one with a BigInt. For other message types the
       // error comes from the application's listeners, so rethrow it.
       if (message.type !== MessageType.BROADCAST) throw error
-      this.#discardPacket(message.data.packet as Packet, error)
+      this.#warn(error, NOT_ENCODED_WARNING)
     }
   }
 
@@ -507,12 +503,13 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.onMessage(message, '')
       return
     }
-    const { offset, except } = this.recovery.retain(message.uid, message.number, packet)
-    const { data } = message
-    const isUnchanged = except === packet.except
-    this.onMessage(
-      isUnchanged ? message : { ...message, data: { ...data, opts: { ...data.opts, except } } },
-      offset,
+    const { rooms, flags = {} } = message.data.opts
+    this.recovery.deliver(message.uid, message.number, packet, (data, except) =>
+      local.broadcast.call(
+        this,
+        { ...(message.data.packet as Packet), data },
+        { rooms: new Set(rooms), except: new Set(except), flags },
+      ),
     )
   }
 

@@ -1,5 +1,5 @@
 import { BoundedMap } from '../../../common/bounded.js'
-import type { PacketLog, Replay, ReplayablePacket } from './packet-log.js'
+import type { PacketLog, Replay } from './packet-log.js'
 import { Trail } from './trail.js'
 import { ID_LENGTH_MAX, type PacketNumbers } from './wire.js'
 
@@ -20,14 +20,14 @@ export interface ServerSocket {
 /** Records which packets are written to each connected client. */
 export class Connections {
   readonly #log: PacketLog
-  readonly #rooms: ReadonlyMap<string, ReadonlySet<string>>
+  readonly #rooms: Map<string, Set<string>>
   readonly #byId = new Map<string, { socket: ServerSocket; trail: Trail }>()
   readonly #byPid = new Map<string, ServerSocket>()
   /** By sender: the highest number in any trail's `ahead`. */
   readonly #ahead = new BoundedMap<string, number>(SENDERS_MAX)
 
   /** `rooms` is the adapter's table of the socket IDs in each room. */
-  constructor(log: PacketLog, rooms: ReadonlyMap<string, ReadonlySet<string>>) {
+  constructor(log: PacketLog, rooms: Map<string, Set<string>>) {
     this.#log = log
     this.#rooms = rooms
   }
@@ -86,8 +86,26 @@ export class Connections {
     return ids
   }
 
+  /**
+   * Calls `send` with the rooms `except`, and a temporary room of the sockets `ids`. Socket.IO excludes only rooms,
+   * and a socket can leave the room of its own ID.
+   */
+  excluding(ids: string[], except: string[], send: (except: string[]) => void): void {
+    if (ids.length === 0) {
+      send(except)
+      return
+    }
+    const room = `skipped by ${this.#log.server}`
+    this.#rooms.set(room, new Set(ids))
+    try {
+      send([...except, room])
+    } finally {
+      this.#rooms.delete(room)
+    }
+  }
+
   /** Adds a packet to the trails of its recipients. */
-  record(position: number, { rooms, except }: ReplayablePacket): void {
+  record(position: number, rooms: string[], except: string[]): void {
     const excluded =
       except.length === 0 ? undefined : new Set(except.flatMap((room) => [...(this.#rooms.get(room) ?? [])]))
     if (rooms.length === 0) {
