@@ -129,6 +129,7 @@ test('a restored session replaces a newer version that another server has cached
   await onA.set('id', saved, DAY_MS, 60_000)
   const entries = [JSON.parse((await post(port, '/v1/backup', {})).split('\n')[1] ?? '')]
   await onA.set('id', newer, DAY_MS, 60_000)
+  await onA.touch('id', { cookie: { originalMaxAge: 1 } }, DAY_MS, 60_000)
   // The command would take so long to start that the cached version might be gone.
   await post(port, '/v1/restore', { entries, replicate: true })
   t.deepEqual([onA.get('id'), onB.get('id')], [saved, saved])

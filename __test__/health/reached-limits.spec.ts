@@ -105,7 +105,7 @@ test('an evicted session that has not replicated is reported', async (t) => {
   sessionsOf(cluster, 'sessions')
   const [space, data] = [cluster.namespace('sessions', { codec: 'json' }), { text: 'x'.repeat(999_000) }]
   const notify = (sid: string) =>
-    space.request(cluster.self.name, 'written', { sid, ttlMs: 600_000, at: 1, data })
+    space.request(cluster.self.name, 'written', { sid, ttlMs: 600_000, at: 1, version: '0', data })
   for (let id = 0; id < 16; id++) await notify(`${id}`)
   space.state.set('+0', { at: 1, data })
   await notify('evicts the replicated session')

@@ -24,6 +24,7 @@ const PATIENT = { timeoutMs: 20_000 }
 const IDS = Array.from({ length: 30 }, (_, n) => `session ${n}`)
 /** A state version that no tombstone outranks. */
 const HIGHEST_VERSION = 'f'.repeat(32)
+const LOWEST_VERSION = '0'.repeat(32)
 
 type Call = 'get' | 'set' | 'touch' | 'destroy' | 'all' | 'ids' | 'length' | 'clear'
 
@@ -304,7 +305,12 @@ test('a late direct write replaces no newer version, and revives no expired or d
   const store = new HearsaySessions(web, PATIENT)
   const space = web.namespace('express-session', { codec: 'json' })
   const deliver = (sid: string, at: number) =>
-    space.request('m0', 'written', { sid, ttlMs: 600_000, at, data: { at, user: 'zoë' } }, PATIENT)
+    space.request(
+      'm0',
+      'written',
+      { sid, ttlMs: 600_000, at, version: LOWEST_VERSION, data: { at, user: 'zoë' } },
+      PATIENT,
+    )
   for (const at of [20, 10]) t.is(await deliver('reordered', at), 1)
   t.deepEqual(await invoke(store, 'get', 'reordered'), { at: 20, user: 'zoë' })
   await invoke(store, 'destroy', 'reordered')
@@ -347,13 +353,18 @@ test('no cached version outlives a later one that replicated before its direct m
   const first = { sid: 'id', ttlMs: 600_000, at: 10, version: HIGHEST_VERSION, data: {} }
   await space.request('m0', 'written', first, PATIENT)
   space.state.set('+id', { at: 20, data: {} })
-  await space.request('m0', 'written', { sid: 'id', ttlMs: 1, at: 20, data: {} }, PATIENT)
+  await space.request(
+    'm0',
+    'written',
+    { sid: 'id', ttlMs: 1, at: 20, version: LOWEST_VERSION, data: {} },
+    PATIENT,
+  )
   space.state.set('+id', { at: 20, data: {} }, { ttlMs: 1 })
   await t.notThrowsAsync(until(() => sessions.get('id') === undefined))
 })
 
 /** Starts a server, and a writer in another cluster whose writes arrive only as messages that the test delivers. */
-async function withoutReplication(t: ExecutionContext, release: 'current' | 'older') {
+async function withoutReplication(t: ExecutionContext) {
   const [here, there] = await Promise.all([createPatientCluster(1), createPatientCluster(2)])
   for (const tc of [here, there]) t.teardown(async () => await tc[Symbol.asyncDispose]())
   const [web, writer] = [here.clusters[0], there.clusters[0]] as [Cluster, Cluster]
@@ -364,7 +375,7 @@ async function withoutReplication(t: ExecutionContext, release: 'current' | 'old
   }
   const login = async (sid: string) => {
     await sessionsOf(writer, 'express-session').set(sid, inDays(1), 1_000)
-    return release === 'older' ? { ...sent, version: undefined } : sent
+    return sent
   }
   /** Stores a version that expires or is deleted. It is newer than earlier logins, and older than later ones. */
   const remove = async (sid: string, fate: string) => {
@@ -378,52 +389,27 @@ async function withoutReplication(t: ExecutionContext, release: 'current' | 'old
   return { sessions: sessionsOf(web, 'express-session'), login, remove, deliver }
 }
 
-for (const release of ['current', 'older'] as const) {
-  test(`a tombstone hides only earlier direct writes of the ${release} release`, async (t) => {
-    const { sessions, login, remove, deliver } = await withoutReplication(t, release)
-    for (const fate of ['expired', 'deleted']) {
-      await deliver(await login(`cached, ${fate}`))
-      await remove(`cached, ${fate}`, fate)
+test('a tombstone hides only earlier direct writes', async (t) => {
+  const { sessions, login, remove, deliver } = await withoutReplication(t)
+  for (const fate of ['expired', 'deleted']) {
+    await deliver(await login(`cached, ${fate}`))
+    await remove(`cached, ${fate}`, fate)
 
-      const late = await login(`late, ${fate}`)
-      await remove(`late, ${fate}`, fate)
-      await deliver(late)
+    const late = await login(`late, ${fate}`)
+    await remove(`late, ${fate}`, fate)
+    await deliver(late)
 
-      await remove(`fresh, ${fate}`, fate)
-      await deliver(await login(`fresh, ${fate}`))
-    }
-    t.deepEqual(sessions.ids(), ['fresh, expired', 'fresh, deleted'])
-  })
-}
+    await remove(`fresh, ${fate}`, fate)
+    await deliver(await login(`fresh, ${fate}`))
+  }
+  t.deepEqual(sessions.ids(), ['fresh, expired', 'fresh, deleted'])
+})
 
 test('a tombstone does not hide a later write from a server whose clock is behind', async (t) => {
-  const { sessions, login, remove, deliver } = await withoutReplication(t, 'current')
+  const { sessions, login, remove, deliver } = await withoutReplication(t)
   await remove('id', 'expired')
   await deliver({ ...(await login('id')), at: 10 })
   t.truthy(sessions.get('id'))
-})
-
-test('a writer invalidates only expired sessions, and only on older servers', async (t) => {
-  await using tc = await createPatientCluster(3)
-  const [web] = tc.clusters as [Cluster]
-  const sessions = sessionsOf(web, 'express-session')
-  const space = web.namespace('express-session', { codec: 'json' })
-  const invalidated: unknown[] = []
-  space.request = async (name, _topic, change) => {
-    if ((change as { ttlMs?: number }).ttlMs === 0) invalidated.push([name, change])
-    return name === 'm1' ? true : 1
-  }
-  for (const sid of ['kept', 'lengthened', 'destroyed', 'shortened'])
-    await sessions.set(sid, inDays(1), 1_000)
-  await sessions.set('expired by its own TTL', {}, 1)
-  sessions.touch('lengthened', inDays(2), 1_000)
-  await sessions.destroy('destroyed')
-  const { at } = space.state.get('+shortened') as { at: number }
-  await sessions.set('shortened', {}, 1)
-  // A server whose clock is behind ignores the first invalidation.
-  await until(() => invalidated.length > 1)
-  for (const sent of invalidated)
-    t.deepEqual(sent, ['m1', { sid: 'shortened', at: at + 1, ttlMs: 0, data: {} }])
 })
 
 test.serial('every write over a version that has not replicated is sent directly', async (t) => {
@@ -433,7 +419,12 @@ test.serial('every write over a version that has not replicated is sent directly
   const sent: string[] = []
   space.respond('written', (change) => sent.push((change as { sid: string }).sid))
   const store = new HearsaySessions(web, PATIENT)
-  await space.request('m0', 'written', { sid: 'id', ttlMs: 600_000, at: Date.now(), data: {} }, PATIENT)
+  await space.request(
+    'm0',
+    'written',
+    { sid: 'id', ttlMs: 600_000, at: Date.now(), version: HIGHEST_VERSION, data: {} },
+    PATIENT,
+  )
   for (const version of [2, 3, 4]) await invoke(store, 'set', 'id', { ...inDays(1), version })
   t.deepEqual(sent, ['id', 'id', 'id'])
 })
@@ -449,7 +440,12 @@ for (const [fate, laterMs] of [
     space.respond('written', () => new Promise(() => {}))
     const store = new HearsaySessions(web, PATIENT)
     const first = { at: Date.now() - 10, data: {} }
-    await space.request('m0', 'written', { sid: 'id', ttlMs: 600_000, ...first }, PATIENT)
+    await space.request(
+      'm0',
+      'written',
+      { sid: 'id', ttlMs: 600_000, version: LOWEST_VERSION, ...first },
+      PATIENT,
+    )
     await space.state.setAndSpread('+id', { ...first, at: first.at + laterMs }, PATIENT)
     for (const version of [2, 3, 4]) await invoke(store, 'set', 'id', { ...inDays(1), version })
     t.is(web.metrics().fallbacks.sessions, 0)

@@ -20,17 +20,17 @@ for (const date of ['2024-03-01', '2124-03-01']) {
     const lasting = (ms: number) => ({ cookie: { expires: new Date(now + ms).toISOString() } })
     await sessions.set('id', lasting(HOUR_MS), 1)
     t.deepEqual(sessions.get('id'), lasting(HOUR_MS))
-    sessions.touch('id', lasting(2 * HOUR_MS), 1)
+    await sessions.touch('id', lasting(2 * HOUR_MS), 1)
     t.deepEqual(sessions.get('id'), lasting(2 * HOUR_MS))
     // The cookie's expiry is constant while the TTL runs, so the session's age decides whether it is renewed.
     const { state } = cluster.namespace('sessions', { codec: 'json' })
-    const stored = () => state.get('+id') as { at: number }
     for (const renew of ['touch', 'set'] as const) {
       for (const ageMs of [0, HOUR_MS / 4]) {
-        const at = stored().at - ageMs
-        state.set('+id', { ...stored(), at })
-        await sessions[renew]('id', lasting(2 * HOUR_MS), 1)
-        t.is(stored().at > at, ageMs > 0, `${renew} after ${ageMs} ms`)
+        const sid = `${renew} after ${ageMs} ms`
+        const { at } = state.get('+id') as { at: number }
+        state.set(`+${sid}`, { at: at - ageMs, data: lasting(2 * HOUR_MS) })
+        await sessions[renew](sid, lasting(2 * HOUR_MS), 1)
+        t.is('renewed' in (state.get(`+${sid}`) as object), ageMs > 0, sid)
       }
     }
     await sessions.set('id', lasting(-1), 1)

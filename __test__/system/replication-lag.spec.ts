@@ -60,7 +60,8 @@ test('a logout that has not replicated survives an overflow of the cached change
   const notify = (change: object) =>
     a.namespace('express-session', { codec: 'json' }).request('m1', 'written', change, { timeoutMs: 60_000 })
   await notify({ gone: ['old'] })
-  for (const sid of IDS) await notify({ sid, at: 1, ttlMs: 600_000, data: { text: 'x'.repeat(900_000) } })
+  for (const sid of IDS)
+    await notify({ sid, at: 1, version: '0', ttlMs: 600_000, data: { text: 'x'.repeat(900_000) } })
   t.false(await reader.has('old'))
   t.is(b.metrics().fallbacks.sessions, 3, 'the evicted logins are counted')
 })

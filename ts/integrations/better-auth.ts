@@ -16,7 +16,8 @@ import { Inbound } from '../messages/inbound.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
 import { apiKeysOf, isApiKey } from './better-auth/api-keys.js'
 import { hashKey, parseJsonObject, VALUE_PREFIX } from './better-auth/values.js'
-import { type SessionContent, sessionsOf } from './common/sessions.js'
+import type { SessionContent } from './common/sessions/stored.js'
+import { sessionsOf } from './common/sessions.js'
 import { countersOf } from './rate-limit/counters.js'
 
 /** Options of {@link hearsayStorage}. */

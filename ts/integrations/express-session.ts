@@ -13,6 +13,7 @@ import { checkVersion } from '../common/supported.js'
 import { nextTick } from '../common/timers.js'
 import { FirstUse } from '../first-use.js'
 import { quota as checkQuota, type Quota } from '../namespace.js'
+import type { SessionCookie } from './common/sessions/stored.js'
 import { type Sessions, sessionsOf } from './common/sessions.js'
 
 checkVersion('express-session')
@@ -91,6 +92,8 @@ export class HearsaySessions extends Store {
   readonly #store: FirstUse<{ cluster: AnyCluster; sessions: Sessions }>
   readonly #ttlMs: number
   readonly #timeoutMs: number | undefined
+  /** The cookie with which each request's session was loaded. It tells `touch` whether the request changed it. */
+  readonly #loadedCookies = new WeakMap<object, SessionCookie>()
 
   /**
    * Creates a store on this cluster.
@@ -123,9 +126,24 @@ export class HearsaySessions extends Store {
     this.#runWithCallback((sessions) => sessions.set(sid, session, this.#ttlMs, this.#timeoutMs), callback)
   }
 
-  /** Extends a session's TTL. It writes only if that adds at least a tenth of the TTL. */
+  /**
+   * Stores a session's cookie, and never undoes a concurrent `set`. If only the expiry is later, it writes only
+   * if that adds at least a tenth of the TTL. An expiry in the past destroys the session.
+   */
   touch(sid: string, session: SessionData, callback?: SessionCallback): void {
-    this.#runWithCallback((sessions) => sessions.touch(sid, session, this.#ttlMs), callback)
+    const loaded = this.#loadedCookies.get(session)
+    this.#runWithCallback(
+      (sessions) => sessions.touch(sid, session, this.#ttlMs, this.#timeoutMs, loaded),
+      callback,
+    )
+  }
+
+  /** Called by express-session. */
+  override createSession(request: SessionData, session: SessionData): SessionData {
+    const { cookie } = session
+    const created = super.createSession(request, session)
+    this.#loadedCookies.set(created, cookie)
+    return created
   }
 
   /** Destroys a session. Calls back when all servers have removed it, or after `timeoutMs`. */

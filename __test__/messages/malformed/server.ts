@@ -160,7 +160,7 @@ export async function openEverything(cluster: Cluster): Promise<Everything> {
       await promisify(sessions.get).call(sessions, 'sid')
       await new Promise((resolve) => sessions.set('sid', { cookie: {} } as never, resolve))
       // A store sends a write directly only if its replication lags.
-      const write = { sid: 'sid', ttlMs: 1_000, replaces: 0, at: 1, data: { cookie: {} } }
+      const write = { sid: 'sid', ttlMs: 1_000, version: '0', at: 1, data: { cookie: {} } }
       await cluster.namespace('express-session').request(cluster.self.name, 'written', write)
       await promisify(sessions.destroy).call(sessions, `${round}`)
     },

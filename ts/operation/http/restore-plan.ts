@@ -71,8 +71,8 @@ function planSession(current: CurrentValues, saved: StoredValue): RestorePlan | 
   if (parseStored(current.get(marker)) === 1) return { action: 'changed', write: saved, remove: marker }
   const newer = parseStored(current.get(key))
   if (!isSession(newer) || newer.at <= older.at) return undefined
-  // Keep the newer write time. Servers that have cached the newer version would ignore an earlier one.
-  return planPlainValue(current, jsonValue(key, { ...older, at: newer.at }, ttlMs))
+  // Keep the newer version's rank. Servers that have cached that version would store it again over a lower one.
+  return planPlainValue(current, jsonValue(key, { ...newer, data: older.data }, ttlMs))
 }
 
 const isSessionList = listOf(

@@ -1,0 +1,157 @@
+// Session changes that race on different servers.
+import { setTimeout as sleep } from 'node:timers/promises'
+import test, { type ExecutionContext } from 'ava'
+import type { Cluster } from '../../ts/index.js'
+import { type Sessions, sessionsOf } from '../../ts/integrations/common/sessions.js'
+import { createPatientCluster } from '../support/cluster.js'
+import { staggerTests } from '../support/stagger.js'
+import { until } from '../support/until.js'
+
+const HOUR_MS = 3_600_000
+const PATIENT_MS = 20_000
+const IDS = Array.from({ length: 20 }, (_, n) => `session ${n}`)
+
+const cookie = (remainingMs = HOUR_MS, originalMaxAge = HOUR_MS) => ({
+  originalMaxAge,
+  expires: new Date(Date.now() + remainingMs).toISOString(),
+})
+const withCart = (cart: string) => ({ cookie: cookie(), cart })
+const spaceOf = (cluster: Cluster) => cluster.namespace('sessions', { codec: 'json' })
+const storedOn = (cluster: Cluster, sid: string) =>
+  (spaceOf(cluster).state.get(`+${sid}`) as { data: Record<string, unknown> } | undefined)?.data
+const cartOn = (sessions: Sessions, sid: string) => (sessions.get(sid) as { cart?: string })?.cart
+
+/** Starts three servers with sessions that were written half an hour ago, by a clock that was `aheadMs` ahead. */
+async function start(t: ExecutionContext, aheadMs = 0) {
+  const tc = await createPatientCluster(3, { logger: {} })
+  t.teardown(async () => await tc[Symbol.asyncDispose]())
+  const clusters = [...tc.clusters] as [Cluster, Cluster, Cluster]
+  const servers = clusters.map((cluster) => sessionsOf(cluster, 'sessions')) as [Sessions, Sessions, Sessions]
+  const idle = {
+    at: Date.now() - HOUR_MS / 2 + aheadMs,
+    data: { cookie: cookie(HOUR_MS / 2), cart: 'empty' },
+  }
+  for (const sid of IDS) spaceOf(clusters[0]).state.set(`+${sid}`, idle, { ttlMs: HOUR_MS / 2 })
+  await tc.converged({ timeoutMs: 60_000 })
+  /** Waits until all replicas have the cart. Unlike `get`, that outlasts the servers' caches. */
+  const untilStored = (cart: string) =>
+    until(() => tc.running.every((one) => IDS.every((sid) => storedOn(one, sid)?.cart === cart)), {
+      everyMs: 100,
+    })
+  return { tc, clusters, servers, untilStored }
+}
+
+/** Makes a server lose its direct messages to `name`, as if that server's event loop never read them. */
+function dropMessages(from: Cluster, name: string): void {
+  const space = spaceOf(from)
+  const request = space.request.bind(space)
+  space.request = (...args) => (args[0] === name ? Promise.resolve(1) : Reflect.apply(request, space, args))
+}
+
+staggerTests()
+
+for (const [clock, aheadMs] of [
+  ['with equal clocks', 0],
+  ["if the writer's clock is behind", HOUR_MS / 2 + 9_000],
+] as const) {
+  for (const method of ['touch', 'set'] as const) {
+    test(`a renewal by ${method} undoes no concurrent write, ${clock}`, async (t) => {
+      const { tc, servers, untilStored } = await start(t, aheadMs)
+      const [writer, renewer] = servers
+      tc.delay(100)
+      const written = IDS.map((sid) => writer.set(sid, withCart('book'), HOUR_MS, PATIENT_MS))
+      await sleep(3)
+      // `set` is a renewal only if it has the content that its server has.
+      const stale = IDS.filter((sid) => cartOn(renewer, sid) === 'empty')
+      await Promise.all([...stale.map((sid) => renewer[method](sid, withCart('empty'), HOUR_MS)), ...written])
+      for (const server of servers) for (const sid of IDS) t.is(cartOn(server, sid), 'book')
+      tc.heal()
+      await tc.converged({ timeoutMs: 60_000 })
+      await untilStored('book')
+    })
+  }
+}
+
+for (const fault of ['the renewer is blocked', 'the renewer crashes', 'both servers crash'] as const) {
+  test(`a renewal undoes no write if ${fault}`, async (t) => {
+    const { tc, clusters, servers, untilStored } = await start(t)
+    const [writer, renewer, third] = servers
+    dropMessages(clusters[0], 'm1')
+    tc.partition([0, 2], [1])
+    await Promise.all(IDS.map((sid) => writer.set(sid, withCart('book'), HOUR_MS, PATIENT_MS)))
+    await sleep(3)
+    for (const sid of IDS) await renewer.touch(sid, { cookie: cookie() }, HOUR_MS)
+    tc.heal()
+    await tc.converged({ timeoutMs: 60_000 })
+    for (const sid of IDS) t.deepEqual([cartOn(writer, sid), cartOn(third, sid)], ['book', 'book'])
+    if (fault !== 'the renewer is blocked') await tc.kill(1)
+    if (fault === 'both servers crash') await tc.kill(0)
+    await untilStored('book')
+  })
+}
+
+test('a renewal on the other side of a partition undoes no write', async (t) => {
+  const { tc, clusters, servers, untilStored } = await start(t)
+  const [writer, renewer] = servers
+  dropMessages(clusters[0], 'm1')
+  tc.partition([0, 2], [1])
+  await until(() => clusters[0].member('m1')?.liveness !== 'alive')
+  await Promise.all(IDS.map((sid) => writer.set(sid, withCart('book'), HOUR_MS, PATIENT_MS)))
+  // Without the partition, the servers would have dropped their copies of the writes by now.
+  await sleep(7_000)
+  for (const sid of IDS) await renewer.touch(sid, { cookie: cookie() }, HOUR_MS)
+  tc.heal()
+  await tc.converged({ timeoutMs: 60_000 })
+  await t.notThrowsAsync(untilStored('book'))
+})
+
+test("a blocked renewer's replica confirms a write only once it has that write", async (t) => {
+  const { tc, clusters, servers } = await start(t)
+  const [writer, renewer] = servers
+  spaceOf(clusters[0]).request = () => new Promise(() => {})
+  tc.delay(100)
+  const written = writer.set('session 0', withCart('book'), HOUR_MS, PATIENT_MS)
+  await sleep(3)
+  await renewer.touch('session 0', { cookie: cookie() }, HOUR_MS)
+  await written
+  for (const server of servers) t.is(cartOn(server, 'session 0'), 'book')
+})
+
+test('a changed cookie ranks above a concurrent renewal, and below a concurrent write', async (t) => {
+  const { tc, clusters, servers } = await start(t)
+  const [a, b] = servers
+  const remembered = { cookie: cookie(24 * HOUR_MS, 24 * HOUR_MS) }
+  tc.partition([0, 2], [1])
+  const first = [a.touch('session 0', remembered, HOUR_MS), a.set('session 1', withCart('book'), HOUR_MS)]
+  await sleep(3)
+  await Promise.all([
+    ...first,
+    b.touch('session 0', { cookie: cookie() }, HOUR_MS),
+    b.touch('session 1', remembered, HOUR_MS),
+  ])
+  tc.heal()
+  await tc.converged({ timeoutMs: 60_000 })
+  const isSettled = (one: Cluster) =>
+    JSON.stringify(storedOn(one, 'session 0')?.cookie) === JSON.stringify(remembered.cookie) &&
+    storedOn(one, 'session 1')?.cart === 'book'
+  await t.notThrowsAsync(until(() => clusters.every(isSettled), { everyMs: 100 }))
+})
+
+test('a write that lost to a renewal is not stored again over a later write or logout', async (t) => {
+  const { tc, clusters, servers } = await start(t)
+  const [writer, renewer] = servers
+  dropMessages(clusters[0], 'm1')
+  for (const name of ['m0', 'm2']) dropMessages(clusters[1], name)
+  tc.partition([0, 2], [1])
+  await Promise.all(IDS.map((sid) => writer.set(sid, withCart('book'), HOUR_MS, PATIENT_MS)))
+  await sleep(3)
+  for (const sid of IDS) await renewer.touch(sid, { cookie: cookie() }, HOUR_MS)
+  await renewer.set('session 0', withCart('pen'), HOUR_MS)
+  await renewer.destroy('session 1')
+  tc.heal()
+  await tc.converged({ timeoutMs: 60_000 })
+  await until(() => storedOn(clusters[1], 'session 19')?.cart === 'book', { everyMs: 100 })
+  await tc.converged({ timeoutMs: 60_000 })
+  for (const one of clusters)
+    t.deepEqual([storedOn(one, 'session 0')?.cart, storedOn(one, 'session 1')], ['pen', undefined])
+})

@@ -1,0 +1,121 @@
+import { writeIgnoringQuotas } from '../../../addon/natives.js'
+import { Reader } from '../../../addon/reader.js'
+import type { AnyCluster } from '../../../any-cluster.js'
+import { JsonText } from '../../../common/codec.js'
+import { callAddon } from '../../../common/errors.js'
+import type { Inbound } from '../../../messages/inbound.js'
+import { hostOf, type State } from '../../../state/state.js'
+import { decodeRank, isStoredSession, type Rank, type StoredSession, TTL_MAX_MS } from './stored.js'
+
+/** State key prefixes for sessions, and for the markers of destroyed sessions. */
+const SESSION_PREFIX = '+'
+const DESTROYED_PREFIX = '-'
+/**
+ * How long a marker is kept after its session would have expired. The marker must outlast any HTTP request that
+ * could still write the session back.
+ */
+export const MARKER_GRACE_MS = 3_600_000
+/** A record of `scan` starts with its length and its kind. */
+const RECORD_HEADER_BYTES = 5
+
+/** The sessions and their markers in this member's replica of the shared state. */
+export class SessionReplica {
+  readonly #cluster: AnyCluster
+  readonly #state: State
+  readonly #inbound: Inbound
+
+  constructor(cluster: AnyCluster, state: State, inbound: Inbound) {
+    this.#cluster = cluster
+    this.#state = state
+    this.#inbound = inbound
+  }
+
+  ids(): string[] {
+    return this.#state.keys({ prefix: SESSION_PREFIX }).map((key) => key.slice(SESSION_PREFIX.length))
+  }
+
+  get(sid: string): StoredSession | undefined {
+    return this.#inbound.get(SESSION_PREFIX + sid, isStoredSession)
+  }
+
+  /** Returns a session's rank. Avoids parsing, because each server calls it for each write. */
+  rankOf(sid: string): Rank | undefined {
+    const host = hostOf(this.#state)
+    const text = callAddon(host.native(), (native) => native.getText(host.space + SESSION_PREFIX + sid))
+    return text === null ? undefined : (decodeRank(text) ?? this.get(sid))
+  }
+
+  /** Whether the replica has a session with a later state version, so that it will never accept `version`. */
+  hasLaterVersion(sid: string, version: string): boolean {
+    const host = hostOf(this.#state)
+    const key = host.space + SESSION_PREFIX + sid
+    const page = callAddon(host.native(), (native) => native.scan(key, undefined, true, 1))
+    if (page.length === 0) return false
+    const entry = new Reader(page, RECORD_HEADER_BYTES)
+    if (entry.text() !== key) return false
+    entry.bytes()
+    return entry.text() > version
+  }
+
+  /** Whether this state version of a session, or a later one, has expired or was deleted. */
+  hasTombstone(sid: string, version: string): boolean {
+    const host = hostOf(this.#state)
+    const key = host.space + SESSION_PREFIX + sid
+    const tombstone = callAddon(host.native(), (native) => native.tombstoneVersion(key))
+    return tombstone !== null && tombstone >= version
+  }
+
+  /** Stores a session, given the result of `encodeFields`. Returns its state version. */
+  set(sid: string, fields: string, ttlMs: number): string {
+    return this.#state.set(SESSION_PREFIX + sid, new JsonText(`{${fields}}`), { ttlMs }).version
+  }
+
+  /** Deletes a session. Throws `ERR_HEARSAY_KEY` if the ID is too long, even if there is no such session. */
+  delete(sid: string): void {
+    this.#state.delete(SESSION_PREFIX + sid)
+  }
+
+  isDestroyed(sid: string): boolean {
+    return this.#state.has(DESTROYED_PREFIX + sid)
+  }
+
+  /**
+   * Deletes a session that had `remainingMs` to live, and records that with a marker. The marker outlives every
+   * copy of the session, including copies on the other side of a network partition.
+   */
+  markDestroyed(sid: string, remainingMs: number): void {
+    this.delete(sid)
+    const ttlMs = Math.min(Math.ceil(Math.max(0, remainingMs)) + MARKER_GRACE_MS, TTL_MAX_MS)
+    writeIgnoringQuotas(this.#cluster, () => this.#state.set(DESTROYED_PREFIX + sid, 1, { ttlMs }))
+  }
+
+  /** Resolves with whether all live members have this replica's version of a session or its marker, or a later one. */
+  async isOnAllMembers(
+    sid: string,
+    entry: 'session' | 'marker',
+    timeoutMs: number,
+    signal: AbortSignal,
+  ): Promise<boolean> {
+    const { durability, space } = hostOf(this.#state)
+    const key = space + (entry === 'session' ? SESSION_PREFIX : DESTROYED_PREFIX) + sid
+    return (await durability.acknowledgements(key, timeoutMs, signal)).missing.length === 0
+  }
+
+  /**
+   * Deletes a session whenever the marker of its destruction replicates to this server. During a network
+   * partition another server may have rewritten the session, which would otherwise reappear when the marker
+   * expires. Calls `onRestore` when a restore deletes a marker to bring its session back.
+   */
+  async watchLogouts(onRestore: (sid: string) => void): Promise<void> {
+    try {
+      for await (const { type, key } of this.#state.watch(DESTROYED_PREFIX)) {
+        const sid = key.slice(DESTROYED_PREFIX.length)
+        // A restore can delete the marker before this loop has seen it.
+        if (type === 'set' && this.isDestroyed(sid)) this.delete(sid)
+        else if (type === 'delete') onRestore(sid)
+      }
+    } catch {
+      // The cluster has stopped.
+    }
+  }
+}
