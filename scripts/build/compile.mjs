@@ -55,6 +55,9 @@ function declarations() {
     if (name.endsWith('.d.cts') && !named.has(file)) rmSync(file)
   }
   for (const name of entries) {
+    // From TypeScript 6 on, a project loads no `@types` package unless it or a declaration names one.
+    const file = join(DIST, `${name}.d.cts`)
+    writeFileSync(file, `/// <reference types="node" />\n${readFileSync(file, 'utf8')}`)
     const defaultExport = defaultOf(name)
       ? `export { ${defaultOf(name)} } from './${posix.basename(name)}.cjs'\n`
       : ''
