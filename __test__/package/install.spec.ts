@@ -98,7 +98,7 @@ test.before(async () => {
   }
   // npm would install the packages of all tests into its clone, which takes two CPU minutes. A script links those that are here instead.
   const { devDependencies: _, ...manifest } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
-  manifest.scripts.preprepare = 'node lend.mjs'
+  manifest.scripts = { preprepare: 'node lend.mjs', ...manifest.scripts }
   writeFileSync(join(repository, 'package.json'), JSON.stringify(manifest))
   writeFileSync(join(repository, 'package-lock.json'), '{"lockfileVersion":3,"packages":{}}')
   writeFileSync(join(repository, 'lend.mjs'), LEND)
@@ -125,12 +125,17 @@ test.serial('npm pack in a clone builds what it packs, and the packed library wo
   // @ts-expect-error: a script without types
   const { lendPackages } = await import('../../scripts/release/rehearse/clone.mjs')
   lendPackages(repository)
+  const manifest = () => readFileSync(join(repository, 'package.json'), 'utf8')
+  const before = manifest()
   const packed = await run('npm', ['pack'], repository, BUILT)
   t.is(packed.code, 0, packed.stderr)
+  t.is(manifest(), before, 'the clone keeps its manifest')
   const name = readdirSync(repository).find((file) => file.endsWith('.tgz')) ?? ''
   const app = application('from-packed')
   const ended = await run('npm', ['install', ...QUIET, join(repository, name)], app)
   t.is(ended.code, 0, ended.stderr)
+  const { scripts } = JSON.parse(readFileSync(join(app, 'node_modules/hearsay/package.json'), 'utf8'))
+  t.false('prepare' in scripts, 'npm would warn of an install script')
   t.deepEqual(await example(app), SAYS)
 })
 
