@@ -5,6 +5,7 @@ import { Rings } from '../../ts/coordination/ring.js'
 import { RingLookup } from '../../ts/coordination/ring-table.js'
 import { type Cluster, type ClusterRing, HashRing, type Member, type RingChange } from '../../ts/index.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { child } from '../support/child.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
@@ -314,4 +315,16 @@ test('the shares of a ring are the fractions of keys that its nodes own', (t) =>
   )
   for (const [name, share] of ring.shares())
     t.true(Math.abs(found.filter((owner) => owner === name).length / found.length - share) < 0.015, name)
+})
+
+test('an invalid weight counts as 1, with one warning for each tag', async (t) => {
+  const { stdout, stderr } = await child(`
+    const cluster = await Cluster.start({ name: 'a', tags: { zero: '0', valid: '2.5', empty: '' } })
+    for (const weightTag of ['zero', 'zero', 'valid', 'empty', 'missing', 'constructor'])
+      console.log(cluster.ring({ weightTag }).version === cluster.ring().version)
+    await cluster.stop()`)
+  t.is(stdout, 'true\ntrue\nfalse\ntrue\ntrue\ntrue\n')
+  t.deepEqual(stderr.match(/the tag .* is 1/g), [
+    "the tag 'zero' of member 'a' is '0', so its weight on the ring is 1",
+  ])
 })

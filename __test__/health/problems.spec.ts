@@ -187,6 +187,20 @@ test('on() rejects a misspelled event name, but accepts custom events', async (t
   for (const name of ['memberDied', 'mine', 'read', 'close']) t.notThrows(() => add(name), name)
 })
 
+test('on() warns once of the event names of other libraries, and still calls their listeners', async (t) => {
+  const { stdout, stderr } = await child(`
+    const cluster = await Cluster.start()
+    for (const name of ['join', 'join', 'node-down', 'message', 'mine']) cluster.once(name, console.log)
+    cluster.emit('message', 'own')
+    await cluster.stop()`)
+  t.is(stdout, 'own\n')
+  t.deepEqual(stderr.match(/(?<=never emits ).*/g), [
+    "'join'; did you mean cluster.on('memberJoined')?",
+    "'node-down'; did you mean cluster.on('memberDied')?",
+    "'message'; did you mean cluster.subscribe(topic, listener) or respond(topic, responder)?",
+  ])
+})
+
 test('the timeout error of ready() says why the member cannot join', async (t) => {
   const key = (fill: number): string => Buffer.alloc(32, fill).toString('base64')
   await using a = await Cluster.start({ name: 'a', keys: [key(1)], logger: {} })

@@ -108,6 +108,10 @@ test(
   O,
   'unknown option seed; did you mean seeds?',
 )
+test('rejects the option join and suggests seeds', refused, { join: [] }, O, /join; did you mean seeds\?$/)
+test("the gossip mode 'push-only' is 'push'", (t) => {
+  t.is(checkClusterOptions({ gossip: { mode: 'push-only' } }).gossip?.mode, 'push')
+})
 test(
   'rejects an unknown nested option with a suggestion',
   refused,

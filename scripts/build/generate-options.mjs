@@ -6,7 +6,11 @@ import { ROOT } from './tools.mjs'
 const SOURCE = 'crates/proto/src/shared/config/mod.rs'
 const TYPES = 'ts/options/options.ts'
 /** TypeScript has types and checks of its own for these types of Rust: [type, check]. */
-const OWN = { Interest: ["'adaptive' | RumorInterest", 'rumor'], Model: ['PhiModel', 'model'] }
+const OWN = {
+  Interest: ["'adaptive' | RumorInterest", 'rumor'],
+  Model: ['PhiModel', 'model'],
+  Mode: ["'push-pull' | 'push' | 'push-only' | 'pull' | 'pull-only'", 'mode'],
+}
 
 /** @typedef {{ path: string, doc: string, type: string, check: string }} Option */
 

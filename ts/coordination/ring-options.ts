@@ -24,8 +24,8 @@ export interface RingOptions extends HashRingOptions {
   /** Includes only members that have all these tags. Default: all live members. */
   filter?: { tags?: Readonly<Record<string, string | undefined>> | undefined } | undefined
   /**
-   * The tag that holds a member's weight, above 0 and at most 1,000. Any other value counts as 1. Default:
-   * equal weights.
+   * The tag that holds a member's weight, above 0 and at most 1,000. Any other value counts as 1, with a
+   * process warning. Default: equal weights.
    */
   weightTag?: string | undefined
 }

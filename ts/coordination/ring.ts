@@ -6,8 +6,10 @@ import {
   boolean,
   integer,
   object,
+  show,
   string,
   text,
+  warnOnce,
   wrong,
   wrongArgument,
 } from '../common/check.js'
@@ -271,17 +273,28 @@ export class ClusterRing extends EventEmitter<ClusterRingEvents> {
    */
   #ringEntryOf({ name, tags, zone }: Member): RingEntry {
     const { weightTag, zoneAware } = this.#options
-    const tag = weightTag === undefined ? undefined : tags[weightTag]
-    const weight = tag === undefined || tag.trim() === '' ? 1 : Number(tag)
     return {
       name,
-      weight: weight > 0 && weight <= 1_000 ? weight : 1,
+      weight: weightTag === undefined ? 1 : parseWeight(name, tags, weightTag),
       ...(zoneAware && zone !== null ? { zone } : {}),
     }
   }
 }
 
 bindListeners(ClusterRing.prototype)
+
+/** Reads a member's weight from a tag. An invalid weight counts as 1, because all members must build one ring. */
+function parseWeight(name: string, tags: Member['tags'], weightTag: string): number {
+  const tag = Object.hasOwn(tags, weightTag) ? tags[weightTag] : undefined
+  if (tag === undefined || tag.trim() === '') return 1
+  const weight = Number(tag)
+  if (weight > 0 && weight <= 1_000) return weight
+  warnOnce(`ring weight ${weightTag}`, () => {
+    const found = `the tag ${show(weightTag)} of member ${show(name)} is ${show(tag)}, so its weight on the ring is 1`
+    return `${found}. A weight must be above 0 and at most 1,000. To keep a member off the ring, use the option filter.`
+  })
+  return 1
+}
 
 /** The keys of `other` that `map` lacks. */
 function missingFrom(map: ReadonlyMap<string, unknown>, other: ReadonlyMap<string, unknown>): string[] {

@@ -30,6 +30,8 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
   host: "bind? It holds host and port, as in '0.0.0.0:7946'",
   hostname: "bind? It holds host and port, as in '0.0.0.0:7946'",
   address: "bind? It holds host and port, as in '0.0.0.0:7946'",
+  join: 'seeds?',
+  members: 'seeds?',
   peers: 'seeds?',
   nodes: 'seeds?',
   label: 'cluster?',
@@ -39,6 +41,11 @@ const SUGGESTIONS: Readonly<Record<string, string>> = {
 
 /** Unprintable characters: controls, line separators and unpaired surrogates. */
 const UNPRINTABLE = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/u
+
+const modeName = oneOf('push-pull', 'push', 'pull', 'pull-only')
+
+/** Validates `gossip.mode`. A member in the mode `push` never pulls, so `push-only` is another name for it. */
+const mode: typeof modeName = (value, path) => modeName(value === 'push-only' ? 'push' : value, path)
 
 const name = only<string>(
   '1..128 bytes of printable UTF-8',
@@ -217,7 +224,7 @@ const cluster = object(
     profile: oneOf('local', 'lan', 'wan'),
     gossip: object({
       // <gossip> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
-      mode: oneOf('push-pull', 'push', 'pull', 'pull-only'),
+      mode,
       intervalMs: integer(10, 60_000),
       fanout: integer(1, 16),
       rumor,

@@ -71,10 +71,10 @@ export interface ClusterOptions {
         // <gossip> written by scripts/build/generate.mjs from crates/proto/src/shared/config/mod.rs
         /**
          * How updates are gossiped (docs/concepts/how-it-works.md#push-and-pull). `'push-pull'` sends an
-         * update in full and later its ID, `'push'` always in full, and `'pull'` only its ID. With
-         * `'pull-only'`, members poll random peers in every round. Default `'push-pull'`.
+         * update in full and later its ID, `'push'` (or `'push-only'`) always in full, and `'pull'` only its
+         * ID. With `'pull-only'`, members poll random peers in every round. Default `'push-pull'`.
          */
-        mode?: 'push-pull' | 'push' | 'pull' | 'pull-only' | undefined
+        mode?: 'push-pull' | 'push' | 'push-only' | 'pull' | 'pull-only' | undefined
         /**
          * Interval between gossip rounds while there are updates to send, and always with `'pull-only'`. It
          * affects small writes only if you also change `gossip.mode` or `gossip.rumor`. 10..60000; default

@@ -98,8 +98,8 @@ options! {
     #[derive(Clone, Copy, PartialEq, Debug)]
     pub struct Gossip {
         /// How updates are gossiped (docs/concepts/how-it-works.md#push-and-pull). `'push-pull'` sends an update in full
-        /// and later its ID, `'push'` always in full, and `'pull'` only its ID. With `'pull-only'`, members poll
-        /// random peers in every round.
+        /// and later its ID, `'push'` (or `'push-only'`) always in full, and `'pull'` only its ID. With
+        /// `'pull-only'`, members poll random peers in every round.
         pub mode: Mode = Mode::PushPull => "gossip.mode",
         /// Interval between gossip rounds while there are updates to send, and always with `'pull-only'`. It
         /// affects small writes only if you also change `gossip.mode` or `gossip.rumor`.
