@@ -1,9 +1,13 @@
 import { once } from 'node:events'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import test from 'ava'
 import { Cluster } from '../../ts/index.js'
 import { hearsay, start } from '../support/cli.js'
 import { unix } from '../support/signals.js'
 import { staggerTests } from '../support/stagger.js'
+import { until } from '../support/until.js'
 
 staggerTests()
 
@@ -89,4 +93,52 @@ test('an agent trims the line ending of both tokens, and warns about variables t
   t.false(stdout.includes('SECRET'))
   t.regex((await hearsay(args, { HEARSAY_TOKEN: ' \n' })).stderr, /^hearsay: HEARSAY_TOKEN must be/)
   t.notRegex((await hearsay(['members'], { ...reader, HEARSAY_TOKEN: 'SECRET\nx' })).stderr, /SECRET/)
+})
+
+test('an agent prints joins, leaves and deaths at its default log level', async (t) => {
+  const agent = start(['agent', '--bind', '127.0.0.1:0', '--http', '127.0.0.1:0'])
+  t.teardown(() => void agent.process.kill())
+  const [, seed = ''] = / at (\S+)/.exec(await agent.printed(/ready/)) ?? []
+  await using leaves = await Cluster.start({ name: 'leaves', seeds: [seed] })
+  await using dies = await Cluster.start({ name: 'dies', seeds: [seed] })
+  await agent.printed(/info +memberJoined member=leaves/)
+  await agent.printed(/info +memberJoined member=dies/)
+  await leaves.leave()
+  await agent.printed(/info +memberLeft member=leaves/)
+  await dies.stop()
+  t.notRegex(await agent.printed(/warn +memberDied member=dies/), /Z debug/)
+})
+
+test('an agent takes any option from --config and --set, and its other flags override them', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'hearsay-agent-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  const file = join(directory, 'options.json')
+  const options = { name: 'file', bind: '127.0.0.1:0', tags: { a: 'file', b: 'file', c: 'file' } }
+  writeFileSync(file, `\ufeff${JSON.stringify({ ...options, gossip: { mode: 'push', intervalMs: 50 } })}\r\n`)
+  const base = ['agent', '--http', '127.0.0.1:0', '--config', file]
+  const settings = ['tags.b=2', 'tags.c=set', "gossip.mode='pull'", 'limits.valueBytesMax=1_000']
+  const agent = start([...base, ...settings.flatMap((one) => ['--set', one]), '--tag', 'c=flag'])
+  t.teardown(() => void agent.process.kill())
+  const [, url = '', seed = ''] = /^(\S+) .* at (\S+)/.exec(await agent.printed(/ready/)) ?? []
+  await using other = await Cluster.start({ seeds: [seed] })
+  await other.waitFor({ members: 2 })
+  t.deepEqual({ ...other.member('file')?.tags }, { a: 'file', b: '2', c: 'flag' })
+  const tooLong = await hearsay(['kv', 'set', 'k', 'x'.repeat(1_001)], { HEARSAY_HTTP: url })
+  t.regex(tooLong.stderr, /at most 1000 bytes/)
+  await hearsay(['kv', 'set', 'k', '1'], { HEARSAY_HTTP: url })
+  // In the mode pull, the agent announces a write, and its peer requests it.
+  await until(() => other.state.has('k') && other.metrics().rumors.wantsSent > 0)
+
+  const rejected = async (...args: string[]) => {
+    const { code, stderr } = await hearsay([...base, ...args])
+    t.is(code, 2)
+    return stderr
+  }
+  t.regex(await rejected('--set', 'failureDetector.threshold=0'), /failureDetector\.threshold must be > 0/)
+  t.regex(await rejected('--set', 'threshold=9'), /did you mean failureDetector\.threshold/)
+  t.regex(await rejected('--set', '__proto__.name=x'), /unknown option __proto__/)
+  writeFileSync(file, '{ "keys": [SECRET] }')
+  t.regex(await rejected(), /^(?!.*SECRET).*not valid JSON/s)
+  writeFileSync(file, '[]')
+  t.regex(await rejected(), /must contain a JSON object/)
 })

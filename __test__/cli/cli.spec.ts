@@ -209,6 +209,13 @@ test('event, query and ring reach the cluster and print their results', async (t
   t.like(await at('query', 'silence', '--member', 'api-1'), { code: 1 })
   t.like(await at('query', 'silence'), { code: 1, stderr: "hearsay: no member responds to 'silence'\n" })
   t.deepEqual((await json('ring', 'user:1')).owners, a.ring().owners('user:1', 3))
+  const { shares } = await json('ring')
+  const ring = a.ring()
+  const sampled = Array.from({ length: 20_000 }, (_, i) => ring.owner(`user:${i}`))
+  t.is(shares.length, ring.size)
+  for (const { name, share } of shares)
+    t.true(Math.abs(sampled.filter((owner) => owner === name).length / sampled.length - share) < 0.02)
+  t.regex((await at('ring')).stdout, /^api-1 +\d+\.\d% +█+$/m)
   t.regex((await at('ring', 'user:1', '--owners', '1')).stdout, /^1 +api-\d$/m)
 })
 
@@ -300,6 +307,12 @@ test('simulate prints a table and a plot, and reads --config', async (t) => {
     runs.map((run: { members: number }) => run.members),
     [2, 3],
   )
+  const others = ['rumor', 'partition'].map((kind) =>
+    hearsay(['simulate', kind, '--members', '3', '--set', 'gossip.mode=push-only']),
+  )
+  const printed = stdout + (await Promise.all(others)).map((run) => run.stdout).join('')
+  t.regex(printed, /^lost host: until the first suspicion .*^until 99% .*^members split off +\d$/ms)
+  t.notRegex(printed, /undefined|^(?:cut|buried|late|most)\b(?! bytes)/m)
   writeFileSync(config, JSON.stringify({ profle: 'local' }))
   t.regex((await hearsay(args)).stderr, /unknown option config\.profle; did you mean config\.profile\?/)
 })

@@ -92,6 +92,21 @@ onTerminal('watch members fits a short terminal and lists dead members first', a
   t.is(lines[6], 'and 7 more')
 })
 
+onTerminal('watch members shows phi as it grows, without an event', async (t) => {
+  // The threshold is so high that the silent member is never suspected.
+  await using tc = await createTestCluster(2, { failureDetector: { threshold: 1e9, lines: false } })
+  const { url = '' } = (await tc.clusters[0]?.listen({ port: 0 })) ?? {}
+  const terminal = startOnTerminal(['watch', 'members'], { HEARSAY_HTTP: url }, 10)
+  await terminal.shows('Ctrl-C ends')
+  await tc.clusters[1]?.stop()
+  const phis = () =>
+    new Set(stripVTControlCharacters(terminal.printed()).match(/(?<=^m1 .* alive +)[\d.]+/gm))
+  await until(() => phis().size >= 3)
+  terminal.type('\x03')
+  await terminal.ended
+  t.false(terminal.printed().includes('hearsay:'))
+})
+
 test('a live member with an overdue heartbeat is not green', (t) => {
   const tones = [null, 1, 15_000].map((phi) => statusCell({ liveness: 'alive', phi } as never)[1])
   t.deepEqual(tones, ['good', 'good', 'warn'])

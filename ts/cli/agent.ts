@@ -5,11 +5,20 @@ import { isLoopbackHost } from '../operation/http/access.js'
 import type { ClusterOptions } from '../options/options.js'
 import { type Args, parseAddress, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
+import { CONFIG_OPTIONS, mergeOptions, parseWholeNumber, readConfig } from './config.js'
 import { readKeys } from './keys-file.js'
 import { KeysFollower } from './keys-follower.js'
 import { formatLogLine } from './members.js'
 import { paint } from './text.js'
 import { httpAddress, ignoredVariables, readTokenVariable } from './variables.js'
+
+/** The library logs these events at `debug`, to spare an application's log. They are an agent's main output. */
+const MEMBERSHIP_EVENTS: ReadonlySet<string> = new Set([
+  'memberJoined',
+  'memberLeft',
+  'memberRefuted',
+  'memberRevived',
+])
 
 /** A logger that prints lines at or above `--log-level`. */
 function createLogger(args: Args, colour: boolean, output: Context['output']): Logger {
@@ -25,39 +34,45 @@ function createLogger(args: Args, colour: boolean, output: Context['output']): L
     const by = self === undefined ? {} : { cluster, self }
     output({ ...line, fields: { ...by, ...fields } }, formatLogLine(line, colour))
   }
-  return Object.fromEntries(LEVELS.slice(least).map((level) => [level, write(level)]))
+  const logger: Logger = Object.fromEntries(LEVELS.slice(least).map((level) => [level, write(level)]))
+  const { debug, info } = logger
+  if (info === undefined) return logger
+  return {
+    ...logger,
+    debug: (fields, message) => (MEMBERSHIP_EVENTS.has(message) ? info : debug)?.(fields, message),
+  }
 }
 
 /** Parses `--limit NAME=NUMBER`. `Cluster.start` validates the names and ranges. */
 function limitsFromArgs(args: Args): ClusterOptions['limits'] {
   const limits = args.pairs('limit').map(([name, text]): [string, number] => {
-    // Accept numbers as they are written in code and in the manual.
-    if (!/^\d+(?:[_,]\d{3})*$/.test(text))
-      throw new UsageError(`--limit ${name} must be a whole number, got '${text}'`)
-    return [name.replace(/^limits\./, ''), Number(text.replace(/[_,]/g, ''))]
+    const value = parseWholeNumber(text)
+    if (value === undefined) throw new UsageError(`--limit ${name} must be a whole number, got '${text}'`)
+    return [name.replace(/^limits\./, ''), value]
   })
   return Object.fromEntries(limits)
 }
 
+/** The options of the member. A flag for one option overrides `--config` and `--set`. */
 function clusterOptionsFromArgs(args: Args, keys: string[] | undefined): ClusterOptions {
-  const storage = args.text('storage')
-  return {
+  const [storage, seeds] = [args.text('storage'), args.texts('join')]
+  const size = (name: string, min: number): number | undefined =>
+    args.text(name) === undefined ? undefined : args.whole(name, min, min, 65_535)
+  return mergeOptions(mergeOptions({ bind: '127.0.0.1:7946' }, readConfig(args)), {
     name: args.text('name'),
     cluster: args.text('cluster'),
-    bind: args.text('bind') ?? '127.0.0.1:7946',
+    bind: args.text('bind'),
     advertise: args.text('advertise'),
-    seeds: args.texts('join'),
+    seeds: seeds.length === 0 ? undefined : seeds,
     tags: Object.fromEntries(args.pairs('tag')),
-    // Omit `keys` instead of passing undefined, which `health()` would report as a probably unset environment
-    // variable.
-    ...(keys === undefined ? {} : { keys }),
+    keys,
     profile: args.text('profile') as ClusterOptions['profile'],
-    ...(args.flag('manual-bootstrap') ? { locks: { bootstrap: 'manual' } } : {}),
-    bootstrapExpect: args.whole('bootstrap-expect', 1, 1, 65_535),
-    deploymentSize: args.whole('deployment-size', 0, 0, 65_535),
+    locks: args.flag('manual-bootstrap') ? { bootstrap: 'manual' } : undefined,
+    bootstrapExpect: size('bootstrap-expect', 1),
+    deploymentSize: size('deployment-size', 0),
     storage: storage === undefined ? undefined : { path: storage },
     limits: limitsFromArgs(args),
-  }
+  })
 }
 
 /**
@@ -139,6 +154,7 @@ const agent: Command = {
   usage: '[--name NAME] [--bind HOST:PORT] [--join HOST:PORT]...',
   summary: 'runs a standalone member until Ctrl-C, SIGTERM or hearsay leave',
   details: [
+    '--set overrides --config, and the other flags override both.',
     'If HEARSAY_TOKEN is set, the HTTP API requires it. A token is mandatory unless --http is a loopback address.',
     'HEARSAY_READ_TOKEN is a second, read-only token for Prometheus and the live page.',
     'Ctrl-C or SIGTERM starts a graceful leave, and a second signal stops the member immediately. SIGHUP reloads the keys file.',
@@ -166,6 +182,7 @@ const agent: Command = {
       value: 'NAME=NUMBER',
       help: 'a field of the option limits, such as valueBytesMax=4194304; may be repeated',
     },
+    ...CONFIG_OPTIONS,
     profile: { value: 'NAME', help: 'local, lan (default) or wan' },
     'bootstrap-expect': { value: 'N', help: 'members that must meet to form a new cluster; default 1' },
     'deployment-size': { value: 'N', help: 'the most members that ever run together; default not fixed' },

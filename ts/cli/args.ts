@@ -109,3 +109,7 @@ export function parseDuration(text: string, option: string, min: number, max: nu
 /** Formats an address as HOST:PORT, with brackets around an IPv6 host. */
 export const formatAddress = ({ host, port }: Address): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+
+/** Converts `--tag` to query parameters. */
+export const tagQueryParameters = (args: Args): [string, string][] =>
+  args.pairs('tag').map(([key, value]) => ['tag', `${key}=${value}`])

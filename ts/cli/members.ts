@@ -1,3 +1,5 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import { messageOf } from '../common/errors.js'
 import { LEVELS } from '../common/log.js'
 import type { Member } from '../common/member.js'
 import { formatUtc, plain } from '../common/plain.js'
@@ -152,27 +154,43 @@ function renderScreen(found: readonly Shown[], context: Context): string {
   return `\x1b[?7l${renderMemberTable(shown, context)}\x1b[?7h${more}\n${status}\n`
 }
 
+/** Phi grows between events, so `watch members` redraws at this interval. */
+const REDRAW_INTERVAL_MS = 500
+
+/** Redraws the table until the member stops. */
+async function watchOnTerminal(context: Context): Promise<void> {
+  for (let isFirst = true; ; isFirst = false) {
+    const found = await selectMembers(context).catch((error) => {
+      if (isFirst || context.signal.aborted) throw error
+      throw new CommandFailed(`the member has stopped or does not answer: ${messageOf(error)}`)
+    })
+    context.print(`\x1b[H\x1b[2J${renderScreen(found, context)}`)
+    await sleep(REDRAW_INTERVAL_MS, undefined, { signal: context.signal })
+  }
+}
+
+/** Prints the table once, and then a line for each change, until the member stops. */
+async function watchAsLines(context: Context): Promise<void> {
+  const matches = createTagFilter(context)
+  for await (const { type, data } of context.client.stream('v1/events')) {
+    if (type === 'snapshot') {
+      if (context.json) context.printJson({ type, members: (data.members as Shown[]).filter(matches) })
+      else context.print(renderMemberTable(await selectMembers(context), context))
+    } else if (type.startsWith('member') && matches(data.member as Shown)) {
+      context.output(data, `${new Date().toISOString()} ${type} ${plain((data.member as Shown).name)}\n`)
+    }
+  }
+}
+
 const watch: Command = {
   name: 'watch members',
   usage: '[--status STATE] [--tag KEY=REGEX] [--detailed]',
   summary: 'lists the members and each change, until Ctrl-C',
   details:
-    'On a terminal, the table is redrawn on each change, with dead members first if it does not fit. Otherwise, and with --json, each change prints one line.',
+    'On a terminal, the table is redrawn twice a second, with dead members first if it does not fit. Otherwise, and with --json, each change prints one line.',
   options: MEMBER_LIST_OPTIONS,
   async run(context) {
-    const redraws = process.stdout.isTTY === true && !context.json
-    const matches = createTagFilter(context)
-    for await (const { type, data } of context.client.stream('v1/events')) {
-      if (!/^(snapshot|member)/.test(type)) continue
-      if (redraws) {
-        context.print(`\x1b[H\x1b[2J${renderScreen(await selectMembers(context), context)}`)
-      } else if (type === 'snapshot') {
-        if (context.json) context.printJson({ type, members: (data.members as Shown[]).filter(matches) })
-        else context.print(renderMemberTable(await selectMembers(context), context))
-      } else if (matches(data.member as Shown)) {
-        context.output(data, `${new Date().toISOString()} ${type} ${plain((data.member as Shown).name)}\n`)
-      }
-    }
+    await (process.stdout.isTTY === true && !context.json ? watchOnTerminal(context) : watchAsLines(context))
     throw new CommandFailed('the member has stopped')
   },
 }

@@ -1,10 +1,11 @@
 import { plain } from '../common/plain.js'
 import type { Reached } from '../messages/publisher.js'
-import { CommandFailed, parseDuration } from './args.js'
+import { CommandFailed, parseDuration, tagQueryParameters } from './args.js'
 import { pathWithSegment } from './client.js'
 import type { Command, Context } from './command.js'
+import { ringCommand } from './ring.js'
 import { readValue, STRING_OPTION } from './state.js'
-import { paint, show, table } from './text.js'
+import { paint, show } from './text.js'
 
 const TIMEOUT_OPTION = { timeout: { value: 'TIME', help: 'how long to wait; default 5s' } } as const
 
@@ -13,10 +14,6 @@ const TIMEOUT_MAX_MS = 600_000
 
 const parseTimeout = (args: Context['args']): number =>
   parseDuration(args.text('timeout') ?? '5s', 'timeout', 1, TIMEOUT_MAX_MS)
-
-/** Converts `--tag` to query parameters. */
-const tagQueryParameters = (args: Context['args']): [string, string][] =>
-  args.pairs('tag').map(([key, value]) => ['tag', `${key}=${value}`])
 
 const event: Command = {
   name: 'event',
@@ -74,38 +71,4 @@ const query: Command = {
   },
 }
 
-const ring: Command = {
-  name: 'ring',
-  usage: 'KEY [--owners N]',
-  summary: 'shows which members own a key on the hash ring, primary owner first',
-  details: 'The result matches cluster.ring() with the same options.',
-  options: {
-    owners: { value: 'N', help: 'number of owners; default 3' },
-    'virtual-nodes': { value: 'N', help: 'the ring option virtualNodes; default 100' },
-    'weight-tag': { value: 'KEY', help: 'the ring option weightTag' },
-    'zone-aware': { help: 'the ring option zoneAware' },
-    tag: {
-      multiple: true,
-      value: 'KEY=VALUE',
-      help: 'only members with this tag, like the ring option filter; may be repeated',
-    },
-  },
-  arguments: [1, 1],
-  async run({ client, words: [key = ''], args, json, colour, print, printJson }) {
-    const weight = args.text('weight-tag')
-    const query: [string, string][] = [
-      ['owners', String(args.whole('owners', 3, 1, 1_000))],
-      ['virtualNodes', String(args.whole('virtual-nodes', 100, 1, 65_536))],
-      ...tagQueryParameters(args),
-    ]
-    if (weight !== undefined) query.push(['weightTag', weight])
-    if (args.flag('zone-aware')) query.push(['zoneAware', ''])
-    const found = await client.request<{ owners: string[] }>(pathWithSegment('v1/ring/', key), { query })
-    if (json) return printJson(found)
-    if (found.owners.length === 0) throw new CommandFailed('no member is in this ring')
-    const rows = found.owners.map((name, at) => [String(at + 1), plain(name)])
-    print(table(['', 'OWNER'], rows, colour))
-  },
-}
-
-export const messageCommands: readonly Command[] = [event, query, ring]
+export const messageCommands: readonly Command[] = [event, query, ringCommand]

@@ -1,9 +1,14 @@
-import type { ClusterOptions } from '../options/options.js'
-import { type SimulatedTimes, type Simulation, type SimulationKind, simulate } from '../tools/simulate.js'
+import {
+  type SimulatedTimes,
+  type Simulation,
+  type SimulationFigures,
+  type SimulationKind,
+  simulate,
+} from '../tools/simulate.js'
 import { CommandFailed, UsageError } from './args.js'
 import type { Command, Context } from './command.js'
+import { CONFIG_OPTIONS, readConfig } from './config.js'
 import { formatBarChart, paint, table } from './text.js'
-import { readText } from './text-file.js'
 
 const SCENARIO_KINDS: readonly SimulationKind[] = [
   'rumor',
@@ -27,9 +32,51 @@ const CHARTS: Readonly<Record<SimulationKind, readonly [figure: string, title: s
 const isSimulatedTimes = (value: unknown): value is SimulatedTimes =>
   typeof value === 'object' && value !== null && 'median' in value
 
-/** Converts a measurement's name to words, such as `firstDeathMs` to `first death`. */
-const camelCaseToWords = (name: string): string =>
-  name.replace(/Ms$/, '').replace(/[A-Z]/g, (c) => ` ${c.toLowerCase()}`)
+type FigureName<T = SimulationFigures[SimulationKind]> = T extends SimulatedTimes | number | null
+  ? never
+  : { [K in keyof T]: K | FigureName<T[K]> }[keyof T]
+
+/** The row title of each measurement, in the order of the rows. That of a group is the prefix of its rows. */
+const TITLES: Readonly<Record<FigureName, string>> = {
+  halfMs: 'until half of the members have it',
+  mostMs: 'until 99% of the members have it',
+  allMs: 'until all members are reached',
+  late: 'not on all members after 2 s',
+  copies: 'copies sent per member',
+  bytesPerWrite: 'bytes sent per member and update',
+  datagramsPerWrite: 'datagrams sent per member and update',
+  silent: 'answers missing after 2 s',
+  bytesPerQuery: 'bytes sent per member and query',
+  firstSuspicionMs: 'until the first suspicion',
+  firstDeathMs: 'until one member declares it dead',
+  lastDeathMs: 'until all members know of the death',
+  falseDeaths: 'running members declared dead',
+  unnoticed: 'failures that a member never detected',
+  lostHost: 'lost host',
+  cut: 'members split off',
+  buriedMs: 'until each side declares the other dead',
+  fullViewsMs: 'until all members know each other',
+  equalRootsMs: 'until all replicas are equal',
+  seedBytes: 'bytes sent by the seed',
+  bytesPerMember: 'bytes sent per member',
+  busiestMemberBytes: 'bytes sent by the busiest member to heal',
+  busiestSecondBytes: 'most bytes sent by a member in one second',
+  keysLost: 'keys lost',
+  idle: 'idle member',
+  bytesPerSecond: 'bytes sent per second',
+  datagramsPerSecond: 'datagrams sent per second',
+}
+
+/** What each scenario does, and from when its times count. */
+const DESCRIPTIONS: Readonly<Record<SimulationKind, string>> = {
+  rumor: 'Random members write one key each. Times count from the write.',
+  broadcast: 'Random members broadcast. Times count from the broadcast.',
+  query: 'Random members query all members. Times count until the last answer.',
+  crash: 'Processes are killed, and then whole hosts are lost. Times count from the failure.',
+  join: 'All members join through the first one. Times count from the first start.',
+  partition:
+    'The network splits, both sides write, and it heals. Deaths count from the split, other times from the heal.',
+}
 
 const formatNumber = (value: number): string =>
   Number.isInteger(value) ? String(value) : value.toFixed(value < 10 ? 2 : 0)
@@ -39,28 +86,21 @@ const formatNumber = (value: number): string =>
  * enclosing object.
  */
 function figureRows(figures: object, prefix = ''): [string, string][] {
-  return Object.entries(figures).flatMap(([name, value]): [string, string][] => {
-    const title = prefix + camelCaseToWords(name)
+  const order = Object.keys(TITLES)
+  const sorted = Object.entries(figures).sort(([a], [b]) => order.indexOf(a) - order.indexOf(b))
+  return sorted.flatMap(([name, value]): [string, string][] => {
+    const title = prefix + TITLES[name as FigureName]
     if (isSimulatedTimes(value)) {
       const times = [value.median, value.p99, value.max].map((ms) =>
         ms === null ? 'timeout' : formatNumber(ms),
       )
       const text = `${times.join(' / ')} ms`
-      return [[`${title}, median / p99 / longest`, text]]
+      return [[title, text]]
     }
     if (typeof value === 'object' && value !== null) return figureRows(value, `${title}: `)
     if (value === null) return [[title, 'not within the time limit']]
     return [[title, `${formatNumber(value as number)}${name.endsWith('Ms') ? ' ms' : ''}`]]
   })
-}
-
-function readConfigFile(path: string | undefined): ClusterOptions | undefined {
-  if (path === undefined) return undefined
-  try {
-    return JSON.parse(readText(path)) as ClusterOptions
-  } catch (error) {
-    throw new UsageError(`--config ${path}: ${error instanceof Error ? error.message : error}`)
-  }
 }
 
 /** Shows the elapsed time on a terminal, until the returned function is called. */
@@ -87,6 +127,9 @@ function printFigures({ print, colour }: Context, kind: SimulationKind, runs: re
     ...columns.map((column) => column.get(name) ?? ''),
   ])
   print(table([`${kind}, members:`, ...runs.map((run) => String(run.members))], rows, colour))
+  const hasTimes = Object.values(first.figures).some(isSimulatedTimes)
+  const legend = hasTimes ? '\nThree times are the median, the 99th percentile and the longest.' : ''
+  print(`\n${paint(DESCRIPTIONS[kind] + legend, 'soft', colour)}\n`)
   const [figure, title] = CHARTS[kind]
   const points = runs.map((run): [string, number | null] => {
     const value = (run.figures as unknown as Record<string, unknown>)[figure]
@@ -109,7 +152,7 @@ const command: Command = {
       help: 'mean one-way delay of the network in milliseconds; default 0.3, with profile wan 40',
     },
     seed: { value: 'N', help: 'random seed; the same options give the same results; default 1' },
-    config: { value: 'FILE', help: 'options of Cluster.start as JSON' },
+    ...CONFIG_OPTIONS,
   },
   arguments: [0, 1],
   async run(context) {
@@ -126,7 +169,7 @@ const command: Command = {
       loss: args.number('loss', 0, 0, 0.95),
       seed: args.whole('seed', 1, 0, Number.MAX_SAFE_INTEGER),
       ...(delay === undefined ? {} : { delayMs: args.number('delay', 0, 0, 10_000) }),
-      config: readConfigFile(args.text('config')),
+      config: readConfig(args),
     }
     const runs: Simulation[] = []
     for (const members of sizes) {

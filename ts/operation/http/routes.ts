@@ -23,6 +23,7 @@ import { describeMemory } from './memory.js'
 import { sendPage } from './page.js'
 import { EventStream, HttpError, sendText } from './reply.js'
 import { restore } from './restore.js'
+import { getRingOwners, getRingShares, RING_PARAMETERS } from './ring.js'
 import { listSlowCalls } from './slow-calls.js'
 import {
   deleteKey,
@@ -124,23 +125,6 @@ function members({ cluster, query }: RouteCall): object {
     .members(filter)
     .filter((member) => wanted.every(([name, value]) => member.tags[name] === value))
   return { members: describeMembers(cluster, found) }
-}
-
-function getRingOwners({ cluster, query, rest }: RouteCall): object {
-  const count = parseIntegerParameter(query, 'owners', 3, 1, 1_000)
-  const virtualNodes = parseIntegerParameter(query, 'virtualNodes', 100, 1, 65_536)
-  const weightTag = query.get('weightTag')
-  const open = cluster.ring({
-    virtualNodes,
-    zoneAware: parseFlagParameter(query, 'zoneAware'),
-    filter: { tags: parseTagParameters(query) },
-    ...(weightTag === null ? {} : { weightTag }),
-  })
-  try {
-    return { key: rest, owners: open.owners(rest, count), members: open.size, version: open.version }
-  } finally {
-    open.close()
-  }
 }
 
 /**
@@ -352,12 +336,8 @@ export const routes: readonly Route[] = [
     body: [...BATCH_ROUTE_SETTINGS.body, 'replicate', 'flush'],
     answer: restore,
   },
-  {
-    method: 'GET',
-    at: '/v1/ring/',
-    query: ['owners', 'virtualNodes', 'weightTag', 'zoneAware', 'tag'],
-    answer: getRingOwners,
-  },
+  { method: 'GET', at: '/v1/ring', query: RING_PARAMETERS, answer: getRingShares },
+  { method: 'GET', at: '/v1/ring/', query: ['owners', ...RING_PARAMETERS], answer: getRingOwners },
   {
     method: 'GET',
     at: '/v1/locks',

@@ -1,0 +1,64 @@
+import { plain } from '../common/plain.js'
+import type { RingShares } from '../operation/http/ring.js'
+import { CommandFailed, tagQueryParameters } from './args.js'
+import { pathWithSegment } from './client.js'
+import type { Command, Context } from './command.js'
+import { table } from './text.js'
+
+type Query = [string, string][]
+
+/** The length of the bar of the largest share, in characters. */
+const BAR_WIDTH = 30
+
+async function printOwners(context: Context, key: string, ringQuery: Query): Promise<void> {
+  const { client, args, json, colour, print, printJson } = context
+  const query: Query = [['owners', String(args.whole('owners', 3, 1, 1_000))], ...ringQuery]
+  const found = await client.request<{ owners: string[] }>(pathWithSegment('v1/ring/', key), { query })
+  if (json) return printJson(found)
+  if (found.owners.length === 0) throw new CommandFailed('no member is in this ring')
+  const rows = found.owners.map((name, at) => [String(at + 1), plain(name)])
+  print(table(['', 'OWNER'], rows, colour))
+}
+
+async function printShares({ client, json, colour, print, printJson }: Context, query: Query): Promise<void> {
+  const found = await client.request<RingShares>('v1/ring', { query })
+  if (json) return printJson(found)
+  if (found.shares.length === 0) throw new CommandFailed('no member is in this ring')
+  const largest = Math.max(...found.shares.map(({ share }) => share))
+  const rows = found.shares.map(({ name, share }) => [
+    plain(name),
+    `${(share * 100).toFixed(share < 0.01 ? 2 : 1)}%`,
+    '█'.repeat(Math.round((share / largest) * BAR_WIDTH)),
+  ])
+  print(table(['MEMBER', 'SHARE', ''], rows, colour))
+}
+
+export const ringCommand: Command = {
+  name: 'ring',
+  usage: '[KEY] [--owners N]',
+  summary: "shows each member's share of the hash ring, or the owners of a key, primary owner first",
+  details: 'The result matches cluster.ring() with the same options.',
+  options: {
+    owners: { value: 'N', help: 'number of owners of KEY; default 3' },
+    'virtual-nodes': { value: 'N', help: 'the ring option virtualNodes; default 100' },
+    'weight-tag': { value: 'KEY', help: 'the ring option weightTag' },
+    'zone-aware': { help: 'the ring option zoneAware' },
+    tag: {
+      multiple: true,
+      value: 'KEY=VALUE',
+      help: 'only members with this tag, like the ring option filter; may be repeated',
+    },
+  },
+  arguments: [0, 1],
+  run(context) {
+    const { args, words } = context
+    const weight = args.text('weight-tag')
+    const query: Query = [
+      ['virtualNodes', String(args.whole('virtual-nodes', 100, 1, 65_536))],
+      ...tagQueryParameters(args),
+    ]
+    if (weight !== undefined) query.push(['weightTag', weight])
+    if (args.flag('zone-aware')) query.push(['zoneAware', ''])
+    return words[0] === undefined ? printShares(context, query) : printOwners(context, words[0], query)
+  },
+}
