@@ -1,12 +1,17 @@
+import { execFile } from 'node:child_process'
 import { once } from 'node:events'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
 import test, { type ExecutionContext } from 'ava'
 import { Server, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
 import type { Cluster } from '../../ts/index.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { createTestCluster } from '../../ts/testing.js'
+import { installed } from '../support/installed.js'
 import { until } from '../support/until.js'
 
 const warnings: string[] = []
@@ -15,14 +20,17 @@ process.removeAllListeners('warning').on('warning', ({ message }) => warnings.pu
 const urlOf = (io: Server): string => `http://127.0.0.1:${(io.httpServer.address() as AddressInfo).port}`
 
 /** Starts two servers with connection state recovery, and waits until they know each other. */
-async function servers(t: ExecutionContext): Promise<[Server, Server]> {
+async function servers(
+  t: ExecutionContext,
+  maxDisconnectionDuration: unknown = 120_000,
+): Promise<[Server, Server]> {
   const tc = await createTestCluster(2)
   t.teardown(() => tc[Symbol.asyncDispose]())
   const start = async (cluster: Cluster): Promise<Server> => {
     const http = createServer().listen(0, '127.0.0.1')
     await once(http, 'listening')
     const adapter = createAdapter(cluster, { requestsTimeout: 20_000 })
-    const io = new Server(http, { adapter, connectionStateRecovery: {} })
+    const io = new Server(http, { adapter, connectionStateRecovery: { maxDisconnectionDuration } as never })
     t.teardown(() => io.close())
     await until(async () => (await io.of('/').adapter.serverCount()) === 2)
     return io
@@ -115,4 +123,64 @@ test('a server that closes hands over the other sessions if one cannot be encode
   await once(plain[0] as never, 'said')
   await reconnect(plain, a, () => b.close())
   t.true(plain[0].recovered)
+})
+
+for (const duration of ['120000', Number.POSITIVE_INFINITY, null]) {
+  test(`clients recover with maxDisconnectionDuration: ${typeof duration} ${duration}`, async (t) => {
+    const [a, b] = await servers(t, duration)
+    const both = await client(t, b)
+    for (const [to, meanwhile] of [
+      [a, () => b.close()],
+      [a, () => a.emit('said')],
+    ] as const) {
+      both[1].emit('said')
+      await once(both[0] as never, 'said')
+      await reconnect(both, to, meanwhile)
+      t.true(both[0].recovered)
+      both[1] = to.sockets.sockets.get(both[0].id ?? '') as ServerSocket
+    }
+  })
+}
+
+test('an option that is not a number is rejected at startup', (t) => {
+  const cluster = (): never => t.fail()
+  const rejects = (name: string, start: () => unknown): unknown =>
+    t.throws(start, { code: 'ERR_HEARSAY_OPTION', message: new RegExp(name) })
+  for (const value of ['2m', -1, {}] as never[]) {
+    for (const name of ['requestsTimeout', 'heartbeatTimeout', 'recoveryBytesMax', 'emitOnly'])
+      rejects(name, () => createAdapter(cluster, { [name]: value }))
+    const connectionStateRecovery = { maxDisconnectionDuration: value }
+    rejects(
+      'maxDisconnectionDuration',
+      () => new Server({ adapter: createAdapter(cluster), connectionStateRecovery }),
+    )
+  }
+})
+
+test('an emit-only process warns of a client', async (t) => {
+  await using tc = await createTestCluster(1)
+  const http = createServer().listen(0, '127.0.0.1')
+  await once(http, 'listening')
+  const io = new Server(http, { adapter: createAdapter(tc.clusters[0] as Cluster, { emitOnly: true }) })
+  t.teardown(() => io.close())
+  await client(t, io)
+  t.true(warnings.some((text) => text.includes('emit-only')))
+})
+
+test.serial('at most 100,000 messages wait for a member that does not start', async (t) => {
+  const io = new Server({ adapter: createAdapter(() => new Promise<never>(() => {})) })
+  for (let n = 0; n < 100_000; n++) io.serverSideEmit('news')
+  await t.throwsAsync(io.fetchSockets(), { code: 'ERR_HEARSAY_BUSY' })
+})
+
+test('the import names a socket.io-adapter that is too old to have the cluster classes', async (t) => {
+  const { folder } = installed(t)
+  const old = join(folder, 'node_modules/socket.io-adapter')
+  mkdirSync(old)
+  writeFileSync(join(old, 'package.json'), '{ "name": "socket.io-adapter", "version": "2.5.2" }')
+  writeFileSync(join(old, 'index.js'), 'exports.Adapter = class {}')
+  const script =
+    "try { require('hearsay/socket.io') } catch ({ code, message }) { console.log(code, message) }"
+  const { stdout } = await promisify(execFile)(process.execPath, ['--eval', script], { cwd: folder })
+  t.regex(stdout, /^ERR_HEARSAY_VERSION .*socket\.io-adapter .* found 2\.5\.2/)
 })

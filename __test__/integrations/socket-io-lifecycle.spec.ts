@@ -2,11 +2,14 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import test, { type ExecutionContext } from 'ava'
-import { Server } from 'socket.io'
+import { Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
+import { MessageType } from 'socket.io-adapter'
 import { io as connect, type Socket } from 'socket.io-client'
+import { deferred } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
 import type { HubAdapter } from '../../ts/integrations/socket-io/registry.js'
+import type { AddressedResponse } from '../../ts/integrations/socket-io/wire.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { Inbound } from '../../ts/messages/inbound.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -17,9 +20,13 @@ const PATIENT = { heartbeatInterval: 600_000, heartbeatTimeout: 3_600_000, reque
 
 type Factory = ReturnType<typeof createAdapter>
 
-async function server(t: ExecutionContext, adapter: Factory): Promise<{ io: Server; url: string }> {
+async function server(
+  t: ExecutionContext,
+  adapter: Factory,
+  options: Partial<ServerOptions> = {},
+): Promise<{ io: Server; url: string }> {
   const http = createServer().listen(0, '127.0.0.1')
-  const io = new Server(http, { adapter, connectionStateRecovery: {} })
+  const io = new Server(http, { adapter, connectionStateRecovery: {}, ...options })
   await once(http, 'listening')
   t.teardown(() => io.close())
   return { io, url: `http://127.0.0.1:${(http.address() as AddressInfo).port}` }
@@ -260,7 +267,9 @@ test('at its timeout, fetchSockets leaves out a suspected server, but serverSide
 
 test('requests do not wait for a crashed server that only its late broadcast names', async (t) => {
   await using tc = await createPatientCluster(3)
-  const [crashed] = await Promise.all(tc.clusters.map((cluster) => server(t, createAdapter(cluster))))
+  const [crashed, survivor] = await Promise.all(
+    tc.clusters.map((cluster) => server(t, createAdapter(cluster))),
+  )
   await until(async () => crashed !== undefined && (await countOf(crashed.io)) === 3)
   // The new member hears nothing until its client has connected, and is never told of the dead member.
   const joiner = await tc.add({ seeds: [] })
@@ -277,5 +286,168 @@ test('requests do not wait for a crashed server that only its late broadcast nam
   await until(() => survivors.every(({ size }) => size === 3))
   await late
   t.is(joiner.member('m0'), undefined)
+  await until(async () => (await countOf(survivor?.io as Server)) === 3)
+  t.true((await countOf(io)) <= 3)
   t.is((await io.fetchSockets()).length, 1)
+})
+
+test('calls before the member starts act on local clients immediately, and on the others in order', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const started = deferred<Cluster>()
+  const near = await server(
+    t,
+    createAdapter(() => started.promise, PATIENT),
+  )
+  const far = await server(t, createAdapter(b, PATIENT))
+  for (const { io } of [near, far]) io.on('connection', (socket) => socket.join('game'))
+  const clients = [await client(t, near.url), await client(t, far.url)]
+  const received = clients.map((socket) => {
+    const events: unknown[] = []
+    socket.onAny((event, moves) => events.push([event, moves])).on('ready', (_, answer) => answer(socket.id))
+    return events
+  })
+  const game = near.io.to('game')
+  const moves = [1]
+  game.emit('moves', moves)
+  moves.push(2)
+  const answers = game.timeout(60_000).emitWithAck('ready', moves)
+  const players = game.fetchSockets()
+  game.socketsLeave('game')
+  game.emit('too late')
+  near.io.emit('over', moves)
+  moves.length = 0
+  const expected = [
+    ['moves', [1]],
+    ['ready', [1, 2]],
+    ['over', [1, 2]],
+  ]
+  await until(() => received[0]?.length === 3)
+  started.resolve(a)
+  await until(() => received[1]?.length === 3)
+  t.deepEqual(received, [expected, expected])
+  const ids = clients.map(({ id }) => id)
+  t.deepEqual([await answers, (await players).map(({ id }) => id)], [ids, ids])
+})
+
+test('an emit-only process reaches clients and makes requests, but no request waits for it', async (t) => {
+  await using tc = await createPatientCluster(3)
+  const [a, b, c] = tc.clusters as [Cluster, Cluster, Cluster]
+  const [near, far] = [await server(t, createAdapter(a, PATIENT)), await server(t, createAdapter(b, PATIENT))]
+  const worker = new Server({ adapter: createAdapter(c, { ...PATIENT, emitOnly: true }) })
+  for (const [name, { io }] of Object.entries({ near, far })) io.on('name', (answer) => answer(name))
+  worker.on('name', () => t.fail())
+  const socket = (await client(t, far.url)).on('ring', (answer) => answer('client'))
+  await until(async () => (await countOf(near.io)) === 2)
+  const progress = once(socket as never, 'progress')
+  worker.to(socket.id ?? '').emit('progress', 7)
+  t.is((await progress)[0], 7)
+  t.deepEqual((await worker.serverSideEmitWithAck('name')).sort(), ['far', 'near'])
+  t.is((await worker.fetchSockets()).length, 1)
+
+  // A server of release 37a6c6ef counts the worker, and needs an answer that adds no response.
+  const space = a.namespace('socket.io', { codec: values })
+  const declined = new Promise((resolve) =>
+    space.subscribe('answers', (answer) => {
+      const { to, response } = answer as AddressedResponse
+      if (to === 'old' && response.type === MessageType.BROADCAST_CLIENT_COUNT) resolve(response.data)
+    }),
+  )
+  space.broadcast('/', {
+    uid: 'old',
+    nsp: '/',
+    type: MessageType.SERVER_SIDE_EMIT,
+    data: { requestId: 'r', packet: ['name'] },
+  })
+  t.deepEqual(await declined, { requestId: 'r', clientCount: 0 })
+  space.broadcast('/', { uid: 'old', nsp: '/', type: MessageType.ADAPTER_CLOSE })
+  await until(async () => (await countOf(near.io)) === 2)
+
+  tc.partition([0, 1], [2])
+  t.deepEqual(await near.io.serverSideEmitWithAck('name'), ['far'])
+  t.deepEqual(await near.io.timeout(60_000).emitWithAck('ring'), ['client'])
+  t.is((await near.io.fetchSockets()).length, 1)
+  tc.heal()
+})
+
+test('a broadcast that overtakes the announcement of an emit-only process does not make it a server', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const worker = new Server({ adapter: createAdapter(b, { ...PATIENT, emitOnly: true }) })
+  // A closed adapter is not announced, but still emits.
+  Object.assign(worker.sockets.adapter, { isClosed: true })
+  const { io, url } = await server(t, createAdapter(a, PATIENT))
+  const progress = once((await client(t, url)) as never, 'progress')
+  worker.emit('progress')
+  await progress
+  t.is(await countOf(io), 1)
+})
+
+for (const cleanupEmptyChildNamespaces of [false, true]) {
+  test(`clients of dynamic namespaces recover when all servers are replaced, cleanup: ${cleanupEmptyChildNamespaces}`, async (t) => {
+    await using tc = await createPatientCluster(4)
+    const servers = await Promise.all(
+      tc.clusters.map((cluster) =>
+        server(t, createAdapter(cluster, PATIENT), { cleanupEmptyChildNamespaces }),
+      ),
+    )
+    type Started = (typeof servers)[number]
+    const [a, b, c, d] = servers as [Started, Started, Started, Started]
+    for (const { io } of servers) {
+      io.of(/^\/team-\d$/).on('connection', (socket) => socket.emit('welcome'))
+      await until(async () => (await countOf(io)) === 4)
+    }
+    const join = async ({ url }: Started, name: string): Promise<Socket> => {
+      const socket = connect(url + name, { transports: ['websocket'], forceNew: true, reconnection: false })
+      t.teardown(() => socket.disconnect())
+      await once(socket as never, 'welcome')
+      return socket
+    }
+    const offline = await join(a, '/team-1')
+    const clients = [offline, await join(a, '/team-1'), await join(b, '/team-1'), await join(b, '/team-2')]
+    const gone = once(a.io.of('/team-1').sockets.get(offline.id ?? '') as ServerSocket, 'disconnect')
+    offline.io.engine.close()
+    await gone
+    a.io.of('/team-1').emit('mail', 'missed')
+    await Promise.all([a, b].map(({ io }) => new Promise((closed) => io.close(closed))))
+    await until(() => clients.every(({ connected }) => !connected))
+    t.is([c, d].filter(({ io }) => io._nsps.has('/team-2')).length, 1)
+
+    const mail: unknown[] = []
+    offline.on('mail', (text) => mail.push(text))
+    for (const [index, socket] of clients.entries()) {
+      Object.assign(socket.io, { uri: (index % 2 ? c : d).url })
+      await once(socket.connect() as never, 'connect')
+    }
+    t.deepEqual(
+      clients.map(({ recovered }) => recovered),
+      [true, true, true, true],
+    )
+    t.deepEqual(mail, ['missed'])
+  })
+}
+
+test('a server opens no namespace for another that a function parent may guard, or that was only cleaned up', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = tc.clusters as [Cluster, Cluster]
+  const start = (cluster: Cluster) =>
+    server(t, createAdapter(cluster, PATIENT), { cleanupEmptyChildNamespaces: true })
+  const [near, far] = [await start(a), await start(b)]
+  for (const { io } of [near, far]) {
+    io.of(/^\/?open-/)
+    io.of((name, _, next) => next(null, name.startsWith('/guarded-')))
+    io.of(/^\/guarded-/)
+    await until(async () => (await countOf(io)) === 2)
+  }
+  const socket = await client(t, `${near.url}/open-empty`)
+  const namespace = near.io.of('/open-empty')
+  namespace.emit('news')
+  socket.disconnect()
+  await until(() => namespace.sockets.size === 0)
+  await namespace.adapter.close()
+  const offered = ['/guarded-1', '/unknown', 'open-without-slash', '/open-1']
+  t.deepEqual(await a.namespace('socket.io', { codec: values }).request(b.self.name, 'adopt', offered), [
+    '/open-1',
+  ])
+  t.deepEqual([...far.io._nsps.keys()], ['/', '/open-1'])
 })

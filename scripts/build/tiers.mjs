@@ -38,6 +38,7 @@ const EDGE_CASES = [
   'integrations/next-tags',
   'integrations/pubsub-replay',
   'integrations/rate-limit-deploy',
+  'integrations/socket-io-differential',
   'integrations/socket-io-input',
   'integrations/socket-io-lifecycle',
   'integrations/socket-io-recovery',

@@ -12,14 +12,15 @@ import { codeOf } from '../../common/errors.js'
 import { classifyFailure } from '../../common/peer-failure.js'
 import { after, performance, queueMicrotask, sleep } from '../../common/timers.js'
 import type { FirstUse } from '../../first-use.js'
+import { matchesRegExpParent } from './adoption.js'
 import { Channel } from './channel.js'
 import { type ClosableIo, closeAdapterWithServer } from './closing.js'
 import type { Hub } from './hub.js'
-import type { AdapterOptions } from './options.js'
+import { type AdapterSettings, keepMsOf, type StateRecoveryOptions } from './options.js'
 import { Outbox } from './outbox.js'
 import type { ServerSocket } from './recovery/connections.js'
 import type { ReplayablePacket } from './recovery/packet-log.js'
-import type { RecoveryHost, RecoveryPeer } from './recovery/peers.js'
+import type { RecoveryHost } from './recovery/peers.js'
 import { Recovery } from './recovery/recovery.js'
 import { followSockets } from './recovery/sockets.js'
 import { parseResumeRequest } from './recovery/wire.js'
@@ -49,6 +50,8 @@ const CLOSE_LINGER_MS = 30_000
 const NOT_SENT_WARNING = 'other servers did not get a message'
 const NOT_STARTED_WARNING = 'the cluster failed to start, so other servers get no messages'
 const NOT_ENCODED_WARNING = 'a broadcast could not be encoded and was dropped'
+const HAS_CLIENT_WARNING =
+  'a client has connected to an emit-only process, and gets no messages from other servers'
 const SOCKET_STRIPPED_WARNING =
   'fetchSockets on another server got a socket without its auth or data, which could not be sent'
 
@@ -56,7 +59,7 @@ const SOCKET_STRIPPED_WARNING =
 export interface SocketNamespace {
   name: string
   sockets: Map<string, ServerSocket>
-  server: ClosableIo & { opts: { connectionStateRecovery?: { maxDisconnectionDuration: number } } }
+  server: ClosableIo & { opts: { connectionStateRecovery?: StateRecoveryOptions } }
 }
 
 /** A Socket.IO packet. The data of an event is its name and its arguments. */
@@ -84,6 +87,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   readonly #outbox: Outbox
   readonly recovery: Recovery | undefined
   readonly #requestsTimeoutMs: number
+  readonly #isEmitOnly: boolean
   readonly #cleanups: (() => void)[]
   #stopRetrying: (() => void) | undefined
   #closing: Promise<void> | undefined
@@ -99,15 +103,16 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** The last replayable packet that has left the outbox. */
   #lastSent = { number: 0, at: 0 }
 
-  constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, options: AdapterOptions) {
-    const { heartbeatTimeout = 10_000, requestsTimeout = 5_000, recoveryBytesMax = 16_000_000 } = options
+  constructor(namespace: SocketNamespace, hubs: FirstUse<Hub>, settings: AdapterSettings) {
+    const { emitOnly, heartbeatTimeoutMs, requestsTimeoutMs, recoveryBytesMax } = settings
     super(namespace)
     this.#hubs = hubs
-    this.#requestsTimeoutMs = requestsTimeout
+    this.#requestsTimeoutMs = requestsTimeoutMs
+    this.#isEmitOnly = emitOnly
     const recovery = namespace.server.opts.connectionStateRecovery
-    if (recovery) this.recovery = this.#createRecovery(recovery.maxDisconnectionDuration, recoveryBytesMax)
-    this.#requests = new ServerRequests(this, this.#servers, () => this.#hub, heartbeatTimeout)
-    this.#outbox = new Outbox(hubs, requestsTimeout, (error) => this.#warn(error, NOT_STARTED_WARNING))
+    if (recovery && !emitOnly) this.recovery = this.#createRecovery(keepMsOf(recovery), recoveryBytesMax)
+    this.#requests = new ServerRequests(this, this.#servers, () => this.#hub, heartbeatTimeoutMs)
+    this.#outbox = new Outbox(hubs, requestsTimeoutMs, (error) => this.#warn(error, NOT_STARTED_WARNING))
     this.#channel = new Channel(
       {
         namespace: namespace.name,
@@ -116,11 +121,11 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
         receive: (message, from) => this.#receive(message, from),
         onInterestChanged: () => this.#sendHeartbeat(MessageType.HEARTBEAT),
       },
-      this.recovery ? 'all' : 'rooms',
+      emitOnly ? 'none' : this.recovery ? 'all' : 'rooms',
     )
     this.#cleanups = [hubs.listen((hub) => this.#attach(hub), false)]
     queueMicrotask(() => {
-      if (!this.#isInitialised && this.#closing === undefined)
+      if (!this.#isInitialised && !this.isClosing)
         this.#cleanups.push(closeAdapterWithServer(namespace.server, this))
     })
   }
@@ -132,13 +137,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       hub: () => this.#hub?.recovery,
       isRemoved: () => this.nsp.server._nsps.get(this.nsp.name) !== this.nsp,
       isRunning: (uid) => this.#servers.running.has(uid),
-      peers: () => {
-        const peers: RecoveryPeer[] = []
-        this.#servers.running.forEach(({ from, recovery }, uid) => {
-          if (recovery) peers.push({ uid, member: from, ...recovery })
-        })
-        return peers
-      },
+      peers: () => this.#servers.recoveryPeers(),
       emit: (room, data) =>
         this.#broadcast({ type: EVENT_PACKET_TYPE, data }, { rooms: new Set([room]), except: new Set() }),
       warn: (error, what) => this.#warn(error, what),
@@ -185,6 +184,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       this.#stopRetrying?.()
       this.#stopRetrying = this.#hubs.listen(() => () => {})
     }
+    if (this.#isEmitOnly && !this.#hasHadClients) this.#warn(new Error('emitOnly is set'), HAS_CLIENT_WARNING)
     this.#hasHadClients = true
     if (this.recovery !== undefined && this.recovery.connections.trailOf(id) === undefined) {
       // Socket.IO lists a socket once it has passed the middlewares, and then joins it to its own room.
@@ -192,6 +192,10 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       if (socket !== undefined) this.recovery.connect(socket)
     }
     super.addAll(id, rooms)
+  }
+
+  get isClosing(): boolean {
+    return this.#closing !== undefined
   }
 
   override close(): Promise<void> {
@@ -204,7 +208,7 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const isAttached = this.#hubs.running !== undefined
     const handedOver = isAttached && this.recovery?.handOver()
     // The caller may stop the member next, which would cut off the answers to pending requests.
-    if (isAttached) await this.#drainRequests()
+    if (isAttached) await Promise.all([this.#drainRequests(), this.#offerNamespace()])
     this.isClosed = true
     const hub = this.#hubs.running
     if (hub !== undefined) this.#publish('command', { type: MessageType.ADAPTER_CLOSE })
@@ -215,6 +219,32 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     } else this.#detach()
     await handedOver
     this.recovery?.close()
+  }
+
+  /** Finds another server for the history of a dynamic namespace, if the whole server is closing. */
+  async #offerNamespace(): Promise<void> {
+    const { name, server } = this.nsp
+    if (!this.recovery?.hasHistory || !matchesRegExpParent(server, name)) return
+    // With `cleanupEmptyChildNamespaces`, `io.close()` may close this adapter just before the main one.
+    await Promise.resolve()
+    const main = server.sockets.adapter
+    if (name === '/' || !(main instanceof HearsayAdapter && main.isClosing)) return
+    // In a rolling update, the newest server stays longest.
+    const candidates = (): string[] =>
+      main.#servers
+        .recoveryPeers()
+        .sort((a, b) => b.startedAt - a.startedAt)
+        .map(({ member }) => member)
+    await this.#hub.adoptions.offer(name, candidates, this.#requestsTimeoutMs)
+  }
+
+  async adopt(name: string): Promise<boolean> {
+    if (!matchesRegExpParent(this.nsp.server, name)) return false
+    const { adapter } = this.nsp.server.of(name)
+    if (!(adapter instanceof HearsayAdapter)) return false
+    await adapter.#outbox.join()
+    await adapter.recovery?.historyCopied
+    return !adapter.isClosing
   }
 
   /** Waits up to `requestsTimeout` for the answers to pending requests, and to the requests that follow them. */
@@ -449,7 +479,9 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
   /** Sends a message now, and returns whether that succeeded. */
   #send(message: OutgoingMessage): boolean {
     try {
-      this.#channel.send({ ...message, uid: this.uid, nsp: this.nsp.name })
+      // A broadcast can overtake the announcement, so each one states that its sender is not a server.
+      const role = this.#isEmitOnly ? { takes: 'none' as const } : undefined
+      this.#channel.send({ ...message, ...role, uid: this.uid, nsp: this.nsp.name })
     } catch (error) {
       this.#warn(error)
       return false
@@ -476,12 +508,16 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       return
     }
     const server = this.#servers.recordSeen(uid, from, this.#hub.members)
+    server.takes = message.takes ?? server.takes
     if (type === MessageType.INITIAL_HEARTBEAT || type === MessageType.HEARTBEAT) {
-      server.takes = message.takes
       this.#recordStatus(uid, server, message.status)
       return
     }
     if (this.isClosed) return
+    if (this.#isEmitOnly) {
+      this.#decline(message)
+      return
+    }
     if (copy !== undefined) {
       if (server.copies.has(copy)) return
       server.copies.set(copy, true)
@@ -494,6 +530,14 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
       if (message.type !== MessageType.BROADCAST) throw error
       this.#warn(error, NOT_ENCODED_WARNING)
     }
+  }
+
+  /** Answers a request with no responses, because servers of release 37a6c6ef wait for an emit-only process. */
+  #decline(message: AdapterMessage): void {
+    const requestId = 'data' in message && 'requestId' in message.data ? message.data.requestId : undefined
+    if (requestId === undefined) return
+    const data = { requestId, clientCount: 0 }
+    this.publishResponse(message.uid, { type: MessageType.BROADCAST_CLIENT_COUNT, data })
   }
 
   /** Passes another server's message to Socket.IO, and retains its packet for recovery. */

@@ -88,7 +88,8 @@ export class Channel {
   #roomTopicsOf(message: AdapterMessage, hub: Hub, rooms: RoomTopics): string[] | undefined {
     if (message.type !== MessageType.BROADCAST || message.data.requestId !== undefined) return undefined
     if (performance.now() - this.#memberJoinedAt < hub.roundTrips.timeoutMs(JOIN_GRACE_MS)) return undefined
-    for (const { takes } of this.#host.servers.running.values()) if (takes !== 'rooms') return undefined
+    for (const { takes } of this.#host.servers.running.values())
+      if (takes !== 'rooms' && takes !== 'none') return undefined
     return rooms.topics(message.data.opts.rooms)
   }
 

@@ -6,6 +6,7 @@ import { peerFeedOf } from '../../members/peer-feed.js'
 import { Inbound } from '../../messages/inbound.js'
 import type { Namespace } from '../../namespace.js'
 import { values } from '../common/values.js'
+import { Adoptions } from './adoption.js'
 import { Announcer } from './announcer.js'
 import { MemberLiveness } from './liveness.js'
 import { RecoveryHub } from './recovery/hub.js'
@@ -25,6 +26,7 @@ export class Hub {
   readonly adapters: AdapterRegistry = new AdapterRegistry()
   readonly members: MemberLiveness
   readonly announcer: Announcer
+  readonly adoptions: Adoptions = new Adoptions(this)
   readonly recovery: RecoveryHub
   #cleanups: (() => void)[] | undefined
   #recoveryCleanups: (() => void)[] | undefined
@@ -47,7 +49,8 @@ export class Hub {
   add(adapter: HubAdapter): void {
     this.adapters.add(adapter)
     this.#cleanups ??= this.#listen()
-    if (adapter.recovery !== undefined) this.#recoveryCleanups ??= this.recovery.listen()
+    if (adapter.recovery !== undefined)
+      this.#recoveryCleanups ??= [...this.recovery.listen(), this.adoptions.listen()]
   }
 
   remove(adapter: HubAdapter): void {

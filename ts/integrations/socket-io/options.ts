@@ -1,3 +1,11 @@
+import { boolean, notPromise } from '../../common/check.js'
+import { hostNumber } from '../common/host-number.js'
+
+/** Recovery waits for up to twice the timeout, which must fit in a timer. */
+const REQUESTS_TIMEOUT_MAX_MS = 1_000_000_000
+/** Stands in for `Infinity`, because servers exchange and subtract times that derive from it. */
+const KEEP_MAX_MS = 100 * 365 * 86_400_000
+
 /** Options of {@link createAdapter}. */
 export interface AdapterOptions {
   /**
@@ -5,6 +13,13 @@ export interface AdapterOptions {
    * `socket.io`.
    */
   name?: string | undefined
+  /**
+   * Marks a process that emits but has no clients, such as a job worker. Default `false`.
+   *
+   * It does not count as a server: `fetchSockets` and acknowledgements do not wait for it, and it receives no
+   * `serverSideEmit`.
+   */
+  emitOnly?: boolean | undefined
   /** Has no effect, because servers send no periodic heartbeats. */
   heartbeatInterval?: number | undefined
   /**
@@ -28,4 +43,38 @@ export interface AdapterOptions {
    * The oldest are evicted first.
    */
   recoveryBytesMax?: number | undefined
+}
+
+/** The validated options of an adapter. */
+export interface AdapterSettings {
+  emitOnly: boolean
+  heartbeatTimeoutMs: number
+  requestsTimeoutMs: number
+  recoveryBytesMax: number
+}
+
+/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an invalid value. */
+export function checkOptions(options: AdapterOptions): AdapterSettings {
+  const { emitOnly, heartbeatTimeout, requestsTimeout, recoveryBytesMax } = notPromise(options)
+  return {
+    emitOnly: boolean(emitOnly ?? false, 'emitOnly'),
+    heartbeatTimeoutMs: hostNumber(heartbeatTimeout ?? 10_000, 'heartbeatTimeout'),
+    // The Redis adapter also uses its default for 0 and NaN.
+    requestsTimeoutMs: hostNumber(requestsTimeout || 5_000, 'requestsTimeout', {
+      max: REQUESTS_TIMEOUT_MAX_MS,
+    }),
+    recoveryBytesMax: hostNumber(recoveryBytesMax ?? 16_000_000, 'recoveryBytesMax'),
+  }
+}
+
+/** Socket.IO's option `connectionStateRecovery`. */
+export interface StateRecoveryOptions {
+  maxDisconnectionDuration?: unknown
+}
+
+/** Returns how long recovery retains packets and sessions. Throws `ERR_HEARSAY_OPTION` for an invalid value. */
+export function keepMsOf({ maxDisconnectionDuration }: StateRecoveryOptions): number {
+  // Socket.IO applies its default only if the property is absent.
+  const name = 'connectionStateRecovery.maxDisconnectionDuration'
+  return hostNumber(maxDisconnectionDuration ?? 120_000, name, { max: KEEP_MAX_MS })
 }

@@ -7,6 +7,7 @@ import type { AddressedResponse, Announcement } from './wire.js'
  */
 export interface HubAdapter {
   readonly announcement: Announcement
+  readonly isClosing: boolean
   /** A closed adapter still receives the responses to its own requests, but is not announced. */
   readonly isClosed: boolean
   /** Records that the member `from` runs a server. */
@@ -19,6 +20,8 @@ export interface HubAdapter {
   startJoinGrace(): void
   /** Called before the servers of a failed process are removed. It has no `unreachableAt` if it exited. */
   recordFailure(instanceId: string, unreachableAt: number | undefined): void
+  /** Opens a dynamic namespace on this adapter's server. Resolves with whether it now has that namespace's history. */
+  adopt(namespace: string): Promise<boolean>
   /** Present only if the Socket.IO server has the option `connectionStateRecovery`. */
   readonly recovery: HubRecovery | undefined
 }

@@ -37,7 +37,8 @@ export class ServerRequests {
   liveServers(): string[] {
     const since = performance.now() - this.#heartbeatTimeoutMs
     const live: string[] = []
-    for (const [uid, { at, from }] of this.#servers.running) {
+    for (const [uid, { at, from, takes }] of this.#servers.running) {
+      if (takes === 'none') continue
       const { members } = this.#hub()
       if (at >= since || members.unresponsiveMs(from) < this.#heartbeatTimeoutMs) live.push(uid)
       else {

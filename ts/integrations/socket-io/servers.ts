@@ -21,10 +21,7 @@ export interface RemoteServer {
   instanceId: string | undefined
   /** When the server last sent a message. */
   at: number
-  /**
-   * Whether the server needs all packets, or only those for its own rooms. Undefined until it has announced
-   * this.
-   */
+  /** Which packets the server needs. Undefined until it has announced this. */
   takes: RoomInterest | undefined
   /** The IDs of the multi-room packets received from the server. */
   copies: BoundedMap<number, true>
@@ -51,6 +48,14 @@ export class RemoteServers {
 
   get running(): ReadonlyMap<string, RemoteServer> {
     return this.#running
+  }
+
+  /** Lists the servers that use connection state recovery. */
+  recoveryPeers(): RecoveryPeer[] {
+    const peers: RecoveryPeer[] = []
+    for (const [uid, { from, recovery }] of this.#running)
+      if (recovery) peers.push({ uid, member: from, ...recovery })
+    return peers
   }
 
   /** The member to which a response for a server goes. A closed server may still make requests. */

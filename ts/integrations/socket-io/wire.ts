@@ -29,9 +29,9 @@ checkVersion('socket.io-adapter')
 
 /**
  * Which packets a server needs: only those for rooms in which it has clients, or all packets. Connection
- * state recovery needs all packets.
+ * state recovery needs all packets. An emit-only process needs none, and does not count as a server.
  */
-export type RoomInterest = 'rooms' | 'all'
+export type RoomInterest = 'rooms' | 'all' | 'none'
 
 /** Announces an adapter to other members. `reserved` is always true. */
 export type Announcement = [
@@ -58,7 +58,7 @@ export type AdapterMessage = ClusterMessage & {
    * clients.
    */
   number?: number
-  /** In a heartbeat: whether the sender needs all packets, or only those for its own rooms. */
+  /** Which packets the sender needs. Set in heartbeats, and in all messages of an emit-only process. */
   takes?: RoomInterest
   /** In a heartbeat: as in an {@link Announcement}. */
   status?: ServerStatus
