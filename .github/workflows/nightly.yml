@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  PREVIOUS_RELEASE: db5e3373dae063fe3bf9dd21a73e089e553cdd04
+  PREVIOUS_RELEASE: 37a6c6efde5316123d9fefeeff6bebbd7dc5ec6e
 
 jobs:
   advisories:
