@@ -17,6 +17,7 @@ import type { AddressInfo } from 'node:net'
 import test from 'ava'
 import { type Namespace, Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { io as connect, type Socket } from 'socket.io-client'
+import { installedVersion } from '../../ts/common/supported.js'
 import { performance } from '../../ts/common/timers.js'
 import type { Cluster } from '../../ts/index.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
@@ -32,6 +33,8 @@ const EMITTER = 3
 const NAMESPACE = '/team-1'
 const PARENT = /^\/team-\d$/
 const PATIENCE_MS = 60_000
+/** In Socket.IO 4.6, the acknowledgement of a remote socket is always null, with any adapter. */
+const LOSES_REMOTE_ANSWERS = installedVersion(import.meta.url, 'socket.io')?.startsWith('4.6.')
 
 const ROOMS = ['a', 'a', 'b', 'b', 5, '5', '', 'zürich 1', '__proto__', 'x'.repeat(300)] as string[]
 
@@ -135,7 +138,11 @@ const METHODS = {
   'socket.data': ({ socket, event }: Context) => void Object.assign(socket?.data ?? {}, { event }),
   'socket.disconnect': ({ socket, flag }: Context) => void socket?.disconnect(flag),
   'fetched.emit': ({ fetched, args }: Context) => fetched?.emit(...args),
-  'fetched.emitWithAck': ({ fetched, args }: Context) => fetched?.timeout(PATIENCE_MS).emitWithAck(...args),
+  'fetched.emitWithAck': ({ fetched, args }: Context) =>
+    fetched
+      ?.timeout(PATIENCE_MS)
+      .emitWithAck(...args)
+      .then((answer) => (LOSES_REMOTE_ANSWERS ? null : answer)),
   'fetched.join': ({ fetched, rooms }: Context) => void fetched?.join(rooms),
   'fetched.leave': ({ fetched, rooms }: Context) => void fetched?.leave(rooms[0] ?? 'a'),
   'fetched.disconnect': ({ fetched, flag }: Context) => void fetched?.disconnect(flag),
@@ -217,7 +224,7 @@ class World {
     socket.join(socket.recovered ? `server ${at}` : [`server ${at}`, index % 2 ? 'a' : 'b'])
     socket.on('flush', (ack) => ack())
     socket.on('disconnecting', (reason) => this.#record(observer, reason, this.#describe(socket)))
-    socket.onAnyOutgoing((event) => this.#record(observer, event))
+    socket.onAnyOutgoing((event) => socket.connected && this.#record(observer, event))
   }
 
   #labelOf = (id: unknown): unknown => {
@@ -370,7 +377,6 @@ for (const withRecovery of [false, true]) {
       const options = withRecovery ? { connectionStateRecovery: recovery } : {}
       const start = (index: number): Promise<Server> => {
         const adapter = createAdapter(tc.clusters[index % SERVERS.length] as Cluster, {
-          name: `seed ${seed}`,
           emitOnly: index === EMITTER,
           heartbeatTimeout: Number.POSITIVE_INFINITY,
           requestsTimeout: (seed % 2 ? `${PATIENCE_MS}` : PATIENCE_MS) as number,

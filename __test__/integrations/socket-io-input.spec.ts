@@ -184,3 +184,23 @@ test('the import names a socket.io-adapter that is too old to have the cluster c
   const { stdout } = await promisify(execFile)(process.execPath, ['--eval', script], { cwd: folder })
   t.regex(stdout, /^ERR_HEARSAY_VERSION .*socket\.io-adapter .* found 2\.5\.2/)
 })
+
+for (const [cause, provoke] of [
+  ['a volatile event ends in a string', (served: ServerSocket) => served.volatile.emit('last', 'text')],
+  ['a local event ends in a string', (served: ServerSocket) => served.nsp.local.emit('last', 'text')],
+  [
+    'its data is circular',
+    (served: ServerSocket) => Object.assign(served.data, { self: served.data }) && served.emit('last'),
+  ],
+] as const) {
+  test(`a client starts a new session if ${cause}`, async (t) => {
+    const [a, b] = await servers(t)
+    const both = await client(t, b)
+    b.emit('said')
+    await once(both[0] as never, 'said')
+    provoke(both[1])
+    await once(both[0] as never, 'last')
+    await reconnect(both, a, () => {})
+    t.false(both[0].recovered)
+  })
+}

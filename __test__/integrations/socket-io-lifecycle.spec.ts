@@ -16,7 +16,7 @@ import { createPatientCluster } from '../support/cluster.js'
 import { staggerTests } from '../support/stagger.js'
 import { until } from '../support/until.js'
 
-const PATIENT = { heartbeatInterval: 600_000, heartbeatTimeout: 3_600_000, requestsTimeout: 60_000 }
+const PATIENT = { heartbeatTimeout: 3_600_000, requestsTimeout: 60_000 }
 
 type Factory = ReturnType<typeof createAdapter>
 

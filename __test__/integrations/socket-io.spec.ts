@@ -19,7 +19,6 @@ import { until } from '../support/until.js'
 
 /** No server times out during a test, so only member events can remove one. */
 const SLOW: AdapterOptions = {
-  heartbeatInterval: 600_000,
   heartbeatTimeout: 3_600_000,
   // Busy machines respond slowly.
   requestsTimeout: 60_000,

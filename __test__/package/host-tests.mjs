@@ -8,11 +8,23 @@
 export const HOST_TESTS = {
   next: { scenarios: ['next', 'next-auth'] },
   'socket.io': {
-    specs: ['socket-io', 'socket-io-input', 'socket-io-lifecycle', 'socket-io-recovery'],
+    specs: [
+      'socket-io',
+      'socket-io-differential',
+      'socket-io-input',
+      'socket-io-lifecycle',
+      'socket-io-recovery',
+    ],
     scenarios: ['socket.io', 'socket.io-recovery'],
   },
   'socket.io-adapter': {
-    specs: ['socket-io', 'socket-io-input', 'socket-io-lifecycle', 'socket-io-recovery'],
+    specs: [
+      'socket-io',
+      'socket-io-differential',
+      'socket-io-input',
+      'socket-io-lifecycle',
+      'socket-io-recovery',
+    ],
   },
   '@nestjs/core': {
     specs: ['nestjs', 'nestjs-app'],

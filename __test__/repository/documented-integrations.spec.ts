@@ -177,7 +177,7 @@ for (const [name, source] of Object.entries(sources)) {
   test(`createAdapter(${name}) delivers serverSideEmit from a server that does not listen`, async (t) => {
     const options = { name: `io ${name}`, requestsTimeout: timeoutMs }
     const [here, there] = [
-      new Server({ adapter: createAdapter(source, options) }),
+      new Server({ adapter: createAdapter(source, { ...options, emitOnly: true }) }),
       new Server({ adapter: createAdapter(peer, options) }),
     ]
     const heard: unknown[] = []
