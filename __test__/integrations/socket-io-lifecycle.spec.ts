@@ -8,8 +8,9 @@ import { io as connect, type Socket } from 'socket.io-client'
 import { deferred } from '../../ts/common/errors.js'
 import type { Cluster } from '../../ts/index.js'
 import { values } from '../../ts/integrations/common/values.js'
+import type { HearsayAdapter } from '../../ts/integrations/socket-io/adapter.js'
 import type { HubAdapter } from '../../ts/integrations/socket-io/registry.js'
-import type { AddressedResponse } from '../../ts/integrations/socket-io/wire.js'
+import type { AddressedResponse, Announcement } from '../../ts/integrations/socket-io/wire.js'
 import { createAdapter } from '../../ts/integrations/socket-io.js'
 import { Inbound } from '../../ts/messages/inbound.js'
 import { createPatientCluster } from '../support/cluster.js'
@@ -450,4 +451,21 @@ test('a server opens no namespace for another that a function parent may guard, 
     '/open-1',
   ])
   t.deepEqual([...far.io._nsps.keys()], ['/', '/open-1'])
+})
+
+test('an announcement from a member that is not known yet does not use up the copy of the history', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [a] = tc.clusters as [Cluster]
+  const old = await server(t, createAdapter(a, PATIENT))
+  old.io.emit('news')
+  const joiner = await tc.add({ seeds: [] })
+  const { io } = await server(t, createAdapter(joiner, PATIENT))
+  const [sender, receiver] = [old.io, io].map(({ sockets }) => sockets.adapter as unknown as HearsayAdapter)
+  receiver?.addServer(sender?.announcement as Announcement, a.self.name)
+  t.is(await countOf(io), 1)
+  t.is(receiver?.recovery?.historyCopied, undefined)
+  await joiner.join([a.self.address])
+  await until(async () => (await countOf(io)) === 2)
+  await receiver?.recovery?.historyCopied
+  t.is(receiver?.recovery?.log.end, 1)
 })

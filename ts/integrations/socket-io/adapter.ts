@@ -408,7 +408,8 @@ export class HearsayAdapter extends ClusterAdapter implements HubAdapter {
     const discoveredAt = performance.now()
     const [number, ageMs, uptimeMs, hasHistory] = status
     this.recovery.log.recordSent([uid, number, ageMs])
-    if (uptimeMs === undefined) return
+    // The server of an unknown member cannot supply a history, and is announced again when that member joins.
+    if (uptimeMs === undefined || !this.#servers.running.has(uid)) return
     server.recovery ??= { startedAt: discoveredAt - uptimeMs, discoveredAt }
     if (hasHistory) this.recovery.copyHistory(() => this.#outbox.join())
   }
