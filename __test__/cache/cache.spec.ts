@@ -873,7 +873,7 @@ test.serial('a deleted prefix is logged for returning members, and is never read
       run: 'r',
       number: 2,
     })
-    t.like(readRequest(bytes), { drop: { all, prefixes: all ? undefined : ['a:'] } })
+    t.like(readRequest(bytes), { drop: { all, prefixes: ['a:'] } })
   }
 })
 

@@ -127,7 +127,7 @@ export class MissHandler {
         if (owner !== before) token = undefined
         before = owner
         const isOwn = owner === this.#peers.me
-        const request = { ask: 'get' as const, key, canLoad: load !== undefined, token, canWait: true }
+        const request = { ask: 'get' as const, key, canLoad: load !== undefined, token }
         let reply: Reply
         try {
           reply = await (isOwn

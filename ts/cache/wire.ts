@@ -70,11 +70,8 @@ export interface Puts {
 
 /** A request between two members that have the same cache. */
 export type CacheRequest =
-  /**
-   * Requests a value, or permission to load it. With `token`, polls for the result of that running load. Only
-   * polls carry `canWait`, without which early releases do not let them wait for two loads in turn.
-   */
-  | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined; canWait?: boolean | undefined }
+  /** Requests a value, or permission to load it. With `token`, polls for the result of that running load. */
+  | { ask: 'get'; key: string; canLoad: boolean; token?: number | undefined }
   /** Requests a value only if it is cached. The reply `done` says that all values have been handed over. */
   | { ask: 'peek'; key: string }
   /** Renews the lease of a running load. */
@@ -162,7 +159,6 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   isSettled: isFlag,
   isRepeat: isFlag,
   isComplete: isFlag,
-  canWait: isFlag,
   isLast: isFlag,
   all: isFlag,
   tags: isTexts,
@@ -174,17 +170,7 @@ const FIELD_VALIDATORS: Readonly<Record<string, (value: unknown) => boolean>> = 
   after: (value) => Array.isArray(value) && value.every(isStamp),
 }
 /** Fields that only some messages of a kind have. */
-const OPTIONAL_FIELDS = [
-  'batch',
-  'after',
-  'prefixes',
-  'digests',
-  'bits',
-  'episode',
-  'isRepeat',
-  'isComplete',
-  'canWait',
-]
+const OPTIONAL_FIELDS = ['batch', 'after', 'prefixes', 'digests', 'bits', 'episode', 'isRepeat', 'isComplete']
 
 const VALUE_FIELDS = ['leftMs', 'staleMs', 'tags']
 const REQUEST_FIELDS: Readonly<Record<CacheRequest['ask'], readonly string[]>> = {
@@ -263,9 +249,8 @@ export function toBytes(
   return bytes
 }
 
-/** A clear is sent without prefixes, because early releases ignore `all` if both are set. */
 function toWireDrop({ prefixes = [], ...drop }: Drop): Drop {
-  return drop.all || prefixes.length === 0 ? drop : { ...drop, prefixes }
+  return prefixes.length === 0 ? drop : { ...drop, prefixes }
 }
 
 function encodeGetRequest({ key, canLoad }: { key: string; canLoad: boolean }): Uint8Array {
