@@ -1,7 +1,10 @@
+import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { RateLimiterMemory, type RateLimiterRes } from 'rate-limiter-flexible'
 import type { Cluster } from '../../ts/index.js'
 import { HearsayThrottlerStorage } from '../../ts/integrations/rate-limit/throttler.js'
+import { ANNOUNCEMENT, decodeRequest, handoverQuery } from '../../ts/integrations/rate-limit/wire.js'
+import { HearsayStore } from '../../ts/integrations/rate-limit.js'
 import { type LimiterOptions, RateLimiterHearsay } from '../../ts/integrations/rate-limiter-flexible.js'
 import { responsivenessOf } from '../../ts/internals.js'
 import { createTestCluster } from '../../ts/testing.js'
@@ -44,6 +47,60 @@ test('rate-limiter-flexible shares points and blocks between servers', async (t)
     await b.set(key, 2, 0)
     t.like(await a.get(key), { consumedPoints: 2, msBeforeNext: -1 })
   }
+})
+
+test('delete() finds a key with zero points, and a block can last forever', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [a, b] = limiters(tc.clusters, { points: 3, duration: 100, ...PATIENT })
+  for (const key of KEYS) {
+    await a.set(key, 0, 100)
+    t.deepEqual([await b.delete(key), await b.delete(key)], [true, false])
+    for (const seconds of [Number.POSITIVE_INFINITY, -1]) {
+      await a.block(`${key}${seconds}`, seconds)
+      t.like(await b.get(`${key}${seconds}`), { consumedPoints: 4, msBeforeNext: -1 })
+    }
+  }
+})
+
+test('calls that wait for the former owner stay in order, and its count does not undo a delete', async (t) => {
+  await using tc = await createPatientCluster(2)
+  const [former, owner] = tc.clusters as [Cluster, Cluster]
+  const [brief] = limiters([owner], { points: 9, duration: 0.001, ...PATIENT })
+  const [lasting] = limiters([owner], { points: 9, duration: 100, ...PATIENT })
+  const space = former.namespace('rate-limiter-flexible', { codec: 'json' })
+  space.respond('count', () => ({ hits: 5, leftMs: 100_000 }))
+  const [first, second, third] = KEYS.flatMap((key) => [key, key + key]).filter(
+    (key) => owner.ring().owner(`rlflx:${key}`) === owner.self.name,
+  ) as [string, string, string]
+  await sleep(5)
+  t.like(await Promise.all([lasting.delete(first), lasting.consume(first)]), { 1: { consumedPoints: 1 } })
+  // The first window of `brief` is over, so its calls need no count from the former owner.
+  await Promise.all([lasting.delete(second), brief.set(second, 2, 100)])
+  t.is((await lasting.get(second))?.consumedPoints, 2)
+  t.is(await brief.get(third), null)
+})
+
+test('resetAll() spares a hit that follows it on the same server', async (t) => {
+  await using tc = await createPatientCluster(1)
+  const [cluster] = tc.clusters as [Cluster]
+  const store = new HearsayStore(cluster)
+  const echoed = new Promise((resolve) =>
+    cluster.namespace('rate-limit', { codec: 'json' }).subscribe('clear', resolve),
+  )
+  await Promise.all([store.resetAll(), store.increment('a'), echoed])
+  t.is((await store.increment('a')).totalHits, 2)
+})
+
+test('a forwarded report of local hits is not mistaken for a handover query', (t) => {
+  const read = { act: 'read', key: 'a', windowMs: 0, max: 0, over: 'nothing', isPassedOn: true }
+  const report = { ...read, limiter: '', known: { hits: 2, leftMs: 1 }, alone: 2 }
+  t.is(JSON.stringify(handoverQuery('a')), JSON.stringify(read))
+  t.is(JSON.stringify(ANNOUNCEMENT), JSON.stringify({ ...read, key: '', isOpening: true }))
+  t.deepEqual([read, ANNOUNCEMENT, report].map(decodeRequest), [
+    { kind: 'handover', key: 'a' },
+    { kind: 'announcement' },
+    { kind: 'hit', hit: report },
+  ])
 })
 
 test('when an owner is unreachable, the insurance limiter takes over, or else the server counts locally', async (t) => {

@@ -219,13 +219,12 @@ test.serial('refunds through another server survive a shutdown that hands over t
   }
 })
 
-test('a later refund outdates a cached copy, but not the count of another owner or of an older release', (t) => {
+test('a later refund outdates a cached copy, but not the count of another owner', (t) => {
   const refunded = { hits: 1, revision: 9, isCopy: true }
   for (const [other, expected] of [
     [{ hits: 6, revision: 8, isCopy: true }, 1],
     [{ hits: 6, revision: 9, isCopy: true }, 6],
     [{ hits: 6, revision: 0, isCopy: false }, 6],
-    [{ hits: 6 }, 6],
   ] as const) {
     for (const arrivals of [
       [refunded, other],

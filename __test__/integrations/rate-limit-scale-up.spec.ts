@@ -54,7 +54,7 @@ async function addBusyServer(tc: TestCluster) {
     if (payload.act === 'add') link.timedOutHits++
     return new Promise((_, reject) => {
       if (payload.key !== '') reject(timeout)
-      else if (!payload.isOpening) link.timeOutProbe = () => reject(timeout)
+      else if (!('isOpening' in payload)) link.timeOutProbe = () => reject(timeout)
     })
   }) as typeof request
   const store = storeOf(old)

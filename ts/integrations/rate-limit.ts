@@ -5,13 +5,13 @@
  */
 
 import type { ClusterSource } from '../any-cluster.js'
-import { notPromise } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import { applicationEpochMs } from '../common/timers.js'
-import { type Counting, countingOn, type RateLimitOptions } from './rate-limit/counters.js'
+import { type Counting, countingOn } from './rate-limit/counters.js'
 import type { Count, CounterOp, Hit, OverLimitPolicy } from './rate-limit/counts.js'
+import { checkOptions, limitOf, type RateLimitOptions, windowMsOf } from './rate-limit/options.js'
 
-export type { RateLimitOptions } from './rate-limit/counters.js'
+export type { RateLimitOptions } from './rate-limit/options.js'
 export { HearsayThrottlerStorage, type ThrottlerRecord } from './rate-limit/throttler.js'
 
 /** A key's hit count, and the end of its window. */
@@ -40,22 +40,32 @@ export class HearsayStore {
   readonly localKeys: boolean = false
   readonly #counters: Counting
   readonly #timeoutMs: number | undefined
-  #windowMs = 60_000
+  #windowMs: unknown = 60_000
   #limit: number | undefined
 
-  /** Creates a store. After the member stops, this process counts locally. */
+  /**
+   * Creates a store. After the member stops, this process counts locally.
+   *
+   * @throws `ERR_HEARSAY_OPTION`.
+   */
   constructor(cluster: ClusterSource, options: RateLimitOptions = {}) {
     checkVersion('express-rate-limit')
-    const { prefix = '', timeoutMs, keysMax = 100_000 } = notPromise(options)
+    const { prefix, timeoutMs, keysMax } = checkOptions(options)
     this.prefix = prefix
     this.#timeoutMs = timeoutMs
     this.#counters = countingOn(cluster, keysMax)
   }
 
-  /** Receives the limiter's options. Called by express-rate-limit. */
+  /**
+   * Receives the limiter's options. Called by express-rate-limit.
+   *
+   * @throws `ERR_HEARSAY_OPTION` if `windowMs` is not numeric. All later calls then reject with that error.
+   */
   init({ windowMs, limit }: { windowMs: number; limit?: unknown }): void {
-    this.#limit = typeof limit === 'number' ? limit : undefined
+    this.#limit = typeof limit === 'function' || limit === undefined ? undefined : limitOf(limit)
+    // Newer versions of express-rate-limit only log an error of `init`, so each hit checks the window too.
     this.#windowMs = windowMs
+    windowMsOf(windowMs, 'windowMs')
   }
 
   /** Reads a key's hits; `undefined` if there are none. */
@@ -88,7 +98,7 @@ export class HearsayStore {
     const hit: Hit = {
       act,
       key: this.prefix + key,
-      windowMs: this.#windowMs,
+      windowMs: windowMsOf(this.#windowMs, 'windowMs'),
       max: 0,
       over: 'nothing',
       limiter: this.prefix,
@@ -134,6 +144,7 @@ export interface FastifyStore {
 /**
  * Creates a store class for `@fastify/rate-limit` that counts hits across all servers.
  *
+ * @throws `ERR_HEARSAY_OPTION`, also from the plugin if it cannot parse a `timeWindow`.
  * @example
  * ```ts
  * import rateLimit from '@fastify/rate-limit'
@@ -151,15 +162,18 @@ export function fastifyStore(
   limiter: FastifyLimiter,
 ) => FastifyStore {
   checkVersion('@fastify/rate-limit')
-  const { prefix = '', timeoutMs, keysMax = 100_000 } = notPromise(options)
+  const { prefix, timeoutMs, keysMax } = checkOptions(options)
   const counters = countingOn(cluster, keysMax)
 
   return class Store implements FastifyStore {
     readonly #over: OverLimitPolicy
     readonly #prefix: string
 
-    constructor({ continueExceeding, exponentialBackoff }: FastifyLimiter, own = prefix) {
-      this.#over = continueExceeding === true ? 'renew' : exponentialBackoff === true ? 'double' : 'nothing'
+    constructor(limiter: FastifyLimiter, own = prefix) {
+      const { continueExceeding, exponentialBackoff, timeWindow } = limiter
+      // The plugin turns a text that it cannot parse into `undefined`, and then fails on every request.
+      if ('timeWindow' in limiter && typeof timeWindow !== 'function') windowMsOf(timeWindow, 'timeWindow')
+      this.#over = continueExceeding ? 'renew' : exponentialBackoff ? 'double' : 'nothing'
       this.#prefix = own
     }
 
@@ -183,15 +197,17 @@ export function fastifyStore(
       return new Store(limiter, `${this.#prefix}${own} `)
     }
 
-    #count(act: CounterOp, key: string, callback: FastifyCallback, windowMs: number, max: number): void {
+    #count(act: CounterOp, key: string, callback: FastifyCallback, timeWindow: number, max: number): void {
+      // Either can be the result of the application's function.
+      const [windowMs, limit] = [windowMsOf(timeWindow, 'timeWindow'), limitOf(max)]
       const hit = {
         act,
         key: this.#prefix + key,
         windowMs,
-        max,
+        max: limit,
         over: this.#over,
         limiter: this.#prefix,
-        limit: max,
+        limit,
       }
       counters
         .count(hit, timeoutMs)

@@ -10,10 +10,11 @@ import {
   type RateLimiterStoreAbstract,
 } from 'rate-limiter-flexible'
 import type { ClusterSource } from '../any-cluster.js'
-import { notPromise, wrongArgument } from '../common/check.js'
+import { wrongArgument } from '../common/check.js'
 import { checkVersion } from '../common/supported.js'
 import { type Counting, countingOn } from './rate-limit/counters.js'
 import { type Count, type CounterOp, FOREVER_MS } from './rate-limit/counts.js'
+import { checkOptions, limitOf } from './rate-limit/options.js'
 
 checkVersion('rate-limiter-flexible')
 
@@ -63,12 +64,12 @@ export class RateLimiterHearsay extends Limiter {
   /**
    * Creates a limiter.
    *
-   * @throws The errors of rate-limiter-flexible for invalid options.
+   * @throws `ERR_HEARSAY_OPTION`, or the errors of rate-limiter-flexible for invalid options.
    */
   constructor(options: LimiterOptions) {
-    const { storeClient, timeoutMs, keysMax = 100_000 } = notPromise(options)
+    const { timeoutMs, keysMax } = checkOptions(options)
     super(options)
-    this.#counters = countingOn(storeClient, keysMax, 'rate-limiter-flexible')
+    this.#counters = countingOn(options.storeClient, keysMax, 'rate-limiter-flexible')
     this.#timeoutMs = timeoutMs
   }
 
@@ -92,19 +93,32 @@ export class RateLimiterHearsay extends Limiter {
 
   /** Deletes a key's count. Called by rate-limiter-flexible. */
   protected async _delete(key: string): Promise<boolean> {
-    return (await this.#count('reset', key)).hits !== 0
+    const { hits, wasZero = false } = await this.#count('reset', key)
+    return hits !== 0 || wasZero
   }
 
   /** Converts a count to a result. Called by rate-limiter-flexible. */
-  protected _getRateLimiterRes(_key: string, changed: number, { hits, leftMs }: Count): RateLimiterRes {
+  protected _getRateLimiterRes(_key: string, changed: number, count: Count): RateLimiterRes {
+    const { hits, leftMs, wasZero } = count
     const left = Math.max(this.points - hits, 0)
-    const isFirst = hits === Number(changed)
+    const isFirst = hits === Number(changed) && !wasZero
     return new RateLimiterRes(left, leftMs > FOREVER_MS / 2 ? -1 : Math.round(leftMs), hits, isFirst)
   }
 
-  #count(act: CounterOp, key: string, points = 0, windowMs = 0): Promise<Count> {
-    const hit = { act, key, points, windowMs: windowMs || FOREVER_MS, max: 0, over: 'nothing' } as const
-    const ranked = { ...hit, limiter: this.keyPrefix, limit: this.points }
+  /**
+   * The window of a read or a delete. For this long after its start, an owner asks the key's former owner, whose
+   * copy could later restore a count that has expired.
+   */
+  get #longestWindowMs(): number {
+    return this.duration > 0 ? Math.max(this.duration, this.blockDuration || 0) * 1_000 : 0
+  }
+
+  #count(act: CounterOp, key: string, points = 0, durationMs = this.#longestWindowMs): Promise<Count> {
+    // As in the other stores, a key without a positive duration never expires.
+    const windowMs = durationMs > 0 ? Math.min(durationMs, FOREVER_MS) : FOREVER_MS
+    // Without a `keyPrefix`, the application's key arrives unchanged, and can be a number.
+    const hit = { act, key: String(key), points, windowMs, max: 0, over: 'nothing' } as const
+    const ranked = { ...hit, limiter: this.keyPrefix, limit: limitOf(this.points) }
     return this.#counters.count(ranked, this.#timeoutMs, this.insuranceLimiter !== undefined)
   }
 }

@@ -1,4 +1,5 @@
 import { wrong } from '../../common/check.js'
+import { DELAY_MAX_MS } from '../../common/timers.js'
 
 /**
  * Converts a number from the options of a host library. Hosts only compute with their numbers, so a string from
@@ -15,4 +16,16 @@ export function hostNumber(
   const converted = typeof value === 'string' && value.trim() !== '' ? Number(value) : value
   if (typeof converted === 'number' && converted >= min) return Math.min(converted, max)
   throw wrong(name, min === Number.NEGATIVE_INFINITY ? 'a number' : `a number >= ${min}`, value)
+}
+
+/**
+ * Like {@link hostNumber}, for an optional timeout that is passed to the cluster. The cluster takes only whole
+ * milliseconds, and an adapter would mistake its error for an unreachable server.
+ */
+export function optionalTimeoutMs(
+  value: unknown,
+  name: string,
+  max: number = DELAY_MAX_MS,
+): number | undefined {
+  return value === undefined || value === null ? undefined : Math.ceil(hostNumber(value, name, { max }))
 }

@@ -8,14 +8,11 @@ import { connectionless } from '../../messages/connectionless.js'
 import type { Namespace } from '../../namespace.js'
 import type { CountRequest } from './counts.js'
 import type { Owners } from './owners.js'
+import { ANNOUNCEMENT, PROBE } from './wire.js'
 
 /** The topic of the operations on a count, and of announcements. */
 export const COUNT_TOPIC = 'count'
 
-/** Changes nothing, and only a limiter answers it. */
-const PROBE: CountRequest = { act: 'read', key: '', windowMs: 0, max: 0, over: 'nothing', isPassedOn: true }
-/** It has the fields of a read, because receivers validate it like any other request. */
-const ANNOUNCEMENT: CountRequest = { ...PROBE, isOpening: true }
 const TIMEOUT_MS = 2_000
 const RETRY_DELAY_MS = 1_000
 /** Allowance for clock skew when this member compares a peer's start with its own clock. */

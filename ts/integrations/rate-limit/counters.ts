@@ -22,32 +22,13 @@ import { announceLimiter, COUNT_TOPIC } from './announce.js'
 import { type Count, type CountRequest, Counts, type Hit, mergeKnown } from './counts.js'
 import { Owners } from './owners.js'
 import {
-  checkRequest,
   checkTransferred,
+  decodeRequest,
+  handoverQuery,
   isCount,
   LIMITER_NAME_LENGTH_MAX,
   type TransferredCount,
 } from './wire.js'
-
-/** Options of the rate limit stores. */
-export interface RateLimitOptions {
-  /** A prefix for all keys. Limiters with the same prefix share their counts. Default: none. */
-  prefix?: string | undefined
-  /**
-   * How long to wait for the server that owns a key, in milliseconds. This server then counts locally until
-   * the owner answers again. Default: 250 on a LAN, and more between regions.
-   *
-   * By default, hits skip an owner that reports a blocked event loop. If you set this option, they skip it only
-   * once the block has lasted this long.
-   */
-  timeoutMs?: number | undefined
-  /**
-   * Maximum number of keys in this process, across all limiters. Default 100,000.
-   *
-   * Beyond it, keys of the largest limiter are evicted, starting with those within their limit.
-   */
-  keysMax?: number | undefined
-}
 
 const LEAVING_TOPIC = 'gone'
 const CLEAR_TOPIC = 'clear'
@@ -130,8 +111,8 @@ export class Counters {
       void this.#transferCounts()
     })
     this.#inbound.respond(COUNT_TOPIC, isAnything, (payload, { from }) => {
-      const request = this.#inbound.decode(() => checkRequest(payload))
-      if (request.isOpening) {
+      const request = this.#inbound.decode(() => decodeRequest(payload))
+      if (request.kind === 'announcement') {
         onAnnouncement(from)
         // A limiter that starts during a slow shutdown has missed the notice.
         if (this.#owners.isSelfLeaving) this.#announceLeaving()
@@ -139,19 +120,20 @@ export class Counters {
       }
       // A new owner's first request can overtake its announcement, or its answer to the probe.
       if (this.#owners.confirm(from)) void this.#transferCounts()
-      const isFromNewOwner = request.isPassedOn && request.act === 'read' && request.windowMs === 0
-      if (isFromNewOwner) return this.#counts.handOver(request.key, this.#owners.isSelfLeaving)
+      if (request.kind === 'handover') return this.#counts.handOver(request.key, this.#owners.isSelfLeaving)
       // While this member is leaving, forward each request to the key's next owner.
-      return this.#owners.isSelfLeaving || this.#hasMoved(request)
-        ? this.#forward(request)
-        : this.#applyAsOwner(request)
+      return this.#owners.isSelfLeaving || this.#hasMoved(request.hit)
+        ? this.#forward(request.hit)
+        : this.#applyAsOwner(request.hit)
     })
     this.#inbound.respond(TRANSFER_TOPIC, isAnything, (batch, { from }) => this.#acceptTransfer(batch, from))
     this.#inbound.subscribe(LEAVING_TOPIC, isString, (id, { from }) => {
       // A partition can delay the notice until a new process has the name.
       if (peerFeedOf(cluster).isLive(from, id)) this.#owners.markLeaving(from)
     })
-    this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix) => this.#deletePrefix(prefix))
+    this.#inbound.subscribe(CLEAR_TOPIC, isString, (prefix, { from }) => {
+      if (from !== this.#selfName) this.#deletePrefix(prefix)
+    })
     this.#inbound.subscribe(RESET_TOPIC, isString, (key, { from }) => {
       if (from !== this.#selfName) this.#counts.delete(key)
     })
@@ -206,13 +188,11 @@ export class Counters {
    */
   async count(hit: Hit, timeoutMs: number | undefined, requiresOwner = false): Promise<Count> {
     const key =
-      hit.key.length > KEY_LENGTH_MAX
+      hit.key.length > KEY_LENGTH_MAX || !hit.key.isWellFormed()
         ? HASHED_PREFIX + createHash('sha256').update(hit.key).digest('base64url')
         : hit.key
     const limiter = hit.limiter?.slice(0, LIMITER_NAME_LENGTH_MAX) ?? ''
-    // Replace an infinite limit, which JSON cannot encode.
-    const limit = hit.limit !== undefined && Number.isFinite(hit.limit) ? hit.limit : 1
-    return this.#requestCount({ ...hit, key, limiter, limit }, timeoutMs, requiresOwner)
+    return this.#requestCount({ ...hit, key, limiter, limit: hit.limit ?? 1 }, timeoutMs, requiresOwner)
   }
 
   #isUnresponsive(name: string, timeoutMs: number | undefined): boolean {
@@ -328,20 +308,22 @@ export class Counters {
    */
   #applyAsOwner(request: CountRequest, timeoutMs?: number): Count | Promise<Count> {
     const { key, windowMs } = request
-    if (performance.now() - this.#startedAt >= windowMs) return this.#applyLocally(request)
-    const fetched = this.#formerCounts.get(key) ?? this.#fetchFromFormerOwner(request)
+    const isFirstWindow = performance.now() - this.#startedAt < windowMs
+    // A request that needs no fetch still waits for a running one, or it would overtake earlier requests.
+    const fetched =
+      this.#formerCounts.get(key) ?? (isFirstWindow ? this.#fetchFromFormerOwner(request) : FETCHED)
     if (fetched === FETCHED) return this.#applyLocally(request)
     return fetched.then((former) => {
-      const merged = former === undefined ? request : { ...request, known: mergeKnown(request, former) }
-      // Further requests that wait for this count must not undo a refund by this one.
+      const merged = former?.leftMs ? { ...request, known: mergeKnown(request, former) } : request
+      // Further requests that wait for this count must not undo a refund or a reset by this one.
       if (former !== undefined) former.isCopy = true
+      if (former !== undefined && request.act === 'reset') former.leftMs = 0
       return this.#hasMoved(request) ? this.#forward(merged, timeoutMs) : this.#applyLocally(merged)
     })
   }
 
   #fetchFromFormerOwner({ key, max, over }: CountRequest): Promise<Count | undefined> {
-    // `windowMs: 0` stops the previous owner from fetching the count from yet another member.
-    const request: CountRequest = { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
+    const request = handoverQuery(key, max, over)
     const fetchCount = async (): Promise<Count | undefined> => {
       const answers = new Map<string, Promise<FormerCount>>()
       const ask = (owner: string): Promise<FormerCount> =>

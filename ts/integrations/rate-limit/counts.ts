@@ -49,10 +49,12 @@ export interface Hit extends EvictionRank {
 export interface Count {
   hits: number
   leftMs: number
-  /** How often owners have lowered or replaced the count in this window. Release db5e3373 omits it. */
+  /** How often owners have lowered or replaced the count in this window. Default 0. */
   revision?: number | undefined
   /** Whether this is only a cached copy, which its owner may have lowered since. */
   isCopy?: boolean | undefined
+  /** Set if the operation found an open window with zero hits, which `hits` cannot tell from no window. */
+  wasZero?: boolean | undefined
 }
 
 type ComparableCount = Omit<Count, 'leftMs'>
@@ -76,13 +78,8 @@ export interface CountRequest extends Hit {
   known?: Count
   /** How many of the `known` hits were counted locally, and never reported to an owner. */
   alone?: number
-  /**
-   * Set when a former owner has forwarded the request, and when a new owner queries the previous one. Such a
-   * request skips the members that are known to be leaving.
-   */
+  /** Set when a former owner has forwarded the request. It then skips the members that are known to be leaving. */
   isPassedOn?: boolean
-  /** Marks the request as an announcement that its sender now runs a limiter. */
-  isOpening?: boolean
 }
 
 /** Merges `count` with a request's `known`. Like `known`, the result includes the request's unreported hits. */
@@ -146,9 +143,9 @@ export class Counts {
     return { hits: hitsForOwner(entry), leftMs: endsAt - now, by, alone, limiter, limit, revision, isCopy }
   }
 
-  /** Caches the response of the owner `by`. Without a revision, it cannot be recognized as outdated. */
+  /** Caches the response of the owner `by`. */
   cache(key: string, { hits, leftMs, revision }: Count, by: string, rank: EvictionRank): void {
-    this.#store(key, { hits, leftMs, revision, isCopy: revision !== undefined }, by, rank)
+    this.#store(key, { hits, leftMs, revision, isCopy: true }, by, rank)
   }
 
   #store(key: string, count: Count, by: string, { limiter = '', limit = 1 }: EvictionRank): void {
@@ -260,6 +257,7 @@ export class Counts {
       entry.revision = Math.max(entry.revision, known.revision ?? 0)
     }
     const { hits } = entry
+    const wasZero = hits === 0 && entry.endsAt !== 0
     if (act === 'set') {
       entry.hits = points
       entry.endsAt = now + windowMs
@@ -280,7 +278,8 @@ export class Counts {
     entry.isCopy &&= isLocalFallback && act !== 'set' && entry.hits <= limit
     if (entry.endsAt === 0) this.#entries.delete(key)
     else this.#entries.set(key, entry)
-    return { hits: entry.hits, leftMs: Math.max(0, entry.endsAt - now), revision: entry.revision }
+    const count = { hits: entry.hits, leftMs: Math.max(0, entry.endsAt - now), revision: entry.revision }
+    return wasZero ? { ...count, wasZero } : count
   }
 
   #unexpiredEntry(key: string, now: number): CountEntry | undefined {

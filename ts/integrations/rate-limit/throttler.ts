@@ -1,7 +1,8 @@
 import type { ClusterSource } from '../../any-cluster.js'
-import { notPromise } from '../../common/check.js'
 import { checkVersion } from '../../common/supported.js'
-import { type Counting, countingOn, type RateLimitOptions } from './counters.js'
+import { hostNumber } from '../common/host-number.js'
+import { type Counting, countingOn } from './counters.js'
+import { checkOptions, limitOf, type RateLimitOptions, windowMsOf } from './options.js'
 
 /** The result that `@nestjs/throttler` receives for each request. Durations are in seconds. */
 export interface ThrottlerRecord {
@@ -31,16 +32,24 @@ export class HearsayThrottlerStorage {
   readonly #prefix: string
   readonly #timeoutMs: number | undefined
 
-  /** Creates a storage. After the member stops, this process counts locally. */
+  /**
+   * Creates a storage. After the member stops, this process counts locally.
+   *
+   * @throws `ERR_HEARSAY_OPTION`.
+   */
   constructor(cluster: ClusterSource, options: RateLimitOptions = {}) {
     checkVersion('@nestjs/throttler')
-    const { prefix = '', timeoutMs, keysMax = 100_000 } = notPromise(options)
+    const { prefix, timeoutMs, keysMax } = checkOptions(options)
     this.#prefix = prefix
     this.#timeoutMs = timeoutMs
     this.#counters = countingOn(cluster, keysMax, 'nestjs-throttler')
   }
 
-  /** Counts a request. `ttl` and `blockDuration` are milliseconds. */
+  /**
+   * Counts a request. `ttl` and `blockDuration` are milliseconds.
+   *
+   * @throws `ERR_HEARSAY_OPTION` if `ttl` or `limit` is not numeric.
+   */
   async increment(
     key: string,
     ttl: number,
@@ -48,22 +57,25 @@ export class HearsayThrottlerStorage {
     blockDuration: number,
     throttlerName: string,
   ): Promise<ThrottlerRecord> {
+    const max = limitOf(hostNumber(limit, 'limit', { min: Number.NEGATIVE_INFINITY }))
+    const windowMs = windowMsOf(ttl, 'ttl')
+    const blockMs = blockDuration > 0 ? windowMsOf(blockDuration, 'blockDuration') : 0
     const { hits, leftMs } = await this.#counters.count(
       {
         act: 'add',
         key: `${this.#prefix}${throttlerName} ${key}`,
-        windowMs: ttl,
-        max: limit,
+        windowMs,
+        max,
         limiter: this.#prefix + throttlerName,
-        limit,
+        limit: max,
         // Without a block duration, the client is rejected until the window expires.
-        over: blockDuration > 0 ? 'block' : 'nothing',
-        blockMs: Math.max(0, blockDuration),
+        over: blockMs > 0 ? 'block' : 'nothing',
+        blockMs,
       },
       this.#timeoutMs,
     )
     // Round to milliseconds first, or a floating-point error could add a whole second.
-    const [left, isBlocked] = [Math.ceil(Math.round(leftMs) / 1_000), hits > limit]
+    const [left, isBlocked] = [Math.ceil(Math.round(leftMs) / 1_000), hits > max]
     return { totalHits: hits, timeToExpire: left, isBlocked, timeToBlockExpire: isBlocked ? left : 0 }
   }
 }

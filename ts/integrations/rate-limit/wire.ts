@@ -1,7 +1,7 @@
-// Validates the messages that rate limiters exchange.
+// Encodes and validates the messages that rate limiters exchange.
 import { HearsayError } from '../../common/errors.js'
 import { isBoolean, isCount as isRevision, optional, recordOf, type Shape } from '../../common/shapes.js'
-import type { Count, CountRequest } from './counts.js'
+import type { Count, CountRequest, OverLimitPolicy } from './counts.js'
 
 /** Limiter names are truncated to this length. */
 export const LIMITER_NAME_LENGTH_MAX = 128
@@ -23,13 +23,41 @@ export const isCount: Shape<Count> = recordOf<Count>({
   leftMs: isNumber,
   revision: optional(isRevision),
   isCopy: optional(isBoolean),
+  wasZero: optional(isBoolean),
 })
 
 const isEvictionRank = (limiter: unknown = '', limit: unknown = 1): boolean =>
   typeof limiter === 'string' && limiter.length <= LIMITER_NAME_LENGTH_MAX && Number.isFinite(limit)
 
-/** Validates a request from another server. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
-export function checkRequest(request: unknown): CountRequest {
+/** A request from another server. On the wire, all kinds have the fields of a {@link CountRequest}. */
+export type LimiterRequest =
+  /** The sender now runs a limiter. */
+  | { kind: 'announcement' }
+  /** The sender has become a key's owner, and requests the count that the receiver has. */
+  | { kind: 'handover'; key: string }
+  /** An operation for the key's owner. */
+  | { kind: 'hit'; hit: CountRequest }
+
+/** Encodes a request of the kind `handover`. */
+export function handoverQuery(key: string, max = 0, over: OverLimitPolicy = 'nothing'): CountRequest {
+  return { act: 'read', key, windowMs: 0, max, over, isPassedOn: true }
+}
+
+/** Tests whether a member runs a limiter: only a limiter answers a handover query. */
+export const PROBE: CountRequest = handoverQuery('')
+/** Encodes a request of the kind `announcement`. */
+export const ANNOUNCEMENT: CountRequest & { isOpening: true } = { ...PROBE, isOpening: true }
+
+/** Decodes a request from another server. Throws `ERR_HEARSAY_ARGUMENT` if it is malformed. */
+export function decodeRequest(payload: unknown): LimiterRequest {
+  const hit = checkRequest(payload)
+  if ('isOpening' in hit && hit.isOpening) return { kind: 'announcement' }
+  // A forwarded read can have the same fields, but it also names its limiter.
+  const isHandover = hit.isPassedOn && hit.act === 'read' && hit.windowMs === 0 && hit.limiter === undefined
+  return isHandover ? { kind: 'handover', key: hit.key } : { kind: 'hit', hit }
+}
+
+function checkRequest(request: unknown): CountRequest {
   const {
     key,
     windowMs,

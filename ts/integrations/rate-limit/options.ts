@@ -1,0 +1,49 @@
+import { notPromise } from '../../common/check.js'
+import { hostNumber, optionalTimeoutMs } from '../common/host-number.js'
+
+/** Options of the rate limit stores. */
+export interface RateLimitOptions {
+  /** A prefix for all keys. Limiters with the same prefix share their counts. Default: none. */
+  prefix?: string | undefined
+  /**
+   * How long to wait for the server that owns a key, in milliseconds. This server then counts locally until
+   * the owner answers again. Default: 250 on a LAN, and more between regions.
+   *
+   * By default, hits skip an owner that reports a blocked event loop. If you set this option, they skip it only
+   * once the block has lasted this long.
+   */
+  timeoutMs?: number | undefined
+  /**
+   * Maximum number of keys in this process, across all limiters. Default 100,000.
+   *
+   * Beyond it, keys of the largest limiter are evicted, starting with those within their limit.
+   */
+  keysMax?: number | undefined
+}
+
+/** A thousand years. The end of a longer window might not be a valid date. */
+const WINDOW_MAX_MS = 31_536_000_000_000
+
+/** Applies the defaults. Throws `ERR_HEARSAY_OPTION` for an invalid number. */
+export function checkOptions(options: RateLimitOptions): {
+  prefix: string
+  timeoutMs: number | undefined
+  keysMax: number
+} {
+  const { prefix = '', timeoutMs, keysMax } = notPromise(options)
+  return {
+    prefix,
+    timeoutMs: optionalTimeoutMs(timeoutMs, 'timeoutMs'),
+    keysMax: hostNumber(keysMax ?? 100_000, 'keysMax'),
+  }
+}
+
+/** Converts the length of a host's window to milliseconds. Throws `ERR_HEARSAY_OPTION` if it is not numeric. */
+export const windowMsOf = (value: unknown, name: string): number =>
+  hostNumber(value, name, { max: WINDOW_MAX_MS })
+
+/** Converts a host's limit to the number that the host compares hits with. No count exceeds `NaN`. */
+export function limitOf(value: unknown): number {
+  const limit = Number(value)
+  return limit < Number.MAX_SAFE_INTEGER ? Math.max(0, limit) : Number.MAX_SAFE_INTEGER
+}
