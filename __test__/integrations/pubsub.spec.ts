@@ -53,14 +53,24 @@ test('HearsayPubSub preserves dates and bytes, isolates names, and rejects inval
   const got = new Promise((resolve) => a.subscribe('t', resolve))
   await b.publish('t', payload)
   t.deepEqual(await got, payload)
-  await t.throwsAsync(a.publish('', 1), { code: 'ERR_HEARSAY_TOPIC' })
+  await t.throwsAsync(a.publish(undefined as never, 1), { code: 'ERR_HEARSAY_ARGUMENT' })
   await t.throwsAsync(
-    a.subscribe('', () => {}),
-    { code: 'ERR_HEARSAY_TOPIC' },
+    a.subscribe(undefined as never, () => {}),
+    { code: 'ERR_HEARSAY_ARGUMENT' },
   )
   a.unsubscribe(99)
   await tc.stopAll()
   await t.throwsAsync(a.publish('t', 1), { code: 'ERR_HEARSAY_STOPPED' })
+})
+
+test('an event that a subscriber publishes does not overtake the current event', async (t) => {
+  await using tc = await createTestCluster(1)
+  const pubsub = new HearsayPubSub(tc.clusters[0] as Cluster)
+  const received: number[] = []
+  await pubsub.subscribe('t', (step: number) => step === 1 && pubsub.publish('t', 2))
+  await pubsub.subscribe('t', (step: number) => received.push(step))
+  await pubsub.publish('t', 1)
+  t.deepEqual(received, [1, 2])
 })
 
 test('HearsayPubSub accepts long triggers, rejects patterns, and types its payloads', async (t) => {

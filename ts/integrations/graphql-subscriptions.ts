@@ -8,11 +8,9 @@ import { PubSubEngine } from 'graphql-subscriptions'
 import type { ClusterSource } from '../any-cluster.js'
 import { notPromise, show } from '../common/check.js'
 import { HearsayError } from '../common/errors.js'
-import { isAnything } from '../common/shapes.js'
 import { checkVersion } from '../common/supported.js'
 import type { FirstUse } from '../first-use.js'
-import { type Channel, channelOn } from './common/channel.js'
-import { topicOf } from './common/topic.js'
+import { type Subscribers, subscribersOn } from './common/subscribers.js'
 
 checkVersion('graphql-subscriptions')
 
@@ -54,28 +52,28 @@ export type PayloadOfTrigger<Events, K extends keyof Events> = [Events[K]] exten
 export class HearsayPubSub<
   Events extends { [event: string]: unknown } = Record<string, never>,
 > extends PubSubEngine {
-  readonly #channel: FirstUse<Channel>
+  readonly #subscribers: FirstUse<Subscribers>
   readonly #subscriptions = new Map<number, () => void>()
   #lastId = 0
 
   /** Creates an engine that works until the member stops. */
   constructor(cluster: ClusterSource, options: PubSubOptions = {}) {
     super()
-    this.#channel = channelOn(cluster, notPromise(options).name ?? 'graphql-subscriptions')
+    this.#subscribers = subscribersOn(cluster, notPromise(options).name ?? 'graphql-subscriptions')
   }
 
   /**
-   * Publishes an event to the subscribers on all servers. It waits only for backpressure, when over 4 MiB are
-   * queued.
+   * Publishes an event to the subscribers on all servers, and calls those on this server immediately. It waits
+   * only for backpressure, when over 4 MiB are queued.
    *
-   * @throws `ERR_HEARSAY_TOPIC`, `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC` or `ERR_HEARSAY_STOPPED`.
+   * @throws `ERR_HEARSAY_VALUE`, `ERR_HEARSAY_CODEC` or `ERR_HEARSAY_STOPPED`.
    */
   override async publish<K extends keyof Events>(
     triggerName: K & string,
     payload: PayloadOfTrigger<Events, K>,
   ): Promise<void> {
-    await this.#channel.use(({ space }) => {
-      const sent = space.broadcast(topicOf(space, triggerName), payload)
+    await this.#subscribers.use((subscribers) => {
+      const sent = subscribers.publish(triggerName, payload)
       return sent.backlogged ? sent.drained() : undefined
     })
   }
@@ -83,8 +81,7 @@ export class HearsayPubSub<
   /**
    * Subscribes to a trigger, and resolves with the ID for `unsubscribe`.
    *
-   * @throws `ERR_HEARSAY_ARGUMENT` for the unsupported `pattern` option, `ERR_HEARSAY_TOPIC` or
-   * `ERR_HEARSAY_STOPPED`.
+   * @throws `ERR_HEARSAY_ARGUMENT` for the unsupported `pattern` option, or `ERR_HEARSAY_STOPPED`.
    */
   override async subscribe<K extends keyof Events>(
     triggerName: K & string,
@@ -93,9 +90,7 @@ export class HearsayPubSub<
   ): Promise<number> {
     rejectPattern(triggerName, options)
     const handler = onMessage as (payload: unknown) => unknown
-    const unsubscribe = this.#channel.listen(({ space, inbound }) =>
-      inbound.subscribe(topicOf(space, triggerName), isAnything, (payload) => handler(payload)),
-    )
+    const unsubscribe = this.#subscribers.listen((subscribers) => subscribers.add(triggerName, handler))
     this.#subscriptions.set(++this.#lastId, unsubscribe)
     return this.#lastId
   }

@@ -136,13 +136,12 @@ export class HearsayEmitter extends LocalEmitter {
    * (`ERR_HEARSAY_STOPPED`), or the message exceeds 32 MiB (`ERR_HEARSAY_VALUE`).
    */
   override emit(message: Message, callback: (error?: Error) => void = () => {}): void {
-    if (this.closed || this.#hasTooManyLevels(message)) {
-      super.emit(message, callback)
-      return
-    }
     const { running } = this.#channel
-    if (running !== undefined) this.#emit(running.space, message, callback)
+    if (this.closed || this.#hasTooManyLevels(message)) super.emit(message, callback)
+    else if (running !== undefined) this.#emit(running.space, message, callback)
     else this.#channel.use(({ space }) => this.#emit(space, message, callback)).catch(callback)
+    // biome-ignore lint/correctness/noVoidTypeReturn: MQEmitter returns itself, although its types say `void`.
+    return this as never
   }
 
   #emit(space: Namespace, message: Message, callback: (error?: Error) => void): void {
@@ -176,6 +175,7 @@ export class HearsayEmitter extends LocalEmitter {
   /** Stops receiving messages, then calls `callback`. */
   override close(callback: () => void = () => {}): void {
     for (const cleanup of this.#cleanups) cleanup()
-    super.close(callback)
+    // biome-ignore lint/correctness/noVoidTypeReturn: as in `emit`.
+    return super.close(callback)
   }
 }

@@ -7,9 +7,7 @@
 import type { ClusterSource } from '../any-cluster.js'
 import { offAbort, onAbort } from '../common/abort.js'
 import { notPromise } from '../common/check.js'
-import { isAnything } from '../common/shapes.js'
-import { channelOn } from './common/channel.js'
-import { topicOf } from './common/topic.js'
+import { subscribersOn } from './common/subscribers.js'
 
 export { type EventsOptions, HearsayEvents, type SubscribeOptions } from './pubsub/events.js'
 export { resumableStream, type StreamPublisher, type StreamSubscriber } from './pubsub/resumable-stream.js'
@@ -56,7 +54,7 @@ interface ListenerOptions {
  * ```
  */
 export function eventTarget(cluster: ClusterSource, options: TargetOptions = {}): ClusterEventTarget {
-  const channel = channelOn(cluster, notPromise(options).name ?? 'graphql-yoga')
+  const subscribers = subscribersOn(cluster, notPromise(options).name ?? 'graphql-yoga')
   const types = new Map<string, Map<Listener, () => void>>()
   const remove = (type: string, listener: Listener): void => {
     const listeners = types.get(type)
@@ -75,9 +73,7 @@ export function eventTarget(cluster: ClusterSource, options: TargetOptions = {})
         if (typeof listener === 'function') listener(event)
         else listener.handleEvent(event)
       }
-      const unsubscribe = channel.listen(({ space, inbound }) =>
-        inbound.subscribe(topicOf(space, type), isAnything, receive),
-      )
+      const unsubscribe = subscribers.listen((opened) => opened.add(type, receive))
       const end = (): void => {
         unsubscribe()
         offAbort(signal, stop)
@@ -87,7 +83,7 @@ export function eventTarget(cluster: ClusterSource, options: TargetOptions = {})
     },
     removeEventListener: remove,
     dispatchEvent({ type, detail }: { type: string; detail: unknown }) {
-      channel.send(({ space }) => space.broadcast(topicOf(space, type), detail))
+      subscribers.send((opened) => opened.publish(type, detail))
       return true
     },
   }

@@ -1,0 +1,82 @@
+import type { AnyCluster, ClusterSource } from '../../any-cluster.js'
+import { bound } from '../../common/context.js'
+import { throwLater } from '../../common/errors.js'
+import { getOrMake } from '../../common/maps.js'
+import { isAnything } from '../../common/shapes.js'
+import { FirstUse } from '../../first-use.js'
+import { Inbound } from '../../messages/inbound.js'
+import type { Sent } from '../../messages/publisher.js'
+import type { Namespace } from '../../namespace.js'
+import { shared } from './shared.js'
+import { topicOf } from './topic.js'
+import { values } from './values.js'
+
+type Handler = (payload: unknown) => unknown
+
+/**
+ * Pub/sub that calls this member's subscribers during `publish`, as an in-process emitter does. A broadcast
+ * reaches them only later, when the caller may have subscribed or unsubscribed.
+ */
+export class Subscribers {
+  readonly #selfName: string
+  readonly #space: Namespace
+  readonly #inbound: Inbound
+  readonly #handlers = new Map<string, Set<Handler>>()
+  /** The running delivery, and those of the events that its handlers publish, which must not overtake it. */
+  readonly #deliveries: [handlers: Handler[], payload: unknown][] = []
+
+  constructor(cluster: AnyCluster, name: string) {
+    this.#selfName = cluster.self.name
+    this.#space = cluster.namespace(name, { codec: values })
+    this.#inbound = new Inbound(this.#space)
+  }
+
+  /** Throws the errors of `broadcast`. An error of a handler is an uncaught exception, as on other members. */
+  publish(name: string, payload: unknown): Sent {
+    const topic = this.#topicOf(name)
+    const sent = this.#space.broadcast(topic, payload)
+    const handlers = this.#handlers.get(topic)
+    // Local subscribers get a copy too, so that a payload looks the same on every server.
+    if (handlers !== undefined) this.#deliver([...handlers], values.decode(values.encode(payload)))
+    return sent
+  }
+
+  /** Returns the function that unsubscribes. */
+  add(name: string, handler: Handler): () => void {
+    const topic = this.#topicOf(name)
+    const unsubscribe = this.#inbound.subscribe(topic, isAnything, (payload, { from }) =>
+      from === this.#selfName ? undefined : handler(payload),
+    )
+    const local = bound(handler)
+    const handlers = getOrMake(this.#handlers, topic, () => new Set<Handler>()).add(local)
+    return () => {
+      unsubscribe()
+      if (handlers.delete(local) && handlers.size === 0) this.#handlers.delete(topic)
+    }
+  }
+
+  #deliver(...delivery: [handlers: Handler[], payload: unknown]): void {
+    if (this.#deliveries.push(delivery) > 1) return
+    for (const [handlers, payload] of this.#deliveries) {
+      for (const handler of handlers) {
+        try {
+          handler(payload)
+        } catch (error) {
+          throwLater(error)
+        }
+      }
+    }
+    this.#deliveries.length = 0
+  }
+
+  /** Emitters also accept numbers, such as the members of an enum. */
+  #topicOf(name: string): string {
+    return topicOf(this.#space, typeof name === 'number' ? String(name) : name)
+  }
+}
+
+const sharedSubscribers = shared('subscribers', (cluster: AnyCluster, name) => new Subscribers(cluster, name))
+
+/** Opens the subscribers of the namespace `name` once the cluster is running. */
+export const subscribersOn = (source: ClusterSource, name: string): FirstUse<Subscribers> =>
+  new FirstUse(source, (cluster) => sharedSubscribers(cluster, name))
