@@ -7,11 +7,8 @@ import type { Cache } from './types.js'
 
 /** TTL for values that are stored without one: a year, which in practice means until eviction. */
 const DEFAULT_TTL_MS = 31_536_000_000
-/**
- * Distinguishes the TTL that keyv 5 passes from the expiry time that keyv 6 passes, both in milliseconds. A
- * number above this can only be an expiry time.
- */
-const EXPIRY_TIME_MIN = 1e11
+/** Stands for the empty key, which a cache rejects. It has the form of a hashed key. */
+const EMPTY_KEY = `#${'0'.repeat(43)}`
 
 /** An entry of `setMany`. keyv 5 passes `ttl`, and keyv 6 passes `expires`. */
 export interface KeyvEntry {
@@ -47,10 +44,10 @@ export class KeyvStore extends EventEmitter {
   /** Whether a Keyv is being constructed with this store, and is about to set its namespace. */
   #isKeyvStarting = false
   /**
-   * Whether this store must prefix keys with the namespace. Keyv 6 expects that, whereas keyv 5 does it
-   * itself.
+   * Whether keyv 6 uses this store. It passes an expiry time in place of a TTL, and leaves it to the store to
+   * prefix keys with the namespace.
    */
-  #prefixesKeys = false
+  #isKeyv6 = false
 
   /** Creates a store on a cache, or on a function that opens one. The function is called at each use. */
   constructor(cache: Cache<unknown> | (() => Cache<unknown> | Promise<Cache<unknown>>)) {
@@ -100,7 +97,7 @@ export class KeyvStore extends EventEmitter {
 
   /** Declares to keyv 6 that `set` takes an expiry time instead of a TTL. */
   get capabilities(): { expires: boolean } {
-    this.#prefixesKeys = true
+    this.#isKeyv6 = true
     return { expires: true }
   }
 
@@ -128,8 +125,7 @@ export class KeyvStore extends EventEmitter {
 
   /** Stores a value on the member that owns its key. */
   async set(key: string, value: unknown, time?: number): Promise<boolean> {
-    const left =
-      time === undefined ? DEFAULT_TTL_MS : time > EXPIRY_TIME_MIN ? time - applicationEpochMs() : time
+    const left = this.#ttlMsOf(time)
     const full = this.#fullKey(key)
     // The value has already expired.
     if (left <= 0) await this.#withCache((cache) => cache.delete(full))
@@ -160,7 +156,10 @@ export class KeyvStore extends EventEmitter {
   async deleteMany(keys: string[]): Promise<any> {
     const held = this.hasMany(keys)
     await Promise.all([held, this.#withCache((cache) => cache.delete(keys.map((key) => this.#fullKey(key))))])
-    return this.#prefixesKeys ? held : (await held).includes(true)
+    // A repeated key is already gone at its second occurrence.
+    const undeleted = new Set(keys)
+    const existed = (await held).map((isHeld, i) => undeleted.delete(keys[i] as string) && isHeld)
+    return this.#isKeyv6 ? existed : existed.includes(true)
   }
 
   /** Deletes all values of the namespace; without a namespace, all values of the cache. */
@@ -177,16 +176,25 @@ export class KeyvStore extends EventEmitter {
   async *iterator(namespace: string | undefined = this.namespace): AsyncGenerator<any, void> {
     const prefix = namespace ? `${namespace}:` : ''
     for await (const [key, value] of await this.#withCache((cache) => cache.entries({ prefix }))) {
-      if (!isHash(key)) yield [this.#prefixesKeys ? key.slice(prefix.length) : key, value]
+      if (key === EMPTY_KEY) yield ['', value]
+      else if (!isHash(key)) yield [this.#isKeyv6 ? key.slice(prefix.length) : key, value]
     }
   }
 
   /** Does nothing, because the cache may have other users. Call the cache's `close` instead. */
   async disconnect(): Promise<void> {}
 
-  #fullKey(key: string): string {
-    const { namespace } = this
-    const isNamed = !namespace || (!this.#prefixesKeys && key.startsWith(`${namespace}:`))
-    return nameOf(isNamed ? key : `${namespace}:${key}`)
+  /** keyv passes on whatever the application has set. With its memory store, `NaN` never expires. */
+  #ttlMsOf(time: unknown): number {
+    const ms = Number(time ?? Number.NaN)
+    if (this.#isKeyv6 && !Number.isNaN(ms)) return ms - applicationEpochMs()
+    return ms || DEFAULT_TTL_MS
+  }
+
+  #fullKey(given: string): string {
+    // keyv passes a number on unchanged.
+    const [key, { namespace }] = [String(given), this]
+    const isNamed = !namespace || (!this.#isKeyv6 && key.startsWith(`${namespace}:`))
+    return nameOf(isNamed ? key : `${namespace}:${key}`) || EMPTY_KEY
   }
 }

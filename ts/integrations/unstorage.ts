@@ -25,6 +25,7 @@ import { Inbound } from '../messages/inbound.js'
 import type { Quota } from '../namespace.js'
 import type { State } from '../state/state.js'
 import { SPACES } from '../state/watchers.js'
+import { hostNumber } from './common/host-number.js'
 import { inMemoryDriver } from './unstorage/in-memory.js'
 import {
   fullKeyOf,
@@ -106,6 +107,7 @@ export interface HearsayDriver {
 /**
  * Creates an unstorage driver that shares items between all servers.
  *
+ * @throws `ERR_HEARSAY_OPTION` if `ttl` is negative or not numeric.
  * @example
  * ```ts
  * import { hearsayDriver } from 'hearsay/unstorage'
@@ -117,6 +119,7 @@ export interface HearsayDriver {
  */
 export function hearsayDriver(options: DriverOptions = {}): HearsayDriver {
   const { cache, cluster } = notPromise(options)
+  ttlMsOf(options.ttl, TTL_MAX_MS)
   const given = cache ?? cluster
   if (isNextBuild() && (given === undefined || typeof given === 'function'))
     return { name: 'hearsay', ...inMemoryDriver() }
@@ -129,7 +132,9 @@ interface ItemStore {
   inbound: Inbound
 }
 
-const secondsToMs = (ttl: number, maxMs: number): number => Math.min(Math.ceil(ttl * 1_000), maxMs)
+/** Converts a TTL in seconds. As in the Redis driver, 0 and `NaN` mean none. */
+const ttlMsOf = (ttl: unknown, maxMs: number): number | undefined =>
+  Math.min(Math.ceil(hostNumber(ttl || 0, 'ttl') * 1_000), maxMs) || undefined
 
 function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
   const { cluster: provided, name = 'unstorage', quota } = options
@@ -160,9 +165,9 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
       const stored = storedKeyOf(key)
       return textOf(stored, (await open()).inbound.get(stored, isStored))
     },
-    async setItem(key, value, { ttl = options.ttl } = {}) {
+    async setItem(key, value, item) {
       const [{ state }, stored] = [await open(), storedKeyOf(key)]
-      const ttlMs = ttl ? secondsToMs(ttl, TTL_MAX_MS) : undefined
+      const ttlMs = ttlMsOf(item?.ttl ?? options.ttl, TTL_MAX_MS)
       const { version } = state.set(stored, toStored(stored, key, value), { ttlMs })
       await spreadToAll(await cluster(), state, stored, version)
     },
@@ -173,10 +178,12 @@ function stateDriver(options: DriverOptions): Omit<HearsayDriver, 'name'> {
     },
     getKeys: async (base) => keysIn(await open(), base),
     async clear(base) {
-      const [member, items] = [await cluster(), await open()]
+      // All calls await only `open` before they take effect, which keeps them in order.
+      const items = await open()
       const { state } = items
       const all = keysIn(items, base).map(storedKeyOf)
       for (const key of all) state.delete(key)
+      const member = await cluster()
       const end = performance.now() + replicationTimeoutMs(member)
       for (let from = 0; from < all.length; from += CLEAR_BATCH_SIZE) {
         if (performance.now() >= end) return fallbacksOf(member).record('replication')
@@ -265,14 +272,18 @@ function cacheDriver(
     getItem,
     getKeys,
     hasItem: async (key) => (await getItem(key)) !== null,
-    async setItem(key, value, { ttl = options.ttl } = {}) {
+    async setItem(key, value, item) {
       const stored = storedKeyOf(key)
       return (await cache()).set(stored, toStored(stored, key, value), {
-        ttlMs: ttl ? secondsToMs(ttl, DEFAULT_TTL_MS) : DEFAULT_TTL_MS,
+        ttlMs: ttlMsOf(item?.ttl ?? options.ttl, DEFAULT_TTL_MS) ?? DEFAULT_TTL_MS,
       })
     },
     removeItem: async (key) => (await cache()).delete(storedKeyOf(key)),
-    clear: async (base) => (await cache()).delete((await getKeys(base)).map(storedKeyOf)),
+    async clear(base) {
+      const opened = await cache()
+      // unstorage only ever clears a whole mount. A scan would also delete the items that are set meanwhile.
+      return base ? opened.delete((await getKeys(base)).map(storedKeyOf)) : opened.clear()
+    },
     watch: async () => () => {},
     dispose() {},
   }
