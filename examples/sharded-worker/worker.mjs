@@ -8,7 +8,7 @@ const stopRequested = new Promise((resolve) => process.on('SIGTERM', resolve).on
 
 const feeds = Array.from({ length: 100 }, (_, index) => `feed-${index}`)
 
-const cluster = await Cluster.start({ seeds: seeds(), tags: { role: 'worker' } })
+const cluster = await Cluster.start({ seeds: seeds() })
 const ring = cluster.ring({ filter: { tags: { role: 'worker' } } })
 
 const polled = new Map()
@@ -23,8 +23,11 @@ const timer = setInterval(() => {
 const server = createServer((_request, response) => response.end(JSON.stringify([...polled.keys()])))
 server.listen(0, '127.0.0.1')
 await once(server, 'listening')
+// A worker is on the ring only while it can do its share.
+await cluster.updateTags({ role: 'worker' })
 
 void stopRequested.then(async () => {
+  await cluster.updateTags({})
   clearInterval(timer)
   await cluster.shutdown({ server, delayMs: 0 }) // no load balancer sends requests here
   process.exit(0)
